@@ -9,13 +9,16 @@
 //! [`mirror`] copies other clusters; [`kafka`] serves the protocol; [`server`] starts and stops all of it.
 //!
 //! Below them, [`router`] carries work between shards, [`config`] is the one registry of settings,
-//! [`host`] looks at the machine and [`data_dir`] at the data folder.
+//! [`host`] looks at the machine and [`data_dir`] at the data folder. [`commands`] is how
+//! administrative commands travel.
 //!
 //! Other programs use the crate `millrace`, which re-exports what is stable here. Items that are
 //! `#[doc(hidden)]` are public only for the commands, the console and the simulation, and may change
 //! in any release. The commands and the console get the schemas of records through
 //! [`schema_registry`].
 
+#[doc(hidden)]
+pub mod commands;
 pub mod compaction;
 pub mod config;
 pub mod coordinator;

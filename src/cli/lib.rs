@@ -6,6 +6,7 @@
 //! object store. They print through [`output`], and show long work through [`progress`].
 
 pub mod admin;
+mod admin_command;
 pub mod command_line;
 pub mod exposure;
 pub mod offline;

@@ -215,7 +215,7 @@ def test_a_promotion_shows_what_it_waits_for_and_outlasts_its_broker(pair):
     assert code == 1 and "catching up" in progress and "catching up" in error, screen
 
     def attempts():
-        return scrape(copy)["millrace_request_duration_seconds_count", ("api", "DescribeConfigs")]
+        return scrape(copy)["millrace_request_duration_seconds_count", ("api", "AdminCommand")]
 
     before = attempts()
     with start(copy, "mirror", "promote", "move", "--output", "json") as promoting:

@@ -6,8 +6,9 @@ use millrace::kafka::{
 };
 use millrace_client::requests::{ClientError, Connection};
 use millrace_wire::kafka::{
-    codec,
-    messages::{MetadataRequest, Request, RequestBody},
+    codec::{self, DecodeError},
+    envelope,
+    messages::{AdminCommandRequest, MetadataRequest, Request, RequestBody},
     versions::{ApiKey, EXTENSIONS, SERVED},
 };
 
@@ -52,4 +53,19 @@ fn the_tables_and_the_decoder_keep_their_apis() {
     let frame = codec::encode_request(&MetadataRequest::default(), 12, 7, "").expect("encodes");
     let request = codec::check(frame.freeze().slice(4..)).and_then(codec::Checked::decode);
     assert_eq!(key(&request.expect("decodes").body), ApiKey::Metadata);
+}
+
+#[test]
+fn a_later_api_is_unknown_in_any_version_and_form() {
+    let frame = envelope::encode_request(&AdminCommandRequest::default(), 0, 7, "").expect("encodes");
+    let sound = frame[4..].to_vec();
+    let (short, mut newer) = (sound[..sound.len() - 1].to_vec(), sound.clone());
+    newer[3] = 99;
+    assert!(envelope::check(sound.clone().into()).is_ok());
+    for frame in [sound, short, newer] {
+        assert!(matches!(
+            codec::check(frame.into()),
+            Err(DecodeError::UnknownApi(10002))
+        ));
+    }
 }

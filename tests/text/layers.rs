@@ -12,6 +12,7 @@ const BROKER: &str = "src/broker";
 /// Modules that every layer may use; they use only each other.
 const BASE: &[&str] = &[
     "address",
+    "commands",
     "config",
     "data_dir",
     "error",

@@ -13,6 +13,7 @@ use millrace_net::kafka::errors::ResponseError;
 
 use crate::shard::view::Guarded;
 use crate::{
+    commands::{CommandError, CommandFailure},
     error::{BrokerError, MetadataError},
     router::Stopping,
 };
@@ -318,6 +319,28 @@ fn group_code(e: GroupError) -> ResponseError {
         GroupError::HasShareState => ResponseError::CoordinatorNotAvailable,
         GroupError::NotCoordinator => ResponseError::NotCoordinator,
         GroupError::Loading => ResponseError::CoordinatorLoadInProgress,
+    }
+}
+
+/// The message is not cut, because that of a mirror lists its problems.
+impl From<CommandError> for CommandFailure {
+    fn from(error: CommandError) -> Self {
+        let code = match error {
+            CommandError::Unknown { .. } => ResponseError::UnsupportedVersion,
+            CommandError::TooLong | CommandError::Unreadable(_) => ResponseError::InvalidRequest,
+            CommandError::ClusterDenied { .. } => ResponseError::ClusterAuthorizationFailed,
+            CommandError::TopicDenied { .. } => ResponseError::TopicAuthorizationFailed,
+            CommandError::UnknownTopic => ResponseError::UnknownTopicOrPartition,
+            CommandError::Stopping(_) => ResponseError::BrokerNotAvailable,
+            CommandError::Storage(_) => ResponseError::KafkaStorageError,
+            CommandError::Refused { is_passing: true, .. } => ResponseError::OperationNotAttempted,
+            CommandError::Refused { is_passing: false, .. } => ResponseError::PolicyViolation,
+        };
+        Self {
+            code: code.code(),
+            reason: error.to_string(),
+            is_passing: error.is_passing(),
+        }
     }
 }
 
@@ -677,6 +700,39 @@ mod tests {
             ),
         ] {
             assert_eq!(failure.error, code);
+        }
+    }
+
+    #[test]
+    fn failures_of_commands_say_whether_to_try_again() {
+        use {CommandError as C, ResponseError as E};
+        let wanted = millrace_cluster::access::acl::Operation::Alter;
+        let refused = |is_passing| C::Refused {
+            reason: "why".into(),
+            is_passing,
+        };
+        let unreadable = serde_json::from_str::<()>("").expect_err("no JSON");
+        for (error, code, is_passing) in [
+            (C::Unknown { name: "x".into() }, E::UnsupportedVersion, false),
+            (C::TooLong, E::InvalidRequest, false),
+            (unreadable.into(), E::InvalidRequest, false),
+            (C::ClusterDenied { wanted }, E::ClusterAuthorizationFailed, false),
+            (C::TopicDenied { wanted }, E::TopicAuthorizationFailed, false),
+            (C::UnknownTopic, E::UnknownTopicOrPartition, false),
+            (Stopping.into(), E::BrokerNotAvailable, true),
+            (io::Error::other("why").into(), E::KafkaStorageError, false),
+            (refused(true), E::OperationNotAttempted, true),
+            (refused(false), E::PolicyViolation, false),
+        ] {
+            let (code, reason) = (code.code(), error.to_string());
+            assert_eq!(
+                CommandFailure::from(error),
+                CommandFailure {
+                    code,
+                    reason,
+                    is_passing
+                }
+            );
         }
     }
 

@@ -1,25 +1,10 @@
 //! The commands of mirrors and their responses, as JSON. `millrace mirror --output json` prints the
 //! responses, so their keys are frozen.
-//!
-//! The enums of Kafka's APIs are released and exhaustive, so a command travels in a DescribeConfigs
-//! request for a resource type that Kafka does not have. The JSON is cut into the request's keys and
-//! the response's values, because a protocol string has at most 32,767 bytes.
 
-use bytestring::ByteString;
-use millrace_net::kafka::{
-    messages::{
-        DescribeConfigsRequest, DescribeConfigsResponse,
-        describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult},
-    },
-    wire::STRING_MAX,
-};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 pub use super::{error::Refusal, stored::Spec};
-
-const RESOURCE_TYPE: i8 = 100;
-/// Bytes of a command's JSON. 10,000 names of topics fit.
-const COMMAND_BYTES_MAX: usize = 3 << 20;
+use crate::commands::Arguments;
 
 /// A command for the mirror `name`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -27,6 +12,10 @@ pub struct Command {
     pub name: String,
     #[serde(flatten)]
     pub action: Action,
+}
+
+impl Arguments for Command {
+    const NAME: &'static str = "mirror";
 }
 
 /// Each names its response, unless that is `null`.
@@ -152,69 +141,4 @@ pub struct Compared {
     /// Batches that compaction has changed or removed on one side.
     pub compacted_batches: u64,
     pub difference: Option<String>,
-}
-
-/// The JSON of a value, cut into protocol strings.
-pub(crate) fn pieces(value: &impl Serialize) -> Vec<ByteString> {
-    let json = serde_json::to_string(value).expect("commands and responses are JSON");
-    let (mut rest, mut pieces) = (json.as_str(), Vec::new());
-    while !rest.is_empty() {
-        let (piece, later) = rest.split_at(rest.floor_char_boundary(STRING_MAX));
-        pieces.push(piece.into());
-        rest = later;
-    }
-    pieces
-}
-
-impl Command {
-    pub fn to_request(&self) -> DescribeConfigsRequest {
-        let resource = DescribeConfigsResource {
-            resource_type: RESOURCE_TYPE,
-            configuration_keys: Some(pieces(self)),
-            ..Default::default()
-        };
-        DescribeConfigsRequest {
-            resources: vec![resource],
-            ..Default::default()
-        }
-    }
-
-    /// Whether a request carries a command.
-    pub(crate) fn is_in(request: &DescribeConfigsRequest) -> bool {
-        matches!(&request.resources[..], [resource] if resource.resource_type == RESOURCE_TYPE)
-    }
-
-    pub(crate) fn from_request(request: &DescribeConfigsRequest) -> Result<Self, Refusal> {
-        let keys = (request.resources.iter()).flat_map(|resource| resource.configuration_keys.iter().flatten());
-        if keys.clone().map(|key| key.len()).sum::<usize>() > COMMAND_BYTES_MAX {
-            return Err(Refusal::lasting(format!(
-                "the command has more than {COMMAND_BYTES_MAX} bytes: choose topics by patterns"
-            )));
-        }
-        let json: String = keys.map(|key| &**key).collect();
-        serde_json::from_str(&json).map_err(|e| Refusal::lasting(format!("this broker cannot read the command: {e}")))
-    }
-}
-
-pub(crate) fn to_response(outcome: &Result<serde_json::Value, Refusal>) -> DescribeConfigsResponse {
-    let config = |piece| DescribeConfigsResourceResult {
-        value: Some(piece),
-        ..Default::default()
-    };
-    let result = DescribeConfigsResult {
-        resource_type: RESOURCE_TYPE,
-        configs: pieces(outcome).into_iter().map(config).collect(),
-        ..Default::default()
-    };
-    DescribeConfigsResponse {
-        results: vec![result],
-        ..Default::default()
-    }
-}
-
-pub fn from_response<T: DeserializeOwned>(response: &DescribeConfigsResponse) -> Result<T, Refusal> {
-    let configs = response.results.iter().flat_map(|result| &result.configs);
-    let json: String = configs.filter_map(|config| config.value.as_deref()).collect();
-    let unknown = "that broker has no mirrors: it is not Millrace, or an older version";
-    serde_json::from_str(&json).map_err(|_| Refusal::lasting(unknown))?
 }

@@ -69,15 +69,6 @@ pub struct Refusal {
     pub is_passing: bool,
 }
 
-impl Refusal {
-    pub fn lasting(reason: impl Into<String>) -> Self {
-        Self {
-            reason: reason.into(),
-            is_passing: false,
-        }
-    }
-}
-
 fn explain(error: &millrace_client::Error) -> String {
     use ResponseError::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
     let next = match (error, error.code()) {

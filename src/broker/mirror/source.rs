@@ -23,11 +23,14 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::{
-    api::{self, Action, Command, Spec},
+    api::{Action, Command, Refusal, Spec},
     error::MirrorError,
     relay::{Job, Relay},
 };
-use crate::node::services::{NodePlatform, Surroundings};
+use crate::{
+    commands::{self, Arguments, CommandFailure, released},
+    node::services::{NodePlatform, Surroundings},
+};
 
 /// Largest batch that is copied, with the rest of its response.
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
@@ -380,7 +383,21 @@ impl Source {
 
     /// Runs a command in the source, which must be a Millrace cluster.
     pub(super) async fn command<T: DeserializeOwned>(&self, command: &Command) -> Result<T, MirrorError> {
-        let response = self.ask(None, 4..=4, command.to_request()).await?;
-        api::from_response(&response).map_err(|refusal| MirrorError::from(refusal).about("the other cluster"))
+        let refused = |CommandFailure { reason, is_passing, .. }| {
+            MirrorError::from(Refusal { reason, is_passing }).about("the other cluster")
+        };
+        let request = command.request();
+        let outcome = match self.ask(None, 0..=0, request.clone()).await {
+            // Nothing was sent.
+            Err(MirrorError::Source(Error::ApiUnsupported { .. })) => {
+                let old = released::request(&request, None).map_err(refused)?;
+                released::outcome(
+                    &request,
+                    &self.ask(None, released::VERSION..=released::VERSION, old).await?,
+                )
+            }
+            response => commands::outcome(response?),
+        };
+        commands::result(outcome).map_err(refused)
     }
 }

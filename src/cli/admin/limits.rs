@@ -3,24 +3,21 @@
 
 use std::{fmt, thread};
 
-use bytestring::ByteString;
 use millrace_broker::{
     address,
+    commands::Arguments,
     kafka::common::{
-        configs::BROKER,
-        set_aside::{self, Listing},
-        tier_status::TierStatus,
-        usage::{CONFIG_KEY, LimitUsage, NearLimit},
+        set_aside::{Listing, SetAsideQuery},
+        tier_status::{TierQuery, TierStatus},
+        usage::{LimitUsage, LimitsQuery, NearLimit},
     },
 };
 use millrace_client::requests::{ClientError, Connection, Target, terminal::escaped};
-use millrace_net::kafka::messages::{
-    DescribeConfigsRequest, DescribeConfigsResponse, describe_configs::DescribeConfigsResource,
-    metadata::MetadataResponseBroker,
-};
+use millrace_net::kafka::messages::metadata::MetadataResponseBroker;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::damage::UncheckedNode;
+use crate::admin_command::{self, refused};
 
 /// The limits that the nodes report.
 #[derive(Serialize)]
@@ -86,46 +83,24 @@ fn ask(
 ) -> Result<(Vec<LimitUsage>, Listing, Option<String>), ClientError> {
     let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
     let mut connection = Connection::open(&address, &target.security)?;
-    let table = json_at(&mut connection, broker, CONFIG_KEY)?;
-    let listing = json_at(&mut connection, broker, set_aside::CONFIG_KEY)?;
+    let table = or_default(&mut connection, broker.node_id, &LimitsQuery {})?;
+    let listing = or_default(&mut connection, broker.node_id, &SetAsideQuery {})?;
     if !may_have_store {
         return Ok((table, listing, None));
     }
-    let response = describe(&mut connection, &TierStatus::request(""))?;
-    let status = TierStatus::from_response(&response).map_err(|error| ClientError::Response(error.to_string()))?;
+    let status: TierStatus = or_default(&mut connection, broker.node_id, &TierQuery { topic: String::new() })?;
     Ok((table, listing, status.store_problem))
 }
 
-fn describe(
+/// Apache Kafka and older versions lack these commands, and have nothing to report.
+fn or_default<T: DeserializeOwned + Default>(
     connection: &mut Connection,
-    request: &DescribeConfigsRequest,
-) -> Result<DescribeConfigsResponse, ClientError> {
-    let response = connection.call(4, request)?;
-    for result in &response.results {
-        ClientError::check(result.error_code, result.error_message.as_ref())?;
-    }
-    Ok(response)
-}
-
-/// What a broker has under a key that is no setting. Apache Kafka and older versions have nothing there.
-fn json_at<T: DeserializeOwned + Default>(
-    connection: &mut Connection,
-    broker: &MetadataResponseBroker,
-    key: &'static str,
+    broker: i32,
+    command: &impl Arguments,
 ) -> Result<T, ClientError> {
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: BROKER,
-            resource_name: broker.node_id.to_string().into(),
-            configuration_keys: Some(vec![ByteString::from_static(key)]),
-        }],
-        ..Default::default()
-    };
-    let response = describe(connection, &request)?;
-    let mut entries = response.results.iter().flat_map(|result| &result.configs);
-    match entries.find_map(|entry| entry.value.as_ref().filter(|_| entry.name == key)) {
-        Some(json) => serde_json::from_str(json).map_err(|error| ClientError::Response(error.to_string())),
-        None => Ok(T::default()),
+    match admin_command::send(connection, Some(broker), command)? {
+        Err(failure) if failure.is_unknown() => Ok(T::default()),
+        outcome => outcome.map_err(refused),
     }
 }
 

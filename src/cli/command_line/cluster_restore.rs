@@ -9,9 +9,8 @@ use std::{
 };
 
 use millrace_broker::{
+    commands::CommandFailure,
     config::units::time_text,
-    kafka::handlers::restore::request,
-    mirror::api::{Refusal, from_response},
     tiering::restore::api::{Action, Command, Coordinated, Report, State, Waiting},
 };
 use millrace_client::requests::{
@@ -23,6 +22,7 @@ use serde::de::DeserializeOwned;
 
 use super::At;
 use crate::{
+    admin_command,
     output::{Output, or_dash, show, table},
     progress::Progress,
 };
@@ -127,8 +127,8 @@ impl From<ClientError> for Failure {
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
+impl From<CommandFailure> for Failure {
+    fn from(refusal: CommandFailure) -> Self {
         let error = ClientError::Refused(escaped(&refusal.reason).into_owned());
         match refusal.is_passing {
             true => Self::Passing(error),
@@ -184,15 +184,12 @@ impl Session {
     /// Sends a step to one broker, or to any.
     fn ask<T: DeserializeOwned>(&mut self, broker: Option<i32>, action: &Action) -> Result<T, Failure> {
         let (url, action) = (self.url.clone(), action.clone());
-        let request = request(&Command { url, action });
-        let response = match broker {
-            Some(broker) => self.cluster.open(broker)?.call(4, &request)?,
-            None => self.cluster.any().call(4, &request)?,
+        let command = Command { url, action };
+        let outcome = match broker {
+            Some(id) => admin_command::send(&mut self.cluster.open(id)?, broker, &command)?,
+            None => admin_command::send(self.cluster.any(), broker, &command)?,
         };
-        if response.results.iter().any(|result| result.error_code != 0) {
-            return Err(Refusal::lasting("a broker cannot restore: it is not Millrace, or an older version").into());
-        }
-        Ok(from_response(&response)?)
+        Ok(outcome?)
     }
 
     fn ask_each<T: DeserializeOwned>(&mut self, action: &Action) -> Result<Vec<T>, Failure> {

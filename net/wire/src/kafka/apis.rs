@@ -72,6 +72,7 @@ pub enum Api {
     DeleteShareGroupOffsets = 92,
     Subscribe = 10000,
     GrantCredit = 10001,
+    AdminCommand = 10002,
 }
 
 /// Versions of a served API.
@@ -165,6 +166,7 @@ pub const SERVED: &[Served] = &[
 pub const EXTENSIONS: &[Served] = &[
     Served { api: Api::Subscribe, offered_from: 18, min: 18, max: 18, flexible_from: 0 },
     Served { api: Api::GrantCredit, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
+    Served { api: Api::AdminCommand, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
 ];
 
 /// What is served of an API, if anything.

@@ -9,6 +9,7 @@
 //! removed from the request too. An API without access rules does not compile.
 
 pub mod cluster;
+mod commands;
 mod configs;
 pub mod groups;
 mod members;
@@ -33,13 +34,19 @@ use super::{
     errors::Failure,
     service::{Peer, Service},
 };
-use crate::{config::BrokerSettings, error::BrokerError, node::services::NodePlatform, shard::view::View};
+use crate::{
+    config::{BrokerSettings, object_store},
+    error::BrokerError,
+    node::services::NodePlatform,
+    shard::view::View,
+};
 
 /// A shard's metadata, settings and authorizer. The trait keeps the platform out of [`Guarded`].
 trait Rules {
     fn view(&self) -> Arc<View>;
     fn settings(&self) -> Rc<BrokerSettings>;
     fn authorizer(&self) -> &Authorizer;
+    fn store_url(&self) -> &str;
 }
 
 impl<P: NodePlatform> Rules for Service<P> {
@@ -53,6 +60,10 @@ impl<P: NodePlatform> Rules for Service<P> {
 
     fn authorizer(&self) -> &Authorizer {
         &self.clients.authorizer
+    }
+
+    fn store_url(&self) -> &str {
+        self.context.shared.static_settings.get(object_store::URL)
     }
 }
 

@@ -2,6 +2,8 @@
 
 pub mod acls;
 pub mod check;
+#[doc(hidden)]
+pub mod commands;
 pub(super) mod commits;
 pub mod configs;
 pub mod core_dirs;

@@ -6,13 +6,21 @@ use millrace_client::requests::terminal::escaped;
 use millrace_engine::host::Host;
 use serde::{Deserialize, Serialize};
 
-use crate::shard::{context::Context, set_aside};
+use crate::{
+    commands::Arguments,
+    shard::{context::Context, set_aside},
+};
 
-/// The key under which DescribeConfigs has a node's [`Listing`], as JSON, if a request names it.
-pub const CONFIG_KEY: &str = "millrace.set.aside";
-
-/// Entries that a listing names. With the longest topic names, so many fit into a string of the protocol.
+/// Entries that a listing names, which keeps the output of `cluster status` short.
 const NAMED_MAX: usize = 40;
+
+/// Asks a node for its [`Listing`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SetAsideQuery {}
+
+impl Arguments for SetAsideQuery {
+    const NAME: &'static str = "set_aside";
+}
 
 /// A node's folder `set-aside`. Commands of other versions read it, so fields are only added.
 #[derive(Default, Debug, Serialize, Deserialize)]

@@ -1,14 +1,27 @@
 //! What a node tells commands of its object store, and of the tiered partitions that it leads.
-//!
-//! As with mirrors, the question is a DescribeConfigs request for a resource type that Kafka does not
-//! have, and the response's values are pieces of JSON. The resource's name is a topic, or empty.
 
-use millrace_net::kafka::messages::{
-    DescribeConfigsRequest, DescribeConfigsResponse, describe_configs::DescribeConfigsResource,
-};
+use std::rc::Rc;
+
+use millrace_engine::PartitionKey;
 use serde::{Deserialize, Serialize};
 
-pub(crate) const RESOURCE_TYPE: i8 = 102;
+use crate::{
+    commands::{Arguments, CommandError},
+    kafka::service::Service,
+    node::services::NodePlatform,
+    tiering::PartitionStats,
+};
+
+/// Asks a node for its [`TierStatus`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TierQuery {
+    /// Empty to ask about the store alone.
+    pub topic: String,
+}
+
+impl Arguments for TierQuery {
+    const NAME: &'static str = "tier_status";
+}
 
 /// Commands of other versions read it, so fields are only added.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -33,24 +46,42 @@ pub struct TieredPartition {
     pub problem: Option<String>,
 }
 
-impl TierStatus {
-    /// Asks about the store, and about a topic unless the name is empty.
-    pub fn request(topic: &str) -> DescribeConfigsRequest {
-        let resource = DescribeConfigsResource {
-            resource_type: RESOURCE_TYPE,
-            resource_name: topic.into(),
-            configuration_keys: None,
-        };
-        DescribeConfigsRequest {
-            resources: vec![resource],
-            ..Default::default()
-        }
+fn shown(stats: PartitionStats) -> TieredPartition {
+    TieredPartition {
+        partition: stats.key.partition,
+        local_start_offset: stats.local_start.0,
+        uploaded_end_offset: stats.uploaded_end.0,
+        local_bytes: stats.local_bytes,
+        remote_bytes: stats.remote_bytes,
+        objects: stats.objects,
+        pending_bytes: stats.pending_bytes,
+        upload_lag_ms: stats.lag.as_millis() as u64,
+        problem: stats.problem,
     }
+}
 
-    /// Reads a response without an error code.
-    pub fn from_response(response: &DescribeConfigsResponse) -> serde_json::Result<Self> {
-        let configs = response.results.iter().flat_map(|result| &result.configs);
-        let json: String = configs.filter_map(|config| config.value.as_deref()).collect();
-        serde_json::from_str(&json)
+impl TierStatus {
+    /// Asks all shards of this node.
+    pub(crate) async fn of_node(service: &Rc<Service<impl NodePlatform>>, topic: &str) -> Result<Self, CommandError> {
+        let view = service.context.view();
+        let mut keys: Vec<PartitionKey> = Vec::new();
+        if !topic.is_empty() {
+            let topic = view.image.topic(topic).ok_or(CommandError::UnknownTopic)?;
+            keys.extend((0..topic.partitions.len() as u32).map(|index| topic.key(index)));
+        }
+        let mut status = Self::default();
+        for shard in 0..service.router.shards() {
+            let is_there = |key: &PartitionKey| view.placement.get(key).is_some_and(|place| place.index() == shard);
+            let keys: Vec<_> = keys.iter().copied().filter(is_there).collect();
+            let look = |service: Rc<Service<_>>| async move {
+                let tiering = service.tiering();
+                let led = keys.iter().filter_map(|key| tiering.partition_stats(key));
+                (tiering.store_problem(), led.map(shown).collect::<Vec<_>>())
+            };
+            let (problem, partitions) = service.router.call(service, shard, look).await?;
+            status.store_problem = status.store_problem.or(problem);
+            status.partitions.extend(partitions);
+        }
+        Ok(status)
     }
 }

@@ -11,11 +11,9 @@ use millrace_cluster::{
 use millrace_engine::{host::Host, sync::Usage};
 use serde::{Deserialize, Serialize};
 
-use crate::{kafka::service::Service, node::services::NodePlatform, router::Stopping, shard::set_aside};
-
-/// The key under which DescribeConfigs has a node's table, as JSON. It is not a setting, so only a
-/// request that names it gets it.
-pub const CONFIG_KEY: &str = "millrace.limits";
+use crate::{
+    commands::Arguments, kafka::service::Service, node::services::NodePlatform, router::Stopping, shard::set_aside,
+};
 
 /// Usage at which a limit warns, in percent.
 const WARNING_PERCENT: u64 = 80;
@@ -144,6 +142,14 @@ pub fn fullest(rows: impl IntoIterator<Item = LimitUsage>) -> Vec<LimitUsage> {
         }
     }
     table
+}
+
+/// Asks a node for its table, a list of [`LimitUsage`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LimitsQuery {}
+
+impl Arguments for LimitsQuery {
+    const NAME: &'static str = "limits";
 }
 
 /// Asks all shards of this node.

@@ -10,10 +10,11 @@ use millrace_net::kafka::{
     messages::{ApiRequest, ApiVersionsRequest, Body, ProduceRequest},
 };
 
-use crate::mirror::api::Command;
 use crate::{
+    commands::{self, released},
     kafka::{
         access,
+        common::configs,
         handlers::{self as h, produce::Prepared},
         limits::request_memory::RequestPermit,
         service::{Peer, Reply, Service, local},
@@ -187,19 +188,24 @@ async fn respond(
             unreachable!("the connection's log-in handles these")
         }
         Body::Subscribe(_) | Body::GrantCredit(_) => unreachable!("the connection's pushes handle these"),
-        Body::DescribeConfigs(r) if Command::is_in(&r) => {
-            let response = h::mirrors::handle(service, peer, &r).await;
-            Reply::encoded(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
+        Body::AdminCommand(r) => {
+            let encode = encoder(&r);
+            let response = commands::response(h::admin_command::handle(service, peer, r).await);
+            Reply::encoded(service, api, encode(&response, version, id), Reply::Bytes)
         }
-        Body::DescribeConfigs(r) if h::restore::is_in(&r) => {
-            let response = h::restore::handle(service, peer, &r).await;
-            Reply::encoded(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
-        }
-        Body::DescribeConfigs(r) if h::tier_status::is_asked_in(&r) => {
-            let response = h::tier_status::handle(service, peer, &r).await;
-            Reply::encoded(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
-        }
-        Body::DescribeConfigs(mut r) => answer!(r, h::describe_configs::handle(service, version, &r).await),
+        Body::DescribeConfigs(mut r) => match released::command_in(&r) {
+            Some(command) => {
+                let response = released::response(&r, h::admin_command::handle(service, peer, command).await);
+                Reply::encoded(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
+            }
+            None => answer!(r, {
+                let mut response = h::describe_configs::handle(service, version, &r).await;
+                let is_this_node = |name: &_| configs::is_this_node(service, name);
+                let run = async |command| h::admin_command::handle(service, peer, command).await;
+                released::add_limits((&r, &mut response), is_this_node, run).await;
+                response
+            }),
+        },
         Body::AlterConfigs(mut r) => answer!(r, h::alter_configs::handle(service, r).await),
         Body::IncrementalAlterConfigs(mut r) => {
             answer!(r, h::incremental_alter_configs::handle(service, r).await)

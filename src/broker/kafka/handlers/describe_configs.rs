@@ -1,6 +1,4 @@
 //! DescribeConfigs, versions 1 to 4, for topics, brokers and groups. A group need not exist.
-//! A request for this broker that names the key `millrace.limits` also gets how full its limits
-//! are.
 
 use std::{collections::HashSet, rc::Rc};
 
@@ -21,10 +19,10 @@ use crate::{
     kafka::{
         common::{
             configs::{
-                self, BROKER, BROKER_LOGGER, CLIENT_METRICS, Effective, SETTINGS_OF_ONE, SOURCE_DEFAULT,
-                SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT,
+                self, BROKER_LOGGER, CLIENT_METRICS, Effective, SETTINGS_OF_ONE, SOURCE_DEFAULT, SOURCE_DYNAMIC_BROKER,
+                SOURCE_DYNAMIC_DEFAULT,
             },
-            repeats, set_aside, usage,
+            repeats,
         },
         errors::Failure,
         service::Service,
@@ -42,8 +40,6 @@ pub async fn handle(
     repeats::leave_out(&mut resources, |r| (r.resource_type, &r.resource_name));
     let room = service.settings_room();
     let elements = resources.len() * SETTINGS_OF_ONE;
-    let asked_in = |key| resources.iter().position(|resource| asks_for(service, resource, key));
-    let (limits_asked_in, set_aside_asked_in) = (asked_in(usage::CONFIG_KEY), asked_in(set_aside::CONFIG_KEY));
     let describe = |resource: &DescribeConfigsResource| {
         let result = DescribeConfigsResult {
             resource_type: resource.resource_type,
@@ -78,47 +74,10 @@ pub async fn handle(
             },
         }
     };
-    let mut results = service.long_responses.build(elements, resources, describe).await;
-    if let Some(result) = limits_asked_in.and_then(|place| results.get_mut(place)) {
-        let table = usage::of_node(service).await;
-        add_json(result, usage::CONFIG_KEY, table, ResponseError::BrokerNotAvailable);
-    }
-    if let Some(result) = set_aside_asked_in.and_then(|place| results.get_mut(place)) {
-        let listing = set_aside::Listing::of_node(&service.context);
-        add_json(result, set_aside::CONFIG_KEY, listing, ResponseError::KafkaStorageError);
-    }
+    let results = service.long_responses.build(elements, resources, describe).await;
     DescribeConfigsResponse {
         results,
         ..Default::default()
-    }
-}
-
-/// Whether a resource is this broker, and names a key that is no setting.
-fn asks_for(service: &Service<impl NodePlatform>, resource: &DescribeConfigsResource, wanted: &str) -> bool {
-    let me = ConfigResource::Broker(Some(service.context.shared.node_id));
-    resource.resource_type == BROKER
-        && (resource.configuration_keys.iter().flatten()).any(|key| key.as_str() == wanted)
-        && configs::resource(BROKER, &resource.resource_name, service).is_ok_and(|named| named == me)
-}
-
-fn add_json(
-    result: &mut DescribeConfigsResult,
-    key: &'static str,
-    value: Result<impl serde::Serialize, impl ToString>,
-    code: ResponseError,
-) {
-    match value {
-        Ok(value) => result.configs.push(DescribeConfigsResourceResult {
-            name: ByteString::from_static(key),
-            value: Some(serde_json::to_string(&value).expect("it has plain fields only").into()),
-            read_only: true,
-            config_source: SOURCE_DEFAULT,
-            ..Default::default()
-        }),
-        Err(error) => {
-            result.error_code = code.code();
-            result.error_message = Some(error.to_string().into());
-        }
     }
 }
 

@@ -35,11 +35,18 @@ pub struct RequestReport {
 
 /// Requests of a shard since it started.
 #[derive(Default)]
-pub struct ApiStats(RefCell<BTreeMap<i16, Rc<Requests>>>);
+pub struct ApiStats {
+    apis: RefCell<BTreeMap<i16, Rc<Requests>>>,
+    commands: RefCell<CommandCounts>,
+}
+
+/// Administrative commands by their label and their outcome.
+#[doc(hidden)]
+pub type CommandCounts = BTreeMap<(&'static str, &'static str), u64>;
 
 impl ApiStats {
     fn of(&self, api: Api) -> Rc<Requests> {
-        Rc::clone(self.0.borrow_mut().entry(api as i16).or_default())
+        Rc::clone(self.apis.borrow_mut().entry(api as i16).or_default())
     }
 
     /// Counts an answered request.
@@ -59,11 +66,21 @@ impl ApiStats {
         }
     }
 
+    pub(crate) fn count_command(&self, label: &'static str, outcome: &'static str) {
+        *self.commands.borrow_mut().entry((label, outcome)).or_default() += 1;
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn commands(&self) -> CommandCounts {
+        self.commands.borrow().clone()
+    }
+
     /// All APIs that were asked for.
     #[doc(hidden)]
     #[must_use]
     pub fn by_api(&self) -> Vec<ApiReport> {
-        let all = self.0.borrow();
+        let all = self.apis.borrow();
         let reports = all.iter().filter_map(|(key, requests)| {
             Some(ApiReport {
                 api: millrace_net::kafka::apis::find(*key)?.api,

@@ -3,11 +3,17 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::commands::Arguments;
+
 /// A step of the restore from the store at `url`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Command {
     pub url: String,
     pub action: Action,
+}
+
+impl Arguments for Command {
+    const NAME: &'static str = "restore";
 }
 
 /// The steps in their order. Each names its response.

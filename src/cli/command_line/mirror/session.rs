@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_broker::mirror::api::{self, Action, Command, Refusal};
+use millrace_broker::{
+    commands::CommandFailure,
+    mirror::api::{Action, Command},
+};
 use millrace_client::requests::{
     ClientError, Cluster, Target,
     cluster::PATIENCE,
@@ -14,7 +17,7 @@ use millrace_client::requests::{
 };
 use serde::de::DeserializeOwned;
 
-use crate::progress::Progress;
+use crate::{admin_command, progress::Progress};
 
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -71,10 +74,10 @@ impl Session {
         }
     }
 
-    fn attempt<T: DeserializeOwned>(&mut self, command: &Command) -> Result<Result<T, Refusal>, ClientError> {
+    fn attempt<T: DeserializeOwned>(&mut self, command: &Command) -> Result<Result<T, CommandFailure>, ClientError> {
         // This learns of the other brokers, and turns to one of them if the first is gone.
         self.cluster.metadata(Some(&[]))?;
-        Ok(api::from_response(&self.cluster.any().call(4, &command.to_request())?))
+        admin_command::send(self.cluster.any(), None, command)
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_broker::kafka::common::tier_status::{TierStatus, TieredPartition};
+use millrace_broker::kafka::common::tier_status::{TierQuery, TierStatus, TieredPartition};
 use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
 use serde::Serialize;
 
-use crate::output::table;
+use crate::{admin_command, output::table};
 
 /// Problems that the text names.
 const NAMED_MAX: usize = 20;
@@ -20,11 +20,8 @@ pub(super) struct Tiering {
 }
 
 fn ask(cluster: &mut Cluster, node: i32, topic: &str) -> Result<TierStatus, ClientError> {
-    let response = cluster.broker(node)?.call(4, &TierStatus::request(topic))?;
-    for result in &response.results {
-        ClientError::check(result.error_code, result.error_message.as_ref())?;
-    }
-    TierStatus::from_response(&response).map_err(|error| ClientError::Response(error.to_string()))
+    let query = TierQuery { topic: topic.into() };
+    admin_command::send(cluster.broker(node)?, Some(node), &query)?.map_err(admin_command::refused)
 }
 
 impl Tiering {

@@ -9,6 +9,7 @@
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
 pub mod add_raft_voter;
+pub mod admin_command;
 pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
@@ -77,6 +78,7 @@ pub mod write_txn_markers;
 pub use add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 pub use add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 pub use add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
+pub use admin_command::{AdminCommandRequest, AdminCommandResponse};
 pub use alter_client_quotas::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 pub use alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
 pub use alter_partition_reassignments::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
@@ -225,6 +227,7 @@ pub enum Body {
     DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest),
     Subscribe(SubscribeRequest),
     GrantCredit(GrantCreditRequest),
+    AdminCommand(AdminCommandRequest),
 }
 
 impl Body {
@@ -297,6 +300,7 @@ impl Body {
             Self::DeleteShareGroupOffsets(r) => r,
             Self::Subscribe(r) => r,
             Self::GrantCredit(r) => r,
+            Self::AdminCommand(r) => r,
         }
     }
 
@@ -368,6 +372,7 @@ impl Body {
             Api::DeleteShareGroupOffsets => Self::DeleteShareGroupOffsets(r.read()?),
             Api::Subscribe => Self::Subscribe(r.read()?),
             Api::GrantCredit => Self::GrantCredit(r.read()?),
+            Api::AdminCommand => Self::AdminCommand(r.read()?),
         })
     }
 }

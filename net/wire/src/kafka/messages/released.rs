@@ -230,6 +230,7 @@ impl RequestBody {
             Body::DeleteShareGroupOffsets(r) => Some(Self::DeleteShareGroupOffsets(r)),
             Body::Subscribe(r) => Some(Self::Subscribe(r)),
             Body::GrantCredit(r) => Some(Self::GrantCredit(r)),
+            Body::AdminCommand(_) => None,
         }
     }
 }

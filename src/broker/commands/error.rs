@@ -1,0 +1,69 @@
+//! Why a command fails: as the broker finds it, and as its sender is told.
+
+use std::io;
+
+use millrace_cluster::access::acl::Operation;
+use millrace_net::kafka::errors::ResponseError;
+use thiserror::Error;
+
+use super::ARGUMENTS_BYTES_MAX;
+use crate::router::Stopping;
+
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum CommandError {
+    #[error("this broker has no command {name:?}: upgrade it, or use the commands of its version")]
+    Unknown { name: String },
+    #[error("the command has more than {ARGUMENTS_BYTES_MAX} bytes: choose topics by patterns")]
+    TooLong,
+    #[error("this broker cannot read the command: {0}")]
+    Unreadable(#[from] serde_json::Error),
+    #[error("Cluster authorization failed: an ACL must allow {wanted:?} on the cluster, see `millrace acl add --help`")]
+    ClusterDenied { wanted: Operation },
+    #[error("Topic authorization failed: an ACL must allow {wanted:?} on the topic, see `millrace acl add --help`")]
+    TopicDenied { wanted: Operation },
+    #[error("there is no such topic or partition")]
+    UnknownTopic,
+    #[error(transparent)]
+    Stopping(#[from] Stopping),
+    #[error(transparent)]
+    Storage(#[from] io::Error),
+    /// A mirror or a restore is not in the state for it.
+    #[error("{reason}")]
+    Refused { reason: String, is_passing: bool },
+}
+
+impl CommandError {
+    /// Whether the same command may succeed soon.
+    pub(crate) fn is_passing(&self) -> bool {
+        matches!(self, Self::Stopping(_) | Self::Refused { is_passing: true, .. })
+    }
+}
+
+/// What a command's sender is told of a [`CommandError`].
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{reason}")]
+#[non_exhaustive]
+pub struct CommandFailure {
+    /// Kafka's error code.
+    pub code: i16,
+    /// It may be empty if the broker is of release 0.2.
+    pub reason: String,
+    /// The same command may succeed soon.
+    pub is_passing: bool,
+}
+
+impl CommandFailure {
+    pub(super) fn lasting(error: ResponseError, reason: impl Into<String>) -> Self {
+        Self {
+            code: error.code(),
+            reason: reason.into(),
+            is_passing: false,
+        }
+    }
+
+    /// Whether the broker does not have the command.
+    pub fn is_unknown(&self) -> bool {
+        self.code == ResponseError::UnsupportedVersion.code()
+    }
+}

@@ -1,0 +1,68 @@
+//! Rights of the administrative commands. Each needs one, and a command without it does not compile.
+
+use bytes::Bytes;
+use millrace_cluster::access::acl::Operation;
+
+use super::{Ask, Guard, Restricted};
+use crate::{
+    commands::CommandError, kafka::common::commands::AdminCommand, mirror::api::Action as Mirror,
+    tiering::restore::api::Action as Restore,
+};
+
+enum Right<'a> {
+    Cluster(Operation),
+    Topic(Operation, &'a str),
+    /// Alter on the cluster. The audit log names the kind and the name of what is changed.
+    Change(&'static str, String),
+}
+
+#[deny(clippy::wildcard_enum_match_arm, reason = "no command may get a right by default")]
+fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
+    match command {
+        AdminCommand::Mirror(command) => match command.action {
+            Mirror::Status => Right::Cluster(Operation::DescribeConfigs),
+            Mirror::Create { .. }
+            | Mirror::Pause
+            | Mirror::Resume
+            | Mirror::Promote { .. }
+            | Mirror::Failover
+            | Mirror::Verify { .. }
+            | Mirror::Resync { .. }
+            | Mirror::Delete { .. }
+            | Mirror::Reverse { .. }
+            | Mirror::Freeze { .. }
+            | Mirror::Thaw { .. }
+            | Mirror::History => Right::Change("MIRROR", command.name.clone()),
+        },
+        AdminCommand::Restore(command) => match command.action {
+            // The client's URL is not logged: one that is wrong may have a password.
+            Restore::Check | Restore::Metadata { .. } | Restore::Groups | Restore::Finish | Restore::TakeOver => {
+                Right::Change("RESTORE", ask.shard.store_url().to_owned())
+            }
+        },
+        AdminCommand::TierStatus(query) if query.topic.is_empty() => Right::Cluster(Operation::Describe),
+        AdminCommand::TierStatus(query) => Right::Topic(Operation::Describe, &query.topic),
+        AdminCommand::Limits(_) | AdminCommand::SetAside(_) => Right::Cluster(Operation::DescribeConfigs),
+    }
+}
+
+impl Restricted for AdminCommand {
+    type Response = Result<Bytes, CommandError>;
+
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<Self::Response> {
+        let (may, denial) = match right(self, ask) {
+            Right::Cluster(wanted) => (ask.cluster(wanted), CommandError::ClusterDenied { wanted }),
+            Right::Topic(wanted, name) => (ask.topic(wanted, name), CommandError::TopicDenied { wanted }),
+            Right::Change(kind, name) => {
+                let wanted = Operation::Alter;
+                (
+                    ask.part_of_cluster(wanted, kind, [name]),
+                    CommandError::ClusterDenied { wanted },
+                )
+            }
+        };
+        Guard::whole(may, || Err(denial))
+    }
+}

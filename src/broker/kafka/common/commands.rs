@@ -1,0 +1,75 @@
+//! The administrative commands that this broker has. `src/broker/kafka/access/commands.rs` has their
+//! rights, and `src/broker/kafka/handlers/admin_command.rs` runs them.
+
+use millrace_net::kafka::messages::AdminCommandRequest;
+
+use super::{set_aside::SetAsideQuery, tier_status::TierQuery, usage::LimitsQuery};
+use crate::{
+    commands::{ARGUMENTS_BYTES_MAX, Arguments, CommandError},
+    mirror::api as mirror,
+    tiering::restore::api as restore,
+};
+
+/// Characters of an unknown name that its error repeats.
+const SHOWN_MAX: usize = 100;
+
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum AdminCommand {
+    Mirror(mirror::Command),
+    Restore(restore::Command),
+    TierStatus(TierQuery),
+    Limits(LimitsQuery),
+    SetAside(SetAsideQuery),
+}
+
+impl AdminCommand {
+    pub fn decode(request: &AdminCommandRequest) -> Result<Self, CommandError> {
+        let json = &request.arguments;
+        if json.len() > ARGUMENTS_BYTES_MAX {
+            return Err(CommandError::TooLong);
+        }
+        Ok(match &*request.name {
+            mirror::Command::NAME => Self::Mirror(serde_json::from_slice(json)?),
+            restore::Command::NAME => Self::Restore(serde_json::from_slice(json)?),
+            TierQuery::NAME => Self::TierStatus(serde_json::from_slice(json)?),
+            LimitsQuery::NAME => Self::Limits(serde_json::from_slice(json)?),
+            SetAsideQuery::NAME => Self::SetAside(serde_json::from_slice(json)?),
+            other => {
+                let name = other.chars().take(SHOWN_MAX).collect();
+                return Err(CommandError::Unknown { name });
+            }
+        })
+    }
+
+    /// Its label in metrics.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::Mirror(command) => match command.action {
+                mirror::Action::Create { .. } => "mirror.create",
+                mirror::Action::Status => "mirror.status",
+                mirror::Action::Pause => "mirror.pause",
+                mirror::Action::Resume => "mirror.resume",
+                mirror::Action::Promote { .. } => "mirror.promote",
+                mirror::Action::Failover => "mirror.failover",
+                mirror::Action::Verify { .. } => "mirror.verify",
+                mirror::Action::Resync { .. } => "mirror.resync",
+                mirror::Action::Delete { .. } => "mirror.delete",
+                mirror::Action::Reverse { .. } => "mirror.reverse",
+                mirror::Action::Freeze { .. } => "mirror.freeze",
+                mirror::Action::Thaw { .. } => "mirror.thaw",
+                mirror::Action::History => "mirror.history",
+            },
+            Self::Restore(command) => match command.action {
+                restore::Action::Check => "restore.check",
+                restore::Action::Metadata { .. } => "restore.metadata",
+                restore::Action::Groups => "restore.groups",
+                restore::Action::Finish => "restore.finish",
+                restore::Action::TakeOver => "restore.take_over",
+            },
+            Self::TierStatus(_) => TierQuery::NAME,
+            Self::Limits(_) => LimitsQuery::NAME,
+            Self::SetAside(_) => SetAsideQuery::NAME,
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! AdminCommand, version 0: Millrace's own API for its administrative commands.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use millrace_cluster::access::acl::{Acls, CLUSTER, Operation, ResourceType};
+use millrace_net::kafka::messages::AdminCommandRequest;
+
+use crate::{
+    commands::{CommandError, Outcome, json},
+    kafka::{
+        access,
+        common::{commands::AdminCommand, set_aside::Listing, tier_status::TierStatus, usage},
+        service::{Peer, Service},
+    },
+    mirror::api::Refusal,
+    node::services::NodePlatform,
+    tiering::restore,
+};
+
+/// Checks the client's right, runs its command, and counts it.
+pub(crate) async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    peer: &Peer,
+    request: AdminCommandRequest,
+) -> Outcome {
+    let (label, done) = match AdminCommand::decode(&request) {
+        Ok(mut command) => {
+            let label = command.label();
+            // A command is allowed or refused as a whole.
+            match access::guard(service, peer, 0, &mut command).await.parts() {
+                (Some(refused), _) => (label, refused),
+                (None, _) => (label, run(service, peer, command).await),
+            }
+        }
+        // A name that the client has chosen would make any number of labels.
+        Err(error) => ("unknown", Err(error)),
+    };
+    let outcome = match &done {
+        Ok(_) => "done",
+        Err(CommandError::ClusterDenied { .. } | CommandError::TopicDenied { .. }) => "denied",
+        Err(error) if error.is_passing() => "not_yet",
+        Err(_) => "failed",
+    };
+    service.stats.count_command(label, outcome);
+    Ok(done?)
+}
+
+async fn run(
+    service: &Rc<Service<impl NodePlatform>>,
+    peer: &Peer,
+    command: AdminCommand,
+) -> Result<Bytes, CommandError> {
+    Ok(match command {
+        AdminCommand::Mirror(command) => {
+            let refused = |Refusal { reason, is_passing }| CommandError::Refused { reason, is_passing };
+            json(&service.mirrors().run(command).await.map_err(refused)?)
+        }
+        AdminCommand::Restore(command) => {
+            let rules = &service.clients.authorizer;
+            let may_alter =
+                |acls: &Acls| (peer.access).judge(rules, acls, Operation::Alter, ResourceType::Cluster, CLUSTER);
+            let done = Box::pin(restore::run(service.tiering(), command, &may_alter)).await;
+            json(&done.map_err(|error| CommandError::Refused {
+                reason: error.to_string(),
+                is_passing: error.is_passing(),
+            })?)
+        }
+        AdminCommand::TierStatus(query) => json(&TierStatus::of_node(service, &query.topic).await?),
+        AdminCommand::Limits(_) => json(&usage::of_node(service).await?),
+        AdminCommand::SetAside(_) => json(&Listing::of_node(&service.context)?),
+    })
+}
