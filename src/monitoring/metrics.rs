@@ -129,6 +129,7 @@ pub(super) fn broker(
     // add all that they had been before.
     if reports.iter().all(Option::is_some) {
         requests(&mut page, reports);
+        commands(&mut page, reports);
         peers(&mut page, reports);
         transaction_metrics::add(&mut page, reports);
         share_metrics::add(&mut page, reports);
@@ -174,6 +175,25 @@ fn requests(page: &mut Page, reports: &Reports) {
     page.counters(
         "millrace_response_errors",
         "Errors in responses, by Kafka's names.",
+        None,
+        samples,
+    );
+}
+
+fn commands(page: &mut Page, reports: &Reports) {
+    let mut counts: BTreeMap<(&str, &str), u64> = BTreeMap::new();
+    for (labels, count) in reports.iter().flatten().flat_map(|r| &r.commands) {
+        *counts.entry(*labels).or_default() += count;
+    }
+    let samples = counts.into_iter().map(|((command, outcome), count)| {
+        (
+            vec![("command", command.to_owned()), ("outcome", outcome.to_owned())],
+            count as f64,
+        )
+    });
+    page.counters(
+        "millrace_admin_commands",
+        "Administrative commands by their outcome: done, denied by an ACL, not_yet possible, or failed.",
         None,
         samples,
     );
@@ -511,6 +531,7 @@ mod tests {
                 latencies,
                 errors: BTreeMap::new(),
             }],
+            commands: BTreeMap::new(),
             partitions: Vec::new(),
             coordinator: None,
         }

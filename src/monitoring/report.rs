@@ -9,7 +9,11 @@ use millrace_broker::{
             set_aside::Listing,
             usage::{self, LimitUsage},
         },
-        service::{Service, api_stats::ApiReport, subscriptions::SubscriptionCounts},
+        service::{
+            Service,
+            api_stats::{ApiReport, CommandCounts},
+            subscriptions::SubscriptionCounts,
+        },
     },
     mirror,
     node::Node,
@@ -86,6 +90,8 @@ pub(super) struct ShardReport {
     pub tiering: Option<tiering::Stats>,
     /// Requests by API.
     pub requests: Vec<ApiReport>,
+    /// Administrative commands that it has answered.
+    pub commands: CommandCounts,
     /// Its partitions.
     pub partitions: Vec<PartitionReport>,
     /// Of the first shard only.
@@ -236,6 +242,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         mirrors: service.mirrors().stats(),
         tiering: Some(service.tiering().stats()).filter(is_news),
         requests: service.stats.by_api(),
+        commands: service.stats.commands(),
         partitions,
         coordinator: service.node.is_coordinator().then(|| of_coordinator(&service.node)),
     }

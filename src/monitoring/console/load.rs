@@ -14,12 +14,15 @@ use serde::{Deserialize, Serialize};
 use super::{buckets::Buckets, context::Console};
 
 /// The error codes in an API's responses with their counts, without those that only tell a client
-/// the next step of a join or a handshake.
+/// the next step of a join, a handshake or a command.
 pub(super) fn errors(report: &ApiReport) -> impl Iterator<Item = (i16, u64)> {
-    use ResponseError::{CoordinatorLoadInProgress, MemberIdRequired, RebalanceInProgress, UnsupportedVersion};
+    use ResponseError::{
+        CoordinatorLoadInProgress, MemberIdRequired, OperationNotAttempted, RebalanceInProgress, UnsupportedVersion,
+    };
     let is_normal = |code: i16| match ResponseError::from_code(code) {
         Some(MemberIdRequired | RebalanceInProgress | CoordinatorLoadInProgress) => true,
         Some(UnsupportedVersion) => report.api == Api::ApiVersions,
+        Some(OperationNotAttempted) => report.api == Api::AdminCommand,
         _ => false,
     };
     let all = report.errors.iter().map(|(code, count)| (*code, *count));
