@@ -8,6 +8,7 @@
 
 pub mod answers;
 mod calls;
+mod commands;
 mod console;
 mod console_records;
 mod key_stores;
@@ -57,8 +58,8 @@ use millrace_net::{
     kafka::{
         compression, envelope,
         messages::{
-            ApiRequest, ApiVersionsRequest, FetchRequest, GrantCreditRequest, JoinGroupRequest, ListOffsetsRequest,
-            MetadataRequest, OffsetCommitRequest, ProduceRequest, SubscribeRequest,
+            AdminCommandRequest, ApiRequest, ApiVersionsRequest, FetchRequest, GrantCreditRequest, JoinGroupRequest,
+            ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest, SubscribeRequest,
             fetch::{FetchPartition, FetchTopic},
             produce::{PartitionProduceData, TopicProduceData},
         },
@@ -88,6 +89,11 @@ pub const TARGETS: &[Target] = &[
         name: "request",
         run: request,
         seeds: request_seeds,
+    },
+    Target {
+        name: "commands",
+        run: commands::run,
+        seeds: commands::seeds,
     },
     Target {
         name: "records",
@@ -614,6 +620,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
     vec![
         framed(18, &subscribe),
         framed(0, &GrantCreditRequest { credit_bytes: 1 }),
+        framed(0, &AdminCommandRequest::default()),
         framed(4, &versions),
         framed(7, &produce),
         framed(9, &produce),
