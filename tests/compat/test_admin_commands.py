@@ -1,0 +1,192 @@
+"""Administrative commands in AdminCommand and in the DescribeConfigs of release 0.2: rights, audit, metrics,
+and commands and brokers of different releases."""
+
+import contextlib
+import functools
+import json
+import subprocess
+
+import pytest
+from acls import CLUSTER_DENIED, TOPIC_DENIED, Secured, wait_for_audit
+from conftest import BINARY, clean_environment, free_port
+from frozen_folders import PREVIOUS, needs_previous
+from group_requests import APIS, GroupClient
+from kafka_messages import ALL, Api, Field
+from monitoring import samples
+from tiering import TIERED, Store, Topic
+from transaction_requests import ERRORS, OK, Writer, wait
+
+ADMIN_COMMAND = Api(
+    "AdminCommand", 10002, range(1), ALL, [Field("Name", "string"), Field("Arguments", "bytes")],
+    [Field("ErrorCode", "int16"), Field("ErrorMessage", "string", nullable=ALL), Field("IsPassing", "bool"), Field("Result", "bytes")],
+)
+# Nothing listens there.
+NOWHERE = f"127.0.0.1:{free_port()}"
+MIRROR_CHANGES = {
+    "create": {"spec": {"brokers": NOWHERE, "topics": ["("]}, "is_dry_run": True}, "pause": {}, "resume": {},
+    "promote": {"quiet_ms": 1}, "failover": {}, "verify": {"cursors": []}, "resync": {"topic": "t"},
+    "delete": {"with_topics": False}, "reverse": {"brokers": NOWHERE}, "freeze": {"cluster_id": "other", "topics": ["none"]},
+    "thaw": {"cluster_id": "other"}, "history": {},
+}
+RESTORE_STEPS = {step: step for step in ("check", "groups", "finish", "take_over")} | {"metadata": {"metadata": {"is_dry_run": True}}}
+CHANGES = {
+    **{f"mirror.{action}": ("mirror", {"name": "dr", "action": action, **more}) for action, more in MIRROR_CHANGES.items()},
+    **{f"restore.{step}": ("restore", {"url": "file:///none", "action": action}) for step, action in RESTORE_STEPS.items()},
+}
+COMMANDS = CHANGES | {
+    "mirror.status": ("mirror", {"name": "", "action": "status"}),
+    "limits": ("limits", {}),
+    "set_aside": ("set_aside", {}),
+    "store": ("tier_status", {"topic": ""}),
+    "topic t": ("tier_status", {"topic": "t"}),
+    "topic secret": ("tier_status", {"topic": "secret"}),
+}
+RELEASED = {label: COMMANDS[label] for label in [*CHANGES, "mirror.status", "limits", "store", "topic t", "topic secret"]}
+# One ACL, and the commands that it allows. Alter implies Describe.
+GRANTS = {
+    "describe-configs --cluster": {"mirror.status", "limits", "set_aside"},
+    "describe --cluster": {"store"},
+    "alter --cluster": {*CHANGES, "store"},
+    "describe --topic t": {"topic t"},
+}
+MIXED = pytest.mark.parametrize(("ours", "theirs"), [(BINARY, PREVIOUS), (PREVIOUS, BINARY)], ids=["new-to-old", "old-to-new"])
+
+
+def connect(broker, login=None):
+    return contextlib.closing(GroupClient(broker.bootstrap, login))
+
+
+def send(client, name, arguments):
+    """The name of the error. The response is `client.response`."""
+    text = arguments if isinstance(arguments, str) else json.dumps(arguments)
+    return ERRORS[client.ask_any(ADMIN_COMMAND, 0, Name=name, Arguments=text).ErrorCode]
+
+
+def send_released(client, name, arguments):
+    """The result in the response to a command as release 0.2 sends it."""
+    node = client.ask_any(APIS["Metadata"], 12, Topics=[]).Brokers[0].NodeId
+    kind, resource, keys = {
+        "mirror": (100, "", [json.dumps(arguments)]),
+        "restore": (101, json.dumps(arguments), []),
+        "tier_status": (102, arguments.get("topic"), None),
+        "limits": (4, str(node), ["millrace.limits"]),
+    }[name]
+    resources = [{"ResourceType": kind, "ResourceName": resource, "ConfigurationKeys": keys}]
+    (result,) = client.ask_any(APIS["DescribeConfigs"], 4, Resources=resources).Results
+    return result
+
+
+def allowed(client):
+    return {label for label, command in COMMANDS.items() if send(client, *command) not in (CLUSTER_DENIED, TOPIC_DENIED)}
+
+
+def allowed_released(client):
+    def is_denied(result):
+        return ERRORS[result.ErrorCode] in (CLUSTER_DENIED, TOPIC_DENIED) or "Cluster authorization failed" in str(result.Configs)
+
+    return {label for label, command in RELEASED.items() if not is_denied(send_released(client, *command))}
+
+
+def run(binary, broker, *arguments, code=0):
+    command = [binary, *arguments, "--bootstrap", broker.bootstrap, "--output", "json"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=90, check=False, env=clean_environment())
+    assert done.returncode == code, done
+    return done.stderr if code else json.loads(done.stdout)
+
+
+@pytest.mark.parametrize("grant", GRANTS)
+def test_each_command_takes_its_right_in_both_forms(make_broker, tmp_path, grant):
+    secured = Secured(make_broker, tmp_path)
+    with connect(secured.broker, ("alice", "a")) as alice:
+        assert allowed(alice) == allowed_released(alice) == set()
+        secured.allow(*grant.split())
+        assert allowed(alice) == GRANTS[grant]
+        assert allowed_released(alice) == GRANTS[grant] & RELEASED.keys()
+    wait_for_audit(secured.audit, principal="User:alice", operation="ALTER", resource="MIRROR", name="dr", allowed=False)
+
+
+@pytest.mark.parametrize("form", [send, send_released])
+def test_commands_are_audited_without_acls_and_counted(make_broker, tmp_path, form):
+    port, audit, store = free_port(), tmp_path / "audit", Store(tmp_path / "store")
+    broker = make_broker(settings=store.settings({"admin.listen": f"127.0.0.1:{port}", "audit.log.path": audit}))
+    with connect(broker) as client:
+        for label in ("mirror.pause", "mirror.status", "restore.check", "limits", "limits", "store"):
+            form(client, *COMMANDS[label])
+    wait_for_audit(audit, operation="ALTER", resource="MIRROR", name="dr", allowed=True)
+    wait_for_audit(audit, operation="ALTER", resource="RESTORE", name=store.url, allowed=True)
+    counts = {(key[1][1], key[2][1]): count for key, count in samples(port).items() if key[0] == "millrace_admin_commands_total"}
+    assert counts == {("mirror.pause", "failed"): 1, ("mirror.status", "done"): 1, ("restore.check", "failed"): 1,
+                      ("limits", "done"): 2, ("tier_status", "done"): 1}
+
+
+def test_a_command_that_the_broker_cannot_run_says_why(broker):
+    with connect(broker) as client:
+        for name, arguments, error, reason in [
+            ("rewind", {}, "UNSUPPORTED_VERSION", 'no command "rewind"'),
+            ("mirror", {"name": "dr", "action": "rewind"}, "INVALID_REQUEST", "unknown variant `rewind`"),
+            ("limits", "", "INVALID_REQUEST", "cannot read the command"),
+            ("limits", "{}" + " " * (3 << 20), "INVALID_REQUEST", "more than 3145728 bytes"),
+            ("tier_status", {"topic": "none"}, "UNKNOWN_TOPIC_OR_PARTITION", "no such topic"),
+            (*COMMANDS["mirror.pause"], "POLICY_VIOLATION", "there is no mirror dr"),
+        ]:
+            assert send(client, name, arguments) == error
+            assert reason in client.response.ErrorMessage and not client.response.IsPassing
+        assert send(client, *COMMANDS["set_aside"]) == OK
+        assert json.loads(client.response.Result) == {"count": 0, "entries": []}
+
+
+@needs_previous
+def test_the_released_form_gets_the_responses_of_the_release(make_broker, tmp_path):
+    def responses(binary, folder):
+        folder.mkdir()
+        secured = Secured(functools.partial(make_broker, executable=binary), folder)
+        # These two have a node's own numbers, and try to connect.
+        commands = [command for label, command in RELEASED.items() if label not in ("limits", "mirror.create")]
+        commands += [("tier_status", {"topic": "none"}), ("mirror", {"name": "dr", "action": "rewind"})]
+        with connect(secured.broker, ("alice", "a")) as alice, connect(secured.broker, secured.admin.login) as admin:
+            return [send_released(client, *command) for client in (alice, admin) for command in commands]
+
+    assert responses(BINARY, tmp_path / "new") == responses(PREVIOUS, tmp_path / "old")
+
+
+@needs_previous
+@MIXED
+def test_commands_and_mirrors_reach_a_cluster_of_the_other_release(make_broker, ours, theirs):
+    source, standby = make_broker(executable=ours), make_broker(executable=theirs)
+    Topic.create(source, {"retention.ms": -1}, name="orders").add(3)
+    run(ours, standby, "mirror", "create", "dr", "--from", source.bootstrap, "--topic", "orders")
+    assert "there is no mirror other" in run(ours, standby, "mirror", "pause", "other", code=1)
+    assert run(ours, standby, "mirror", "promote", "dr")["topics"] == [{"name": "orders", "end_offsets": [3]}]
+    assert [found["state"] for found in run(theirs, source, "mirror", "status")] == ["frozen"]
+
+
+@needs_previous
+@MIXED
+def test_commands_show_and_restore_tiered_topics_of_the_other_release(make_broker, tmp_path, ours, theirs):
+    store = Store(tmp_path / "store")
+    old = make_broker(settings=store.settings(), executable=theirs)
+    Topic.create(old, TIERED, name="orders").add_objects(1)
+    tiering = run(ours, old, "topic", "describe", "orders")["tiering"]
+    assert ([partition["uploaded_end_offset"] for partition in tiering["partitions"]], tiering["problems"]) == ([10], [])
+    backups = f"*/metadata/{'[0-9]' * 12}-{'[0-9]' * 13}"
+    for _ in range(2):
+        known = set(store.files(backups))
+        wait("there is another backup", lambda known=known: set(store.files(backups)) - known)
+    old.kill()
+    new = make_broker(settings=store.settings(), executable=theirs)
+    report = run(ours, new, "cluster", "restore", "--from", store.url)
+    assert (report["state"], [topic["name"] for topic in report["topics"]]) == ("restored", ["orders"])
+
+
+@needs_previous
+@MIXED
+def test_the_status_has_the_limits_of_the_other_release(make_broker, ours, theirs):
+    settings = {"cores": "1", "transaction.state.log.num.partitions": "3"}
+    broker = make_broker(settings=settings, args=["--memory", "64MiB"], executable=theirs)
+    with connect(broker) as client:
+        # One user has room for 206 such ids.
+        for number in range(180):
+            Writer(client, 1, f"{number:030000}").started()
+    status = run(ours, broker, "cluster", "status")
+    assert "transactional_id_bytes" in [limit["name"] for limit in status["near_limits"]]
+    assert status["unchecked_limits"] == []
