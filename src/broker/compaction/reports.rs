@@ -11,7 +11,7 @@ use super::{
     replicas::{Replicas, incarnation},
 };
 use crate::replication::{
-    calls::{self, CallKind},
+    calls::{self, Channel},
     services::Platform,
 };
 
@@ -27,7 +27,7 @@ pub(super) fn serve<P: Platform>(replicas: &Rc<Replicas<P>>) {
         let horizon = weak.upgrade().and_then(|replicas| respond(&replicas, key, &request));
         std::future::ready(Bytes::from(record::encode(&horizon)))
     };
-    replicas.replication.calls.serve(CallKind::Cleaned, handler);
+    replicas.replication.calls.serve(Channel::Cleaned, handler);
 }
 
 /// `None` if the report does not count; the follower keeps what it knows, and reports again.
@@ -88,7 +88,7 @@ async fn send<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option<
         standing: replicas.standing(&slot),
     };
     let request = record::encode(&report).into();
-    let response = (calls::call(&replicas.replication, CallKind::Cleaned, key, request).await)
+    let response = (calls::call(&replicas.replication, Channel::Cleaned, key, request).await)
         .inspect_err(|error| tracing::debug!(partition = %key, %error, "cannot report cleaning to the leader"))
         .ok()?;
     let horizon = record::decode::<Option<Horizon>>(&response)

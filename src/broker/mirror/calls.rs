@@ -13,7 +13,7 @@ use super::{api::Refusal, error::MirrorError, state::Mirrors, stored::Phase};
 use crate::{
     error::BrokerError,
     node::services::NodePlatform,
-    replication::{calls::MIRRORS, node_calls},
+    replication::{calls::Channel, node_calls},
 };
 
 /// Items of one call, and their bytes. A call and its response each have at most 1 MiB.
@@ -101,7 +101,7 @@ pub(super) async fn scatter<P: NodePlatform, T: Serialize, R: DeserializeOwned>(
     let call = |(node, places): (NodeId, Vec<usize>)| async move {
         let part: Vec<&T> = places.iter().map(|place| &items[*place].1).collect();
         let request = [vec![kind as u8], json(&(subject, part))].concat();
-        let response = node_calls::call_channel(&mirrors.node.replication, MIRRORS, node, request.into()).await;
+        let response = node_calls::call_node(&mirrors.node.replication, Channel::Mirrors, node, request.into()).await;
         let response = response
             .map_err(|error| MirrorError::Node { node, error })
             .and_then(|response| {

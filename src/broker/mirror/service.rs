@@ -15,14 +15,14 @@ use super::{
     stored::Link,
     verify,
 };
-use crate::{node::services::NodePlatform, replication::calls::MIRRORS};
+use crate::{node::services::NodePlatform, replication::calls::Channel};
 
 /// Runs a shard's mirrors until the broker stops. Call it once, after the first view.
 pub(crate) fn start<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>) {
     let weak = Rc::downgrade(mirrors);
     if mirrors.context.shard == 0 {
         let weak = weak.clone();
-        (mirrors.node.replication.calls).serve_channel(MIRRORS, move |_, call: Bytes| {
+        (mirrors.node.replication.calls).serve_node(Channel::Mirrors, move |call: Bytes| {
             let mirrors = weak.upgrade();
             async move {
                 match mirrors {

@@ -25,6 +25,8 @@ use millrace_engine::{
 };
 use thiserror::Error;
 
+#[doc(hidden)]
+pub use super::channel::Channel;
 pub use super::incoming_calls::{handle, serve_stream};
 use super::{
     Replication, incoming_calls,
@@ -81,31 +83,11 @@ pub enum CallError {
 /// A call, as it reaches a shard.
 #[derive(Clone, Debug)]
 pub struct Request {
-    pub(super) kind: CallKind,
+    pub(super) channel: Channel,
     pub(super) partition: PartitionKey,
     /// The leader epoch that the caller knows.
     pub(super) epoch: LeaderEpoch,
     pub(super) payload: Bytes,
-}
-
-/// The handler of a call: its kind, and for a call to a node the number that it has in place of a
-/// partition's index. [`CallKind`] is exhaustive and released, so new calls to nodes take a number.
-pub(crate) type Channel = (CallKind, u32);
-
-/// The calls of mirrors, from feature level 11 on.
-pub(crate) const MIRRORS: Channel = (CallKind::Scrub, 1);
-
-impl Request {
-    pub(super) fn channel(&self) -> Channel {
-        (
-            self.kind,
-            if self.kind.is_for_nodes() {
-                self.partition.partition
-            } else {
-                0
-            },
-        )
-    }
 }
 
 /// The other shards of this node.
@@ -139,15 +121,7 @@ impl Calls {
     ///
     /// # Panics
     /// The kind has a handler.
-    pub fn serve<F>(&self, kind: CallKind, handler: impl Fn(PartitionKey, Bytes) -> F + 'static)
-    where
-        F: Future<Output = Bytes> + 'static,
-    {
-        self.serve_channel((kind, 0), handler);
-    }
-
-    /// As [`serve`](Self::serve), for one channel of a kind.
-    pub(crate) fn serve_channel<F>(&self, channel: Channel, handler: impl Fn(PartitionKey, Bytes) -> F + 'static)
+    pub fn serve<F>(&self, kind: impl Into<Channel>, handler: impl Fn(PartitionKey, Bytes) -> F + 'static)
     where
         F: Future<Output = Bytes> + 'static,
     {
@@ -155,6 +129,7 @@ impl Calls {
             run: Box::new(move |partition, request| Box::pin(handler(partition, request))),
             room: Budget::new(KIND_BYTES),
         };
+        let channel = kind.into();
         let before = self.handlers.borrow_mut().insert(channel, Rc::new(handler));
         assert!(before.is_none(), "{channel:?} has one handler");
     }
@@ -163,7 +138,7 @@ impl Calls {
     ///
     /// # Panics
     /// The kind has a handler.
-    pub fn serve_node<F>(&self, kind: CallKind, handler: impl Fn(Bytes) -> F + 'static)
+    pub fn serve_node<F>(&self, kind: impl Into<Channel>, handler: impl Fn(Bytes) -> F + 'static)
     where
         F: Future<Output = Bytes> + 'static,
     {
@@ -198,14 +173,14 @@ pub(super) fn charge(payload: &Bytes) -> u64 {
 }
 
 /// Calls the handler of `kind` on the shard that leads `partition`. Builds that lack the kind refuse
-/// the stream, so call only at the feature level that introduces it.
+/// the call or the stream, so call only at the feature level that introduces it.
 ///
 /// # Errors
 /// The leader is unknown, unreachable or busy, or has not responded in time, or a payload is too
 /// large. An error may come without any wait: [`pause`] before the next attempt.
 pub async fn call<P: Platform>(
     replication: &Rc<Replication<P>>,
-    kind: CallKind,
+    kind: impl Into<Channel>,
     partition: PartitionKey,
     request: Bytes,
 ) -> Result<Bytes, CallError> {
@@ -221,7 +196,7 @@ pub async fn call<P: Platform>(
     let (leader, epoch) = leadership().ok_or(CallError::UnknownPartition)?;
     let node = leader.ok_or(CallError::NotLeader)?;
     let request = Request {
-        kind,
+        channel: kind.into(),
         partition,
         epoch,
         payload: request,

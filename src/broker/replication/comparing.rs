@@ -17,7 +17,7 @@ use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, sync::concu
 
 use super::{
     Replication,
-    calls::CallKind,
+    calls::Channel,
     node_calls::{NodeCallError, call_node},
     services::Platform,
     slot::Slot,
@@ -219,7 +219,7 @@ async fn is_unreadable<P: Platform>(
     node: NodeId,
     offset: Offset,
 ) -> Result<bool, NodeCallError> {
-    let ask = |request: RepairRequest| call_node(replication, CallKind::Scrub, node, record::encode(&request).into());
+    let ask = |request: RepairRequest| call_node(replication, Channel::Scrub, node, record::encode(&request).into());
     let (key, from, until) = (key.into(), offset, offset + 1);
     let batches = ask(RepairRequest::Batches {
         key,

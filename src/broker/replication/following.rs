@@ -25,7 +25,7 @@ use millrace_net::quic::LinkError;
 
 use super::{
     Replication,
-    calls::CallKind,
+    calls::Channel,
     cuts,
     node_calls::{NodeCallError, call_node},
     services::{Platform, ReceiveFrames, SendFrames},
@@ -335,7 +335,7 @@ async fn ask_for_damage<P: Platform>(
         key: slot.key.into(),
         until: slot.partition.status().log_end,
     });
-    call_node(replication, CallKind::Scrub, leader, request.into()).await
+    call_node(replication, Channel::Scrub, leader, request.into()).await
 }
 
 /// Whether this replica follows a leader that has verified its own log, and that takes appends without it.

@@ -13,7 +13,7 @@ use millrace_net::quic::LinkError;
 
 use super::{
     Replication, after,
-    calls::{Handler, Request, TIMEOUT, charge},
+    calls::{Channel, Handler, Request, TIMEOUT, charge},
     services::{Platform, ReceiveFrames, SendFrames},
 };
 
@@ -28,7 +28,7 @@ struct Accepted {
 }
 
 fn accept<P: Platform>(replication: &Replication<P>, request: Request) -> Result<Accepted, Refusal> {
-    let handler = (replication.calls.handlers.borrow().get(&request.channel()).cloned()).ok_or(Refusal::NotServed)?;
+    let handler = (replication.calls.handlers.borrow().get(&request.channel).cloned()).ok_or(Refusal::NotServed)?;
     let bytes = charge(&request.payload);
     if handler.room.free() < bytes {
         return Err(Refusal::Busy);
@@ -45,7 +45,7 @@ fn accept<P: Platform>(replication: &Replication<P>, request: Request) -> Result
 impl Accepted {
     /// The response, with the memory that it takes.
     async fn run<P: Platform>(mut self, replication: &Replication<P>) -> Result<(Bytes, Permit), Refusal> {
-        if !self.request.kind.is_for_nodes() {
+        if !self.request.channel.is_for_nodes() {
             check_leads(replication, &self.request).await?;
         }
         let response = (self.handler.run)(self.request.partition, self.request.payload).await;
@@ -162,9 +162,12 @@ pub async fn serve_stream<P: Platform>(
 }
 
 fn begin<P: Platform>(replication: &Rc<Replication<P>>, outbox: &Rc<Outbox>, call: Call, payload: Bytes) {
+    let Some((channel, partition)) = Channel::read(call.kind, call.key.into()) else {
+        return outbox.push(call.id, Err(Refusal::NotServed));
+    };
     let request = Request {
-        kind: call.kind,
-        partition: call.key.into(),
+        channel,
+        partition,
         epoch: call.epoch,
         payload,
     };

@@ -10,6 +10,7 @@
 //! where the metadata says.
 
 pub mod calls;
+mod channel;
 mod comparing;
 pub(crate) mod cuts;
 mod deletions;

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::{
     Replication,
-    calls::{self, CallError, CallKind, PAYLOAD_MAX, Request, TIMEOUT},
+    calls::{self, CallError, Channel, PAYLOAD_MAX, Request, TIMEOUT},
     services::Platform,
 };
 
@@ -71,21 +71,12 @@ impl From<CallError> for NodeCallError {
 /// `kind` is for partitions.
 pub async fn call_node<P: Platform>(
     replication: &Rc<Replication<P>>,
-    kind: CallKind,
+    kind: impl Into<Channel>,
     node: NodeId,
     request: Bytes,
 ) -> Result<Bytes, NodeCallError> {
-    call_channel(replication, (kind, 0), node, request).await
-}
-
-/// As [`call_node`], for one channel of a kind.
-pub(crate) async fn call_channel<P: Platform>(
-    replication: &Rc<Replication<P>>,
-    (kind, number): calls::Channel,
-    node: NodeId,
-    request: Bytes,
-) -> Result<Bytes, NodeCallError> {
-    assert!(kind.is_for_nodes(), "{kind:?} is for partitions");
+    let channel = kind.into();
+    assert!(channel.is_for_nodes(), "{channel:?} is for partitions");
     if request.len() > PAYLOAD_MAX {
         return Err(NodeCallError::TooLarge { bytes: request.len() });
     }
@@ -99,10 +90,10 @@ pub(crate) async fn call_channel<P: Platform>(
         _ => Some(Err(NodeCallError::Down)),
     };
     let request = Request {
-        kind,
+        channel,
         partition: PartitionKey {
             topic: Uuid::nil(),
-            partition: number,
+            partition: 0,
         },
         epoch: LeaderEpoch::NONE,
         payload: request,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_lite::future;
 use millrace_cluster::{
     metadata::NodeId,
-    replica::call::{Call, CallKind, Refusal, Reply},
+    replica::call::{Call, Refusal, Reply},
 };
 use millrace_engine::{
     ShardId,
@@ -23,7 +23,7 @@ use millrace_net::quic::LinkError;
 
 use super::{
     Replication,
-    calls::{CallError, KIND_BYTES, Request, charge},
+    calls::{CallError, Channel, KIND_BYTES, Request, charge},
     services::{Platform, ReceiveFrames, SendFrames},
 };
 
@@ -45,7 +45,7 @@ pub(super) struct Streams {
 struct CallStream {
     next_id: Cell<u64>,
     /// Memory for the calls that wait for a reply. Further calls wait for their turn.
-    room: RefCell<BTreeMap<CallKind, Rc<Budget>>>,
+    room: RefCell<BTreeMap<Channel, Rc<Budget>>>,
     /// Frames by the ids of their calls.
     unsent: RefCell<BTreeMap<u64, Vec<Bytes>>>,
     waiting: RefCell<BTreeMap<u64, Rc<Awaited>>>,
@@ -120,12 +120,14 @@ pub(super) async fn open_streams<P: Platform>(replication: Weak<Replication<P>>,
 impl CallStream {
     /// The reply, or why the stream has ended.
     async fn exchange(&self, request: Request) -> Result<Result<Bytes, Refusal>, String> {
-        let room = Rc::clone((self.room.borrow_mut().entry(request.kind)).or_insert_with(|| Budget::new(KIND_BYTES)));
+        let room =
+            Rc::clone((self.room.borrow_mut().entry(request.channel)).or_insert_with(|| Budget::new(KIND_BYTES)));
         let _permit = room.acquire(charge(&request.payload)).await;
+        let (kind, key) = request.channel.write(request.partition);
         let call = Call {
             id: self.next_id.replace(self.next_id.get() + 1),
-            kind: request.kind,
-            key: request.partition.into(),
+            kind,
+            key: key.into(),
             epoch: request.epoch,
         };
         let awaited = Rc::new(Awaited::default());

@@ -17,7 +17,7 @@ use millrace_engine::{
 use super::proofs::{self, Proofs, Scope};
 use crate::{
     node::{Node, services::NodePlatform},
-    replication::{Replication, calls::CallKind, node_calls::call_node, services::Platform},
+    replication::{Replication, calls::Channel, node_calls::call_node, services::Platform},
 };
 
 /// Responds to other nodes, on the first shard.
@@ -30,7 +30,7 @@ pub(super) fn serve(node: &Rc<Node<impl NodePlatform>>) {
             Bytes::from(response.unwrap_or_else(|| repair_call::encode_response(&SoundBatches::default(), 0)))
         }
     };
-    node.replication.calls.serve_node(CallKind::Scrub, handler);
+    node.replication.calls.serve_node(Channel::Scrub, handler);
 }
 
 /// The response to another node's request. `None` if the request is invalid, or this node has no
@@ -123,7 +123,7 @@ impl<'a, P: Platform> OtherNodes<'a, P> {
                 until: offsets.end,
                 skip: assembly.received(),
             });
-            let response = call_node(self.replication, CallKind::Scrub, node, request.into()).await;
+            let response = call_node(self.replication, Channel::Scrub, node, request.into()).await;
             let response = response.map_err(|error| error.to_string())?;
             if let Some(sound) = assembly.add(&response).map_err(|error| error.to_string())? {
                 return Ok(sound);

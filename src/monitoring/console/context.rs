@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
-use millrace_broker::{kafka::service::Service, mirror::api::Status, replication::calls::CallKind, shard::view::View};
+use millrace_broker::{kafka::service::Service, mirror::api::Status, replication::calls::Channel, shard::view::View};
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::sync::{Budget, Permit, concurrently};
 
@@ -46,7 +46,7 @@ const UNREAD_DIVISOR: u64 = 2;
 const MEMORY_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Responds to a question of this node or another one.
-pub(super) type Responder = fn(Rc<Console>, CallKind, Bytes) -> BoxedLocal<Reply>;
+pub(super) type Responder = fn(Rc<Console>, Channel, Bytes) -> BoxedLocal<Reply>;
 
 /// The console of one node. It lives on the monitoring thread.
 pub(crate) struct Console {

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use bytes::Bytes;
-use millrace_broker::{replication::calls::CallKind, shard::view::View};
+use millrace_broker::{replication::calls::Channel, shard::view::View};
 use millrace_cluster::metadata::{Image, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -57,12 +57,12 @@ pub(super) async fn respond(console: &Rc<Console>, question: Bytes) -> Reply {
 impl<T: DeserializeOwned> Coordinated<T> {
     /// Asks every node for what it has in `topic`.
     pub(super) async fn ask(console: &Rc<Console>, view: &View, topic: &'static str, question: Question) -> Self {
-        let gathered = console.ask_all(view, CallKind::ConsoleGroups, &question).await;
+        let gathered = console.ask_all(view, Channel::ConsoleGroups, &question).await;
         Self { topic, gathered }
     }
 
     pub(super) async fn ask_one(console: &Rc<Console>, node: NodeId, topic: &'static str, question: Question) -> Self {
-        let gathered = console.ask_each(CallKind::ConsoleGroups, [(node, question)]).await;
+        let gathered = console.ask_each(Channel::ConsoleGroups, [(node, question)]).await;
         Self { topic, gathered }
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use futures_lite::future::zip;
-use millrace_broker::{kafka::service::Service, replication::calls::CallKind};
+use millrace_broker::{kafka::service::Service, replication::calls::Channel};
 use millrace_cluster::metadata::NodeId;
 use millrace_net::kafka::errors::ResponseError;
 use serde::{Deserialize, Serialize};
@@ -207,8 +207,8 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, mut query
         },
     };
     let ask = async || match chosen {
-        Some(node) => console.ask_each(CallKind::ConsoleState, [(node, &question)]).await,
-        None => console.ask_all(&viewer.view, CallKind::ConsoleState, &question).await,
+        Some(node) => console.ask_each(Channel::ConsoleState, [(node, &question)]).await,
+        None => console.ask_all(&viewer.view, Channel::ConsoleState, &question).await,
     };
     let gathered = console.cores.get((question.clone(), chosen), ask).await;
     json(&ClusterCores {

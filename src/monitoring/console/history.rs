@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_broker::{host::clock::now_ms, replication::calls::CallKind};
+use millrace_broker::{host::clock::now_ms, replication::calls::Channel};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -178,7 +178,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
     query.finish()?;
     let ask = async || {
         console
-            .ask_all(&viewer.view, CallKind::ConsoleState, &Question::History)
+            .ask_all(&viewer.view, Channel::ConsoleState, &Question::History)
             .await
     };
     let gathered = console.histories.get((), ask).await;

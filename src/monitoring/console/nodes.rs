@@ -8,7 +8,7 @@ use millrace_broker::{
     host::clock::now_ms,
     kafka::service::Service,
     replication::{
-        calls::{CallKind, TIMEOUT},
+        calls::{Channel, TIMEOUT},
         node_calls::call_node,
     },
     shard::view::View,
@@ -79,7 +79,7 @@ impl Console {
     pub(super) async fn ask_all<A: DeserializeOwned>(
         self: &Rc<Self>,
         view: &View,
-        kind: CallKind,
+        kind: Channel,
         question: &impl Serialize,
     ) -> Gathered<A> {
         let nodes = view.image.brokers().map(|broker| broker.registration.node);
@@ -89,7 +89,7 @@ impl Console {
     /// Asks some nodes, each its own question.
     pub(super) async fn ask_each<A: DeserializeOwned>(
         self: &Rc<Self>,
-        kind: CallKind,
+        kind: Channel,
         questions: impl IntoIterator<Item = (NodeId, impl Serialize)>,
     ) -> Gathered<A> {
         let mut gathered = Gathered {
@@ -114,7 +114,7 @@ impl Console {
     /// Asks one node in JSON. Returns the response with its memory.
     pub(super) async fn ask<A: DeserializeOwned>(
         self: &Rc<Self>,
-        kind: CallKind,
+        kind: Channel,
         node: NodeId,
         question: &impl Serialize,
     ) -> Result<(A, Permit), Unanswered> {
@@ -128,7 +128,7 @@ impl Console {
     /// Asks one node in any encoding. Returns the response with its memory.
     pub(super) async fn ask_bytes(
         self: &Rc<Self>,
-        kind: CallKind,
+        kind: Channel,
         node: NodeId,
         question: Bytes,
         patience: Duration,
@@ -139,7 +139,7 @@ impl Console {
     /// Gets all parts of a response, and reserves `factor` times its length.
     async fn fetch(
         self: &Rc<Self>,
-        kind: CallKind,
+        kind: Channel,
         node: NodeId,
         question: Bytes,
         factor: u64,
@@ -168,7 +168,7 @@ impl Console {
 
     /// Has the first shard make one call. Returns the id and the length of the response, and a
     /// part.
-    async fn call(&self, kind: CallKind, node: NodeId, request: Request) -> Result<(u64, u64, Bytes), Unanswered> {
+    async fn call(&self, kind: Channel, node: NodeId, request: Request) -> Result<(u64, u64, Bytes), Unanswered> {
         let request = request.encode();
         let call =
             move |service: Rc<Service>| async move { call_node(&service.replication, kind, node, request).await };
@@ -181,7 +181,7 @@ impl Console {
         }
     }
 
-    async fn respond_to(self: Rc<Self>, kind: CallKind, payload: Bytes) -> Result<Response, Failure> {
+    async fn respond_to(self: Rc<Self>, kind: Channel, payload: Bytes) -> Result<Response, Failure> {
         let answer = match Request::decode(payload) {
             Some(Request::Question(question)) => (self.respond)(Rc::clone(&self), kind, question).await?,
             Some(Request::Part { id, position }) => return Ok(self.unsent.take_part(id, position)),
@@ -197,7 +197,7 @@ impl Console {
         }
         // Pages refresh all the time, so abandoned responses must not pile up.
         let patience = match kind {
-            CallKind::ConsoleRecords => TIMEOUT,
+            Channel::ConsoleRecords => TIMEOUT,
             _ => PATIENCE,
         };
         let id = self.unsent.keep(answer, self.reserve(length).await?, patience);
@@ -216,10 +216,10 @@ async fn within<T>(
 
 /// A call on its way from the first shard to the monitoring thread, with the channel for its
 /// response.
-type Forwarded = (CallKind, Bytes, flume::Sender<Bytes>);
+type Forwarded = (Channel, Bytes, flume::Sender<Bytes>);
 
 /// Responds to other nodes' calls of these kinds, until the broker stops.
-pub(super) async fn serve(console: Rc<Console>, kinds: &'static [CallKind]) {
+pub(super) async fn serve(console: Rc<Console>, kinds: &'static [Channel]) {
     let (sender, calls) = flume::bounded::<Forwarded>(CALLS_MAX);
     let register = move |service: Rc<Service>| async move {
         for kind in kinds {
@@ -253,7 +253,7 @@ pub(super) async fn serve(console: Rc<Console>, kinds: &'static [CallKind]) {
 }
 
 /// Passes a call to the monitoring thread. This runs on the first shard.
-fn forward(sender: &flume::Sender<Forwarded>, kind: CallKind, payload: Bytes) -> impl Future<Output = Bytes> + use<> {
+fn forward(sender: &flume::Sender<Forwarded>, kind: Channel, payload: Bytes) -> impl Future<Output = Bytes> + use<> {
     let (back, response) = flume::bounded(1);
     // A full queue drops `back`, which ends the wait below.
     let _ = sender.try_send((kind, payload, back));

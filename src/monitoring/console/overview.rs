@@ -10,7 +10,7 @@ use millrace_broker::{
         },
         service::Service,
     },
-    replication::calls::CallKind,
+    replication::calls::Channel,
 };
 use millrace_cluster::{
     controller::slow_disks,
@@ -273,7 +273,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
             visitor: viewer.visitor(),
         },
     );
-    let ask = async || console.ask_all(view, CallKind::ConsoleState, &question).await;
+    let ask = async || console.ask_all(view, Channel::ConsoleState, &question).await;
     let gathered = console.summaries.get(question.clone(), ask).await;
     let quorum_leader = console
         .monitor

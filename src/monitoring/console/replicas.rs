@@ -9,7 +9,7 @@ use std::{
 };
 
 use millrace_broker::{
-    kafka::service::Service, replication::calls::CallKind, shard::view::View, tiering::PartitionStats,
+    kafka::service::Service, replication::calls::Channel, shard::view::View, tiering::PartitionStats,
 };
 use millrace_engine::{
     PartitionKey, PartitionMap, ShardId,
@@ -281,7 +281,7 @@ impl HighWatermarks {
 pub(super) async fn high_watermarks(console: &Rc<Console>, view: &View) -> Rc<HighWatermarks> {
     let collect = async || {
         let gathered: Gathered<Partial<Ends>> = console
-            .ask_all(view, CallKind::ConsoleState, &Question::HighWatermarks)
+            .ask_all(view, Channel::ConsoleState, &Question::HighWatermarks)
             .await;
         let mut known = PartitionMap::default();
         for (topic, ends) in gathered.answers.iter().flat_map(|(_, answer)| &answer.found) {

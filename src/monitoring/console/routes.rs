@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_broker::replication::calls::CallKind;
+use millrace_broker::replication::calls::Channel;
 use millrace_cluster::metadata::NodeId;
 
 use super::{
@@ -21,11 +21,7 @@ use super::{
 use crate::monitor::Monitor;
 
 /// The calls that [`respond`] handles.
-const KINDS: &[CallKind] = &[
-    CallKind::ConsoleState,
-    CallKind::ConsoleGroups,
-    CallKind::ConsoleRecords,
-];
+const KINDS: &[Channel] = &[Channel::ConsoleState, Channel::ConsoleGroups, Channel::ConsoleRecords];
 
 /// Starts the console's tasks on this thread.
 pub(crate) fn start(monitor: Monitor) -> Rc<Console> {
@@ -72,11 +68,11 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
 }
 
 /// Responds to a question of this node or another one.
-async fn respond(console: Rc<Console>, kind: CallKind, question: Bytes) -> Reply {
+async fn respond(console: Rc<Console>, kind: Channel, question: Bytes) -> Reply {
     match kind {
-        CallKind::ConsoleGroups => coordinators::respond(&console, question).await,
-        CallKind::ConsoleState => respond_with_state(&console, nodes::question(&question)?).await,
-        CallKind::ConsoleRecords => records::respond(&console, question).await,
+        Channel::ConsoleGroups => coordinators::respond(&console, question).await,
+        Channel::ConsoleState => respond_with_state(&console, nodes::question(&question)?).await,
+        Channel::ConsoleRecords => records::respond(&console, question).await,
 
         _ => Err(Failure::bad_request("its version does not know the question")),
     }

@@ -8,7 +8,7 @@ use std::{
 use millrace_broker::{
     config::units,
     kafka::common::configs::{self, Effective},
-    replication::calls::CallKind,
+    replication::calls::Channel,
     shard::view::View,
 };
 use millrace_cluster::{
@@ -304,7 +304,7 @@ pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: 
             .iter()
             .flat_map(|image| image.replicas.iter().copied())
             .collect();
-        (console.ask_each(CallKind::ConsoleState, nodes.into_iter().map(|node| (node, &question)))).await
+        (console.ask_each(Channel::ConsoleState, nodes.into_iter().map(|node| (node, &question)))).await
     };
     let gathered = console.topic.get(question.clone(), ask).await;
     let _memory = reserve_rows().await?;

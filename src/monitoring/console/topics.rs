@@ -3,7 +3,7 @@
 use std::{collections::HashMap, rc::Rc};
 
 use millrace_broker::{
-    replication::calls::CallKind,
+    replication::calls::Channel,
     shard::{topics::is_internal, view::View},
     tiering::PartitionStats,
 };
@@ -211,7 +211,7 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
     query.finish()?;
     let ask = async || {
         console
-            .ask_all(&viewer.view, CallKind::ConsoleState, &Question::Topics)
+            .ask_all(&viewer.view, Channel::ConsoleState, &Question::Topics)
             .await
     };
     let gathered = console.topics.get((), ask).await;

@@ -31,7 +31,7 @@ use crate::{
     log_rate_limiter::LogRateLimiter,
     replication::{
         Replication,
-        calls::CallKind,
+        calls::Channel,
         services::{LinuxQuic, Platform},
     },
     share::store::check_enabled,
@@ -80,7 +80,7 @@ impl<P: Platform> ShareCoordinator<P> {
             }
         });
         let weak = Rc::downgrade(&coordinator);
-        (replication.calls).serve(CallKind::ShareState, move |key, call| {
+        (replication.calls).serve(Channel::ShareState, move |key, call| {
             let coordinator = weak.upgrade();
             async move {
                 let response = match coordinator {

@@ -28,7 +28,7 @@ use crate::{
     error::BrokerError,
     replication::{
         Replication,
-        calls::{self, CallKind},
+        calls::{self, Channel},
         partition_operations::{
             Append, Appended,
             append::{AppendRequest, Client, Origin},
@@ -188,7 +188,7 @@ impl<P: Platform> Transactions<P> {
             })?,
             Err(_) => return Err(TransactionError::Loading),
         };
-        let response = calls::call(&self.replication, CallKind::Enlist, coordinator, encode(call).into()).await;
+        let response = calls::call(&self.replication, Channel::Enlist, coordinator, encode(call).into()).await;
         (response.ok().and_then(|bytes| decode(&bytes).ok())).unwrap_or(Err(TransactionError::NotCoordinator))
     }
 

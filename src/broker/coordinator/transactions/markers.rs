@@ -16,7 +16,7 @@ use crate::replication::partition_operations::append;
 use crate::{
     error::BrokerError,
     replication::{
-        calls::{self, CallError, CallKind},
+        calls::{self, CallError, Channel},
         partition_operations::AppendRequest,
         services::Platform,
     },
@@ -114,7 +114,7 @@ impl<P: Platform> Transactions<P> {
 
     /// Sends a marker once. The error says why it has to be sent again.
     async fn send(&self, partition: PartitionKey, call: Bytes) -> Result<(), String> {
-        match calls::call(&self.replication, CallKind::Marker, partition, call).await {
+        match calls::call(&self.replication, Channel::Marker, partition, call).await {
             Ok(response) => match decode(&response).map_err(|error| error.to_string())? {
                 Marked::Written | Marked::Superseded => Ok(()),
                 Marked::Failed(reason) => Err(reason),

@@ -34,7 +34,7 @@ use crate::{
     log_rate_limiter::LogRateLimiter,
     replication::{
         Replication,
-        calls::CallKind,
+        calls::Channel,
         services::{LinuxQuic, Platform},
     },
     shard::topics::TRANSACTIONS_TOPIC,
@@ -125,9 +125,9 @@ impl<P: Platform> Transactions<P> {
             }
         });
         let weak = Rc::downgrade(&transactions);
-        (replication.calls).serve(CallKind::Enlist, move |_, call| admission::serve(weak.upgrade(), call));
+        (replication.calls).serve(Channel::Enlist, move |_, call| admission::serve(weak.upgrade(), call));
         let weak = Rc::downgrade(&transactions);
-        (replication.calls).serve(CallKind::Marker, move |key, call| {
+        (replication.calls).serve(Channel::Marker, move |key, call| {
             markers::serve(weak.upgrade(), key, call)
         });
         transactions

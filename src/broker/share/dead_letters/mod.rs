@@ -30,7 +30,7 @@ use crate::{
     log_rate_limiter::LogRateLimiter,
     replication::{
         Replication,
-        calls::{self, CallError, CallKind, PAYLOAD_MAX},
+        calls::{self, CallError, Channel, PAYLOAD_MAX},
         services::{LinuxQuic, Platform},
     },
 };
@@ -105,7 +105,7 @@ impl<P: Platform> DeadLetters<P> {
             without_copy: LogRateLimiter::default(),
         });
         let weak = Rc::downgrade(&this);
-        (replication.calls).serve(CallKind::DeadLetters, move |key, call| {
+        (replication.calls).serve(Channel::DeadLetters, move |key, call| {
             receiver::serve(weak.upgrade(), key, call)
         });
         this
@@ -190,7 +190,7 @@ impl<P: Platform> DeadLetters<P> {
         }
         let batch = letters.finish();
         memory.resize(batch.len() as u64);
-        let appended = match calls::call(&self.replication, CallKind::DeadLetters, to.key, batch).await {
+        let appended = match calls::call(&self.replication, Channel::DeadLetters, to.key, batch).await {
             Ok(response) => decode::<Appended>(&response).map_err(unavailable)?,
             Err(error @ CallError::TooLarge { .. }) => Err(refused(error)),
             Err(error) => Err(unavailable(error)),

@@ -16,7 +16,7 @@ use super::{AT_ONCE, Store, check_enabled, retry, unexpected};
 use crate::{
     error::BrokerError,
     replication::{
-        calls::{self, CallKind},
+        calls::{self, Channel},
         services::Platform,
     },
 };
@@ -62,7 +62,7 @@ impl<P: Platform> Store<P> {
 
     async fn ask_leader(&self, key: PartitionKey, request: &LeaderRequest) -> Result<LeaderResponse, StateError> {
         check_enabled(&self.replication.context.view().image)?;
-        let response = calls::call(&self.replication, CallKind::ShareLeader, key, encode(request).into()).await;
+        let response = calls::call(&self.replication, Channel::ShareLeader, key, encode(request).into()).await;
         let response = response.map_err(|error| error.to_string());
         match response.and_then(|response| decode(&response).map_err(|error| error.to_string())) {
             Ok(LeaderResponse::Failed(reason)) | Err(reason) => Err(StateError::unavailable(format_args!(

@@ -32,7 +32,7 @@ use crate::{
     error::{BrokerError, MetadataError},
     replication::{
         Replication,
-        calls::{self, CallError, CallKind},
+        calls::{self, CallError, Channel},
         services::{LinuxQuic, Platform},
     },
     shard::topics::{SHARE_STATE, SHARE_STATE_TOPIC},
@@ -118,7 +118,7 @@ impl<P: Platform> Store<P> {
             forget: OnceCell::new(),
         });
         let weak = Rc::downgrade(&store);
-        (replication.calls).serve(CallKind::ShareLeader, move |key, call| {
+        (replication.calls).serve(Channel::ShareLeader, move |key, call| {
             leaders::serve(weak.upgrade(), key, call)
         });
         store
@@ -350,7 +350,7 @@ impl<P: Platform> Store<P> {
                 .collect(),
         }));
         self.persist(async || {
-            let response = calls::call(&self.replication, CallKind::ShareState, to, request.clone()).await;
+            let response = calls::call(&self.replication, Channel::ShareState, to, request.clone()).await;
             let response = response.map_err(|error| match error {
                 CallError::TooLarge { .. } => StateError::invalid(error),
                 _ => StateError::unavailable(error),

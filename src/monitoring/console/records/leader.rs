@@ -71,7 +71,7 @@ impl Wanted {
     }
 }
 
-/// The handler of [`ConsoleRecords`](millrace_broker::replication::calls::CallKind::ConsoleRecords).
+/// The handler of [`ConsoleRecords`](millrace_broker::replication::calls::Channel::ConsoleRecords).
 pub(in crate::console) async fn respond(console: &Rc<Console>, question: Bytes) -> Reply {
     let DecodingQuestion { question, decode } = nodes::question(&question)?;
     if question.partitions.len() > PARTITIONS_MAX || question.limit > RECORDS_MAX {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 use millrace_broker::{
     kafka::{common::topics::catch_up, service::Service},
-    replication::calls::{self, CallKind},
+    replication::calls::{self, Channel},
     shard::view::View,
 };
 use millrace_client::requests::isolation::Isolation;
@@ -269,7 +269,7 @@ impl<'a> Selection<'a> {
         let question = json(&DecodingQuestion { question, decode }).map_err(|failure| failure.message)?;
         // A call times out earlier by itself. The local node is asked without a call.
         let patience = calls::TIMEOUT + Duration::from_secs(5);
-        let asked = (self.console).ask_bytes(CallKind::ConsoleRecords, node, question, patience);
+        let asked = (self.console).ask_bytes(Channel::ConsoleRecords, node, question, patience);
         let (bytes, mut memory) = asked.await.map_err(|unanswered| unanswered.reason)?;
         // What is decoded from it, and the response that is made of that.
         memory.resize(2 * bytes.len() as u64);
