@@ -37,8 +37,8 @@ use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 use self::catch_up::CatchUp;
 use super::{
     comparison::{Comparison, Tip, Verdict},
-    majority::{CommitRule, Doubt},
-    message::{FollowerStatus, LogEnds, Order},
+    majority::CommitRule,
+    message::{FollowerStatus, LogEnds, Order, Stated},
     stragglers::Stopwatch,
 };
 use crate::metadata::{NodeId, PartitionImage};
@@ -592,7 +592,7 @@ impl Leader {
         if let Some(comparison) = &mut self.comparison {
             match status {
                 FollowerStatus::Log(ends) => {
-                    comparison.note_doubt(node, Doubt::of_stated_end(ends.durable_end));
+                    comparison.note_doubt(node, ends.stated().doubt());
                     comparison.handle_response(node, Some((ends.last_epoch, ends.log_end)));
                     return true;
                 }
@@ -631,7 +631,9 @@ impl Leader {
                 follower.told_high_watermark = Offset(-1);
                 if let Progress::Following { .. } = follower.progress {
                     follower.is_checked = true;
-                    follower.moved_to(ends.durable_end, log_end, now_ms);
+                    if let Stated::DurableEnd(end) = ends.stated() {
+                        follower.moved_to(end, log_end, now_ms);
+                    }
                 }
             }
             FollowerStatus::Durable(end) => {

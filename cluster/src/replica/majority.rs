@@ -65,27 +65,6 @@ pub(super) enum Doubt {
     DroppedWrite,
 }
 
-impl Doubt {
-    /// The durable end with which a follower responds to a probe, if its leader can use the doubt. A
-    /// negative one states the doubt, and the true one follows in another response.
-    pub(super) fn stated_end(self, durable_end: Offset) -> Offset {
-        match self {
-            Self::None => durable_end,
-            Self::UncleanStop => Offset(-1),
-            Self::DroppedWrite => Offset(-2),
-        }
-    }
-
-    /// The inverse of [`stated_end`](Self::stated_end).
-    pub(super) fn of_stated_end(durable_end: Offset) -> Self {
-        match durable_end.0 {
-            0.. => Self::None,
-            -1 => Self::UncleanStop,
-            _ => Self::DroppedWrite,
-        }
-    }
-}
-
 /// The greatest of `ends` that at most `slack` of them are below. It does not allocate.
 pub(super) fn reached_by_all_but(slack: usize, ends: impl Iterator<Item = Offset> + Clone) -> Offset {
     let is_reached = |end: &Offset| ends.clone().filter(|other| other < end).count() <= slack;

@@ -19,6 +19,7 @@ use millrace_engine::{
 use rkyv::{Archive, Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::majority::Doubt;
 use crate::metadata::record::{self, DecodeError};
 
 /// A partition, as it stands in a frame.
@@ -101,11 +102,45 @@ pub struct LogEnds {
     pub last_epoch: LeaderEpoch,
 }
 
+/// The meaning of [`LogEnds::durable_end`], which is released and has no other place for a doubt.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stated {
+    DurableEnd(Offset),
+    Doubt(Doubt),
+}
+
+impl Stated {
+    pub(super) fn doubt(self) -> Doubt {
+        match self {
+            Self::DurableEnd(_) => Doubt::None,
+            Self::Doubt(doubt) => doubt,
+        }
+    }
+}
+
 impl LogEnds {
     /// Whether the whole log is durable.
     #[must_use]
     pub fn is_durable(&self) -> bool {
         self.durable_end >= self.log_end
+    }
+
+    /// What the frame says in the place of the durable end. An unknown doubt counts as the strongest.
+    pub(super) fn stated(&self) -> Stated {
+        match self.durable_end.0 {
+            0.. => Stated::DurableEnd(self.durable_end),
+            -1 => Stated::Doubt(Doubt::UncleanStop),
+            _ => Stated::Doubt(Doubt::DroppedWrite),
+        }
+    }
+
+    /// States a doubt in the place of the durable end, which then follows in another response.
+    pub(super) fn state_doubt(&mut self, doubt: Doubt) {
+        self.durable_end = match doubt {
+            Doubt::None => self.durable_end,
+            Doubt::UncleanStop => Offset(-1),
+            Doubt::DroppedWrite => Offset(-2),
+        };
     }
 }
 
@@ -195,4 +230,27 @@ pub fn decode_request(frame: &Bytes) -> Result<(Request, Vec<Batch>), DecodeErro
         at = end;
     }
     Ok((request, batches))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn doubts_keep_the_durable_ends_of_the_releases() {
+        for (doubt, in_frame, stated) in [
+            (Doubt::None, 0, Stated::DurableEnd(Offset(0))),
+            (Doubt::UncleanStop, -1, Stated::Doubt(Doubt::UncleanStop)),
+            (Doubt::DroppedWrite, -2, Stated::Doubt(Doubt::DroppedWrite)),
+        ] {
+            let mut ends = LogEnds {
+                log_end: Offset(0),
+                durable_end: Offset(0),
+                last_epoch: LeaderEpoch::NONE,
+            };
+            ends.state_doubt(doubt);
+            assert_eq!((ends.durable_end, ends.stated()), (Offset(in_frame), stated));
+            assert_eq!((stated.doubt(), ends.is_durable()), (doubt, doubt == Doubt::None));
+        }
+    }
 }

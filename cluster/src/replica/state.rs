@@ -539,7 +539,7 @@ impl Replica {
         if let Decision::Answer(FollowerStatus::Log(ends)) = &mut decision
             && (self.rule.slack > 0 || self.rule.marks_presumptions)
         {
-            ends.durable_end = self.doubt().stated_end(ends.durable_end);
+            ends.state_doubt(self.doubt());
         }
         assert!(
             matches!(decision, Decision::Answer(_)) || follows == (Some(from), request.epoch),
