@@ -7,10 +7,14 @@
 pub mod delta;
 pub(crate) mod facts;
 pub mod image;
+#[doc(hidden)]
+pub mod link;
 pub mod mirror;
 mod node_id;
 mod node_state;
 pub mod record;
+#[doc(hidden)]
+pub mod restore;
 pub(crate) mod skip;
 pub(crate) mod slack;
 pub mod tier;

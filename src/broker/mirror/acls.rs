@@ -20,11 +20,7 @@ use millrace_net::kafka::messages::{
     describe_acls::{AclDescription, DescribeAclsResource},
 };
 
-use super::{
-    error::MirrorError,
-    source::Source,
-    stored::{self, Link},
-};
+use super::{error::MirrorError, source::Source, stored};
 
 /// A filter's number for any value.
 const ANY_CODE: i8 = 1;
@@ -281,7 +277,7 @@ impl Change {
         let (Self::Add(acl) | Self::Remove(acl) | Self::Disown(acl)) = self;
         let name = entry_name(acl);
         let owns = |mirror: &str| image.config(&stored::acls_of(mirror), &name).is_some();
-        let is_shared = Link::names(image).iter().any(|other| other != mirror && owns(other));
+        let is_shared = stored::names(image).iter().any(|other| other != mirror && owns(other));
         let entry = |value: Option<&str>| stored::entry(stored::acls_of(mirror), &name, value.map(str::to_owned));
         Ok(match self {
             Self::Add(_) if image.acls().contains(acl) && (owns(mirror) || !is_shared) => Vec::new(),
@@ -303,7 +299,7 @@ impl Change {
             Self::Remove(_) if !is_shared => vec![MetadataRecord::RemoveAcl(acl.clone()), entry(None)],
             Self::Remove(_) => vec![entry(None)],
             // No other mirror may remove it later.
-            Self::Disown(_) => (Link::names(image).iter().filter(|mirror| owns(mirror)))
+            Self::Disown(_) => (stored::names(image).iter().filter(|mirror| owns(mirror)))
                 .map(|mirror| stored::entry(stored::acls_of(mirror), &name, None))
                 .collect(),
         })

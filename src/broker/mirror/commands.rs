@@ -70,7 +70,7 @@ async fn pause<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<Link
         Phase::Copying | Phase::Paused | Phase::Sealed { .. } | Phase::FailingOver { has_offsets: false } => {
             mirrors.enter(name, &link, Phase::Paused).await
         }
-        _ => Err(link.refuse(name, "it copies no more")),
+        _ => Err(MirrorError::in_phase(name, &link, "it copies no more")),
     }
 }
 
@@ -105,7 +105,11 @@ async fn resume<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str) -> Result
 async fn resync<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, topic: &str) -> Result<(), MirrorError> {
     let (link, context) = (mirrors.link(name)?, &mirrors.context);
     if !matches!(link.phase, Phase::Copying | Phase::Paused) {
-        return Err(link.refuse(name, "only a mirror that copies or is paused can begin anew"));
+        return Err(MirrorError::in_phase(
+            name,
+            &link,
+            "only a mirror that copies or is paused can begin anew",
+        ));
     }
     let old = Copied::named(&context.view().image, name, topic)?.image.id;
     let selection = Selection::of(&Spec {
@@ -134,17 +138,27 @@ async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topi
     let copies = || Copied::all(&mirrors.context.view().image, name);
     match (link.phase.has_copies(), with_topics) {
         (false, false) => return remove(mirrors, name, &link).await,
-        (false, true) => return Err(link.refuse(name, "its topics are no copies, so leave out --with-topics")),
+        (false, true) => {
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "its topics are no copies, so leave out --with-topics",
+            ));
+        }
         (true, false) if !copies().is_empty() => {
             let next = "keep its topics with `millrace mirror promote` or `failover` first, or add --with-topics";
-            return Err(link.refuse(name, next));
+            return Err(MirrorError::in_phase(name, &link, next));
         }
         (true, _) => {}
     }
     let paused = match link.phase {
         // Such copies have aborts of their own, and must never be resumed.
         Phase::FailingOver { has_offsets: true } => {
-            return Err(link.refuse(name, "finish that first, after deleting any topic that holds it up"));
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "finish that first, after deleting any topic that holds it up",
+            ));
         }
         _ => pause(mirrors, name).await?,
     };

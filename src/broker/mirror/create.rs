@@ -20,7 +20,7 @@ use super::{
     source::Source,
     state::Mirrors,
     steward,
-    stored::{Copied, Link, Phase, Spec},
+    stored::{self, Copied, Link, Phase, Spec},
     topics::{Original, Survey},
 };
 use crate::node::{controller, producer_ids, services::NodePlatform};
@@ -52,8 +52,14 @@ pub(super) async fn create<P: NodePlatform>(
     let before = mirrors.link(name).ok();
     match &before {
         Some(link) if matches!(link.phase, Phase::Copying | Phase::Paused) => {}
-        Some(link) => return Err(link.refuse(name, "choose another name, or delete that mirror first")),
-        None => Link::check_room(&mirrors.context.view().image, name)?,
+        Some(link) => {
+            return Err(MirrorError::in_phase(
+                name,
+                link,
+                "choose another name, or delete that mirror first",
+            ));
+        }
+        None => stored::check_room(&mirrors.context.view().image, name)?,
     }
     let source = Source::start::<P>(&mirrors.node.peers, &spec).await?;
     let known_id = before.as_ref().map(|link| &*link.cluster_id);

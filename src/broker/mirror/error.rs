@@ -5,7 +5,7 @@ use std::fmt::Display;
 use millrace_client::ResponseError;
 use millrace_cluster::{
     controller::ControllerError,
-    metadata::{MIRROR_LEVEL, NodeId},
+    metadata::{MIRROR_LEVEL, NodeId, link::Link},
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -94,6 +94,12 @@ impl MirrorError {
     pub(super) fn refused(reason: impl ToString) -> Self {
         let reason = reason.to_string();
         Self::Refused { reason }
+    }
+
+    /// The error of a command that does not fit a mirror's phase.
+    pub(super) fn in_phase(name: &str, link: &Link, next: &'static str) -> Self {
+        let (name, phase) = (name.to_owned(), link.phase.name());
+        Self::Phase { name, phase, next }
     }
 
     /// The error of a partition that only a resync mends.

@@ -11,9 +11,7 @@ use super::{
     calls::{self, Kind, Subject},
     create, fetcher, groups, reports,
     state::{Mirror, Mirrors},
-    steward,
-    stored::Link,
-    verify,
+    steward, stored, verify,
 };
 use crate::{node::services::NodePlatform, replication::calls::Channel};
 
@@ -42,7 +40,7 @@ pub(crate) fn start<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>) {
 }
 
 fn start_new<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, image: &Image) {
-    let names = Link::names(image);
+    let names = stored::names(image);
     mirrors.running.borrow_mut().retain(|name, _| names.contains(name));
     for name in names {
         if mirrors.running.borrow().contains_key(&name) {

@@ -20,7 +20,7 @@ use millrace_engine::{
 use super::{
     error::MirrorError,
     source::Source,
-    stored::{Link, Phase},
+    stored::{self, Link, Phase},
     track::Track,
 };
 use crate::{
@@ -102,7 +102,7 @@ impl<P: NodePlatform> Mirrors<P> {
     pub(super) fn link(&self, name: &str) -> Result<Rc<Link>, MirrorError> {
         let (view, mut links) = (self.context.view(), self.links.borrow_mut());
         if links.0 != view.image.version {
-            let all = Link::all(&view.image).into_iter();
+            let all = stored::all(&view.image).into_iter();
             *links = (
                 view.image.version,
                 all.map(|(name, link)| (name, Rc::new(link))).collect(),
@@ -167,7 +167,7 @@ impl<P: NodePlatform> Mirrors<P> {
         items: Vec<I>,
         decide: impl Fn(&Defaults, &Image, &I) -> Result<Vec<MetadataRecord>, MirrorError> + Send + 'static,
     ) -> Vec<MirrorError> {
-        let is_unchanged = link.check_for(name);
+        let is_unchanged = stored::check_for(name, link);
         let decide = move |defaults: &Defaults, image: &Image, item: &I| {
             is_unchanged(image)?;
             Ok((decide(defaults, image, item)?, ()))
@@ -179,7 +179,7 @@ impl<P: NodePlatform> Mirrors<P> {
     /// Replaces the mirror `from` by `to`. `None` stands for no mirror.
     pub(super) async fn replace(&self, name: &str, from: Option<&Link>, to: Option<&Link>) -> Result<(), MirrorError> {
         let (name, from, to) = (name.to_owned(), from.cloned(), to.cloned());
-        let decide = move |_: &Node<P>, image: &Image| match Link::find(image, &name) {
+        let decide = move |_: &Node<P>, image: &Image| match stored::find(image, &name) {
             found if found == to => Ok(Vec::new()),
             // A topic that has joined meanwhile would become part of the next mirror of this name.
             found if found != from || to.is_none() && image.mirrored().topics_of(&name).next().is_some() => {
@@ -187,9 +187,9 @@ impl<P: NodePlatform> Mirrors<P> {
             }
             found => {
                 if found.is_none() {
-                    Link::check_room(image, &name)?;
+                    stored::check_room(image, &name)?;
                 }
-                Ok(Link::records(&name, to.as_ref()))
+                Ok(stored::records(&name, to.as_ref()))
             }
         };
         controller::propose_on(&self.node, false, decide).await

@@ -10,7 +10,7 @@ use super::{
     error::{MirrorError, abridged},
     reports::{self, Report},
     state::{Mirror, Mirrors},
-    stored::{Copied, Link},
+    stored::{self, Copied, Link},
 };
 use crate::node::services::NodePlatform;
 
@@ -57,7 +57,7 @@ pub(super) async fn of<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Res
         return Ok(vec![one(mirrors, name, &*mirrors.link(name)?).await]);
     }
     let mut all = Vec::new();
-    for (name, link) in Link::all(&mirrors.context.view().image) {
+    for (name, link) in stored::all(&mirrors.context.view().image) {
         all.push(one(mirrors, &name, &link).await);
     }
     Ok(all)

@@ -4,12 +4,10 @@
 use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
 use millrace_cluster::controller::topics;
-use millrace_cluster::metadata::{
-    ConfigResource, Image, MetadataRecord, TopicImage,
-    mirror::{self, WriteGuard},
-};
+pub use millrace_cluster::metadata::link::Spec;
+pub(super) use millrace_cluster::metadata::link::{Link, Phase};
+use millrace_cluster::metadata::{ConfigResource, Image, MetadataRecord, TopicImage, mirror};
 use millrace_engine::PartitionKey;
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::error::MirrorError;
@@ -22,91 +20,6 @@ const CURRENT_MS: &str = "current.ms";
 const SWITCH: &str = "switch.offsets";
 /// Begins the name of a failed partition's entry, which ends with its index.
 const FAILED: &str = "failed/";
-
-/// What an operator has asked to be mirrored.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Spec {
-    /// The source's bootstrap addresses, separated by commas.
-    pub brokers: String,
-    /// Path of the file with the TLS and SASL settings, on every node.
-    pub client_file: Option<String>,
-    pub topics: Vec<String>,
-    /// Regular expressions for whole names of topics.
-    pub patterns: Vec<String>,
-    pub is_all: bool,
-    /// Regular expressions for topics that are left out.
-    pub excluded: Vec<String>,
-    /// Regular expressions for groups; all groups if there is none.
-    pub groups: Vec<String>,
-    pub skips_acls: bool,
-    /// Empty partitions begin with the first record from this time on, ms since 1970.
-    pub since_ms: Option<i64>,
-    /// Records stay until they are this old, also if the source has deleted them.
-    pub keep_ms: Option<i64>,
-    /// Limit of each node's fetches.
-    pub bytes_per_second: Option<u64>,
-}
-
-/// Where a mirror is in its life.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Phase {
-    Copying,
-    Paused,
-    /// The logs stand still for one attempt to promote. Copying can go on afterwards.
-    Sealed {
-        attempt: u64,
-    },
-    /// Once the topics have their switch offsets, open transactions are aborted, and there is no way
-    /// back to copying.
-    FailingOver {
-        has_offsets: bool,
-    },
-    /// The topics are writable. The source is watched for records that are not here.
-    Promoted,
-    /// This cluster is the source, and refuses writes.
-    Frozen,
-}
-
-impl Phase {
-    fn guard(self) -> Option<WriteGuard> {
-        match self {
-            Self::Copying | Self::Paused | Self::Sealed { .. } | Self::FailingOver { .. } => Some(WriteGuard::Copy),
-            Self::Promoted => None,
-            Self::Frozen => Some(WriteGuard::Frozen),
-        }
-    }
-
-    /// Whether the mirror's topics are read-only copies.
-    pub(super) fn has_copies(self) -> bool {
-        self.guard() == Some(WriteGuard::Copy)
-    }
-
-    /// The word that users see.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Copying => "copying",
-            Self::Paused => "paused",
-            Self::Sealed { .. } => "promoting",
-            Self::FailingOver { .. } => "failing over",
-            Self::Promoted => "promoted",
-            Self::Frozen => "frozen",
-        }
-    }
-}
-
-/// A mirror.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Link {
-    pub spec: Spec,
-    /// The id of the other cluster.
-    pub cluster_id: String,
-    pub phase: Phase,
-    /// A promotion has begun to freeze the source, and nothing has called that off.
-    #[serde(default)]
-    pub may_have_frozen: bool,
-}
 
 fn links() -> ConfigResource {
     ConfigResource::Topic("mirrors/links".into())
@@ -122,74 +35,53 @@ pub(super) fn entry(resource: ConfigResource, name: impl Into<String>, value: Op
     MetadataRecord::Config { resource, name, value }
 }
 
-impl Link {
-    pub(super) fn new(spec: Spec, cluster_id: String, phase: Phase) -> Self {
-        Self {
-            spec,
-            cluster_id,
-            phase,
-            may_have_frozen: false,
+pub(super) fn names(image: &Image) -> Vec<String> {
+    image.configs(&links()).map(|(name, _)| name.to_owned()).collect()
+}
+
+pub(super) fn find(image: &Image, name: &str) -> Option<Link> {
+    serde_json::from_str(image.config(&links(), name)?).ok()
+}
+
+pub(super) fn all(image: &Image) -> BTreeMap<String, Link> {
+    let read = |(name, json): (&str, &str)| Some((name.to_owned(), serde_json::from_str(json).ok()?));
+    image.configs(&links()).filter_map(read).collect()
+}
+
+/// A check that an image has this link under `name`.
+pub(super) fn check_for(name: &str, link: &Link) -> impl Fn(&Image) -> Result<(), MirrorError> + Send + use<> {
+    let (name, link, equal) = (name.to_owned(), link.clone(), RefCell::new(String::new()));
+    move |image| {
+        // The text is parsed once, and not for each of a change's many items.
+        match image.config(&links(), &name) {
+            Some(json) if json == *equal.borrow() => {}
+            Some(json) if find(image, &name).as_ref() == Some(&link) => _ = equal.replace(json.into()),
+            _ => return Err(MirrorError::Overtaken { name: name.clone() }),
         }
+        Ok(())
     }
+}
 
-    pub(super) fn names(image: &Image) -> Vec<String> {
-        image.configs(&links()).map(|(name, _)| name.to_owned()).collect()
+/// Fails unless there can be a new mirror of this name.
+pub(super) fn check_room(image: &Image, name: &str) -> Result<(), MirrorError> {
+    if name.len() > NAME_MAX || topics::check_name(name).is_err() {
+        return Err(MirrorError::refused(format!(
+            "a mirror's name has from 1 to {NAME_MAX} ASCII letters, digits, '.', '_' and '-'"
+        )));
     }
+    match names(image).len() < MIRRORS_MAX {
+        true => Ok(()),
+        false => Err(MirrorError::refused(format!(
+            "there are {MIRRORS_MAX} mirrors, the most that a cluster takes: delete one, or add the topics to one"
+        ))),
+    }
+}
 
-    pub(super) fn find(image: &Image, name: &str) -> Option<Self> {
-        serde_json::from_str(image.config(&links(), name)?).ok()
-    }
-
-    pub(super) fn all(image: &Image) -> BTreeMap<String, Self> {
-        let read = |(name, json): (&str, &str)| Some((name.to_owned(), serde_json::from_str(json).ok()?));
-        image.configs(&links()).filter_map(read).collect()
-    }
-
-    pub(super) fn in_phase(&self, phase: Phase) -> Self {
-        Self { phase, ..self.clone() }
-    }
-
-    /// The error of a command that does not fit the phase.
-    pub(super) fn refuse(&self, name: &str, next: &'static str) -> MirrorError {
-        let (name, phase) = (name.to_owned(), self.phase.name());
-        MirrorError::Phase { name, phase, next }
-    }
-
-    /// A check that an image has this link under `name`.
-    pub(super) fn check_for(&self, name: &str) -> impl Fn(&Image) -> Result<(), MirrorError> + Send + use<> {
-        let (name, link, equal) = (name.to_owned(), self.clone(), RefCell::new(String::new()));
-        move |image| {
-            // The text is parsed once, and not for each of a change's many items.
-            match image.config(&links(), &name) {
-                Some(json) if json == *equal.borrow() => {}
-                Some(json) if Self::find(image, &name).as_ref() == Some(&link) => _ = equal.replace(json.into()),
-                _ => return Err(MirrorError::Overtaken { name: name.clone() }),
-            }
-            Ok(())
-        }
-    }
-
-    /// Fails unless there can be a new mirror of this name.
-    pub(super) fn check_room(image: &Image, name: &str) -> Result<(), MirrorError> {
-        if name.len() > NAME_MAX || topics::check_name(name).is_err() {
-            return Err(MirrorError::refused(format!(
-                "a mirror's name has from 1 to {NAME_MAX} ASCII letters, digits, '.', '_' and '-'"
-            )));
-        }
-        match Self::names(image).len() < MIRRORS_MAX {
-            true => Ok(()),
-            false => Err(MirrorError::refused(format!(
-                "there are {MIRRORS_MAX} mirrors, the most that a cluster takes: delete one, or add the topics to one"
-            ))),
-        }
-    }
-
-    /// The records that store a mirror, or remove it. They belong into one change.
-    pub(super) fn records(name: &str, link: Option<&Self>) -> Vec<MetadataRecord> {
-        let json = link.map(|link| serde_json::to_string(link).expect("a link is JSON"));
-        let guard = link.and_then(|link| link.phase.guard());
-        vec![entry(links(), name, json), mirror::guard(name, guard)]
-    }
+/// The records that store a mirror, or remove it. They belong into one change.
+pub(super) fn records(name: &str, link: Option<&Link>) -> Vec<MetadataRecord> {
+    let json = link.map(|link| serde_json::to_string(link).expect("a link is JSON"));
+    let guard = link.and_then(|link| link.phase.guard());
+    vec![entry(links(), name, json), mirror::guard(name, guard)]
 }
 
 /// A topic of a mirror.
@@ -295,6 +187,8 @@ impl Copied {
 
 #[cfg(test)]
 mod tests {
+    use millrace_cluster::metadata::mirror::WriteGuard;
+
     use super::*;
 
     /// Lines of `RESOURCE NAME VALUE`, as feature level 11 stores them. Lines may be added.
@@ -314,7 +208,7 @@ mod tests {
             records.push(entry(ConfigResource::Topic(resource.into()), name, Some(value.into())));
         }
         let image = Image::default().apply(&records);
-        let phases: Vec<Phase> = Link::all(&image).values().map(|link| link.phase).collect();
+        let phases: Vec<Phase> = all(&image).values().map(|link| link.phase).collect();
         let expected = [
             Phase::Copying,
             Phase::Paused,
@@ -324,7 +218,7 @@ mod tests {
             Phase::Frozen,
         ];
         assert_eq!(phases, expected);
-        assert!(Link::find(&image, "b").is_some_and(|link| link.may_have_frozen));
+        assert!(find(&image, "b").is_some_and(|link| link.may_have_frozen));
         let spec = Spec {
             brokers: "kafka:9092".into(),
             client_file: Some("/etc/source".into()),
@@ -338,7 +232,7 @@ mod tests {
             keep_ms: Some(2),
             bytes_per_second: Some(3),
         };
-        assert_eq!(Link::find(&image, "a").map(|link| link.spec), Some(spec));
+        assert_eq!(find(&image, "a").map(|link| link.spec), Some(spec));
         assert_eq!(image.mirrored().guard_of(&id), Some(WriteGuard::Copy));
         let topic = &Copied::all(&image, "a")[0];
         assert_eq!((topic.source_id, topic.current_ms), (Uuid::from_u128(8), 1_000));

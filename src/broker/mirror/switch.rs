@@ -164,9 +164,27 @@ pub(super) async fn promote<P: NodePlatform>(
         Phase::Promoted => return Ok(switch_of(mirrors, name, Vec::new())),
         // An earlier attempt may have been cut off.
         Phase::Copying | Phase::Sealed { .. } => mirrors.enter(name, &link, Phase::Copying).await?,
-        Phase::Paused => return Err(link.refuse(name, "resume it first, or use `millrace mirror failover`")),
-        Phase::FailingOver { .. } => return Err(link.refuse(name, "finish that with `millrace mirror failover`")),
-        Phase::Frozen => return Err(link.refuse(name, "promote it in the cluster that has the copies")),
+        Phase::Paused => {
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "resume it first, or use `millrace mirror failover`",
+            ));
+        }
+        Phase::FailingOver { .. } => {
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "finish that with `millrace mirror failover`",
+            ));
+        }
+        Phase::Frozen => {
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "promote it in the cluster that has the copies",
+            ));
+        }
     };
     attempt(mirrors, name, link, quiet_ms)
         .await
@@ -188,7 +206,11 @@ async fn attempt<P: NodePlatform>(
 ) -> Result<Switch, MirrorError> {
     let (source, reports) = (mirrors.source(name).await?, reports::complete(mirrors, name).await?);
     if reports.is_empty() {
-        return Err(link.refuse(name, "it has no topics, so correct it with `millrace mirror create`"));
+        return Err(MirrorError::in_phase(
+            name,
+            &link,
+            "it has no topics, so correct it with `millrace mirror create`",
+        ));
     }
     check_sound(&reports)?;
     let behind: i64 = each(&reports)
@@ -334,7 +356,13 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
     let mut link = Link::clone(&*mirrors.link(name)?);
     match link.phase {
         Phase::Promoted => return Ok(switch_of(mirrors, name, Vec::new())),
-        Phase::Frozen => return Err(link.refuse(name, "`millrace mirror delete` makes its topics writable")),
+        Phase::Frozen => {
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "`millrace mirror delete` makes its topics writable",
+            ));
+        }
         Phase::FailingOver { has_offsets: true } => {}
         _ => {
             link = mirrors
@@ -412,7 +440,11 @@ pub(super) async fn freeze<P: NodePlatform>(
     let before = mirrors.link(name).ok();
     if let Some(link) = &before {
         if link.phase.has_copies() || link.cluster_id != cluster_id {
-            return Err(link.refuse(name, "its name is needed for the topics that move, so delete it first"));
+            return Err(MirrorError::in_phase(
+                name,
+                link,
+                "its name is needed for the topics that move, so delete it first",
+            ));
         }
         let mut others = Copied::all(&mirrors.context.view().image, name);
         let wanted: BTreeSet<&str> = topics.iter().map(String::as_str).collect();
@@ -460,7 +492,11 @@ pub(super) async fn release<P: NodePlatform>(
 pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<History, MirrorError> {
     let link = mirrors.link(name)?;
     if link.phase != Phase::Promoted {
-        return Err(link.refuse(name, "only a promoted mirror can be reversed"));
+        return Err(MirrorError::in_phase(
+            name,
+            &link,
+            "only a promoted mirror can be reversed",
+        ));
     }
     let topic = |topic: Copied| {
         let (name, ids) = (

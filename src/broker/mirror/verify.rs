@@ -51,7 +51,11 @@ pub(super) async fn verify<P: NodePlatform>(
     }
     let (link, view) = (mirrors.link(name)?, mirrors.context.view());
     if link.phase == Phase::Frozen {
-        return Err(link.refuse(name, "verify it in the cluster that has the copies"));
+        return Err(MirrorError::in_phase(
+            name,
+            &link,
+            "verify it in the cluster that has the copies",
+        ));
     }
     let (source, names) = (mirrors.source(name).await?, cursors.iter().map(|cursor| &*cursor.topic));
     let metadata = source

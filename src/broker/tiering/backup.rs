@@ -13,6 +13,7 @@ use bytes::{Buf, BufMut, Bytes};
 use millrace_cluster::metadata::{
     FEATURE_LEVELS, Image, MetadataRecord, PROOF_LEVEL, Snapshot,
     record::{decode, encode},
+    restore::Access,
 };
 use millrace_engine::host::Host;
 
@@ -45,41 +46,29 @@ pub(super) const DELETION_SETTINGS: [(&str, &str); 3] = [
 /// The entry about the store in which a backup has its broker's [`Access`].
 const ACCESS: &str = "access";
 
-/// What a broker's settings let clients do.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Access {
-    /// There is no authorizer.
-    Open,
-    /// `allow.everyone.if.no.acl.found`.
-    OpenWithoutAcl,
-    ByAcl,
+const ACCESS_NAMES: [(Access, &str); 3] = [
+    (Access::Open, "open"),
+    (Access::OpenWithoutAcl, "open.without.acl"),
+    (Access::ByAcl, "by.acl"),
+];
+
+pub(super) fn access_of(settings: &BrokerSettings) -> Access {
+    match settings.authorizer_class_name == AuthorizerClass::Standard {
+        false => Access::Open,
+        true if settings.allow_everyone_if_no_acl_found => Access::OpenWithoutAcl,
+        true => Access::ByAcl,
+    }
 }
 
-impl Access {
-    const NAMES: [(Self, &str); 3] = [
-        (Self::Open, "open"),
-        (Self::OpenWithoutAcl, "open.without.acl"),
-        (Self::ByAcl, "by.acl"),
-    ];
+/// `None` for a backup from below [`PROOF_LEVEL`].
+pub(super) fn access_in(old: &Image) -> Option<Access> {
+    let stored = names::entry(old, ACCESS)?;
+    Some(ACCESS_NAMES.iter().find(|(_, name)| *name == stored)?.0)
+}
 
-    pub(super) fn of(settings: &BrokerSettings) -> Self {
-        match settings.authorizer_class_name == AuthorizerClass::Standard {
-            false => Self::Open,
-            true if settings.allow_everyone_if_no_acl_found => Self::OpenWithoutAcl,
-            true => Self::ByAcl,
-        }
-    }
-
-    /// `None` for a backup from below [`PROOF_LEVEL`].
-    pub(super) fn in_backup(old: &Image) -> Option<Self> {
-        let stored = names::entry(old, ACCESS)?;
-        Some(Self::NAMES.iter().find(|(_, name)| *name == stored)?.0)
-    }
-
-    pub(super) fn record(self) -> MetadataRecord {
-        let name = Self::NAMES.iter().find(|(access, _)| *access == self);
-        names::set_entry(ACCESS, name.map(|(_, name)| (*name).into()))
-    }
+pub(super) fn access_record(access: Access) -> MetadataRecord {
+    let name = ACCESS_NAMES.iter().find(|(named, _)| *named == access);
+    names::set_entry(ACCESS, name.map(|(_, name)| (*name).into()))
 }
 
 /// The two numbers of a backup's name.
@@ -151,7 +140,7 @@ pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image, 
     let context = &tiering.context;
     let entry = |(_, name)| names::set_entry(name, Some(context.shared.static_settings.get(name).into()));
     let mut records = DELETION_SETTINGS.map(entry).to_vec();
-    records.extend((image.feature_level >= PROOF_LEVEL).then(|| Access::of(&context.settings()).record()));
+    records.extend((image.feature_level >= PROOF_LEVEL).then(|| access_record(access_of(&context.settings()))));
     let backup = Backup {
         time_ms: stamp.1.cast_signed(),
         interval: tiering.settings.backup_interval,
@@ -280,8 +269,8 @@ mod tests {
         for (line, access) in lines.zip([Access::Open, Access::OpenWithoutAcl, Access::ByAcl]) {
             let (name, value) = line.split_once(' ').expect("a name and a value");
             let record = names::set_entry(name, Some(value.into()));
-            assert_eq!(access.record(), record);
-            assert_eq!(Access::in_backup(&Image::default().apply(&[record])), Some(access));
+            assert_eq!(access_record(access), record);
+            assert_eq!(access_in(&Image::default().apply(&[record])), Some(access));
         }
     }
 

@@ -1,6 +1,7 @@
 //! The steps of a restore and their responses, as JSON. `millrace cluster restore --output json` prints a
 //! [`Report`], and the metadata stores its parts, so their keys are frozen.
 
+pub use millrace_cluster::metadata::restore::{Origin, Partition, Topic};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::Arguments;
@@ -68,36 +69,4 @@ pub struct Report {
     #[serde(flatten)]
     pub origin: Origin,
     pub topics: Vec<Topic>,
-}
-
-/// The backup that a restore began with.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Origin {
-    pub cluster_id: String,
-    /// Ms since 1970.
-    pub backup_ms: i64,
-    pub users: usize,
-    pub acls: usize,
-    pub quotas: usize,
-    /// Groups with offsets.
-    pub groups: usize,
-    /// What is not restored, or differs here.
-    pub notes: Vec<String>,
-}
-
-#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Topic {
-    pub name: String,
-    pub id: String,
-    pub replication_factor: usize,
-    /// By index.
-    pub partitions: Vec<Partition>,
-}
-
-#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Partition {
-    /// The offset after the last restored record.
-    pub end_offset: i64,
-    /// Time of the newest restored record, ms since 1970; `None` if the store has none.
-    pub whole_until_ms: Option<i64>,
 }

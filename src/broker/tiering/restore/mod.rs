@@ -34,7 +34,7 @@ use self::{
     error::abridged,
     plan::Step,
 };
-use super::{Tiering, backup::Access};
+use super::{Tiering, backup::access_of};
 use crate::{
     config::object_store::URL,
     node::{controller, services::NodePlatform},
@@ -118,7 +118,7 @@ async fn metadata<P: NodePlatform>(
         &tiering.context.shared.static_settings,
         &mut notes,
     );
-    let access = Access::of(&tiering.context.settings());
+    let access = access_of(&tiering.context.settings());
     if plan::lacks_authorizer(&old, access) && !is_without_authorizer {
         let node = tiering.context.shared.node_id;
         return Err(RestoreError::NoAuthorizer { node });

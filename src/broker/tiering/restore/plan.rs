@@ -16,6 +16,7 @@ use millrace_cluster::{
     },
     metadata::{
         ConfigResource, Image, MetadataRecord, PartitionImage, TopicImage,
+        restore::Access,
         tier::{Catalog, Role},
     },
 };
@@ -31,7 +32,7 @@ use crate::{
     node::controller::awaited_founders,
     remote::names,
     shard::topics::is_internal,
-    tiering::backup::{Access, DELETION_SETTINGS},
+    tiering::backup::{self, DELETION_SETTINGS},
 };
 
 /// The old cluster may have gone on after its backup, and its clients ignore lower leader epochs.
@@ -199,7 +200,7 @@ pub(super) fn origin(
 /// tell shows it by its ACLs.
 pub(super) fn lacks_authorizer(old: &Image, access: Access) -> bool {
     access == Access::Open
-        && match Access::in_backup(old) {
+        && match backup::access_in(old) {
             Some(Access::Open) => false,
             Some(Access::ByAcl) => true,
             Some(Access::OpenWithoutAcl) | None => !old.acls().is_empty(),
@@ -208,7 +209,7 @@ pub(super) fn lacks_authorizer(old: &Image, access: Access) -> bool {
 
 /// A note for each way in which clients may do more here than in the old cluster.
 pub(super) fn wider_rights(old: &Image, here: &Image, access: Access) -> Vec<String> {
-    let before = Access::in_backup(old);
+    let before = backup::access_in(old);
     if lacks_authorizer(old, access) {
         return vec!["This cluster has no authorizer, so everybody can use everything, whatever the ACLs say.".into()];
     }
@@ -556,7 +557,7 @@ mod tests {
             (Some(Access::ByAcl), false, true),
         ] {
             let records = before
-                .map(Access::record)
+                .map(backup::access_record)
                 .into_iter()
                 .chain(has_acl.then(|| acl.clone()));
             let old = cluster("old").apply(&Vec::from_iter(records));
@@ -564,7 +565,7 @@ mod tests {
             assert!(!lacks_authorizer(&old, Access::ByAcl));
         }
         let (old, empty) = (
-            cluster("old").apply(&[topic(ID), Access::ByAcl.record()]),
+            cluster("old").apply(&[topic(ID), backup::access_record(Access::ByAcl)]),
             cluster("new"),
         );
         assert!(wider_rights(&old, &empty, Access::ByAcl).is_empty());

@@ -1,0 +1,105 @@
+//! A mirror, as the metadata holds it. The names of fields and variants are its stored form.
+
+use serde::{Deserialize, Serialize};
+
+use super::mirror::WriteGuard;
+
+/// What an operator has asked to be mirrored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Spec {
+    /// The source's bootstrap addresses, separated by commas.
+    pub brokers: String,
+    /// Path of the file with the TLS and SASL settings, on every node.
+    pub client_file: Option<String>,
+    pub topics: Vec<String>,
+    /// Regular expressions for whole names of topics.
+    pub patterns: Vec<String>,
+    pub is_all: bool,
+    /// Regular expressions for topics that are left out.
+    pub excluded: Vec<String>,
+    /// Regular expressions for groups; all groups if there is none.
+    pub groups: Vec<String>,
+    pub skips_acls: bool,
+    /// Empty partitions begin with the first record from this time on, ms since 1970.
+    pub since_ms: Option<i64>,
+    /// Records stay until they are this old, also if the source has deleted them.
+    pub keep_ms: Option<i64>,
+    /// Limit of each node's fetches.
+    pub bytes_per_second: Option<u64>,
+}
+
+/// Where a mirror is in its life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    Copying,
+    Paused,
+    /// The logs stand still for one attempt to promote. Copying can go on afterwards.
+    Sealed {
+        attempt: u64,
+    },
+    /// Once the topics have their switch offsets, open transactions are aborted, and there is no way
+    /// back to copying.
+    FailingOver {
+        has_offsets: bool,
+    },
+    /// The topics are writable. The source is watched for records that are not here.
+    Promoted,
+    /// This cluster is the source, and refuses writes.
+    Frozen,
+}
+
+impl Phase {
+    pub fn guard(self) -> Option<WriteGuard> {
+        match self {
+            Self::Copying | Self::Paused | Self::Sealed { .. } | Self::FailingOver { .. } => Some(WriteGuard::Copy),
+            Self::Promoted => None,
+            Self::Frozen => Some(WriteGuard::Frozen),
+        }
+    }
+
+    /// Whether the mirror's topics are read-only copies.
+    pub fn has_copies(self) -> bool {
+        self.guard() == Some(WriteGuard::Copy)
+    }
+
+    /// The word that users see.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Copying => "copying",
+            Self::Paused => "paused",
+            Self::Sealed { .. } => "promoting",
+            Self::FailingOver { .. } => "failing over",
+            Self::Promoted => "promoted",
+            Self::Frozen => "frozen",
+        }
+    }
+}
+
+/// A mirror.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    pub spec: Spec,
+    /// The id of the other cluster.
+    pub cluster_id: String,
+    pub phase: Phase,
+    /// A promotion has begun to freeze the source, and nothing has called that off.
+    #[serde(default)]
+    pub may_have_frozen: bool,
+}
+
+impl Link {
+    pub fn new(spec: Spec, cluster_id: String, phase: Phase) -> Self {
+        Self {
+            spec,
+            cluster_id,
+            phase,
+            may_have_frozen: false,
+        }
+    }
+
+    pub fn in_phase(&self, phase: Phase) -> Self {
+        Self { phase, ..self.clone() }
+    }
+}
