@@ -63,38 +63,6 @@ impl Facts {
     pub(crate) fn record(self, key: PartitionKey) -> MetadataRecord {
         entry(key.topic, key.partition, self.to_string())
     }
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut facts = Self::default();
-        for field in text.split_whitespace() {
-            match field.split_once('=')? {
-                ("log-start", offset) => facts.log_start = Offset(offset.parse().ok().filter(|n| *n >= 0)?),
-                ("cleaned", offset) => facts.cleaned = Offset(offset.parse().ok().filter(|n| *n >= 0)?),
-                ("unproven", epoch) => facts.unproven = Some(LeaderEpoch(epoch.parse().ok()?)),
-                ("presumed", epoch) => facts.presumed = Some(LeaderEpoch(epoch.parse().ok()?)),
-                ("waiting", epoch) => facts.waiting = Some(LeaderEpoch(epoch.parse().ok()?)),
-                _ => return None,
-            }
-        }
-        Some(facts)
-    }
-}
-
-impl fmt::Display for Facts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "log-start={}", self.log_start.0)?;
-        if self.cleaned > Offset(0) {
-            write!(f, " cleaned={}", self.cleaned.0)?;
-        }
-        for (name, epoch) in [
-            ("unproven", self.unproven),
-            ("presumed", self.presumed),
-            ("waiting", self.waiting),
-        ] {
-            epoch.map_or(Ok(()), |epoch| write!(f, " {name}={}", epoch.0))?;
-        }
-        Ok(())
-    }
 }
 
 fn entry(of: impl fmt::Display, name: impl ToString, value: String) -> MetadataRecord {

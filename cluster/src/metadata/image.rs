@@ -7,8 +7,10 @@ use millrace_engine::{LeaderEpoch, PartitionKey, collections::cow_vec::CowVec};
 use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 
+pub use super::configs::{Entries, entry_bytes};
 use super::{
     Delta, NodeId, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL,
+    configs::Configs,
     facts::{self, Facts, Row},
     mirror::{self, Mirrored},
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
@@ -92,13 +94,7 @@ pub struct Image {
     /// Number of partitions of all topics.
     partition_count: usize,
     by_id: SharedMap<Uuid, Arc<TopicImage>>,
-    /// Configuration of topics and brokers. No map in it is empty.
-    configs: OrdMap<Arc<ConfigResource>, Arc<Entries>>,
-    /// Configuration of groups. It is a separate map so that a heartbeat finds its entry without an
-    /// allocation.
-    group_configs: OrdMap<Arc<str>, Arc<Entries>>,
-    /// Bytes of all configuration entries, about.
-    config_bytes: usize,
+    pub(super) configs: Configs,
     /// Producer ids below it are reserved.
     pub next_producer_id: i64,
     acls: Arc<Acls>,
@@ -109,26 +105,6 @@ pub struct Image {
     mirrored: Mirrored,
     catalogs: Catalogs,
     facts: facts::Table,
-}
-
-/// Bytes of a configuration entry, about.
-#[must_use]
-pub fn entry_bytes(name: &str, value: &str) -> usize {
-    64 + name.len() + value.len()
-}
-
-/// Configuration values by name.
-pub type Entries = BTreeMap<String, String>;
-
-impl ConfigResource {
-    /// Bytes that each of its entries counts beside [`entry_bytes`]. Groups, unlike topics and
-    /// brokers, have no other limit: clients choose their number and the length of their ids.
-    pub(crate) fn bytes_per_entry(&self) -> usize {
-        match self {
-            Self::Group(id) => 512 + id.len(),
-            Self::Topic(_) | Self::Broker(_) => 0,
-        }
-    }
 }
 
 impl Image {
@@ -227,43 +203,37 @@ impl Image {
     /// A configuration entry as it was set, without defaults.
     #[must_use]
     pub fn config(&self, resource: &ConfigResource, name: &str) -> Option<&str> {
-        self.entries(resource)?.get(name).map(String::as_str)
-    }
-
-    fn entries(&self, resource: &ConfigResource) -> Option<&Arc<Entries>> {
-        match resource {
-            ConfigResource::Group(id) => self.group_configs(id),
-            ConfigResource::Topic(_) | ConfigResource::Broker(_) => self.configs.get(resource),
-        }
+        self.configs.entries(resource)?.get(name).map(String::as_str)
     }
 
     /// The configuration of a group, if it has any. As long as it does not change this is the same
     /// `Arc`.
     #[must_use]
     pub fn group_configs(&self, id: &str) -> Option<&Arc<Entries>> {
-        self.group_configs.get(id)
+        self.configs.of_groups.get(id)
     }
 
     /// Ids of the groups that have a configuration, in order.
     pub fn configured_groups(&self) -> impl Iterator<Item = &str> {
-        self.group_configs.keys().map(|id| &**id)
+        self.configs.of_groups.keys().map(|id| &**id)
     }
 
     /// Whether two images are known to have the same configuration of groups. It takes constant time.
     #[must_use]
     pub fn shares_group_configs(&self, other: &Self) -> bool {
-        self.group_configs.ptr_eq(&other.group_configs)
+        self.configs.of_groups.ptr_eq(&other.configs.of_groups)
     }
 
     /// Bytes of all configuration entries, about.
     #[must_use]
     pub fn config_bytes(&self) -> usize {
-        self.config_bytes
+        self.configs.bytes
     }
 
     /// All configuration entries of a resource.
     pub fn configs(&self, resource: &ConfigResource) -> impl Iterator<Item = (&str, &str)> {
-        self.entries(resource)
+        self.configs
+            .entries(resource)
             .into_iter()
             .flat_map(|entries| entries.iter().map(|(k, v)| (k.as_str(), v.as_str())))
     }
@@ -412,7 +382,7 @@ impl Image {
             } => self.set_partition(Uuid::from_bytes(*topic), *partition, state, delta),
             MetadataRecord::RemoveTopic { id } => self.remove_topic(&Uuid::from_bytes(*id), delta),
             MetadataRecord::Config { resource, name, value } => {
-                self.set_config(resource, name, value.as_ref());
+                self.configs.set(resource, name, value.as_ref());
                 if let Some(key) = self.catalogs.note(resource, value.as_deref()) {
                     delta.note(key);
                 }
@@ -439,7 +409,7 @@ impl Image {
             }
             MetadataRecord::RemoveBroker { node } => {
                 Arc::make_mut(&mut self.brokers).remove(node);
-                self.remove_configs(&ConfigResource::Broker(Some(*node)));
+                self.configs.remove(&ConfigResource::Broker(Some(*node)));
             }
             MetadataRecord::Member(member) => {
                 Arc::make_mut(&mut self.members).insert(member.node, member.clone());
@@ -515,7 +485,8 @@ impl Image {
         let before = self.partition(&topic, partition);
         if self.feature_level >= RECOVERY_LEVEL && before.is_some_and(|before| unclean::is_election(before, state)) {
             let epoch = state.leader_epoch.0.to_string();
-            self.set_config(&unclean::resource(&topic), &partition.to_string(), Some(&epoch));
+            self.configs
+                .set(&unclean::resource(&topic), &partition.to_string(), Some(&epoch));
             // Below this level the end of a reassignment can look like an unclean election.
             if self.feature_level >= PROOF_LEVEL {
                 let (key, unproven) = (PartitionKey { topic, partition }, Some(state.leader_epoch));
@@ -546,10 +517,10 @@ impl Image {
             self.names.remove(topic.name.as_str());
             self.folded.remove(folded(&topic.name).as_str());
             self.partition_count -= topic.partitions.len();
-            self.remove_configs(&ConfigResource::Topic(topic.name.clone()));
-            self.remove_configs(&unclean::resource(id));
-            self.remove_configs(&slack::resource(id));
-            self.remove_configs(&mirror::of_topic(id));
+            self.configs.remove(&ConfigResource::Topic(topic.name.clone()));
+            self.configs.remove(&unclean::resource(id));
+            self.configs.remove(&slack::resource(id));
+            self.configs.remove(&mirror::of_topic(id));
             self.mirrored.remove_topic(id);
             for (_, index, _) in topic.enumerate() {
                 self.facts.set(topic.key(index), Facts::default());
@@ -558,40 +529,9 @@ impl Image {
                 self.facts.note_deleted(*id);
             }
             for key in self.catalogs.remove_topic(id) {
-                self.remove_configs(&tier::resource(&key));
+                self.configs.remove(&tier::resource(&key));
             }
         }
-    }
-
-    fn remove_configs(&mut self, resource: &ConfigResource) {
-        let entries = self.configs.remove(resource).unwrap_or_default();
-        self.config_bytes -= entries
-            .iter()
-            .map(|(name, value)| entry_bytes(name, value))
-            .sum::<usize>();
-    }
-
-    fn set_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&String>) {
-        let bytes = |value: &str| entry_bytes(name, value) + resource.bytes_per_entry();
-        // The entries leave the image, so that only the first record of a change copies them.
-        let entries = match resource {
-            ConfigResource::Group(id) => self.group_configs.remove(id.as_str()),
-            ConfigResource::Topic(_) | ConfigResource::Broker(_) => self.configs.remove(resource),
-        };
-        let mut entries = entries.unwrap_or_default();
-        let before = match value {
-            Some(value) => {
-                self.config_bytes += bytes(value);
-                Arc::make_mut(&mut entries).insert(name.to_owned(), value.clone())
-            }
-            None => Arc::make_mut(&mut entries).remove(name),
-        };
-        self.config_bytes -= before.map_or(0, |value| bytes(&value));
-        match resource {
-            _ if entries.is_empty() => None,
-            ConfigResource::Group(id) => self.group_configs.insert(id.as_str().into(), entries),
-            _ => self.configs.insert(Arc::new(resource.clone()), entries),
-        };
     }
 
     fn set_credential(&mut self, user: &str, mechanism: ScramMechanism, credential: Option<&ScramCredential>) {
@@ -668,17 +608,7 @@ impl Image {
                 });
             }
         }
-        let of_groups = (self.group_configs.iter()).map(|(id, all)| (ConfigResource::Group(id.to_string()), all));
-        let of_others = (self.configs.iter()).map(|(resource, all)| (ConfigResource::clone(resource), all));
-        for (resource, entries) in of_others.chain(of_groups) {
-            for (name, value) in entries.iter() {
-                records.push(MetadataRecord::Config {
-                    resource: resource.clone(),
-                    name: name.clone(),
-                    value: Some(value.clone()),
-                });
-            }
-        }
+        records.extend(self.configs.snapshot());
         records.extend(self.facts.snapshot());
         records.extend(self.acls.iter().cloned().map(MetadataRecord::Acl));
         for (entity, limits) in self.quotas.iter() {

@@ -4,6 +4,7 @@
 //! Each capability has a [feature level](FEATURE_LEVELS). Below that level it stores and sends
 //! nothing that older builds cannot read.
 
+mod configs;
 pub mod delta;
 pub(crate) mod facts;
 pub mod image;
@@ -15,6 +16,7 @@ mod node_state;
 pub mod record;
 #[doc(hidden)]
 pub mod restore;
+mod row_text;
 pub(crate) mod skip;
 pub(crate) mod slack;
 pub mod tier;

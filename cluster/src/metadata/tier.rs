@@ -5,7 +5,7 @@
 //! small, because it names only the latest objects itself. The others are listed in *pages*, which are
 //! objects too.
 
-use std::{fmt, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use imbl::OrdMap;
 use millrace_engine::{
@@ -44,13 +44,6 @@ pub enum Role {
     /// They are such a backup, and the leader appends them to its log before it serves clients.
     Refill,
 }
-
-const ROLES: [(Role, &str); 4] = [
-    (Role::Off, "off"),
-    (Role::Tier, "tier"),
-    (Role::Backup, "backup"),
-    (Role::Refill, "refill"),
-];
 
 /// Identifies an object among those of its partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -285,84 +278,6 @@ impl Catalog {
             name: CATALOG.into(),
             value: Some(self.to_string()),
         }
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut lines = text.lines();
-        let (role, head) = lines.next()?.split_once(' ')?;
-        let [generation, start, released, end] = numbers(head)?;
-        let epoch = |text: &str| {
-            let (epoch, start) = text.split_once('@')?;
-            let (epoch, start) = (LeaderEpoch(epoch.parse().ok()?), Offset(start.parse().ok()?));
-            Some(EpochStart { epoch, start })
-        };
-        let part = |line: &str| {
-            let [
-                era,
-                generation,
-                random,
-                listed,
-                base,
-                end,
-                position,
-                bytes,
-                index,
-                newest,
-                uploaded,
-            ] = numbers(line)?;
-            Some(Part {
-                id: ObjectId::new(
-                    era.try_into().ok()?,
-                    generation.try_into().ok()?,
-                    random.cast_unsigned(),
-                ),
-                listed: listed.try_into().ok()?,
-                base: Offset(base),
-                end: Offset(end),
-                position: position.try_into().ok()?,
-                bytes: bytes.try_into().ok()?,
-                index_bytes: index.try_into().ok()?,
-                max_timestamp: newest,
-                uploaded_ms: uploaded,
-            })
-        };
-        Some(Self {
-            generation: generation.try_into().ok()?,
-            role: ROLES.iter().find(|(_, name)| *name == role)?.0,
-            start: Offset(start),
-            released: Offset(released),
-            end: Offset(end),
-            epochs: lines.next()?.split_whitespace().map(epoch).collect::<Option<_>>()?,
-            parts: lines.map(part).collect::<Option<_>>()?,
-        })
-    }
-}
-
-fn numbers<const N: usize>(line: &str) -> Option<[i64; N]> {
-    let all: Option<Vec<i64>> = line.split(' ').map(|word| word.parse().ok()).collect();
-    all?.try_into().ok()
-}
-
-/// The stored form: a line with the role and the offsets, one with the epochs, and one for each part.
-impl fmt::Display for Catalog {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (_, role) = ROLES.iter().find(|(role, _)| *role == self.role).ok_or(fmt::Error)?;
-        let (generation, start, released, end) = (self.generation, self.start, self.released, self.end);
-        writeln!(f, "{role} {generation} {start} {released} {end}")?;
-        let epochs: Vec<_> = self
-            .epochs
-            .iter()
-            .map(|e| format!("{}@{}", e.epoch.0, e.start))
-            .collect();
-        writeln!(f, "{}", epochs.join(" "))?;
-        for part in &self.parts {
-            let id = part.id;
-            write!(f, "{} {} {} ", id.era, id.generation, id.random.cast_signed())?;
-            write!(f, "{} {} {} {} ", part.listed, part.base, part.end, part.position)?;
-            write!(f, "{} {} ", part.bytes, part.index_bytes)?;
-            writeln!(f, "{} {}", part.max_timestamp, part.uploaded_ms)?;
-        }
-        Ok(())
     }
 }
 
