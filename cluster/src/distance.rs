@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::metadata::{Image, MetadataRecord, NodeId, PROOF_LEVEL, facts};
+use crate::metadata::{Image, MetadataRecord, NodeId, PROOF_LEVEL, rows};
 
 /// A response is slow if it takes more than this part of a short lease, and quick if it takes less than half of that.
 const SLOW_DIVISOR: u32 = 3;
@@ -80,7 +80,7 @@ impl Distance {
             true => !self.is_marked && image.feature_level >= PROOF_LEVEL,
             false => image.is_distant(self.me) && now >= self.long_until,
         };
-        is_due.then(|| (is_distant, facts::distant(self.me, is_distant)))
+        is_due.then(|| (is_distant, rows::DISTANT.at(self.me).set(is_distant)))
     }
 
     /// Notes that a mark from [`due`](Self::due) is committed.

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::{ControllerError, leadership::Change, size, slow_disks, unproven};
 use crate::{
     metadata::{
-        Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage, PartitionOf, Registration, TopicImage, slack,
+        Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage, PartitionOf, Registration, TopicImage, rows,
         unclean,
     },
     replica::IsrProposal,
@@ -245,7 +245,8 @@ pub fn alter_isr_and_slack<'a>(
             last = &joined;
         }
         let partition = record(topic, wish.partition, last, change.next);
-        let slack = (change.slack != before).then(|| slack::record(topic.key(wish.partition), change.slack));
+        let row = || rows::SLACK.of(topic.id).at(wish.partition);
+        let slack = (change.slack != before).then(|| row().set_or_remove(Some(change.slack).filter(|n| *n > 0)));
         // A part may end between the two records, and only too much slack is safe.
         let both = match change.slack > before {
             true => [slack, partition],

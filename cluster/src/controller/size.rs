@@ -3,7 +3,7 @@
 
 use super::ControllerError;
 use crate::access::quota::QuotaName;
-use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, entry_bytes};
+use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, entry_bytes, rows};
 
 /// Records of one change. Kafka's bound for what one request may change.
 pub const RECORDS_MAX: usize = 10_000;
@@ -88,13 +88,14 @@ impl Room {
     }
 }
 
-/// Refuses what is too much for one change.
+/// Refuses what is too much for one change, and a row that would stop the quorum because it does not parse.
 ///
 /// # Errors
-/// [`ControllerError::PolicyViolation`], as Kafka does.
+/// [`ControllerError::PolicyViolation`], as Kafka does; [`ControllerError::InvalidRequest`] for such a row.
 pub fn check(records: &[MetadataRecord]) -> Result<(), ControllerError> {
     if Room::default().take(records) {
-        return Ok(());
+        let checked = rows::check(records).map_err(|error| error.to_string());
+        return checked.map_err(|reason| ControllerError::InvalidRequest { reason });
     }
     Err(ControllerError::PolicyViolation {
         reason: format!(

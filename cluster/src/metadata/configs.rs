@@ -1,10 +1,14 @@
-//! The configuration entries of an image, and their size.
+//! The configuration entries of an image, and their size: settings, and the text of [`rows`].
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::OrdMap;
+use uuid::Uuid;
 
-use super::record::{ConfigResource, MetadataRecord};
+use super::{
+    record::{ConfigResource, MetadataRecord},
+    rows,
+};
 
 /// Bytes of a configuration entry, about.
 #[must_use]
@@ -51,6 +55,16 @@ impl Configs {
             .iter()
             .map(|(name, value)| entry_bytes(name, value))
             .sum::<usize>();
+    }
+
+    pub(super) fn remove_rows_of(&mut self, topic: &Uuid) {
+        for prefix in rows::prefixes_of(topic) {
+            let later = self.of_others.range(Arc::new(ConfigResource::Topic(prefix.clone()))..);
+            let has_prefix =
+                |resource: &Arc<ConfigResource>| rows::name_of(resource).is_some_and(|n| n.starts_with(&prefix));
+            let found = Vec::from_iter(later.map(|(resource, _)| Arc::clone(resource)).take_while(has_prefix));
+            found.iter().for_each(|resource| self.remove(resource));
+        }
     }
 
     pub(super) fn set(&mut self, resource: &ConfigResource, name: &str, value: Option<&String>) {

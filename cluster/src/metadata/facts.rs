@@ -1,37 +1,22 @@
-//! The table of *facts*: what the quorum has decided about partitions, topics and brokers, beside their records.
+//! *Facts*: what the quorum has decided about partitions, topics and brokers, beside their records. They are stored
+//! as [`rows`], and an image keeps them parsed.
 //!
-//! [`MetadataRecord`] is released and cannot grow, so a row is stored as a configuration entry of a topic that
-//! cannot exist. Only this module knows that form. Rows are no settings, and do not count towards their limit.
-//!
-//! | resource | entry | value |
-//! |---|---|---|
-//! | `facts/TOPIC_ID` | a partition's index | its [`Facts`], such as `log-start=50 unproven=7` |
-//! | `facts/deleted` | a deleted topic's id | empty; only snapshots have these, oldest first |
-//! | `facts/distant` | a node id | `true` while that broker takes long leases (`distance.rs`), or `false` |
-//! | `facts/skips` | the term after a [`Skip`] | the term and the index before it; only snapshots have these |
-//!
-//! # Invariants
-//!
-//! - A partition has at most one row, which is removed with its topic.
-//! - A row that does not parse is an error ([`check`]), and never counts as a default.
-
-use std::fmt;
+//! Invariant: only a partition that exists has facts.
 
 use imbl::{OrdSet, Vector};
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
 use uuid::Uuid;
 
-use super::{ConfigResource, MetadataRecord, NodeId, SharedMap, record::DecodeError, skip::Skip};
+use super::{
+    MetadataRecord, NodeId, SharedMap,
+    rows::{self, Row},
+    skip::Skip,
+};
 
 /// The number of deleted topics whose ids the metadata remembers.
 const DELETED_TOPICS_MAX: usize = 10_000;
 /// The number of skips that the metadata remembers.
 const SKIPS_MAX: usize = 1_000;
-
-const PREFIX: &str = "facts/";
-const DELETED: &str = "deleted";
-const DISTANT: &str = "distant";
-const SKIPS: &str = "skips";
 
 /// What the quorum has decided about one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -61,67 +46,8 @@ impl Facts {
 
     /// The record that makes these the facts of a partition.
     pub(crate) fn record(self, key: PartitionKey) -> MetadataRecord {
-        entry(key.topic, key.partition, self.to_string())
+        rows::FACTS.of(key.topic).at(key.partition).set(self)
     }
-}
-
-fn entry(of: impl fmt::Display, name: impl ToString, value: String) -> MetadataRecord {
-    MetadataRecord::Config {
-        resource: ConfigResource::Topic(format!("{PREFIX}{of}")),
-        name: name.to_string(),
-        value: Some(value),
-    }
-}
-
-/// The record that says whether a broker takes long leases.
-pub(crate) fn distant(node: NodeId, is_distant: bool) -> MetadataRecord {
-    entry(DISTANT, node, is_distant.to_string())
-}
-
-/// A row of the table.
-pub(super) enum Row {
-    Partition(PartitionKey, Facts),
-    DeletedTopic(Uuid),
-    Distant(NodeId, bool),
-    Skip(Skip),
-}
-
-impl Row {
-    /// The row that a record stores; `None` if the record is not for this table.
-    pub(super) fn of(record: &MetadataRecord) -> Option<Result<Self, DecodeError>> {
-        let MetadataRecord::Config {
-            resource: ConfigResource::Topic(resource),
-            name,
-            value,
-        } = record
-        else {
-            return None;
-        };
-        let of = resource.strip_prefix(PREFIX)?;
-        let row = || match of {
-            DELETED => Some(Self::DeletedTopic(name.parse().ok()?)),
-            DISTANT => Some(Self::Distant(
-                NodeId(name.parse().ok()?),
-                value.as_deref()?.parse().ok()?,
-            )),
-            SKIPS => {
-                let (term, index) = value.as_deref()?.split_once(' ')?;
-                let (term, before) = (name.parse().ok()?, (term.parse().ok()?, index.parse().ok()?));
-                Some(Self::Skip(Skip { term, before }))
-            }
-            topic => {
-                let (topic, partition) = (topic.parse().ok()?, name.parse().ok()?);
-                let facts = Facts::parse(value.as_deref()?)?;
-                Some(Self::Partition(PartitionKey { topic, partition }, facts))
-            }
-        };
-        Some(row().ok_or_else(|| DecodeError::new(&format!("the entry {name:?} of {resource:?} is {value:?}"))))
-    }
-}
-
-/// Fails if a row in these records does not parse. Call it before they are applied to an image.
-pub(crate) fn check(records: &[MetadataRecord]) -> Result<(), DecodeError> {
-    records.iter().filter_map(Row::of).try_for_each(|row| row.map(drop))
 }
 
 /// The skips in a snapshot's records, oldest first.
@@ -132,7 +58,7 @@ pub(crate) fn skips_in(records: &[MetadataRecord]) -> impl Iterator<Item = Skip>
     })
 }
 
-/// All rows of an image. Clones share what has not changed.
+/// All facts of an image. Clones share what has not changed.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Table {
     partitions: SharedMap<PartitionKey, Facts>,
@@ -182,9 +108,9 @@ impl Table {
     pub(super) fn snapshot(&self) -> impl Iterator<Item = MetadataRecord> {
         let mut partitions = Vec::from_iter(&self.partitions);
         partitions.sort_unstable_by_key(|(key, _)| **key);
-        let deleted = self.deleted_in_order.iter().map(|id| entry(DELETED, id, String::new()));
-        let brokers = self.distant.iter().map(|node| distant(*node, true));
-        let skip = |Skip { term, before }: &Skip| entry(SKIPS, term, format!("{} {}", before.0, before.1));
+        let deleted = self.deleted_in_order.iter().map(|id| rows::DELETED.at(*id).set(()));
+        let brokers = self.distant.iter().map(|node| rows::DISTANT.at(*node).set(true));
+        let skip = |skip: &Skip| rows::SKIPS.at(skip.term).set(skip.before);
         (partitions.into_iter().map(|(key, facts)| facts.record(*key)))
             .chain(deleted)
             .chain(brokers)
@@ -195,7 +121,7 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Delta, Image, PRESUMPTION_LEVEL, PROOF_LEVEL, PartitionImage};
+    use crate::metadata::{ConfigResource, Delta, Image, PRESUMPTION_LEVEL, PROOF_LEVEL, PartitionImage, rows::check};
 
     const KEY: PartitionKey = PartitionKey {
         topic: Uuid::from_u128(9),
@@ -208,6 +134,14 @@ mod tests {
         presumed: Some(LeaderEpoch(8)),
         waiting: Some(LeaderEpoch(9)),
     };
+
+    fn entry(of: impl std::fmt::Display, name: impl ToString, value: String) -> MetadataRecord {
+        MetadataRecord::Config {
+            resource: ConfigResource::Topic(format!("facts/{of}")),
+            name: name.to_string(),
+            value: Some(value),
+        }
+    }
 
     fn with_topic(level: u16) -> Image {
         let id = KEY.topic.into_bytes();
@@ -254,6 +188,7 @@ mod tests {
             name: "3".into(),
             value: Some("true".into()),
         };
+        let distant = |node: NodeId, is_distant: bool| rows::DISTANT.at(node).set(is_distant);
         assert_eq!(distant(NodeId(3), true), stored);
         let restored = Image::default().apply(&Image::default().apply(&[stored]).snapshot());
         assert!(restored.is_distant(NodeId(3)) && !restored.is_distant(NodeId(2)));
@@ -293,6 +228,6 @@ mod tests {
             assert!(error.to_string().contains(value), "{error}");
         }
         assert!(check(&[entry("no-id", 0, String::new())]).is_err());
-        assert!(check(&[entry(DELETED, "no-id", String::new())]).is_err());
+        assert!(check(&[entry("deleted", "no-id", String::new())]).is_err());
     }
 }

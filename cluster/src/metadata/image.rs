@@ -11,12 +11,12 @@ pub use super::configs::{Entries, entry_bytes};
 use super::{
     Delta, NodeId, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL,
     configs::Configs,
-    facts::{self, Facts, Row},
-    mirror::{self, Mirrored},
+    facts::{self, Facts},
+    mirror::Mirrored,
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
+    rows::{self, Row},
     skip::{self, Skip},
-    slack,
-    tier::{self, Catalogs},
+    tier::Catalogs,
     unclean,
 };
 use crate::access::{
@@ -94,7 +94,7 @@ pub struct Image {
     /// Number of partitions of all topics.
     partition_count: usize,
     by_id: SharedMap<Uuid, Arc<TopicImage>>,
-    pub(super) configs: Configs,
+    configs: Configs,
     /// Producer ids below it are reserved.
     pub next_producer_id: i64,
     acls: Arc<Acls>,
@@ -323,24 +323,44 @@ impl Image {
         for record in records {
             match Row::of(record) {
                 None => self.apply_one(record, delta),
-                Some(Ok(row)) => self.apply_row(row, delta),
-                // The quorum applies no such record (`facts::check`), and the readers of damaged logs go on.
-                Some(Err(_)) => {}
+                Some(Ok(row)) => {
+                    if row.is_kept_as_text() {
+                        self.apply_one(record, delta);
+                    }
+                    self.index(row, delta);
+                }
+                // The quorum applies no such record (`rows::check`), and the readers of damaged logs go on.
+                Some(Err(error)) => tracing::error!(%error, "a row of the metadata is left out"),
             }
         }
     }
 
-    fn apply_row(&mut self, row: Row, delta: &mut Delta) {
+    fn index(&mut self, row: Row, delta: &mut Delta) {
         match row {
             Row::Partition(key, facts) if self.partition(&key.topic, key.partition).is_some() => {
                 self.facts.set(key, facts);
                 delta.note(key);
             }
-            Row::Partition(..) => {}
+            Row::Partition(..) | Row::Unindexed => {}
             Row::DeletedTopic(id) => self.facts.note_deleted(id),
             Row::Distant(node, true) => _ = self.facts.distant.insert(node),
             Row::Distant(node, false) => _ = self.facts.distant.remove(&node),
             Row::Skip(skip) => self.facts.note_skip(skip),
+            Row::Catalog(key, catalog) => {
+                self.catalogs.set(key, catalog);
+                delta.note(key);
+            }
+            Row::Guard(mirror, guard) => {
+                self.mirrored.set_guard(&mirror, guard);
+                let guarded = self.mirrored.topics_of(&mirror).filter_map(|id| self.topic_by_id(&id));
+                guarded.for_each(|topic| note_all(topic, delta));
+            }
+            Row::Mirror(id, mirror) => {
+                self.mirrored.set_mirror(id, mirror);
+                if let Some(topic) = self.topic_by_id(&id) {
+                    note_all(topic, delta);
+                }
+            }
         }
     }
 
@@ -383,13 +403,6 @@ impl Image {
             MetadataRecord::RemoveTopic { id } => self.remove_topic(&Uuid::from_bytes(*id), delta),
             MetadataRecord::Config { resource, name, value } => {
                 self.configs.set(resource, name, value.as_ref());
-                if let Some(key) = self.catalogs.note(resource, value.as_deref()) {
-                    delta.note(key);
-                }
-                let guarded = self.mirrored.note(resource, name, value.as_deref());
-                for topic in guarded.iter().filter_map(|id| self.topic_by_id(id)) {
-                    note_all(topic, delta);
-                }
                 if let ConfigResource::Topic(name) = resource
                     && let Some(topic) = self.topic(name)
                 {
@@ -484,9 +497,7 @@ impl Image {
         delta.note(PartitionKey { topic, partition });
         let before = self.partition(&topic, partition);
         if self.feature_level >= RECOVERY_LEVEL && before.is_some_and(|before| unclean::is_election(before, state)) {
-            let epoch = state.leader_epoch.0.to_string();
-            self.configs
-                .set(&unclean::resource(&topic), &partition.to_string(), Some(&epoch));
+            self.apply_one(&rows::UNCLEAN.of(topic).at(partition).set(state.leader_epoch), delta);
             // Below this level the end of a reassignment can look like an unclean election.
             if self.feature_level >= PROOF_LEVEL {
                 let (key, unproven) = (PartitionKey { topic, partition }, Some(state.leader_epoch));
@@ -518,18 +529,14 @@ impl Image {
             self.folded.remove(folded(&topic.name).as_str());
             self.partition_count -= topic.partitions.len();
             self.configs.remove(&ConfigResource::Topic(topic.name.clone()));
-            self.configs.remove(&unclean::resource(id));
-            self.configs.remove(&slack::resource(id));
-            self.configs.remove(&mirror::of_topic(id));
-            self.mirrored.remove_topic(id);
+            self.configs.remove_rows_of(id);
+            self.mirrored.set_mirror(*id, None);
+            self.catalogs.remove_topic(*id);
             for (_, index, _) in topic.enumerate() {
                 self.facts.set(topic.key(index), Facts::default());
             }
             if self.feature_level >= PROOF_LEVEL {
                 self.facts.note_deleted(*id);
-            }
-            for key in self.catalogs.remove_topic(id) {
-                self.configs.remove(&tier::resource(&key));
             }
         }
     }

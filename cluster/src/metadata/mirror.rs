@@ -1,21 +1,14 @@
 //! Which topics belong to a mirror, and whether clients may write to them. `src/broker/mirror/` has the rest.
-//!
-//! Like the slack of partitions, this is kept among the configuration entries, under names that no
-//! topic can have. A guard is one entry for all topics of a mirror, so they become writable at once.
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use uuid::Uuid;
 
-use super::record::{ConfigResource, MetadataRecord};
-
-/// The resource whose entries map the names of mirrors to their guards.
-const GUARDS: &str = "mirrors/guards";
-/// Begins the name of a topic's resource, which ends with the topic's id.
-const OF_TOPIC: &str = "mirrored/";
-/// The entry of a topic's resource that names its mirror.
-const MIRROR: &str = "mirror";
+use super::{
+    record::{ConfigResource, MetadataRecord},
+    rows,
+};
 
 /// Why clients cannot write to a topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,42 +20,25 @@ pub enum WriteGuard {
     Frozen,
 }
 
-impl WriteGuard {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Copy => "copy",
-            Self::Frozen => "frozen",
-        }
-    }
-}
-
 /// The resource with a topic's state in its mirror. It is removed with the topic.
 #[must_use]
 pub fn of_topic(topic: &Uuid) -> ConfigResource {
-    ConfigResource::Topic(format!("{OF_TOPIC}{topic}"))
+    rows::MIRROR.of(*topic).resource()
 }
 
 /// The record that adds a topic to a mirror, or takes it out.
 #[must_use]
 pub fn membership(topic: &Uuid, mirror: Option<&str>) -> MetadataRecord {
-    MetadataRecord::Config {
-        resource: of_topic(topic),
-        name: MIRROR.into(),
-        value: mirror.map(str::to_owned),
-    }
+    rows::MIRROR.of(*topic).set_or_remove(mirror.map(str::to_owned))
 }
 
 /// The record that sets or removes the guard of a mirror's topics.
 #[must_use]
 pub fn guard(mirror: &str, guard: Option<WriteGuard>) -> MetadataRecord {
-    MetadataRecord::Config {
-        resource: ConfigResource::Topic(GUARDS.into()),
-        name: mirror.into(),
-        value: guard.map(|guard| guard.name().into()),
-    }
+    rows::GUARD.at(mirror).set_or_remove(guard)
 }
 
-/// An index of those entries, so that an append finds its topic's guard without an allocation.
+/// An index of those rows, so that an append finds its topic's guard without an allocation.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Mirrored {
     mirrors: OrdMap<Uuid, Arc<str>>,
@@ -87,34 +63,18 @@ impl Mirrored {
         (self.mirrors.iter()).filter_map(move |(id, name)| (**name == *mirror).then_some(*id))
     }
 
-    /// Takes in a configuration entry. Returns the topics whose guard it may change.
-    pub(super) fn note(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) -> Vec<Uuid> {
-        let ConfigResource::Topic(resource) = resource else {
-            return Vec::new();
+    pub(super) fn set_guard(&mut self, mirror: &str, guard: Option<WriteGuard>) {
+        match guard {
+            Some(guard) => self.guards.insert(mirror.into(), guard),
+            None => self.guards.remove(mirror),
         };
-        if resource == GUARDS {
-            match value {
-                Some(value) if value == WriteGuard::Frozen.name() => {
-                    self.guards.insert(name.into(), WriteGuard::Frozen)
-                }
-                Some(_) => self.guards.insert(name.into(), WriteGuard::Copy),
-                None => self.guards.remove(name),
-            };
-            return self.topics_of(name).collect();
-        }
-        let id = resource.strip_prefix(OF_TOPIC).filter(|_| name == MIRROR);
-        let Some(id) = id.and_then(|id| Uuid::try_parse(id).ok()) else {
-            return Vec::new();
-        };
-        match value {
-            Some(mirror) => self.mirrors.insert(id, mirror.into()),
-            None => self.mirrors.remove(&id),
-        };
-        vec![id]
     }
 
-    pub(super) fn remove_topic(&mut self, id: &Uuid) {
-        self.mirrors.remove(id);
+    pub(super) fn set_mirror(&mut self, topic: Uuid, mirror: Option<String>) {
+        match mirror {
+            Some(mirror) => self.mirrors.insert(topic, mirror.into()),
+            None => self.mirrors.remove(&topic),
+        };
     }
 }
 

@@ -1,5 +1,6 @@
 //! Cluster metadata: [`record`]s are facts in the order they were committed, the [`image`] is what
-//! they add up to, a [`delta`] what differs between two images.
+//! they add up to, a [`delta`] what differs between two images. State without a record of its own is in
+//! the table of `rows.rs`.
 //!
 //! Each capability has a [feature level](FEATURE_LEVELS). Below that level it stores and sends
 //! nothing that older builds cannot read.
@@ -10,6 +11,7 @@ pub(crate) mod facts;
 pub mod image;
 #[doc(hidden)]
 pub mod link;
+mod lookups;
 pub mod mirror;
 mod node_id;
 mod node_state;
@@ -17,8 +19,9 @@ pub mod record;
 #[doc(hidden)]
 pub mod restore;
 mod row_text;
+#[doc(hidden)]
+pub mod rows;
 pub(crate) mod skip;
-pub(crate) mod slack;
 pub mod tier;
 pub(crate) mod unclean;
 

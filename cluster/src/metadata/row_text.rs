@@ -1,16 +1,149 @@
-//! The text of the values in rows.
+//! The codecs of `rows.rs`: the text of each type that is an owner, a key or a value there.
 
 use std::fmt;
 
-use millrace_engine::{LeaderEpoch, Offset, log::epoch_cache::EpochStart};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, log::epoch_cache::EpochStart};
+use uuid::Uuid;
 
 use super::{
     facts::Facts,
+    link::Link,
+    mirror::WriteGuard,
+    node_id::NodeId,
+    restore::{Access, Origin, Topic},
+    skip::Tip,
     tier::{Catalog, ObjectId, Part, Role},
 };
+use crate::access::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
-impl Facts {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+/// A type with a stored form. Every value must read back as it was written.
+pub trait Codec: Sized {
+    /// The text begins with a topic's id. The rows of such an owner are removed with that topic.
+    const BEGINS_WITH_TOPIC: bool = false;
+
+    /// The stored text.
+    fn write(&self) -> String;
+
+    /// `None` if no value has this text.
+    fn read(text: &str) -> Option<Self>;
+}
+
+/// The value of a flag, which is set while its row is present.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct True;
+
+/// The value of a row that says that its key belongs to its owner.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Owned;
+
+macro_rules! codecs {
+    (@each [$($Type:ty),+] $value:ident, $write:expr, $text:ident, $read:expr) => {$(
+        impl Codec for $Type {
+            fn write(&self) -> String {
+                let $value = self;
+                $write
+            }
+
+            fn read($text: &str) -> Option<Self> {
+                $read
+            }
+        }
+    )+};
+    ($($($Type:ty),+ => |$value:ident| $write:expr, |$text:ident| $read:expr;)+) => {$(
+        codecs!(@each [$($Type),+] $value, $write, $text, $read);
+    )+};
+}
+
+codecs! {
+    () => |_nothing| String::new(), |text| text.is_empty().then_some(());
+    bool, u32, u64, i64, usize, String => |value| value.to_string(), |text| text.parse().ok();
+    NodeId, LeaderEpoch => |value| value.0.to_string(), |text| text.parse().ok().map(Self);
+    Link, Origin, Topic, Vec<i64> =>
+        |value| serde_json::to_string(value).expect("texts and numbers are JSON"),
+        |text| serde_json::from_str(text).ok();
+    Vec<String> => |ids| ids.join(","), |text| Some(text.split(',').map(str::to_owned).collect());
+    Tip => |tip| format!("{} {}", tip.0, tip.1), |text| pair(text, ' ');
+    Vec<(u64, u64)> =>
+        |stamps| Vec::from_iter(stamps.iter().map(|(version, ms)| format!("{version}-{ms}"))).join(" "),
+        |text| text.split_whitespace().map(|stamp| pair(stamp, '-')).collect();
+}
+
+fn pair<A: Codec, B: Codec>(text: &str, separator: char) -> Option<(A, B)> {
+    let (first, second) = text.split_once(separator)?;
+    Some((A::read(first)?, B::read(second)?))
+}
+
+macro_rules! words {
+    ($($Type:ty {$($Value:path = $word:literal),+})+) => {codecs! {$(
+        $Type =>
+            |value| String::from(match value { $($Value => $word,)+ }),
+            |text| match text { $($word => Some($Value),)+ _ => None };
+    )+}};
+}
+
+words! {
+    True { True = "true" }
+    Owned { Owned = "owned" }
+    WriteGuard { WriteGuard::Copy = "copy", WriteGuard::Frozen = "frozen" }
+    Access { Access::Open = "open", Access::OpenWithoutAcl = "open.without.acl", Access::ByAcl = "by.acl" }
+    Role { Role::Off = "off", Role::Tier = "tier", Role::Backup = "backup", Role::Refill = "refill" }
+}
+
+impl Codec for Uuid {
+    const BEGINS_WITH_TOPIC: bool = true;
+
+    fn write(&self) -> String {
+        self.to_string()
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        text.parse().ok()
+    }
+}
+
+impl Codec for PartitionKey {
+    const BEGINS_WITH_TOPIC: bool = true;
+
+    fn write(&self) -> String {
+        format!("{}/{}", self.topic, self.partition)
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        pair(text, '/').map(|(topic, partition)| Self { topic, partition })
+    }
+}
+
+impl Codec for Acl {
+    fn write(&self) -> String {
+        let codes = (
+            self.resource.code(),
+            self.pattern.code(),
+            self.operation.code(),
+            self.permission.code(),
+        );
+        serde_json::to_string(&(codes, &self.name, &self.principal, &self.host)).expect("texts and numbers are JSON")
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let ((resource, pattern, operation, permission), name, principal, host) = serde_json::from_str(text).ok()?;
+        Some(Self {
+            resource: ResourceType::from_code(resource)?,
+            pattern: PatternType::from_code(pattern)?,
+            name,
+            principal,
+            host,
+            operation: Operation::from_code(operation)?,
+            permission: Permission::from_code(permission)?,
+        })
+    }
+}
+
+impl Codec for Facts {
+    fn write(&self) -> String {
+        self.to_string()
+    }
+
+    fn read(text: &str) -> Option<Self> {
         let mut facts = Self::default();
         for field in text.split_whitespace() {
             match field.split_once('=')? {
@@ -43,15 +176,12 @@ impl fmt::Display for Facts {
     }
 }
 
-const ROLES: [(Role, &str); 4] = [
-    (Role::Off, "off"),
-    (Role::Tier, "tier"),
-    (Role::Backup, "backup"),
-    (Role::Refill, "refill"),
-];
+impl Codec for Catalog {
+    fn write(&self) -> String {
+        self.to_string()
+    }
 
-impl Catalog {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    fn read(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let (role, head) = lines.next()?.split_once(' ')?;
         let [generation, start, released, end] = numbers(head)?;
@@ -92,7 +222,7 @@ impl Catalog {
         };
         Some(Self {
             generation: generation.try_into().ok()?,
-            role: ROLES.iter().find(|(_, name)| *name == role)?.0,
+            role: Role::read(role)?,
             start: Offset(start),
             released: Offset(released),
             end: Offset(end),
@@ -110,7 +240,7 @@ fn numbers<const N: usize>(line: &str) -> Option<[i64; N]> {
 /// The stored form: a line with the role and the offsets, one with the epochs, and one for each part.
 impl fmt::Display for Catalog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (_, role) = ROLES.iter().find(|(role, _)| *role == self.role).ok_or(fmt::Error)?;
+        let role = self.role.write();
         let (generation, start, released, end) = (self.generation, self.start, self.released, self.end);
         writeln!(f, "{role} {generation} {start} {released} {end}")?;
         let epochs: Vec<_> = self

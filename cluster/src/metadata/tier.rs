@@ -1,9 +1,8 @@
 //! The catalog of each partition: which of its offsets are in which objects of the store.
 //!
-//! Catalogs are kept among the configuration entries, under names that no topic can have. So every
-//! replica knows its catalog, and a new leader knows every change by earlier leaders. A catalog stays
-//! small, because it names only the latest objects itself. The others are listed in *pages*, which are
-//! objects too.
+//! Catalogs are rows of the metadata. So every replica knows its catalog, and a new leader knows every
+//! change by earlier leaders. A catalog stays small, because it names only the latest objects itself. The
+//! others are listed in *pages*, which are objects too.
 
 use std::{ops::Range, sync::Arc};
 
@@ -15,12 +14,8 @@ use millrace_engine::{
 use rkyv::{Archive, Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::record::{ConfigResource, MetadataRecord};
+use super::{record::MetadataRecord, rows};
 
-/// Begins the name of a partition's resource, which ends with `TOPIC-ID/INDEX`.
-const OF_PARTITION: &str = "tiered/";
-/// The only entry of that resource.
-const CATALOG: &str = "catalog";
 /// Objects that a catalog names itself, before they move to a page.
 const RECENT_MAX: usize = 8;
 /// Objects of one page, which then has about 160 KiB.
@@ -273,17 +268,8 @@ impl Catalog {
         let is_contiguous = self.parts.windows(2).all(|pair| pair[0].end == pair[1].base);
         let has_end = self.parts.last().is_none_or(|last| last.end == self.end);
         assert!(is_contiguous && has_end && self.start <= self.released, "{self:?}");
-        MetadataRecord::Config {
-            resource: resource(key),
-            name: CATALOG.into(),
-            value: Some(self.to_string()),
-        }
+        rows::CATALOG.of(*key).set(self)
     }
-}
-
-/// The resource with a partition's catalog. It is removed with the topic.
-pub(super) fn resource(key: &PartitionKey) -> ConfigResource {
-    ConfigResource::Topic(format!("{OF_PARTITION}{}/{}", key.topic, key.partition))
 }
 
 /// The catalogs of all partitions that have one.
@@ -302,27 +288,16 @@ impl Catalogs {
         self.0.iter()
     }
 
-    /// Takes in a configuration entry. Returns the partition whose catalog it changes.
-    pub(super) fn note(&mut self, resource: &ConfigResource, value: Option<&str>) -> Option<PartitionKey> {
-        let ConfigResource::Topic(name) = resource else {
-            return None;
-        };
-        let (topic, partition) = name.strip_prefix(OF_PARTITION)?.split_once('/')?;
-        let (topic, partition) = (Uuid::try_parse(topic).ok()?, partition.parse().ok()?);
-        let key = PartitionKey { topic, partition };
-        match value {
-            Some(text) => self.0.insert(key, Arc::new(Catalog::parse(text)?)),
+    pub(super) fn set(&mut self, key: PartitionKey, catalog: Option<Catalog>) {
+        match catalog {
+            Some(catalog) => self.0.insert(key, Arc::new(catalog)),
             None => self.0.remove(&key),
         };
-        Some(key)
     }
 
-    /// Removes the catalogs of a topic, and returns their partitions.
-    pub(super) fn remove_topic(&mut self, topic: &Uuid) -> Vec<PartitionKey> {
-        let topic = *topic;
+    pub(super) fn remove_topic(&mut self, topic: Uuid) {
         let key = |partition| PartitionKey { topic, partition };
         let keys: Vec<_> = self.0.range(key(0)..=key(u32::MAX)).map(|(key, _)| *key).collect();
         keys.iter().for_each(|key| _ = self.0.remove(key));
-        keys
     }
 }

@@ -15,6 +15,7 @@ mod patterns;
 mod quorum;
 mod removed_leader;
 mod replica;
+mod rows;
 mod share_partition;
 mod share_state;
 mod transaction;

@@ -33,8 +33,9 @@ use super::{
     storage::{self, LogStorage},
 };
 use crate::metadata::{
-    Delta, Image, Member, MetadataRecord, NodeId, Proposal, Snapshot, facts,
+    Delta, Image, Member, MetadataRecord, NodeId, Proposal, Snapshot,
     record::{self, DecodeError},
+    rows,
 };
 
 /// Smallest length of the log, bytes, at which a snapshot of the image replaces it. The log may
@@ -594,7 +595,7 @@ impl Quorum {
 
 fn restore(data: &[u8]) -> Result<Image, QuorumError> {
     let snapshot: Snapshot = record::decode(data)?;
-    facts::check(&snapshot.records)?;
+    rows::check(&snapshot.records)?;
     let mut image = Image::default().apply(&snapshot.records);
     image.version = snapshot.version;
     Ok(image)

@@ -11,7 +11,7 @@ use super::{
     MESSAGE_BYTES_MAX, Quorum, QuorumError, SNAPSHOT_ELECTIONS, restore,
 };
 use crate::metadata::{
-    Delta, Image, MetadataRecord, NodeId, PROOF_LEVEL, Proposal, Snapshot, facts, record, skip::Skip,
+    Delta, Image, MetadataRecord, NodeId, PROOF_LEVEL, Proposal, Snapshot, record, rows, skip::Skip,
 };
 
 /// Messages that may wait for the disk. Older ones are dropped, which Raft tolerates.
@@ -268,7 +268,7 @@ impl Quorum {
                     let proposal: Proposal = record::decode(&entry.data)?;
                     let counts = proposal.base == self.image.version;
                     if counts {
-                        facts::check(&proposal.records)?;
+                        rows::check(&proposal.records)?;
                         let is_level = |record: &MetadataRecord| matches!(record, MetadataRecord::FeatureLevel { .. });
                         let is_large =
                             proposal.records.len() >= LARGE_CHANGE_RECORDS || proposal.records.iter().any(is_level);

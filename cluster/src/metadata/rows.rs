@@ -1,0 +1,269 @@
+//! The table of *rows*: all state that has no [`MetadataRecord`] of its own, since that enum is released and cannot
+//! grow.
+//!
+//! A row is stored as a configuration entry of a topic that cannot exist, because its name has a slash. Only this
+//! module and its codecs (`row_text.rs`) know that form. Other code names a row by its [`Kind`]:
+//!
+//! ```text
+//! image.row(&SLACK.of(topic).at(index))       Option<usize>
+//! SLACK.of(topic).at(index).set(2)            the record that stores it
+//! ```
+//!
+//! # Invariants
+//!
+//! - An image has only rows that parse. Any other is an error ([`check`]), and never counts as a default.
+//! - No client can name a row: a request is refused unless its topic has a valid name.
+//! - A row whose owner is a topic or a partition is removed with that topic. A restore stores it before the topic.
+
+use std::{
+    borrow::{Borrow, Cow},
+    marker::PhantomData,
+};
+
+use millrace_engine::{LeaderEpoch, PartitionKey};
+use uuid::Uuid;
+
+pub use super::row_text::{Codec, Owned, True};
+use super::{
+    facts::Facts,
+    link::Link,
+    mirror::WriteGuard,
+    node_id::NodeId,
+    record::{ConfigResource, DecodeError, MetadataRecord},
+    restore::{Access, Origin, Topic},
+    skip::{Skip, Tip},
+    tier::Catalog,
+};
+use crate::access::acl::Acl;
+
+/// Characters of a value that an error quotes.
+const QUOTED_MAX: usize = 200;
+
+/// The resource, name and value of a configuration entry.
+type Stored<'a> = (&'a str, &'a str, Option<&'a str>);
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])+ $vis:vis $NAME:ident: <$O:ty, $K:ty, $V:ty> = $resource:literal, $entry:literal;)+) => {
+        $(
+            $(#[$doc])+
+            $vis const $NAME: Kind<$O, $K, $V> = Kind::new(Cow::Borrowed($resource), Cow::Borrowed($entry));
+        )+
+
+        /// How the resources of each kind begin, and whether a topic's id follows.
+        const RESOURCES: &[(&str, bool)] = &[$(($resource, <$O>::BEGINS_WITH_TOPIC)),+];
+
+        fn is_of_any_kind(stored: Stored<'_>) -> bool {
+            $($NAME.read(stored).is_some())||+
+        }
+    };
+}
+
+// NAME: <owner, key, value> = the resource before the owner, the entry's name before the key.
+kinds! {
+    /// The leader epoch of a partition's last unclean election. An image derives it from the partition's records.
+    pub(super) UNCLEAN: <Uuid, u32, LeaderEpoch> = "unclean/", "";
+    /// A partition's slack, unless that is 0. Shards act on it with the partition's next record.
+    pub(crate) SLACK: <Uuid, u32, usize> = "slack/", "";
+
+    /// What the quorum has decided about a partition.
+    pub(super) FACTS: <Uuid, u32, Facts> = "facts/", "";
+    /// A deleted topic. Only snapshots have these, oldest first.
+    pub(super) DELETED: <(), Uuid, ()> = "facts/deleted", "";
+    /// Whether a broker takes long leases (`distance.rs`).
+    pub(crate) DISTANT: <(), NodeId, bool> = "facts/distant", "";
+    /// A [`Skip`], by the term after it. Only snapshots have these, oldest first.
+    pub(super) SKIPS: <(), u64, Tip> = "facts/skips", "";
+
+    /// A mirror, by its name.
+    pub LINK: <(), String, Link> = "mirrors/links", "";
+    /// The guard of a mirror's topics. It is one row for all of them, so they become writable at once.
+    pub(super) GUARD: <(), String, WriteGuard> = "mirrors/guards", "";
+    /// An ACL that a mirror has created.
+    pub OWNED_ACL: <String, Acl, Owned> = "mirrors/acls/", "";
+    /// The name of a topic's mirror.
+    pub MIRROR: <Uuid, (), String> = "mirrored/", "mirror";
+    /// A mirrored topic's id in the other cluster; nil in a frozen topic.
+    pub SOURCE_ID: <Uuid, (), Uuid> = "mirrored/", "source.id";
+    /// A time at which a copy had all of the source or was empty, ms since 1970.
+    pub CURRENT_MS: <Uuid, (), i64> = "mirrored/", "current.ms";
+    /// For each partition of a copy, the offset after the last record that came from the source.
+    pub SWITCH_OFFSETS: <Uuid, (), Vec<i64>> = "mirrored/", "switch.offsets";
+    /// Why only a resync can mend a partition of a copy.
+    pub FAILED: <Uuid, u32, String> = "mirrored/", "failed/";
+
+    /// What a partition has in the object store.
+    pub(super) CATALOG: <PartitionKey, (), Catalog> = "tiered/", "catalog";
+    /// The token of the cluster's claim to its store.
+    pub CLAIM: <(), (), String> = "tiering/store", "claim";
+    /// The token of the claim that a node has found in its store.
+    pub FOUND_CLAIM: <(), NodeId, String> = "tiering/store", "sees.";
+    /// The version and time of each announced backup, by the token of its store's claim.
+    pub ANNOUNCED: <(), String, Vec<(u64, u64)>> = "tiering/store", "announced.";
+    /// What the broker that wrote a backup let clients do. Only backups have it, from feature level 13 on.
+    pub ACCESS: <(), (), Access> = "tiering/store", "access";
+    /// That broker's static default of a topic setting, by the name of the latter. Only backups have these.
+    pub STATIC_DEFAULT: <(), String, String> = "tiering/store", "log.";
+    /// The ids of the clusters that this one was restored from, oldest first.
+    pub ANCESTORS: <(), (), Vec<String>> = "tiering/store", "ancestors";
+    /// Present once this cluster may delete the objects of its ancestors.
+    pub OWNS_ANCESTORS: <(), (), True> = "tiering/store", "owns.ancestors";
+    /// The backup that a restore began with.
+    pub ORIGIN: <(), (), Origin> = "tiering/store", "origin";
+    /// Present from the first step of a restore to its last.
+    pub RESTORING: <(), (), True> = "tiering/store", "restoring";
+    /// A topic as it was restored, by its name. It may have been deleted since.
+    pub RESTORED: <(), String, Topic> = "tiering/restored", "";
+}
+
+/// The rows with values of type `V`, one for each owner `O` and key `K`. Either is `()` if the kind has none, or
+/// once it is chosen.
+pub struct Kind<O, K, V> {
+    resource: Cow<'static, str>,
+    pub(super) entry: Cow<'static, str>,
+    types: PhantomData<(O, K, V)>,
+}
+
+/// Reads the end of a name. Another spelling, such as `07`, is refused: no lookup would find it.
+fn name_part<T: Codec>(name: &str, prefix: &str) -> Option<T> {
+    let text = name.strip_prefix(prefix)?;
+    T::read(text).filter(|part| part.write() == text)
+}
+
+impl<O: Codec, K: Codec, V: Codec> Kind<O, K, V> {
+    const fn new(resource: Cow<'static, str>, entry: Cow<'static, str>) -> Self {
+        let types = PhantomData;
+        Self { resource, entry, types }
+    }
+
+    /// The rows of one owner.
+    pub fn of(&self, owner: impl Into<O>) -> Kind<(), K, V> {
+        let resource = [&*self.resource, &owner.into().write()].concat();
+        Kind::new(resource.into(), self.entry.clone())
+    }
+
+    /// `None` unless the entry is of this kind, and parses. A removal has no value.
+    fn read(&self, (resource, entry, value): Stored<'_>) -> Option<(O, K, Option<V>)> {
+        let (owner, key) = (name_part(resource, &self.resource)?, name_part(entry, &self.entry)?);
+        match value {
+            Some(text) => Some((owner, key, Some(V::read(text)?))),
+            None => Some((owner, key, None)),
+        }
+    }
+}
+
+impl<K: Codec, V: Codec> Kind<(), K, V> {
+    /// The row with one key.
+    pub fn at(&self, key: impl Into<K>) -> Kind<(), (), V> {
+        let entry = [&*self.entry, &key.into().write()].concat();
+        Kind::new(self.resource.clone(), entry.into())
+    }
+
+    pub(super) fn resource(&self) -> ConfigResource {
+        ConfigResource::Topic(self.resource.to_string())
+    }
+
+    /// The key of an entry in that resource; `None` if the entry is of another kind.
+    pub(super) fn key(&self, entry: &str) -> Option<K> {
+        K::read(entry.strip_prefix(&*self.entry)?)
+    }
+}
+
+impl<V: Codec> Kind<(), (), V> {
+    /// The record that stores this row.
+    pub fn set(&self, value: impl Borrow<V>) -> MetadataRecord {
+        self.set_or_remove(Some(value))
+    }
+
+    /// The record that removes this row.
+    pub fn remove(&self) -> MetadataRecord {
+        self.set_or_remove(None::<V>)
+    }
+
+    pub fn set_or_remove(&self, value: Option<impl Borrow<V>>) -> MetadataRecord {
+        MetadataRecord::Config {
+            resource: self.resource(),
+            name: self.entry.to_string(),
+            value: value.map(|value| V::write(value.borrow())),
+        }
+    }
+}
+
+/// The name of a resource that has rows: one in a folder of the table, such as `tiered/`.
+pub(super) fn name_of(resource: &ConfigResource) -> Option<&str> {
+    let ConfigResource::Topic(name) = resource else {
+        return None;
+    };
+    let folder = &name[..=name.find('/')?];
+    (RESOURCES.iter().any(|(known, _)| known.starts_with(folder))).then_some(name)
+}
+
+/// How the names of the resources begin that are removed with a topic.
+pub(super) fn prefixes_of(topic: &Uuid) -> impl Iterator<Item = String> {
+    let of_topics = RESOURCES.iter().filter(|(_, is_of_topic)| *is_of_topic);
+    of_topics.map(move |(resource, _)| format!("{resource}{topic}"))
+}
+
+/// A change of a row, for the indexes of an image.
+pub(super) enum Row {
+    Partition(PartitionKey, Facts),
+    DeletedTopic(Uuid),
+    Distant(NodeId, bool),
+    Skip(Skip),
+    Catalog(PartitionKey, Option<Catalog>),
+    Guard(String, Option<WriteGuard>),
+    Mirror(Uuid, Option<String>),
+    /// It is parsed each time that it is read.
+    Unindexed,
+}
+
+impl Row {
+    /// The row that a record changes; `None` if the record is not for this table.
+    pub(super) fn of(record: &MetadataRecord) -> Option<Result<Self, DecodeError>> {
+        let MetadataRecord::Config { resource, name, value } = record else {
+            return None;
+        };
+        let resource = name_of(resource)?;
+        Some(Self::read((resource, name, value.as_deref())).ok_or_else(|| {
+            let start: String = value.iter().flat_map(|text| text.chars()).take(QUOTED_MAX).collect();
+            DecodeError::new(&format!(
+                "the row {name:?} of {resource:?} in the metadata is {start:?}"
+            ))
+        }))
+    }
+
+    fn read(stored: Stored<'_>) -> Option<Self> {
+        Some(if let Some((topic, partition, facts)) = FACTS.read(stored) {
+            Self::Partition(PartitionKey { topic, partition }, facts.unwrap_or_default())
+        } else if let Some(((), topic, Some(()))) = DELETED.read(stored) {
+            Self::DeletedTopic(topic)
+        } else if let Some(((), node, is_distant)) = DISTANT.read(stored) {
+            Self::Distant(node, is_distant == Some(true))
+        } else if let Some(((), term, Some(before))) = SKIPS.read(stored) {
+            Self::Skip(Skip { term, before })
+        } else if let Some((key, (), catalog)) = CATALOG.read(stored) {
+            Self::Catalog(key, catalog)
+        } else if let Some(((), mirror, guard)) = GUARD.read(stored) {
+            Self::Guard(mirror, guard)
+        } else if let Some((topic, (), mirror)) = MIRROR.read(stored) {
+            Self::Mirror(topic, mirror)
+        } else {
+            is_of_any_kind(stored).then_some(Self::Unindexed)?
+        })
+    }
+
+    /// Whether an image keeps the row's text. Facts are only in their index, and follow the settings in a snapshot.
+    pub(super) fn is_kept_as_text(&self) -> bool {
+        !matches!(
+            self,
+            Self::Partition(..) | Self::DeletedTopic(_) | Self::Distant(..) | Self::Skip(_)
+        )
+    }
+}
+
+/// Call it before records are applied to an image.
+///
+/// # Errors
+/// A row does not parse, or is of no known kind.
+pub fn check(records: &[MetadataRecord]) -> Result<(), DecodeError> {
+    records.iter().filter_map(Row::of).try_for_each(|row| row.map(drop))
+}

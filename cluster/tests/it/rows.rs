@@ -1,0 +1,154 @@
+//! The table of rows: their stored form, their checks, and their removal.
+
+use millrace_cluster::{
+    access::acl::{Acl, Operation, PatternType, Permission, ResourceType},
+    controller::{ControllerError, size},
+    metadata::{
+        ConfigResource, Image, MetadataRecord, NodeId, PartitionImage,
+        restore::Access,
+        rows::{self, Owned, True},
+    },
+};
+use millrace_engine::{LeaderEpoch, PartitionKey};
+use uuid::Uuid;
+
+const ID: Uuid = Uuid::from_u128(7);
+
+/// The record of `RESOURCE NAME VALUE`, where `ID` stands for the topic's id.
+fn stored(line: &str) -> MetadataRecord {
+    let line = line.replace("ID", &ID.to_string());
+    let [resource, name, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+        panic!("{line}");
+    };
+    MetadataRecord::Config {
+        resource: ConfigResource::Topic(resource.into()),
+        name: name.into(),
+        value: Some(value.into()),
+    }
+}
+
+fn with_topic(lines: &[&str]) -> Image {
+    let (id, name) = (ID.into_bytes(), "orders".into());
+    let partition = MetadataRecord::Partition {
+        topic: id,
+        partition: 0,
+        state: PartitionImage::new(vec![NodeId(1)]),
+    };
+    let records = Vec::from_iter(lines.iter().copied().map(stored));
+    rows::check(&records).expect("they parse");
+    (Image::default().apply(&[MetadataRecord::Topic { id, name }, partition])).apply(&records)
+}
+
+fn entries(image: &Image) -> Vec<MetadataRecord> {
+    let is_entry = |record: &MetadataRecord| matches!(record, MetadataRecord::Config { .. });
+    image.snapshot().into_iter().filter(is_entry).collect()
+}
+
+#[test]
+fn rows_keep_the_text_of_the_releases() {
+    let acl = Acl {
+        resource: ResourceType::Topic,
+        pattern: PatternType::Prefixed,
+        name: "o\"".into(),
+        principal: "User:ann".into(),
+        host: "*".into(),
+        operation: Operation::Read,
+        permission: Permission::Deny,
+    };
+    let text = |text: &str| text.to_owned();
+    let owned = r#"mirrors/acls/dr [[2,4,3,2],"o\"","User:ann","*"] owned"#;
+    for (record, line) in [
+        (rows::OWNED_ACL.of("dr").at(acl.clone()).set(Owned), owned),
+        (rows::SOURCE_ID.of(ID).set(ID), "mirrored/ID source.id ID"),
+        (rows::CURRENT_MS.of(ID).set(-5), "mirrored/ID current.ms -5"),
+        (
+            rows::SWITCH_OFFSETS.of(ID).set(vec![5, 0]),
+            "mirrored/ID switch.offsets [5,0]",
+        ),
+        (
+            rows::FAILED.of(ID).at(1_u32).set(text("a b")),
+            "mirrored/ID failed/1 a b",
+        ),
+        (rows::CLAIM.set(text("c1")), "tiering/store claim c1"),
+        (
+            rows::FOUND_CLAIM.at(NodeId(2)).set(text("c1")),
+            "tiering/store sees.2 c1",
+        ),
+        (
+            rows::ANNOUNCED.at("c1").set(vec![(7, 10), (9, 20)]),
+            "tiering/store announced.c1 7-10 9-20",
+        ),
+        (rows::ACCESS.set(Access::ByAcl), "tiering/store access by.acl"),
+        (
+            rows::STATIC_DEFAULT.at("retention.ms").set(text("5")),
+            "tiering/store log.retention.ms 5",
+        ),
+        (
+            rows::ANCESTORS.set(vec![text("a"), text("b")]),
+            "tiering/store ancestors a,b",
+        ),
+        (rows::OWNS_ANCESTORS.set(True), "tiering/store owns.ancestors true"),
+        (rows::RESTORING.set(True), "tiering/store restoring true"),
+    ] {
+        assert_eq!(record, stored(line));
+        assert_eq!(entries(&with_topic(&[line])), [record]);
+    }
+    assert_eq!(with_topic(&[owned]).row_keys(&rows::OWNED_ACL.of("dr")), [acl]);
+}
+
+#[test]
+fn a_snapshot_has_rows_among_the_settings_and_a_topic_takes_only_its_own_with_it() {
+    let lines = [
+        "mirrored/ID failed/0 a reason",
+        "mirrored/ID mirror ID",
+        // A mirror may be named like a topic's id.
+        r#"mirrors/acls/ID [[2,3,3,3],"o","User:ann","*"] owned"#,
+        "mirrors/guards ID copy",
+        "orders retention.ms 5",
+        "other/folder is no row",
+        "slack/00000000-0000-0000-0000-000000000008 0 1",
+        "tiered/ID/0 catalog tier 1 0 0 0\n\n",
+        "tiered/ID/12 catalog off 0 0 0 0\n\n",
+        "unclean/ID 0 6",
+        "facts/ID 0 log-start=3",
+    ];
+    let image = with_topic(&lines);
+    assert_eq!(entries(&image), lines.map(stored));
+    let (topic, partition) = (ID, 0);
+    assert_eq!(
+        image.last_unclean_election(&PartitionKey { topic, partition }),
+        Some(LeaderEpoch(6))
+    );
+    assert_eq!(image.rows(&rows::FAILED.of(ID)), [(0, "a reason".to_owned())]);
+    let image = image.apply(&[MetadataRecord::RemoveTopic { id: ID.into_bytes() }]);
+    assert_eq!(entries(&image), [2, 3, 5, 6].map(|line| stored(lines[line])));
+}
+
+#[test]
+fn a_row_that_does_not_parse_is_named_and_gets_into_no_image_and_no_change_of_a_client() {
+    for line in [
+        "slack/ID 0 two",
+        "slack/ID 00 2",
+        "slack/orders 0 2",
+        "unclean/ID 0 ",
+        "tiered/ID/0 catalog tier 1 0 0",
+        "mirrors/guards dr open",
+        r#"mirrors/links dr {"spec":{}}"#,
+        "mirrors/acls/dr [] owned",
+        "mirrored/ID source.id 8",
+        "mirrored/ID switch.offsets [5,",
+        "mirrored/ID colour red",
+        "tiering/store announced.c1 7-10 9",
+        "tiering/store access all",
+        "tiering/store origin {}",
+        "tiering/restored orders {}",
+    ] {
+        let (records, before) = ([stored(line)], with_topic(&[]));
+        let line = line.replace("ID", &ID.to_string());
+        let reason = rows::check(&records).expect_err(&line).to_string();
+        let is_named = |part| reason.contains(&format!("{part:?}"));
+        assert!(line.splitn(3, ' ').all(is_named), "{reason}");
+        assert_eq!(before.apply(&records), before);
+        assert_eq!(size::check(&records), Err(ControllerError::InvalidRequest { reason }));
+    }
+}
