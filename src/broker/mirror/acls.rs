@@ -13,7 +13,10 @@ use millrace_client::ResponseError;
 use millrace_cluster::{
     access::acl::{ANY, ANYONE, Acl, Operation, PatternType, Permission, ResourceType, canonical_host},
     controller::access,
-    metadata::{Image, MetadataRecord},
+    metadata::{
+        Image, MetadataRecord,
+        rows::{self, Owned},
+    },
 };
 use millrace_net::kafka::messages::{
     DescribeAclsRequest,
@@ -229,32 +232,9 @@ impl Listed {
     }
 }
 
-/// The name of the entry by which a mirror owns an ACL.
-fn entry_name(acl: &Acl) -> String {
-    let codes = (
-        acl.resource.code(),
-        acl.pattern.code(),
-        acl.operation.code(),
-        acl.permission.code(),
-    );
-    serde_json::to_string(&(codes, &acl.name, &acl.principal, &acl.host)).expect("texts and numbers are JSON")
-}
-
 /// The ACLs that a mirror has created.
 pub(super) fn owned(image: &Image, mirror: &str) -> BTreeSet<Acl> {
-    let read = |(entry, _)| {
-        let ((resource, pattern, operation, permission), name, principal, host) = serde_json::from_str(entry).ok()?;
-        Some(Acl {
-            resource: ResourceType::from_code(resource)?,
-            pattern: PatternType::from_code(pattern)?,
-            name,
-            principal,
-            host,
-            operation: Operation::from_code(operation)?,
-            permission: Permission::from_code(permission)?,
-        })
-    };
-    image.configs(&stored::acls_of(mirror)).filter_map(read).collect()
+    BTreeSet::from_iter(image.row_keys(&rows::OWNED_ACL.of(mirror)))
 }
 
 /// A change of one ACL.
@@ -275,32 +255,32 @@ impl Change {
         is_open: bool,
     ) -> Result<Vec<MetadataRecord>, MirrorError> {
         let (Self::Add(acl) | Self::Remove(acl) | Self::Disown(acl)) = self;
-        let name = entry_name(acl);
-        let owns = |mirror: &str| image.config(&stored::acls_of(mirror), &name).is_some();
+        let row = |mirror: &str, acl: &Acl| rows::OWNED_ACL.of(mirror).at(acl.clone());
+        let owns = |mirror: &str| image.has_row(&row(mirror, acl));
         let is_shared = stored::names(image).iter().any(|other| other != mirror && owns(other));
-        let entry = |value: Option<&str>| stored::entry(stored::acls_of(mirror), &name, value.map(str::to_owned));
+        let disowning = |mirror: &str| row(mirror, acl).remove();
         Ok(match self {
             Self::Add(_) if image.acls().contains(acl) && (owns(mirror) || !is_shared) => Vec::new(),
-            Self::Add(_) => [access::create_acl(image, acl)?, vec![entry(Some("owned"))]].concat(),
+            Self::Add(_) => [access::create_acl(image, acl)?, vec![row(mirror, acl).set(Owned)]].concat(),
             _ if !owns(mirror) => Vec::new(),
             Self::Remove(_) if !is_shared && is_open && is_last(image, acl) => {
                 let stand_in = placeholder(acl.resource, acl.pattern, &acl.name);
-                let owning = stored::entry(stored::acls_of(mirror), entry_name(&stand_in), Some("owned".into()));
+                let owning = row(mirror, &stand_in).set(Owned);
                 match stand_in == *acl {
                     true => Vec::new(),
                     false => vec![
                         MetadataRecord::Acl(stand_in),
                         owning,
                         MetadataRecord::RemoveAcl(acl.clone()),
-                        entry(None),
+                        disowning(mirror),
                     ],
                 }
             }
-            Self::Remove(_) if !is_shared => vec![MetadataRecord::RemoveAcl(acl.clone()), entry(None)],
-            Self::Remove(_) => vec![entry(None)],
+            Self::Remove(_) if !is_shared => vec![MetadataRecord::RemoveAcl(acl.clone()), disowning(mirror)],
+            Self::Remove(_) => vec![disowning(mirror)],
             // No other mirror may remove it later.
             Self::Disown(_) => (stored::names(image).iter().filter(|mirror| owns(mirror)))
-                .map(|mirror| stored::entry(stored::acls_of(mirror), &name, None))
+                .map(|mirror| disowning(mirror))
                 .collect(),
         })
     }

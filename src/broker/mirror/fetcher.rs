@@ -13,7 +13,7 @@ use std::{
 
 use futures_lite::future;
 use millrace_client::ResponseError;
-use millrace_cluster::controller::leadership;
+use millrace_cluster::{controller::leadership, metadata::rows};
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, host::Host, pacer::Pacer, shard::FetchedBatch, sync::concurrently,
 };
@@ -543,7 +543,7 @@ impl<P: NodePlatform> Lane<P> {
             .change_each(name, link, vec![reason], move |_, image, reason| {
                 let topic = image.topic_by_id(&key.topic);
                 Ok(Vec::from_iter(
-                    topic.map(|topic| Copied::set_failed(&topic.id, key.partition, reason)),
+                    topic.map(|topic| rows::FAILED.of(topic.id).at(key.partition).set(reason)),
                 ))
             });
         // Otherwise the next fetch finds the same fault.

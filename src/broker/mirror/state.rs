@@ -10,7 +10,7 @@ use std::{
 use futures_lite::future;
 use millrace_cluster::{
     controller::topics::Defaults,
-    metadata::{Image, MetadataRecord},
+    metadata::{Image, MetadataRecord, rows},
 };
 use millrace_engine::{
     PartitionKey,
@@ -102,7 +102,7 @@ impl<P: NodePlatform> Mirrors<P> {
     pub(super) fn link(&self, name: &str) -> Result<Rc<Link>, MirrorError> {
         let (view, mut links) = (self.context.view(), self.links.borrow_mut());
         if links.0 != view.image.version {
-            let all = stored::all(&view.image).into_iter();
+            let all = view.image.rows(&rows::LINK).into_iter();
             *links = (
                 view.image.version,
                 all.map(|(name, link)| (name, Rc::new(link))).collect(),
@@ -179,7 +179,7 @@ impl<P: NodePlatform> Mirrors<P> {
     /// Replaces the mirror `from` by `to`. `None` stands for no mirror.
     pub(super) async fn replace(&self, name: &str, from: Option<&Link>, to: Option<&Link>) -> Result<(), MirrorError> {
         let (name, from, to) = (name.to_owned(), from.cloned(), to.cloned());
-        let decide = move |_: &Node<P>, image: &Image| match stored::find(image, &name) {
+        let decide = move |_: &Node<P>, image: &Image| match image.row(&rows::LINK.at(&name)) {
             found if found == to => Ok(Vec::new()),
             // A topic that has joined meanwhile would become part of the next mirror of this name.
             found if found != from || to.is_none() && image.mirrored().topics_of(&name).next().is_some() => {

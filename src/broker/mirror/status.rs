@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use millrace_cluster::raft::Quorum;
+use millrace_cluster::{metadata::rows, raft::Quorum};
 
 use super::{
     api::{Status, TopicStatus},
@@ -10,7 +10,7 @@ use super::{
     error::{MirrorError, abridged},
     reports::{self, Report},
     state::{Mirror, Mirrors},
-    stored::{self, Copied, Link},
+    stored::{Copied, Link},
 };
 use crate::node::services::NodePlatform;
 
@@ -57,7 +57,7 @@ pub(super) async fn of<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Res
         return Ok(vec![one(mirrors, name, &*mirrors.link(name)?).await]);
     }
     let mut all = Vec::new();
-    for (name, link) in stored::all(&mirrors.context.view().image) {
+    for (name, link) in mirrors.context.view().image.rows(&rows::LINK) {
         all.push(one(mirrors, &name, &link).await);
     }
     Ok(all)

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
-use millrace_cluster::metadata::Image;
+use millrace_cluster::metadata::{Image, rows};
 use millrace_engine::host::Host;
 
 use super::{
@@ -104,7 +104,7 @@ async fn note_current<P: NodePlatform>(
     let newer = reports.iter().filter_map(newer).collect();
     let changed = mirrors.change_each(name, link, newer, |_, image, (id, ms)| {
         Ok(Vec::from_iter(
-            image.topic_by_id(id).map(|_| Copied::set_current(id, *ms)),
+            image.topic_by_id(id).map(|_| rows::CURRENT_MS.of(*id).set(ms)),
         ))
     });
     changed.await

@@ -1,12 +1,12 @@
 //! What the metadata holds of mirrors: a [`Link`] for each, and the state of each [`Copied`] topic.
-//! Both are configuration entries under names that no topic can have (docs/formats.md).
+//! Both are [`rows`].
 
 use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
 use millrace_cluster::controller::topics;
 pub use millrace_cluster::metadata::link::Spec;
 pub(super) use millrace_cluster::metadata::link::{Link, Phase};
-use millrace_cluster::metadata::{ConfigResource, Image, MetadataRecord, TopicImage, mirror};
+use millrace_cluster::metadata::{Image, MetadataRecord, TopicImage, mirror, rows};
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
@@ -15,47 +15,20 @@ use super::error::MirrorError;
 const MIRRORS_MAX: usize = 16;
 /// Bytes of a mirror's name.
 const NAME_MAX: usize = 64;
-const SOURCE_ID: &str = "source.id";
-const CURRENT_MS: &str = "current.ms";
-const SWITCH: &str = "switch.offsets";
-/// Begins the name of a failed partition's entry, which ends with its index.
-const FAILED: &str = "failed/";
-
-fn links() -> ConfigResource {
-    ConfigResource::Topic("mirrors/links".into())
-}
-
-/// The resource with one entry for each ACL that a mirror has created.
-pub(super) fn acls_of(name: &str) -> ConfigResource {
-    ConfigResource::Topic(format!("mirrors/acls/{name}"))
-}
-
-pub(super) fn entry(resource: ConfigResource, name: impl Into<String>, value: Option<String>) -> MetadataRecord {
-    let name = name.into();
-    MetadataRecord::Config { resource, name, value }
-}
 
 pub(super) fn names(image: &Image) -> Vec<String> {
-    image.configs(&links()).map(|(name, _)| name.to_owned()).collect()
-}
-
-pub(super) fn find(image: &Image, name: &str) -> Option<Link> {
-    serde_json::from_str(image.config(&links(), name)?).ok()
-}
-
-pub(super) fn all(image: &Image) -> BTreeMap<String, Link> {
-    let read = |(name, json): (&str, &str)| Some((name.to_owned(), serde_json::from_str(json).ok()?));
-    image.configs(&links()).filter_map(read).collect()
+    image.row_keys(&rows::LINK)
 }
 
 /// A check that an image has this link under `name`.
 pub(super) fn check_for(name: &str, link: &Link) -> impl Fn(&Image) -> Result<(), MirrorError> + Send + use<> {
     let (name, link, equal) = (name.to_owned(), link.clone(), RefCell::new(String::new()));
+    let row = rows::LINK.at(&name);
     move |image| {
         // The text is parsed once, and not for each of a change's many items.
-        match image.config(&links(), &name) {
-            Some(json) if json == *equal.borrow() => {}
-            Some(json) if find(image, &name).as_ref() == Some(&link) => _ = equal.replace(json.into()),
+        match image.row_text(&row) {
+            Some(text) if text == *equal.borrow() => {}
+            Some(text) if image.row(&row).as_ref() == Some(&link) => _ = equal.replace(text.into()),
             _ => return Err(MirrorError::Overtaken { name: name.clone() }),
         }
         Ok(())
@@ -79,9 +52,8 @@ pub(super) fn check_room(image: &Image, name: &str) -> Result<(), MirrorError> {
 
 /// The records that store a mirror, or remove it. They belong into one change.
 pub(super) fn records(name: &str, link: Option<&Link>) -> Vec<MetadataRecord> {
-    let json = link.map(|link| serde_json::to_string(link).expect("a link is JSON"));
     let guard = link.and_then(|link| link.phase.guard());
-    vec![entry(links(), name, json), mirror::guard(name, guard)]
+    vec![rows::LINK.at(name).set_or_remove(link), mirror::guard(name, guard)]
 }
 
 /// A topic of a mirror.
@@ -100,25 +72,13 @@ pub(super) struct Copied {
 
 impl Copied {
     pub(super) fn of(image: &Image, topic: &Arc<TopicImage>) -> Self {
-        let mut copied = Self {
+        Self {
             image: Arc::clone(topic),
-            source_id: Uuid::nil(),
-            current_ms: 0,
-            switch_offsets: Vec::new(),
-            failed: BTreeMap::new(),
-        };
-        for (name, value) in image.configs(&mirror::of_topic(&topic.id)) {
-            match name {
-                SOURCE_ID => copied.source_id = value.parse().unwrap_or_default(),
-                CURRENT_MS => copied.current_ms = value.parse().unwrap_or_default(),
-                SWITCH => copied.switch_offsets = serde_json::from_str(value).unwrap_or_default(),
-                _ => {
-                    let index = name.strip_prefix(FAILED).and_then(|index| index.parse::<u32>().ok());
-                    copied.failed.extend(index.map(|index| (index, value.to_owned())));
-                }
-            }
+            source_id: image.row(&rows::SOURCE_ID.of(topic.id)).unwrap_or_default(),
+            current_ms: image.row(&rows::CURRENT_MS.of(topic.id)).unwrap_or_default(),
+            switch_offsets: image.row(&rows::SWITCH_OFFSETS.of(topic.id)).unwrap_or_default(),
+            failed: BTreeMap::from_iter(image.rows(&rows::FAILED.of(topic.id))),
         }
-        copied
     }
 
     /// The topics of a mirror, by name.
@@ -151,9 +111,14 @@ impl Copied {
 
     /// The records that take a topic out of its mirror.
     pub(super) fn leave(image: &Image, topic: &Uuid) -> Vec<MetadataRecord> {
-        let resource = mirror::of_topic(topic);
-        let entries = image.configs(&resource);
-        entries.map(|(name, _)| entry(resource.clone(), name, None)).collect()
+        [
+            image.removals(&rows::CURRENT_MS.of(*topic)),
+            image.removals(&rows::FAILED.of(*topic)),
+            image.removals(&rows::MIRROR.of(*topic)),
+            image.removals(&rows::SOURCE_ID.of(*topic)),
+            image.removals(&rows::SWITCH_OFFSETS.of(*topic)),
+        ]
+        .concat()
     }
 
     /// The records that put a topic into a mirror, without what it had of an earlier one.
@@ -161,33 +126,16 @@ impl Copied {
         let mut records = Self::leave(image, topic);
         records.extend([
             mirror::membership(topic, Some(mirror)),
-            entry(mirror::of_topic(topic), SOURCE_ID, Some(source_id.to_string())),
-            Self::set_current(topic, now_ms),
+            rows::SOURCE_ID.of(*topic).set(source_id),
+            rows::CURRENT_MS.of(*topic).set(now_ms),
         ]);
         records
-    }
-
-    pub(super) fn set_current(topic: &Uuid, ms: i64) -> MetadataRecord {
-        entry(mirror::of_topic(topic), CURRENT_MS, Some(ms.to_string()))
-    }
-
-    pub(super) fn set_switch_offsets(topic: &Uuid, offsets: &[i64]) -> MetadataRecord {
-        let json = serde_json::to_string(offsets).expect("numbers are JSON");
-        entry(mirror::of_topic(topic), SWITCH, Some(json))
-    }
-
-    pub(super) fn set_failed(topic: &Uuid, partition: u32, reason: &str) -> MetadataRecord {
-        entry(
-            mirror::of_topic(topic),
-            format!("{FAILED}{partition}"),
-            Some(reason.into()),
-        )
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use millrace_cluster::metadata::mirror::WriteGuard;
+    use millrace_cluster::metadata::{ConfigResource, mirror::WriteGuard};
 
     use super::*;
 
@@ -205,10 +153,11 @@ mod tests {
             let [resource, name, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
                 panic!("{line}");
             };
-            records.push(entry(ConfigResource::Topic(resource.into()), name, Some(value.into())));
+            let (resource, name, value) = (ConfigResource::Topic(resource.into()), name.into(), Some(value.into()));
+            records.push(MetadataRecord::Config { resource, name, value });
         }
         let image = Image::default().apply(&records);
-        let phases: Vec<Phase> = all(&image).values().map(|link| link.phase).collect();
+        let phases: Vec<Phase> = image.rows(&rows::LINK).iter().map(|(_, link)| link.phase).collect();
         let expected = [
             Phase::Copying,
             Phase::Paused,
@@ -218,7 +167,7 @@ mod tests {
             Phase::Frozen,
         ];
         assert_eq!(phases, expected);
-        assert!(find(&image, "b").is_some_and(|link| link.may_have_frozen));
+        assert!(image.row(&rows::LINK.at("b")).is_some_and(|link| link.may_have_frozen));
         let spec = Spec {
             brokers: "kafka:9092".into(),
             client_file: Some("/etc/source".into()),
@@ -232,11 +181,13 @@ mod tests {
             keep_ms: Some(2),
             bytes_per_second: Some(3),
         };
-        assert_eq!(find(&image, "a").map(|link| link.spec), Some(spec));
+        assert_eq!(image.row(&rows::LINK.at("a")).map(|link| link.spec), Some(spec));
         assert_eq!(image.mirrored().guard_of(&id), Some(WriteGuard::Copy));
         let topic = &Copied::all(&image, "a")[0];
         assert_eq!((topic.source_id, topic.current_ms), (Uuid::from_u128(8), 1_000));
         assert_eq!(topic.switch_offsets, [5, 0]);
         assert_eq!(topic.failed, BTreeMap::from([(1, "a reason".to_owned())]));
+        let left = image.apply(&Copied::leave(&image, &id));
+        assert_eq!(left.configs(&mirror::of_topic(&id)).count(), 0);
     }
 }

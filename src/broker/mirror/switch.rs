@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use millrace_cluster::metadata::rows;
 use millrace_engine::host::Host;
 use uuid::Uuid;
 
@@ -148,7 +149,7 @@ async fn store_switch_offsets<P: NodePlatform>(
         let topic = image
             .topic_by_id(id)
             .ok_or_else(|| MirrorError::not_yet(format!("{} was deleted", ends.name)))?;
-        Ok(vec![Copied::set_switch_offsets(&topic.id, &ends.end_offsets)])
+        Ok(vec![rows::SWITCH_OFFSETS.of(topic.id).set(&ends.end_offsets)])
     });
     MirrorError::all(&stored.await)
 }
@@ -626,12 +627,12 @@ async fn turn<P: NodePlatform>(
             new_id.parse().map_err(MirrorError::refused)?,
             now_ms,
         );
-        records.push(Copied::set_switch_offsets(&topic.id, &switch.end_offsets));
-        for (index, end) in (0..).zip(ours.get(&switch.name).ok_or_else(deleted)?) {
+        records.push(rows::SWITCH_OFFSETS.of(topic.id).set(&switch.end_offsets));
+        for (index, end) in (0_u32..).zip(ours.get(&switch.name).ok_or_else(deleted)?) {
             let shared = switch.end_offsets.get(index as usize).unwrap_or(&0);
             if end > shared {
                 let reason = format!("only this cluster has its offsets from {shared} to {}", end - 1);
-                records.push(Copied::set_failed(&topic.id, index, &reason));
+                records.push(rows::FAILED.of(topic.id).at(index).set(reason));
             }
         }
         Ok(records)

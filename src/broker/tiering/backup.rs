@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use millrace_cluster::metadata::{
-    FEATURE_LEVELS, Image, MetadataRecord, PROOF_LEVEL, Snapshot,
+    FEATURE_LEVELS, Image, PROOF_LEVEL, Snapshot,
     record::{decode, encode},
     restore::Access,
+    rows,
 };
 use millrace_engine::host::Host;
 
@@ -24,7 +25,6 @@ use crate::{
     remote::{
         RemoteError,
         format::{seal, unseal},
-        names,
     },
     store::StoreError,
 };
@@ -36,39 +36,20 @@ const BYTES_MAX: u64 = 256 << 20;
 pub(super) const KEPT: usize = 2;
 
 /// The topic settings by which records are deleted, and the broker settings that are their defaults. A backup
-/// has the static values of the latter among its entries about the store, since settings files get lost too.
+/// has the static values of the latter among its rows, since settings files get lost too.
 pub(super) const DELETION_SETTINGS: [(&str, &str); 3] = [
     ("cleanup.policy", "log.cleanup.policy"),
     ("retention.bytes", "log.retention.bytes"),
     ("retention.ms", "log.retention.ms"),
 ];
 
-/// The entry about the store in which a backup has its broker's [`Access`].
-const ACCESS: &str = "access";
-
-const ACCESS_NAMES: [(Access, &str); 3] = [
-    (Access::Open, "open"),
-    (Access::OpenWithoutAcl, "open.without.acl"),
-    (Access::ByAcl, "by.acl"),
-];
-
+/// What a broker's settings let clients do.
 pub(super) fn access_of(settings: &BrokerSettings) -> Access {
     match settings.authorizer_class_name == AuthorizerClass::Standard {
         false => Access::Open,
         true if settings.allow_everyone_if_no_acl_found => Access::OpenWithoutAcl,
         true => Access::ByAcl,
     }
-}
-
-/// `None` for a backup from below [`PROOF_LEVEL`].
-pub(super) fn access_in(old: &Image) -> Option<Access> {
-    let stored = names::entry(old, ACCESS)?;
-    Some(ACCESS_NAMES.iter().find(|(_, name)| *name == stored)?.0)
-}
-
-pub(super) fn access_record(access: Access) -> MetadataRecord {
-    let name = ACCESS_NAMES.iter().find(|(named, _)| *named == access);
-    names::set_entry(ACCESS, name.map(|(_, name)| (*name).into()))
 }
 
 /// The two numbers of a backup's name.
@@ -121,6 +102,7 @@ impl Backup {
         let time_ms = payload.try_get_i64_le().map_err(short)?;
         let interval = Duration::from_millis(payload.try_get_u64_le().map_err(short)?);
         let snapshot: Snapshot = decode(&payload).map_err(|error| RemoteError::damaged(name, error))?;
+        rows::check(&snapshot.records).map_err(|error| RemoteError::damaged(name, error))?;
         let mut image = Image::default().apply(&snapshot.records);
         image.version = snapshot.version;
         Ok(Self {
@@ -138,9 +120,12 @@ pub(super) fn folder(cluster: &str) -> String {
 /// Writes a backup of `image`. One of an unchanged image shows that the cluster still runs.
 pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image, stamp: Stamp) -> Result<(), TierError> {
     let context = &tiering.context;
-    let entry = |(_, name)| names::set_entry(name, Some(context.shared.static_settings.get(name).into()));
+    let entry = |(name, of_brokers): (&str, &str)| {
+        let value = context.shared.static_settings.get(of_brokers);
+        rows::STATIC_DEFAULT.at(name).set(value.to_owned())
+    };
     let mut records = DELETION_SETTINGS.map(entry).to_vec();
-    records.extend((image.feature_level >= PROOF_LEVEL).then(|| access_record(access_of(&context.settings()))));
+    records.extend((image.feature_level >= PROOF_LEVEL).then(|| rows::ACCESS.set(access_of(&context.settings()))));
     let backup = Backup {
         time_ms: stamp.1.cast_signed(),
         interval: tiering.settings.backup_interval,
@@ -227,13 +212,22 @@ pub(super) async fn read_newest<P: NodePlatform, T: Send + 'static>(
 }
 
 #[cfg(test)]
-mod tests {
-    use millrace_cluster::metadata::{NodeId, PartitionImage};
+pub(super) mod tests {
+    use millrace_cluster::metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage};
 
     use super::*;
 
     /// As feature level 12 writes it.
     const GOLDEN: &[u8] = include_bytes!("golden/metadata_12.bin");
+
+    /// A row about the store, in its stored form.
+    pub(in crate::tiering) fn stored(name: &str, value: &str) -> MetadataRecord {
+        MetadataRecord::Config {
+            resource: ConfigResource::Topic("tiering/store".into()),
+            name: name.into(),
+            value: Some(value.into()),
+        }
+    }
 
     fn sample(level: u16) -> Backup {
         let mut image = Image::default().apply(&[
@@ -268,10 +262,19 @@ mod tests {
         let lines = include_str!("golden/access_13.txt").lines();
         for (line, access) in lines.zip([Access::Open, Access::OpenWithoutAcl, Access::ByAcl]) {
             let (name, value) = line.split_once(' ').expect("a name and a value");
-            let record = names::set_entry(name, Some(value.into()));
-            assert_eq!(access_record(access), record);
-            assert_eq!(access_in(&Image::default().apply(&[record])), Some(access));
+            let record = stored(name, value);
+            assert_eq!(rows::ACCESS.set(access), record);
+            assert_eq!(Image::default().apply(&[record]).row(&rows::ACCESS), Some(access));
         }
+    }
+
+    #[test]
+    fn a_backup_with_a_row_that_does_not_parse_is_damaged() {
+        let (version, records) = (9, vec![stored("access", "all")]);
+        // The feature level and two times come first.
+        let payload = [vec![0; 18], encode(&Snapshot { version, records })].concat();
+        let error = Backup::decode("b", &seal(MAGIC, &payload)).expect_err("no such access");
+        assert!(error.is_damage() && error.to_string().contains("\"access\""), "{error}");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! find the object has another bucket, or a folder that is not shared, and its uploads would be lost.
 
 use millrace_cluster::metadata::{
-    Image, MetadataRecord,
+    Image, MetadataRecord, rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::host::Host;
@@ -56,12 +56,12 @@ impl<P: NodePlatform> Tiering<P> {
     }
 
     async fn find_claim(&self, image: &Image) -> Result<(), TierError> {
-        let Some(token) = names::entry(image, names::CLAIM) else {
+        let Some(token) = image.row(&rows::CLAIM) else {
             self.check_no_other_cluster(image).await?;
             return Err(TierError::Unclaimed);
         };
         let folder = names::claims(&image.cluster_id);
-        let is_there = (self.remote.list(folder.clone()).await?.objects.iter()).any(|(name, _)| name == token);
+        let is_there = (self.remote.list(folder.clone()).await?.objects.iter()).any(|(name, _)| *name == token);
         is_there.then_some(()).ok_or_else(|| TierError::OtherStore {
             name: format!("{folder}/{token}"),
         })
@@ -70,7 +70,7 @@ impl<P: NodePlatform> Tiering<P> {
     /// Tells the leaders of this node's replicas whether it finds the claim. Runs on the first shard.
     pub(super) async fn report_claim(&self) {
         let (view, node) = (self.context.view(), &self.node);
-        let Some(token) = names::entry(&view.image, names::CLAIM) else {
+        let Some(token) = view.image.row(&rows::CLAIM) else {
             return;
         };
         let found = match self.check_store().await {
@@ -79,9 +79,9 @@ impl<P: NodePlatform> Tiering<P> {
             // The store may be down for all nodes.
             Err(_) => return,
         };
-        let name = names::found_by(view.me);
-        if names::entry(&view.image, &name) != found {
-            let decide = |_: &Image| (vec![names::set_entry(&name, found.map(str::to_owned))], ());
+        let row = rows::FOUND_CLAIM.at(view.me);
+        if view.image.row(&row) != found {
+            let decide = |_: &Image| (vec![row.set_or_remove(found.as_ref())], ());
             // After a failure the entry still differs at the next call.
             _ = node.coordinator().controller.change(node, decide).await;
         }
@@ -128,9 +128,9 @@ impl<P: NodePlatform> Tiering<P> {
         let token = self.context.host.random_id().simple().to_string();
         let name = format!("{}/{token}", names::claims(&view.image.cluster_id));
         self.remote.put(name, Vec::new()).await?;
-        let before = names::entry(&view.image, names::CLAIM);
+        let before = view.image.row(&rows::CLAIM);
         let decide = |image: &Image| -> Vec<MetadataRecord> {
-            if names::entry(image, names::CLAIM) != before || before.is_some() && !is_free(image) {
+            if image.row(&rows::CLAIM) != before || before.is_some() && !is_free(image) {
                 return Vec::new();
             }
             // Backups of compacted topics are in the old store, and are made again.
@@ -140,9 +140,7 @@ impl<P: NodePlatform> Tiering<P> {
                 emptied.generation += 1;
                 emptied.record(key)
             });
-            emptied
-                .chain([names::set_entry(names::CLAIM, Some(token.clone()))])
-                .collect()
+            emptied.chain([rows::CLAIM.set(&token)]).collect()
         };
         let controller = &self.node.coordinator().controller;
         (controller.change_in_parts(&self.node, decide).await).map_err(BrokerError::from)?;

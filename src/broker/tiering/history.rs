@@ -10,7 +10,7 @@
 //!
 //! Invariant: the latest metadata has the name of the newest backup that this history has announced and written.
 
-use millrace_cluster::metadata::{Image, MetadataRecord, PROOF_LEVEL};
+use millrace_cluster::metadata::{Image, MetadataRecord, PROOF_LEVEL, rows};
 use millrace_engine::host::Host;
 
 use super::{
@@ -18,10 +18,7 @@ use super::{
     error::TierError,
     state::Tiering,
 };
-use crate::{
-    node::{controller::CaughtUp, services::NodePlatform},
-    remote::names,
-};
+use crate::node::{controller::CaughtUp, services::NodePlatform};
 
 /// Announced backups that may still arrive, beside those that the store has.
 const PENDING_MAX: usize = 64;
@@ -30,22 +27,20 @@ const LOOKS_MAX: usize = 4;
 /// Intervals between two backups after which a cluster that has written none is taken to be stopped.
 const SILENT_INTERVALS: u32 = 2;
 
-fn stamps(entry: &str) -> impl Iterator<Item = Stamp> {
-    entry.split(' ').filter_map(backup::stamp_of)
+/// The row with the announced backups in the store that has the current claim.
+fn announced(image: &Image) -> rows::Kind<(), (), Vec<Stamp>> {
+    rows::ANNOUNCED.at(image.row(&rows::CLAIM).unwrap_or_default())
 }
 
 /// The names in an earlier store count too, since a folder may be back after it was not mounted.
 fn is_announced(image: &Image, stamp: Stamp) -> bool {
-    names::all_announced(image)
-        .into_iter()
-        .flat_map(stamps)
-        .any(|known| known == stamp)
+    (image.rows(&rows::ANNOUNCED).iter()).any(|(_, known)| known.contains(&stamp))
 }
 
 /// A backup that another history has written side by side with one of this history, and so is not the newest.
 fn rival<'a>(image: &Image, all: &'a [Listed]) -> Option<&'a Listed> {
     // The newest backup at the last announcement is the second of three names, and the first of fewer.
-    let names = Vec::from_iter(stamps(names::entry(image, &names::announced(image))?));
+    let names = image.row(&announced(image))?;
     let since = *names.get(usize::from(names.len() > backup::KEPT))?;
     all.iter()
         .find(|backup| backup.stamp > since && !is_announced(image, backup.stamp))
@@ -54,16 +49,14 @@ fn rival<'a>(image: &Image, all: &'a [Listed]) -> Option<&'a Listed> {
 /// The record that announces `next`. It keeps the names that the store has, which `listed` gives newest first,
 /// and those that may still become the newest.
 fn announcement(image: &Image, listed: &[Stamp], next: Stamp) -> MetadataRecord {
-    let name = names::announced(image);
-    let known = names::entry(image, &name).into_iter().flat_map(stamps);
+    let row = announced(image);
+    let known = image.row(&row).into_iter().flatten();
     let pending: Vec<_> = known.filter(|stamp| Some(stamp) > listed.first()).collect();
     let pending = &pending[pending.len().saturating_sub(PENDING_MAX)..];
     // The newest has passed the check. An operator may remove it if it is damaged.
     let stored = listed.iter().take(backup::KEPT).rev();
     let stored = stored.filter(|stamp| Some(*stamp) == listed.first() || is_announced(image, **stamp));
-    let all = stored.chain(pending).chain([&next]);
-    let texts: Vec<_> = all.map(|(version, time_ms)| format!("{version}-{time_ms}")).collect();
-    names::set_entry(&name, Some(texts.join(" ")))
+    row.set(Vec::from_iter(stored.chain(pending).chain([&next]).copied()))
 }
 
 /// Whether `here` can have come from a backup that is not announced. Below [`PROOF_LEVEL`] none is, and only
@@ -201,7 +194,7 @@ mod tests {
     const GOLDEN: &str = include_str!("golden/announced_13.txt");
 
     fn claimed(image: &Image, token: &str) -> Image {
-        image.apply(&[names::set_entry(names::CLAIM, Some(token.into()))])
+        image.apply(&[rows::CLAIM.set(token.to_owned())])
     }
 
     fn announce(image: &Image, listed: &[Stamp], next: Stamp) -> Image {
@@ -211,10 +204,7 @@ mod tests {
     #[test]
     fn the_announcements_of_level_13_are_read() {
         let (name, value) = GOLDEN.trim_end().split_once(' ').expect("a name and a value");
-        let (record, image) = (
-            names::set_entry(name, Some(value.into())),
-            claimed(&Image::default(), "c1"),
-        );
+        let (record, image) = (backup::tests::stored(name, value), claimed(&Image::default(), "c1"));
         let image = announce(&image, &[], (7, 1000));
         assert_eq!(announcement(&image, &[(9, 2000), (7, 1000)], (12, 3000)), record);
         let image = Image::default().apply(&[record]);
@@ -232,7 +222,13 @@ mod tests {
     fn the_newest_backup_stays_known_while_writes_fail_and_while_another_store_is_used() {
         let first = announce(&claimed(&Image::default(), "c1"), &[], (5, 100));
         let failing = (6..500).fold(first, |image, version| announce(&image, &[(5, 100)], (version, 0)));
-        let count = |image: &Image| names::all_announced(image).into_iter().flat_map(stamps).count();
+        let count = |image: &Image| {
+            image
+                .rows(&rows::ANNOUNCED)
+                .into_iter()
+                .flat_map(|(_, stamps)| stamps)
+                .count()
+        };
         assert!(is_announced(&failing, (5, 100)) && is_announced(&failing, (490, 0)));
         assert_eq!(count(&failing), PENDING_MAX + 2);
         let working = announce(&failing, &[(499, 0), (5, 100)], (500, 0));

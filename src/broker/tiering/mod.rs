@@ -28,12 +28,12 @@ mod upload;
 
 use std::{cell::Cell, rc::Rc};
 
-use millrace_cluster::metadata::Image;
+use millrace_cluster::metadata::{Image, rows};
 use millrace_engine::host::Host;
 
 pub(crate) use self::commits::delete_records;
 pub use self::state::{PartitionStats, Stats, Tiering};
-use crate::{node::services::NodePlatform, remote::names};
+use crate::node::services::NodePlatform;
 
 /// Starts a shard's tasks once this node or its cluster has a store. Call it once, after the first view.
 pub(crate) fn start<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
@@ -41,7 +41,7 @@ pub(crate) fn start<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
     let (weak, has_started) = (Rc::downgrade(tiering), Cell::new(false));
     let start_if_due = move |image: &Image| {
         // A node without a store still applies retention, and reports that it cannot upload.
-        let is_due = |t: &Rc<Tiering<P>>| t.remote.store().is_ok() || names::entry(image, names::CLAIM).is_some();
+        let is_due = |t: &Rc<Tiering<P>>| t.remote.store().is_ok() || image.has_row(&rows::CLAIM);
         let Some(tiering) = weak.upgrade().filter(is_due).filter(|_| !has_started.replace(true)) else {
             return;
         };

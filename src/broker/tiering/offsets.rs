@@ -14,7 +14,10 @@ use std::{collections::BTreeMap, rc::Rc};
 use bytes::Bytes;
 use millrace_cluster::{
     group::classic::Group,
-    metadata::record::{decode, encode},
+    metadata::{
+        record::{decode, encode},
+        rows,
+    },
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, host::Host, sync::concurrently};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -32,7 +35,6 @@ use crate::{
     remote::{
         RemoteError,
         format::{seal, unseal},
-        names,
     },
     shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC},
 };
@@ -176,7 +178,7 @@ async fn write<P: NodePlatform>(
     known: Option<u64>,
 ) -> Result<Option<u64>, TierError> {
     let view = tiering.context.view();
-    let is_restoring = names::entry(&view.image, names::RESTORING).is_some();
+    let is_restoring = view.image.has_row(&rows::RESTORING);
     let Some(groups) = gather(tiering, term).await else {
         return Ok(None);
     };

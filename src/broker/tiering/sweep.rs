@@ -8,7 +8,7 @@ use std::{
 };
 
 use millrace_cluster::metadata::{
-    Image,
+    Image, rows,
     tier::{Catalog, ObjectId},
 };
 use millrace_engine::{PartitionKey, host::Host, sync::concurrently};
@@ -38,11 +38,11 @@ pub(super) struct Sweeper {
 
 /// Lists the folders that this cluster may delete from.
 pub(super) async fn list_topics<P: NodePlatform>(tiering: &Tiering<P>, image: &Image) -> Result<Topics, TierError> {
-    let owns_all = names::entry(image, names::OWNS_ANCESTORS).is_some();
+    let owns_all = image.has_row(&rows::OWNS_ANCESTORS);
     let mut topics = Topics::new();
     for (era, cluster) in (0..).zip(names::lineage(image)) {
         if owns_all || era == names::own_era(image) {
-            let folders = tiering.remote.list(names::topics(cluster)).await?.folders;
+            let folders = tiering.remote.list(names::topics(&cluster)).await?.folders;
             topics.extend(folders.iter().filter_map(|id| Some((era, Uuid::try_parse(id).ok()?))));
         }
     }
@@ -63,7 +63,7 @@ impl Sweeper {
             host.uptime() + tiering.settings.backup_interval.max(TIME_MIN),
         );
         // A restore changes the eras, and a take-over makes the ancestors' backups void only from then on.
-        let ownership = |image| (names::lineage(image), names::entry(image, names::OWNS_ANCESTORS));
+        let ownership = |image: &Image| (names::lineage(image), image.has_row(&rows::OWNS_ANCESTORS));
         if ownership(oldest) != ownership(latest) {
             return Ok(());
         }
@@ -73,7 +73,7 @@ impl Sweeper {
         for (era, id) in &topics {
             let Some(topic) = oldest.topic_by_id(id) else {
                 if latest.topic_by_id(id).is_none() && host.uptime() < until {
-                    sweep_deleted_topic(tiering, clusters[*era as usize], id).await?;
+                    sweep_deleted_topic(tiering, &clusters[*era as usize], id).await?;
                 }
                 continue;
             };
@@ -93,8 +93,8 @@ impl Sweeper {
         }
         changed.extend(unchanged.into_iter().take(UNCHANGED_MAX));
         for due in changed.chunks(AT_ONCE).take_while(|_| host.uptime() < until) {
-            let sweeps =
-                (due.iter()).map(|(_, era, key, c)| sweep_partition(tiering, (*era, clusters[*era as usize]), *key, c));
+            let sweeps = (due.iter())
+                .map(|(_, era, key, c)| sweep_partition(tiering, (*era, &clusters[*era as usize]), *key, c));
             for ((_, era, key, catalog), result) in due.iter().zip(concurrently(AT_ONCE, sweeps).await) {
                 match result {
                     // Without its page nothing of a partition is known to be unused. Its leader reports that.

@@ -22,7 +22,7 @@ mod take_over;
 
 use millrace_cluster::{
     access::acl::Acls,
-    metadata::{Image, TIERING_LEVEL, tier::Role},
+    metadata::{Image, TIERING_LEVEL, rows, tier::Role},
 };
 use millrace_engine::host::Host;
 use serde::Serialize;
@@ -38,7 +38,6 @@ use super::{Tiering, backup::access_of};
 use crate::{
     config::object_store::URL,
     node::{controller, services::NodePlatform},
-    remote::names,
 };
 
 /// Runs a step. `may_alter` says whether these ACLs would allow the sender to alter the cluster.
@@ -167,7 +166,7 @@ async fn finish<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Waiting, Restor
         )));
     }
     let end = |_: &_, image: &Image| {
-        let record = progress::is_running(image).then(|| names::set_entry(names::RESTORING, None));
+        let record = progress::is_running(image).then(|| rows::RESTORING.remove());
         Ok::<_, RestoreError>(Vec::from_iter(record))
     };
     controller::propose_on(&tiering.node, false, end).await?;

@@ -17,6 +17,7 @@ use millrace_cluster::{
     metadata::{
         ConfigResource, Image, MetadataRecord, PartitionImage, TopicImage,
         restore::Access,
+        rows,
         tier::{Catalog, Role},
     },
 };
@@ -32,7 +33,7 @@ use crate::{
     node::controller::awaited_founders,
     remote::names,
     shard::topics::is_internal,
-    tiering::backup::{self, DELETION_SETTINGS},
+    tiering::backup::DELETION_SETTINGS,
 };
 
 /// The old cluster may have gone on after its backup, and its clients ignore lower leader epochs.
@@ -117,7 +118,8 @@ pub(super) fn keep_retention(old: &Image, here: &Image, given: &StaticSettings, 
     for (name, of_brokers) in DELETION_SETTINGS {
         let [restored, own] = [old, here].map(|image| image.config(&ConfigResource::Broker(None), of_brokers));
         let now = own.or(restored).unwrap_or_else(|| given.get(of_brokers));
-        let Some(value) = restored.or(names::entry(old, of_brokers)).filter(|value| *value != now) else {
+        let of_old_broker = old.row(&rows::STATIC_DEFAULT.at(name));
+        let Some(value) = restored.or(of_old_broker.as_deref()).filter(|value| *value != now) else {
             continue;
         };
         let resource = |topic: &TopicImage| ConfigResource::Topic(topic.name.clone());
@@ -200,7 +202,7 @@ pub(super) fn origin(
 /// tell shows it by its ACLs.
 pub(super) fn lacks_authorizer(old: &Image, access: Access) -> bool {
     access == Access::Open
-        && match backup::access_in(old) {
+        && match old.row(&rows::ACCESS) {
             Some(Access::Open) => false,
             Some(Access::ByAcl) => true,
             Some(Access::OpenWithoutAcl) | None => !old.acls().is_empty(),
@@ -209,7 +211,7 @@ pub(super) fn lacks_authorizer(old: &Image, access: Access) -> bool {
 
 /// A note for each way in which clients may do more here than in the old cluster.
 pub(super) fn wider_rights(old: &Image, here: &Image, access: Access) -> Vec<String> {
-    let before = backup::access_in(old);
+    let before = old.row(&rows::ACCESS);
     if lacks_authorizer(old, access) {
         return vec!["This cluster has no authorizer, so everybody can use everything, whatever the ACLs say.".into()];
     }
@@ -254,9 +256,9 @@ pub(super) fn begin(here: &Image, old: &Image, origin: &Origin) -> Result<Vec<Me
     }
     check_empty(here)?;
     let mut records = vec![
-        progress::set_origin(origin),
-        names::set_entry(names::RESTORING, Some("true".into())),
-        names::set_entry(names::ANCESTORS, Some(names::lineage(old).join(","))),
+        rows::ORIGIN.set(origin),
+        rows::RESTORING.set(rows::True),
+        rows::ANCESTORS.set(names::lineage(old)),
     ];
     if old.next_producer_id > 0 {
         let next = (old.next_producer_id.max(here.next_producer_id)).saturating_add(PRODUCER_IDS_SKIPPED);
@@ -407,7 +409,7 @@ fn partitions(
         });
     }
     if range.end == topic.partitions.len() {
-        records.push(progress::set_topic(&outcome));
+        records.push(rows::RESTORED.at(&topic.name).set(outcome));
     }
     Ok(records)
 }
@@ -557,7 +559,7 @@ mod tests {
             (Some(Access::ByAcl), false, true),
         ] {
             let records = before
-                .map(backup::access_record)
+                .map(|access| rows::ACCESS.set(access))
                 .into_iter()
                 .chain(has_acl.then(|| acl.clone()));
             let old = cluster("old").apply(&Vec::from_iter(records));
@@ -565,7 +567,7 @@ mod tests {
             assert!(!lacks_authorizer(&old, Access::ByAcl));
         }
         let (old, empty) = (
-            cluster("old").apply(&[topic(ID), backup::access_record(Access::ByAcl)]),
+            cluster("old").apply(&[topic(ID), rows::ACCESS.set(Access::ByAcl)]),
             cluster("new"),
         );
         assert!(wider_rights(&old, &empty, Access::ByAcl).is_empty());

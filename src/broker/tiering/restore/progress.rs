@@ -1,39 +1,20 @@
-//! What the metadata says of a restore. It is kept among the configuration entries, under names that no
-//! topic can have, and stays after the restore.
+//! What the metadata says of a restore. Those rows stay after it.
 
-use millrace_cluster::metadata::{ConfigResource, Image, MetadataRecord};
-use serde::Serialize;
+use millrace_cluster::metadata::{Image, rows};
 
 use super::{
     api::{Origin, Report, State, Topic},
     error::RestoreError,
 };
-use crate::remote::names;
-
-/// The entry about the store that has the [`Origin`].
-const ORIGIN: &str = "origin";
-
-/// Its entries map the name of each topic that was restored to its [`Topic`].
-fn topics_resource() -> ConfigResource {
-    ConfigResource::Topic("tiering/restored".into())
-}
-
-fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("reports are JSON")
-}
 
 /// `None` unless a restore has begun.
 pub(super) fn origin(image: &Image) -> Option<Origin> {
-    serde_json::from_str(names::entry(image, ORIGIN)?).ok()
-}
-
-pub(super) fn set_origin(origin: &Origin) -> MetadataRecord {
-    names::set_entry(ORIGIN, Some(json(origin)))
+    image.row(&rows::ORIGIN)
 }
 
 /// Whether a restore has begun, and is not complete.
 pub(super) fn is_running(image: &Image) -> bool {
-    names::entry(image, names::RESTORING).is_some()
+    image.has_row(&rows::RESTORING)
 }
 
 /// Fails if the restore is from another cluster than `wanted`.
@@ -47,31 +28,23 @@ pub(super) fn check_source(origin: &Origin, wanted: Option<&str>) -> Result<(), 
 
 /// Whether a topic was restored. It may have been deleted since.
 pub(super) fn has_topic(image: &Image, name: &str) -> bool {
-    image.config(&topics_resource(), name).is_some()
-}
-
-pub(super) fn set_topic(topic: &Topic) -> MetadataRecord {
-    MetadataRecord::Config {
-        resource: topics_resource(),
-        name: topic.name.clone(),
-        value: Some(json(topic)),
-    }
+    image.has_row(&rows::RESTORED.at(name))
 }
 
 /// The topics as they were restored, by name.
 pub(super) fn topics(image: &Image) -> Vec<Topic> {
-    let resource = topics_resource();
-    (image
-        .configs(&resource)
-        .filter_map(|(_, json)| serde_json::from_str(json).ok()))
-    .collect()
+    image
+        .rows(&rows::RESTORED)
+        .into_iter()
+        .map(|(_, topic)| topic)
+        .collect()
 }
 
 pub(super) fn report(image: &Image) -> Result<Report, RestoreError> {
-    let state = match names::entry(image, names::OWNS_ANCESTORS) {
+    let state = match image.has_row(&rows::OWNS_ANCESTORS) {
         _ if is_running(image) => State::Restoring,
-        Some(_) => State::TakenOver,
-        None => State::Restored,
+        true => State::TakenOver,
+        false => State::Restored,
     };
     let (origin, topics) = (origin(image).ok_or(RestoreError::Incomplete)?, topics(image));
     Ok(Report { state, origin, topics })
@@ -79,6 +52,8 @@ pub(super) fn report(image: &Image) -> Result<Report, RestoreError> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_cluster::metadata::{ConfigResource, MetadataRecord};
+
     use super::*;
 
     /// Lines of `RESOURCE NAME VALUE`, as feature level 12 stores them.
@@ -99,6 +74,12 @@ mod tests {
         let records: Vec<_> = GOLDEN.lines().map(record).collect();
         let report = report(&Image::default().apply(&records)).expect("a restore has begun");
         assert_eq!(report.state, State::Restoring);
-        assert_eq!([set_origin(&report.origin), set_topic(&report.topics[0])], records[1..]);
+        assert_eq!(
+            [
+                rows::ORIGIN.set(&report.origin),
+                rows::RESTORED.at("orders").set(&report.topics[0])
+            ],
+            records[1..]
+        );
     }
 }

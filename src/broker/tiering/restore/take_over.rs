@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use millrace_cluster::metadata::Image;
+use millrace_cluster::metadata::{Image, rows};
 
 use super::{
     api::{Origin, Waiting},
@@ -31,17 +31,16 @@ pub(super) async fn run<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Waiting
     let origin = origin.ok_or(RestoreError::Incomplete)?;
     // The backups under this cluster's id stand in for those of its ancestors only if they are its own.
     tiering.check_history().await.map_err(RestoreError::not_yet)?;
-    if names::entry(&here, names::OWNS_ANCESTORS).is_none() {
+    if !here.has_row(&rows::OWNS_ANCESTORS) {
         check_others(tiering, &here, &origin).await?;
         if !has_own_backups(tiering, &here).await? {
             let reason = "the first backup of this cluster is due within remote.storage.backup.interval.ms";
             return Ok(Some(reason.into()));
         }
-        let own =
-            |_: &_, _: &_| Ok::<_, RestoreError>(vec![names::set_entry(names::OWNS_ANCESTORS, Some("true".into()))]);
+        let own = |_: &_, _: &_| Ok::<_, RestoreError>(vec![rows::OWNS_ANCESTORS.set(rows::True)]);
         controller::propose_on(&tiering.node, false, own).await?;
     }
-    for ancestor in names::lineage(&here).into_iter().filter(|id| *id != here.cluster_id) {
+    for ancestor in names::lineage(&here).iter().filter(|id| **id != here.cluster_id) {
         // Without its claim, an ancestor that comes back neither uploads nor deletes.
         let mut folders = vec![names::claims(ancestor), backup::folder(ancestor)];
         folders.extend((groups::folders(tiering, ancestor).await?.into_iter()).map(|(_, folder)| folder));
