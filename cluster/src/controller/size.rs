@@ -11,6 +11,9 @@ pub const RECORDS_MAX: usize = 10_000;
 pub const BYTES_MAX: usize = 4 << 20;
 /// Bytes of all configuration entries, about.
 pub const CONFIGS_BYTES_MAX: usize = 64 << 20;
+/// Bytes of all [`rows`], about, from which no further topic is tiered or mirrored.
+#[doc(hidden)]
+pub const ROWS_BYTES_MAX: usize = 64 << 20;
 /// Bytes of a configuration value. Kafka's bound.
 pub const CONFIG_VALUE_MAX: usize = i16::MAX as usize;
 
@@ -130,6 +133,25 @@ pub fn check_configs(image: &Image, records: &[MetadataRecord]) -> Result<(), Co
     })
 }
 
+/// Refuses to tier or mirror one more topic once the rows are at their limit. No change of a row is refused: ISRs,
+/// uploads and promotions must go on, and what one partition can have is bounded.
+///
+/// # Errors
+/// [`ControllerError::PolicyViolation`].
+#[doc(hidden)]
+pub fn check_room_for_rows(image: &Image) -> Result<(), ControllerError> {
+    if image.row_bytes() < ROWS_BYTES_MAX {
+        return Ok(());
+    }
+    Err(ControllerError::PolicyViolation {
+        reason: format!(
+            "No further topic can be tiered or mirrored, because the state of topics takes {} bytes of the metadata, \
+             and the limit is {ROWS_BYTES_MAX}: first delete unused mirrors or tiered topics.",
+            image.row_bytes()
+        ),
+    })
+}
+
 /// Leaves as many records as one change takes, and at least one; returns whether that are not all.
 #[must_use]
 pub fn take_part(records: &mut Vec<MetadataRecord>) -> bool {
@@ -177,6 +199,23 @@ mod tests {
         }
         assert!((2_000..=CONFIGS_BYTES_MAX / 32_000).contains(&count), "{count}");
         (0..count).for_each(|n| image.extend(&[of_group(n, None)]));
+        assert_eq!(image, Image::default());
+    }
+
+    #[test]
+    fn rows_have_a_limit_of_their_own_which_refuses_no_change_of_a_row() {
+        let topic = uuid::Uuid::nil();
+        let failed = |n: u32| rows::FAILED.of(topic).at(n).set("x".repeat(1 << 20));
+        let mut image = Image::default();
+        for n in 0..64 {
+            assert_eq!(check_room_for_rows(&image), Ok(()));
+            image.extend(&[failed(n)]);
+        }
+        let refusal = check_room_for_rows(&image);
+        assert!(matches!(refusal, Err(ControllerError::PolicyViolation { .. })));
+        assert_eq!((image.config_bytes(), check_configs(&image, &[config(9)])), (0, Ok(())));
+        assert_eq!(check(&[rows::SLACK.of(topic).at(0_u32).set(1), failed(64)]), Ok(()));
+        image.extend(&image.removals(&rows::FAILED.of(topic)));
         assert_eq!(image, Image::default());
     }
 

@@ -37,8 +37,10 @@ pub(super) struct Configs {
     of_others: OrdMap<Arc<ConfigResource>, Arc<Entries>>,
     /// It is a separate map so that a heartbeat finds its entry without an allocation.
     pub(super) of_groups: OrdMap<Arc<str>, Arc<Entries>>,
-    /// Bytes of all entries, about.
-    pub(super) bytes: usize,
+    /// Bytes of all settings, about.
+    pub(super) setting_bytes: usize,
+    /// Bytes of all rows, about.
+    pub(super) row_bytes: usize,
 }
 
 impl Configs {
@@ -49,9 +51,17 @@ impl Configs {
         }
     }
 
+    /// The sum that the entries of a resource count towards.
+    fn bytes(&mut self, resource: &ConfigResource) -> &mut usize {
+        match rows::name_of(resource) {
+            Some(_) => &mut self.row_bytes,
+            None => &mut self.setting_bytes,
+        }
+    }
+
     pub(super) fn remove(&mut self, resource: &ConfigResource) {
         let entries = self.of_others.remove(resource).unwrap_or_default();
-        self.bytes -= entries
+        *self.bytes(resource) -= entries
             .iter()
             .map(|(name, value)| entry_bytes(name, value))
             .sum::<usize>();
@@ -77,12 +87,12 @@ impl Configs {
         let mut entries = entries.unwrap_or_default();
         let before = match value {
             Some(value) => {
-                self.bytes += bytes(value);
+                *self.bytes(resource) += bytes(value);
                 Arc::make_mut(&mut entries).insert(name.to_owned(), value.clone())
             }
             None => Arc::make_mut(&mut entries).remove(name),
         };
-        self.bytes -= before.map_or(0, |value| bytes(&value));
+        *self.bytes(resource) -= before.map_or(0, |value| bytes(&value));
         match resource {
             _ if entries.is_empty() => None,
             ConfigResource::Group(id) => self.of_groups.insert(id.as_str().into(), entries),

@@ -224,10 +224,17 @@ impl Image {
         self.configs.of_groups.ptr_eq(&other.configs.of_groups)
     }
 
-    /// Bytes of all configuration entries, about.
+    /// Bytes of all settings, about.
     #[must_use]
     pub fn config_bytes(&self) -> usize {
-        self.configs.bytes
+        self.configs.setting_bytes
+    }
+
+    /// Bytes of all [`rows`] but the facts, about. Those have bounds of their own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn row_bytes(&self) -> usize {
+        self.configs.row_bytes
     }
 
     /// All configuration entries of a resource.

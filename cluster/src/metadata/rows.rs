@@ -14,6 +14,7 @@
 //! - An image has only rows that parse. Any other is an error ([`check`]), and never counts as a default.
 //! - No client can name a row: a request is refused unless its topic has a valid name.
 //! - A row whose owner is a topic or a partition is removed with that topic. A restore stores it before the topic.
+//! - Rows are no settings, and have [a limit of their own](crate::controller::size::check_room_for_rows).
 
 use std::{
     borrow::{Borrow, Cow},

@@ -65,7 +65,7 @@ fn a_stored_catalog_is_read_survives_a_snapshot_and_goes_with_its_topic() {
     let copy = Image::default().apply(&image.snapshot());
     assert_eq!(copy.catalogs().get(&KEY).map(|catalog| &**catalog), Some(&sample()));
     let image = image.apply(&[MetadataRecord::RemoveTopic { id }]);
-    assert_eq!((image.catalogs().iter().count(), image.config_bytes()), (0, 0));
+    assert_eq!((image.catalogs().iter().count(), image.row_bytes()), (0, 0));
 }
 
 #[test]

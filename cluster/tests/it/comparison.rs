@@ -379,7 +379,7 @@ fn an_unclean_election_is_remembered_until_its_topic_is_deleted() {
     let restored = Image::default().apply(&snapshot);
     assert_eq!(restored.last_unclean_election(&KEY), Some(LeaderEpoch(6)));
     let id = KEY.topic.into_bytes();
-    assert_eq!(restored.apply(&[MetadataRecord::RemoveTopic { id }]).config_bytes(), 0);
+    assert_eq!(restored.apply(&[MetadataRecord::RemoveTopic { id }]).row_bytes(), 0);
 }
 
 #[test]

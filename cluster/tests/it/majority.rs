@@ -396,5 +396,5 @@ fn the_slack_is_stored_until_its_topic_is_deleted() {
     let restored = Image::default().apply(&image.apply(&records).snapshot());
     assert_eq!(restored.slack(&KEY), 2);
     let id = KEY.topic.into_bytes();
-    assert_eq!(restored.apply(&[MetadataRecord::RemoveTopic { id }]).config_bytes(), 0);
+    assert_eq!(restored.apply(&[MetadataRecord::RemoveTopic { id }]).row_bytes(), 0);
 }

@@ -3,7 +3,7 @@
 //! Topics that are not tiered may have any values.
 
 use millrace_cluster::{
-    controller::ControllerError,
+    controller::{ControllerError, size},
     metadata::{ConfigResource, Image, MetadataRecord, NodeId},
 };
 
@@ -51,7 +51,7 @@ fn refuse_compaction(topic: &str) -> Result<(), ControllerError> {
 /// Checks the records that create a topic or change its settings. `given` and `node` stand in for all brokers.
 ///
 /// # Errors
-/// [`ControllerError::InvalidConfig`].
+/// [`ControllerError::InvalidConfig`], or that of [`size::check_room_for_rows`].
 pub(crate) fn check_topic(
     given: &StaticSettings,
     node: NodeId,
@@ -85,6 +85,9 @@ pub(crate) fn check_topic(
         return refuse(format!(
             "Tiered storage needs an object store: set {URL} on all brokers, and restart them"
         ));
+    }
+    if !was_tiered {
+        size::check_room_for_rows(image)?;
     }
     if compacts(text(POLICY)) {
         return refuse_compaction(topic);
@@ -162,6 +165,8 @@ pub(super) fn check_default_policy(
 
 #[cfg(test)]
 mod tests {
+    use millrace_cluster::metadata::rows;
+
     use super::*;
     use crate::config::Sources;
 
@@ -274,6 +279,19 @@ mod tests {
         ] {
             let result = check_topic(given, NodeId(1), &image(before), "t", is_internal, &records(TIERED));
             check(result, expected, before);
+        }
+    }
+
+    #[test]
+    fn at_the_limit_of_rows_only_a_topic_that_is_tiered_already_can_be_tiered() {
+        let filling = [rows::CLAIM.set("x".repeat(size::ROWS_BYTES_MAX))];
+        for (before, expected) in [("", "No further topic can be tiered"), (TIERED, "")] {
+            let (given, full) = (with_store("delete"), image(before).apply(&filling));
+            check(
+                check_topic(&given, NodeId(1), &full, "t", false, &records(TIERED)),
+                expected,
+                before,
+            );
         }
     }
 

@@ -6,6 +6,7 @@ use millrace_cluster::{
     access::acl::Operation as Right,
     controller::{
         configs::{self, Operation, Registry},
+        size,
         topics::{self, Defaults, NewTopic},
     },
     metadata::{ConfigResource, Image, MetadataRecord},
@@ -270,6 +271,7 @@ impl Original {
         }
         let about = |error: MirrorError| error.about(format!("topic {name}"));
         let Some(copy) = image.topic(name) else {
+            size::check_room_for_rows(image).map_err(|e| about(e.into()))?;
             return self.create((defaults, image), mirror, new).map_err(about);
         };
         if Copied::of(image, copy).source_id != self.id {
@@ -303,13 +305,12 @@ impl Original {
 mod tests {
     use millrace_cluster::{
         controller::placement::Place,
-        metadata::{Member, NodeId},
+        metadata::{Member, NodeId, rows},
     };
 
     use super::*;
 
-    #[test]
-    fn a_copy_gets_fewer_replicas_in_a_small_cluster_but_waits_for_the_founders_of_a_new_one() {
+    fn original_and_one_broker() -> (Original, Defaults) {
         let original = Original {
             name: "orders".into(),
             id: Uuid::from_u128(7),
@@ -328,6 +329,27 @@ mod tests {
             partitions: 1,
             replication_factor: 1,
         };
+        (original, defaults)
+    }
+
+    #[test]
+    fn at_the_limit_of_rows_copies_are_followed_and_none_is_added() {
+        let (original, defaults) = original_and_one_broker();
+        let follow = |image: &Image| original.follow((&defaults, image), "standby", (Uuid::from_u128(8), 0));
+        let full = Image::default().apply(&[rows::CLAIM.set("x".repeat(size::ROWS_BYTES_MAX))]);
+        let refusal = follow(&full).expect_err("the rows are at their limit");
+        assert!(
+            refusal
+                .to_string()
+                .contains("No further topic can be tiered or mirrored")
+        );
+        let creation = follow(&Image::default()).expect("there is room");
+        assert_eq!(follow(&full.apply(&creation)).ok(), Some(Vec::new()));
+    }
+
+    #[test]
+    fn a_copy_gets_fewer_replicas_in_a_small_cluster_but_waits_for_the_founders_of_a_new_one() {
+        let (original, defaults) = original_and_one_broker();
         let create = |image: &Image| original.create((&defaults, image), "standby", (Uuid::from_u128(8), 0));
         assert!(create(&Image::default()).is_ok());
         let founder = MetadataRecord::Member(Member {

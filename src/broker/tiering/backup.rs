@@ -30,7 +30,7 @@ use crate::{
 };
 
 const MAGIC: [u8; 4] = *b"MRBM";
-/// Bytes of one backup: four times what all settings and catalogs may have.
+/// Bytes of one backup: twice the limits of settings and rows together.
 const BYTES_MAX: u64 = 256 << 20;
 /// The newest backups of a folder that stay, so that a restore can pass over a damaged one.
 pub(super) const KEPT: usize = 2;

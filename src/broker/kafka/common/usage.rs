@@ -5,7 +5,10 @@ use std::{fmt, rc::Rc};
 
 use millrace_client::requests::terminal;
 use millrace_cluster::{
-    controller::{PARTITIONS_MAX, access, size::CONFIGS_BYTES_MAX},
+    controller::{
+        PARTITIONS_MAX, access,
+        size::{CONFIGS_BYTES_MAX, ROWS_BYTES_MAX},
+    },
     metadata::Image,
 };
 use millrace_engine::{host::Host, sync::Usage};
@@ -249,7 +252,7 @@ fn of_set_aside(service: &Service<impl NodePlatform>) -> Option<LimitUsage> {
     Some(LimitUsage::new("set_aside_bytes", Usage { used, limit }, advice))
 }
 
-fn of_cluster(image: &Image) -> [LimitUsage; 5] {
+fn of_cluster(image: &Image) -> [LimitUsage; 6] {
     let rows = [
         (
             "partitions",
@@ -262,6 +265,12 @@ fn of_cluster(image: &Image) -> [LimitUsage; 5] {
             image.config_bytes(),
             CONFIGS_BYTES_MAX,
             "remove unused or long settings",
+        ),
+        (
+            "topic_state_bytes",
+            image.row_bytes(),
+            ROWS_BYTES_MAX,
+            "delete unused mirrors or tiered topics",
         ),
         (
             "acls",
