@@ -211,3 +211,13 @@ words! {
         LogAppendTime = "LogAppendTime",
     }
 }
+
+words! {
+    /// The replicas that a record waits for.
+    pub(crate) enum CommitQuorum {
+        /// All that are in sync.
+        Isr = "isr",
+        /// A majority.
+        Majority = "majority",
+    }
+}

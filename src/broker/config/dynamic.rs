@@ -3,12 +3,16 @@
 //! As in Kafka, the first of these counts: the topic's own value, the dynamic value of the broker,
 //! the dynamic default of the cluster, the broker's static value, and the built-in default.
 
-use millrace_cluster::{
-    controller::configs::COMMIT_QUORUM,
-    metadata::{ConfigResource, Image, MAJORITY_LEVEL, NodeId},
-};
+use std::rc::Rc;
 
-use super::{registry::find_topic_setting, static_settings::StaticSettings, topic_entries::TopicSettings};
+use millrace_cluster::metadata::{ConfigResource, Image, MAJORITY_LEVEL, NodeId};
+
+use super::{
+    choices::CommitQuorum,
+    registry::find_topic_setting,
+    static_settings::StaticSettings,
+    topic_entries::{AddedTopicSettings, TopicSettings},
+};
 
 /// The value of a broker setting in the metadata: that of `node`, or else that of all brokers.
 #[must_use]
@@ -24,14 +28,41 @@ impl StaticSettings {
         self.topic_with_defaults(|_| None, |name| dynamic_value(image, node, name))
     }
 
-    /// Whether a topic commits at a majority; without a name, whether topics do by default. The setting is
-    /// not in [`TopicSettings`], which other crates construct.
-    pub(crate) fn commits_at_majority(&self, image: &Image, topic: Option<&str>) -> bool {
-        let own = topic.and_then(|name| image.config(&ConfigResource::Topic(name.into()), COMMIT_QUORUM));
-        let of_cluster = || image.config(&ConfigResource::Broker(None), COMMIT_QUORUM);
-        let value = (own.or_else(of_cluster)).or_else(|| self.is_set(COMMIT_QUORUM).then(|| self.get(COMMIT_QUORUM)));
-        image.feature_level >= MAJORITY_LEVEL && value == Some("majority")
+    /// As [`topic_defaults`](Self::topic_defaults), with the added settings.
+    pub(crate) fn all_topic_defaults(&self, image: &Image, node: NodeId) -> AllTopicSettings {
+        AllTopicSettings {
+            released: Rc::new(self.topic_defaults(image, node)),
+            added: AddedTopicSettings::read(|name| self.topic_default(name, |name| dynamic_value(image, node, name))),
+        }
     }
+}
+
+/// Both structs of a topic's settings. A clone allocates nothing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct AllTopicSettings {
+    pub(crate) released: Rc<TopicSettings>,
+    pub(crate) added: AddedTopicSettings,
+}
+
+impl AllTopicSettings {
+    /// As [`TopicSettings::with_own`].
+    pub(crate) fn with_own<'a>(&self, own: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+        let mut settings = self.clone();
+        for (name, value) in own.filter_map(checked) {
+            Rc::make_mut(&mut settings.released).set(name, &value);
+            settings.added.set(name, &value);
+        }
+        settings
+    }
+
+    /// Whether the topic commits at a majority, in a cluster with this feature level.
+    pub(crate) fn commits_at_majority(&self, level: u16) -> bool {
+        level >= MAJORITY_LEVEL && self.added.commit_quorum == CommitQuorum::Majority
+    }
+}
+
+fn checked<'a>((name, value): (&'a str, &str)) -> Option<(&'a str, String)> {
+    Some((name, find_topic_setting(name)?.check(value).ok()?))
 }
 
 impl TopicSettings {
@@ -42,10 +73,8 @@ impl TopicSettings {
     #[must_use]
     pub fn with_own<'a>(&self, own: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let mut settings = self.clone();
-        for (name, value) in own {
-            if let Some(value) = find_topic_setting(name).and_then(|entry| entry.check(value).ok()) {
-                settings.set(name, &value);
-            }
+        for (name, value) in own.filter_map(checked) {
+            settings.set(name, &value);
         }
         settings
     }
@@ -81,6 +110,29 @@ mod tests {
             let own = own.map(|value| ("retention.ms", value)).into_iter();
             let settings = given.topic_defaults(image, NodeId(node)).with_own(own);
             assert_eq!(settings.retention, Some(Duration::from_millis(ms)));
+        }
+    }
+
+    #[test]
+    fn a_topic_commits_at_a_majority_by_the_closest_value_and_only_from_its_level_on() {
+        let mut sources = Sources::default();
+        sources.set("--set", "commit.quorum", "majority").expect("a word");
+        let given = sources.finish().expect("valid");
+        for (of_cluster, own, level, expected) in [
+            (None, None, MAJORITY_LEVEL, true),
+            (None, None, MAJORITY_LEVEL - 1, false),
+            (Some("isr"), None, MAJORITY_LEVEL, false),
+            (Some("isr"), Some("majority"), MAJORITY_LEVEL, true),
+            (None, Some("isr"), MAJORITY_LEVEL, false),
+        ] {
+            let image = Image::default().apply(&[MetadataRecord::Config {
+                resource: ConfigResource::Broker(None),
+                name: "commit.quorum".into(),
+                value: of_cluster.map(Into::into),
+            }]);
+            let entries = own.map(|value| ("commit.quorum", value)).into_iter();
+            let settings = given.all_topic_defaults(&image, NodeId(1)).with_own(entries);
+            assert_eq!(settings.commits_at_majority(level), expected, "{of_cluster:?} {own:?}");
         }
     }
 }

@@ -50,7 +50,7 @@ pub use choices::{
     LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,
     SslClientAuth, TimestampType, TlsVersion,
 };
-pub(crate) use dynamic::dynamic_value;
+pub(crate) use dynamic::{AllTopicSettings, dynamic_value};
 #[doc(hidden)]
 pub use entries::AddedSettings;
 pub use entries::{BrokerSettings, MEMORY_MIN};

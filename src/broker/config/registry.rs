@@ -148,16 +148,16 @@ macro_rules! optional {
 macro_rules! settings_struct {
     (
         $(#[$attribute:meta])*
-        pub struct $Settings:ident {$(
+        $vis:vis struct $Settings:ident {$(
             $(#[doc = $doc:literal])+
             $field:ident: $Type:ty = $name:literal;
         )+}
     ) => {
         $(#[$attribute])*
         #[derive(Clone, PartialEq, Eq, Debug)]
-        pub struct $Settings {$(
+        $vis struct $Settings {$(
             $(#[doc = $doc])+
-            pub $field: $Type,
+            $vis $field: $Type,
         )+}
 
         impl $Settings {
@@ -221,21 +221,23 @@ macro_rules! define_broker_settings {
     };
 }
 
-/// Makes a struct of topic settings and the registry's part for topics, with the broker settings
+/// Makes structs of topic settings and the registry's part for topics, with the broker settings
 /// that have their defaults.
 ///
 /// Rows are those of `define_broker_settings!`, with the name of that broker setting at the end.
 /// As in Kafka, AlterConfigs can change all of those.
 macro_rules! define_topic_settings {
     (
-        $(#[$attribute:meta])*
-        pub struct $Settings:ident {$(
-            $group:literal {$(
-                $(#[doc = $doc:literal])+
-                $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal
-                $(, default in $broker:literal)?;
+        $(
+            $(#[$attribute:meta])*
+            pub $(($within:ident))? struct $Settings:ident {$(
+                $group:literal {$(
+                    $(#[doc = $doc:literal])+
+                    $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal
+                    $(, default in $broker:literal)?;
+                )+}
             )+}
-        )+}
+        )+
         others {$(
             $other_group:literal {$(
                 $(#[doc = $other_doc:literal])+
@@ -243,31 +245,33 @@ macro_rules! define_topic_settings {
             )+}
         )+}
     ) => {
-        settings_struct! {
-            $(#[$attribute])*
-            pub struct $Settings {$($($(#[doc = $doc])+ $field: $Type = $name;)+)+}
-        }
+        $(
+            settings_struct! {
+                $(#[$attribute])*
+                pub $(($within))? struct $Settings {$($($(#[doc = $doc])+ $field: $Type = $name;)+)+}
+            }
 
-        impl $Settings {
-            /// Reads the checked text of one setting, if it has a field.
-            pub(super) fn set(&mut self, name: &str, text: &str) {
-                match name {
-                    $($($name => self.$field = super::value::read(name, text),)+)+
-                    _ => {}
+            impl $Settings {
+                /// Reads the checked text of one setting, if it has a field.
+                pub(super) fn set(&mut self, name: &str, text: &str) {
+                    match name {
+                        $($($name => self.$field = super::value::read(name, text),)+)+
+                        _ => {}
+                    }
                 }
             }
-        }
+        )+
 
         /// Topic settings, and the broker settings that have their defaults.
         pub(super) const TOPIC: &[Entry] = &[
-            $($(Entry {
+            $($($(Entry {
                 name: $name,
                 kind: $kind,
                 default: $default,
                 scope: Scope::Topic { broker: optional!($($broker)?) },
                 group: $group,
                 doc: concat!($($doc),+).trim_ascii(),
-            },)+)+
+            },)+)+)+
             $($(Entry {
                 name: $other,
                 kind: $other_kind,
@@ -276,14 +280,14 @@ macro_rules! define_topic_settings {
                 group: $other_group,
                 doc: concat!($($other_doc),+).trim_ascii(),
             },)+)+
-            $($($(Entry {
+            $($($($(Entry {
                 name: $broker,
                 kind: $kind,
                 default: $default,
                 scope: Scope::Broker { dynamic: true },
                 group: "Defaults of topic settings",
                 doc: concat!("Default of the topic setting `", $name, "`."),
-            },)?)+)+
+            },)?)+)+)+
             $($($(Entry {
                 name: $other_broker,
                 kind: $other_kind,

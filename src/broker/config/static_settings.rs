@@ -183,13 +183,18 @@ impl StaticSettings {
         dynamic: impl Fn(&str) -> Option<&'a str>,
     ) -> TopicSettings {
         TopicSettings::read(|name| {
-            let entry = find_topic_setting(name).unwrap_or_else(|| panic!("no topic setting {name}"));
-            let of_topic = configured(name).filter(|value| entry.check(value).is_ok());
-            of_topic.unwrap_or_else(|| match entry.scope {
-                Scope::Topic { broker: Some(broker) } => self.in_force(broker, &dynamic),
-                _ => entry.default,
-            })
+            let of_topic = configured(name).filter(|value| topic_entry(name).check(value).is_ok());
+            of_topic.unwrap_or_else(|| self.topic_default(name, &dynamic))
         })
+    }
+
+    /// The checked text of a topic setting that the topic does not have itself.
+    pub(super) fn topic_default<'a>(&'a self, name: &str, dynamic: impl Fn(&str) -> Option<&'a str>) -> &'a str {
+        let entry = topic_entry(name);
+        match entry.scope {
+            Scope::Topic { broker: Some(broker) } => self.in_force(broker, dynamic),
+            _ => entry.default,
+        }
     }
 
     pub(super) fn in_force<'a>(&'a self, name: &str, dynamic: impl Fn(&str) -> Option<&'a str>) -> &'a str {
@@ -202,9 +207,15 @@ fn entry(name: &str) -> &'static Entry {
     find_broker_setting(name).unwrap_or_else(|| panic!("no broker setting {name}"))
 }
 
+fn topic_entry(name: &str) -> &'static Entry {
+    find_topic_setting(name).unwrap_or_else(|| panic!("no topic setting {name}"))
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use millrace_cluster::metadata::{Image, NodeId};
 
     use super::*;
     use crate::config::{
@@ -236,8 +247,10 @@ mod tests {
                 let _ = (given.broker(|_| None), given.added(|_| None));
             }
         }
+        let defaults = set(&[]).all_topic_defaults(&Image::default(), NodeId(0));
         for entry in topic_settings() {
             for value in extremes(entry.kind) {
+                let _ = defaults.with_own([(entry.name, &*value)].into_iter());
                 let _ = StaticSettings::default().topic(|name| (name == entry.name).then_some(&value));
             }
         }

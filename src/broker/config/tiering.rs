@@ -1,15 +1,10 @@
-//! A topic's settings of tiered storage. They are not in the typed struct, which other crates construct.
+//! What a topic's settings of tiered storage amount to.
 
 use std::time::Duration;
 
-use millrace_cluster::metadata::{ConfigResource, Image, NodeId};
+use millrace_cluster::metadata::{ConfigResource, Image};
 
-use super::{
-    dynamic::dynamic_value,
-    registry::{Scope, find_topic_setting},
-    static_settings::StaticSettings,
-    value,
-};
+use super::dynamic::AllTopicSettings;
 
 /// The topic setting that turns tiered storage on.
 pub(super) const ENABLE: &str = "remote.storage.enable";
@@ -30,55 +25,44 @@ pub(crate) struct TopicTiering {
     pub(crate) copy_lag_bytes: Option<u64>,
 }
 
-/// Whether a topic has `remote.storage.enable=true`.
+/// Whether a topic has `remote.storage.enable=true` in an image that need not be the shard's. It has no default.
 pub(crate) fn is_tiered(image: &Image, topic: &str) -> bool {
     image.config(&ConfigResource::Topic(topic.into()), ENABLE) == Some("true")
 }
 
-impl StaticSettings {
-    /// The settings that a topic has on `node`.
-    pub(crate) fn topic_tiering(&self, image: &Image, node: NodeId, topic: &str) -> TopicTiering {
-        let resource = ConfigResource::Topic(topic.into());
-        let text = |name| self.topic_value(image, node, &resource, name);
-        let limit = |name, alias: i64, meant: Option<u64>| match value::read::<i64>(name, text(name)) {
-            number if number == alias => meant,
-            number => u64::try_from(number).ok(),
+impl AllTopicSettings {
+    /// `retention.ms` and `retention.bytes`; -1 is no limit.
+    pub(super) fn total_retention(&self) -> [i64; 2] {
+        let ms = self.released.retention.map(|time| time.as_millis() as i64);
+        let bytes = self.released.retention_bytes.map(|size| size.0 as i64);
+        [ms.unwrap_or(-1), bytes.unwrap_or(-1)]
+    }
+
+    pub(crate) fn tiering(&self) -> TopicTiering {
+        let limit = |number: i64, alias: i64, meant: Option<u64>| match number == alias {
+            true => meant,
+            false => u64::try_from(number).ok(),
         };
-        let total = |name| u64::try_from(value::read::<i64>(name, text(name))).ok();
-        let local_ms = limit("local.retention.ms", AS_TOTAL, total("retention.ms"));
-        let local_bytes = limit("local.retention.bytes", AS_TOTAL, total("retention.bytes"));
-        let lag_bytes = limit("remote.copy.lag.bytes", AS_LOCAL, local_bytes);
+        let [total_ms, total_bytes] = self.total_retention().map(|number| u64::try_from(number).ok());
+        let added = &self.added;
+        let local_ms = limit(added.local_retention_ms, AS_TOTAL, total_ms);
+        let local_bytes = limit(added.local_retention_bytes, AS_TOTAL, total_bytes);
+        let lag_bytes = limit(added.remote_copy_lag_bytes, AS_LOCAL, local_bytes);
         // Without any limit nothing would ever be uploaded. Kafka uploads at once then.
-        let lag_ms = limit("remote.copy.lag.ms", AS_LOCAL, local_ms).or(lag_bytes.is_none().then_some(0));
+        let lag_ms = limit(added.remote_copy_lag_ms, AS_LOCAL, local_ms).or(lag_bytes.is_none().then_some(0));
         TopicTiering {
-            is_copy_disabled: text("remote.log.copy.disable") == "true",
+            is_copy_disabled: added.remote_log_copy_disable,
             local_retention: local_ms.map(Duration::from_millis),
             local_retention_bytes: local_bytes,
             copy_lag: lag_ms.map(Duration::from_millis),
             copy_lag_bytes: lag_bytes,
         }
     }
-
-    /// The checked text of a topic's setting on `node`. A value that this version does not know counts as not set.
-    pub(super) fn topic_value<'a>(
-        &'a self,
-        image: &'a Image,
-        node: NodeId,
-        topic: &ConfigResource,
-        name: &str,
-    ) -> &'a str {
-        let entry = find_topic_setting(name).unwrap_or_else(|| panic!("no topic setting {name}"));
-        let own = image.config(topic, name).filter(|value| entry.check(value).is_ok());
-        own.unwrap_or_else(|| match entry.scope {
-            Scope::Topic { broker: Some(broker) } => self.in_force(broker, |name| dynamic_value(image, node, name)),
-            _ => entry.default,
-        })
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use millrace_cluster::metadata::MetadataRecord;
+    use millrace_cluster::metadata::NodeId;
 
     use super::*;
     use crate::config::Sources;
@@ -112,13 +96,8 @@ mod tests {
             ),
         ] {
             let entries = own.split(' ').filter_map(|entry| entry.split_once('='));
-            let records = entries.map(|(name, value)| MetadataRecord::Config {
-                resource: ConfigResource::Topic("t".into()),
-                name: name.into(),
-                value: Some(value.into()),
-            });
-            let image = Image::default().apply(&records.collect::<Vec<_>>());
-            let topic = given.topic_tiering(&image, NodeId(1), "t");
+            let defaults = given.all_topic_defaults(&Image::default(), NodeId(1));
+            let topic = defaults.with_own(entries).tiering();
             let ms = |time: Option<Duration>| time.map(|time| time.as_millis() as u64);
             let found = [
                 ms(topic.local_retention),

@@ -8,11 +8,11 @@ use millrace_cluster::{
 };
 
 use super::{
+    choices::CleanupPolicy,
     kafka_names::elements,
     object_store::URL,
     static_settings::StaticSettings,
     tiering::{AS_TOTAL, ENABLE, is_tiered},
-    value,
 };
 
 const POLICY: &str = "cleanup.policy";
@@ -68,11 +68,14 @@ pub(crate) fn check_topic(
         return Ok(());
     }
     let (after, resource) = (image.apply(records), ConfigResource::Topic(topic.into()));
-    let text = |name| given.topic_value(&after, node, &resource, name);
-    if !is_tiered(&after, topic) {
-        return match text(DELETE_ON_DISABLE) {
-            "true" => Ok(()),
-            _ => refuse(format!(
+    let settings = given
+        .all_topic_defaults(&after, node)
+        .with_own(after.configs(&resource));
+    let added = &settings.added;
+    if !added.remote_storage_enable {
+        return match added.remote_log_delete_on_disable {
+            true => Ok(()),
+            false => refuse(format!(
                 "Turning off {ENABLE} deletes the records of {topic} from the store: to confirm, also set \
                  {DELETE_ON_DISABLE}=true. To keep them and only stop uploads, set {COPY_DISABLE}=true instead"
             )),
@@ -89,13 +92,16 @@ pub(crate) fn check_topic(
     if !was_tiered {
         size::check_room_for_rows(image)?;
     }
-    if compacts(text(POLICY)) {
+    if settings.released.cleanup_policy.contains(&CleanupPolicy::Compact) {
         return refuse_compaction(topic);
     }
-    let is_copy_disabled = text(COPY_DISABLE) == "true";
-    LIMITS
-        .into_iter()
-        .try_for_each(|names| check_limits(names, names.map(|name| value::read(name, text(name))), is_copy_disabled))
+    let [total_ms, total_bytes] = settings.total_retention();
+    let values = [
+        [total_ms, added.local_retention_ms, added.remote_copy_lag_ms],
+        [total_bytes, added.local_retention_bytes, added.remote_copy_lag_bytes],
+    ];
+    (LIMITS.into_iter().zip(values))
+        .try_for_each(|(names, row)| check_limits(names, row, added.remote_log_copy_disable))
 }
 
 /// Checks one row of [`LIMITS`]. Negative values are no limit, but for [`AS_TOTAL`].

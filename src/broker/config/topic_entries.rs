@@ -1,10 +1,10 @@
-//! The table of topic settings. It makes [`TopicSettings`], and the broker settings that hold their
-//! defaults. Its rows are written like those of `entries.rs`.
+//! The table of topic settings. It makes [`TopicSettings`], [`AddedTopicSettings`], and the broker
+//! settings that hold their defaults. Its rows are written like those of `entries.rs`.
 
 use std::time::Duration;
 
 use super::{
-    choices::{CleanupPolicy, CompressionType, Durability, TimestampType},
+    choices::{CleanupPolicy, CommitQuorum, CompressionType, Durability, TimestampType},
     entries::{INT, MAX},
     registry::{Entry, Scope, define_topic_settings, optional, settings_struct},
     value::{ByteSize, Decimal, Kind::*},
@@ -123,40 +123,49 @@ define_topic_settings! {
                 "unclean.leader.election.enable", Bool, "false", default in "unclean.leader.election.enable";
         }
     }
-    others {
+    /// The settings that [`TopicSettings`] lacks, because other crates construct that struct and it
+    /// cannot grow. New settings go here.
+    pub(crate) struct AddedTopicSettings {
         "Replication" {
             /// The replicas that a record waits for before it is acknowledged under acks=all, and
             /// visible. `isr` waits for all in-sync replicas. `majority` waits for a majority of
             /// the replicas and for `min.insync.replicas` of them, or for the whole ISR if that is
             /// smaller. Needs feature level 10.
-            "commit.quorum", OneOf(&["isr", "majority"]), "isr", default in "commit.quorum";
+            commit_quorum: CommitQuorum =
+                "commit.quorum", OneOf(CommitQuorum::WORDS), "isr", default in "commit.quorum";
         }
         "Tiered storage" {
             /// Uploads the topic's records to the object store of `remote.storage.url`. `retention.ms` and
             /// `retention.bytes` then apply to the whole log, and `local.retention.ms` and
             /// `local.retention.bytes` to the brokers' disks. Not for compacted or internal topics. Needs
             /// feature level 12.
-            "remote.storage.enable", Bool, "false";
+            remote_storage_enable: bool = "remote.storage.enable", Bool, "false";
             /// Uploaded segments are deleted from the brokers' disks when their latest record is older than
             /// this. -2 uses `retention.ms`, which is also the maximum; -1 disables the limit.
-            "local.retention.ms", Long(-2, MAX), "-2", default in "log.local.retention.ms";
+            local_retention_ms: i64 =
+                "local.retention.ms", Long(-2, MAX), "-2", default in "log.local.retention.ms";
             /// The oldest uploaded segments are deleted from the brokers' disks when the partition is larger
             /// than this there. -2 uses `retention.bytes`, which is also the maximum; -1 disables the limit.
-            "local.retention.bytes", Long(-2, MAX), "-2", default in "log.local.retention.bytes";
+            local_retention_bytes: i64 =
+                "local.retention.bytes", Long(-2, MAX), "-2", default in "log.local.retention.bytes";
             /// Delays the upload of records until they are this old, or `remote.copy.lag.bytes` is reached.
             /// 0 does not delay it; -1 uses the local retention time, which is also the maximum. A restore
             /// loses the records that are not uploaded.
-            "remote.copy.lag.ms", Long(-1, MAX), "0", default in "log.remote.copy.lag.ms";
+            remote_copy_lag_ms: i64 =
+                "remote.copy.lag.ms", Long(-1, MAX), "0", default in "log.remote.copy.lag.ms";
             /// Delays the upload of records until this many bytes follow them, or `remote.copy.lag.ms` is
             /// reached. 0 does not delay it; -1 uses the local retention size, which is also the maximum.
-            "remote.copy.lag.bytes", Long(-1, MAX), "-1", default in "log.remote.copy.lag.bytes";
+            remote_copy_lag_bytes: i64 =
+                "remote.copy.lag.bytes", Long(-1, MAX), "-1", default in "log.remote.copy.lag.bytes";
             /// Stops uploads. Records in the store stay readable until retention deletes them.
             /// `local.retention.ms` and `local.retention.bytes` must be -2, or equal to the total retention.
-            "remote.log.copy.disable", Bool, "false";
+            remote_log_copy_disable: bool = "remote.log.copy.disable", Bool, "false";
             /// Allows `remote.storage.enable` to be turned off, which deletes the topic's records from the
             /// store. Those that are no longer on the brokers' disks are lost.
-            "remote.log.delete.on.disable", Bool, "false";
+            remote_log_delete_on_disable: bool = "remote.log.delete.on.disable", Bool, "false";
         }
+    }
+    others {
         "Throttling of followers that are not in sync" {
             /// Replicas that send no faster than `leader.replication.throttled.rate` while they
             /// lead.

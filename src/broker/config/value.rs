@@ -369,20 +369,21 @@ impl<V: Value> Value for Vec<V> {
 
 /// An enum whose variants are the words that a setting takes.
 macro_rules! words {
-    ($(#[$attribute:meta])* pub enum $Words:ident {$(
+    ($(#[$attribute:meta])* $vis:vis enum $Words:ident {$(
         $(#[$of_word:meta])* $Word:ident = $text:literal,
     )+}) => {
         $(#[$attribute])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        pub enum $Words {$($(#[$of_word])* $Word,)+}
+        $vis enum $Words {$($(#[$of_word])* $Word,)+}
 
         impl $Words {
             /// All words, as they are written.
-            pub const WORDS: &[&str] = &[$($text),+];
+            $vis const WORDS: &[&str] = &[$($text),+];
 
             /// The word, as it is written.
             #[must_use]
-            pub fn name(self) -> &'static str {
+            #[allow(dead_code, reason = "not every private enum is printed")]
+            $vis fn name(self) -> &'static str {
                 match self {
                     $(Self::$Word => $text,)+
                 }

@@ -341,7 +341,7 @@ fn replicas_needed<H: Host>(context: &Context<H>, slot: &Slot, image: &Partition
     let Some(topic) = view.image.topic_by_id(&slot.key.topic) else {
         return (usize::MAX, CommitRule::default());
     };
-    let at_majority = (context.shared.static_settings).commits_at_majority(&view.image, Some(&topic.name));
+    let at_majority = (context.all_topic_settings(topic)).commits_at_majority(view.image.feature_level);
     let rule = CommitRule::new(view.image.slack(&slot.key), at_majority).at_level(view.image.feature_level);
     (leadership::min_insync(&view.image, topic, image), rule)
 }

@@ -15,7 +15,7 @@ use std::{
 
 use millrace_cluster::{
     lease::Lease,
-    metadata::{ClientListener, NodeId},
+    metadata::{ClientListener, Image, NodeId},
 };
 use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
 use uuid::Uuid;
@@ -24,7 +24,7 @@ use super::{
     cleaner_stats::CleanerStats, disk_health::DiskHealth, durability, pools::Pools, scrubber_stats::ScrubberStats,
     settings::KnownGroups, view::View,
 };
-use crate::config::{AddedSettings, BrokerSettings, StaticSettings, TopicSettings};
+use crate::config::{AddedSettings, AllTopicSettings, BrokerSettings, StaticSettings};
 
 /// What all shards of this node share. Only the flags change.
 #[derive(Debug)]
@@ -116,9 +116,9 @@ pub struct Context<H: Host = LinuxHost> {
     pub(super) settings: RefCell<Rc<BrokerSettings>>,
     pub(super) added_settings: RefCell<Rc<AddedSettings>>,
     /// Settings of the topics that were used since the metadata changed.
-    pub(super) topic_settings: RefCell<HashMap<Uuid, Rc<TopicSettings>>>,
+    pub(super) topic_settings: RefCell<HashMap<Uuid, AllTopicSettings>>,
     /// Settings of topics without a configuration of their own.
-    pub(super) topic_defaults: RefCell<Rc<TopicSettings>>,
+    pub(super) topic_defaults: RefCell<AllTopicSettings>,
     /// Settings of the groups that were used since they changed.
     pub(super) group_settings: RefCell<KnownGroups>,
 }
@@ -130,7 +130,7 @@ impl<H: Host> Context<H> {
         let (started, started_ms) = (host.uptime(), host.now_ms());
         let settings = Rc::new(shared.static_settings.broker(|_| None));
         let added_settings = Rc::new(shared.static_settings.added(|_| None));
-        let topic_defaults = Rc::new(shared.static_settings.topic(|_| None));
+        let topic_defaults = (shared.static_settings).all_topic_defaults(&Image::default(), shared.node_id);
         if let Some(config) = durability::memory_journal(&settings, shared.shards) {
             engine.configure_memory_journal(config);
         }

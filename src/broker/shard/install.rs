@@ -49,7 +49,8 @@ impl<H: Host> Context<H> {
             old.image.version
         );
         let changed = changed.since(old.image.version);
-        let at_majority = |view: &View| self.shared.static_settings.commits_at_majority(&view.image, None);
+        let at_majority = |view: &View| (self.topic_defaults.borrow()).commits_at_majority(view.image.feature_level);
+        // A default that was given earlier takes effect once the feature level allows it.
         let has_new_defaults =
             self.update_settings(&old.image, &view.image, changed) || at_majority(&old) != at_majority(&view);
         for listener in self.view_listeners.borrow().iter() {

@@ -20,7 +20,7 @@ use super::{
     topics::{InternalTopic, is_internal},
 };
 use crate::config::{
-    AddedSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, dynamic_value, is_tiered,
+    AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, dynamic_value,
 };
 
 /// Typed settings of groups. Only groups with settings in the metadata have an entry, so the
@@ -54,19 +54,20 @@ impl<H: Host> Context<H> {
     /// Settings of a topic.
     #[must_use]
     pub fn topic_settings(&self, topic: &TopicImage) -> Rc<TopicSettings> {
+        self.all_topic_settings(topic).released
+    }
+
+    /// As [`topic_settings`](Self::topic_settings), with those that [`TopicSettings`] lacks.
+    pub(crate) fn all_topic_settings(&self, topic: &TopicImage) -> AllTopicSettings {
         if let Some(known) = self.topic_settings.borrow().get(&topic.id) {
-            return Rc::clone(known);
+            return known.clone();
         }
         // The caller's view may be older than the latest one.
         let view = self.view.borrow();
         let resource = ConfigResource::Topic(topic.name.clone());
-        let (mut own, defaults) = (view.image.configs(&resource).peekable(), self.topic_defaults.borrow());
-        let settings = match own.peek() {
-            Some(_) => Rc::new(defaults.with_own(own)),
-            None => Rc::clone(&defaults),
-        };
+        let settings = self.topic_defaults.borrow().with_own(view.image.configs(&resource));
         if view.image.topic_by_id(&topic.id).is_some() {
-            self.topic_settings.borrow_mut().insert(topic.id, Rc::clone(&settings));
+            self.topic_settings.borrow_mut().insert(topic.id, settings.clone());
         }
         settings
     }
@@ -74,7 +75,7 @@ impl<H: Host> Context<H> {
     /// Settings of a topic that has none of its own.
     #[must_use]
     pub fn topic_defaults(&self) -> Rc<TopicSettings> {
-        Rc::clone(&self.topic_defaults.borrow())
+        Rc::clone(&self.topic_defaults.borrow().released)
     }
 
     /// Settings of a group, which need not exist. As long as they do not change this is the same
@@ -111,14 +112,14 @@ impl<H: Host> Context<H> {
                 .cleanup_policy
                 .contains(&CleanupPolicy::Compact)
             // One broker may have been started with `compact` as its default.
-            && !is_tiered(&self.view.borrow().image, &topic.name)
+            && !self.all_topic_settings(topic).added.remote_storage_enable
     }
 
     /// Settings of the logs of a topic's partitions.
     pub(super) fn log_config(&self, topic: &TopicImage) -> LogConfig {
         let mut config = self.untiered_log_config(topic);
         // Tiering applies the retention, because records must not go before their upload.
-        if is_tiered(&self.view.borrow().image, &topic.name) {
+        if self.all_topic_settings(topic).added.remote_storage_enable {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
         config
@@ -174,10 +175,10 @@ impl<H: Host> Context<H> {
         *self.settings.borrow_mut() = Rc::new(given.broker(|name| dynamic_value(new, node, name)));
         *self.added_settings.borrow_mut() = Rc::new(given.added(|name| dynamic_value(new, node, name)));
         self.group_settings.take();
-        let defaults = given.topic_defaults(new, node);
-        let has_changed = defaults != **self.topic_defaults.borrow();
+        let defaults = given.all_topic_defaults(new, node);
+        let has_changed = defaults != *self.topic_defaults.borrow();
         if has_changed {
-            *self.topic_defaults.borrow_mut() = Rc::new(defaults);
+            *self.topic_defaults.borrow_mut() = defaults;
             known.clear();
         }
         has_changed

@@ -12,12 +12,7 @@ use super::{
     error::TierError,
     state::{Progress, Tiering},
 };
-use crate::{
-    config::{self, TopicTiering},
-    node::services::NodePlatform,
-    remote::RemoteError,
-    replication::slot::Slot,
-};
+use crate::{config::TopicTiering, node::services::NodePlatform, remote::RemoteError, replication::slot::Slot};
 
 /// Partitions that are looked at before other tasks run.
 const TURN: usize = 64;
@@ -94,7 +89,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
 }
 
 fn role<P: NodePlatform>(tiering: &Tiering<P>, topic: &TopicImage) -> Role {
-    match config::is_tiered(&tiering.context.view().image, &topic.name) {
+    match tiering.context.all_topic_settings(topic).added.remote_storage_enable {
         true => Role::Tier,
         false if tiering.context.is_compact(topic) => Role::Backup,
         false => Role::Off,
@@ -180,7 +175,7 @@ impl<P: NodePlatform> Led<P> {
         (self.slot.check_leads(self.progress.epoch)).map_err(|_| TierError::Superseded)?;
         let wanted = Wanted {
             role: role(&self.tiering, topic),
-            tiering: (context.shared.static_settings).topic_tiering(&view.image, view.me, &topic.name),
+            tiering: context.all_topic_settings(topic).tiering(),
             total: context.untiered_log_config(topic),
         };
         drop(view);
