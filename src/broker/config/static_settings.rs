@@ -1,7 +1,7 @@
 //! Broker settings as they are after the start, and the typed settings that the broker's code
 //! reads.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{collections::BTreeMap, fmt};
 
 use super::{
     choices::{AdminProtocol, SecurityProtocol},
@@ -122,14 +122,6 @@ impl StaticSettings {
     #[must_use]
     pub fn get(&self, name: &str) -> &str {
         entry(name).kind.shown(self.value(name))
-    }
-
-    /// Silence after which a broker of a cluster that is not busy is fenced.
-    pub(crate) fn failover_timeout(&self, settings: &BrokerSettings, added: &AddedSettings) -> Duration {
-        match self.is_set("broker.session.timeout.ms") && !self.is_set("broker.failover.timeout.ms") {
-            true => settings.broker_session_timeout,
-            false => added.broker_failover_timeout.min(settings.broker_session_timeout),
-        }
     }
 
     fn value(&self, name: &str) -> &str {

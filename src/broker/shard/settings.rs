@@ -48,7 +48,11 @@ impl<H: Host> Context<H> {
 
     /// Silence after which a broker of a cluster that is not busy is fenced.
     pub(crate) fn failover_timeout(&self) -> Duration {
-        (self.shared.static_settings).failover_timeout(&self.settings(), &self.added_settings())
+        let (given, session) = (&self.shared.static_settings, self.settings().broker_session_timeout);
+        match given.is_set("broker.session.timeout.ms") && !given.is_set("broker.failover.timeout.ms") {
+            true => session,
+            false => self.added_settings().broker_failover_timeout.min(session),
+        }
     }
 
     /// Settings of a topic.

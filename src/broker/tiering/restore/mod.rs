@@ -35,10 +35,7 @@ use self::{
     plan::Step,
 };
 use super::{Tiering, backup::access_of};
-use crate::{
-    config::object_store::URL,
-    node::{controller, services::NodePlatform},
-};
+use crate::node::{controller, services::NodePlatform};
 
 /// Runs a step. `may_alter` says whether these ACLs would allow the sender to alter the cluster.
 pub(crate) async fn run<P: NodePlatform>(
@@ -66,11 +63,8 @@ fn json(response: impl Serialize) -> Value {
 
 /// The URL is only compared. A client never chooses what a broker reads.
 async fn check<P: NodePlatform>(tiering: &Tiering<P>, url: &str) -> Result<(), RestoreError> {
-    let shared = &tiering.context.shared;
-    let (node, own) = (shared.node_id, shared.static_settings.get(URL));
-    if own.is_empty() {
-        return Err(RestoreError::NoStore { node });
-    }
+    let node = tiering.context.shared.node_id;
+    let own = (tiering.settings.remote_storage_url.as_deref()).ok_or(RestoreError::NoStore { node })?;
     if own.trim_end_matches('/') != url.trim_end_matches('/') {
         return Err(RestoreError::OtherStore { node, url: own.into() });
     }
