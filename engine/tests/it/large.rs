@@ -11,6 +11,7 @@ use millrace_engine::{
     host::Host,
     log::{LogConfig, LogState},
     recovery,
+    shard::{Shard, ShardConfig},
     sync::concurrently,
 };
 
@@ -130,4 +131,28 @@ fn a_large_batch_in_allocated_space_takes_one_durable_write() {
         let recovered = recover(&host.after_power_cut(&mut SimRng::new(seed)), 1, seed);
         assert_eq!(recovered.partitions[0].log_end(), Offset(APPENDS));
     }
+}
+
+#[test]
+fn a_batch_that_fits_no_journal_file_goes_to_its_segment_whatever_the_threshold() {
+    let host = SimHost::new();
+    let h = host.clone();
+    host.run(async move {
+        let config = ShardConfig {
+            direct_bytes_min: usize::MAX,
+            ..config(0, 1)
+        };
+        recovery::recover(&h, &config, 1).await.expect("sound");
+        let shard = Shard::open(h.clone(), config).await.expect("opens");
+        let s = shard.clone();
+        h.spawn(async move { s.run_commits().await });
+        shard.add_partition(LogState::new(key(0)), LOG);
+        for (bytes, direct) in [(50_000, 0), (62_000, 1)] {
+            append(&shard, 0, &vec![7; bytes]).await.expect("appended");
+            assert_eq!(shard.counters().direct_batches.get(), direct, "{bytes} bytes");
+        }
+    })
+    .expect("ends");
+    let recovered = recover(&host.after_kill(), 1, "after a kill");
+    assert_eq!(recovered.partitions[0].log_end(), Offset(2));
 }

@@ -254,7 +254,7 @@ impl<H: Host> Shard<H> {
     fn goes_to_segment(&self, header: &BatchHeader) -> bool {
         let (inner, len) = (&self.0, header.stored_len());
         if (header.payload_len as usize) < inner.config.direct_bytes_min {
-            return false;
+            return len > inner.journal.record_bytes_max();
         }
         if !inner.journal.fits_group(len) {
             return true;
