@@ -194,7 +194,7 @@ impl<P: NodePlatform> Led<P> {
         // The whole store may be gone.
         tiering.doubt_store();
         tiering.check_store().await?;
-        if self.local_start() > lost.base.max(catalog.start) {
+        if self.local_start() > lost.base.max(self.catalog().start) {
             return Err(TierError::Unrepairable { cause, end: lost.end });
         }
         // The next attempt waits for a backup, so this one takes all that it has found.

@@ -237,6 +237,10 @@ impl<P: NodePlatform> Led<P> {
     pub(super) async fn repair(&self, lost: &Part) -> Result<(), TierError> {
         let mut next = Catalog::clone(&self.catalog());
         let offsets = lost.base.max(next.start)..lost.end;
+        // A client may have deleted the records since the object was verified.
+        if offsets.is_empty() {
+            return Ok(());
+        }
         let at = next.parts.partition_point(|part| part.end < lost.end);
         let part = *next.parts.get(at).ok_or(TierError::Superseded)?;
         let mut objects = self.tiering.remote.objects_of(self.slot.key, &part).await?;

@@ -532,6 +532,44 @@ fn an_object_that_is_lost_or_altered_is_uploaded_again_before_its_records_are_re
 }
 
 #[test]
+fn a_lost_object_whose_records_are_deleted_meanwhile_is_not_uploaded_again() {
+    expect(|| {
+        let mut script = Script::new(KEPT)?;
+        script.configure("local.retention.bytes", "-2")?;
+        script.configure("local.retention.ms", "3600000")?;
+        script.write(10)?;
+        script.wait_for_upload()?;
+        script.write(10)?;
+        script.wait_for_upload()?;
+        let lost = objects::named(&script.cluster, KEPT);
+        script.write(10)?;
+        script.wait_for_upload()?;
+        script.stage.step_for(1_000)?;
+        let bucket = Rc::clone(&script.cluster.bucket);
+        let uploads = || {
+            bucket
+                .sent
+                .borrow()
+                .keys()
+                .filter(|name| name.starts_with(TOPICS))
+                .count()
+        };
+        let before = uploads();
+        (lost[..2].iter()).for_each(|object| _ = bucket.contents.borrow_mut().remove(&object.name));
+        bucket.latency_ms.set(300);
+        script.configure("local.retention.ms", "300")?;
+        script.until("the first object is uploaded again", |_| uploads() > before)?;
+        let (wire, to) = (Rc::clone(&script.stage.wire), lost[1].offsets.end + 1);
+        let delete = async move { requests::delete_records(&wire, To::Leader(KEPT), (TOPIC_NAME, 0), to).await };
+        assert!(script.stage.finish("records are deleted", delete)?.is_some());
+        bucket.calm_down();
+        script.stage.world.settle_store(2 * SETTLE_MS)?;
+        assert_eq!(uploads(), before + 1);
+        Ok(())
+    });
+}
+
+#[test]
 fn constant_uploads_of_the_quorums_leader_let_other_nodes_change_the_metadata() {
     expect(|| {
         let plan = Plan::new(1).tiered().set("remote.storage.upload.interval.ms", 10);
