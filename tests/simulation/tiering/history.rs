@@ -156,6 +156,11 @@ impl History {
         self.stage.world.heal();
         self.step_until("the operator's changes end", |stage| stage.world.admin.is_idle())?;
         self.step_until("all replicas are in sync", |stage| stage.world.is_restored())?;
+        // Other faults stop most uploads during `lose_tail`, and then no uploaded record is missing from a log.
+        if self.stage.wire.one_in(2) {
+            self.lose_tail()?;
+            self.step_until("all replicas are in sync again", |stage| stage.world.is_restored())?;
+        }
         self.step_for(300)?;
         self.stage.wire.is_closing.set(true);
         self.step_until("the clients end", |stage| !stage.wire.has_clients())?;
