@@ -476,7 +476,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
                 true => brokers::fence(image, broker),
                 false => Vec::new(),
             };
-            let fenced = controller.change_in_parts(node, fence);
+            let fenced = controller.fence(node, fence);
             if let Err(error) = fenced.await {
                 tracing::warn!(target: LOG_TARGET, %broker, %error, "cannot fence a broker");
             }

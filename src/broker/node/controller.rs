@@ -17,6 +17,7 @@ use millrace_cluster::{
     },
     cores::Homes,
     metadata::{Delta, Image, MetadataRecord, NodeId, NodeState, PROOF_LEVEL, TopicImage},
+    raft::quorum::Urgency,
 };
 use millrace_engine::{
     PartitionKey, ShardId,
@@ -25,11 +26,7 @@ use millrace_engine::{
 };
 use uuid::Uuid;
 
-use super::{
-    quorum::{Origin, QuorumDriver},
-    services::NodePlatform,
-    state::Node,
-};
+use super::{quorum::QuorumDriver, services::NodePlatform, state::Node};
 use crate::{
     config::Alterable,
     error::{BrokerError, MetadataError},
@@ -73,9 +70,9 @@ pub(super) enum Standing {
 pub struct ControllerDriver {
     /// This node's member of the metadata quorum.
     pub quorum: Rc<QuorumDriver>,
-    /// One change at a time: of two changes decided on the same image only one could take effect.
+    /// One of the cluster's own changes at a time: the next one is decided on its result.
     turn: Rc<Budget>,
-    /// Clients queue here first, so that at most one of their changes is ahead of one of the cluster's own.
+    /// The same for clients' changes, which the quorum's leader may hold back for the cluster's own.
     clients_turn: Rc<Budget>,
     /// One question for the commit index at a time; callers that come meanwhile share the next one.
     looking: Rc<Budget>,
@@ -162,28 +159,26 @@ impl ControllerDriver {
         node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, MetadataError> {
-        self.change_as(node, Origin::Cluster, decide).await
+        self.change_as(node, Urgency::Cluster, decide).await
     }
 
     async fn change_as<P: NodePlatform, T>(
         &self,
         node: &Rc<Node<P>>,
-        origin: Origin,
+        urgency: Urgency,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, MetadataError> {
         if self.quorum.is_lost() {
             return Err(MetadataError::NoQuorum);
         }
-        let mut _clients_turn = None;
-        if origin == Origin::Client {
-            _clients_turn = Some(self.clients_turn.acquire(1).await);
-            self.quorum.give_way(&node.context.host).await;
-        }
-        let _turn = self.turn.acquire(1).await;
+        let _turn = match urgency {
+            Urgency::Client => self.clients_turn.acquire(1).await,
+            _ => self.turn.acquire(1).await,
+        };
         if self.quorum.is_lost() {
             return Err(MetadataError::NoQuorum);
         }
-        let (answer, version) = self.quorum.change_as(&node.context.host, origin, decide).await?;
+        let (answer, version) = self.quorum.change_as(&node.context.host, urgency, decide).await?;
         self.wait_installed(&node.context, version).await?;
         Ok(answer)
     }
@@ -198,7 +193,7 @@ impl ControllerDriver {
         node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, BrokerError> {
-        let changed = self.change_as(node, Origin::Client, |image| {
+        let changed = self.change_as(node, Urgency::Client, |image| {
             let (records, answer) = decide(image);
             match size::check(&records) {
                 Ok(()) => (records, Ok(answer)),
@@ -222,6 +217,16 @@ impl ControllerDriver {
         let version = self.quorum.change_in_parts(&node.context.host, decide).await?;
         self.wait_installed(&node.context, version).await?;
         Ok(())
+    }
+
+    /// As [`change_in_parts`](Self::change_in_parts), but before all other changes of any node.
+    pub(super) async fn fence<P: NodePlatform>(
+        &self,
+        node: &Rc<Node<P>>,
+        decide: impl Fn(&Image) -> Vec<MetadataRecord>,
+    ) -> Result<(), MetadataError> {
+        let fenced = (self.quorum).change_in_parts_as(&node.context.host, Urgency::Fencing, decide);
+        Ok(self.wait_installed(&node.context, fenced.await?).await?)
     }
 
     /// Waits until every shard has installed the image of this version, or a later one.
@@ -456,7 +461,7 @@ where
                 }
                 (records, part)
             };
-            match n.coordinator().controller.change_as(&n, Origin::Client, part).await {
+            match n.coordinator().controller.change_as(&n, Urgency::Client, part).await {
                 Ok(part) => results.extend(part),
                 Err(error) => {
                     let error = E::from(error.into());

@@ -1,7 +1,7 @@
 //! Changes of catalogs. A change takes effect only in the leader epoch that it was made in, so nothing
 //! rests on conditional writes of the store.
 
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::{cell::RefCell, rc::Rc};
 
 use millrace_cluster::metadata::{
     Image, MetadataRecord,
@@ -17,13 +17,6 @@ use crate::{
     replication::slot::Slot,
 };
 
-/// In the first [`QUIET_MS`] of each such period of the wall clock, no node begins a change of catalogs.
-const PERIOD_MS: i64 = 500;
-/// A change of the metadata is repeated if another has come first, and the quorum's leader learns of that
-/// sooner than the others. Without a pause of more than a round trip, its uploads would hold up their
-/// changes of ISRs for as long as it has a backlog.
-const QUIET_MS: i64 = 125;
-
 enum Change {
     /// The next catalog, which still has the generation of the one that it was made from.
     Replace(Catalog),
@@ -38,8 +31,8 @@ struct Proposal {
 
 type Respond = flume::Sender<Result<(), TierError>>;
 
-/// A shard has one change of the metadata under way at a time, with all catalogs that are ready. Elections
-/// would otherwise wait behind each of them.
+/// A shard has one change of the metadata under way at a time, with all catalogs that are ready. Clients'
+/// changes would otherwise wait behind each of them.
 pub(super) struct Queue {
     turn: Rc<Budget>,
     ready: RefCell<Vec<(Proposal, Respond)>>,
@@ -92,10 +85,6 @@ impl<P: NodePlatform> Tiering<P> {
         (self.commits.ready.borrow_mut()).push((Proposal { key, epoch, change }, sender));
         let _turn = self.commits.turn.acquire(1).await;
         if result.is_empty() {
-            let quiet_ms = QUIET_MS - self.context.wall_ms().rem_euclid(PERIOD_MS);
-            if quiet_ms > 0 {
-                self.context.sleep(Duration::from_millis(quiet_ms.unsigned_abs())).await;
-            }
             let (proposals, senders): (Vec<_>, Vec<_>) = self.commits.ready.take().into_iter().unzip();
             let decide = |_: &_, image: &Image, proposal: &Proposal| {
                 (decide(image, proposal).map(|records| (records, ()))).ok_or(TierError::Superseded)

@@ -7,12 +7,13 @@
 //! does all that needs no disk. Time is in ms of a clock that does not jump.
 //!
 //! A proposal states the version of the image that it is based on. If that image is outdated when
-//! the proposal is applied, the proposal has no effect on any member. So any member may propose,
-//! and the leader checks nothing.
+//! the proposal is applied, the proposal has no effect on any member. So any member may propose. The
+//! leader orders the proposals, so that they do not void each other (`turns.rs`).
 
 mod comparison;
 mod forks;
 mod step;
+mod turns;
 
 use std::collections::BTreeMap;
 
@@ -27,6 +28,9 @@ use raft::{
 use step::Pending;
 pub use step::{Applied, Begun, DueSnapshot, Finished, Outgoing, WrittenSnapshot};
 use thiserror::Error;
+#[doc(hidden)]
+pub use turns::Urgency;
+use turns::{TURN_MS, Turns};
 
 use super::{
     members::{self, Known, Step, node_of, raft_id},
@@ -154,6 +158,9 @@ pub struct Quorum {
     forks: Forks,
     /// The last term in which this member has given up its campaign for another's.
     yielded_term: u64,
+    turns: Turns,
+    /// [`TURN_MS`] in ticks.
+    turn_ticks: usize,
 }
 
 /// Entries by which a learner may lag behind and still become a voter.
@@ -226,6 +233,8 @@ impl Quorum {
             clock_term: 0,
             forks: Forks::default(),
             yielded_term: 0,
+            turns: Turns::default(),
+            turn_ticks: (TURN_MS / config.tick_ms) as usize,
         };
         quorum.applied_term = quorum.raft.raft.raft_log.term(applied)?;
         quorum.draw_election_timeout();
@@ -378,6 +387,7 @@ impl Quorum {
             return Vec::new();
         }
         self.tick_comparison();
+        self.tick_turns();
         let is_urgent = |m: &Message| {
             let kind = m.get_msg_type();
             matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
@@ -460,6 +470,9 @@ impl Quorum {
         if self.is_held_back(&message) {
             return Ok(());
         }
+        let Some(message) = self.order_forwarded(message)? else {
+            return Ok(());
+        };
         self.skip_terms_before(&message);
         self.break_tie(&message);
         let (led, stepped) = (self.is_leader(), self.raft.step(message));
@@ -538,11 +551,7 @@ impl Quorum {
             id,
             records,
         };
-        let encoded = record::encode(&proposal);
-        if encoded.len() > PROPOSAL_BYTES_MAX {
-            return Err(QuorumError::TooLarge { bytes: encoded.len() });
-        }
-        Ok(self.raft.propose(Vec::new(), encoded)?)
+        Ok(self.raft.propose(Vec::new(), encode_proposal(&proposal)?)?)
     }
 
     /// Asks the leader for the commit index. [`Finished::indexes`] has the answer; when the leader
@@ -590,6 +599,14 @@ impl Quorum {
             },
         }
         Ok(())
+    }
+}
+
+fn encode_proposal(proposal: &Proposal) -> Result<Vec<u8>, QuorumError> {
+    let encoded = record::encode(proposal);
+    match encoded.len() {
+        ..=PROPOSAL_BYTES_MAX => Ok(encoded),
+        bytes => Err(QuorumError::TooLarge { bytes }),
     }
 }
 

@@ -5,7 +5,6 @@ mod clocks;
 mod dropped_changes;
 mod link;
 mod log;
-mod precedence;
 mod read_index;
 mod steps;
 
@@ -20,13 +19,12 @@ use bytes::Bytes;
 use millrace_cluster::{
     controller::size,
     metadata::{Delta, Image, MetadataRecord, NodeId},
-    raft::{Quorum, QuorumConfig, QuorumError},
+    raft::{Quorum, QuorumConfig, QuorumError, quorum::Urgency},
 };
 use millrace_engine::{StorageError, host::Host, sync::WaitList};
 
 #[doc(hidden)]
 pub use self::log::{clear_log, read_log};
-pub(crate) use self::precedence::Origin;
 pub use self::{
     link::QuorumLink,
     log::{begin_log, open_log},
@@ -88,8 +86,6 @@ pub struct QuorumDriver {
     /// Results of this node's proposals: whether each took effect.
     outcomes: RefCell<HashMap<u64, bool>>,
     next_id: Cell<u64>,
-    /// Nodes whose last change for the cluster itself has not taken effect, and since when.
-    repeating: RefCell<BTreeMap<NodeId, Duration>>,
     links: RefCell<BTreeMap<NodeId, Rc<QuorumLink>>>,
     /// [`Self::strangers`]
     strangers: RefCell<BTreeSet<NodeId>>,
@@ -179,7 +175,6 @@ impl QuorumDriver {
             outcomes: RefCell::default(),
             // Larger than any id of an earlier start.
             next_id: Cell::new(start << 32),
-            repeating: RefCell::default(),
             links: RefCell::default(),
             strangers: RefCell::default(),
             failed: RefCell::default(),
@@ -480,13 +475,31 @@ impl QuorumDriver {
         host: &H,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<(T, u64), MetadataError> {
-        self.change_as(host, Origin::Cluster, decide).await
+        self.change_as(host, Urgency::Cluster, decide).await
     }
 
     pub(crate) async fn change_as<H: Host, T>(
         &self,
         host: &H,
-        origin: Origin,
+        urgency: Urgency,
+        decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
+    ) -> Result<(T, u64), MetadataError> {
+        let mut in_line = None;
+        let changed = self.propose_until_done(host, urgency, &mut in_line, decide).await;
+        // Otherwise the leader would hold up other changes for a turn that nobody uses.
+        if let Some(id) = in_line {
+            self.quorum.borrow_mut().withdraw(urgency, id);
+            self.wake();
+        }
+        changed
+    }
+
+    /// `in_line` is the latest proposal, unless it has taken effect.
+    async fn propose_until_done<H: Host, T>(
+        &self,
+        host: &H,
+        urgency: Urgency,
+        in_line: &mut Option<u64>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<(T, u64), MetadataError> {
         let begun = self.now();
@@ -494,7 +507,8 @@ impl QuorumDriver {
         let mut proposed = Vec::new();
         let mut patience = PROPOSAL_TIMEOUT;
         loop {
-            if let Some(answer) = self.take_results(&mut proposed) {
+            if let Some((effective, answer)) = self.take_results(&mut proposed) {
+                in_line.take_if(|id| *id == effective);
                 return Ok((answer, self.quorum.borrow().image().version));
             }
             let waited = self.since(begun);
@@ -507,8 +521,8 @@ impl QuorumDriver {
             if records.is_empty() {
                 return Ok((answer, image.version));
             }
-            let id = self.next_id.replace(self.next_id.get() + 2) + origin as u64;
-            let is_proposed = self.quorum.borrow_mut().propose(id, image.version, records);
+            let id = self.next_id.replace(self.next_id.get() + 1);
+            let is_proposed = (self.quorum.borrow_mut()).propose_in_turn(urgency, (id, image.version), records);
             match is_proposed {
                 Ok(()) => self.wake(),
                 // There is no leader now, but there may be one soon.
@@ -519,6 +533,7 @@ impl QuorumDriver {
                 Err(error) => return Err(error.into()),
             }
             proposed.push((id, answer));
+            *in_line = Some(id);
             let term = self.with(Quorum::term);
             let ended = self.changed.wait(|| {
                 let outcomes = self.outcomes.borrow();
@@ -532,13 +547,13 @@ impl QuorumDriver {
         }
     }
 
-    /// Removes the proposals whose result is known; the answer of the one that took effect.
-    fn take_results<T>(&self, proposed: &mut Vec<(u64, T)>) -> Option<T> {
+    /// Removes the proposals whose result is known; returns the one that took effect.
+    fn take_results<T>(&self, proposed: &mut Vec<(u64, T)>) -> Option<(u64, T)> {
         let mut outcomes = self.outcomes.borrow_mut();
         let mut effective = None;
         for (id, answer) in std::mem::take(proposed) {
             match outcomes.remove(&id) {
-                Some(true) => effective = Some(answer),
+                Some(true) => effective = Some((id, answer)),
                 Some(false) => {}
                 None => proposed.push((id, answer)),
             }
@@ -555,13 +570,22 @@ impl QuorumDriver {
         host: &H,
         decide: impl Fn(&Image) -> Vec<MetadataRecord>,
     ) -> Result<u64, MetadataError> {
+        self.change_in_parts_as(host, Urgency::Cluster, decide).await
+    }
+
+    pub(super) async fn change_in_parts_as<H: Host>(
+        &self,
+        host: &H,
+        urgency: Urgency,
+        decide: impl Fn(&Image) -> Vec<MetadataRecord>,
+    ) -> Result<u64, MetadataError> {
         let part = |image: &Image| {
             let mut records = decide(image);
             let is_part = size::take_part(&mut records);
             (records, is_part)
         };
         loop {
-            let (is_part, version) = self.change(host, part).await?;
+            let (is_part, version) = self.change_as(host, urgency, part).await?;
             if !is_part {
                 return Ok(version);
             }

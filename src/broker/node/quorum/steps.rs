@@ -25,7 +25,7 @@ impl QuorumDriver {
     pub async fn run_clock<H: Host>(&self, host: &H, stopping: impl Fn() -> bool) {
         while !stopping() && self.failed.borrow().is_none() {
             self.note_round();
-            if self.with(|q| q.is_alone() && q.is_leader()) {
+            if self.with(|q| q.is_alone() && q.is_leader() && !q.is_turn_taken()) {
                 host.sleep(Duration::from_millis(500)).await;
                 continue;
             }
@@ -145,7 +145,6 @@ impl QuorumDriver {
         let mut news = finished.restored || self.announced.replace(version) != version;
         for applied in finished.applied {
             news = true;
-            self.note_precedence(&applied);
             if applied.by == self.node_id {
                 self.outcomes.borrow_mut().insert(applied.id, applied.counts);
             }
