@@ -149,7 +149,7 @@ impl ControllerDriver {
     }
 
     /// Decides a change on the latest image and commits it. `decide` returns records and a result;
-    /// it is called again if another change was committed first. When this returns, every shard of
+    /// it is called again if the change must wait for its turn. When this returns, every shard of
     /// this node has installed the change.
     ///
     /// # Errors

@@ -28,9 +28,9 @@ use raft::{
 use step::Pending;
 pub use step::{Applied, Begun, DueSnapshot, Finished, Outgoing, WrittenSnapshot};
 use thiserror::Error;
+use turns::Turns;
 #[doc(hidden)]
 pub use turns::Urgency;
-use turns::{TURN_MS, Turns};
 
 use super::{
     members::{self, Known, Step, node_of, raft_id},
@@ -145,6 +145,8 @@ pub struct Quorum {
     seed: u64,
     election_ticks: usize,
     election_ms: i64,
+    tick_ms: i64,
+    heartbeat_ms: i64,
     /// Ticks since [`begin`](Self::begin) was called last.
     ticks_away: usize,
     /// See [`large_changes`](Self::large_changes).
@@ -159,8 +161,8 @@ pub struct Quorum {
     /// The last term in which this member has given up its campaign for another's.
     yielded_term: u64,
     turns: Turns,
-    /// [`TURN_MS`] in ticks.
-    turn_ticks: usize,
+    /// See [`order_changes`](Self::order_changes).
+    orders_changes: bool,
 }
 
 /// Entries by which a learner may lag behind and still become a voter.
@@ -226,6 +228,8 @@ impl Quorum {
             needs_snapshot: false,
             election_ticks: election,
             election_ms: config.election_ms,
+            tick_ms: config.tick_ms,
+            heartbeat_ms: config.heartbeat_ms,
             ticks_away: 0,
             large_changes: 0,
             comparison: None,
@@ -234,7 +238,7 @@ impl Quorum {
             forks: Forks::default(),
             yielded_term: 0,
             turns: Turns::default(),
-            turn_ticks: (TURN_MS / config.tick_ms) as usize,
+            orders_changes: false,
         };
         quorum.applied_term = quorum.raft.raft.raft_log.term(applied)?;
         quorum.draw_election_timeout();
@@ -266,7 +270,7 @@ impl Quorum {
         self.node
     }
 
-    /// Whether this node is the only member. It then needs no ticks.
+    /// Whether this node is the only member. It then needs no ticks, unless [a turn is taken](Self::is_turn_taken).
     #[must_use]
     pub fn is_alone(&self) -> bool {
         let conf = self.storage.members();
@@ -419,7 +423,7 @@ impl Quorum {
     /// Handles a message of another member.
     ///
     /// # Errors
-    /// [`QuorumError::Message`] if it is none; nothing has changed then.
+    /// [`QuorumError::Message`] or [`QuorumError::Decode`] if it is none; nothing has changed then.
     pub fn receive(&mut self, from: NodeId, bytes: &[u8], now_ms: i64) -> Result<(), QuorumError> {
         let wrong = |reason: String| QuorumError::Message { reason };
         let message = Message::decode(bytes).map_err(|e| wrong(e.to_string()))?;
@@ -442,6 +446,10 @@ impl Quorum {
         if raft::raw_node::is_local_msg(message.get_msg_type()) {
             return Err(wrong(format!("node {from} sends one that never travels")));
         }
+        // The library would panic.
+        if message.get_msg_type() == MessageType::MsgPropose && message.entries.is_empty() {
+            return Err(wrong(format!("node {from} proposes no entry")));
+        }
         if self.guards_entries_from(&message) {
             return Ok(());
         }
@@ -458,6 +466,7 @@ impl Quorum {
         let is_former = |m: &Member| node_of(message.from) == from && message.from < raft_id(m.node, m.generation);
         if !self.image.member(from).is_some_and(is_former) {
             self.heard.insert(from, now_ms);
+            self.turns.note_heard(from);
         }
         if self.is_persisting_snapshot() && message.get_msg_type() == MessageType::MsgTimeoutNow {
             return Ok(());
@@ -694,5 +703,18 @@ mod tests {
         };
         assert_eq!(receive(PROPOSAL_BYTES_MAX), 0);
         assert_eq!(receive(10), 1);
+    }
+
+    #[test]
+    fn a_proposal_without_an_entry_is_refused() {
+        let mut quorum = alone();
+        let mut message = Message {
+            from: raft_id(NodeId(2), 0),
+            to: quorum.raft.raft.id,
+            ..Message::default()
+        };
+        message.set_msg_type(MessageType::MsgPropose);
+        let refused = quorum.receive(NodeId(2), &message.encode_to_vec(), 0);
+        assert!(matches!(refused, Err(QuorumError::Message { .. })), "{refused:?}");
     }
 }

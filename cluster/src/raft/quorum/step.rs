@@ -44,7 +44,7 @@ pub struct Applied {
     pub by: NodeId,
     /// The id that the proposer gave it.
     pub id: u64,
-    /// Whether it took effect. If not, another change came first.
+    /// Whether it took effect. If not, another change came first or had the turn.
     pub counts: bool,
 }
 

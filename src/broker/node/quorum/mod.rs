@@ -103,6 +103,23 @@ pub struct QuorumDriver {
     clocks: RefCell<Option<clocks::Compared>>,
 }
 
+/// The proposals of a change that have the turn or wait for it. They are withdrawn however the change ends, or the
+/// leader would hold up other changes for a turn that nobody uses.
+struct Place<'a> {
+    driver: &'a QuorumDriver,
+    urgency: Urgency,
+    ids: Vec<u64>,
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        for id in &self.ids {
+            self.driver.quorum.borrow_mut().withdraw(self.urgency, *id);
+            self.driver.wake();
+        }
+    }
+}
+
 impl QuorumDriver {
     /// Restores the member from the records of its log. `start` is larger than at any earlier start
     /// of the data folder.
@@ -158,8 +175,10 @@ impl QuorumDriver {
             heartbeat_ms: (election_ms / 5).max(tick_ms),
             seed: start ^ seed,
         };
+        let mut quorum = Quorum::new(&config, stored)?;
+        quorum.order_changes();
         Ok(Self {
-            quorum: RefCell::new(Quorum::new(&config, stored)?),
+            quorum: RefCell::new(quorum),
             node_id,
             clock,
             ticked: Cell::default(),
@@ -465,7 +484,7 @@ impl QuorumDriver {
     }
 
     /// Decides a change on the latest image and proposes it. `decide` returns records and a result;
-    /// it is called again if another change was committed first. Returns the result, and the
+    /// it is called again if the change must wait for its turn. Returns the result, and the
     /// version of the image that contains it.
     ///
     /// # Errors
@@ -484,31 +503,18 @@ impl QuorumDriver {
         urgency: Urgency,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<(T, u64), MetadataError> {
-        let mut in_line = None;
-        let changed = self.propose_until_done(host, urgency, &mut in_line, decide).await;
-        // Otherwise the leader would hold up other changes for a turn that nobody uses.
-        if let Some(id) = in_line {
-            self.quorum.borrow_mut().withdraw(urgency, id);
-            self.wake();
-        }
-        changed
-    }
-
-    /// `in_line` is the latest proposal, unless it has taken effect.
-    async fn propose_until_done<H: Host, T>(
-        &self,
-        host: &H,
-        urgency: Urgency,
-        in_line: &mut Option<u64>,
-        decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
-    ) -> Result<(T, u64), MetadataError> {
+        let mut place = Place {
+            driver: self,
+            urgency,
+            ids: Vec::new(),
+        };
         let begun = self.now();
         // Proposals without a known result, with their answers: each may still take effect.
         let mut proposed = Vec::new();
         let mut patience = PROPOSAL_TIMEOUT;
         loop {
-            if let Some((effective, answer)) = self.take_results(&mut proposed) {
-                in_line.take_if(|id| *id == effective);
+            if let Some(answer) = self.take_results(&mut proposed) {
+                place.ids = Vec::from_iter(proposed.iter().map(|(id, _)| *id));
                 return Ok((answer, self.quorum.borrow().image().version));
             }
             let waited = self.since(begun);
@@ -533,7 +539,7 @@ impl QuorumDriver {
                 Err(error) => return Err(error.into()),
             }
             proposed.push((id, answer));
-            *in_line = Some(id);
+            place.ids = Vec::from_iter(proposed.iter().map(|(id, _)| *id));
             let term = self.with(Quorum::term);
             let ended = self.changed.wait(|| {
                 let outcomes = self.outcomes.borrow();
@@ -547,13 +553,13 @@ impl QuorumDriver {
         }
     }
 
-    /// Removes the proposals whose result is known; returns the one that took effect.
-    fn take_results<T>(&self, proposed: &mut Vec<(u64, T)>) -> Option<(u64, T)> {
+    /// Removes the proposals whose result is known; the answer of the one that took effect.
+    fn take_results<T>(&self, proposed: &mut Vec<(u64, T)>) -> Option<T> {
         let mut outcomes = self.outcomes.borrow_mut();
         let mut effective = None;
         for (id, answer) in std::mem::take(proposed) {
             match outcomes.remove(&id) {
-                Some(true) => effective = Some((id, answer)),
+                Some(true) => effective = Some(answer),
                 Some(false) => {}
                 None => proposed.push((id, answer)),
             }
