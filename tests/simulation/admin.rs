@@ -211,6 +211,30 @@ impl Admin {
             change(&member, elect).await;
         });
     }
+
+    /// A planted mistake: replicas that are neither in sync nor eligible are elected, although others could lead.
+    pub(crate) fn elect_outsiders(&self, member: &Member) {
+        let elect = |image: &Image| {
+            let mut leaderless = image.clone();
+            for (topic, partition, state) in image.partitions() {
+                let is_outside = |n: &NodeId| image.is_active(*n) && !state.isr.contains(n) && !state.elr.contains(n);
+                if let Some(outsider) = state.replicas.iter().position(is_outside) {
+                    let (topic, mut state) = (topic.id.into_bytes(), state.clone());
+                    state.replicas.swap(0, outsider);
+                    (state.leader, state.isr, state.elr) = (None, Vec::new(), Vec::new());
+                    leaderless.extend(&[MetadataRecord::Partition {
+                        topic,
+                        partition,
+                        state,
+                    }]);
+                }
+            }
+            brokers::elect_unclean(&leaderless, leaderless.partitions())
+        };
+        self.spawn(member, |member| async move {
+            change(&member, elect).await;
+        });
+    }
 }
 
 /// Asks a node to move its replica to another core. Returns the request's result.

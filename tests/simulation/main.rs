@@ -457,8 +457,14 @@ fn uploaded_records_survive_all_faults_and_no_object_leaks() {
 
 #[test]
 fn a_mistake_of_the_controller_is_found() {
-    let found = (1..=SEEDS).find_map(|seed| histories::run(histories::busy(seed), Mistake::UncleanElections).err());
-    println!("{}", found.expect("a replica that lacks records has led"));
+    let run = |seed| {
+        Some((
+            seed,
+            histories::run(histories::busy(seed), Mistake::UncleanElections).err()?,
+        ))
+    };
+    let (seed, found) = (1..=SEEDS).find_map(run).expect("a replica that lacks records has led");
+    println!("seed {seed}: {found}");
 }
 
 #[test]

@@ -192,7 +192,7 @@ impl World {
             }
             34..=37 => self.admin.recreate_topic(member),
             38..=41 => self.admin.elect_preferred(member),
-            42..=141 if self.elects_uncleanly => self.admin.elect_unclean(member, None),
+            42..=141 if self.elects_uncleanly => self.admin.elect_outsiders(member),
             142..=145 => self.move_any_replica(member.context.shared.node_id.0 as usize),
             146..=148 if self.cluster.plan.has_majorities => {
                 let quorum = if operation == 146 { "isr" } else { "majority" };
