@@ -594,6 +594,7 @@ def test_clients_keep_to_their_quotas(make_broker):
     assert "no such quotas" in run(broker, "quota", "delete", "--user", "alice", code=1)
 
 
+@pytest.mark.soak(only=True)
 def test_changes_of_partitions_have_a_quota(make_broker):
     broker = make_broker()
     run(broker, "quota", "set", "--client-id", "*", "--changes", "2")

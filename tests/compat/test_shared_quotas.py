@@ -53,6 +53,7 @@ def limit(broker, *quota):
     run(broker, "quota", "set", "--client-id", "shared", *quota)
 
 
+@pytest.mark.soak(only=True)
 def test_fetches_return_nothing_until_the_debt_is_paid(broker):
     limit(broker, "--consume", 100)
     with connect(broker) as first, connect(broker) as second, connect(broker) as third:
@@ -83,6 +84,7 @@ def test_a_consumer_goes_on_after_responses_without_records(broker):
     consumer.close()
 
 
+@pytest.mark.soak(only=True)
 def test_records_beyond_the_debt_are_refused_and_sent_again(broker):
     limit(broker, "--produce", 100)
     with connect(broker) as first, connect(broker) as second, connect(broker) as other:

@@ -12,6 +12,7 @@ mod leases;
 mod load;
 mod majority;
 mod metadata_changes;
+mod quotas;
 mod repairs;
 mod slow_links;
 mod slow_nodes;
