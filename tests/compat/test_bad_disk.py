@@ -134,6 +134,7 @@ def drop_an_acknowledged_write(cluster):
     return written
 
 
+@pytest.mark.soak(only=True)
 def test_a_leader_that_must_have_proof_is_not_confirmed_by_a_replica_that_lags(make_cluster):
     cluster = make_cluster(count=5, settings={"offsets.topic.num.partitions": 1})
     # The other voters would wait for node 2, too.

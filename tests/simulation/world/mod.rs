@@ -189,6 +189,11 @@ impl World {
 
     /// Starts a node's broker, unless it runs.
     pub(crate) fn start(&mut self, node: usize) {
+        self.start_with(node, self.operator.settings(&self.cluster.plan));
+    }
+
+    /// As [`start`](Self::start), but this process takes its settings from `plan`.
+    pub(crate) fn start_with(&mut self, node: usize, plan: Plan) {
         let machine = &mut self.machines[node];
         if machine.process.is_some() {
             return;
@@ -198,7 +203,6 @@ impl World {
         machine.host.reseed(&mut self.rng);
         machine.process = Some(Process::new(&machine.host));
         let (cluster, folder) = (Rc::clone(&self.cluster), Rc::clone(&machine.folder));
-        let plan = self.operator.settings(&cluster.plan);
         machine
             .host
             .spawn(startup::run(cluster, node, machine.host.clone(), folder, plan));

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range, path::Path, time::Duration};
 
+use memchr::memmem;
 use millrace_cluster::metadata::MetadataRecord;
 use millrace_engine::{Offset, format::layout};
 use millrace_net::kafka::{errors::ResponseError, messages::MetadataRequest};
@@ -15,7 +16,7 @@ use super::{
 };
 use crate::{
     cluster::NODES,
-    plan::{DATA, Plan},
+    plan::{DATA, Plan, UNPROVEN_ELECTIONS},
     requests,
     scenarios::{
         steps::{core_of, move_to_cores, poll},
@@ -280,6 +281,55 @@ fn an_unclean_election_ends_that_wait() {
     // Node 0 has appended nothing in their place.
     BOTH.assert_records(scene, 0..COUNT);
     assert!(BOTH.set_aside(scene, 1).is_empty());
+}
+
+/// Records that nodes 0 and 1 acknowledge while node 2 is down.
+const MISSED: i64 = 10;
+
+/// Node 0 drops its last write and starts twice, beside node 2, which has no records. Node 1 stays down.
+fn restart_beside_a_lagging_replica(allows_unproven: bool) -> Scene {
+    // With five voters, the quorum goes on while two replicas are down.
+    let mut scene = Scene::new(plan(1, &[TRIPLE]).with_nodes(5));
+    TRIPLE.lead(&mut scene, 0);
+    scene.kill(2);
+    TRIPLE.wait_for_isr(&mut scene, &[0, 1]);
+    TRIPLE.write(&mut scene, 0..MISSED);
+    scene.cluster.nodes().for_each(|node| scene.kill(node));
+    let (host, label) = (scene.host(0), TRIPLE.label(MISSED - 1));
+    let journal = &files_with(host, &layout::journal_dir(Path::new(DATA)), "journal", label.as_bytes())[0];
+    let position = memmem::find(&host.contents(journal), label.as_bytes()).expect("it has the record");
+    host.flip_bit(journal, position as u64);
+
+    // Only node 0 has the setting, because the other voters would wait for node 1 too.
+    let own = scene.cluster.plan.clone().set(UNPROVEN_ELECTIONS, allows_unproven);
+    for _ in 0..2 {
+        scene.kill(0);
+        scene.start_with(0, own.clone());
+        start(&mut scene, &[0, 2, 3, 4]);
+        // The second recovery finds no damage.
+        assert_eq!(scene.logged(0, "dropped the last write").len(), 1);
+    }
+    poll(&mut scene, "node 0 waits for node 1", |scene| {
+        (told_leader(scene), TRIPLE.isr(scene)) == (-1, vec![0])
+    });
+    // By default the wait ends after 5 s.
+    scene.wait(7_000);
+    scene
+}
+
+#[test]
+fn a_leader_that_must_have_proof_is_not_confirmed_by_a_replica_that_lags() {
+    let scene = &mut restart_beside_a_lagging_replica(false);
+    assert_eq!((told_leader(scene), TRIPLE.isr(scene)), (-1, vec![0]));
+    start(scene, &[1]);
+    TRIPLE.assert_records(scene, 0..MISSED);
+}
+
+#[test]
+fn a_leader_that_needs_no_proof_goes_on_with_a_replica_that_lags() {
+    let scene = &mut restart_beside_a_lagging_replica(true);
+    assert_eq!((told_leader(scene), TRIPLE.isr(scene)), (0, vec![0, 2]));
+    assert!(TRIPLE.end_offset(scene) < Offset(MISSED));
 }
 
 #[test]
