@@ -6,6 +6,7 @@ import subprocess
 import urllib.request
 from itertools import count
 
+import pytest
 from conftest import BINARY, ROOT, free_port
 from transaction_requests import COMMIT, MOVED, OK, Client, Writer, wait
 
@@ -68,6 +69,7 @@ def test_metrics_status_and_console_warn_before_a_limit_refuses(make_broker):
     assert 0.99 < limits(port)[IDS]["used"] / limits(port)[IDS]["max"] <= 1
 
 
+@pytest.mark.soak(only=True)
 def test_finished_ids_make_room_and_their_producers_stay_fenced(make_broker):
     broker, port = small_broker(make_broker)
     client = Client(broker.bootstrap, repeats=MOVED | {"CONCURRENT_TRANSACTIONS"})

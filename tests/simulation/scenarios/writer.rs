@@ -71,15 +71,20 @@ impl Writer {
 
     /// A producer that has an id asks for its next epoch (KIP-360).
     pub(super) fn init(&mut self, scene: &mut Scene, timeout_ms: i32) {
+        self.try_init(scene, timeout_ms).expect("a producer id");
+    }
+
+    pub(super) fn try_init(&mut self, scene: &mut Scene, timeout_ms: i32) -> Result<(), ResponseError> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.name.as_str().into()),
             transaction_timeout_ms: timeout_ms,
             producer_id: self.id,
             producer_epoch: self.epoch,
         };
-        let response = to_leader(scene, TRANSACTION_LOG, (5, request), |r| r.error_code).expect("a producer id");
+        let response = to_leader(scene, TRANSACTION_LOG, (5, request), |r| r.error_code)?;
         (self.id, self.epoch) = (response.producer_id, response.producer_epoch);
         self.sequences.clear();
+        Ok(())
     }
 
     /// The version of a request whose last version under protocol 1 is `v1`.
