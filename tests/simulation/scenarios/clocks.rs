@@ -1,13 +1,23 @@
-//! One host has a wrong date. Its broker must not delete records by it.
+//! Hosts have wrong clocks. Their brokers must neither delete records nor end sessions by them.
 
-use millrace_cluster::metadata::NodeId;
+use millrace_cluster::{group::modern::Heartbeat, metadata::NodeId};
 use millrace_engine::Offset;
+use millrace_net::kafka::errors::ResponseError::{self, UnknownMemberId};
 
 use super::{
     Scene,
-    steps::{first_partition, poll, topic_on},
+    load::Load,
+    member::Member,
+    steps::{first_partition, leader, poll, topic_on},
+    writer::{self, GROUP_LOG},
 };
-use crate::{cluster::Life, plan::Plan};
+use crate::{
+    cluster::Life,
+    heartbeats,
+    node::{GROUP_SESSION_MS, TOPIC_NAME, key},
+    plan::Plan,
+    wire::To,
+};
 
 const MONTH_MS: i64 = 30 * 86_400_000;
 
@@ -71,4 +81,58 @@ fn a_broker_does_not_start_if_its_clock_is_set_between_the_starts_of_its_shards(
     });
     assert_eq!(scene.logged(0, "was set while the broker started").len(), 1);
     assert!(scene.cluster.serving(0).is_none());
+}
+
+/// Sends a heartbeat of the only member of a consumer group, which joins in epoch 0. Returns its epoch.
+fn consumer_heartbeat(scene: &mut Scene, member_epoch: i32) -> Result<i32, ResponseError> {
+    let joins = member_epoch == 0;
+    let heartbeat = Heartbeat {
+        group: "consumers".into(),
+        member_id: "member".into(),
+        member_epoch,
+        rebalance_timeout_ms: joins.then_some(1_000),
+        topics: joins.then(|| vec![TOPIC_NAME.into()]),
+        owned: joins.then(Default::default),
+        ..Heartbeat::default()
+    };
+    let to = To::Node(leader(scene, GROUP_LOG));
+    let response = scene.run(async move |wire| heartbeats::send(wire, to, heartbeat).await);
+    Ok(response.expect("the coordinator responds")?.member_epoch)
+}
+
+#[test]
+fn clocks_that_jump_neither_end_nor_lengthen_the_sessions_of_groups() {
+    let scene = &mut Scene::new(writer::plan(1));
+    let load = Load::start(scene, &[key(0), key(1), key(2)]);
+    let mut classic = Member::new("classic", GROUP_SESSION_MS as i32);
+    assert_eq!([classic.join(scene, 100), classic.sync(scene, 100)], [Ok(()); 2]);
+    let joined = consumer_heartbeat(scene, 0).expect("it joins");
+    // The first assignment may come with another epoch.
+    scene.wait(100);
+    let epoch = consumer_heartbeat(scene, joined).expect("it is a member");
+    let version = scene.cluster.version();
+
+    // Node 0 coordinates both groups. Each setting of the clocks lasts longer than a session.
+    for errors_s in [[1_500, 0, -1_500], [-1_500, 1_500, 0], [0, -3_000, 3_000]] {
+        for (node, error_s) in errors_s.into_iter().enumerate() {
+            scene.host(node).set_wall_clock_error(error_s * 1_000);
+        }
+        for _ in 0..4 {
+            scene.wait(GROUP_SESSION_MS / 2);
+            assert_eq!(classic.heartbeat(scene), Ok(()));
+            assert_eq!(consumer_heartbeat(scene, epoch), Ok(epoch));
+        }
+        load.progress(scene);
+    }
+
+    scene.host(0).set_wall_clock_error(-1_500_000);
+    scene.wait(2 * GROUP_SESSION_MS);
+    assert_eq!(classic.heartbeat(scene), Err(UnknownMemberId));
+    assert_eq!(consumer_heartbeat(scene, epoch), Err(UnknownMemberId));
+    assert_eq!(
+        scene.cluster.version(),
+        version,
+        "no leader or ISR has changed, and no broker was fenced"
+    );
+    load.finish(scene);
 }
