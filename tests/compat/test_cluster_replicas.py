@@ -13,6 +13,7 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from frames import asked, compact, flexible, uvarint
 
 
+@pytest.mark.soak(only=True)
 @pytest.mark.alone
 def test_a_follower_catches_up_no_faster_than_it_may_while_others_are_served(make_cluster):
     cluster = make_cluster()

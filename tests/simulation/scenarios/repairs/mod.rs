@@ -10,6 +10,7 @@ mod lost_tails;
 mod random;
 mod scrubber;
 mod set_aside;
+mod throttles;
 mod topic;
 
 use std::path::Path;
