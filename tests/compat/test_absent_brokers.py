@@ -60,6 +60,7 @@ def test_a_topic_needs_one_broker_that_is_up(make_cluster):
         admin.create_topics([NewTopic("many", 1, 4)])["many"].result(15)
 
 
+@pytest.mark.soak(only=True)
 def test_the_offsets_topic_gets_the_replicas_that_it_lacks(make_cluster):
     settings = {"default.replication.factor": 1, "min.insync.replicas": 1, "offsets.topic.num.partitions": 4}
     cluster = make_cluster(count=1, settings=settings)

@@ -29,6 +29,8 @@ pub(crate) struct Plan {
     pub(crate) cluster_id: &'static str,
     /// Brokers, all of which vote. Topics have three replicas, or as many as there are brokers.
     pub(crate) nodes: usize,
+    /// The last so many of them are no founders, and ask for admission when they start.
+    pub(crate) joiners: usize,
     pub(crate) shards: usize,
     /// The feature level that the cluster is founded with. The operator raises it among the faults.
     pub(crate) level: u16,
@@ -101,6 +103,7 @@ impl Plan {
             seed,
             cluster_id: "simulated",
             nodes: NODES,
+            joiners: 0,
             shards: 2,
             level: FEATURE_LEVELS.1,
             founding,
@@ -203,6 +206,10 @@ impl Plan {
         }
         (self.bad_disk, self.has_bit_rot) = (None, false);
         self.set("min.insync.replicas", 1)
+    }
+
+    pub(crate) fn founders(&self) -> usize {
+        self.nodes - self.joiners
     }
 
     /// The replicas of the partition with this index; each index prefers another leader.

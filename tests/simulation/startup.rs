@@ -221,7 +221,7 @@ impl Steps {
         let records = self.ports.0.plan.founding.clone();
         raft::found(
             self.cluster_id(),
-            self.ports.0.nodes().map(member).collect(),
+            (0..self.ports.0.plan.founders()).map(member).collect(),
             self.ports.0.plan.level,
             records,
         )
@@ -277,7 +277,7 @@ impl Startup<Simulated> for Steps {
         let (engine, folder) = (&node.context.engine, self.folder.get());
         let (mut stored, damage) = quorum::read_log(engine, metadata).await.map_err(JoinError::from)?;
         self.ports.listen(&node.peers)?;
-        let is_founder = folder.directory.as_u128() < self.ports.0.plan.nodes as u128;
+        let is_founder = folder.directory.as_u128() < self.ports.0.plan.founders() as u128;
         match folder.generation {
             Some(_) if damage.is_some() => {
                 self.set_generation(self.ask_for_admission(node, self.cluster_id()).await);

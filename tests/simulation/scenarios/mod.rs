@@ -8,6 +8,7 @@ mod deleted_topics;
 mod elections;
 mod founding;
 mod full_memory;
+mod growth;
 mod held_joins;
 mod leases;
 mod load;
@@ -90,6 +91,14 @@ impl DerefMut for Scene {
 
 impl Scene {
     fn new(plan: Plan) -> Self {
+        let mut scene = Self::starting(plan);
+        scene.until("the brokers start", |world| world.cluster.is_healthy());
+        scene.wait(100);
+        scene
+    }
+
+    /// The brokers before their first step.
+    fn starting(plan: Plan) -> Self {
         // While only one subscriber exists, `tracing` asks the current thread whether a span is wanted, and keeps the
         // result. A history on another thread would then hide the spans that name the nodes.
         static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
@@ -97,14 +106,11 @@ impl Scene {
         let log = Log::default();
         let writer = log.clone();
         let logging = tracing_subscriber::fmt().with_ansi(false).without_time();
-        let mut scene = Self {
+        Self {
             _logging: tracing::subscriber::set_default(logging.with_writer(move || writer.clone()).finish()),
             stage: Stage::new(plan),
             log,
-        };
-        scene.until("the brokers start", |world| world.cluster.is_healthy());
-        scene.wait(100);
-        scene
+        }
     }
 
     fn wait(&mut self, ms: i64) {
