@@ -345,6 +345,7 @@ def test_a_pattern_that_chooses_nothing_is_named_and_its_mirror_is_not_promoted(
     assert has_all(standby.refusal("promote", "dr"), "no topics", "mirror create")
 
 
+@pytest.mark.soak(only=True)
 def test_a_failover_that_a_copy_without_a_leader_holds_up_is_called_off(main, make_cluster):
     main.fill("orders", partitions=3)
     cluster = make_cluster(settings={"default.replication.factor": 1, "journal.bytes": 8 << 20})

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use millrace_broker::shard::topics::OFFSETS_TOPIC;
-use millrace_cluster::metadata::MetadataRecord;
+use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage};
 use millrace_engine::{Offset, disk::sim::Fault};
 use millrace_net::kafka::messages::Body;
 use serde_json::Value;
@@ -389,4 +389,66 @@ fn a_copy_on_full_disks_says_so_and_is_promoted_only_when_it_has_caught_up() {
         sites.check_promoted(&switch)
     };
     pass(script());
+}
+
+/// A failover waits for the only replica of a copy. The source gets more records once that is back.
+fn hold_up_a_failover(is_called_off: bool) -> Result<(), String> {
+    const ORDERS: &str = "orders";
+    let (partitions, id) = ([0, 1, 2].map(|index| (ORDERS, index)), Uuid::from_u128(1_000));
+    // A copy has at least as many replicas as its source.
+    let mut orders = node::topic(id, ORDERS, 0, &[("min.insync.replicas", "1")]);
+    orders.extend(partitions.map(|(_, partition)| MetadataRecord::Partition {
+        topic: id.into_bytes(),
+        partition,
+        state: PartitionImage::new(vec![NodeId(0)]),
+    }));
+    let source = Plan::new(1).with(orders).with(offsets_topic());
+    let copy = sites::standby(Plan::new(1_001), &source).with(offsets_topic());
+    let copy = copy.set("default.replication.factor", 1).set("min.insync.replicas", 1);
+    let mut sites = Sites::new(source, copy)?;
+    sites.run(sites::create(&[ORDERS]))?;
+    for named in partitions {
+        sites.write(|sites| &sites.source, named, 10)?;
+        sites.check_copied(named)?;
+    }
+
+    Sites::kill_leader(&mut sites.copy, partitions[0]);
+    let pending = sites.begin(sites::failover());
+    sites.step_for(5_000)?;
+    assert!(!pending.has_ended(), "{:?}", pending.outcome);
+    let reason = pending.progress.borrow().clone();
+    assert!(
+        reason.contains("orders-0") && reason.contains("mirror resume move"),
+        "{reason}"
+    );
+    if is_called_off {
+        sites.give_up(&pending)?;
+        sites.run(sites::resume())?;
+    }
+
+    sites.copy.world.heal();
+    for named in partitions {
+        sites.write(|sites| &sites.source, named, 1)?;
+    }
+    let (switch, end) = match is_called_off {
+        true => (sites.run(sites::promote())?, Offset(11)),
+        false => (sites.result(&pending)?, Offset(10)),
+    };
+    for named in partitions {
+        assert_eq!(switch_offset(&switch, named)?, end);
+        let source = sites.read(|sites| &sites.source, named)?.remove(0);
+        let copy = sites.read(|sites| &sites.copy, named)?.remove(0);
+        assert_eq!((copy.end, copy.difference(&source, end)), (end, None));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_failover_that_a_copy_without_a_leader_holds_up_is_called_off() {
+    pass(hold_up_a_failover(true));
+}
+
+#[test]
+fn a_failover_that_is_not_called_off_ends_when_the_copy_has_a_leader() {
+    pass(hold_up_a_failover(false));
 }

@@ -1,6 +1,10 @@
 //! Two clusters in lockstep, and the operator's commands for the mirror between them.
 
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    time::Duration,
+};
 
 use millrace_cluster::metadata::MetadataRecord;
 use millrace_engine::{PartitionKey, host::Host};
@@ -42,6 +46,7 @@ pub(super) struct Pending {
     pub(super) outcome: RefCell<Option<Outcome>>,
     /// The reason of the last passing refusal.
     pub(super) progress: RefCell<String>,
+    is_given_up: Cell<bool>,
 }
 
 impl Pending {
@@ -86,6 +91,10 @@ pub(super) fn promote() -> Value {
 
 pub(super) fn failover() -> Value {
     json!({"action": "failover"})
+}
+
+pub(super) fn resume() -> Value {
+    json!({"action": "resume"})
 }
 
 pub(super) fn resync(topic: &str) -> Value {
@@ -275,12 +284,18 @@ impl Sites {
         let (wire, pending) = (Rc::clone(&self.copy.wire), Rc::new(Pending::default()));
         let told = Rc::clone(&pending);
         self.copy.wire.spawn(async move {
-            while !told.has_ended() {
+            while !told.has_ended() && !told.is_given_up.get() {
                 told.outcome.replace(told.ask(&wire, &command).await);
                 wire.sleep(RETRY_MS).await;
             }
         });
         pending
+    }
+
+    /// Stops repeating a command, and waits for the end of its last attempt.
+    pub(super) fn give_up(&mut self, pending: &Rc<Pending>) -> Result<(), String> {
+        pending.is_given_up.set(true);
+        self.step_until("the last attempt ends", |_| Rc::strong_count(pending) == 1)
     }
 
     /// Waits for a command's outcome.
