@@ -188,7 +188,9 @@ impl Connection {
                 wants_extensions: true,
                 ..Default::default()
             };
-            let response = self.call(3, &request)?;
+            // Unlike the greeting, this request may wait for a quota.
+            let sent = self.send(3, &request)?;
+            let response = self.receive_within(sent, RESPONSE_TIMEOUT)?;
             ClientError::check(response.error_code, None)?;
             self.single.add_apis(response.extension_apis);
             self.knows_extensions = true;
@@ -230,12 +232,16 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Io`], [`ClientError::Response`].
     pub fn receive<Q: ApiRequest>(&mut self, sent: Sent<Q>) -> Result<Q::Response, ClientError> {
+        self.receive_within(sent, response_timeout(Q::KEY))
+    }
+
+    fn receive_within<Q: ApiRequest>(&mut self, sent: Sent<Q>, timeout: Duration) -> Result<Q::Response, ClientError> {
         let too_long = |len| ClientError::Response(format!("it claims to have {len} bytes"));
         let frame = loop {
             if let Some(frame) = self.single.next_frame().map_err(too_long)? {
                 break frame;
             }
-            (self.link.read(&mut self.single, response_timeout(Q::KEY))).map_err(|e| self.lost(e))?;
+            (self.link.read(&mut self.single, timeout)).map_err(|e| self.lost(e))?;
         };
         let (id, response) =
             envelope::decode_response::<Q>(&frame, sent.version).map_err(|e| ClientError::Response(e.to_string()))?;
