@@ -135,6 +135,17 @@ def test_a_command_that_the_broker_cannot_run_says_why(broker):
         assert json.loads(client.response.Result) == {"count": 0, "entries": []}
 
 
+def test_long_arguments_are_read_only_for_who_may_alter_and_not_repeated(make_broker, tmp_path):
+    secured = Secured(make_broker, tmp_path)
+    long = json.dumps("x" * (1 << 20))
+    with connect(secured.broker, ("alice", "a")) as alice:
+        secured.allow("describe-configs", "--cluster")
+        assert send(alice, "limits", long) == CLUSTER_DENIED
+        secured.allow("alter", "--cluster")
+        assert send(alice, "limits", long) == "INVALID_REQUEST"
+        assert alice.response.ErrorMessage.endswith("x…") and len(alice.response.ErrorMessage.encode()) <= 32_767
+
+
 @needs_previous
 def test_the_released_form_gets_the_responses_of_the_release(make_broker, tmp_path):
     def responses(binary, folder):

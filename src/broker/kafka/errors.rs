@@ -9,7 +9,7 @@ use millrace_cluster::{
     transaction::TransactionError,
 };
 use millrace_engine::{AppendError, BatchError, ReadError, StorageError};
-use millrace_net::kafka::errors::ResponseError;
+use millrace_net::kafka::{errors::ResponseError, wire::STRING_MAX};
 
 use crate::shard::view::Guarded;
 use crate::{
@@ -20,6 +20,14 @@ use crate::{
 
 /// Longest message, bytes.
 const MESSAGE_MAX: usize = 1_000;
+
+fn cut(mut message: String, bytes_max: usize) -> String {
+    if message.len() > bytes_max {
+        message.truncate(message.floor_char_boundary(bytes_max));
+        message.push('…');
+    }
+    message
+}
 
 /// What a client is told of an error: Kafka's code, and a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,11 +42,7 @@ impl Failure {
     /// A long message is cut: it may quote the request.
     #[must_use]
     pub fn new(error: ResponseError, message: impl Into<String>) -> Self {
-        let mut message = message.into();
-        if message.len() > MESSAGE_MAX {
-            message.truncate(message.floor_char_boundary(MESSAGE_MAX));
-            message.push('…');
-        }
+        let message = cut(message.into(), MESSAGE_MAX);
         Self { error, message }
     }
 
@@ -322,7 +326,7 @@ fn group_code(e: GroupError) -> ResponseError {
     }
 }
 
-/// The message is not cut, because that of a mirror lists its problems.
+/// The message may be longer than others, because that of a mirror lists its problems.
 impl From<CommandError> for CommandFailure {
     fn from(error: CommandError) -> Self {
         let code = match error {
@@ -338,7 +342,7 @@ impl From<CommandError> for CommandFailure {
         };
         Self {
             code: code.code(),
-            reason: error.to_string(),
+            reason: cut(error.to_string(), STRING_MAX - '…'.len_utf8()),
             is_passing: error.is_passing(),
         }
     }

@@ -9,7 +9,7 @@ use millrace_net::kafka::messages::AdminCommandRequest;
 use crate::{
     commands::{CommandError, Outcome, json},
     kafka::{
-        access,
+        access::{self, Ask},
         common::{commands::AdminCommand, set_aside::Listing, tier_status::TierStatus, usage},
         service::{Peer, Service},
     },
@@ -18,19 +18,29 @@ use crate::{
     tiering::restore,
 };
 
+/// Bytes of arguments that are decoded for any client. Decoding may take 50 times as much memory, and only changes
+/// have longer arguments.
+const UNCHECKED_BYTES_MAX: usize = 64 << 10;
+
 /// Checks the client's right, runs its command, and counts it.
 pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     request: AdminCommandRequest,
 ) -> Outcome {
-    let (label, done) = match AdminCommand::decode(&request) {
+    let wanted = Operation::Alter;
+    let decoded = match request.arguments.len() <= UNCHECKED_BYTES_MAX || Ask::new(service, peer).cluster(wanted) {
+        true => AdminCommand::decode(&request),
+        false => Err(CommandError::ClusterDenied { wanted }),
+    };
+    let (label, done) = match decoded {
         Ok(mut command) => {
             let label = command.label();
             // A command is allowed or refused as a whole.
             match access::guard(service, peer, 0, &mut command).await.parts() {
                 (Some(refused), _) => (label, refused),
-                (None, _) => (label, run(service, peer, command).await),
+                // In a box, or the commands' state would enlarge that of every request.
+                (None, _) => (label, Box::pin(run(service, peer, command)).await),
             }
         }
         // A name that the client has chosen would make any number of labels.
@@ -60,7 +70,7 @@ async fn run(
             let rules = &service.clients.authorizer;
             let may_alter =
                 |acls: &Acls| (peer.access).judge(rules, acls, Operation::Alter, ResourceType::Cluster, CLUSTER);
-            let done = Box::pin(restore::run(service.tiering(), command, &may_alter)).await;
+            let done = restore::run(service.tiering(), command, &may_alter).await;
             json(&done.map_err(|error| CommandError::Refused {
                 reason: error.to_string(),
                 is_passing: error.is_passing(),
