@@ -9,9 +9,9 @@ use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionIm
 pub const RECORDS_MAX: usize = 10_000;
 /// Bytes of one change, about.
 pub const BYTES_MAX: usize = 4 << 20;
-/// Bytes of all configuration entries, about.
+/// Bytes of all settings, about.
 pub const CONFIGS_BYTES_MAX: usize = 64 << 20;
-/// Bytes of all [`rows`], about, from which no further topic is tiered or mirrored.
+/// Bytes of all [`rows`], about, from which no further topic is tiered, backed up or mirrored.
 #[doc(hidden)]
 pub const ROWS_BYTES_MAX: usize = 64 << 20;
 /// Bytes of a configuration value. Kafka's bound.
@@ -108,7 +108,7 @@ pub fn check(records: &[MetadataRecord]) -> Result<(), ControllerError> {
     })
 }
 
-/// Refuses further configuration entries when all together have become too many: each node has them
+/// Refuses further settings when all together have become too many: each node has them
 /// in memory several times, and sends them in one frame.
 ///
 /// # Errors
@@ -133,8 +133,8 @@ pub fn check_configs(image: &Image, records: &[MetadataRecord]) -> Result<(), Co
     })
 }
 
-/// Refuses to tier or mirror one more topic once the rows are at their limit. No change of a row is refused: ISRs,
-/// uploads and promotions must go on, and what one partition can have is bounded.
+/// Refuses one more topic with catalogs or a mirror once the rows are at their limit. No change of a row is refused:
+/// ISRs, uploads and promotions must go on, and what one partition can have is bounded.
 ///
 /// # Errors
 /// [`ControllerError::PolicyViolation`].
@@ -145,8 +145,9 @@ pub fn check_room_for_rows(image: &Image) -> Result<(), ControllerError> {
     }
     Err(ControllerError::PolicyViolation {
         reason: format!(
-            "No further topic can be tiered or mirrored, because the state of topics takes {} bytes of the metadata, \
-             and the limit is {ROWS_BYTES_MAX}: first delete unused mirrors or tiered topics.",
+            "No further topic can be tiered, mirrored, or compacted with a backup, because the state of topics takes \
+             {} bytes of the metadata, and the limit is {ROWS_BYTES_MAX}: first delete unused mirrors, or tiered or \
+             compacted topics.",
             image.row_bytes()
         ),
     })

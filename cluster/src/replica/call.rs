@@ -49,7 +49,7 @@ pub enum CallKind {
 }
 
 impl CallKind {
-    /// Whether the call is for a node as a whole. Its partition and epoch are then ignored.
+    /// Whether the call is for a node as a whole. Its partition's index then numbers a channel of this kind.
     #[must_use]
     pub const fn is_for_nodes(self) -> bool {
         matches!(

@@ -60,6 +60,15 @@ pub(crate) fn check_topic(
     is_internal: bool,
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
+    // The backup of a compacted partition has a catalog, too.
+    let compacts = |policy: Option<&str>| policy.is_some_and(|policy| policy.to_ascii_lowercase().contains("compact"));
+    if changes(records).any(|(name, value)| name == POLICY && compacts(value))
+        && !compacts(image.config(&ConfigResource::Topic(topic.into()), POLICY))
+        && !is_internal
+        && given.added(|_| None).remote_storage_url.is_some()
+    {
+        size::check_room_for_rows(image)?;
+    }
     let was_tiered = is_tiered(image, topic);
     let is_enabled = changes(records).any(|change| change == (ENABLE, Some("true")));
     // A new default may have broken a rule. That must not block other changes, such as the throttles of a move.
@@ -289,12 +298,18 @@ mod tests {
     }
 
     #[test]
-    fn at_the_limit_of_rows_only_a_topic_that_is_tiered_already_can_be_tiered() {
+    fn at_the_limit_of_rows_no_further_topic_gets_catalogs() {
+        const COMPACTED: &str = "cleanup.policy=compact";
         let filling = [rows::CLAIM.set("x".repeat(size::ROWS_BYTES_MAX))];
-        for (before, expected) in [("", "No further topic can be tiered"), (TIERED, "")] {
+        for (before, change, expected) in [
+            ("", TIERED, "No further topic can be tiered"),
+            (TIERED, TIERED, ""),
+            ("", COMPACTED, "No further topic can be tiered"),
+            (COMPACTED, COMPACTED, ""),
+        ] {
             let (given, full) = (with_store("delete"), image(before).apply(&filling));
             check(
-                check_topic(&given, NodeId(1), &full, "t", false, &records(TIERED)),
+                check_topic(&given, NodeId(1), &full, "t", false, &records(change)),
                 expected,
                 before,
             );

@@ -30,7 +30,7 @@ use crate::{
 };
 
 const MAGIC: [u8; 4] = *b"MRBM";
-/// Bytes of one backup: twice the limits of settings and rows together.
+/// Bytes of one backup. Settings have 64 MiB, and rows grow only slowly beyond their 64 MiB.
 const BYTES_MAX: u64 = 256 << 20;
 /// The newest backups of a folder that stay, so that a restore can pass over a damaged one.
 pub(super) const KEPT: usize = 2;

@@ -270,7 +270,7 @@ fn of_cluster(image: &Image) -> [LimitUsage; 6] {
             "topic_state_bytes",
             image.row_bytes(),
             ROWS_BYTES_MAX,
-            "delete unused mirrors or tiered topics",
+            "delete unused mirrors, or tiered or compacted topics",
         ),
         (
             "acls",
