@@ -341,7 +341,7 @@ mod tests {
         assert!(
             refusal
                 .to_string()
-                .contains("No further topic can be tiered or mirrored")
+                .contains("No further topic can be tiered, mirrored")
         );
         let creation = follow(&Image::default()).expect("there is room");
         assert_eq!(follow(&full.apply(&creation)).ok(), Some(Vec::new()));
