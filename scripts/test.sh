@@ -296,11 +296,13 @@ build_for_clients() { # PYTEST ARGUMENTS…
   step "selecting client tests"
   scripts/test-tools.sh "$WORK" python
   : >"$selection"
+  # With a file or a test's id among the arguments, pytest imports no other file.
+  [[ " $*" != *" tests/compat/test_"* ]] || test_files=()
   run_pytest "$@" --collect-only --selection-to="$selection" >"$WORK/selection.log" 2>&1 ||
     { cat "$WORK/selection.log" >&2; return 1; }
   [ -s "$selection" ] || return 0
   # Each worker would otherwise import all test files, which takes longer than most tests.
-  mapfile -t test_files < <(sed -n 's/^file //p' "$selection")
+  [ ${#test_files[@]} = 0 ] || mapfile -t test_files < <(sed -n 's/^file //p' "$selection")
   mapfile -t programs < <(sed -n 's/^program //p' "$selection")
   [[ " ${programs[*]} " != *" release "* ]] || tools+=" release"
   build "$tools" compile_programs "${programs[@]}"
