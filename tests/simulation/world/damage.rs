@@ -22,11 +22,8 @@ use crate::{
 const BLOCK: usize = layout::BLOCK as usize;
 
 impl World {
-    /// Causes the damage that the plan allows, if any.
+    /// Damages the bad disk, if the plan has one.
     pub(super) fn damage(&mut self) {
-        if self.cluster.plan.has_bit_rot {
-            (0..4).for_each(|_| _ = self.rot_one_batch());
-        }
         let Some(node) = self.cluster.plan.bad_disk else { return };
         match self.rng.below(12) {
             0 | 1 => self.take_snapshot(node),
@@ -48,7 +45,7 @@ impl World {
 
     /// Flips a bit of a batch on one or both of the nodes that may lose it. The third may get a write error,
     /// after which its replica must not be emptied.
-    fn rot_one_batch(&mut self) -> Option<()> {
+    pub(super) fn rot_one_batch(&mut self) -> Option<()> {
         let key = plain(self.rng.below(u64::from(PARTITIONS)) as u32);
         // A replica that has failed may already have been found to be spare.
         let committed = |node| {

@@ -93,6 +93,8 @@ impl World {
             }
             200..=202 if self.cluster.plan.has_slow_faults => self.inject_slow_fault(node),
             300..=305 => self.damage(),
+            // Bits rot only while all replicas are in sync, so most attempts do nothing.
+            400..=499 if self.cluster.plan.has_bit_rot => _ = self.rot_one_batch(),
             operation => {
                 if let Some(member) = self.cluster.serving(node) {
                     self.operate(operation, &member);
