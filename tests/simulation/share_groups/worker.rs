@@ -156,7 +156,7 @@ impl Worker {
             .iter()
             .flat_map(|run| run.first_offset..=run.last_offset);
         let offsets: Vec<Offset> = acquired.map(Offset).collect();
-        if wire.strikes(60) {
+        if wire.strikes(24) {
             // It takes longer than a lock lasts, and may renew it in time.
             wire.sleep(2 * LOCK_MS as u64 / 3).await;
             let renewals = offsets.iter().map(|offset| (*offset, Verdict::Renew)).collect();
