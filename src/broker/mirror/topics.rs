@@ -338,11 +338,7 @@ mod tests {
         let follow = |image: &Image| original.follow((&defaults, image), "standby", (Uuid::from_u128(8), 0));
         let full = Image::default().apply(&[rows::CLAIM.set("x".repeat(size::ROWS_BYTES_MAX))]);
         let refusal = follow(&full).expect_err("the rows are at their limit");
-        assert!(
-            refusal
-                .to_string()
-                .contains("No further topic can be tiered, mirrored")
-        );
+        assert!(refusal.to_string().contains("No further topic can be tiered, mirrored"));
         let creation = follow(&Image::default()).expect("there is room");
         assert_eq!(follow(&full.apply(&creation)).ok(), Some(Vec::new()));
     }
