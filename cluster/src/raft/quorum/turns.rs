@@ -351,11 +351,10 @@ mod tests {
     #[test]
     fn the_clusters_changes_do_not_starve_a_client() {
         let turns = &mut Turns::default();
-        assert_eq!(outdated(turns, (Cluster, A), 1), [1]);
-        assert!(outdated(turns, (Client, C), 2).is_empty());
+        assert_eq!(outdated(turns, (Client, C), 1), [1]);
         for _ in 0..OVERTAKINGS_MAX {
-            assert!(turns.admit((Cluster, A), 3, true));
-            called(turns);
+            assert!(turns.admit((Cluster, A), 2, true));
+            assert_eq!(outdated(turns, (Client, C), 3), [3]);
         }
         assert!(!turns.admit((Cluster, A), 4, true));
         assert!(turns.admit((Client, C), 5, true));
