@@ -206,7 +206,7 @@ previous_release() {
 # The package is only unpacked, because installing it would start a Prometheus server.
 unpack_promtool() {
   local folder="$WORK/promtool" package=prometheus
-  if has promtool || [ -x "$folder/promtool" ] || [ "$(id -u)" != 0 ] || ! has apt-get; then
+  if has promtool || [ -x "$folder/promtool" ] || [ "$(id -u)" != 0 ] || ! has apt-get || ! has dpkg-deb; then
     return
   fi
   need_package_lists
