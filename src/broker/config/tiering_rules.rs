@@ -61,9 +61,8 @@ pub(crate) fn check_topic(
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
     // The backup of a compacted partition has a catalog, too.
-    let compacts = |policy: Option<&str>| policy.is_some_and(|policy| policy.to_ascii_lowercase().contains("compact"));
-    if changes(records).any(|(name, value)| name == POLICY && compacts(value))
-        && !compacts(image.config(&ConfigResource::Topic(topic.into()), POLICY))
+    if changes(records).any(|(name, value)| name == POLICY && value.is_some_and(compacts))
+        && !(image.config(&ConfigResource::Topic(topic.into()), POLICY)).is_some_and(compacts)
         && !is_internal
         && given.added(|_| None).remote_storage_url.is_some()
     {
