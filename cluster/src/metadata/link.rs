@@ -77,7 +77,7 @@ impl Phase {
     }
 }
 
-/// A mirror.
+/// What the metadata stores of a mirror: its source, its settings and its phase.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     pub spec: Spec,

@@ -23,7 +23,7 @@ pub struct Topic {
     pub name: String,
     pub id: String,
     pub replication_factor: usize,
-    /// By index.
+    /// All partitions of the topic, in the order of their indexes.
     pub partitions: Vec<Partition>,
 }
 

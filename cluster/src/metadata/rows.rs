@@ -89,7 +89,7 @@ kinds! {
     pub CURRENT_MS: <Uuid, (), i64> = "mirrored/", "current.ms";
     /// For each partition of a copy, the offset after the last record that came from the source.
     pub SWITCH_OFFSETS: <Uuid, (), Vec<i64>> = "mirrored/", "switch.offsets";
-    /// Why only a resync can mend a partition of a copy.
+    /// Why a partition of a copy has failed. Only a resync fixes it.
     pub FAILED: <Uuid, u32, String> = "mirrored/", "failed/";
 
     /// What a partition has in the object store.
