@@ -54,6 +54,12 @@ impl<K: Ord + Copy, V> Lru<K, V> {
     /// Adds a value, in place of the one that the key had. One that alone is heavier than the limit
     /// is not kept.
     pub(crate) fn insert(&mut self, key: K, value: V, weight: usize) {
+        self.insert_sparing(key, value, weight, |_| false);
+    }
+
+    /// As [`insert`](Self::insert), but spared values are dropped only after all others. An eviction
+    /// visits the spared values that are older than the one that it drops.
+    pub(crate) fn insert_sparing(&mut self, key: K, value: V, weight: usize, is_spared: impl Fn(&K) -> bool) {
         self.remove(&key);
         if weight > self.limit {
             return;
@@ -63,16 +69,17 @@ impl<K: Ord + Copy, V> Lru<K, V> {
         self.held += weight;
         self.order.insert(used, key);
         self.entries.insert(key, Entry { value, weight, used });
-        while self.held > self.limit
-            && let Some((_, oldest)) = self.order.pop_first()
-        {
-            self.take(&oldest);
+        while self.held > self.limit {
+            let by_age = || self.order.values().copied();
+            let oldest = by_age().find(|key| !is_spared(key)).or_else(|| by_age().next());
+            self.remove(&oldest.expect("what is held has a key"));
         }
     }
 
     /// Removes a value.
     pub(crate) fn remove(&mut self, key: &K) {
-        if let Some(entry) = self.take(key) {
+        if let Some(entry) = self.entries.remove(key) {
+            self.held -= entry.weight;
             self.order.remove(&entry.used);
         }
     }
@@ -89,13 +96,6 @@ impl<K: Ord + Copy, V> Lru<K, V> {
     #[must_use]
     pub(crate) fn held(&self) -> usize {
         self.held
-    }
-
-    /// Removes an entry; the caller removes its key from `order`.
-    fn take(&mut self, key: &K) -> Option<Entry<V>> {
-        let entry = self.entries.remove(key)?;
-        self.held -= entry.weight;
-        Some(entry)
     }
 }
 

@@ -1,11 +1,16 @@
 //! The read cache: chunks of segments, under a limit of their own, so that a reader of old records
 //! does not displace recent batches.
+//!
+//! A chunk that is read ahead is *reserved* until its reader has passed it, and other chunks are
+//! evicted first. Without room for a reservation nothing is read ahead. So readers do not evict each
+//! other's unread chunks, however many there are.
 
 use std::{
     cell::{Cell, RefCell},
-    collections::HashMap,
-    ops::RangeBounds,
+    collections::{BTreeMap, HashMap},
+    ops::{Range, RangeBounds},
     rc::Rc,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -18,6 +23,10 @@ use crate::{
 
 /// Bytes of a chunk: large enough for the device's sequential rate, small enough to waste little.
 pub const CHUNK: u64 = 512 << 10;
+
+/// Time after which the reservations of a reader that has not returned go to other readers. So at most
+/// one cache of bytes is read ahead in vain in this time.
+const RESERVATION_TIME: Duration = Duration::from_secs(30);
 
 /// A chunk of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
@@ -58,6 +67,9 @@ impl Drop for Loading<'_> {
 pub struct ReadCache {
     chunks: RefCell<Lru<ChunkKey, Bytes>>,
     loading: RefCell<HashMap<ChunkKey, Rc<Load>>>,
+    /// Reserved chunks, each with the [uptime](crate::host::Host::uptime) of its last reservation.
+    reserved: RefCell<BTreeMap<ChunkKey, Duration>>,
+    reserved_max: usize,
 }
 
 impl ReadCache {
@@ -67,6 +79,9 @@ impl ReadCache {
         Self {
             chunks: RefCell::new(Lru::new(budget)),
             loading: RefCell::default(),
+            reserved: RefCell::default(),
+            // A quarter keeps passed chunks for other readers of the same records.
+            reserved_max: budget / 4 * 3 / CHUNK as usize,
         }
     }
 
@@ -102,7 +117,8 @@ impl ReadCache {
         let loading = Loading { cache: self, key, load };
         let bytes = read.await?;
         if !loading.load.stale.get() {
-            self.chunks.borrow_mut().insert(key, bytes.clone(), bytes.len());
+            let is_reserved = |key: &ChunkKey| self.reserved.borrow().contains_key(key);
+            (self.chunks.borrow_mut()).insert_sparing(key, bytes.clone(), bytes.len(), is_reserved);
         }
         Ok(bytes)
     }
@@ -111,6 +127,32 @@ impl ReadCache {
     #[must_use]
     pub fn is_loading(&self, key: ChunkKey) -> bool {
         self.loading.borrow().contains_key(&key)
+    }
+
+    /// Whether a chunk is cached, being read, or about to be read.
+    pub(crate) fn has(&self, key: ChunkKey) -> bool {
+        self.chunks.borrow().peek(&key).is_some() || self.is_loading(key) || self.reserved.borrow().contains_key(&key)
+    }
+
+    /// Reserves a chunk for a reader that will return for it. Returns false if there is no room.
+    pub(crate) fn reserve(&self, key: ChunkKey, now: Duration) -> bool {
+        let mut reserved = self.reserved.borrow_mut();
+        let has_room = |reserved: &BTreeMap<_, _>| reserved.len() < self.reserved_max || reserved.contains_key(&key);
+        if !has_room(&reserved) {
+            reserved.retain(|_, since| now < *since + RESERVATION_TIME);
+        }
+        has_room(&reserved).then(|| reserved.insert(key, now)).is_some()
+    }
+
+    /// Ends the reservations of chunks that a reader has passed. The chunks stay cached.
+    pub(crate) fn release(&self, passed: Range<ChunkKey>) {
+        if !passed.is_empty() {
+            self.unreserve(passed);
+        }
+    }
+
+    fn unreserve(&self, keys: impl RangeBounds<ChunkKey>) {
+        self.reserved.borrow_mut().extract_if(keys, |_, _| true).for_each(drop);
     }
 
     /// Drops the chunks of a segment that overlap positions `[from, to)`, which were just written.
@@ -130,6 +172,7 @@ impl ReadCache {
             load.stale.set(load.stale.get() || keys.contains(key));
         }
         self.chunks.borrow_mut().remove_range(keys.clone());
+        self.unreserve(keys.clone());
     }
 
     /// Bytes held.

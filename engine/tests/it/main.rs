@@ -3,6 +3,7 @@
 //! One binary for all of them: the crate under test is compiled for them once.
 #![expect(clippy::disallowed_methods, reason = "some tests use files of this machine")]
 
+mod backlogs;
 mod common;
 mod compaction;
 mod core_transfer;

@@ -13,7 +13,7 @@ mod waits;
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    ops::ControlFlow,
+    ops::{ControlFlow, Range},
     time::Duration,
 };
 
@@ -573,6 +573,11 @@ impl Partition {
     /// Where a sequential reader left off that wants `offset` now.
     pub(super) fn take_read_position(&self, offset: Offset) -> Option<ReadPosition> {
         self.read_positions.borrow_mut().take(offset)
+    }
+
+    /// Whether a reader has left off within these bytes of the segment that begins at `base`.
+    pub(super) fn has_read_position(&self, base: Offset, bytes: &Range<u64>) -> bool {
+        self.read_positions.borrow().has_any(base, bytes)
     }
 
     /// Remembers where a reader is, unless the log was truncated since that reader began; returns

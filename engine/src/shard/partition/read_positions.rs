@@ -1,6 +1,6 @@
 //! Where sequential readers left off, so that their next read need not search the index.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, ops::Range};
 
 use crate::types::Offset;
 
@@ -15,26 +15,41 @@ pub(crate) struct ReadPosition {
     pub base: Offset,
     /// Byte of that segment.
     pub position: u64,
+    /// Length of the batch's payload, if the reader has seen its header.
+    pub payload_len: Option<u32>,
 }
 
 #[derive(Default)]
-pub(crate) struct ReadPositions(VecDeque<ReadPosition>);
+pub(crate) struct ReadPositions {
+    kept: VecDeque<ReadPosition>,
+    /// For a read that is repeated, such as that of a fetch which has found room for more.
+    last_taken: Option<ReadPosition>,
+}
 
 impl ReadPositions {
     pub(crate) fn take(&mut self, offset: Offset) -> Option<ReadPosition> {
-        let at = self.0.iter().position(|c| c.offset == offset)?;
-        self.0.remove(at)
+        if let Some(at) = self.kept.iter().position(|kept| kept.offset == offset) {
+            self.last_taken = self.kept.remove(at);
+        }
+        self.last_taken.filter(|taken| taken.offset == offset)
+    }
+
+    /// Whether a reader has left off within these bytes of a segment.
+    pub(crate) fn has_any(&self, base: Offset, bytes: &Range<u64>) -> bool {
+        self.kept
+            .iter()
+            .any(|kept| kept.base == base && bytes.contains(&kept.position))
     }
 
     /// The oldest goes if there are too many.
     pub(crate) fn keep(&mut self, position: ReadPosition) {
-        if self.0.len() == READERS_MAX {
-            self.0.pop_front();
+        if self.kept.len() == READERS_MAX {
+            self.kept.pop_front();
         }
-        self.0.push_back(position);
+        self.kept.push_back(position);
     }
 
     pub(crate) fn clear(&mut self) {
-        self.0.clear();
+        *self = Self::default();
     }
 }

@@ -137,7 +137,7 @@ impl<H: Host> Shard<H> {
             return Ok(false);
         }
         let bytes = self
-            .read_bytes(partition, segment, entry.position, batch::HEADER_LEN)
+            .read_bytes(partition, segment, entry.position, batch::HEADER_LEN, None)
             .await?;
         let mut cursor = SegmentCursor::new(partition.key, &segment.meta, entry.position, Expected::At(entry.offset));
         Ok(matches!(cursor.parse(&bytes), Ok(Some(_))))

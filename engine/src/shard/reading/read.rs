@@ -2,6 +2,7 @@
 
 use std::{cell::Cell, rc::Rc};
 
+use super::window::Window;
 use crate::{
     error::ReadError,
     format::{
@@ -12,7 +13,7 @@ use crate::{
     kafka_batch::rewrite,
     log::LogState,
     segment::{
-        cache::{CHUNK, ChunkKey},
+        cache::CHUNK,
         cursor::{Expected, Fault, FaultKind, SegmentCursor},
     },
     shard::{
@@ -21,9 +22,6 @@ use crate::{
     },
     types::{Offset, PartitionKey},
 };
-
-/// Chunks read ahead of a sequential reader: enough to keep the device busy while one is served.
-const READ_AHEAD: u64 = 2;
 
 /// Bytes of batches in memory that are shown before other tasks have their turn.
 const TURN_BYTES: usize = 512 << 10;
@@ -39,6 +37,42 @@ pub struct Records {
     pub high_watermark: Offset,
     /// Offset after the last batch given.
     pub next_offset: Offset,
+}
+
+/// The bytes of payload that a visit takes. A batch that does not fit is not read from the disk.
+pub(in crate::shard) struct Room {
+    max_bytes: usize,
+    /// The first batch fits whatever its size.
+    at_least_one: bool,
+    /// The visitor keeps this up to date.
+    pub taken: Cell<usize>,
+}
+
+impl Room {
+    pub(in crate::shard) fn new(max_bytes: usize, at_least_one: bool) -> Self {
+        Self {
+            max_bytes,
+            at_least_one,
+            taken: Cell::new(0),
+        }
+    }
+
+    pub(super) fn unlimited() -> Self {
+        Self::new(usize::MAX, true)
+    }
+
+    /// Nothing tells where a visit without a limit ends, so it reads whole chunks.
+    fn is_limited(&self) -> bool {
+        self.max_bytes < usize::MAX
+    }
+
+    fn left(&self) -> usize {
+        self.max_bytes.saturating_sub(self.taken.get())
+    }
+
+    fn fits(&self, payload_len: u32) -> bool {
+        self.at_least_one && self.taken.get() == 0 || payload_len as usize <= self.left()
+    }
 }
 
 impl<H: Host> Shard<H> {
@@ -77,12 +111,7 @@ impl<H: Host> Shard<H> {
         let mut next = offset;
         let nothing_fits = max_bytes == 0 && !at_least_one;
         let limit = |_: &LogState| if nothing_fits { offset } else { limit };
-        let given = Cell::new(0);
-        // Asked before a payload is read from the disk.
-        let fits = |header: &BatchHeader| {
-            let is_first = at_least_one && given.get() == 0;
-            is_first || header.payload_len as usize <= max_bytes.saturating_sub(given.get())
-        };
+        let room = Room::new(max_bytes, at_least_one);
         let mut last_gap = None;
         let mut take = |batch: &Batch| {
             if batch.header.is_gap() {
@@ -94,11 +123,11 @@ impl<H: Host> Shard<H> {
                 out.bytes.reserve(expected.min(max_bytes));
             }
             batch.write_served(&mut out.bytes);
-            given.set(out.bytes.len());
+            room.taken.set(out.bytes.len());
             next = batch.header.last_offset + 1;
-            out.bytes.len() < max_bytes
+            true
         };
-        match self.visit_below(key, offset, limit, &fits, &mut take).await {
+        match self.visit_below(key, offset, limit, &room, &mut take).await {
             // Damage further on is reported to the read that begins there. The batches before it
             // are sound.
             Err(ReadError::Storage(_)) if next > offset => {}
@@ -109,7 +138,7 @@ impl<H: Host> Shard<H> {
         }
         // A reader must get past a gap even if no batch follows it yet, or none that fits.
         if let Some(filler) = last_gap.filter(|_| out.bytes.is_empty()).map(filler_for)
-            && fits(&filler.header)
+            && room.fits(filler.header.payload_len)
         {
             filler.write_served(&mut out.bytes);
             next = filler.header.last_offset + 1;
@@ -139,18 +168,18 @@ impl<H: Host> Shard<H> {
         mut visit: impl FnMut(&Batch) -> bool,
     ) -> Result<(), ReadError> {
         let mut visit = |batch: &Batch| batch.header.is_gap() || visit(batch);
-        self.visit_below(key, offset, LogState::high_watermark, &|_| true, &mut visit)
+        self.visit_below(key, offset, LogState::high_watermark, &Room::unlimited(), &mut visit)
             .await
     }
 
     /// As [`visit`](Self::visit), below the offset that `limit` gives when the call begins, and up
-    /// to the first batch that is not `wanted`. It shows gaps, too.
+    /// to the first batch that does not fit in `room`. It shows gaps, too.
     pub(in crate::shard) async fn visit_below(
         &self,
         key: PartitionKey,
         offset: Offset,
         limit: impl FnOnce(&LogState) -> Offset,
-        wanted: &impl Fn(&BatchHeader) -> bool,
+        room: &Room,
         visit: &mut impl FnMut(&Batch) -> bool,
     ) -> Result<(), ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
@@ -179,7 +208,7 @@ impl<H: Host> Shard<H> {
                 counters.memory_reads.set(counters.memory_reads.get() + 1);
                 let mut bytes = 0;
                 for batch in partition.recent.borrow().batches_from(next.get()) {
-                    if batch.header.last_offset >= limit || !wanted(&batch.header) || !visit(batch) {
+                    if batch.header.last_offset >= limit || !room.fits(batch.header.payload_len) || !visit(batch) {
                         return Ok(());
                     }
                     bytes += batch.payload.len();
@@ -196,7 +225,7 @@ impl<H: Host> Shard<H> {
             counters.segment_reads.set(counters.segment_reads.get() + 1);
             let in_memory = partition.recent.borrow().start();
             let until = in_memory.map_or(limit, |start| start.min(limit));
-            match (self.visit_segments(&partition, next.get(), until, wanted, &mut visit)).await {
+            match (self.visit_segments(&partition, next.get(), until, room, &mut visit)).await {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
                 Err(error) => {
@@ -217,21 +246,33 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    /// Shows the batches of `[offset, until)` from segments. Returns false if `visit` or `wanted`
+    /// Shows the batches of `[offset, until)` from segments. Returns false if `visit` or `room`
     /// ended it.
     async fn visit_segments(
         &self,
         partition: &Rc<Partition>,
         offset: Offset,
         until: Offset,
-        wanted: &impl Fn(&BatchHeader) -> bool,
+        room: &Room,
         visit: &mut impl FnMut(&Batch) -> bool,
     ) -> Result<bool, ReadError> {
         let truncations = partition.truncations();
-        let mut next = offset;
-        let mut reached = self.locate(partition, offset, truncations).await?;
-        let mut cursor = None;
-        while next < until {
+        let known = (partition.take_read_position(offset)).filter(|at| partition.segment(at.base).is_some());
+        let began = match known {
+            Some(at) if at.payload_len.is_some_and(|len| !room.fits(len)) => {
+                partition.keep_read_position(at, truncations);
+                return Ok(false);
+            }
+            Some(at) => at,
+            None => self.locate(partition, offset, truncations).await?,
+        };
+        let (mut next, mut reached) = (offset, began);
+        let (mut cursor, mut window) = (None, Window::default());
+        if let Some(payload_len) = began.payload_len {
+            window.expect_batches(began.position, payload_len, room.left());
+        }
+        let mut wants_more = true;
+        while next < until && wants_more {
             let Some(meta) = partition.segment(reached.base) else {
                 // Retention removed it meanwhile, or the cleaner merged it.
                 return Err(out_of_range(&partition.state.borrow(), offset));
@@ -239,7 +280,8 @@ impl<H: Host> Shard<H> {
             let segment = SegmentSnapshot { meta, truncations };
             let begin = || SegmentCursor::new(partition.key, &meta, reached.position, Expected::UpTo(next));
             let in_segment = cursor.get_or_insert_with(begin);
-            let Some(header) = self.next_header(partition, &segment, in_segment).await? else {
+            let through = room.is_limited().then_some(&mut window);
+            let Some(header) = self.next_header(partition, &segment, in_segment, through).await? else {
                 let Some(following) = partition.segment_after(meta.base) else {
                     let (position, kind) = (reached.position, FaultKind::MissingOffset(next));
                     return Err(self.corrupt(partition, &segment, Fault { position, kind }).into());
@@ -248,75 +290,45 @@ impl<H: Host> Shard<H> {
                     offset: following.base,
                     base: following.base,
                     position: BLOCK,
+                    payload_len: None,
                 };
-                cursor = None;
+                (cursor, window) = (None, Window::default());
                 continue;
             };
-            reached.position = header.segment_end();
+            window.expect_batches(header.segment_position, header.payload_len, room.left());
             if header.last_offset < next {
                 in_segment.skip(&header);
+                reached.position = header.segment_end();
                 continue;
             }
-            let here = ReadPosition {
-                offset: header.base_offset,
-                position: header.segment_position,
-                ..reached
-            };
-            if !wanted(&header) {
-                // A reader that took nothing does not need what follows yet.
-                if next == offset {
-                    partition.keep_read_position(here, truncations);
-                } else {
-                    self.keep_position_and_read_ahead(partition, here, truncations);
-                }
-                return Ok(false);
+            if !room.fits(header.payload_len) {
+                (reached.offset, reached.position) = (next, header.segment_position);
+                (reached.payload_len, wants_more) = (Some(header.payload_len), false);
+                break;
             }
-            let payload_at = header.segment_position + batch::HEADER_LEN as u64;
-            let payload = self
-                .read_bytes(partition, &segment, payload_at, header.payload_len as usize)
-                .await?;
+            let (payload_at, len) = (
+                header.segment_position + batch::HEADER_LEN as u64,
+                header.payload_len as usize,
+            );
+            // A share group takes a batch a few records at a time, and would read it from the disk for each.
+            let after = header.segment_end()..header.segment_end() + CHUNK;
+            let is_read_again = header.base_offset < next && partition.has_read_position(meta.base, &after);
+            let through = (room.is_limited() && !is_read_again).then_some(&mut window);
+            let payload = self.read_bytes(partition, &segment, payload_at, len, through).await?;
             let checked = in_segment.check_payload(&header, &payload);
             checked.map_err(|fault| self.corrupt(partition, &segment, fault))?;
             next = header.last_offset + 1;
-            reached.offset = next;
-            if !visit(&Batch { header, payload }) {
-                self.keep_position_and_read_ahead(partition, here, truncations);
-                return Ok(false);
-            }
+            (reached.offset, reached.position, reached.payload_len) = (next, header.segment_end(), None);
+            wants_more = visit(&Batch { header, payload });
         }
-        self.keep_position_and_read_ahead(partition, reached, truncations);
-        Ok(true)
-    }
-
-    /// Remembers where a reader is and reads the next chunks: a sequential reader will be back for
-    /// them.
-    fn keep_position_and_read_ahead(&self, partition: &Partition, reached: ReadPosition, truncations: u64) {
-        if !partition.keep_read_position(reached, truncations) {
-            return;
+        let is_kept = partition.keep_read_position(reached, truncations);
+        if next >= until {
+            self.end_read_ahead(partition, began, reached);
+        } else if is_kept && known.is_some() && next > offset {
+            // Only a reader that has returned once is likely to return again.
+            self.read_ahead(partition, began, reached);
         }
-        let Some(segment) = partition.segment(reached.base) else {
-            return;
-        };
-        let first = reached.position / CHUNK;
-        for index in first..=first + READ_AHEAD {
-            let chunk = ChunkKey {
-                key: partition.key,
-                base: reached.base,
-                index,
-            };
-            let cache = &self.0.read_cache;
-            if index * CHUNK >= segment.end || cache.get(chunk, 1).is_some() || cache.is_loading(chunk) {
-                continue;
-            }
-            let Some(memory) = self.0.read_memory.for_read_ahead() else {
-                return;
-            };
-            let shard = self.clone();
-            self.0.host.spawn_background(async move {
-                // The read itself meets the same failure, and reports it.
-                let _ = shard.load_chunk(chunk, 1, Some(memory)).await;
-            });
-        }
+        Ok(wants_more)
     }
 
     /// Where the batch that holds `offset` stands, or a batch not far before it.
@@ -326,11 +338,6 @@ impl<H: Host> Shard<H> {
         offset: Offset,
         truncations: u64,
     ) -> Result<ReadPosition, ReadError> {
-        if let Some(reached) = partition.take_read_position(offset)
-            && partition.segment(reached.base).is_some()
-        {
-            return Ok(reached);
-        }
         let meta = {
             let state = partition.state.borrow();
             let index = (state.segment_index(offset)).ok_or_else(|| out_of_range(&state, offset))?;
@@ -348,6 +355,7 @@ impl<H: Host> Shard<H> {
             offset,
             base: meta.base,
             position,
+            payload_len: None,
         })
     }
 }

@@ -3,8 +3,11 @@
 //! Invariant: damage that a read finds stops appends to the partition, unless other replicas can
 //! repair the segment.
 
+use std::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 
+use super::window::Window;
 use crate::{
     error::{ReadError, StorageError},
     format::{batch::BatchHeader, layout::BLOCK},
@@ -37,11 +40,12 @@ impl<H: Host> Shard<H> {
         partition: &Partition,
         segment: &SegmentSnapshot,
         cursor: &mut SegmentCursor,
+        mut window: Option<&mut Window>,
     ) -> Result<Option<BatchHeader>, ReadError> {
         let corrupt = |fault| self.corrupt(partition, segment, fault);
         while let Some(read) = cursor.next_read().map_err(corrupt)? {
             let len = (read.end - read.start) as usize;
-            let bytes = self.read_bytes(partition, segment, read.start, len).await?;
+            let bytes = (self.read_bytes(partition, segment, read.start, len, window.as_deref_mut())).await?;
             if let Some(header) = cursor.parse(&bytes).map_err(corrupt)? {
                 return Ok(Some(header));
             }
@@ -82,7 +86,7 @@ impl<H: Host> Shard<H> {
                 position,
                 Expected::At(next),
             );
-            while let Some(header) = self.next_header(partition, segment, &mut cursor).await? {
+            while let Some(header) = self.next_header(partition, segment, &mut cursor, None).await? {
                 visit(&header);
                 cursor.skip(&header);
                 next = header.last_offset + 1;
@@ -118,16 +122,29 @@ impl<H: Host> Shard<H> {
 
     /// Bytes of a segment, `len` of them. A single chunk's are not copied. Fails with
     /// [`StorageError::Truncated`] if the snapshot is out of date: the bytes may be another generation's.
+    /// Without a `window`, whole chunks are read into the cache.
     pub(super) async fn read_bytes(
         &self,
         partition: &Partition,
         segment: &SegmentSnapshot,
         position: u64,
         len: usize,
+        mut window: Option<&mut Window>,
     ) -> Result<Bytes, ReadError> {
+        if len == 0 {
+            return Ok(Bytes::new());
+        }
         let end = position + len as u64;
         let _memory = match position % CHUNK + len as u64 > CHUNK {
-            true => Some(self.0.read_memory.for_batch(len).await),
+            true => {
+                if let Some(window) = window
+                    .as_deref_mut()
+                    .filter(|_| !self.0.read_memory.has_room_for_batch(len))
+                {
+                    window.clear();
+                }
+                Some(self.0.read_memory.for_batch(len).await)
+            }
             false => None,
         };
         let mut gathered: Option<BytesMut> = None;
@@ -141,19 +158,13 @@ impl<H: Host> Shard<H> {
                 base: segment.meta.base,
                 index,
             };
-            let from = (at - chunk_start) as usize;
-            let piece = match self.load_chunk(key, until, None).await {
-                Ok(chunk) if chunk.len() < until => {
-                    let (position, kind) = (chunk_start + chunk.len() as u64, FaultKind::FileTooShort);
-                    Err(self.corrupt(partition, segment, Fault { position, kind }))
-                }
-                Ok(chunk) => Ok(chunk.slice(from..until)),
-                // What was asked for may not be in the block that cannot be read.
-                Err(error) if error.is_unreadable() => {
-                    self.damaged(partition, segment, &error);
-                    self.read_blocks(key, from, until).await
-                }
-                Err(error) => Err(error),
+            let uncached = match window.as_deref_mut() {
+                Some(window) => (self.read_window(window, (segment, key), at..chunk_start + until as u64)).await,
+                None => None,
+            };
+            let piece = match uncached {
+                Some(piece) => Ok(piece),
+                None => (self.read_cached(partition, segment, key, (at - chunk_start) as usize..until)).await,
             };
             if partition.truncations() != segment.truncations {
                 return Err(StorageError::Truncated.into());
@@ -163,7 +174,7 @@ impl<H: Host> Shard<H> {
                     self.damaged(partition, segment, error);
                 }
             })?;
-            at = chunk_start + until as u64;
+            at += piece.len() as u64;
             match (&mut gathered, at == end) {
                 (None, true) => return Ok(piece),
                 (None, false) => {
@@ -181,6 +192,29 @@ impl<H: Host> Shard<H> {
         }
     }
 
+    /// Bytes of a chunk, through the cache.
+    async fn read_cached(
+        &self,
+        partition: &Partition,
+        segment: &SegmentSnapshot,
+        key: ChunkKey,
+        bytes: Range<usize>,
+    ) -> Result<Bytes, StorageError> {
+        match self.load_chunk(key, bytes.end, None).await {
+            Ok(chunk) if chunk.len() < bytes.end => {
+                let (position, kind) = (key.index * CHUNK + chunk.len() as u64, FaultKind::FileTooShort);
+                Err(self.corrupt(partition, segment, Fault { position, kind }))
+            }
+            Ok(chunk) => Ok(chunk.slice(bytes)),
+            // What was asked for may not be in the block that cannot be read.
+            Err(error) if error.is_unreadable() => {
+                self.damaged(partition, segment, &error);
+                self.read_blocks(key, bytes.start, bytes.end).await
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// A chunk with at least its first `until` bytes, unless the file ends before. Waits for memory
     /// if it has to be read and the caller has none.
     pub(super) async fn load_chunk(
@@ -194,7 +228,7 @@ impl<H: Host> Shard<H> {
                 Some(memory) => memory,
                 None => self.0.read_memory.for_load().await,
             };
-            match self.read_chunk(key).await {
+            match self.read_chunk(key, until).await {
                 Err(error) if error.is_unreadable() => self.read_sound_start(key, until, error).await,
                 read => read,
             }
@@ -224,7 +258,7 @@ impl<H: Host> Shard<H> {
 
     /// The file that a chunk belongs to now. A swap of segments drops all chunks, also those being
     /// read.
-    fn name_of(&self, chunk: ChunkKey) -> SegmentName {
+    pub(super) fn name_of(&self, chunk: ChunkKey) -> SegmentName {
         let partition = self.partition(&chunk.key);
         partition.map_or(SegmentName::first(chunk.base), |p| p.name_of(chunk.base))
     }
@@ -261,9 +295,15 @@ impl<H: Host> Shard<H> {
         Ok(out)
     }
 
-    async fn read_chunk(&self, key: ChunkKey) -> Result<Bytes, StorageError> {
+    /// At least the first `until` bytes of a chunk, but not the room that is allocated behind its segment's end.
+    async fn read_chunk(&self, key: ChunkKey, until: usize) -> Result<Bytes, StorageError> {
         let (memory, start) = (host::aligned(CHUNK as usize), key.index * CHUNK);
-        let out = (self.read_paced(key.key, self.name_of(key), memory, start, CHUNK as usize)).await?;
+        let segment = self
+            .partition(&key.key)
+            .and_then(|partition| partition.segment(key.base));
+        let used = segment.map_or(CHUNK, |segment| segment.end.saturating_sub(start));
+        let len = align_up(used.clamp(until as u64, CHUNK), BLOCK) as usize;
+        let out = (self.read_paced(key.key, self.name_of(key), memory, start, len)).await?;
         // The cache counts what a chunk holds: a short one must not keep the memory of a whole one.
         Ok(match out.len() < CHUNK as usize / 2 {
             true => Bytes::copy_from_slice(&out),

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::read::Room;
 use crate::{
     error::{BatchError, ReadError},
     format::batch::Batch,
@@ -129,7 +130,8 @@ impl<H: Host> Shard<H> {
             }
             true
         };
-        self.visit_below(key, from, limit, &|_| true, &mut look).await?;
+        self.visit_below(key, from, limit, &Room::unlimited(), &mut look)
+            .await?;
         let mut latest = None::<FoundTime>;
         for batch in [partial, best].into_iter().flatten() {
             let look = |record: FoundTime| {
@@ -230,7 +232,8 @@ impl<H: Host> Shard<H> {
             found = wanted(batch).then(|| batch.clone());
             found.is_none()
         };
-        self.visit_below(key, from, limit, &|_| true, &mut look).await?;
+        self.visit_below(key, from, limit, &Room::unlimited(), &mut look)
+            .await?;
         Ok(found)
     }
 }

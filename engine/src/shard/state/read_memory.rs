@@ -47,6 +47,11 @@ impl ReadMemory {
         })
     }
 
+    /// Whether [`for_batch`](Self::for_batch) would not wait.
+    pub(in crate::shard) fn has_room_for_batch(&self, bytes: usize) -> bool {
+        self.batches.used() == 0 || self.batches.free() >= bytes as u64 && !self.batches.is_waited_for()
+    }
+
     /// Waits for the memory of a batch. One that is larger than the limit gets all of it.
     pub(in crate::shard) async fn for_batch(&self, bytes: usize) -> Permit {
         self.batches.acquire(bytes as u64).await

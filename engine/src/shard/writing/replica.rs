@@ -25,7 +25,10 @@ use crate::{
     shard::{
         Shard,
         partition::{Partition, SegmentSnapshot},
-        reading::segment_walk::{Walk, WalkItem},
+        reading::{
+            read::Room,
+            segment_walk::{Walk, WalkItem},
+        },
         state::Completion,
         writing::append::Source,
     },
@@ -83,9 +86,9 @@ impl<H: Host> Shard<H> {
     ) -> Result<Vec<Batch>, ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
         let mut batches = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, room) = (0, Room::new(max_bytes, true));
         let visited = self
-            .visit_below(key, offset, LogState::log_end, &|_| true, &mut |batch: &Batch| {
+            .visit_below(key, offset, LogState::log_end, &room, &mut |batch: &Batch| {
                 bytes += if batch.header.is_gap() {
                     HEADER_LEN
                 } else {
@@ -103,6 +106,7 @@ impl<H: Host> Shard<H> {
                     }
                     batches.push(batch);
                 }
+                room.taken.set(bytes);
                 bytes < max_bytes
             })
             .await;
