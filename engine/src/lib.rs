@@ -32,6 +32,8 @@ pub mod shard;
 pub mod stream;
 pub mod sync;
 pub mod types;
+#[doc(hidden)]
+pub mod watch;
 
 pub use error::{AppendError, BatchError, ReadError, StorageError};
 pub use millrace_records::{checksum, record_walk};

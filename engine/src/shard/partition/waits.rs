@@ -5,6 +5,7 @@ use std::cell::Cell;
 use crate::{
     sync::{ThresholdList, WaitList},
     types::Offset,
+    watch::{Mark, Marks},
 };
 
 /// Tasks that wait for a partition, by what they wait for: with thousands of fetches and producers
@@ -27,6 +28,8 @@ pub struct Waits {
     /// For everything else: a role, a low watermark, the end of a large write, a marker of the
     /// journal.
     pub events: WaitList,
+    /// Of readers that have reached the high watermark, and need not wait now.
+    marks: Marks,
     bytes_appended: Cell<u64>,
 }
 
@@ -42,6 +45,12 @@ impl Waits {
         self.bytes_appended.set(self.bytes_appended.get() + bytes as u64);
     }
 
+    /// Has a mark triggered by the next move of the high watermark, or by [`wake_all`](Self::wake_all).
+    #[doc(hidden)]
+    pub fn add_mark(&self, mark: Mark) {
+        self.marks.add(mark);
+    }
+
     /// Wakes all who wait for anything.
     pub fn wake_all(&self) {
         self.log_ends.wake_all();
@@ -49,10 +58,12 @@ impl Waits {
         self.high_watermark.wake_all();
         self.readable_bytes.wake_all();
         self.events.wake_all();
+        self.marks.trigger_all();
     }
 
     pub(crate) fn high_watermark_moved(&self, to: Offset) {
         self.high_watermark.reach(to);
         self.readable_bytes.reach(self.bytes_appended.get());
+        self.marks.trigger_all();
     }
 }
