@@ -8,7 +8,10 @@ use std::{
     future::{Future, poll_fn},
     pin::Pin,
     rc::Rc,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
     task::Poll,
 };
 
@@ -40,6 +43,8 @@ pub struct Router<S> {
     slots: Arc<Slab<Slot>>,
     /// Shard that this copy belongs to; `None` on other threads.
     here: Option<usize>,
+    /// Calls to other shards. Each shard has its own counter.
+    calls: Arc<AtomicU64>,
 }
 
 impl<S> Clone for Router<S> {
@@ -48,6 +53,7 @@ impl<S> Clone for Router<S> {
             mailboxes: Arc::clone(&self.mailboxes),
             slots: Arc::clone(&self.slots),
             here: self.here,
+            calls: Arc::clone(&self.calls),
         }
     }
 }
@@ -76,6 +82,7 @@ impl<S: 'static> Router<S> {
             mailboxes: senders.into(),
             slots: Arc::new(Slab::new()),
             here: None,
+            calls: Arc::default(),
         };
         (router, receivers)
     }
@@ -85,6 +92,7 @@ impl<S: 'static> Router<S> {
     pub fn on(&self, shard: usize) -> Self {
         Self {
             here: Some(shard),
+            calls: Arc::default(),
             ..self.clone()
         }
     }
@@ -93,6 +101,13 @@ impl<S: 'static> Router<S> {
     #[must_use]
     pub fn shards(&self) -> usize {
         self.mailboxes.len()
+    }
+
+    /// Calls that this shard has made to others. Each may wake both shards.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn calls(&self) -> u64 {
+        self.calls.load(Ordering::Relaxed)
     }
 
     /// Runs `work` on `shard` and waits for its result.
@@ -121,6 +136,7 @@ impl<S: 'static> Router<S> {
         F: Future<Output = T> + 'static,
         W: FnOnce(Rc<S>) -> F + Send + 'static,
     {
+        self.calls.fetch_add(1, Ordering::Relaxed);
         let key = self
             .slots
             .insert(Slot {

@@ -128,6 +128,15 @@ impl Cluster {
         self.nodes.borrow_mut()[node].services.push(Rc::clone(service));
     }
 
+    /// Calls between the shards of a node that its clients' requests have caused.
+    pub(crate) fn calls_between_shards(&self, node: usize) -> u64 {
+        self.nodes.borrow()[node]
+            .services
+            .iter()
+            .map(|service| service.router.calls())
+            .sum()
+    }
+
     /// The shard that accepts a node's next client, and a port for that client.
     pub(crate) fn accepting(&self, node: usize) -> Option<(Rc<Service<Simulated>>, u16)> {
         self.serving(node).filter(|member| !member.context.is_stopping())?;

@@ -302,7 +302,11 @@ async fn hand_over<P: Platform, E>(
     slots: &[Rc<Slot>],
     change: impl Future<Output = Result<(), E>>,
 ) -> Result<(), E> {
-    slots.iter().for_each(|slot| slot.is_handing_over.set(true));
+    for slot in slots {
+        slot.is_handing_over.set(true);
+        // Fetches must not go on reporting the offsets that they know.
+        slot.partition.waits.wake_all();
+    }
     let result = change.await;
     if result.is_err() && !slots.is_empty() {
         // The change may be committed all the same. The next renewal of the lease will show that.

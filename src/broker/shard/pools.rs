@@ -19,6 +19,8 @@ pub(crate) struct Pools {
     pub(crate) settings: Pool,
     pub(crate) fetch_session_slots: Pool,
     pub(crate) fetch_session_bytes: Pool,
+    /// Memory of what connections keep between their fetches.
+    pub(crate) watches: Pool,
     pub(crate) rings: Pool,
     pub(crate) producers: Pool,
     pub(crate) open_transactions: Pool,
@@ -47,6 +49,7 @@ impl Pools {
             settings: pool(),
             fetch_session_slots: pool(),
             fetch_session_bytes: pool(),
+            watches: pool(),
             rings: pool(),
             producers: pool(),
             open_transactions: pool(),

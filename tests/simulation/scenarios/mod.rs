@@ -6,6 +6,7 @@ mod dead_letters;
 mod deleted_groups;
 mod deleted_topics;
 mod elections;
+mod fetches;
 mod founding;
 mod full_memory;
 mod growth;

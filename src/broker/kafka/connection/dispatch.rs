@@ -10,6 +10,7 @@ use millrace_net::kafka::{
     messages::{ApiRequest, ApiVersionsRequest, Body, ProduceRequest},
 };
 
+use super::watches::Watches;
 use crate::{
     commands::{self, released},
     kafka::{
@@ -65,7 +66,7 @@ pub fn handle<'a>(
     held: RequestPermit,
     peer: &'a Peer,
 ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
-    start(service, request.into(), held, peer)
+    Box::pin(async move { start(service, request.into(), held, peer, &mut Watches::default()).await })
 }
 
 /// Handles a request of any API; the future ends when it is done. Handlers that wait for something
@@ -78,8 +79,9 @@ pub(super) fn start<'a>(
     request: Decoded,
     held: RequestPermit,
     peer: &'a Peer,
+    watches: &'a mut Watches,
 ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
-    Box::pin(respond(service, request, held, peer))
+    Box::pin(respond(service, request, held, peer, watches))
 }
 
 #[deny(clippy::wildcard_enum_match_arm, reason = "every API needs an arm")]
@@ -88,6 +90,7 @@ async fn respond(
     request: Decoded,
     held: RequestPermit,
     peer: &Peer,
+    watches: &mut Watches,
 ) -> Reply {
     let (api, version, id) = (request.api, request.version, request.correlation_id);
     macro_rules! answer {
@@ -118,7 +121,11 @@ async fn respond(
             let prepared = h::produce::prepare(service, version, peer, request.frame_len, r).await;
             produce(service, version, id, prepared, held).await
         }
-        Body::Fetch(r) => h::fetch::handle(service, version, id, peer, held, r).await,
+        Body::Fetch(r) => {
+            let reply = h::fetch::handle_next(service, (version, id), peer, held, r, &mut watches.fetch).await;
+            watches.keep_within(&service.watches);
+            reply
+        }
         Body::ShareFetch(r) => h::share_fetch::handle(service, version, id, peer, held, r).await,
         Body::ShareAcknowledge(mut r) => answer!(r, h::share_acknowledge::handle(service, peer, r).await),
         Body::ListOffsets(mut r) => answer!(r, h::list_offsets::handle(service, version, r).await),

@@ -6,7 +6,8 @@
 //!
 //! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler
 //! of every other request, and [`slow_requests`] logs where their time went. `local` begins a
-//! connection over a local socket, and `workarounds` avoids two bugs of librdkafka.
+//! connection over a local socket, `watches` outlive fetches, and `workarounds` avoids two bugs of
+//! librdkafka.
 //!
 //! Invariant: a response is never sent partly encoded. If its API version cannot express it, the
 //! broker logs that and closes the connection.
@@ -16,6 +17,7 @@ pub(crate) mod local;
 pub mod login;
 mod pushes;
 pub mod slow_requests;
+mod watches;
 mod workarounds;
 
 use std::{
@@ -51,6 +53,7 @@ use self::{
     login::{Login, Step},
     pushes::Pushes,
     slow_requests::Stages,
+    watches::Watches,
     workarounds::Workarounds,
 };
 pub use super::service::Peer;
@@ -401,6 +404,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let in_flight_max = service.context.settings().max_inflight_requests_per_connection;
     let mut was_handled_here = false;
     let mut workarounds = Workarounds::new(service, peer.address);
+    let mut watches = Watches::default();
     while !responses.closed.get() {
         if std::mem::replace(&mut was_handled_here, true) && reader.has_more() {
             // A client that does not wait for responses could keep this thread with cheap requests.
@@ -530,7 +534,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 peer.is_first_contact = first_metadata.is_none_or(|first| context.now() - first < FIRST_CONTACT);
                 let handling = match api {
                     Api::Subscribe | Api::GrantCredit => pushes::handle(service, responses, other, held, peer),
-                    _ => dispatch::start(service, other, held, peer),
+                    _ => dispatch::start(service, other, held, peer, &mut watches),
                 };
                 let reply = peer.quotas.timed(service, handling).await;
                 stages.finish(service, api, peer.address);

@@ -1,7 +1,10 @@
-//! Reading partitions for clients: the [`reads`] of a fetch, the `feed`s of a subscription, a
-//! partition's part of a [`response`] to either, and the [`times`] of compressed records.
+//! Reading partitions for clients: the [`reads`] of a fetch, the `watch` and `table` that a connection
+//! keeps between its fetches, the `feed`s of a subscription, a partition's part of a [`response`] to
+//! either, and the [`times`] of compressed records.
 
 pub(crate) mod feed;
 pub mod reads;
 pub mod response;
+pub(crate) mod table;
 pub mod times;
+pub(crate) mod watch;

@@ -3,7 +3,10 @@
 
 use std::{future::poll_fn, pin::Pin, rc::Rc, sync::Arc, task::Poll, time::Duration};
 
-use millrace_engine::sync::{Permit, concurrently};
+use millrace_engine::{
+    sync::{Permit, concurrently},
+    watch::Mark,
+};
 
 use crate::{
     config::ReplicaSelector,
@@ -28,6 +31,7 @@ pub(crate) const MOVING_PAUSE: Duration = Duration::from_millis(3);
 pub(crate) const MOVING_LOOKS: usize = 10;
 
 /// Properties of a fetch that concern all its partitions.
+#[derive(Clone, PartialEq, Eq)]
 pub struct Asked {
     /// Topics are named by id.
     pub by_id: bool,
@@ -51,7 +55,7 @@ pub type Outcomes = Vec<Result<Given, BrokerError>>;
 /// Reads on one shard, with the positions of their partitions in the request.
 struct Part {
     shard: usize,
-    places: Vec<usize>,
+    places: Arc<[usize]>,
     reads: Arc<[Read]>,
 }
 
@@ -64,6 +68,19 @@ pub struct Reads<'a, P: NodePlatform = LinuxQuic> {
     view: Arc<View>,
     /// The first one is chosen at random, so that each has its turn.
     parts: Vec<Part>,
+    /// One for each of `partitions`, or none.
+    marks: Arc<[Mark]>,
+    /// The response has no records yet, so the first batch may exceed all limits (KIP-74).
+    is_first: bool,
+}
+
+/// Ends the waits on all shards when it is dropped.
+struct Cancelling(Vec<Arc<Waiting>>);
+
+impl Drop for Cancelling {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|part| part.cancel());
+    }
 }
 
 impl<'a, P: NodePlatform> Reads<'a, P> {
@@ -77,6 +94,8 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             isolation: Isolation::Uncommitted,
             view: service.context.view(),
             parts: Vec::new(),
+            marks: Arc::default(),
+            is_first: true,
         };
         reads.plan();
         reads
@@ -88,6 +107,23 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
         Self { isolation, ..self }
     }
 
+    /// Reads at most `room` bytes, and leaves a mark at each partition that the metadata has here.
+    /// `is_first` if the response has no records yet.
+    pub(super) async fn read_and_mark(self, marks: Arc<[Mark]>, room: usize, is_first: bool) -> Outcomes {
+        Self {
+            marks,
+            is_first,
+            ..self
+        }
+        .read(room)
+        .await
+    }
+
+    /// Whether the metadata lets all partitions be read here.
+    pub(super) fn are_all_here(&self) -> bool {
+        self.parts.iter().map(|part| part.places.len()).sum::<usize>() == self.partitions.len()
+    }
+
     fn plan(&mut self) {
         let reads = (0..self.partitions.len()).filter_map(|place| {
             let (shard, read) = self.resolve(place).ok()?;
@@ -95,7 +131,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
         });
         let parts = by_shard(reads).into_iter().map(|part| Part {
             shard: part.shard,
-            places: part.places,
+            places: part.places.into(),
             reads: part.items.into(),
         });
         self.parts = parts.collect();
@@ -175,7 +211,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
     /// bytes. What some leave goes to others that have more, one after the other.
     async fn pass(&self, max_bytes: usize) -> Outcomes {
         let given = match &*self.parts {
-            [part] => vec![self.ask(part, max_bytes, true).await],
+            [part] => vec![self.ask(part, max_bytes, self.is_first).await],
             parts => self.ask_all(parts, max_bytes).await,
         };
         let mut outcomes: Vec<Option<Result<Given, BrokerError>>> = Vec::new();
@@ -200,13 +236,16 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
 
     async fn ask_all(&self, parts: &[Part], max_bytes: usize) -> Vec<Outcomes> {
         let share = max_bytes / parts.len().max(1);
-        let asked = parts.iter().enumerate().map(|(n, part)| self.ask(part, share, n == 0));
+        let asked = parts
+            .iter()
+            .enumerate()
+            .map(|(n, part)| self.ask(part, share, self.is_first && n == 0));
         let mut given = concurrently(parts.len(), asked).await;
         let mut left = max_bytes.saturating_sub(given.iter().map(bytes_of).sum());
         for (n, part) in parts.iter().enumerate() {
             let has = |more| given[n].iter().flatten().any(|g| g.more == more);
             // The first batch is returned even if it exceeds all limits (KIP-74).
-            let nothing_yet = given.iter().all(|g| bytes_of(g) == 0);
+            let nothing_yet = self.is_first && given.iter().all(|g| bytes_of(g) == 0);
             let is_first = nothing_yet && (has(More::BesideOthers) || has(More::BeyondItsOwn));
             // For less than a share another read is not worthwhile.
             if is_first || left >= share && has(More::BesideOthers) {
@@ -222,7 +261,11 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
     /// Reads at most `room` bytes on one shard.
     async fn ask(&self, part: &Part, room: usize, at_least_one: bool) -> Outcomes {
         let (reads, isolation) = (Arc::clone(&part.reads), self.isolation);
+        let (places, marks) = (Arc::clone(&part.places), Arc::clone(&self.marks));
         let read_there = move |service: Rc<Service<P>>| async move {
+            for (read, mark) in reads.iter().zip(places.iter().filter_map(|place| marks.get(*place))) {
+                partition_operations::leave_mark(&service.replication, &read.key, mark.clone());
+            }
             partition_operations::read_isolated(&service.replication, &reads, isolation, room, at_least_one).await
         };
         match self.service.router.call(self.service, part.shard, read_there).await {
@@ -232,7 +275,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
     }
 
     /// Waits until the partitions together have `min_bytes`, until `time` is over, or until the
-    /// client hangs up.
+    /// client hangs up. Dropping the future ends the wait on the other shards too.
     pub async fn wait_for_more(&mut self, min_bytes: u64, time: Duration, hangup: &Hangup) {
         self.renew();
         if self.parts.is_empty() {
@@ -255,6 +298,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
                 )
             })
             .unzip();
+        let _cancelling = Cancelling(waiting);
         poll_fn(|cx| {
             let over = waits.iter_mut().any(|wait| Pin::new(wait).poll(cx).is_ready());
             if over || hangup.poll(cx).is_ready() {
@@ -264,7 +308,6 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             }
         })
         .await;
-        waiting.iter().for_each(|part| part.cancel());
     }
 }
 

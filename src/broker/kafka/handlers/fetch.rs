@@ -1,8 +1,8 @@
 //! Fetch, versions 4 to 18: size limits (KIP-74), sessions (KIP-227), leader epochs (KIP-320),
 //! topic ids (KIP-516), diverging epochs (KIP-595), `read_committed` (KIP-98).
 //!
-//! The partitions are read once. If that yields less than `min_bytes`, the shards wait for more,
-//! and the partitions are read again.
+//! The partitions that may have news are read. If that yields less than `min_bytes`, the fetch
+//! waits and reads again.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -27,28 +27,51 @@ use crate::{
         common::topics::view_for,
         errors::Failure,
         fetch::{
-            reads::{Asked, Outcomes, Reads},
+            reads::Asked,
             response,
+            table::Outcome,
+            watch::{FetchWatch, Fetching, Outcomes},
         },
         limits::request_memory::RequestPermit,
         service::{
             Owner, Peer, Reply, Service, idle,
-            sessions::{Partitions, SessionError, SessionPartition, Told, Wanted},
+            sessions::{SessionError, SessionPartition, Wanted},
         },
     },
     node::services::NodePlatform,
-    replication::partition_operations::Isolation,
+    replication::partition_operations::{Isolation, More},
 };
 
 /// Handles a request and returns the encoded response, which refers to large record batches instead
-/// of copying them.
+/// of copying them. It knows nothing of the connection's earlier fetches, so the response to an
+/// incremental fetch has all partitions of its session.
 pub async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     correlation_id: i32,
     peer: &Peer,
     held: RequestPermit,
+    request: FetchRequest,
+) -> Reply {
+    handle_next(
+        service,
+        (version, correlation_id),
+        peer,
+        held,
+        request,
+        &mut FetchWatch::default(),
+    )
+    .await
+}
+
+/// As [`handle`], with what the connection's earlier fetches have found.
+pub(crate) async fn handle_next(
+    service: &Rc<Service<impl NodePlatform>>,
+    (version, correlation_id): (i16, i32),
+    peer: &Peer,
+    held: RequestPermit,
     mut request: FetchRequest,
+    watch: &mut FetchWatch,
 ) -> Reply {
     let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
     let owner = Owner::of(service, peer);
@@ -73,10 +96,12 @@ pub async fn handle(
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(idle::wait_max(service));
     // Brings the metadata up to date for the topics of the request.
     view_for(service, request.topics.iter().map(|t| (t.topic.as_str(), t.topic_id))).await;
-    let changed = wanted(&request);
     let incremental = epoch > 0;
     let deferred_ms = peer.quotas.defer_fetch(service);
-    let (session_id, partitions) = if incremental {
+    let session_id = if incremental {
+        // A repeated partition is fetched once.
+        let mut seen = HashSet::new();
+        let changed: Vec<_> = named(&request).filter(|(p, _)| seen.insert(p.clone())).collect();
         let forgotten = request
             .forgotten_topics_data
             .iter()
@@ -94,7 +119,7 @@ pub async fn handle(
                 session_id,
                 &owner,
                 epoch,
-                changed,
+                changed.clone(),
                 &forgotten,
                 service.context.now(),
             ),
@@ -103,7 +128,7 @@ pub async fn handle(
             Some(_) => Err(SessionError::InvalidEpoch),
         };
         match updated {
-            Ok(all) => (session_id, all),
+            Ok(all) => watch.change((session_id, epoch), (changed, &forgotten), &all),
             Err(error) => {
                 let code = match error {
                     SessionError::NotFound => ResponseError::FetchSessionIdNotFound,
@@ -118,24 +143,18 @@ pub async fn handle(
                 );
             }
         }
+        session_id
     } else {
         let mut sessions = service.sessions.borrow_mut();
         sessions.remove(session_id);
-        let mut partitions = Partitions::new(changed);
-        let begins = epoch == 0 && !partitions.is_empty() && correct.is_none() && deferred_ms.is_none();
+        watch.replace(named(&request));
+        let begins = epoch == 0 && watch.partition_count() > 0 && correct.is_none() && deferred_ms.is_none();
         let id = match begins {
-            true => sessions.create(owner.clone(), Rc::clone(&partitions), service.context.now()),
+            true => sessions.create(owner.clone(), watch.partitions(), service.context.now()),
             false => 0,
         };
-        if id == 0 && !partitions.is_empty() {
-            // A session moves partitions that returned records to the end. Without a session the
-            // first partition is chosen at random, so that each has its turn. A fixed rotation
-            // could cancel out with the client's own: librdkafka rotates its list by one with every
-            // request.
-            let first = fastrand::usize(..partitions.len());
-            Rc::make_mut(&mut partitions).rotate_left(first);
-        }
-        (id, partitions)
+        watch.begin(id);
+        id
     };
 
     drop((request, held));
@@ -149,22 +168,25 @@ pub async fn handle(
         };
         return encode(&response, service.answers.nothing());
     }
-    let mut reads = Reads::new(service, Rc::clone(&partitions), asked).at(isolation);
-    let (mut outcomes, mut permit) = reads.read_within(max_bytes).await;
-    // Some clients go on asking for a topic that was deleted, or that they may not read: the others
-    // are waited for, as by Kafka.
-    let has_others = outcomes.iter().any(Result::is_ok);
-    let is_missing = |e: &BrokerError| matches!(e, BrokerError::UnknownTopicId | BrokerError::UnknownPartition);
-    let answer_now = permit.bytes() >= min_bytes
-        || wait.is_zero()
-        || !has_others
-        || outcomes.iter().any(|outcome| match outcome {
-            Ok(given) => given.diverging.is_some() || given.preferred.is_some(),
-            Err(error) => !is_missing(error),
-        });
-    if !answer_now {
+    let deadline = service.context.now() + wait;
+    let mut fetching = Fetching {
+        service,
+        watch,
+        asked,
+        isolation,
+    };
+    let mut is_over = wait.is_zero();
+    let (outcomes, permit) = loop {
+        let (outcomes, permit) = fetching.read(max_bytes).await;
+        if is_over
+            || is_enough(&outcomes, permit.bytes(), min_bytes)
+            || is_urgent(&outcomes, fetching.watch.partition_count())
+        {
+            break (outcomes, permit);
+        }
         drop((outcomes, permit));
-        reads.wait_for_more(min_bytes, wait, &peer.hangup).await;
+        let time = deadline.saturating_duration_since(service.context.now());
+        is_over = time.is_zero() || fetching.wait(min_bytes, time, &peer.hangup).await;
         if Owner::of(service, peer) != owner {
             // ACLs have changed. The client asks again, and is judged anew.
             let error = incremental.then(|| ResponseError::FetchSessionIdNotFound.code());
@@ -174,28 +196,44 @@ pub async fn handle(
             };
             return encode(&response, service.answers.nothing());
         }
-        (outcomes, permit) = reads.read_within(max_bytes).await;
-    }
-    drop(reads);
-    let (mut response, told) = respond(session_id, incremental, by_id, &partitions, outcomes);
+    };
+    let mut response = FetchResponse {
+        session_id,
+        responses: topics_of(watch, by_id, outcomes),
+        ..Default::default()
+    };
     if let Some(correct) = correct {
         correct(&mut response);
     }
     response.throttle_time_ms = peer.quotas.fetched(service, permit.bytes() as usize);
-    if session_id != 0 {
-        service.sessions.borrow_mut().told(session_id, partitions, &told);
-    }
     encode(&response, permit)
 }
 
-fn wanted(request: &FetchRequest) -> Vec<(SessionPartition, Wanted)> {
-    let mut seen: HashMap<(&str, Uuid), HashSet<i32>> = HashMap::new();
-    let mut out = Vec::new();
-    for topic in &request.topics {
+/// Whether a response of `bytes` need not wait for more. A full one may have less than `min_bytes`, because it has
+/// whole batches. Its wait would end at once, and its records would be read a second time.
+fn is_enough(outcomes: &Outcomes, bytes: u64, min_bytes: u64) -> bool {
+    let has_more = |(_, outcome): &(usize, Outcome)| outcome.as_ref().is_ok_and(|given| given.more != More::None);
+    bytes >= min_bytes || bytes >= min_bytes / 2 && outcomes.iter().any(has_more)
+}
+
+/// Whether the client must act on a response, so that it is sent without waiting.
+fn is_urgent(outcomes: &Outcomes, partition_count: usize) -> bool {
+    // Some clients go on asking for a topic that was deleted, or that they may not read: the others
+    // are waited for, as by Kafka.
+    let has_others = outcomes.iter().filter(|(_, outcome)| outcome.is_err()).count() < partition_count;
+    let is_missing = |e: &BrokerError| matches!(e, BrokerError::UnknownTopicId | BrokerError::UnknownPartition);
+    !has_others
+        || outcomes.iter().any(|(_, outcome)| match outcome {
+            Ok(given) => given.diverging.is_some() || given.preferred.is_some(),
+            Err(error) => !is_missing(error),
+        })
+}
+
+/// The partitions that a request names.
+fn named(request: &FetchRequest) -> impl Iterator<Item = (SessionPartition, Wanted)> {
+    request.topics.iter().flat_map(|topic| {
         let name: Rc<str> = Rc::from(&*topic.topic);
-        let seen = seen.entry((&topic.topic, topic.topic_id)).or_default();
-        // A repeated partition is fetched once.
-        for p in topic.partitions.iter().filter(|p| seen.insert(p.partition)) {
+        topic.partitions.iter().map(move |p| {
             let partition = SessionPartition {
                 topic: Rc::clone(&name),
                 topic_id: topic.topic_id,
@@ -209,76 +247,37 @@ fn wanted(request: &FetchRequest) -> Vec<(SessionPartition, Wanted)> {
                 told_high_watermark: Offset(-1),
                 told_log_start: Offset(-1),
             };
-            out.push((partition, wanted));
-        }
-    }
-    out
+            (partition, wanted)
+        })
+    })
 }
 
-fn respond(
-    session_id: i32,
-    incremental: bool,
-    by_id: bool,
-    partitions: &[(SessionPartition, Wanted)],
-    outcomes: Outcomes,
-) -> (FetchResponse, Vec<Told>) {
+/// The topics of a response, each once.
+fn topics_of(watch: &mut FetchWatch, by_id: bool, outcomes: Outcomes) -> Vec<FetchableTopicResponse> {
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
-    let mut places: HashMap<(&str, Uuid), usize> = HashMap::new();
-    let mut all_told = Vec::with_capacity(partitions.len());
-    for ((partition, wanted), outcome) in partitions.iter().zip(outcomes) {
-        let data = match outcome {
-            Ok(given) => {
-                let gave = !given.bytes.is_empty();
-                all_told.push(Told {
-                    high_watermark: given.high_watermark,
-                    log_start: given.log_start,
-                    gave,
-                });
-                // Responses of a session leave out partitions without changes. The last stable
-                // offset moves only together with one of the two offsets that are compared.
-                if incremental
-                    && !gave
-                    && given.diverging.is_none()
-                    && given.preferred.is_none()
-                    && given.high_watermark == wanted.told_high_watermark
-                    && given.log_start == wanted.told_log_start
-                {
-                    continue;
-                }
-                response::of_read(partition.partition, given)
-            }
-            Err(failure) => {
-                all_told.push(Told {
-                    high_watermark: Offset(-1),
-                    log_start: Offset(-1),
-                    gave: false,
-                });
-                response::of_error(partition.partition, Failure::from(failure).code())
-            }
+    let mut places: HashMap<(Rc<str>, Uuid), usize> = HashMap::new();
+    let mut place = 0;
+    watch.tell(outcomes, |partition, outcome| {
+        let is_same = |last: &FetchableTopicResponse| match by_id {
+            true => last.topic_id == partition.topic_id,
+            false => *last.topic == *partition.topic,
         };
-        let place = *places
-            .entry((&*partition.topic, partition.topic_id))
-            .or_insert_with(|| {
-                topics.push(if by_id {
-                    FetchableTopicResponse {
-                        topic_id: partition.topic_id,
-                        ..Default::default()
-                    }
-                } else {
-                    let name = ByteString::from(&*partition.topic);
-                    FetchableTopicResponse {
-                        topic: name,
-                        ..Default::default()
-                    }
-                });
+        if !topics.get(place).is_some_and(is_same) {
+            let topic = (Rc::clone(&partition.topic), partition.topic_id);
+            place = *places.entry(topic).or_insert_with(|| {
+                let mut topic = FetchableTopicResponse::default();
+                match by_id {
+                    true => topic.topic_id = partition.topic_id,
+                    false => topic.topic = ByteString::from(&*partition.topic),
+                }
+                topics.push(topic);
                 topics.len() - 1
             });
-        topics[place].partitions.push(data);
-    }
-    let response = FetchResponse {
-        session_id,
-        responses: topics,
-        ..Default::default()
-    };
-    (response, all_told)
+        }
+        topics[place].partitions.push(match outcome {
+            Ok(given) => response::of_read(partition.partition, given),
+            Err(failure) => response::of_error(partition.partition, Failure::from(failure).code()),
+        });
+    });
+    topics
 }

@@ -8,6 +8,7 @@
 pub mod api_stats;
 pub mod endpoints;
 pub mod idle;
+pub(crate) mod lasting;
 pub(crate) mod local;
 mod owner;
 mod peer;
@@ -131,6 +132,8 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub buckets: Buckets,
     /// Fetch sessions of this shard's connections.
     pub sessions: RefCell<Sessions>,
+    /// Memory for what connections keep between their fetches.
+    pub(crate) watches: Rc<Budget>,
     /// Subscriptions of this shard's connections.
     #[doc(hidden)]
     pub subscriptions: Rc<Subscriptions>,
@@ -204,6 +207,7 @@ impl<P: NodePlatform> Service<P> {
             handshakes: Budget::new(HANDSHAKES_MAX),
             buckets: Buckets::default(),
             sessions: RefCell::new(sessions),
+            watches: Budget::of(pools.watches.coarse_allowance(buffers.sessions as u64 * shards)),
             subscriptions: Subscriptions::new(&pools.subscriptions, response_bytes),
             requests: RequestMemory::shared(&pools.requests, buffers.requests * shards),
             answers: Budget::of(pools.fetch_responses.coarse_allowance(response_bytes)),

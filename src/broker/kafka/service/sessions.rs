@@ -34,9 +34,9 @@ pub struct Wanted {
     pub current_leader_epoch: LeaderEpoch,
     /// Leader epoch of the last fetched record, if the client says so.
     pub last_fetched_epoch: LeaderEpoch,
-    /// High watermark in the last response. A partition without changes is left out.
+    /// High watermark in the last response, if that was stored with [`Sessions::told`].
     pub told_high_watermark: Offset,
-    /// Log start offset in the last response.
+    /// Log start offset in the same response.
     pub told_log_start: Offset,
 }
 
@@ -58,7 +58,7 @@ pub struct Told {
 struct Session {
     /// Epoch of the next request.
     next_epoch: i32,
-    /// In the order of their first request; those that returned records move to the end.
+    /// In the order of their first request, unless [`Sessions::told`] has changed it.
     partitions: Partitions,
     /// Approximate size.
     bytes: usize,
@@ -70,6 +70,9 @@ struct Session {
 /// A session that was used since then is not given up for a new one (KIP-227). Two consumers would
 /// otherwise take each other's by turns.
 const IN_USE: Duration = Duration::from_secs(120);
+
+/// So many changed partitions are searched for one by one, which costs less than hashing all of a session's.
+const SEARCHES_MAX: usize = 16;
 
 /// Approximate size of a session's partitions.
 fn bytes_of(partitions: &[(SessionPartition, Wanted)]) -> usize {
@@ -210,17 +213,21 @@ impl Sessions {
         if !forgotten.is_empty() {
             Rc::make_mut(&mut session.partitions).retain(|(p, _)| !forgotten.contains(p));
         }
-        let is_same = changed.is_empty() && forgotten.is_empty();
+        let count_before = session.partitions.len();
         if !changed.is_empty() {
             let partitions = Rc::make_mut(&mut session.partitions);
-            let places: HashMap<SessionPartition, usize> = (partitions.iter().enumerate())
-                .map(|(i, (p, _))| (p.clone(), i))
-                .collect();
+            let places: Option<HashMap<SessionPartition, usize>> =
+                (changed.len() > SEARCHES_MAX).then(|| partitions.iter().map(|(p, _)| p.clone()).zip(0..).collect());
             for (partition, wanted) in changed {
-                match places.get(&partition) {
+                let is_it = |(p, _): &(SessionPartition, _)| p.partition == partition.partition && *p == partition;
+                let place = match &places {
+                    Some(places) => places.get(&partition).copied(),
+                    None => partitions.iter().position(is_it),
+                };
+                match place {
                     Some(place) => {
-                        let old = partitions[*place].1;
-                        partitions[*place].1 = Wanted {
+                        let old = partitions[place].1;
+                        partitions[place].1 = Wanted {
                             told_high_watermark: old.told_high_watermark,
                             told_log_start: old.told_log_start,
                             ..wanted
@@ -232,7 +239,7 @@ impl Sessions {
         }
         // Sessions in use are not evicted only because the limit has fallen.
         let bytes_max = self.bytes.max(self.bytes_max.limit() as usize);
-        if !is_same {
+        if !forgotten.is_empty() || session.partitions.len() != count_before {
             let bytes = bytes_of(&session.partitions);
             self.bytes = self.bytes - session.bytes + bytes;
             session.bytes = bytes;
@@ -250,6 +257,7 @@ impl Sessions {
     }
 
     /// Stores what the client was told, and moves partitions that returned records to the end.
+    /// The broker's connections keep both in tables of their own instead.
     pub fn told(&mut self, id: i32, partitions: Partitions, told: &[Told]) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
         // Another request has changed the session in the meantime.

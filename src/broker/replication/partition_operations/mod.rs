@@ -15,6 +15,7 @@ pub use self::read::read_waiting;
 pub(crate) use self::{
     append::AppendRequest,
     lookup::{Tier, lookup_tier},
+    wait::leave_mark,
 };
 pub use self::{
     append::{Acked, Append, Appended, Wait},

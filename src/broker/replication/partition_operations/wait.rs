@@ -12,7 +12,7 @@ use std::{
 };
 
 use atomic_waker::AtomicWaker;
-use millrace_engine::host::Host;
+use millrace_engine::{PartitionKey, host::Host, watch::Mark};
 
 use super::read::{Isolation, Read};
 use crate::replication::{Replication, services::Platform, slot::Slot};
@@ -150,6 +150,14 @@ pub async fn wait_for_bytes<P: Platform>(
         Poll::Pending
     });
     futures_lite::future::or(enough, replication.context.host.sleep(time)).await;
+}
+
+/// Has a mark triggered when the offsets, the role or the health of a partition change, or at once if it is not here.
+pub(crate) fn leave_mark<P: Platform>(replication: &Replication<P>, key: &PartitionKey, mark: Mark) {
+    match replication.slot(key).filter(|slot| !slot.partition.is_removed()) {
+        Some(slot) => slot.partition.waits.add_mark(mark),
+        None => _ = mark.trigger(),
+    }
 }
 
 /// Waits until some partitions have records at or after the given offsets, or can no longer be read
