@@ -18,6 +18,7 @@ mod member;
 mod metadata_changes;
 mod quotas;
 mod repairs;
+mod share_fetches;
 mod slow_links;
 mod slow_nodes;
 mod steps;

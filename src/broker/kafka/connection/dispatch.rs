@@ -126,7 +126,11 @@ async fn respond(
             watches.keep_within(&service.watches);
             reply
         }
-        Body::ShareFetch(r) => h::share_fetch::handle(service, version, id, peer, held, r).await,
+        Body::ShareFetch(r) => {
+            let reply = h::share_fetch::handle_next(service, (version, id), peer, held, r, &mut watches.share).await;
+            watches.keep_within(&service.watches);
+            reply
+        }
         Body::ShareAcknowledge(mut r) => answer!(r, h::share_acknowledge::handle(service, peer, r).await),
         Body::ListOffsets(mut r) => answer!(r, h::list_offsets::handle(service, version, r).await),
         Body::Metadata(mut r) => answer!(r, h::metadata::handle(service, version, peer, r).await),

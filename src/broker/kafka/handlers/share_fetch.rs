@@ -37,6 +37,7 @@ use crate::{
             acknowledgements::Acknowledgements,
             deliveries::{self, RESPONSE_BYTES_MAX},
             leaders::Leaders,
+            watch::ShareWatch,
         },
     },
     node::services::NodePlatform,
@@ -64,7 +65,27 @@ pub async fn handle(
     correlation_id: i32,
     peer: &Peer,
     held: RequestPermit,
+    request: ShareFetchRequest,
+) -> Reply {
+    handle_next(
+        service,
+        (version, correlation_id),
+        peer,
+        held,
+        request,
+        &mut ShareWatch::default(),
+    )
+    .await
+}
+
+/// As [`handle`], with what the connection's earlier share fetches have found.
+pub(crate) async fn handle_next(
+    service: &Rc<Service<impl NodePlatform>>,
+    (version, correlation_id): (i16, i32),
+    peer: &Peer,
+    held: RequestPermit,
     mut request: ShareFetchRequest,
+    watch: &mut ShareWatch,
 ) -> Reply {
     let refusal = |failure: Failure| ShareFetchResponse {
         error_code: failure.code(),
@@ -73,7 +94,7 @@ pub async fn handle(
     };
     let served = match access::guard(service, peer, version, &mut request).await.parts() {
         (Some(denied), _) => Err(denied),
-        (None, _) => serve(service, peer, held, request).await.map_err(refusal),
+        (None, _) => serve(service, peer, held, request, watch).await.map_err(refusal),
     };
     let (response, permit) = served.unwrap_or_else(|refused| (refused, service.answers.nothing()));
     let pieces = envelope::encode_pieces::<ShareFetchRequest>(&response, version, correlation_id);
@@ -85,6 +106,7 @@ async fn serve(
     peer: &Peer,
     held: RequestPermit,
     request: ShareFetchRequest,
+    watch: &mut ShareWatch,
 ) -> Result<(ShareFetchResponse, Permit), Failure> {
     view_for(service, request.topics.iter().map(|t| ("", t.topic_id))).await;
     let id = share::identify(service, peer, request.group_id.as_ref(), request.member_id.as_ref())?;
@@ -142,7 +164,7 @@ async fn serve(
             }
         }
         let fetched;
-        (fetched, permit) = deliveries::acquire(service, fetch, &peer.hangup).await;
+        (fetched, permit) = deliveries::acquire_next(service, fetch, &peer.hangup, watch).await;
         // While the fetch waited, ACLs may have changed, or another connection may have closed the
         // session.
         let sessions = &service.clients.share_sessions;

@@ -1,16 +1,17 @@
 //! The records of one ShareFetch, from all shards concerned.
 //!
 //! Records are acquired only if the response has room for them. The fetch first takes response
-//! memory and visits one shard after the other, until the request's limits are reached. If it finds
-//! nothing, the fetch waits on all shards at once, with a smaller share of the memory, and the
-//! first shard that has records serves it.
+//! memory and visits one shard after the other, until the request's limits are reached. It skips the
+//! partitions that its connection knows to have nothing. If it finds nothing, it waits until one of
+//! them calls it. While a partition cannot tell, as when it is being loaded, the fetch instead waits
+//! on all shards at once, with a smaller share of the memory, and the first that has records serves it.
 
 use std::{collections::BTreeMap, future::poll_fn, rc::Rc, sync::Arc, task::Poll, time::Duration};
 
 use futures_lite::future;
-use millrace_engine::{PartitionKey, host::Host, sync::Permit};
+use millrace_engine::{PartitionKey, host::Host, sync::Permit, watch::Mark};
 
-use super::shard_of;
+use super::{shard_of, watch::ShareWatch};
 use crate::{
     error::BrokerError,
     hangups::Hangup,
@@ -37,25 +38,27 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 pub type Outcomes = BTreeMap<PartitionKey, Result<Delivery, ShareError>>;
 
 /// Acquires records of the partitions of `fetch`, on any shards. Returns them with their memory.
-pub async fn acquire(
+pub async fn acquire(service: &Rc<Service<impl NodePlatform>>, fetch: Fetch, hangup: &Hangup) -> (Outcomes, Permit) {
+    acquire_next(service, fetch, hangup, &mut ShareWatch::default()).await
+}
+
+/// As [`acquire`], with what the connection's earlier fetches have found.
+pub(crate) async fn acquire_next(
     service: &Rc<Service<impl NodePlatform>>,
-    mut fetch: Fetch,
+    fetch: Fetch,
     hangup: &Hangup,
+    watch: &mut ShareWatch,
 ) -> (Outcomes, Permit) {
     let context = &service.context;
     let deadline = context.host.uptime() + fetch.wait;
     let time_left = || deadline.saturating_sub(context.host.uptime());
-    if fetch.partitions.len() > 1 {
-        // Start at a random partition, so that no partition or shard starves.
-        let first = fastrand::usize(..fetch.partitions.len());
-        fetch.partitions.rotate_left(first);
-    }
+    watch.begin(&fetch);
     let mut outcomes = Outcomes::new();
     let mut permit = service.answers.nothing();
     let (mut looks, mut has_looked) = (0, false);
     // Records acquired for a disconnected client would lose one of their delivery attempts.
     while future::poll_once(hangup.wait()).await.is_none() {
-        let parts = plan(service, &fetch, &mut outcomes);
+        let parts = plan(service, watch.due(context), &mut outcomes);
         // The client learns at once that it must ask another broker.
         let is_urgent = outcomes.values().flat_map(|o| o.as_ref().err()).any(|e| !is_lasting(e));
         if has_looked && (is_urgent || time_left().is_zero()) {
@@ -63,11 +66,20 @@ pub async fn acquire(
         }
         let deliveries = if !has_looked {
             permit = response_memory::take(&service.answers, fetch.max_bytes, |time| context.sleep(time)).await;
-            visit(service, &fetch, parts, permit.bytes() as usize).await
-        } else if parts.is_empty() {
+            visit(service, &fetch, parts, permit.bytes() as usize, watch).await
+        } else if outcomes.len() == fetch.partitions.len() {
             future::or(context.sleep(time_left().min(REFUSED_PAUSE)), hangup.wait()).await;
             break;
+        } else if parts.is_empty() {
+            let _counted = service
+                .node
+                .shares
+                .count_waiting(fetch.partitions.len() - outcomes.len());
+            future::or(watch.wait(), future::or(context.sleep(time_left()), hangup.wait())).await;
+            has_looked = false;
+            continue;
         } else {
+            let parts = plan(service, fetch.partitions.clone(), &mut outcomes);
             wait(service, &fetch, parts, time_left(), hangup).await
         };
         let has_waited = std::mem::replace(&mut has_looked, true);
@@ -104,9 +116,18 @@ fn is_lasting(error: &ShareError) -> bool {
 
 /// Groups the partitions without an outcome by shard. A partition that this node does not lead gets
 /// an error in `outcomes`.
-fn plan(service: &Service<impl NodePlatform>, fetch: &Fetch, outcomes: &mut Outcomes) -> Vec<Part<PartitionKey>> {
+fn plan(
+    service: &Service<impl NodePlatform>,
+    mut partitions: Vec<PartitionKey>,
+    outcomes: &mut Outcomes,
+) -> Vec<Part<PartitionKey>> {
+    if partitions.len() > 1 {
+        // Start at a random partition, so that no partition or shard starves.
+        let first = fastrand::usize(..partitions.len());
+        partitions.rotate_left(first);
+    }
     let view = service.context.view();
-    by_shard(fetch.partitions.iter().enumerate().filter_map(|(place, key)| {
+    by_shard(partitions.iter().enumerate().filter_map(|(place, key)| {
         if outcomes.contains_key(key) {
             return None;
         }
@@ -115,9 +136,23 @@ fn plan(service: &Service<impl NodePlatform>, fetch: &Fetch, outcomes: &mut Outc
     }))
 }
 
-async fn ask(service: &Rc<Service<impl NodePlatform>>, shard: usize, fetch: Fetch, ticket: Arc<Ticket>) -> Deliveries {
+/// Fetches on one shard, and then leaves the `marks`: one for each partition, or none.
+async fn ask(
+    service: &Rc<Service<impl NodePlatform>>,
+    shard: usize,
+    fetch: Fetch,
+    ticket: Arc<Ticket>,
+    marks: Vec<Mark>,
+) -> Deliveries {
     let first = fetch.partitions[0];
-    let there = move |service: Rc<Service<_>>| async move { service.node.shares.fetch(&fetch, &ticket).await };
+    let there = move |service: Rc<Service<_>>| async move {
+        let shares = &service.node.shares;
+        let deliveries = shares.fetch(&fetch, &ticket).await;
+        for (key, mark) in fetch.partitions.iter().zip(marks) {
+            shares.leave_mark(&fetch.group, *key, mark);
+        }
+        deliveries
+    };
     let deliveries = service.router.call(service, shard, there).await;
     deliveries.unwrap_or_else(|_| vec![(first, Err(BrokerError::Stopping.into()))])
 }
@@ -128,6 +163,7 @@ async fn visit(
     fetch: &Fetch,
     parts: Vec<Part<PartitionKey>>,
     mut room: usize,
+    watch: &mut ShareWatch,
 ) -> Deliveries {
     let (mut all, mut records_left) = (Deliveries::new(), fetch.max_records);
     for part in parts {
@@ -135,6 +171,7 @@ async fn visit(
         if records_left == 0 || room == 0 && !at_least_one {
             break;
         }
+        let marks = part.items.iter().map(|key| watch.arm(key)).collect();
         let here = Fetch {
             group: Arc::clone(&fetch.group),
             partitions: part.items,
@@ -144,7 +181,7 @@ async fn visit(
             wait: Duration::ZERO,
             ..*fetch
         };
-        let deliveries = ask(service, part.shard, here, Arc::default()).await;
+        let deliveries = ask(service, part.shard, here, Arc::default(), marks).await;
         for delivery in deliveries.iter().flat_map(|(_, delivery)| delivery) {
             records_left = delivery.leaves_of(records_left);
             room = room.saturating_sub(delivery.records.len());
@@ -177,7 +214,7 @@ async fn wait(
             wait: time,
             ..*fetch
         };
-        Box::pin(ask(service, part.shard, there, Arc::clone(ticket)))
+        Box::pin(ask(service, part.shard, there, Arc::clone(ticket), Vec::new()))
     };
     let mut running: Vec<_> = parts.into_iter().zip(&tickets).map(ask_there).collect();
     let (mut all, mut is_cancelled) = (Deliveries::new(), false);

@@ -5,6 +5,7 @@
 pub mod acknowledgements;
 pub mod deliveries;
 pub mod leaders;
+pub(crate) mod watch;
 
 use std::{rc::Rc, sync::Arc};
 

@@ -4,6 +4,9 @@
 //! Only the first fetch in the queue reads, and only that fetch is woken. When it leaves, it wakes
 //! the next if records are left. So an append wakes as many workers as it has records for, longest
 //! waiting first.
+//!
+//! A worker that has found nothing waits on its connection's shard, and has a mark here. While the
+//! queue is empty, records *call* the first such worker, whose fetch then joins the queue.
 
 use std::{
     cell::{Cell, RefCell},
@@ -19,6 +22,7 @@ use millrace_cluster::{
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     sync::{Budget, Permit, ThresholdList, WaitList},
+    watch::{Mark, Marks},
 };
 
 use super::batches::Sizes;
@@ -53,6 +57,10 @@ pub(super) struct Instance<P: Platform> {
     pub(super) isolation: Cell<Isolation>,
     /// The wait list of each queued fetch, by the fetch's number.
     queue: RefCell<BTreeMap<u64, Rc<WaitList>>>,
+    /// Of the workers that have found nothing to acquire.
+    marks: Marks,
+    /// A worker was called, and no fetch has come since.
+    is_calling: Cell<bool>,
     /// Fetches that are past their deadline, and stay in the queue only while there are records.
     pub(super) hurried: WaitList,
     /// Wakes the instance's task.
@@ -102,6 +110,8 @@ impl<P: Platform> Instance<P> {
             ended: Cell::new(None),
             isolation: Cell::new(Isolation::Committed),
             queue: RefCell::default(),
+            marks: Marks::default(),
+            is_calling: Cell::new(false),
             hurried: WaitList::default(),
             upkeep: WaitList::default(),
             is_watching_log: Cell::new(false),
@@ -130,6 +140,7 @@ impl<P: Platform> Instance<P> {
         self.ended.set(Some(end));
         self.state.take();
         self.queue.borrow().values().for_each(|wait_list| wait_list.wake_all());
+        self.marks.trigger_all();
         self.commits.wake_all();
         self.upkeep.wake_all();
     }
@@ -222,12 +233,38 @@ impl<P: Platform> Instance<P> {
 
     pub(super) fn join_queue(&self, number: u64, wait_list: &Rc<WaitList>) {
         self.queue.borrow_mut().insert(number, Rc::clone(wait_list));
+        self.is_calling.set(false);
         self.refresh();
     }
 
     pub(super) fn leave_queue(&self, number: u64) {
         self.queue.borrow_mut().remove(&number);
         self.used_ms.set(self.replication.context.monotonic_ms());
+        self.wake_next();
+    }
+
+    /// Has a mark triggered once its worker should come here.
+    pub(super) fn add_mark(&self, mark: Mark) {
+        if self.check_alive().is_ok() && self.is_ready() && self.acquirable().is_none() {
+            self.marks.add(mark);
+            self.watch_log();
+        } else {
+            mark.trigger();
+        }
+    }
+
+    /// Whether new records concern a fetch or a worker.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.queue_len() > 0 || !self.marks.is_empty()
+    }
+
+    pub(super) fn is_calling(&self) -> bool {
+        self.is_calling.get()
+    }
+
+    /// Gives up on the worker that was called, and calls the next.
+    pub(super) fn call_another(&self) {
+        self.is_calling.set(false);
         self.wake_next();
     }
 
@@ -239,9 +276,16 @@ impl<P: Platform> Instance<P> {
     }
 
     /// Wakes the first fetch in the queue if there are records, and otherwise the fetches that are
-    /// past their deadline.
+    /// past their deadline. Without a queue it calls a worker.
     pub(super) fn wake_next(&self) {
+        if !self.marks.is_empty() && !self.is_ready() {
+            self.marks.trigger_all();
+        }
         let Some(first) = self.queue.borrow().values().next().cloned() else {
+            if !self.is_calling() && self.acquirable().is_some() && self.marks.trigger_until_woken() {
+                self.is_calling.set(true);
+                self.upkeep.wake_all();
+            }
             return;
         };
         match self.acquirable() {

@@ -33,7 +33,12 @@ use std::{
 
 use futures_lite::future;
 use millrace_cluster::share::partition::{AcknowledgeError, Acknowledgement, Counts, Holder, SharePartition};
-use millrace_engine::{PartitionKey, host::Host, sync::Budget};
+use millrace_engine::{
+    PartitionKey,
+    host::Host,
+    sync::{Budget, Permit},
+    watch::Mark,
+};
 use thiserror::Error;
 
 pub use self::fetch::{Deliveries, Delivery, Fetch, Ticket};
@@ -116,6 +121,8 @@ pub struct SharePartitions<P: Platform = LinuxQuic> {
     time_lookup: Rc<Budget>,
     /// Number of fetches so far. It orders the fetches in every queue.
     fetches: Cell<u64>,
+    /// Counts the partitions of the fetches that wait on this shard for their marks.
+    waiting: Rc<Budget>,
     counts: Rc<RefCell<Counts>>,
     /// The counters of writes and dead letters.
     totals: RefCell<Totals>,
@@ -139,6 +146,7 @@ impl<P: Platform> SharePartitions<P> {
             ),
             time_lookup: Budget::new(1),
             fetches: Cell::new(0),
+            waiting: Budget::new(u64::MAX),
             counts: Rc::default(),
             totals: RefCell::default(),
             store_failures: LogRateLimiter::default(),
@@ -233,6 +241,22 @@ impl<P: Platform> SharePartitions<P> {
         future::or(confirmed, late).await
     }
 
+    /// Has a mark triggered once its worker should fetch from a partition again.
+    pub(crate) fn leave_mark(&self, group: &str, key: PartitionKey, mark: Mark) {
+        match self.find(group, key) {
+            Some(instance) => instance.add_mark(mark),
+            None => _ = mark.trigger(),
+        }
+    }
+
+    /// Counts a fetch that waits for the marks of so many partitions in [`Totals::waiting`], until the result is
+    /// dropped.
+    pub(crate) fn count_waiting(&self, partitions: usize) -> Permit {
+        let mut counted = self.waiting.nothing();
+        counted.resize(partitions as u64);
+        counted
+    }
+
     /// Releases the records that a session holds in this shard's partitions.
     pub fn release(&self, group: &str, holder: Holder) {
         let of_group = self.by_group.borrow().get(group).cloned().unwrap_or_default();
@@ -249,6 +273,7 @@ impl<P: Platform> SharePartitions<P> {
             memory_bytes: memory.used,
             memory_limit_bytes: memory.limit,
             records: *self.counts.borrow(),
+            waiting: self.waiting.used(),
             ..*self.totals.borrow()
         };
         for instance in self.by_group.borrow().values().flat_map(BTreeMap::values) {

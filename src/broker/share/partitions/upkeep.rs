@@ -21,6 +21,8 @@ use crate::replication::services::Platform;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// First pause while a new leader waits for its followers to respond.
 const FOLLOWERS_PAUSE: Duration = Duration::from_millis(1);
+/// Time for a worker that was called to come. It may not, because its fetch has ended or has got records elsewhere.
+const CALL_PATIENCE: Duration = Duration::from_millis(5);
 /// A share partition without fetches and locks is dropped after this time.
 const IDLE_MS: i64 = 60_000;
 /// Records whose dead letters are sent together.
@@ -35,7 +37,8 @@ pub(super) async fn run<P: Platform>(shares: Rc<SharePartitions<P>>, instance: R
         };
         let writes = write_changes(&shares, &instance, state_epoch);
         let letters = send_dead_letters(&shares, &instance);
-        future::or(writes, future::or(letters, keep_time(&shares, &instance))).await
+        let times = future::or(keep_time(&shares, &instance), repeat_calls(&shares, &instance));
+        future::or(writes, future::or(letters, times)).await
     };
     let end = future::or(watch_log(&instance), serve).await;
     instance.end(end);
@@ -55,7 +58,7 @@ async fn watch_log<P: Platform>(instance: &Instance<P>) -> End {
             return Poll::Ready(end);
         }
         upkeep.register(cx);
-        instance.is_watching_log.set(instance.queue_len() > 0);
+        instance.is_watching_log.set(instance.is_awaited());
         // A threshold of 0 fires at every move of the high watermark. A new role or log start fires
         // any threshold.
         log.register(if instance.is_watching_log.get() { 0 } else { u64::MAX }, cx);
@@ -67,6 +70,15 @@ async fn watch_log<P: Platform>(instance: &Instance<P>) -> End {
         Poll::Pending
     })
     .await
+}
+
+/// Calls the next worker whenever one has not come in time.
+async fn repeat_calls<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> End {
+    loop {
+        instance.upkeep.wait(|| instance.is_calling().then_some(())).await;
+        shares.replication.context.sleep(CALL_PATIENCE).await;
+        instance.call_another();
+    }
 }
 
 /// Reads the stored state, for as long as fetches ask for it. Returns its state epoch.
