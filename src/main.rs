@@ -1,9 +1,6 @@
 //! The command line.
 
 use std::{
-    collections::BTreeMap,
-    env,
-    ffi::OsString,
     fmt::Display,
     fs::{self, OpenOptions},
     io,
@@ -17,15 +14,15 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use millrace::{
     cli::{
         command_line::{
-            BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, acl::Acl, cert::Cert, chosen_cluster, cluster::Cluster,
-            cluster_restore::Restore, cluster_wait::Wait, config::Config, consume::Consume, core::Core, group::Group,
-            mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota,
-            support_bundle::SupportBundle, topic::Topic, txn::Txn, user::User,
+            acl::Acl, cert::Cert, chosen_cluster, cluster::Cluster, cluster_restore::Restore, cluster_wait::Wait,
+            config::Config, consume::Consume, core::Core, group::Group, mirror::Mirror, name_and_value,
+            produce::Produce, profile::Profile, quota::Quota, support_bundle::SupportBundle, topic::Topic, txn::Txn,
+            user::User,
         },
         exposure,
         offline::{Log, Stored},
         output::{Output, report},
-        store_check, tune,
+        settings_of, store_check, tune,
     },
     client::{tell, terminal},
     config::{self, BrokerSettings, ConfigError, LogFormat, Sources, StaticSettings},
@@ -256,27 +253,6 @@ impl Serve {
         }
         sources.finish()
     }
-}
-
-/// Settings from a file, the environment, and options.
-fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Sources, ConfigError> {
-    let mut sources = Sources::default();
-    if let Some(file) = file {
-        sources.load_file(file)?;
-    }
-    let text = |text: OsString| text.to_string_lossy().into_owned();
-    let mut variables: BTreeMap<_, _> = env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
-    // These choose the cluster of other commands, and are no settings.
-    variables.retain(|name, _| name != BOOTSTRAP_VARIABLE && name != PROFILE_VARIABLE);
-    // A short name for the setting `logging.level`.
-    if let Some(levels) = variables.remove("MILLRACE_LOG") {
-        variables.entry("MILLRACE_LOGGING_LEVEL".to_owned()).or_insert(levels);
-    }
-    sources.load_environment(variables.into_iter())?;
-    for (name, value) in sets {
-        sources.set("--set", name, value)?;
-    }
-    Ok(sources)
 }
 
 fn main() -> ExitCode {

@@ -12,5 +12,9 @@ pub mod exposure;
 pub mod offline;
 pub mod output;
 mod progress;
+mod settings;
 pub mod store_check;
 pub mod tune;
+
+#[doc(hidden)]
+pub use settings::settings_of;

@@ -18,11 +18,7 @@ use super::{
     profile_file::{Profiles, Properties, check_brokers},
     properties,
 };
-
-/// The variable that names brokers.
-pub const BOOTSTRAP_VARIABLE: &str = "MILLRACE_BOOTSTRAP";
-/// The variable that names a profile.
-pub const PROFILE_VARIABLE: &str = "MILLRACE_PROFILE";
+use crate::settings::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};
 
 /// The broker that is asked if none is named.
 pub(super) const LOCAL_BROKER: &str = "127.0.0.1:9092";

@@ -1,8 +1,9 @@
 //! The commands that are clients of a running cluster, one file for each group: their options, what
 //! they ask the cluster through [`client`](millrace_client::requests), and how they show it.
 
-pub use self::at::{At, BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, chosen_cluster};
+pub use self::at::{At, chosen_cluster};
 pub use super::output::{self, Output};
+pub use super::settings::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, name_and_value};
 
 pub mod acl;
 mod at;
@@ -35,12 +36,3 @@ pub mod text;
 pub mod topic;
 pub mod txn;
 pub mod user;
-
-/// Reads an argument of the form NAME=VALUE.
-///
-/// # Errors
-/// A text that says how to write it.
-pub fn name_and_value(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("it has no value: write NAME=VALUE")?;
-    Ok((name.trim().to_owned(), value.to_owned()))
-}

@@ -12,7 +12,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{
-    at::{BOOTSTRAP_VARIABLE, LOCAL_BROKER, PROFILE_VARIABLE, variable},
+    BOOTSTRAP_VARIABLE, PROFILE_VARIABLE,
+    at::{LOCAL_BROKER, variable},
     name_and_value,
     profile_file::{BROKERS, ProfileError, Profiles, Properties, check_brokers},
     user::read_password,

@@ -1,0 +1,43 @@
+//! Reads a broker's settings, in the same way for `serve` and for the commands that examine its host.
+
+use std::{collections::BTreeMap, env, ffi::OsString, path::Path};
+
+use millrace_broker::config::{ConfigError, Sources};
+
+/// The variable that names brokers.
+pub const BOOTSTRAP_VARIABLE: &str = "MILLRACE_BOOTSTRAP";
+/// The variable that names a profile.
+pub const PROFILE_VARIABLE: &str = "MILLRACE_PROFILE";
+
+/// Settings from a file, the environment, and options.
+///
+/// # Errors
+/// The file cannot be read, or a setting is unknown or invalid.
+pub fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Sources, ConfigError> {
+    let mut sources = Sources::default();
+    if let Some(file) = file {
+        sources.load_file(file)?;
+    }
+    let text = |text: OsString| text.to_string_lossy().into_owned();
+    let mut variables: BTreeMap<_, _> = env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
+    // These choose the cluster of other commands, and are no settings.
+    variables.retain(|name, _| name != BOOTSTRAP_VARIABLE && name != PROFILE_VARIABLE);
+    // A short name for the setting `logging.level`.
+    if let Some(levels) = variables.remove("MILLRACE_LOG") {
+        variables.entry("MILLRACE_LOGGING_LEVEL".to_owned()).or_insert(levels);
+    }
+    sources.load_environment(variables.into_iter())?;
+    for (name, value) in sets {
+        sources.set("--set", name, value)?;
+    }
+    Ok(sources)
+}
+
+/// Reads an argument of the form NAME=VALUE.
+///
+/// # Errors
+/// A text that says how to write it.
+pub fn name_and_value(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("it has no value: write NAME=VALUE")?;
+    Ok((name.trim().to_owned(), value.to_owned()))
+}
