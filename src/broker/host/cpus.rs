@@ -1,12 +1,11 @@
 //! The cores that shards and helper threads run on.
 
 use millrace_cluster::metadata::NodeId;
-use rustix::thread::CpuSet;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// Cores that this process may use, at least one.
 pub fn allowed() -> Vec<usize> {
-    let of_process =
-        rustix::thread::sched_getaffinity(None).map(|set| (0..CpuSet::MAX_CPU).filter(|c| set.is_set(*c)).collect());
+    let of_process = sched_getaffinity(None).map(|set| (0..CpuSet::MAX_CPU).filter(|c| set.is_set(*c)).collect());
     match of_process {
         Ok(cpus) if !Vec::is_empty(&cpus) => cpus,
         _ => vec![0],
@@ -60,6 +59,13 @@ pub fn of_helpers(allowed: &[usize], shards: &[usize]) -> Vec<usize> {
 pub(crate) fn of_own_helpers(helpers: &[usize], own: usize) -> Vec<usize> {
     let others: Vec<usize> = helpers.iter().copied().filter(|core| *core != own).collect();
     if others.len() > 1 { others } else { helpers.to_vec() }
+}
+
+/// Gives the calling thread the CPUs of the main thread. A thread that a shard starts must call it,
+/// or it keeps the shard's single CPU.
+pub(crate) fn leave_shard() {
+    // After a failure the thread only delays the shard.
+    _ = sched_getaffinity(Some(rustix::process::getpid())).and_then(|cpus| sched_setaffinity(None, &cpus));
 }
 
 /// Cores above this number do not exist: the kernel's own limit (`NR_CPUS`).

@@ -16,6 +16,7 @@ use millrace_runtime::net::{TcpStream, set_keepalive};
 
 use super::{quorum::QuorumLink, state::Node, suspicion};
 use crate::{
+    host::cpus,
     peers::{dial, introduce},
     shard::context::Context,
 };
@@ -58,6 +59,7 @@ pub(super) fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 pub fn hold(socket: TcpListener) -> std::io::Result<()> {
     socket.set_nonblocking(false)?;
     std::thread::Builder::new().name("liveness".into()).spawn(move || {
+        cpus::leave_shard();
         let mut held: Vec<(IpAddr, std::net::TcpStream)> = Vec::new();
         loop {
             let Ok((stream, from)) = socket.accept() else {

@@ -20,6 +20,7 @@ use millrace_net::quic::LinkError;
 use super::{FRAME_MAX, Peers};
 use crate::{
     address,
+    host::cpus,
     replication::services::{Connector, Stream},
 };
 
@@ -175,6 +176,7 @@ pub(super) async fn resolve(peers: &Peers, text: &str) -> Result<SocketAddr, Lin
     std::thread::Builder::new()
         .name("resolver".into())
         .spawn(move || {
+            cpus::leave_shard();
             tx.send(
                 name.to_socket_addrs()
                     .map(|mut all| all.find(|a| or_ipv6 || a.is_ipv4())),
