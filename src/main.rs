@@ -19,7 +19,7 @@ use millrace::{
             produce::Produce, profile::Profile, quota::Quota, support_bundle::SupportBundle, topic::Topic, txn::Txn,
             user::User,
         },
-        exposure,
+        exposure, node_id_of,
         offline::{Log, Stored},
         output::{Output, report},
         settings_of, store_check, tune,
@@ -56,6 +56,9 @@ enum Command {
         /// File with the settings of a broker: also says what is open to whom, and tries its object store.
         #[arg(long, value_name = "FILE", env = "MILLRACE_CONFIG")]
         config: Option<PathBuf>,
+        /// A setting that the broker gets with --set. Can be given more than once.
+        #[arg(long = "set", value_name = "NAME=VALUE", value_parser = name_and_value)]
+        sets: Vec<(String, String)>,
         /// Data folder that a broker would use [default: that of the settings].
         #[arg(long, value_name = "DIR")]
         data_dir: Option<PathBuf>,
@@ -211,7 +214,8 @@ struct Serve {
     /// Address for metrics and health checks over HTTP [default: 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     admin_listen: Option<String>,
-    /// Number of shards, each with a core of its own [default: all available cores except one]
+    /// Number of shards, each with a core of its own; the setting shard.cpus lists CPUs instead
+    /// [default: all available cores except one]
     #[arg(long, value_name = "N")]
     cores: Option<String>,
     /// Memory for batches, caches and requests [default: 1GiB, or half of the host's or cgroup's if
@@ -267,15 +271,17 @@ fn main() -> ExitCode {
         Command::Serve(_) => unreachable!("it was run above"),
         Command::Doctor {
             config,
+            sets,
             data_dir,
             output,
         } => {
-            let settings = match settings_of(config.as_deref(), &[]).and_then(Sources::finish) {
+            let settings = match settings_of(config.as_deref(), &sets).and_then(Sources::finish) {
                 Ok(settings) => settings,
                 Err(error) => return fail(error),
             };
             let dir = data_dir.unwrap_or_else(|| settings.broker(|_| None).data_dir);
-            let mut findings = doctor::examine_for(&dir, &settings);
+            let node_id = node_id_of(&settings, &dir).unwrap_or_default();
+            let mut findings = doctor::examine_node(&dir, &settings, node_id);
             findings.extend(exposure::examine(&settings));
             findings.extend(exposure::find_unusable(&settings));
             findings.extend(store_check::examine(&settings, &dir));

@@ -17,4 +17,4 @@ pub mod store_check;
 pub mod tune;
 
 #[doc(hidden)]
-pub use settings::settings_of;
+pub use settings::{node_id_of, settings_of};

@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, env, ffi::OsString, path::Path};
 
-use millrace_broker::config::{ConfigError, Sources};
+use millrace_broker::{
+    config::{ConfigError, Sources, StaticSettings},
+    data_dir::identity,
+};
+use millrace_cluster::metadata::NodeId;
 
 /// The variable that names brokers.
 pub const BOOTSTRAP_VARIABLE: &str = "MILLRACE_BOOTSTRAP";
@@ -31,6 +35,15 @@ pub fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Sou
         sources.set("--set", name, value)?;
     }
     Ok(sources)
+}
+
+/// The id that a broker takes: the configured one, or else that of its data folder. `None` if the
+/// folder is new or unreadable.
+pub fn node_id_of(settings: &StaticSettings, data_dir: &Path) -> Option<NodeId> {
+    match settings.is_set("node.id") {
+        true => Some(NodeId(settings.broker(|_| None).node_id)),
+        false => identity::node_id(data_dir),
+    }
 }
 
 /// Reads an argument of the form NAME=VALUE.

@@ -109,6 +109,19 @@ def test_more_memory_than_the_container_has_is_refused_in_words(make_group, tmp_
     assert "512 MiB" in refused.stderr and "256 MiB" in refused.stderr and "128MiB" in refused.stderr, refused.stderr
 
 
+def test_a_cpu_outside_the_cpuset_is_refused_in_words(make_group, tmp_path):
+    if len(os.sched_getaffinity(0)) < 2:
+        pytest.skip("there is one core")
+    inside, outside = sorted(os.sched_getaffinity(0))[:2]
+    group = make_group("cpuset")
+    group.write("cpuset.cpus", inside)
+    if not group.is_2:
+        group.write("cpuset.mems", (group.folder.parent / "cpuset.mems").read_text())
+    refused = group.run("serve", "--data-dir", tmp_path / "data", "--set", f"shard.cpus={outside}", "--admin-listen", "127.0.0.1:0")
+    assert refused.returncode == 1
+    assert f"CPU {outside} is outside the cpuset of this process's cgroup, which is {inside}:" in refused.stderr, refused.stderr
+
+
 def test_a_quota_of_cpu_time_counts_as_fewer_cores(make_group, tmp_path):
     if len(os.sched_getaffinity(0)) < 2:
         pytest.skip("there is one core")

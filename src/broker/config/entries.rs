@@ -13,6 +13,7 @@ use super::{
         AdminProtocol, AuthorizerClass, GroupAssignor, GroupMigration, LocalSocketUsers, LogFormat, ReplicaSelector,
         Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth, TlsVersion,
     },
+    cpu_list::CpuList,
     registry::{Entry, Scope, define_broker_settings, is_dynamic, settings_struct},
     value::{ByteSize, Decimal, Kind::*},
 };
@@ -36,7 +37,7 @@ define_broker_settings! {
             node_id: i32 = "node.id", Int(0, INT), "0";
             /// Number of shards. Each is a thread with its own core, partitions and connections. 0
             /// uses all available cores except one, which is left for the kernel's disk and network
-            /// work, but at most one shard per 64MiB of `memory`.
+            /// work, but at most one shard per 64MiB of `memory`. `shard.cpus` chooses the CPUs too.
             cores: usize = "cores", Int(0, 1024), "0";
             /// Whether each shard is pinned to its core. With `auto`, a shard may move if other
             /// programs use its core while other cores are idle.
@@ -523,6 +524,13 @@ define_broker_settings! {
             /// Disk space for the records that replicas have set aside because their leader lacks them. At
             /// this limit a replica keeps such records in its log, and stays out of the ISR.
             set_aside_max_bytes: ByteSize = "set.aside.max.bytes", Long(0, MAX), "10737418240";
+        }
+        "CPUs of shards" {
+            /// The CPUs that shards are pinned to, one shard each, as `taskset -c` takes them: `2-5,8`, or
+            /// `0-14:2` for every second CPU. Shard 0 gets the first. They may be isolated, but must be
+            /// online and in the cgroup's cpuset. `cores` must be 0 or their number, and `shard.placement`
+            /// not `floating`. If empty, the broker chooses, and `millrace doctor` shows its choice.
+            shard_cpus: CpuList = "shard.cpus", List, "";
         }
         "Schema registry" {
             /// URL of a Confluent-compatible schema registry, with which the console shows and

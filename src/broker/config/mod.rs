@@ -12,13 +12,15 @@
 //! `listener_settings.rs` what is set for one of them, and [`Alterable`] are the settings that can
 //! change while the broker runs. `dynamic.rs` applies those changes. `restrictions.rs` has the values
 //! that must not be ignored, and `tls.rs` makes stores of the `ssl.…` settings. [`units`] reads and
-//! prints times and sizes. What clients need too is in [`millrace_net::settings`].
+//! prints times and sizes, and `cpu_list.rs` reads lists of CPUs. What clients need too is in
+//! [`millrace_net::settings`].
 //!
 //! Tiered storage has `object_store.rs` for the store's place and credentials, `tiering.rs` for its other
 //! settings, and `tiering_rules.rs` for what a tiered topic's settings must keep together.
 
 mod alterable;
 mod choices;
+mod cpu_list;
 mod dynamic;
 mod entries;
 mod errors;
@@ -50,6 +52,7 @@ pub use choices::{
     LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,
     SslClientAuth, TimestampType, TlsVersion,
 };
+pub(crate) use cpu_list::SHARD_CPUS;
 pub(crate) use dynamic::{AllTopicSettings, dynamic_value};
 #[doc(hidden)]
 pub use entries::AddedSettings;

@@ -2,6 +2,7 @@
 //! from tables (`entries.rs`, `topic_entries.rs`).
 
 use super::{
+    cpu_list,
     entries::BROKER,
     group_entries::{GROUP, check_text},
     object_store,
@@ -56,6 +57,8 @@ impl Entry {
         let checked = match name {
             // The only word that Kafka takes in any case.
             "group.consumer.migration.policy" => self.kind.check(name, &value.to_ascii_lowercase())?,
+            "cores" => (self.kind.check(name, value)).map_err(|error| cpu_list::suggest(error, value))?,
+            cpu_list::SHARD_CPUS => cpu_list::check(value)?,
             "schema.registry.url" => check_registry_url(value.trim())?,
             object_store::URL => object_store::check_url(value.trim())?,
             object_store::ENDPOINT => object_store::check_endpoint(value.trim())?,

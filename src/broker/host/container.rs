@@ -106,7 +106,7 @@ pub fn cpu_quota(root: &Path) -> Option<f64> {
 }
 
 /// Text of a file below `root`; empty if it cannot be read.
-fn read(root: &Path, path: &Path) -> String {
+pub(super) fn read(root: &Path, path: &Path) -> String {
     let below: PathBuf = path
         .components()
         .filter(|c| matches!(c, Component::Normal(_)))

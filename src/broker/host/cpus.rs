@@ -1,7 +1,9 @@
 //! The cores that shards and helper threads run on.
 
+use std::{collections::BTreeSet, fs};
+
 use millrace_cluster::metadata::NodeId;
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 
 /// Cores that this process may use, at least one.
 pub fn allowed() -> Vec<usize> {
@@ -66,6 +68,24 @@ pub(crate) fn of_own_helpers(helpers: &[usize], own: usize) -> Vec<usize> {
 pub(crate) fn leave_shard() {
     // After a failure the thread only delays the shard.
     _ = sched_getaffinity(Some(rustix::process::getpid())).and_then(|cpus| sched_setaffinity(None, &cpus));
+}
+
+/// Puts all threads of this process on these CPUs. Threads that start later inherit them.
+pub(crate) fn confine_threads(cpus: &[usize]) {
+    let cpus = millrace_runtime::set_of(cpus);
+    let entries = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    for thread in entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)) {
+        // The thread may have ended.
+        _ = sched_setaffinity(Some(thread), &cpus);
+    }
+}
+
+/// The CPUs of both lists, sorted and distinct.
+#[doc(hidden)]
+#[must_use]
+pub fn union(a: &[usize], b: &[usize]) -> Vec<usize> {
+    let all: BTreeSet<usize> = a.iter().chain(b).copied().collect();
+    all.into_iter().collect()
 }
 
 /// Cores above this number do not exist: the kernel's own limit (`NR_CPUS`).

@@ -9,6 +9,7 @@ use std::{
     path::Path,
 };
 
+use millrace_cluster::metadata::NodeId;
 use millrace_runtime::Reactor;
 use rustix::io::Errno;
 use serde::Serialize;
@@ -17,8 +18,10 @@ use crate::{
     config::{MEMORY_MIN, StaticSettings},
     host::{
         container::{self, Limit},
-        cpus,
+        cpu_plan::CpuPlan,
+        cpus::format_list,
         sizing::Sizing,
+        topology::Topology,
     },
 };
 
@@ -89,18 +92,26 @@ pub fn finding(what: &'static str, level: Level, text: impl Into<String>) -> Fin
 /// memory of closed ones late.
 #[must_use]
 pub fn examine(dir: &Path) -> Vec<Finding> {
-    run_checks(dir, &StaticSettings::default(), |_| 1)
+    run_checks(dir, &StaticSettings::default(), NodeId::default(), |_| 1)
 }
 
 /// As [`examine`], for a broker with these settings. It tries an io_uring for each shard.
 #[must_use]
 pub fn examine_for(dir: &Path, settings: &StaticSettings) -> Vec<Finding> {
-    run_checks(dir, settings, |shards| shards)
+    examine_node(dir, settings, NodeId(settings.broker(|_| None).node_id))
 }
 
-fn run_checks(dir: &Path, settings: &StaticSettings, rings_for: fn(usize) -> usize) -> Vec<Finding> {
+/// As [`examine_for`], for a node whose id may come from its data folder.
+#[doc(hidden)]
+#[must_use]
+pub fn examine_node(dir: &Path, settings: &StaticSettings, node_id: NodeId) -> Vec<Finding> {
+    run_checks(dir, settings, node_id, |shards| shards)
+}
+
+fn run_checks(dir: &Path, settings: &StaticSettings, node_id: NodeId, rings_for: fn(usize) -> usize) -> Vec<Finding> {
     let limit = container::memory(Path::new("/"));
-    let sizing = Sizing::of(settings, limit.as_ref());
+    let topology = Topology::read(Path::new("/"));
+    let sizing = Sizing::on(&topology, settings, limit.as_ref());
     vec![
         kernel(),
         io_uring(),
@@ -108,7 +119,7 @@ fn run_checks(dir: &Path, settings: &StaticSettings, rings_for: fn(usize) -> usi
         open_files(),
         direct_io(dir),
         pinning(),
-        cores(&sizing),
+        cores(&topology, settings, &sizing, node_id),
         memory(&sizing, limit.as_ref()),
     ]
 }
@@ -317,20 +328,25 @@ fn pinning() -> Finding {
     }
 }
 
-fn cores(sizing: &Sizing) -> Finding {
-    let (allowed, usable) = (cpus::allowed().len(), cpus::usable());
+fn cores(topology: &Topology, settings: &StaticSettings, sizing: &Sizing, node_id: NodeId) -> Finding {
+    let plan = match CpuPlan::of(topology, settings, sizing.shards, node_id) {
+        Ok(plan) => plan,
+        Err(error) => return finding("cores", Level::Fatal, error.to_string()),
+    };
+    let (allowed, usable) = (topology.allowed.len(), topology.usable());
     let of = match usable < allowed {
         true => format!("{usable} available by CPU quota, {allowed} by affinity"),
         false => format!("{usable} available"),
     };
-    match (sizing.warning(), sizing.shards) {
-        (Some(warning), _) => finding("cores", Level::Warning, format!("{of}; {warning}")),
-        (None, 1) => finding("cores", Level::Good, format!("{of}; a broker runs one shard (--cores)")),
-        (None, shards) => finding(
-            "cores",
-            Level::Good,
-            format!("{of}; a broker runs {shards} shards (--cores)"),
-        ),
+    let cpus = format_list(&plan.shard_cpus());
+    let text = match sizing.shards {
+        1 => format!("{of}; a broker runs one shard, on CPU {cpus}"),
+        shards => format!("{of}; a broker runs {shards} shards, on CPUs {cpus}"),
+    };
+    let warnings: Vec<String> = sizing.warning().into_iter().chain(plan.warning(topology)).collect();
+    match warnings.is_empty() {
+        true => finding("cores", Level::Good, format!("{text} (--cores, shard.cpus)")),
+        false => finding("cores", Level::Warning, format!("{text}; {}", warnings.join("; "))),
     }
 }
 

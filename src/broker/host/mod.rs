@@ -1,13 +1,15 @@
-//! The host that a broker runs on: its cores ([`cpus`], [`placement`]), its [`memory`], the limits
-//! of a [`container`], and what a killed process still holds ([`leftovers`]). [`sizing`] chooses
-//! the defaults of `cores` and `memory`, [`doctor`] checks whether the host has what a broker
-//! needs, and [`priority`] keeps side work from delaying requests. [`client`] is the thread of a
-//! mirror's connections.
+//! The host that a broker runs on: its CPUs ([`topology`], [`cpus`]), its [`memory`], the limits of a
+//! [`container`], and what a killed process still holds ([`leftovers`]). [`sizing`] chooses the
+//! defaults of `cores` and `memory`, [`cpu_plan`] the shards' CPUs, and [`placement`] whether they
+//! stay there. [`doctor`] checks whether the host has what a broker needs, and [`priority`] keeps
+//! side work from delaying requests. [`client`] is the thread of a mirror's connections.
 
 pub(crate) mod client;
 #[doc(hidden)]
 pub mod clock;
 pub mod container;
+#[doc(hidden)]
+pub mod cpu_plan;
 pub mod cpus;
 pub mod doctor;
 pub(crate) mod leftovers;
@@ -17,3 +19,5 @@ pub mod placement;
 pub mod priority;
 #[doc(hidden)]
 pub mod sizing;
+#[doc(hidden)]
+pub mod topology;

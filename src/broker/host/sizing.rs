@@ -1,8 +1,11 @@
 //! Chooses the defaults of `cores` and `memory` together, so that each shard has enough memory.
 
+use std::path::Path;
+
 use super::{
     container::{Limit, MEMORY_DEFAULT},
-    cpus,
+    cpu_plan,
+    topology::Topology,
 };
 use crate::config::{MEMORY_MIN, StaticSettings};
 
@@ -17,22 +20,31 @@ pub struct Sizing {
     pub shards: usize,
     /// Bytes; a whole number of MiB unless it was given.
     pub(crate) memory: u64,
-    /// The default number of shards if there were enough memory; `shards` if `cores` was given.
+    /// The default number of shards if there were enough memory; `shards` if the settings give it.
     shards_for_cores: usize,
 }
 
 impl Sizing {
     /// The sizing on this host, whose memory has this `limit`.
     pub fn of(given: &StaticSettings, limit: Option<&Limit>) -> Self {
+        Self::on(&Topology::read(Path::new("/")), given, limit)
+    }
+
+    /// The sizing on a host with these CPUs.
+    pub fn on(topology: &Topology, given: &StaticSettings, limit: Option<&Limit>) -> Self {
         let settings = given.broker(|_| None);
         let memory = given.is_set("memory").then_some(settings.memory.0);
-        Self::choose(cpus::usable(), settings.cores, memory, limit)
+        let cores = match given.added(|_| None).shard_cpus.0.len() {
+            0 => settings.cores,
+            listed => listed,
+        };
+        Self::choose(cpu_plan::default_shards(topology), cores, memory, limit)
     }
 
     /// `cores` and `memory` are the settings: 0 and `None` if they were not given.
-    fn choose(usable_cores: usize, cores: usize, memory: Option<u64>, limit: Option<&Limit>) -> Self {
+    fn choose(default_shards: usize, cores: usize, memory: Option<u64>, limit: Option<&Limit>) -> Self {
         let available = memory.unwrap_or(limit.map_or(MEMORY_DEFAULT, Limit::safe_memory));
-        let shards_for_cores = cpus::shards(usable_cores, cores);
+        let shards_for_cores = if cores == 0 { default_shards } else { cores };
         let shards = match cores {
             0 => shards_for_cores.min((available / MEMORY_MIN).max(1) as usize),
             given => given,
@@ -57,7 +69,7 @@ impl Sizing {
         } else if self.memory / (shards as u64) < SHARD_MEMORY_TIGHT {
             Some(format!(
                 "`memory` is {mib} MiB for {shards} shards, which leaves each a small journal and small caches: raise \
-                 `memory` to at least {wanted_mib}MiB, or lower `cores`"
+                 `memory` to at least {wanted_mib}MiB, or run fewer shards (`cores`, shard.cpus)"
             ))
         } else {
             None
@@ -90,7 +102,7 @@ mod tests {
                 bytes: mib << 20,
                 by: String::new(),
             });
-            let sizing = Sizing::choose(usable, cores, given_mib.map(|mib: u64| mib << 20), limit.as_ref());
+            let sizing = Sizing::choose(usable - 1, cores, given_mib.map(|mib: u64| mib << 20), limit.as_ref());
             let found = (sizing.shards, sizing.memory >> 20, sizing.warning().is_some());
             assert_eq!(found, expected, "{usable} {host_mib:?} {cores} {given_mib:?}");
         }

@@ -35,10 +35,10 @@ use self::{
     sizes::{Sizes, check_memory},
 };
 use crate::{
-    config::{BrokerSettings, Runtime, SecurityProtocol, StaticSettings},
+    config::{BrokerSettings, Runtime, SecurityProtocol, ShardPlacement, StaticSettings},
     data_dir::{identity, power_loss, registrations},
     hangups::Hangups,
-    host::{container, cpus, doctor, placement::ShardThreads, sizing::Sizing},
+    host::{container, cpu_plan::CpuPlan, cpus, doctor, placement::ShardThreads, sizing::Sizing, topology::Topology},
     kafka::{
         auth::security::{self, Security},
         core_ports,
@@ -127,7 +127,8 @@ pub fn run(
         );
     }
     let memory_limit = container::memory(Path::new("/"));
-    let sizing = Sizing::of(&static_settings, memory_limit.as_ref());
+    let topology = Topology::read(Path::new("/"));
+    let sizing = Sizing::on(&topology, &static_settings, memory_limit.as_ref());
     if !static_settings.is_set("memory") {
         static_settings.set_host_default("memory", &format!("{}MiB", sizing.memory >> 20));
     }
@@ -174,21 +175,21 @@ pub fn run(
     identity
         .watch()
         .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the data folder: {e}")))?;
-    let allowed = cpus::allowed();
-    let usable = cpus::usable();
-    let shards = sizing.shards;
-    if let Some(warning) = sizing.warning() {
+    let plan = CpuPlan::of(&topology, &static_settings, sizing.shards, identity.node_id)?;
+    for warning in sizing.warning().into_iter().chain(plan.warning(&topology)) {
         tracing::warn!("{warning}");
     }
-    if usable < allowed.len() && shards > usable {
-        tracing::warn!(
-            shards,
-            cores = usable,
-            "a CPU quota gives this process less time than its shards need: the kernel will pause them. Raise the \
-             quota, or set `cores`"
-        );
+    tracing::info!(
+        shards = cpus::format_list(&plan.shards),
+        helpers = cpus::format_list(&plan.helpers),
+        "CPUs of the shards and of helper threads"
+    );
+    let mut placement = settings.shard_placement;
+    if plan.is_reserved {
+        placement = ShardPlacement::Pinned;
+        cpus::confine_threads(&plan.helpers);
     }
-    let cpus = cpus::of_shards(&allowed, shards, identity.node_id);
+    let (cpus, helper_cores) = (plan.shards, plan.helpers);
     if let Some(limit) = &memory_limit {
         check_memory(settings.memory, limit)?;
     }
@@ -218,7 +219,6 @@ pub fn run(
         addresses: b.endpoints.addresses(),
     });
     let client_listeners = all.collect();
-    let helper_cores = cpus::of_helpers(&allowed, &cpus);
     // Before the shards, which share it: a bad key file is an error here, and its thread stays off their cores.
     let _store = Store::open(&static_settings, &helper_cores)?;
     let was_unclean = power_loss::was_unclean(&dir);
@@ -271,7 +271,7 @@ pub fn run(
         announcement,
     };
     let roles = std::iter::once(Role::First(first, Box::new(startup))).chain(others.into_iter().map(Role::Other));
-    let shard_threads = ShardThreads::start(settings.shard_placement, allowed)
+    let shard_threads = ShardThreads::start(placement, topology.allowed)
         .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the shards' cores: {e}")))?;
     let reactor = reactor(settings.runtime);
     let mut threads = Vec::new();
