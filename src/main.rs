@@ -293,7 +293,7 @@ fn main() -> ExitCode {
                 if fatal { ExitCode::FAILURE } else { ExitCode::SUCCESS },
             )
         }
-        Command::Tune(tune) => match tune.run() {
+        Command::Tune(tune) => match tune.execute() {
             Ok((text, exit_code)) => print(&text, exit_code),
             Err(error) => fail(error),
         },

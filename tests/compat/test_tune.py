@@ -13,6 +13,7 @@ from fake_host import DISK, HOST, make_host
 
 SCHEDULER = f"{DISK}/virtio1/block/vdb/queue/scheduler"
 QUEUE = f"{DISK}/virtio1/block/vdb/queue/nr_requests"
+CARD_INTERRUPT = "/proc/irq/41/smp_affinity_list"
 SAVED = "run/millrace-tune/former-values"
 
 
@@ -46,8 +47,8 @@ def files(host):
     return {str(p.relative_to(host)): p.read_bytes() for p in host.rglob("*") if p.is_file() and not p.is_symlink()}
 
 
-def findings(host):
-    checked = json.loads(on(host, "check", "--output", "json").stdout)
+def findings(host, *arguments):
+    checked = json.loads(on(host, "check", "--output", "json", *arguments).stdout)
     return {finding["check"]: finding for finding in checked["findings"]}
 
 
@@ -193,3 +194,64 @@ def test_cores_are_measured_and_their_number_is_proposed(tmp_path):
         assert 0 < core["wake_up"]["p50_us"] <= core["wake_up"]["p99_us"]
         assert 0 < core["durable_write"]["p50_us"] <= core["durable_write"]["p99_us"]
     assert not list(tmp_path.iterdir())
+
+
+def write(host, texts):
+    for path, text in texts.items():
+        (host / path).parent.mkdir(parents=True, exist_ok=True)
+        (host / path).write_text(text + "\n")
+
+
+def planned(host, *arguments):
+    """What `apply` would write, by path."""
+    done = tune("apply", "--root", host, "--dry-run", "--output", "json", *arguments)
+    assert done.returncode == 0, done
+    return {change["path"]: change["to"] for change in json.loads(done.stdout)["changes"]}
+
+
+def test_interrupts_avoid_the_shards_of_the_brokers_own_settings(host):
+    write(host, {"data/millrace/millrace.identity": "node_id = 2"})
+    write(host, {CARD_INTERRUPT[1:]: "0-3", "proc/irq/41/effective_affinity_list": "0-3"})
+    config = host / "millrace.toml"
+    for settings, arguments, interrupts in [
+        ("", [], "2"),
+        ("", ["--node-id", 1], "3"),
+        ("node.id = 3", [], "1"),
+        ("cores = 1", ["--cores", 2, "--node-id", 1], "2-3"),
+        ('memory = "64MiB"', [], "0,2-3"),
+        ("shard.cpus = [1, 3]", [], "0,2"),
+        ('shard.cpus = "1,3"', ["--set", "shard.cpus=0-2:2"], "1,3"),
+    ]:
+        config.write_text(f'data.dir = "/data/millrace"\n{settings}\n')
+        assert planned(host, "--config", config, *arguments)[CARD_INTERRUPT] == interrupts, (settings, arguments)
+
+
+def test_the_advice_for_isolated_cores_puts_the_shards_on_them(host):
+    governor = "sys/devices/system/cpu/cpu7/cpufreq/scaling_governor"
+    write(host, {"sys/devices/system/cpu/online": "0-7", "sys/devices/system/cpu/isolated": "4-7", governor: "powersave"})
+    advice = findings(host)["isolated cores"]
+    assert advice["state"] == "by-hand" and "set shard.cpus=4-7 " in advice["remedy"]
+    followed = findings(host, "--set", "shard.cpus=4-7")
+    assert followed["isolated cores"] | {"state": "as-wanted", "present": "4-7, shards on 4-7"} == followed["isolated cores"]
+    assert followed["network interrupts"]["wanted"].startswith("0-3,")
+    assert planned(host, "--set", "shard.cpus=4-7")[f"/{governor}"] == "performance"
+
+
+def test_settings_that_the_broker_refuses_stop_apply_but_not_undo(host):
+    before = files(host)
+    refused = on(host, "apply", "--set", "shard.cpus=2-4")
+    assert refused.returncode == 1 and "CPU 4 does not exist on this host: choose from 0-3" in refused.stderr, refused
+    listed = on(host, "apply", "--cores", "0-1")
+    assert listed.returncode == 2 and "shard.cpus=0-1" in listed.stderr, listed
+    assert files(host) == before
+    assert on(host, "undo", "--config", host / "missing.toml").returncode == 0
+
+
+@pytest.mark.skipif(not os.sched_getaffinity(0) >= {0, 1}, reason="it measures CPUs 0 and 1")
+def test_the_proposals_name_isolated_cores_and_shared_memory(host):
+    cpus = {"sys/devices/system/cpu/online": "0-1", "sys/devices/system/cpu/isolated": "1"}
+    write(host, cpus | {"proc/self/status": "Cpus_allowed_list:\t0"})
+    proposal = json.loads(on(host, "cores", "--output", "json").stdout)
+    assert proposal["set"] == ["cores=1", "shard.cpus=1"]
+    assert {"shard.cpus=1", "local.rings=true"} <= set(proposal["spinning"]["set"])
+    assert proposal["spinning"]["client_cores"] == [0]

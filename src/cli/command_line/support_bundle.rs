@@ -17,7 +17,8 @@ use crate::{
     exposure,
     output::{Output, report},
     progress::Progress,
-    tune::Tune,
+    settings::node_id_of,
+    tune,
 };
 
 /// Time for one page of the broker.
@@ -89,14 +90,15 @@ impl SupportBundle {
         let ok = Ok::<_, io::Error>;
         bundle.add("version", ok(env!("CARGO_PKG_VERSION").to_owned()));
         let data_dir = self.data_dir.unwrap_or_else(|| settings.broker(|_| None).data_dir);
-        let findings = doctor::examine(&data_dir)
+        let node_id = node_id_of(settings, &data_dir).unwrap_or_default();
+        let findings = doctor::examine_node(&data_dir, settings, node_id)
             .into_iter()
             .chain(exposure::examine(settings));
         bundle.add("millrace doctor", ok(findings.map(|f| format!("{f}\n")).collect()));
         // Secrets are in files that settings name, and not in settings.
         let given = settings.given().map(|(name, value)| format!("{name}={value}\n"));
         bundle.add("settings that were given", ok(given.collect()));
-        bundle.add("millrace tune check", Tune::check(data_dir).run().map(|(text, _)| text));
+        bundle.add("millrace tune check", tune::check_host_of(settings, &data_dir));
         progress.describe("asking the cluster for its status");
         let status = target.and_then(|target| Status::of(&target));
         bundle.add("millrace cluster status", status.map(|status| status.to_string()));

@@ -5,7 +5,7 @@ use std::{
     process::ExitCode,
 };
 
-use millrace_cluster::metadata::NodeId;
+use millrace_broker::config::{ConfigError, StaticSettings, registry::find_broker_setting};
 use serde::Serialize;
 
 use super::{
@@ -13,12 +13,12 @@ use super::{
     checks, cores,
     facts::{Broker, Facts},
     finding::{Change, Finding, State},
-    spinning,
     tree::Tree,
 };
 use crate::{
     output::{Output, show},
     progress::Progress,
+    settings::{name_and_value, settings_of},
 };
 
 /// The subcommands of `millrace tune`.
@@ -64,15 +64,35 @@ pub enum Tune {
     },
 }
 
+/// Why `millrace tune` changed nothing.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TuneFailure {
+    /// The broker would refuse its settings.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The host cannot be changed or measured.
+    #[error(transparent)]
+    Host(#[from] TuneError),
+}
+
 /// The host, and the broker that it is for.
 #[derive(clap::Args, Debug)]
 pub struct Host {
-    /// Data folder of the broker.
-    #[arg(long, value_name = "DIR", env = "MILLRACE_DATA_DIR", default_value = "millrace-data")]
-    data_dir: PathBuf,
-    /// Id of the broker: it decides which cores the shards use.
-    #[arg(long, value_name = "N", env = "MILLRACE_NODE_ID", default_value_t = 0)]
-    node_id: i32,
+    /// The broker's file with settings, which decide the disk and the shards' cores.
+    #[arg(long, value_name = "FILE", env = "MILLRACE_CONFIG")]
+    config: Option<PathBuf>,
+    /// A setting that the broker gets with --set. Can be given more than once.
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = name_and_value)]
+    sets: Vec<(String, String)>,
+    /// Data folder of the broker, instead of that of its settings [env: MILLRACE_DATA_DIR] [default:
+    /// millrace-data]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Id of the broker, instead of that of its settings or data folder [env: MILLRACE_NODE_ID]
+    /// [default: 0]
+    #[arg(long, value_name = "N")]
+    node_id: Option<i32>,
     /// Form of the output.
     #[arg(long, value_enum, value_name = "FORM", default_value_t = Output::Text)]
     output: Output,
@@ -84,15 +104,13 @@ pub struct Host {
 /// The shards of the broker.
 #[derive(clap::Args, Debug)]
 pub struct Shards {
-    /// Number of shards of the broker [default: all available cores except one]
-    #[arg(
-        long,
-        value_name = "N",
-        env = "MILLRACE_CORES",
-        default_value_t = 0,
-        hide_default_value = true
-    )]
-    cores: usize,
+    /// Number of shards, instead of that of the broker's settings [env: MILLRACE_CORES]
+    #[arg(long, value_name = "N", value_parser = check_cores)]
+    cores: Option<String>,
+}
+
+fn check_cores(value: &str) -> Result<String, String> {
+    find_broker_setting("cores").expect("it is a setting").check(value)
 }
 
 /// How settings are written.
@@ -126,32 +144,42 @@ impl Tune {
     pub fn check(data_dir: PathBuf) -> Self {
         Self::Check {
             host: Host {
-                data_dir,
-                node_id: 0,
+                config: None,
+                sets: Vec::new(),
+                data_dir: Some(data_dir),
+                node_id: None,
                 output: Output::Text,
                 root: PathBuf::from("/"),
             },
-            shards: Shards { cores: 0 },
+            shards: Shards { cores: None },
         }
+    }
+
+    /// As [`execute`](Self::execute), except that invalid settings of the broker give their error
+    /// as the output, with the exit code 1.
+    ///
+    /// # Errors
+    /// Nothing was changed: see [`TuneError`].
+    pub fn run(self) -> Result<(String, ExitCode), TuneError> {
+        self.execute().or_else(|failure| match failure {
+            TuneFailure::Config(error) => Ok((format!("{error}\n"), ExitCode::FAILURE)),
+            TuneFailure::Host(error) => Err(error),
+        })
     }
 
     /// Runs the command. Returns its output and exit code.
     ///
     /// # Errors
-    /// Nothing was changed: see [`TuneError`].
-    pub fn run(self) -> Result<(String, ExitCode), TuneError> {
+    /// Nothing was changed: see [`TuneFailure`].
+    pub fn execute(self) -> Result<(String, ExitCode), TuneFailure> {
         match self {
             Self::Check { host, shards } => {
-                let findings = checks::examine(&host.facts(&Tree::new(&host.root), shards.cores));
-                let as_wanted = findings
-                    .iter()
-                    .all(|f| matches!(f.state, State::AsWanted | State::Hardware));
-                let checked = Checked { as_wanted, findings };
-                Ok((show(host.output, &checked, text_of), exit_code(as_wanted)))
+                let checked = check(&Tree::new(&host.root), &host.broker(shards.cores)?)?;
+                Ok((show(host.output, &checked, text_of), exit_code(checked.as_wanted)))
             }
             Self::Apply { host, shards, writes } => {
                 let tree = Tree::new(&host.root);
-                let findings = checks::examine(&host.facts(&tree, shards.cores));
+                let findings = check(&tree, &host.broker(shards.cores)?)?.findings;
                 let changes: Vec<Change> = findings.into_iter().flat_map(|f| f.changes).collect();
                 let written = match writes.dry_run {
                     true => apply::plan(&changes),
@@ -169,12 +197,9 @@ impl Tune {
                 Ok(writes.report(&host, &tree, &written))
             }
             Self::Cores { host } => {
-                let tree = Tree::new(&host.root);
-                let usable = host.facts(&tree, 0).cores.usable;
-                let facts = |cores| host.facts(&tree, cores::propose(cores));
-                let beside_clients = facts(usable - spinning::cores_for_clients(usable));
+                let broker = host.broker(None)?;
                 let _progress = Progress::waiting("measuring wake-ups and durable writes on each core");
-                let proposal = cores::measure(&tree, &facts(usable), &beside_clients.cores.shards)?;
+                let proposal = cores::measure(&Tree::new(&host.root), &broker)?;
                 Ok((show(host.output, &proposal, ToString::to_string), ExitCode::SUCCESS))
             }
         }
@@ -182,14 +207,36 @@ impl Tune {
 }
 
 impl Host {
-    fn facts(&self, tree: &Tree, cores: usize) -> Facts {
-        let broker = Broker {
-            data_dir: absolute(&self.data_dir),
-            cores,
-            node_id: NodeId(self.node_id),
-        };
-        Facts::read(tree, &broker)
+    /// Reads the settings as `millrace serve` does. `cores` is the value of `--cores`.
+    fn broker(&self, cores: Option<String>) -> Result<Broker, ConfigError> {
+        let mut sources = settings_of(self.config.as_deref(), &self.sets)?;
+        if let Some(cores) = cores {
+            sources.set("--cores", "cores", &cores)?;
+        }
+        if let Some(node_id) = self.node_id {
+            sources.set("--node-id", "node.id", &node_id.to_string())?;
+        }
+        let settings = sources.finish()?;
+        let data_dir = absolute(self.data_dir.as_ref().unwrap_or(&settings.broker(|_| None).data_dir));
+        Ok(Broker { data_dir, settings })
     }
+}
+
+fn check(tree: &Tree, broker: &Broker) -> Result<Checked, ConfigError> {
+    let findings = checks::examine(&Facts::read(tree, broker)?);
+    let as_wanted = findings
+        .iter()
+        .all(|f| matches!(f.state, State::AsWanted | State::Hardware));
+    Ok(Checked { as_wanted, findings })
+}
+
+/// The text of `check` for a broker on this host.
+pub(crate) fn check_host_of(settings: &StaticSettings, data_dir: &Path) -> Result<String, ConfigError> {
+    let broker = Broker {
+        data_dir: absolute(data_dir),
+        settings: settings.clone(),
+    };
+    Ok(text_of(&check(&Tree::new(Path::new("/")), &broker)?))
 }
 
 impl Writes {

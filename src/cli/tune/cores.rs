@@ -2,14 +2,18 @@
 
 use std::{fmt, io, path::Path};
 
-use millrace_broker::host::cpus;
+use millrace_broker::host::{
+    cpu_plan::{self, CpuPlan},
+    cpus,
+    topology::Topology,
+};
 use serde::Serialize;
 
 use super::{
-    TuneError, checks,
-    facts::{Facts, Interrupt},
+    TuneError,
+    facts::{Broker, Facts, Interrupt},
     measure::{self, Cost},
-    spinning::{Candidate, Spinning},
+    spinning::{self, Candidate, Spinning},
     tree::Tree,
 };
 use crate::output::{or_dash, table};
@@ -45,18 +49,35 @@ pub(super) struct Proposal {
 }
 
 /// Number of shards for this many cores: as many as leave enough to the kernel.
-pub(super) fn propose(usable: usize) -> usize {
+fn propose(usable: usize) -> usize {
     let mut shards = (1..usable).rev();
-    let fitting = shards.find(|shards| shards + checks::kernel_cores(*shards) <= usable);
+    let fitting = shards.find(|shards| shards + cpu_plan::kernel_cpus(*shards) <= usable);
     fitting.unwrap_or(1)
 }
 
-/// Measures all cores that this process may use, one after the other. `spinning_shards` are the
-/// shards' cores if clients spin beside them.
-pub(super) fn measure(tree: &Tree, facts: &Facts, spinning_shards: &[usize]) -> Result<Proposal, TuneError> {
+/// Measures the cores that this process was started on and the isolated ones, one after the other.
+pub(super) fn measure(tree: &Tree, broker: &Broker) -> Result<Proposal, TuneError> {
+    let mut topology = Topology::read(tree.root());
+    let (isolated, _) = topology.split_isolated(&topology.cpuset);
+    topology.allowed = cpus::union(&topology.allowed, &isolated);
+    let most = match isolated.len() {
+        0 => propose(topology.usable()),
+        isolated => isolated,
+    };
+    let most = most.min(cpu_plan::default_shards(&topology));
+    let node_id = broker.node_id(tree).unwrap_or_default();
+    let plan = |shards: usize| CpuPlan::choose(&topology, shards.min(most), node_id);
+    let facts = Facts::with_plan(tree, broker, &topology, &plan(most));
+    let usable = facts.cores.usable;
+    let beside_clients = plan(propose(usable - spinning::cores_for_clients(usable)));
+    let mut set = vec![format!("cores={most}")];
+    // `cores` alone would neither reach isolated cores nor replace a configured list.
+    if !isolated.is_empty() || broker.has_listed_cpus() {
+        set.push(format!("shard.cpus={}", cpus::format_list(&facts.cores.shards)));
+    }
     let folder = tree.place(&facts.folder.there);
     let load = tree.text("/proc/loadavg");
-    let cores = (facts.cores.allowed.iter()).map(|core| measure_core(tree, facts, *core, &folder));
+    let cores = (facts.cores.allowed.iter()).map(|core| measure_core(tree, &topology, &facts, *core, &folder));
     let cores = cores
         .collect::<io::Result<Vec<_>>>()
         .map_err(|source| TuneError::Measure {
@@ -65,24 +86,15 @@ pub(super) fn measure(tree: &Tree, facts: &Facts, spinning_shards: &[usize]) -> 
         })?;
     let candidates: Vec<Candidate> = cores.iter().map(Core::candidate).collect();
     Ok(Proposal {
-        set: vec![format!("cores={}", facts.cores.shards.len())],
+        set,
         load_average: load.split(' ').next().and_then(|load| load.parse().ok()),
         cores,
-        spinning: Spinning::propose(&candidates, facts.cores.usable, spinning_shards),
+        spinning: Spinning::propose(&candidates, usable, &beside_clients.shard_cpus()),
     })
 }
 
-fn measure_core(tree: &Tree, facts: &Facts, core: usize, folder: &Path) -> io::Result<Core> {
+fn measure_core(tree: &Tree, topology: &Topology, facts: &Facts, core: usize, folder: &Path) -> io::Result<Core> {
     let takes = |interrupts: &[Interrupt]| interrupts.iter().any(|i| i.effective.contains(&core));
-    let has_core = |node: &String| {
-        let cores = tree.text(format!("/sys/devices/system/node/{node}/cpulist"));
-        cpus::parse_list(&cores).contains(&core)
-    };
-    let nodes = tree.names("/sys/devices/system/node");
-    let node = nodes
-        .iter()
-        .filter(|name| name.starts_with("node"))
-        .find(|node| has_core(node));
     let other = facts.cores.allowed.iter().copied().find(|other| *other != core);
     Ok(Core {
         core,
@@ -92,7 +104,7 @@ fn measure_core(tree: &Tree, facts: &Facts, core: usize, folder: &Path) -> io::R
         siblings: tree.text(format!(
             "/sys/devices/system/cpu/cpu{core}/topology/thread_siblings_list"
         )),
-        numa_node: node.and_then(|name| name.strip_prefix("node")?.parse().ok()),
+        numa_node: topology.numa_node(core),
         wake_up: measure::wake_up(core, other.unwrap_or(core))?,
         crossing: match other {
             Some(other) => measure::crossing(core, other)?,

@@ -2,10 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use millrace_broker::host::{container, cpus};
+use millrace_broker::{
+    config::{ConfigError, StaticSettings},
+    host::{container, cpu_plan::CpuPlan, cpus, sizing::Sizing, topology::Topology},
+};
 use millrace_cluster::metadata::NodeId;
 
 use super::tree::{Tree, Value};
+use crate::settings::node_id_of;
 
 /// Devices below each other (a volume on an array of partitions) that are followed.
 const DEVICE_LEVELS_MAX: usize = 8;
@@ -15,10 +19,17 @@ const DEVICE_LEVELS_MAX: usize = 8;
 pub(super) struct Broker {
     /// Its data folder, absolute.
     pub(super) data_dir: PathBuf,
-    /// Its setting `cores`.
-    pub(super) cores: usize,
-    /// Its setting `node.id`.
-    pub(super) node_id: NodeId,
+    pub(super) settings: StaticSettings,
+}
+
+impl Broker {
+    pub(super) fn node_id(&self, tree: &Tree) -> Option<NodeId> {
+        node_id_of(&self.settings, &tree.place(&self.data_dir))
+    }
+
+    pub(super) fn has_listed_cpus(&self) -> bool {
+        !self.settings.added(|_| None).shard_cpus.0.is_empty()
+    }
 }
 
 /// All that the checks need.
@@ -64,8 +75,12 @@ pub(super) struct Cores {
     pub(super) isolated: Vec<usize>,
     /// Those that shards are pinned to.
     pub(super) shards: Vec<usize>,
-    /// The others, which are left to the kernel.
+    /// Those that are left to the kernel.
     pub(super) kernel: Vec<usize>,
+    /// Whether `shard.cpus` gives the shards' cores.
+    pub(super) are_listed: bool,
+    /// The broker's id, on which the default cores depend; `None` if it is unknown, and taken as 0.
+    pub(super) node_id: Option<NodeId>,
 }
 
 /// An interrupt of a device.
@@ -124,10 +139,30 @@ pub(super) struct IdleState {
 }
 
 impl Facts {
-    pub(super) fn read(tree: &Tree, broker: &Broker) -> Self {
+    /// The facts for a broker with its settings. Fails where the broker would refuse `shard.cpus`.
+    pub(super) fn read(tree: &Tree, broker: &Broker) -> Result<Self, ConfigError> {
+        let mut topology = Topology::read(tree.root());
+        // The broker's cgroup may have CPUs that this process's lacks.
+        topology.cpuset = topology.online.clone();
+        let sizing = Sizing::on(&topology, &broker.settings, container::memory(tree.root()).as_ref());
+        let node_id = broker.node_id(tree).unwrap_or_default();
+        let plan = CpuPlan::of(&topology, &broker.settings, sizing.shards, node_id)?;
+        Ok(Self::with_plan(tree, broker, &topology, &plan))
+    }
+
+    /// The facts for a broker that follows this plan.
+    pub(super) fn with_plan(tree: &Tree, broker: &Broker, topology: &Topology, plan: &CpuPlan) -> Self {
         let (folder, device) = folder(tree, &broker.data_dir);
-        let quota = container::cpu_quota(tree.root());
-        let cores = cores(tree, broker, quota);
+        let cores = Cores {
+            allowed: topology.allowed.clone(),
+            usable: topology.usable(),
+            isolated: topology.isolated.clone(),
+            shards: plan.shard_cpus(),
+            kernel: plan.kernel.clone(),
+            are_listed: broker.has_listed_cpus(),
+            node_id: broker.node_id(tree),
+        };
+        let used = cpus::union(&cores.allowed, &cores.shards);
         let of_process = |name: &str| {
             let status = tree.text("/proc/self/status");
             let line = status.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':'));
@@ -138,10 +173,10 @@ impl Facts {
             disks: device.map(|device| disks(tree, &device)).unwrap_or_default(),
             network_cards: network_cards(tree),
             folder,
-            governors: (cores.allowed.iter())
+            governors: (used.iter())
                 .filter_map(|core| tree.read(cpu(core) + "/cpufreq/scaling_governor"))
                 .collect(),
-            idle_states: (cores.allowed.iter())
+            idle_states: (used.iter())
                 .flat_map(|core| idle_states(tree, &(cpu(core) + "/cpuidle")))
                 .collect(),
             irqbalance: irqbalance(tree),
@@ -160,30 +195,9 @@ impl Facts {
             has_seccomp_filter: of_process("Seccomp") == "2",
             // A broker raises its soft limit to the hard one.
             open_files: limit(tree, "Max open files", 1),
-            quota,
+            quota: topology.quota,
             cores,
         }
-    }
-}
-
-fn cores(tree: &Tree, broker: &Broker, quota: Option<f64>) -> Cores {
-    let list = |path: &str| cpus::parse_list(&tree.text(path));
-    let status = tree.text("/proc/self/status");
-    let allowed = status.lines().find_map(|l| l.strip_prefix("Cpus_allowed_list:"));
-    let allowed = cpus::parse_list(allowed.unwrap_or("0"));
-    let usable = quota.map_or(allowed.len(), |cores| allowed.len().min(cores as usize).max(1));
-    let mut shards = cpus::of_shards(&allowed, cpus::shards(usable, broker.cores), broker.node_id);
-    shards.sort_unstable();
-    shards.dedup();
-    let isolated = list("/sys/devices/system/cpu/isolated");
-    let mut kernel = list("/sys/devices/system/cpu/online");
-    kernel.retain(|core| !shards.contains(core) && !isolated.contains(core));
-    Cores {
-        allowed,
-        usable,
-        isolated,
-        shards,
-        kernel,
     }
 }
 

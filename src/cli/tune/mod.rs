@@ -2,6 +2,7 @@
 //! it runs, and undoes that; measures cores, and proposes how many shards to run.
 //!
 //! [`facts`] reads the host, [`checks`] decides, [`apply`] writes, [`command`] is the command line.
+//! The shards' CPUs come from the broker's own settings and code.
 //! [`measure`] measures for [`cores`], which proposes, as does [`spinning`]. All files are reached
 //! through [`tree`], below a root folder that tests choose.
 
@@ -16,4 +17,5 @@ mod spinning;
 mod tree;
 
 pub use apply::TuneError;
-pub use command::Tune;
+pub(crate) use command::check_host_of;
+pub use command::{Tune, TuneFailure};

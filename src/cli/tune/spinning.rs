@@ -50,9 +50,11 @@ impl Spinning {
         Some(Self {
             set: vec![
                 format!("cores={}", shards.len()),
+                format!("shard.cpus={}", cpus::format_list(shards)),
                 "shard.placement=pinned".into(),
                 format!("spin.us={SPIN_US}"),
                 format!("local.socket.dir={SOCKET_DIR}"),
+                "local.rings=true".into(),
             ],
             client_cores,
             client_spin_us: SPIN_US,

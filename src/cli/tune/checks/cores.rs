@@ -1,6 +1,7 @@
 //! The checks of the cores that shards run on.
 
 use millrace_broker::host::cpus::format_list;
+use millrace_cluster::metadata::NodeId;
 
 use crate::tune::{
     facts::{Cores, Facts},
@@ -16,6 +17,7 @@ const STEAL_PERCENT_MAX: f64 = 1.0;
 
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     let found = [
+        Some(shard_cores(&facts.cores)),
         governor(facts),
         idle_states(facts),
         isolated_cores(&facts.cores),
@@ -25,6 +27,26 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
         clock(facts),
     ];
     found.into_iter().flatten().collect()
+}
+
+/// Shows what the other checks assume.
+fn shard_cores(cores: &Cores) -> Finding {
+    const CHECK: Check = Check {
+        check: "cores of shards",
+        why: "the other checks assume these, so give `tune` the broker's --config",
+        notes: "docs/host-settings.md#which-cpus-shards-get",
+    };
+    let source = match (cores.are_listed, cores.node_id) {
+        (true, _) => "from shard.cpus".to_owned(),
+        (false, Some(NodeId(id))) => format!("the default of node {id}"),
+        (false, None) => "the default of node 0, as there is no node.id and no readable data folder".to_owned(),
+    };
+    let present = format!("{}, {source}", format_list(&cores.shards));
+    CHECK.found(
+        "/sys/devices/system/cpu",
+        present,
+        "those that the broker logs at its start",
+    )
 }
 
 fn governor(facts: &Facts) -> Option<Finding> {
@@ -64,7 +86,7 @@ fn idle_states(facts: &Facts) -> Option<Finding> {
 fn isolated_cores(cores: &Cores) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "isolated cores",
-        why: "cores that were isolated for shards are used only by a broker that is started on them",
+        why: "other programs stay off isolated cores, and so does a broker that is not told to use them",
         notes: "docs/host-settings.md#cores-of-its-own",
     };
     let finding = CHECK.found(
@@ -75,14 +97,15 @@ fn isolated_cores(cores: &Cores) -> Option<Finding> {
         },
         "none, or those of the shards",
     );
-    if cores.isolated.iter().all(|core| cores.allowed.contains(core)) {
+    let used = cores.shards.iter().filter(|core| cores.isolated.contains(core)).count();
+    // A list without any of them leaves them to another program on purpose.
+    if used == cores.isolated.len().min(cores.shards.len()) || (used == 0 && cores.are_listed) {
         return Some(finding);
     }
-    let mut all = [&*cores.isolated, &*cores.kernel].concat();
-    all.sort_unstable();
     let remedy = format!(
-        "start the broker with `taskset -c {}`, or with CPUAffinity= in its unit; or boot without isolcpus",
-        format_list(&all)
+        "set shard.cpus={} in the broker's configuration, instead of `cores`. If they are for another program, list \
+         other cores",
+        format_list(&cores.isolated)
     );
     Some(finding.by_hand(remedy))
 }

@@ -1,8 +1,10 @@
 //! The checks of disks and network cards.
 
-use millrace_broker::host::cpus::{format_list, parse_list};
+use millrace_broker::host::{
+    cpu_plan::kernel_cpus,
+    cpus::{format_list, parse_list},
+};
 
-use super::kernel_cores;
 use crate::tune::{
     facts::{Cores, Disk, Facts, Interrupt, NetworkCard},
     finding::{Check, Finding},
@@ -78,12 +80,12 @@ fn interrupts(check: &'static str, device: &str, all: &[Interrupt], cores: &Core
     if !movable.is_empty() {
         let wrong: Vec<&Value> = movable.iter().filter(|i| !is_good(i)).map(|i| &i.affinity).collect();
         let finding = finding(&movable);
-        let needed = kernel_cores(cores.shards.len());
+        let needed = kernel_cpus(cores.shards.len());
         found.push(match cores.kernel.len() {
             0 => finding,
             // Too many interrupts for one core would be worse than some on each.
             kernel if kernel < needed && !wrong.is_empty() => finding.by_hand(format!(
-                "leave {needed} cores to the kernel: `--cores {}`",
+                "leave {needed} cores to the kernel: `--cores {}`, or that many in shard.cpus",
                 (cores.shards.len() + kernel).saturating_sub(needed)
             )),
             _ => finding.change(wrong, &format_list(&cores.kernel)),
@@ -96,10 +98,7 @@ fn interrupts(check: &'static str, device: &str, all: &[Interrupt], cores: &Core
         let is_fine = is_spread || cores.kernel.is_empty() || fixed.iter().all(|i| is_good(i));
         found.push(match is_fine {
             true => finding,
-            false => finding.by_hand(
-                "the kernel does not let them be moved: start the broker on other cores (`taskset -c`, or CPUAffinity= \
-                 in its unit)",
-            ),
+            false => finding.by_hand("the kernel does not let them be moved: list other cores in shard.cpus"),
         });
     }
     found

@@ -8,14 +8,6 @@ mod process;
 
 use super::{facts::Facts, finding::Finding};
 
-/// Cores with shards for each core that serves interrupts. Seastar uses the same ratio.
-const SHARDS_FOR_EACH_KERNEL_CORE: usize = 16;
-
-/// Cores that the kernel needs beside this many with shards.
-pub(super) fn kernel_cores(shards: usize) -> usize {
-    shards.div_ceil(SHARDS_FOR_EACH_KERNEL_CORE)
-}
-
 /// Runs all checks. What a host does not have is not checked.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     let mut found = devices::examine(facts);
@@ -47,9 +39,9 @@ mod tests {
             cores: Cores {
                 allowed: (0..8).collect(),
                 usable: 8,
-                isolated: Vec::new(),
                 shards: (0..7).collect(),
                 kernel: vec![7],
+                ..Cores::default()
             },
             ..Facts::default()
         }
@@ -168,13 +160,20 @@ mod tests {
     }
 
     #[test]
-    fn isolated_cores_are_for_a_broker_that_is_started_on_them() {
-        let mut facts = host();
-        facts.cores.isolated = vec![2, 3];
-        assert_eq!(state(&facts, "isolated cores"), State::AsWanted);
-        facts.cores.allowed = vec![0, 1];
-        facts.cores.kernel = vec![1];
-        assert_eq!(state(&facts, "isolated cores"), State::ByHand);
+    fn isolated_cores_are_for_the_shards_unless_others_are_listed() {
+        for (shards, are_listed, expected) in [
+            (0..3, false, State::ByHand),
+            (3..6, false, State::ByHand),
+            (3..6, true, State::ByHand),
+            (0..3, true, State::AsWanted),
+            (4..6, false, State::AsWanted),
+            (1..8, false, State::AsWanted),
+        ] {
+            let mut facts = host();
+            facts.cores.isolated = (4..8).collect();
+            (facts.cores.shards, facts.cores.are_listed) = (shards.collect(), are_listed);
+            assert_eq!(state(&facts, "isolated cores"), expected, "{:?}", facts.cores);
+        }
     }
 
     #[test]
