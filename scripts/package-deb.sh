@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes a Debian package of the broker: program, service, manual pages, completions and settings.
+# Makes a Debian package of the broker: program, services, manual pages, completions and settings.
 set -euo pipefail
 if [ "${1:-}" = -h ] || [ "${1:-}" = --help ] || [ $# -gt 2 ]; then
   cat <<'HELP'
@@ -25,8 +25,9 @@ chmod 755 "$work"
 install -D -m 755 "$program" "$work/usr/bin/millrace"
 strip --strip-debug "$work/usr/bin/millrace"
 install -d "$work/lib/systemd/system" "$work/etc/millrace" "$work/DEBIAN"
-sed -e '/^# /d' -e 's,/usr/local/bin/,/usr/bin/,' scripts/systemd/millrace.service \
-  >"$work/lib/systemd/system/millrace.service"
+for unit in scripts/systemd/millrace.service scripts/tune/millrace-tune.service; do
+  sed -e '/^# /d' -e 's,/usr/local/bin/,/usr/bin/,' "$unit" >"$work/lib/systemd/system/${unit##*/}"
+done
 "$program" settings --toml | sed 's,^#data\.dir = .*,data.dir = "/var/lib/millrace",' \
   >"$work/etc/millrace/millrace.toml"
 "$program" man-pages "$work/usr/share/man/man1" >/dev/null

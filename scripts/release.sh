@@ -64,11 +64,12 @@ mkdir files archive
 "$checkout/scripts/package-deb.sh" "$work/files" "$program" >/dev/null
 dpkg-deb --extract files/*.deb package
 
-# The archive is the package's /usr, with a service and settings for /usr/local as examples.
+# The archive is the package's /usr, with services and settings for /usr/local as examples.
 name=millrace-$version-linux-$(uname -m)
 cp -a package/usr "$name"
 install -m 644 -t "$name/share/doc/millrace" package/etc/millrace/millrace.toml \
-  "$checkout/scripts/systemd/millrace.service" "$checkout/CHANGELOG.md"
+  "$checkout/scripts/systemd/millrace.service" "$checkout/scripts/tune/millrace-tune.service" \
+  "$checkout/CHANGELOG.md"
 tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "files/$name.tar.gz" "$name"
 tar --extract --file "files/$name.tar.gz" --directory archive --strip-components 1
 

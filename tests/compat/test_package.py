@@ -49,6 +49,7 @@ def test_a_release_has_all_that_a_host_needs(tmp_path):
     with tarfile.open(archive) as opened:
         names = {name.partition("/")[2] for name in opened.getnames()}
     assert names >= {"bin/millrace", "share/man/man1/millrace.1.gz", "share/doc/millrace/millrace.service"}
+    assert names >= {"share/man/man1/millrace-tune.1.gz", "share/doc/millrace/millrace-tune.service"}
 
     files = tmp_path / "files"
     subprocess.run(["dpkg-deb", "--extract", package, files], check=True)
@@ -57,6 +58,8 @@ def test_a_release_has_all_that_a_host_needs(tmp_path):
         assert (files / file).stat().st_size > 0
     unit = (files / "lib/systemd/system/millrace.service").read_text()
     assert "ExecStart=/usr/bin/millrace serve --config /etc/millrace/millrace.toml" in unit
+    tuning = (files / "lib/systemd/system/millrace-tune.service").read_text()
+    assert "ExecStart=/usr/bin/millrace tune apply --config /etc/millrace/millrace.toml\n" in tuning
     program, settings = files / "usr/bin/millrace", files / "etc/millrace/millrace.toml"
     assert '\ndata.dir = "/var/lib/millrace"\n' in settings.read_text()
     checked = subprocess.run([program, "doctor", "--config", settings], capture_output=True, text=True, env=clean_environment())
