@@ -117,7 +117,7 @@ def test_a_cpu_outside_the_cpuset_is_refused_in_words(make_group, tmp_path):
     group.write("cpuset.cpus", inside)
     if not group.is_2:
         group.write("cpuset.mems", (group.folder.parent / "cpuset.mems").read_text())
-    refused = group.run("serve", "--data-dir", tmp_path / "data", "--set", f"shard.cpus={outside}", "--admin-listen", "127.0.0.1:0")
+    refused = group.run("serve", "--data-dir", tmp_path / "data", "--set", f"shard.cpus={outside}", "--kafka-listen", "127.0.0.1:0")
     assert refused.returncode == 1
     assert f"CPU {outside} is outside the cpuset of this process's cgroup, which is {inside}:" in refused.stderr, refused.stderr
 

@@ -65,7 +65,7 @@ def test_records_outlast_a_change_from_many_shards_to_a_short_list(make_broker):
 )
 def test_serve_and_doctor_refuse_a_bad_list_with_the_cause(tmp_path, settings, cause):
     arguments = ["--data-dir", tmp_path / "data", *(word for setting in settings for word in ("--set", setting))]
-    assert cause in millrace("serve", *arguments, "--admin-listen", "127.0.0.1:0", code=1)[1]
+    assert cause in millrace("serve", *arguments, "--kafka-listen", "127.0.0.1:0", code=1)[1]
     printed, errors = millrace("doctor", *arguments, code=1)
     assert cause in printed.decode() + errors
     assert not (tmp_path / "data").exists()
