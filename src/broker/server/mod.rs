@@ -180,8 +180,8 @@ pub fn run(
         tracing::warn!("{warning}");
     }
     tracing::info!(
-        shards = cpus::format_list(&plan.shards),
-        helpers = cpus::format_list(&plan.helpers),
+        shard_cpus = cpus::format_list(&plan.shards),
+        helper_cpus = cpus::format_list(&plan.helpers),
         "CPUs of the shards and of helper threads"
     );
     let mut placement = settings.shard_placement;
