@@ -5,6 +5,7 @@ use std::{path::PathBuf, thread};
 
 use crate::{
     Outcome,
+    memory::Memory,
     target::{self, Target, kafka},
 };
 
@@ -35,9 +36,9 @@ pub(crate) struct Choice {
     /// Another running broker to compare with, NAME=HOST:PORT. May be repeated.
     #[arg(long = "target")]
     targets: Vec<String>,
-    /// Kafka's heap and Millrace's `memory`, for each node.
+    /// Kafka's heap and Millrace's `memory`, for each node, such as 256MiB or 2g.
     #[arg(long, default_value = "1g")]
-    memory: String,
+    memory: Memory,
     /// Nodes of each side. With several, partitions have up to three replicas and
     /// min.insync.replicas is 2.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -138,7 +139,7 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
     let binary = target::millrace(choice.millrace.as_deref())?;
     let millrace = |binary: &PathBuf, settings: &[String]| Target::Millrace {
         binary: binary.clone(),
-        memory: format!("{}iB", choice.memory.to_uppercase()),
+        memory: choice.memory.to_string(),
         settings: settings.to_vec(),
         nodes,
     };
@@ -185,7 +186,7 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         let target = Target::Kafka {
             lib: kafka::fetch(&choice.cache, &choice.kafka_version)?,
             version: choice.kafka_version.clone(),
-            heap: choice.memory.clone(),
+            heap: choice.memory.heap(),
             nodes,
         };
         let variants = vec![variant("Kafka", None), variant("Kafka, flushing", Some("1"))];

@@ -18,6 +18,7 @@ mod floor_ring;
 mod floor_server;
 mod latency;
 mod load;
+mod memory;
 mod payload;
 mod process;
 mod protocol;

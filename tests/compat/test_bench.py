@@ -22,7 +22,7 @@ def short_workloads(folder, warm_up):
 def test_compare_writes_results_and_a_report(disk_path):
     done = subprocess.run(
         [BENCH, "compare", "--no-kafka", "--millrace", BINARY, "--dir", disk_path, "--rounds", "1", "--seconds", "1",
-         "--warm-up", "0", "--memory", "256m", "--only", "end-to-end", "--only", "full-1k-16k", "--brief-floor",
+         "--warm-up", "0", "--memory", "256MiB", "--only", "end-to-end", "--only", "full-1k-16k", "--brief-floor",
          "--file", short_workloads(disk_path, warm_up=0)],
         capture_output=True, text=True, timeout=300, env={**os.environ, "NO_COLOR": "1"},
     )

@@ -89,7 +89,7 @@ impl Broker {
                     options.memory
                 )
             }
-            Self::Kafka { .. } => kafka::describe(&options.kafka_version, &options.memory, NODES.len()),
+            Self::Kafka { .. } => kafka::describe(&options.kafka_version, &options.memory.heap(), NODES.len()),
         };
         format!("{nodes}; {} s of load before each fault", self.warm_up(options))
     }
@@ -191,7 +191,7 @@ impl Cluster {
             .args(["serve", "--node-id", &node_id, "--peers", &peers])
             .args(["--kafka-listen", &client_address(id)])
             .args(["--cluster-listen", &cluster_address(id)])
-            .args(["--memory", &format!("{}iB", options.memory.to_uppercase())])
+            .args(["--memory", &options.memory.to_string()])
             .arg("--data-dir")
             .arg(data)
             .args(settings.iter().flat_map(|s| ["--set", s]))
@@ -208,7 +208,7 @@ impl Cluster {
         });
         kafka::node(
             lib,
-            &options.memory,
+            &options.memory.heap(),
             usize::from(id - 1),
             &ports,
             &self.log_dir(id),

@@ -25,6 +25,7 @@ use clap::{ValueEnum, value_parser};
 use self::{cases::Case, cluster::Broker, host::Interrupt, results::Results};
 use crate::{
     Outcome,
+    memory::Memory,
     target::{self, kafka},
 };
 
@@ -52,9 +53,9 @@ pub(crate) struct Options {
     /// Folder in which Kafka's jars are kept.
     #[arg(long, default_value = "target/bench-cache")]
     cache: PathBuf,
-    /// Kafka's heap and Millrace's `memory`, for each node.
+    /// Kafka's heap and Millrace's `memory`, for each node, such as 256MiB or 2g.
     #[arg(long, default_value = "1g")]
-    memory: String,
+    memory: Memory,
     /// Seconds that each fault lasts.
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: u64,
