@@ -231,7 +231,10 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         false => comparison.run_apart(workloads),
     });
     bar.finish_and_clear();
-    let _ = fs::remove_dir_all(options.dir.join("broker"));
+    // An error may name a log in this folder.
+    if result.is_ok() {
+        let _ = fs::remove_dir_all(options.dir.join("broker"));
+    }
     // Also after an error.
     let reported = report::write(&options.dir, None);
     if options.ratios && reported.is_ok() {

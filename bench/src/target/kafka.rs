@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Running, free_port, wait_ready};
+use super::{Running, end_of_log, free_port, wait_ready};
 use crate::Outcome;
 
 /// JVM options as Kafka's own start script has them.
@@ -218,7 +218,7 @@ fn prepare(lib: &Path, heap: &str, dir: &Path) -> Outcome<Command> {
         .status()
         .map_err(|e| format!("java: {e}; install a JDK of version 17 or later"))?;
     if !formatted.success() {
-        return Err(format!("Kafka's folder cannot be formatted; see {}", log_path.display()).into());
+        return Err(format!("Kafka's folder cannot be formatted; {}", end_of_log(&log_path)).into());
     }
     let mut command = Command::new("java");
     command

@@ -187,7 +187,7 @@ impl Target {
     /// Starts it on an empty folder.
     ///
     /// # Errors
-    /// It does not start; what it said is in a `broker.log` below `dir`, which the error names.
+    /// It does not start. The error names its `broker.log` below `dir`, and quotes the end.
     pub(crate) fn start(&self, dir: &Path) -> Outcome<Running> {
         if dir.exists() {
             fs::remove_dir_all(dir)?;
@@ -361,6 +361,18 @@ pub(crate) fn version(binary: &Path) -> String {
     output.map_or(String::new(), |o| String::from_utf8_lossy(&o.stdout).trim().to_owned())
 }
 
+/// The path and the last lines of a log, for an error. The next start replaces the file.
+pub(crate) fn end_of_log(log: &Path) -> String {
+    const QUOTED_LINES: usize = 5;
+    let bytes = fs::read(log).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let lines: Vec<&str> = text.lines().collect();
+    match &lines[lines.len().saturating_sub(QUOTED_LINES)..] {
+        [] => format!("{} is empty", log.display()),
+        last => format!("{} ends with:\n  {}", log.display(), last.join("\n  ")),
+    }
+}
+
 /// Starts a program that serves one address, with its log in `dir`.
 fn start_and_connect(command: &mut Command, address: String, dir: &Path) -> Outcome<Running> {
     let began = Instant::now();
@@ -386,7 +398,7 @@ fn wait_ready(node: &mut Child, name: &str, log: &Path, ready: impl Fn() -> bool
     let began = Instant::now();
     while !ready() {
         if began.elapsed() > START || !matches!(node.try_wait(), Ok(None)) {
-            return Err(format!("{name} did not start; see {}", log.display()).into());
+            return Err(format!("{name} did not start; {}", end_of_log(log)).into());
         }
         thread::sleep(Duration::from_millis(20));
     }
@@ -410,7 +422,7 @@ fn start_and_listen(programs: &[Program]) -> Outcome<Running> {
         BufReader::new(output).read_line(&mut line)?;
         if !line.contains("ready") {
             let (binary, log) = (program.binary.display(), program.log());
-            return Err(format!("{binary} did not start; see {}", log.display()).into());
+            return Err(format!("{binary} did not start; {}", end_of_log(&log)).into());
         }
         if running.address.is_empty() {
             running.address = line.trim().rsplit(' ').next().unwrap_or("").to_owned();
