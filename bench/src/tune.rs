@@ -39,7 +39,8 @@ pub(crate) struct Options {
     /// The millrace binary [default: the one beside this program]
     #[arg(long)]
     millrace: Option<PathBuf>,
-    /// Folder for the data of the brokers, on the disk that matters.
+    /// Folder on the disk that matters. The brokers' data goes into its subfolder `broker`, which is
+    /// deleted.
     #[arg(long, default_value = "target/tune")]
     dir: PathBuf,
     /// Measurements of each candidate.
@@ -162,6 +163,7 @@ fn measure(options: &Options, w: &Workload, candidates: &[Vec<String>]) -> Outco
         name: "tried".into(),
         configs: Vec::new(),
     };
+    let folder = options.dir.join("broker");
     for round in 1..=options.rounds {
         for (settings, results) in candidates.iter().zip(&mut results) {
             let target = Target::Millrace {
@@ -170,10 +172,10 @@ fn measure(options: &Options, w: &Workload, candidates: &[Vec<String>]) -> Outco
                 settings: [&options.set[..], settings].concat(),
                 nodes: 1,
             };
-            let running = target.start(&options.dir)?;
+            let running = target.start(&folder)?;
             let (result, _) = one(&running.broker(target.protocol()), w, &variant, round)?;
             running.stop();
-            settle(&options.dir)?;
+            settle(&folder)?;
             results.push(result);
         }
     }

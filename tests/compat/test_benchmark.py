@@ -31,3 +31,10 @@ def test_a_failed_start_quotes_the_log_and_keeps_it(disk_path):
     assert done.returncode == 1 and "64MiB" in done.stderr, done.stderr
     log = pathlib.Path(re.search(r"\S+/broker\.log", done.stderr)[0])
     assert "64MiB" in log.read_text()
+
+
+def test_tune_deletes_no_other_files_of_its_folder(tmp_path):
+    (tmp_path / "own").write_text("kept")
+    done = bench("tune", "--dir", tmp_path, "--set", "cores=many")
+    assert "did not start" in done.stderr, done.stderr
+    assert (tmp_path / "own").read_text() == "kept"
