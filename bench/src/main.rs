@@ -19,6 +19,7 @@ mod floor_server;
 mod latency;
 mod load;
 mod memory;
+mod metrics;
 mod payload;
 mod process;
 mod protocol;

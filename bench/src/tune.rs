@@ -5,8 +5,7 @@
 //! host that changes its speed changes it for all.
 
 use std::{
-    io::{Read, Write},
-    net::TcpStream,
+    collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     thread,
     time::Duration,
@@ -16,6 +15,7 @@ use crate::{
     Outcome,
     compare::{one, settle},
     entrants::Variant,
+    metrics::{Page, Sample},
     report::{median, ratio},
     result::RunResult,
     target::{self, Target},
@@ -27,7 +27,8 @@ use crate::{
 pub(crate) struct Options {
     #[command(flatten)]
     load: workload::Options,
-    /// Take rate, record size, partitions and connections from a running broker: its `admin.listen`.
+    /// Take rate, record size, busy partitions and connections from a running broker: its
+    /// `admin.listen`.
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "workload")]
     like: Option<String>,
     /// Setting of the broker that all candidates have, NAME=VALUE.
@@ -50,6 +51,12 @@ pub(crate) struct Options {
 
 /// Seconds between the two readings of a running broker.
 const WATCHED: u64 = 5;
+/// The metric of the records that producers have appended to a topic.
+const RECORDS: &str = "millrace_topic_records_total";
+/// The metric of a replica's log end offset.
+const LOG_END: &str = "millrace_partition_log_end_offset";
+/// Topics that coordinators write, and producers do not.
+const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 /// Candidates whose goal is worse than the best by no more than this factor count as equal: the one
 /// that needs the least CPU is proposed.
 const EQUAL: f64 = 1.1;
@@ -89,46 +96,80 @@ impl Tried {
     }
 }
 
+/// The metrics of a running broker at one time.
+struct Reading {
+    broker: Page,
+    partitions: Page,
+}
+
+impl Reading {
+    fn take(address: &str) -> Outcome<Self> {
+        Ok(Self {
+            broker: Page::fetch(address, "/metrics")?,
+            partitions: Page::fetch(address, "/metrics/partitions")?,
+        })
+    }
+
+    /// The sum of a metric over the topics that are not internal.
+    fn of_topics(&self, name: &str) -> f64 {
+        let samples = self.broker.samples(name).filter(|sample| !is_internal(sample));
+        samples.map(|sample| sample.value).sum()
+    }
+
+    /// The number of partitions that producers have written to on this broker since an earlier reading.
+    fn busy_partitions(&self, before: &Self) -> usize {
+        fn by_partition<'a>(page: &'a Page, name: &'a str) -> BTreeMap<(&'a str, &'a str), f64> {
+            let samples = page.samples(name);
+            (samples.map(|s| ((s.label("topic"), s.label("partition")), s.value))).collect()
+        }
+        let (old_records, old_ends) = (
+            by_partition(&before.broker, RECORDS),
+            by_partition(&before.partitions, LOG_END),
+        );
+        let written: BTreeSet<&str> = (self.broker.samples(RECORDS))
+            .filter(|s| !is_internal(s) && s.value > *old_records.get(&(s.label("topic"), "")).unwrap_or(&0.0))
+            .map(|s| s.label("topic"))
+            .collect();
+        // A follower's log grows too, but only a leader reports followers. A written topic without
+        // such a report is not replicated.
+        let with_followers = by_partition(&self.partitions, "millrace_partition_follower_lag");
+        let replicated: BTreeSet<&str> = with_followers.keys().map(|(topic, _)| *topic).collect();
+        (by_partition(&self.partitions, LOG_END).iter())
+            .filter(|(key, end)| written.contains(key.0) && **end > *old_ends.get(*key).unwrap_or(&0.0))
+            .filter(|(key, _)| with_followers.contains_key(*key) || !replicated.contains(key.0))
+            .count()
+    }
+}
+
+fn is_internal(sample: &Sample<'_>) -> bool {
+    INTERNAL_TOPICS.contains(&sample.label("topic"))
+}
+
 /// The workload of a running broker.
 fn of_running(address: &str, mut w: Workload) -> Outcome<Workload> {
     println!("reading the load of the broker at {address} for {WATCHED} s");
-    let before = metrics(address)?;
+    let before = Reading::take(address)?;
     thread::sleep(Duration::from_secs(WATCHED));
-    let now = metrics(address)?;
-    let grown = |name: &str| sum(&now, name) - sum(&before, name);
-    let (records, bytes) = (
-        grown("millrace_topic_records_total"),
-        grown("millrace_topic_appended_bytes_total"),
-    );
+    let now = Reading::take(address)?;
+    let grown = |name: &str| now.of_topics(name) - before.of_topics(name);
+    let (records, bytes) = (grown(RECORDS), grown("millrace_topic_appended_bytes_total"));
     if records < 1.0 {
         return Err(format!("the broker at {address} takes in no records now").into());
     }
+    let topics = now.broker.sum("millrace_topics_without_metrics");
+    let replicas = now.partitions.sum("millrace_partitions_without_metrics");
+    if topics + replicas > 0.0 {
+        eprintln!("the load is incomplete: the broker's metrics leave out {topics} topics and {replicas} replicas");
+    }
     w.rate = (records / WATCHED as f64).ceil() as u64;
     w.record_bytes = (bytes / records).max(8.0) as usize;
-    w.partitions = sum(&now, "millrace_led_partitions").max(1.0) as i32;
-    w.idle_connections = sum(&now, "millrace_connections") as usize;
+    w.partitions = now.busy_partitions(&before).max(1) as i32;
+    w.idle_connections = now.broker.sum("millrace_connections") as usize;
     println!(
         "{} records/s of {} bytes, {} partitions, {} connections",
         w.rate, w.record_bytes, w.partitions, w.idle_connections
     );
     Ok(w)
-}
-
-fn metrics(address: &str) -> Outcome<String> {
-    let mut stream = TcpStream::connect(address).map_err(|e| format!("{address}: {e}"))?;
-    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-    let mut page = String::new();
-    stream.read_to_string(&mut page)?;
-    match page.contains("millrace_led_partitions") {
-        true => Ok(page),
-        false => Err(format!("{address} shows no metrics of Millrace; give its admin.listen").into()),
-    }
-}
-
-/// Sum of a metric's samples.
-fn sum(page: &str, name: &str) -> f64 {
-    let samples = page.lines().filter(|l| l.split(['{', ' ']).next() == Some(name));
-    samples.filter_map(|l| l.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
 /// Numbers of shards with and without endpoints of their own.
@@ -271,8 +312,21 @@ mod tests {
     }
 
     #[test]
-    fn samples_of_a_metric_are_added() {
-        let page = "# TYPE a counter\na_total{t=\"x\"} 2.0\na_total{t=\"y\"} 3.5\na_totals 9\nb 1\n";
-        assert_eq!(sum(page, "a_total").to_bits(), 5.5_f64.to_bits());
+    fn the_partitions_of_followers_are_no_part_of_the_load() {
+        let reading = |end: u32| Reading {
+            broker: Page(
+                ["single", "shared"]
+                    .map(|t| format!("{RECORDS}{{topic=\"{t}\"}} {end}\n"))
+                    .concat(),
+            ),
+            partitions: Page(
+                [("single", 0), ("shared", 0), ("shared", 1), ("followed", 0)]
+                    .map(|(t, p)| format!("{LOG_END}{{topic=\"{t}\",partition=\"{p}\"}} {end}\n"))
+                    .concat()
+                    + "millrace_partition_follower_lag{topic=\"shared\",partition=\"1\",node=\"2\"} 0\n",
+            ),
+        };
+        assert_eq!(reading(9).busy_partitions(&reading(5)), 2);
+        assert_eq!(reading(9).busy_partitions(&reading(9)), 0);
     }
 }

@@ -4,9 +4,11 @@ import json
 import pathlib
 import re
 import subprocess
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
-from conftest import BINARY
+from confluent_kafka import Consumer, Producer, TopicPartition
+from conftest import BINARY, free_port
 from programs import BENCH
 
 pytestmark = pytest.mark.runs("millrace-bench")
@@ -38,3 +40,24 @@ def test_tune_deletes_no_other_files_of_its_folder(tmp_path):
     done = bench("tune", "--dir", tmp_path, "--set", "cores=many")
     assert "did not start" in done.stderr, done.stderr
     assert (tmp_path / "own").read_text() == "kept"
+
+
+def test_tune_models_only_the_partitions_that_producers_write_to(make_broker, tmp_path):
+    admin = f"127.0.0.1:{free_port()}"
+    broker = make_broker(settings={"admin.listen": admin, "num.partitions": "7"})
+    producer = Producer({"bootstrap.servers": broker.bootstrap})
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "group"})
+    producer.produce("idle", b"earlier")
+    producer.produce("busy", b"earlier", partition=6)
+    assert producer.flush(30) == 0
+    with ThreadPoolExecutor() as pool:
+        # The setting ends the run at its first start of a broker.
+        tuning = pool.submit(bench, "tune", "--like", admin, "--dir", tmp_path, "--set", "cores=many")
+        offset = 0
+        while not wait([tuning], 0.1).done:
+            for partition in range(3):
+                producer.produce("busy", b"x" * 100, partition=partition)
+            offset += 1
+            consumer.commit(offsets=[TopicPartition("busy", 0, offset)], asynchronous=False)
+    consumer.close()
+    assert ", 3 partitions, " in tuning.result().stdout, tuning.result()
