@@ -1,8 +1,10 @@
 //! Reads the metrics of a Millrace broker.
 
 use std::{
+    fs,
     io::{Read, Write},
     net::TcpStream,
+    path::Path,
     time::Duration,
 };
 
@@ -10,6 +12,17 @@ use crate::Outcome;
 
 /// Longest wait for a piece of the response.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The `admin.listen` of the first node that was started in `folder`, which its log names.
+///
+/// # Errors
+/// The log cannot be read, or names none.
+pub(crate) fn address_of_first_node(folder: &Path) -> Outcome<String> {
+    let log = fs::read_to_string(folder.join("1/broker.log"))?;
+    let rest = log.split_once("serving the console at http://").map(|(_, rest)| rest);
+    let address = rest.and_then(|rest| rest.split(',').next());
+    Ok(address.ok_or("the first node's log names no console")?.to_owned())
+}
 
 /// A page in Prometheus's text format.
 pub(crate) struct Page(pub String);

@@ -43,7 +43,8 @@ impl Usage {
     }
 }
 
-fn number_after(text: &str, name: &str) -> u64 {
+/// The number after a name at the start of a line, or 0.
+pub(crate) fn number_after(text: &str, name: &str) -> u64 {
     text.lines()
         .find_map(|l| l.strip_prefix(name))
         .and_then(|rest| rest.split_whitespace().next()?.parse().ok())

@@ -2,7 +2,6 @@
 //! console, a search and the scrubber cost producers.
 
 use std::{
-    fs,
     process::Command,
     sync::atomic::{AtomicBool, Ordering},
     thread,
@@ -21,7 +20,7 @@ use super::{
     ms,
 };
 use crate::{
-    Outcome, entrants, load,
+    Outcome, entrants, load, metrics,
     workload::{self, Client, Workload},
 };
 
@@ -208,11 +207,8 @@ struct Console {
 
 impl Console {
     fn of(subject: &Subject) -> Outcome<Self> {
-        let log = fs::read_to_string(subject.folder.join("1/broker.log"))?;
-        let rest = log.split_once("serving the console at ").map(|(_, rest)| rest);
-        let url = rest.and_then(|rest| rest.split(',').next());
         Ok(Self {
-            url: url.ok_or("the first node's log names no console")?.to_owned(),
+            url: format!("http://{}", metrics::address_of_first_node(&subject.folder)?),
         })
     }
 

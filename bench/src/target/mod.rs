@@ -169,7 +169,7 @@ fn free_port() -> Outcome<u16> {
 }
 
 /// A broker's shards take the ports behind its own.
-const PORTS_OF_NODE: u16 = 100;
+pub(crate) const PORTS_OF_NODE: u16 = 100;
 
 /// Ports with room behind each.
 fn free_ports(count: usize) -> Outcome<Vec<u16>> {
@@ -193,6 +193,14 @@ impl Target {
             fs::remove_dir_all(dir)?;
         }
         fs::create_dir_all(dir)?;
+        self.start_again(dir)
+    }
+
+    /// Starts it on what the folder holds. A lone Millrace broker then serves its earlier data.
+    ///
+    /// # Errors
+    /// As [`start`](Self::start).
+    pub(crate) fn start_again(&self, dir: &Path) -> Outcome<Running> {
         match self {
             Self::External { address } => Ok(Running {
                 address: address.clone(),
