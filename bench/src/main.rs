@@ -5,7 +5,7 @@
 //! disk and network without a broker. `transactions`, `compaction`, `groups` and `console` measure
 //! these features. `latency` measures the paths from a producer to a consumer on one host, and
 //! `clients` compares `millrace-client` with rdkafka. `faults` measures producers while a node, a
-//! disk or the network fails.
+//! disk or the network fails. `scale` counts what more shards cost.
 
 mod catch_up;
 mod compare;
@@ -25,6 +25,8 @@ mod process;
 mod protocol;
 mod report;
 mod result;
+#[cfg(feature = "rdkafka")]
+mod scale;
 mod target;
 mod tune;
 mod workload;
@@ -72,6 +74,9 @@ enum Command {
     /// Millrace and Apache Kafka in turn. Needs root.
     #[cfg(feature = "rdkafka")]
     Faults(faults::Options),
+    /// Counts wake-ups, system calls, flushes and disk bytes for several numbers of shards.
+    #[cfg(feature = "rdkafka")]
+    Scale(scale::Options),
     /// Tries settings of a broker on this machine with one workload, and proposes the best.
     Tune(tune::Options),
     /// Writes the report of existing results again.
@@ -171,6 +176,8 @@ fn main() -> ExitCode {
         Command::Clients(options) => features::clients::run(&options),
         #[cfg(feature = "rdkafka")]
         Command::Faults(options) => faults::run(&options),
+        #[cfg(feature = "rdkafka")]
+        Command::Scale(options) => scale::run(&options),
         Command::RelayServer(options) => latency::relay::serve(&options),
         Command::Tune(options) => tune::run(&options),
         Command::Report { dir, before } => report::write(&dir, before.as_deref()),

@@ -1,14 +1,17 @@
 """Short runs of the benchmark harness, as a user starts them."""
 
 import json
+import os
 import pathlib
 import re
+import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from conftest import BINARY, free_port
+from kafka_tools import LIB
 from programs import BENCH
 
 pytestmark = pytest.mark.runs("millrace-bench")
@@ -61,3 +64,56 @@ def test_tune_models_only_the_partitions_that_producers_write_to(make_broker, tm
             consumer.commit(offsets=[TopicPartition("busy", 0, offset)], asynchronous=False)
     consumer.close()
     assert ", 3 partitions, " in tuning.result().stdout, tuning.result()
+
+
+def scale(folder, *args, **options):
+    """Returns the report, the results, and each figure's value by case, client, build, shards and name."""
+    sizes = ["--memory", "256MiB", "--records", 20, "--megabytes", 4, "--idle-partitions", 50]
+    done = bench("scale", "--dir", folder, *sizes, *args, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert done.stdout == (folder / "scale.md").read_text()
+    assert not list((folder / "broker").iterdir()), "the brokers' folders stay behind"
+    results = json.loads((folder / "scale.json").read_text())
+    figures = {(f["case"], f["client"], f["build"], f["shards"], f["name"]): f["values"][0] for f in results["figures"]}
+    return done.stdout, results, figures
+
+
+@pytest.mark.parametrize("case", ["lone", "produce", "backlog"])
+def test_scale_counts_what_a_broker_must_do(disk_path, case):
+    java = ["--java", LIB] if LIB.is_dir() else []
+    report, results, figures = scale(disk_path, "--case", case, "--shards", "1,3", *java)
+    for client in ["librdkafka", *["Java"] * bool(java)]:
+        for shards in (1, 3):
+            of = {key[-1]: value for key, value in figures.items() if key[:-1] == (case, client, "Millrace", shards)}
+            if case == "lone":
+                # One record at a time cannot share a write. The consumer may have made the offsets topic.
+                assert 1 <= of["journal writes per record"] < 4, report
+                # One shard has no other to wake. The console's samples wake its own thread now and then.
+                assert shards > 1 or abs(of["wake-ups between shards per record"]) < 0.5, report
+                calls = of["system calls per record"]
+                assert calls is not None or "System calls are not counted: perf" in report, report
+                assert calls is None or calls > of["wake-ups between shards per record"], report
+            elif case == "produce":
+                assert 0 < of["journal writes per request"] <= of["reads and writes of all files per request"], report
+                assert 1 <= of["records per request"] <= 16 * 64, report
+                assert shards == 1 or of["wake-ups between shards per request"] > 0, report
+                written = of["disk bytes written per byte"]
+                assert written >= 1 if written else "Disk bytes are not counted" in report, report
+            else:
+                read = of["disk bytes read per byte"]
+                assert read >= 1 if read else "Disk bytes are not counted" in report, report
+                assert of["reads per MB"] > 0 and "stopped after" not in report, report
+    assert len(results["cpu_shares"]) == 2 * (1 + bool(java))
+    for shares in results["cpu_shares"]:
+        percents = shares["percent_by_shard"]
+        assert len(percents) == shares["shards"] and min(percents) > 0 and sum(percents) <= 100, report
+
+
+def test_scale_sets_two_builds_side_by_side_and_says_what_it_cannot_count(disk_path, tmp_path):
+    # The harness finds no perf.
+    (tmp_path / "kill").symlink_to(shutil.which("kill"))
+    arguments = ["--case", "lone", "--shards", 1, "--baseline", BINARY]
+    report, _, _ = scale(disk_path, *arguments, env={**os.environ, "PATH": str(tmp_path)})
+    assert "System calls are not counted: perf: No such file" in report
+    for build in ("Millrace", "baseline"):
+        assert f"| system calls per record | librdkafka | {build} | not counted |" in report

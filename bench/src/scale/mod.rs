@@ -1,0 +1,161 @@
+//! `millrace-bench scale`: what more shards cost and gain (docs/performance.md#more-cores).
+//!
+//! Each of the [`cases`] runs for each number of shards and each build. Stock [`clients`] do a known
+//! amount of work, the [`counters`] tell what the broker did for it, and the [`results`] set the
+//! figures side by side. Counts mean the same where shards share cores; times do not.
+
+mod cases;
+mod clients;
+mod counters;
+mod results;
+
+use std::{collections::BTreeSet, fs, path::PathBuf};
+
+use clap::{ValueEnum, builder::RangedU64ValueParser, value_parser};
+
+use self::{
+    cases::{Case, Trial},
+    clients::Client,
+    results::{Place, Results},
+};
+use crate::{
+    Outcome, compare,
+    memory::Memory,
+    target::{self, Target},
+};
+
+/// The least memory for which the broker starts a shard by default.
+const SHARD_BYTES: u64 = 64 << 20;
+/// The broker's default memory for few shards.
+const MEMORY_BYTES_MIN: u64 = 1 << 30;
+
+/// Options of `scale`.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Run only this case. May be repeated.
+    #[arg(long = "case", value_enum, value_name = "NAME", value_delimiter = ',')]
+    cases: Vec<Case>,
+    /// Numbers of shards, up to 100.
+    #[arg(long, default_value = "1,4,16,63", value_delimiter = ',')]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=u64::from(target::PORTS_OF_NODE)))]
+    shards: Vec<usize>,
+    /// The millrace binary [default: the one beside this program]
+    #[arg(long, value_name = "BINARY")]
+    millrace: Option<PathBuf>,
+    /// Another millrace binary to compare with, such as the last release.
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
+    /// Measure with Kafka's Java client, too: the folder with its jars. Needs a JDK.
+    #[arg(long, value_name = "DIR")]
+    java: Option<PathBuf>,
+    /// Setting of all brokers. May be repeated.
+    #[arg(long = "set", value_name = "NAME=VALUE")]
+    settings: Vec<String>,
+    /// Memory of each broker [default: 64MiB for each shard, and at least 1GiB]
+    #[arg(long)]
+    memory: Option<Memory>,
+    /// Folder for the results and the brokers' data, on the disk to measure.
+    #[arg(long, default_value = "target/bench-scale")]
+    dir: PathBuf,
+    /// Rounds. The tables have the median and the range of each figure.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Records of the cases `lone` and `idle`.
+    #[arg(long, default_value_t = 200, value_parser = value_parser!(u32).range(1..))]
+    records: u32,
+    /// Idle partitions of the case `idle`.
+    #[arg(long, default_value_t = 2000, value_parser = value_parser!(i32).range(1..=100_000))]
+    idle_partitions: i32,
+    /// Megabytes of the cases `produce` and `backlog`.
+    #[arg(long, default_value_t = 400, value_parser = value_parser!(u32).range(1..))]
+    megabytes: u32,
+}
+
+impl Options {
+    fn target(&self, binary: PathBuf, place: Place) -> Target {
+        let by_shards = Memory((place.shards as u64 * SHARD_BYTES).max(MEMORY_BYTES_MIN));
+        let mut settings = self.settings.clone();
+        settings.extend([format!("cores={}", place.shards), "admin.listen=127.0.0.1:0".into()]);
+        settings.extend(place.case.settings().iter().map(|setting| (*setting).to_owned()));
+        Target::Millrace {
+            binary,
+            memory: self.memory.unwrap_or(by_shards).to_string(),
+            settings,
+            nodes: 1,
+        }
+    }
+}
+
+/// Runs the cases, and prints and stores the results.
+///
+/// # Errors
+/// A binary or the Java client is missing, or a case fails. The other cases are still measured.
+pub(crate) fn run(options: &Options) -> Outcome<()> {
+    fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
+    let mut builds = vec![("Millrace", target::millrace(options.millrace.as_deref())?)];
+    builds.extend(options.baseline.clone().map(|binary| ("baseline", binary)));
+    let mut results = Results::default();
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    (results.circumstances).push(format!("`millrace-bench {}`", arguments.join(" ")));
+    results.circumstances.push(compare::machine(&options.dir).join("; "));
+    for (name, binary) in &builds {
+        let (version, binary) = (target::version(binary), binary.display());
+        if version.is_empty() {
+            return Err(format!("{binary} does not run; build it with `cargo build --release`").into());
+        }
+        results.circumstances.push(format!("{name}: {version}, {binary}"));
+    }
+    let mut clients = vec![Client::Librdkafka];
+    match &options.java {
+        Some(jars) => clients.push(Client::java(jars, options.dir.join("java"))?),
+        None => drop((results.notes).insert("The Java client is left out; --java names its jars".into())),
+    }
+    let cases = Case::value_variants().iter().copied();
+    let cases = cases.filter(|case| options.cases.is_empty() || options.cases.contains(case));
+    let plan: Vec<_> = (cases.map(|case| (case, BTreeSet::from_iter(options.shards.clone())))).collect();
+    store(options, &results)?;
+    for round in 1..=options.rounds {
+        for (case, counts) in &plan {
+            for (shards, (build, binary)) in counts.iter().flat_map(|n| builds.iter().map(move |b| (*n, b))) {
+                let place = Place {
+                    case: *case,
+                    client: "",
+                    build,
+                    shards,
+                };
+                eprintln!("round {round}: {place}");
+                let name = format!("{}-{build}-{shards}-{round}", case.name());
+                let mut trial = Trial {
+                    options,
+                    clients: &clients,
+                    results: &mut results,
+                    place,
+                    target: options.target(binary.clone(), place),
+                    folder: options.dir.join("broker").join(name),
+                };
+                match trial.run() {
+                    Ok(()) => fs::remove_dir_all(&trial.folder)?,
+                    Err(error) => {
+                        let failure = format!("{}: {error}; see {}", trial.place, trial.folder.display());
+                        eprintln!("{failure}");
+                        results.failures.push(failure);
+                    }
+                }
+                store(options, &results)?;
+            }
+        }
+        // So that neither build always runs on the disk that the other has just used.
+        builds.reverse();
+    }
+    print!("{results}");
+    match results.failures.len() {
+        0 => Ok(()),
+        count => Err(format!("failed cases: {count}").into()),
+    }
+}
+
+/// Writes the results so far, so that an interrupted run leaves them.
+fn store(options: &Options, results: &Results) -> Outcome<()> {
+    fs::write(options.dir.join("scale.json"), serde_json::to_vec_pretty(results)?)?;
+    Ok(fs::write(options.dir.join("scale.md"), results.to_string())?)
+}
