@@ -74,7 +74,8 @@ enum Command {
     /// Millrace and Apache Kafka in turn. Needs root.
     #[cfg(feature = "rdkafka")]
     Faults(faults::Options),
-    /// Counts wake-ups, system calls, flushes and disk bytes for several numbers of shards.
+    /// Counts wake-ups, system calls, flushes and disk bytes for several numbers of shards, and
+    /// draws rate and latency by cores.
     #[cfg(feature = "rdkafka")]
     Scale(scale::Options),
     /// Tries settings of a broker on this machine with one workload, and proposes the best.

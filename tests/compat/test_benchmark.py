@@ -69,7 +69,7 @@ def test_tune_models_only_the_partitions_that_producers_write_to(make_broker, tm
 def scale(folder, *args, **options):
     """Returns the report, the results, and each figure's value by case, client, build, shards and name."""
     sizes = ["--memory", "256MiB", "--records", 20, "--megabytes", 4, "--idle-partitions", 50]
-    done = bench("scale", "--dir", folder, *sizes, *args, **options)
+    done = bench("scale", "--dir", folder, *sizes, "--seconds", 1, "--warm-up", 1, *args, **options)
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stdout == (folder / "scale.md").read_text()
     assert not list((folder / "broker").iterdir()), "the brokers' folders stay behind"
@@ -112,8 +112,27 @@ def test_scale_counts_what_a_broker_must_do(disk_path, case):
 def test_scale_sets_two_builds_side_by_side_and_says_what_it_cannot_count(disk_path, tmp_path):
     # The harness finds no perf.
     (tmp_path / "kill").symlink_to(shutil.which("kill"))
-    arguments = ["--case", "lone", "--shards", 1, "--baseline", BINARY]
-    report, _, _ = scale(disk_path, *arguments, env={**os.environ, "PATH": str(tmp_path)})
+    arguments = ["--case", "lone,leaders", "--shards", 1, "--baseline", BINARY]
+    report, _, figures = scale(disk_path, *arguments, env={**os.environ, "PATH": str(tmp_path)})
     assert "System calls are not counted: perf: No such file" in report
     for build in ("Millrace", "baseline"):
         assert f"| system calls per record | librdkafka | {build} | not counted |" in report
+        assert figures["leaders", "", build, 1, "leaders of the busiest core, to the mean"] == 1
+
+
+def test_scale_leaves_out_the_times_of_shards_that_share_a_core(disk_path):
+    one_core = {min(os.sched_getaffinity(0))}
+    arguments = ["--case", "idle,speed", "--shards", 2]
+    report, _, figures = scale(disk_path, *arguments, preexec_fn=lambda: os.sched_setaffinity(0, one_core))
+    assert {key[0] for key in figures} == {"idle"} and "with 2 shards, rate and latency are left out" in report
+    assert ("idle", "librdkafka", "Millrace", 2, "CPU with idle partitions, to none") in figures
+
+
+@pytest.mark.soak(only=True)
+@pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="one shard must leave a core free")
+def test_scale_draws_times_and_says_how_it_gave_a_topic_its_core(disk_path):
+    report, _, figures = scale(disk_path, "--case", "neighbour,speed", "--shards", 1)
+    assert figures["neighbour", "librdkafka", "Millrace", 2, "p99 on its own core, to the same core"] > 0
+    has_pin = subprocess.run([BINARY, "core", "pin", "--help"], capture_output=True).returncode == 0
+    assert f"separated by `core {'pin' if has_pin else 'move'} " in report
+    assert "█" in report and "rate and latency are left out" not in report

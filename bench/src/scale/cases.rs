@@ -1,6 +1,10 @@
-//! The cases of `scale`. Each starts its own broker on an empty folder.
+//! The cases of `scale`. Each starts its own broker on an empty folder. Those that count a client's
+//! work are here, and those that show how load is spread over the cores are in [`super::cores`].
 
-use std::{path::PathBuf, thread};
+use std::{
+    path::{Path, PathBuf},
+    thread,
+};
 
 use clap::ValueEnum;
 use millrace_client::requests::wire;
@@ -22,6 +26,8 @@ use crate::{
 const PARTITIONS: i32 = 64;
 /// Partitions of the backlog.
 const BACKLOG_PARTITIONS: i32 = 200;
+/// Nodes, and replicas of each partition, in the case `leaders`.
+pub(super) const NODES: usize = 3;
 /// Name of the figure by which shards are compared with one.
 pub(super) const RATE: &str = "MB/s";
 
@@ -37,6 +43,12 @@ pub(super) enum Case {
     Produce,
     /// One consumer reads 200 partitions after a restart
     Backlog,
+    /// The leaders of a new topic with three replicas, on the cores of three nodes
+    Leaders,
+    /// 1,000 records/s beside a topic at full speed, on the same core and on a core of their own
+    Neighbour,
+    /// Rate and latency, for those numbers of shards that leave a core free
+    Speed,
 }
 
 impl Case {
@@ -52,9 +64,16 @@ impl Case {
     /// Settings that the case depends on. They come after the user's.
     pub(super) fn settings(self) -> &'static [&'static str] {
         match self {
+            // Metadata must name nodes, and not cores. Three nodes may overload the host for seconds.
+            Self::Leaders => &["core.endpoints=false", "broker.session.timeout.ms=9000"],
+            Self::Neighbour => &["auto.core.rebalance.enable=false"],
             Self::Backlog => &["log.scrubber.io.max.bytes.per.second=0"],
-            Self::Lone | Self::Idle | Self::Produce => &[],
+            Self::Lone | Self::Idle | Self::Produce | Self::Speed => &[],
         }
+    }
+
+    pub(super) fn nodes(self) -> usize {
+        if self == Self::Leaders { NODES } else { 1 }
     }
 }
 
@@ -64,6 +83,9 @@ pub(super) struct Trial<'a> {
     pub clients: &'a [Client],
     pub results: &'a mut Results,
     pub place: Place,
+    /// The most shards that this case is run with.
+    pub shards_max: usize,
+    pub binary: &'a Path,
     pub target: Target,
     pub folder: PathBuf,
 }
@@ -78,6 +100,9 @@ impl Trial<'_> {
             Case::Idle => self.idle(&broker),
             Case::Produce => self.produce(&broker),
             Case::Backlog => self.backlog(running),
+            Case::Leaders => self.leaders(&broker),
+            Case::Neighbour => self.neighbour(&broker),
+            Case::Speed => self.speed(&broker),
         }
     }
 

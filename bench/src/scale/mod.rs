@@ -6,10 +6,11 @@
 
 mod cases;
 mod clients;
+mod cores;
 mod counters;
 mod results;
 
-use std::{collections::BTreeSet, fs, path::PathBuf};
+use std::{collections::BTreeSet, fs, path::PathBuf, thread};
 
 use clap::{ValueEnum, builder::RangedU64ValueParser, value_parser};
 
@@ -35,7 +36,7 @@ pub(crate) struct Options {
     /// Run only this case. May be repeated.
     #[arg(long = "case", value_enum, value_name = "NAME", value_delimiter = ',')]
     cases: Vec<Case>,
-    /// Numbers of shards, up to 100.
+    /// Numbers of shards, up to 100. The case `neighbour` always has two.
     #[arg(long, default_value = "1,4,16,63", value_delimiter = ',')]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=u64::from(target::PORTS_OF_NODE)))]
     shards: Vec<usize>,
@@ -69,9 +70,43 @@ pub(crate) struct Options {
     /// Megabytes of the cases `produce` and `backlog`.
     #[arg(long, default_value_t = 400, value_parser = value_parser!(u32).range(1..))]
     megabytes: u32,
+    /// Seconds measured for each load of the cases `neighbour` and `speed`.
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u64).range(1..=3600))]
+    seconds: u64,
+    /// Seconds of such a load before the measured time.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(0..=3600))]
+    warm_up: u64,
 }
 
 impl Options {
+    /// The numbers of shards of a case, in ascending order. Notes what the host's cores do not allow.
+    fn shards_of(&self, case: Case, notes: &mut BTreeSet<String>) -> Vec<usize> {
+        let wanted = match case {
+            Case::Neighbour => BTreeSet::from([2]),
+            _ => self.shards.iter().copied().collect(),
+        };
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let (fitting, crowded): (Vec<usize>, Vec<usize>) = wanted.iter().partition(|shards| **shards < cores);
+        let effect = match case {
+            Case::Speed => Some("rate and latency are left out"),
+            Case::Produce | Case::Neighbour => Some("rates and latencies may show the lack of cores"),
+            Case::Lone | Case::Idle | Case::Backlog | Case::Leaders => None,
+        };
+        if let Some(effect) = effect.filter(|_| !crowded.is_empty()) {
+            let counts = Vec::from_iter(crowded.iter().map(usize::to_string)).join(", ");
+            notes.insert(format!(
+                "{}: with {counts} shards, {effect}: on {cores} cores, \
+                 shards share cores with each other or the clients",
+                case.name()
+            ));
+        }
+        if case == Case::Speed {
+            fitting
+        } else {
+            Vec::from_iter(wanted)
+        }
+    }
+
     fn target(&self, binary: PathBuf, place: Place) -> Target {
         let by_shards = Memory((place.shards as u64 * SHARD_BYTES).max(MEMORY_BYTES_MIN));
         let mut settings = self.settings.clone();
@@ -81,7 +116,7 @@ impl Options {
             binary,
             memory: self.memory.unwrap_or(by_shards).to_string(),
             settings,
-            nodes: 1,
+            nodes: place.case.nodes(),
         }
     }
 }
@@ -112,7 +147,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     }
     let cases = Case::value_variants().iter().copied();
     let cases = cases.filter(|case| options.cases.is_empty() || options.cases.contains(case));
-    let plan: Vec<_> = (cases.map(|case| (case, BTreeSet::from_iter(options.shards.clone())))).collect();
+    let plan: Vec<_> = (cases.map(|case| (case, options.shards_of(case, &mut results.notes)))).collect();
     store(options, &results)?;
     for round in 1..=options.rounds {
         for (case, counts) in &plan {
@@ -130,6 +165,8 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
                     clients: &clients,
                     results: &mut results,
                     place,
+                    shards_max: counts.last().copied().unwrap_or(shards),
+                    binary,
                     target: options.target(binary.clone(), place),
                     folder: options.dir.join("broker").join(name),
                 };

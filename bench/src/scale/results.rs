@@ -1,11 +1,14 @@
-//! The figures of `scale`, as tables and JSON.
+//! The figures of `scale`, as tables, bars and JSON.
 
 use std::{collections::BTreeSet, fmt};
 
 use serde::Serialize;
 
 use super::cases::Case;
-use crate::report::{Table, shown, spread};
+use crate::report::{Table, median, shown, spread};
+
+/// Characters of the longest bar.
+const BAR_WIDTH: f64 = 40.0;
 
 /// What was measured, and with what.
 #[derive(Clone, Copy, PartialEq, Serialize)]
@@ -110,6 +113,23 @@ impl Results {
         }
     }
 
+    /// The medians of each figure as bars, by the number of shards.
+    fn write_bars(f: &mut fmt::Formatter<'_>, figures: &[&Figure]) -> fmt::Result {
+        writeln!(f, "```text")?;
+        for name in distinct(figures.iter().map(|figure| figure.name)) {
+            let medians: Vec<(Place, f64)> = (figures.iter().filter(|figure| figure.name == name))
+                .filter_map(|figure| Some((figure.place, median(figure.values.iter().copied())?)))
+                .collect();
+            let longest = medians.iter().map(|(_, value)| *value).fold(0.0, f64::max);
+            writeln!(f, "{name}")?;
+            for (Place { shards, build, .. }, value) in medians {
+                let bar = "█".repeat((BAR_WIDTH * value / longest).round() as usize);
+                writeln!(f, "{shards:5} {build:8} {bar} {}", shown(spread([value])))?;
+            }
+        }
+        writeln!(f, "```\n")
+    }
+
     /// The first round only: a mean would hide that the connections' shards differ from round to round.
     fn write_cpu_shares(&self, f: &mut fmt::Formatter<'_>, case: Case) -> fmt::Result {
         let all = || self.cpu_shares.iter().filter(|shares| shares.place.case == case);
@@ -145,6 +165,9 @@ impl fmt::Display for Results {
             let figures: Vec<&Figure> = self.figures.iter().filter(|f| f.place.case == case).collect();
             writeln!(f, "{}", Self::table(case, &figures))?;
             self.write_cpu_shares(f, case)?;
+            if case == Case::Speed {
+                Self::write_bars(f, &figures)?;
+            }
         }
         writeln!(f, "**Notes**\n")?;
         (self.failures.iter()).try_for_each(|failure| writeln!(f, "- FAILED: {failure}"))?;
