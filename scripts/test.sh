@@ -6,9 +6,9 @@ usage() {
 usage: scripts/test.sh [all | quick | lint | rust [TARGET [FILTER…]] | clients [PYTEST ARGUMENTS…]]
 
   all       everything, as CI does (default)
-  quick     clippy; the Rust tests with one seed, and the broker's simulation with two of each kind;
-            the Python clients. It needs only Rust and a C compiler, and no root. What takes other
-            programs is left out if they are missing, and listed as skipped
+  quick     clippy; the Rust tests and the simulations, with one seed; the Python clients. It needs
+            only Rust and a C compiler, and no root. What takes other programs is left out if they
+            are missing, and listed as skipped
   lint      formatting, licences and banned crates; ruff, mypy, shellcheck, ESLint and tsc;
             the client for macOS, and its packages; the model of majority commits
   rust      clippy, docs; unit, property, crash and simulation tests. With a TARGET it builds and
@@ -230,8 +230,8 @@ lint() {
   fi
 }
 
-rust_programs() {
-  local test=(linted test "${PACKAGES[@]}" --no-fail-fast)
+rust_programs() { # ARGUMENTS OF CARGO…
+  local test=(linted test "${PACKAGES[@]}" --no-fail-fast "$@")
   count "Rust tests" "${test[@]}" --tests -- --exact "${RUST_ALONE[@]/#/--skip=}" "${rust_skips[@]}"
   count "Rust tests of times" "${test[@]}" --tests --quiet -- --exact --test-threads=1 "${RUST_ALONE[@]}"
 }
@@ -241,14 +241,21 @@ rust() {
   count "examples in the documentation" linted test "${PACKAGES[@]}" --no-fail-fast --doc
 }
 
-# Each seed is chosen alone, because the checks of what histories have covered need many of them.
-rust_with_few_seeds() {
-  local simulation=(linted test "${PACKAGES[@]}" --test simulation) kinds
-  MILLRACE_SEED=1 MILLRACE_LOGGING_LEVEL=error rust_programs
-  # The random histories: the tests of main.rs, less those with seeds of their own, and of `random`.
-  mapfile -t kinds < <("${simulation[@]}" --quiet -- --list --skip mistake --skip a_seed_gives |
-    sed -nE 's/^([a-z0-9_]+|.*::random::.*): test$/\1/p')
-  MILLRACE_SEED=2 MILLRACE_LOGGING_LEVEL=error count "a second seed" "${simulation[@]}" -- --exact "${kinds[@]}"
+# Prints a setting with which cargo runs only the test programs of some crates.
+runner_for() { # = | != , PACKAGE
+  local runner="[ \"\$CARGO_PKG_NAME\" $1 $2 ] || exit 0; exec \"\$@\""
+  echo "target.'cfg(all())'.runner = ['sh', '-c', '$runner', 'sh']"
+}
+
+# The broker's simulation needs only CPU time, and gets what the other tests leave while they wait.
+rust_with_one_seed() {
+  local -x MILLRACE_SEED=1 MILLRACE_LOGGING_LEVEL=error
+  local status=0
+  in_spare_time "the simulation" env RUSTC_WORKSPACE_WRAPPER="$wrapper" cargo test "${PACKAGES[@]}" --test simulation
+  rust_programs --config "$(runner_for '!=' millrace-simulation)"
+  wait "$spare_pid" || status=$?
+  spare_pid=
+  count "the simulation" awk "1; END { exit $status }" "$WORK/spare.log"
 }
 
 # One target, with the features of the whole workspace. `--package` would change those, so cargo builds
@@ -266,10 +273,7 @@ rust_target() { # [CRATE:]TARGET, ARGUMENTS OF THE TEST PROGRAM…
     build "" compile_programs
   fi
   [ "$target" = doc ] || build "" "${test[@]}" --no-run --quiet
-  if [ -n "$package" ]; then
-    local runner="[ \"\$CARGO_PKG_NAME\" != $package ] || exec \"\$@\""
-    test+=(--config "target.'cfg(all())'.runner = ['sh', '-c', '$runner', 'sh']")
-  fi
+  [ -z "$package" ] || test+=(--config "$(runner_for '=' "$package")")
   count "Rust tests" "${test[@]}" -- "${@:2}"
 }
 
@@ -359,7 +363,7 @@ quick() {
     skip "the Python clients: as root they need ip, of iproute2"
   fi
   build "$tools" linted test "${PACKAGES[@]}" --tests --no-run --quiet
-  rust_with_few_seeds
+  rust_with_one_seed
   test_files=(tests/compat/test_python_clients.py)
   [ -z "$tools" ] || clients
 }
