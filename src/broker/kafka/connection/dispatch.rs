@@ -123,12 +123,12 @@ async fn respond(
         }
         Body::Fetch(r) => {
             let reply = h::fetch::handle_next(service, (version, id), peer, held, r, &mut watches.fetch).await;
-            watches.keep_within(&service.watches);
+            watches.keep_within(service);
             reply
         }
         Body::ShareFetch(r) => {
             let reply = h::share_fetch::handle_next(service, (version, id), peer, held, r, &mut watches.share).await;
-            watches.keep_within(&service.watches);
+            watches.keep_within(service);
             reply
         }
         Body::ShareAcknowledge(mut r) => answer!(r, h::share_acknowledge::handle(service, peer, r).await),

@@ -5,8 +5,8 @@
 //! the next if records are left. So an append wakes as many workers as it has records for, longest
 //! waiting first.
 //!
-//! A worker that has found nothing waits on its connection's shard, and has a mark here. While the
-//! queue is empty, records *call* the first such worker, whose fetch then joins the queue.
+//! A worker that has found nothing waits on its connection's shard, and has a mark here. Records that
+//! no fetch in the queue takes *call* the waiting worker with the oldest mark, which then joins it.
 
 use std::{
     cell::{Cell, RefCell},
@@ -241,6 +241,8 @@ impl<P: Platform> Instance<P> {
         self.queue.borrow_mut().remove(&number);
         self.used_ms.set(self.replication.context.monotonic_ms());
         self.wake_next();
+        // Busy workers may never leave the queue empty.
+        self.call_worker();
     }
 
     /// Has a mark triggered once its worker should come here.
@@ -260,6 +262,13 @@ impl<P: Platform> Instance<P> {
 
     pub(super) fn is_calling(&self) -> bool {
         self.is_calling.get()
+    }
+
+    fn call_worker(&self) {
+        if !self.is_calling() && self.acquirable().is_some() && self.marks.trigger_until_woken() {
+            self.is_calling.set(true);
+            self.upkeep.wake_all();
+        }
     }
 
     /// Gives up on the worker that was called, and calls the next.
@@ -282,11 +291,7 @@ impl<P: Platform> Instance<P> {
             self.marks.trigger_all();
         }
         let Some(first) = self.queue.borrow().values().next().cloned() else {
-            if !self.is_calling() && self.acquirable().is_some() && self.marks.trigger_until_woken() {
-                self.is_calling.set(true);
-                self.upkeep.wake_all();
-            }
-            return;
+            return self.call_worker();
         };
         match self.acquirable() {
             Some(_) => first.wake_all(),
