@@ -1,5 +1,4 @@
-//! Which core of a node has which of its partitions: decided by the node alone, nobody else needs
-//! to know.
+//! The core of each partition of a node.
 
 use std::collections::BTreeMap;
 
@@ -117,45 +116,8 @@ impl Homes {
     }
 }
 
-/// The work of one partition in some period.
-#[derive(Clone, Copy, Debug)]
-pub struct Load {
-    /// The partition.
-    pub key: PartitionKey,
-    /// The core that it is on.
-    pub core: usize,
-    /// Work that it caused, in any unit that all partitions share.
-    pub work: u64,
-    /// Whether it may be transferred to another core.
-    pub movable: bool,
-}
-
-/// The transfer that relieves the busiest of `cores` most. `None` if that core has done less than
-/// `enough` work, if the idlest core has done more than three quarters as much, or if no transfer
-/// takes a tenth off the busier of the two.
-#[must_use]
-pub fn relief(loads: &[Load], cores: &[usize], enough: u64) -> Option<(PartitionKey, usize)> {
-    let mut totals: BTreeMap<usize, u64> = cores.iter().map(|core| (*core, 0)).collect();
-    for load in loads {
-        if let Some(total) = totals.get_mut(&load.core) {
-            *total += load.work;
-        }
-    }
-    let (busiest, most) = totals.iter().map(|(core, work)| (*core, *work)).max_by_key(|t| t.1)?;
-    let (idlest, least) = totals.iter().map(|(core, work)| (*core, *work)).min_by_key(|t| t.1)?;
-    if most < enough.max(1) || least > most / 4 * 3 {
-        return None;
-    }
-    let after = |load: &&Load| (most - load.work).max(least + load.work);
-    let best = (loads.iter())
-        .filter(|l| l.core == busiest && l.movable && l.work > 0)
-        .min_by_key(|l| (after(l), l.work))?;
-    (after(&best) <= most - most.div_ceil(10)).then_some((best.key, idlest))
-}
-
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
     use uuid::Uuid;
 
     use super::*;
@@ -219,65 +181,5 @@ mod tests {
             1,
             "all are offline"
         );
-    }
-
-    #[test]
-    fn one_partition_that_is_all_the_load_stays() {
-        let load = |partition, core, work| Load {
-            key: key(partition),
-            core,
-            work,
-            movable: true,
-        };
-        assert_eq!(relief(&[load(0, 0, 1000)], &[0, 1], 1), None);
-        assert_eq!(
-            relief(&[load(0, 0, 1000), load(1, 0, 10)], &[0, 1], 1),
-            None,
-            "hardly any relief"
-        );
-        assert_eq!(
-            relief(&[load(0, 0, 600), load(1, 0, 400)], &[0, 1], 1),
-            Some((key(1), 1)),
-            "the one with less to do, where both relieve as much"
-        );
-        assert_eq!(relief(&[load(0, 0, 600), load(1, 0, 400)], &[0, 1], 1001), None, "idle");
-        let pinned = Load {
-            movable: false,
-            ..load(1, 0, 400)
-        };
-        assert_eq!(relief(&[load(0, 0, 600), pinned], &[0, 1], 1), Some((key(0), 1)));
-    }
-
-    #[test]
-    fn a_core_that_is_left_out_takes_nothing() {
-        let load = |partition, core, work| Load {
-            key: key(partition),
-            core,
-            work,
-            movable: true,
-        };
-        let loads = [load(0, 0, 600), load(1, 0, 400), load(2, 2, 100)];
-        assert_eq!(relief(&loads, &[0, 1, 2], 1), Some((key(1), 1)));
-        assert_eq!(relief(&loads, &[0, 2], 1), Some((key(1), 2)));
-        assert_eq!(relief(&loads, &[1, 2], 1000), None, "nor gives any");
-    }
-
-    proptest! {
-        #[test]
-        fn moves_end_with_the_work_spread(work in prop::collection::vec((0_usize..4, 0_u64..1000), 1..40)) {
-            let mut loads: Vec<Load> = work.iter().enumerate()
-                .map(|(p, (core, work))| Load { key: key(p as u32), core: *core, work: *work, movable: true })
-                .collect();
-            let on = |loads: &[Load], core| loads.iter().filter(|l| l.core == core).map(|l| l.work).sum::<u64>();
-            let most = |loads: &[Load]| (0..4).map(|core| on(loads, core)).max();
-            let mut moves = 0;
-            while let Some((key, to)) = relief(&loads, &[0, 1, 2, 3], 1) {
-                let before = most(&loads);
-                loads.iter_mut().filter(|l| l.key == key).for_each(|l| l.core = to);
-                prop_assert!(most(&loads) <= before);
-                moves += 1;
-                prop_assert!(moves <= 200, "it does not come to rest");
-            }
-        }
     }
 }

@@ -1,0 +1,8 @@
+//! Which core of a node has which of its partitions: decided by the node alone, nobody else needs
+//! to know.
+
+mod homes;
+mod load;
+
+pub use homes::{Homes, Placement};
+pub use load::{Load, relief};
