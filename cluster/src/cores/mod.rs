@@ -3,6 +3,8 @@
 
 mod homes;
 mod load;
+#[doc(hidden)]
+pub mod pins;
 
 pub use homes::{Homes, Placement};
 pub use load::{Load, relief};

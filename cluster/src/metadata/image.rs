@@ -105,6 +105,7 @@ pub struct Image {
     mirrored: Mirrored,
     catalogs: Catalogs,
     facts: facts::Table,
+    pins: OrdMap<Uuid, Vec<u32>>,
 }
 
 impl Image {
@@ -286,6 +287,17 @@ impl Image {
         &self.catalogs
     }
 
+    /// Whether a topic has cores to itself.
+    #[must_use]
+    pub fn is_pinned(&self, topic: &Uuid) -> bool {
+        self.pins.contains_key(topic)
+    }
+
+    /// The slots of each topic that has cores to itself.
+    pub(crate) fn pins(&self) -> &OrdMap<Uuid, Vec<u32>> {
+        &self.pins
+    }
+
     /// What the quorum has decided about a partition; nothing below [`PROOF_LEVEL`].
     #[must_use]
     pub fn facts(&self, key: &PartitionKey) -> Facts {
@@ -364,6 +376,15 @@ impl Image {
             }
             Row::Mirror(id, mirror) => {
                 self.mirrored.set_mirror(id, mirror);
+                if let Some(topic) = self.topic_by_id(&id) {
+                    note_all(topic, delta);
+                }
+            }
+            Row::Pin(id, slots) => {
+                match slots {
+                    Some(slots) => self.pins.insert(id, slots),
+                    None => self.pins.remove(&id),
+                };
                 if let Some(topic) = self.topic_by_id(&id) {
                     note_all(topic, delta);
                 }
@@ -539,6 +560,7 @@ impl Image {
             self.configs.remove_rows_of(id);
             self.mirrored.set_mirror(*id, None);
             self.catalogs.remove_topic(*id);
+            self.pins.remove(id);
             for (_, index, _) in topic.enumerate() {
                 self.facts.set(topic.key(index), Facts::default());
             }

@@ -38,7 +38,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 14);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 15);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -66,3 +66,5 @@ pub const PROOF_LEVEL: u16 = 13;
 /// Since this level an election that rests on recovered logs is [marked](Facts::presumed), and so are all partitions
 /// when the quorum goes on without a voter.
 pub const PRESUMPTION_LEVEL: u16 = 14;
+/// Since this level a topic can have cores to itself, and the metadata has the replicas that were moved by hand.
+pub const PINS_LEVEL: u16 = 15;

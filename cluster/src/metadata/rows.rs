@@ -75,6 +75,11 @@ kinds! {
     /// A [`Skip`], by the term after it. Only snapshots have these, oldest first.
     pub(super) SKIPS: <(), u64, Tip> = "facts/skips", "";
 
+    /// The slots of a topic that has cores to itself (`cores/pins.rs`).
+    pub(crate) PIN: <Uuid, (), Vec<u32>> = "cores/pins/", "slots";
+    /// The core to which an operator has moved a node's replica.
+    pub(crate) KEPT: <PartitionKey, NodeId, usize> = "cores/kept/", "";
+
     /// A mirror, by its name.
     pub LINK: <(), String, Link> = "mirrors/links", "";
     /// The guard of a mirror's topics. It is one row for all of them, so they become writable at once.
@@ -213,6 +218,7 @@ pub(super) enum Row {
     Catalog(PartitionKey, Option<Catalog>),
     Guard(String, Option<WriteGuard>),
     Mirror(Uuid, Option<String>),
+    Pin(Uuid, Option<Vec<u32>>),
     /// It is parsed each time that it is read.
     Unindexed,
 }
@@ -247,6 +253,8 @@ impl Row {
             Self::Guard(mirror, guard)
         } else if let Some((topic, (), mirror)) = MIRROR.read(stored) {
             Self::Mirror(topic, mirror)
+        } else if let Some((topic, (), slots)) = PIN.read(stored) {
+            Self::Pin(topic, slots)
         } else {
             is_of_any_kind(stored).then_some(Self::Unindexed)?
         })

@@ -3,8 +3,9 @@
 use millrace_cluster::{
     access::acl::{Acl, Operation, PatternType, Permission, ResourceType},
     controller::{ControllerError, size},
+    cores::pins::{self, Reserved},
     metadata::{
-        ConfigResource, Image, MetadataRecord, NodeId, PartitionImage,
+        ConfigResource, Image, MetadataRecord, NodeId, PINS_LEVEL, PartitionImage,
         restore::Access,
         rows::{self, Owned, True},
     },
@@ -97,6 +98,21 @@ fn rows_keep_the_text_of_the_releases() {
 }
 
 #[test]
+fn pins_and_manual_moves_keep_their_text_and_go_with_their_topic() {
+    let image = with_topic(&[]).apply(&[MetadataRecord::FeatureLevel { level: PINS_LEVEL }]);
+    let topic = image.topic("orders").expect("it exists");
+    let mut records = pins::keep(&image, topic.key(0), NodeId(1), Some(2));
+    records.extend(pins::pin(&image, topic, 1, |_| 4).expect("it fits"));
+    let lines = ["cores/kept/ID/0 1 2", "cores/pins/ID slots [0]"];
+    assert_eq!(records, lines.map(stored));
+    let image = Image::default().apply(&with_topic(&lines).snapshot());
+    assert_eq!(pins::kept_on(&image, topic.key(0), NodeId(1)), Some(2));
+    assert_eq!(Reserved::of(&image, NodeId(1), 4).owner(3), Some(ID));
+    let image = image.apply(&[MetadataRecord::RemoveTopic { id: ID.into_bytes() }]);
+    assert_eq!((entries(&image), pins::unpin(&image, ID)), (vec![], vec![]));
+}
+
+#[test]
 fn a_snapshot_has_rows_among_the_settings_and_a_topic_takes_only_its_own_with_it() {
     let lines = [
         "mirrored/ID failed/0 a reason",
@@ -132,6 +148,8 @@ fn a_row_that_does_not_parse_is_named_and_gets_into_no_image_and_no_change_of_a_
         "slack/orders 0 2",
         "unclean/ID 0 ",
         "tiered/ID/0 catalog tier 1 0 0",
+        "cores/pins/ID slots [-1]",
+        "cores/kept/ID/0 1 first",
         "mirrors/guards dr open",
         r#"mirrors/links dr {"spec":{}}"#,
         "mirrors/acls/dr [] owned",

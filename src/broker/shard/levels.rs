@@ -2,7 +2,7 @@
 
 use millrace_cluster::metadata::{
     ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, MAJORITY_LEVEL,
-    MIRROR_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, SHARE_GROUPS_LEVEL, TIERING_LEVEL,
+    MIRROR_LEVEL, PINS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, SHARE_GROUPS_LEVEL, TIERING_LEVEL,
     TRANSACTIONS_LEVEL,
 };
 
@@ -21,6 +21,7 @@ const CAPABILITIES: &[(u16, &str)] = &[
     (TIERING_LEVEL, "tiered storage"),
     (PROOF_LEVEL, "proofs before deletions"),
     (PRESUMPTION_LEVEL, "checks for two bad disks and lost metadata"),
+    (PINS_LEVEL, "topics with cores to themselves"),
 ];
 
 /// Maximum number of topics that a message names.
