@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use millrace_engine::{PartitionKey, ShardId};
 
+use super::{
+    pins::{Reserved, kept_on},
+    spread::{Rank, Spread, Tally},
+};
 use crate::metadata::{Delta, Image, NodeId, SharedMap};
 
 /// The core of each partition that a node holds.
@@ -19,8 +23,11 @@ pub struct Homes {
     pinned: &'static str,
     /// Core of each partition that is or was here, but for those of the topic `pinned`.
     last: BTreeMap<PartitionKey, ShardId>,
-    /// Partitions on each core, but for those of the topic `pinned`.
-    load: Vec<usize>,
+    /// The rank of each replica that is here, but for those of the topic `pinned`.
+    ranks: BTreeMap<PartitionKey, Rank>,
+    /// Counts those replicas.
+    tally: Tally,
+    reserved: Reserved,
     placement: Placement,
     /// Version of the image that gave the placement.
     version: u64,
@@ -35,7 +42,9 @@ impl Homes {
             me,
             pinned,
             last: BTreeMap::new(),
-            load: vec![0; cores],
+            ranks: BTreeMap::new(),
+            tally: Tally::of(cores, []),
+            reserved: Reserved::none(cores),
             placement: Placement::default(),
             version: 0,
         }
@@ -45,21 +54,28 @@ impl Homes {
     pub fn note(&mut self, key: PartitionKey, core: ShardId) {
         self.last.insert(key, core);
         if let Some(placed) = self.placement.get_mut(&key) {
-            self.load[placed.index()] -= 1;
-            self.load[core.index()] += 1;
+            if let Some(rank) = self.ranks.get(&key) {
+                self.tally.remove(*rank, placed.index());
+                self.tally.add(*rank, core.index());
+            }
             *placed = core;
         }
     }
 
-    /// The core of each partition that an image gives this node. Partitions stay on their core; new
-    /// ones go to the core with the fewest that is not offline. `delta` is what has changed up to the
-    /// image.
+    /// The core of each partition that an image gives this node. Partitions stay on their core. New
+    /// ones are spread over the cores that their topic may use and that are not offline, so that each
+    /// leads about as many, also after a failover. `delta` is what has changed up to the image.
     pub fn place(&mut self, image: &Image, delta: &Delta, is_offline: impl Fn(usize) -> bool) -> Placement {
-        match delta.since(self.version) {
+        let changed = delta.since(self.version);
+        if let Some(reserved) = self.reserved.after(image, self.me, changed) {
+            self.reserved = reserved;
+        }
+        match changed {
             Some(changed) => self.assign(image, changed.iter().copied(), is_offline),
             None => {
                 self.placement = Placement::default();
-                self.load.fill(0);
+                self.ranks.clear();
+                self.tally = Tally::of(self.reserved.shards(), []);
                 // A deleted topic's id never comes back.
                 self.last.retain(|key, _| image.topic_by_id(&key.topic).is_some());
                 let all = image.partitions().map(|(topic, index, _)| topic.key(index));
@@ -80,38 +96,64 @@ impl Homes {
         for key in partitions {
             let topic = image.topic_by_id(&key.topic);
             let partition = topic.and_then(|t| t.partitions.get(key.partition as usize));
-            if !partition.is_some_and(|p| p.replicas.contains(&self.me)) {
-                self.leave(&key);
+            if let Some(rank) = self.ranks.remove(&key) {
+                self.tally.remove(rank, self.placement[&key].index());
+            }
+            let Some(rank) = partition.and_then(|p| Rank::of(p, self.me)) else {
+                self.placement.remove(&key);
                 if topic.is_none() {
                     self.last.remove(&key);
                 }
-            } else if self.placement.contains_key(&key) {
-                // It stays where it is.
-            } else if topic.is_some_and(|t| t.name == self.pinned) {
+                continue;
+            };
+            if topic.is_some_and(|t| t.name == self.pinned) {
                 self.last.remove(&key);
-                self.placement.insert(key, ShardId::FIRST);
-            } else if let Some(core) = self.last.get(&key).filter(|c| c.index() < self.load.len()) {
-                self.load[core.index()] += 1;
-                self.placement.insert(key, *core);
-            } else {
-                new.push(key);
+                self.placement.entry(key).or_insert(ShardId::FIRST);
+                continue;
+            }
+            let exists = |core: &usize| *core < self.reserved.shards();
+            let last = self.last.get(&key).map(|core| core.index()).filter(exists);
+            // After a change of the number of cores, only the metadata has the operator's choice.
+            let is_usable = |core: &usize| self.reserved.permits(&key.topic, *core) && !is_offline(*core);
+            match last.or_else(|| kept_on(image, key, self.me).filter(exists).filter(is_usable)) {
+                Some(core) => {
+                    self.tally.add(rank, core);
+                    self.settle(key, rank, core);
+                }
+                None => new.push((key, rank)),
             }
         }
-        for key in new {
-            let core = (0..self.load.len()).min_by_key(|c| (is_offline(*c), self.load[*c]));
-            let core = core.unwrap_or(0);
-            self.load[core] += 1;
-            let core = ShardId(core as u32);
-            self.placement.insert(key, core);
-            self.last.insert(key, core);
+        for of_topic in new.chunk_by(|a, b| a.0.topic == b.0.topic) {
+            self.spread(of_topic, &is_offline);
         }
     }
 
-    fn leave(&mut self, key: &PartitionKey) {
-        if let Some(core) = self.placement.remove(key)
-            && self.last.contains_key(key)
-        {
-            self.load[core.index()] -= 1;
+    /// Places new replicas of one topic.
+    fn spread(&mut self, new: &[(PartitionKey, Rank)], is_offline: impl Fn(usize) -> bool) {
+        let (topic, shards) = (new[0].0.topic, self.reserved.shards());
+        let mut cores = self.reserved.usable(&topic, &is_offline);
+        if cores.is_empty() {
+            // To serve the partition matters more than a pin.
+            cores.extend((0..shards).filter(|core| !is_offline(*core)));
+        }
+        if cores.is_empty() {
+            cores.push(0);
+        }
+        let key = |partition| PartitionKey { topic, partition };
+        let here = self.ranks.range(key(0)..=key(u32::MAX));
+        let here = Tally::of(shards, here.map(|(key, rank)| (*rank, self.placement[key].index())));
+        for (key, rank, core) in Spread::new(here, &mut self.tally, &cores, new.len()).place(new.to_vec()) {
+            self.settle(key, rank, core);
+        }
+    }
+
+    fn settle(&mut self, key: PartitionKey, rank: Rank, core: usize) {
+        let core = ShardId(core as u32);
+        self.ranks.insert(key, rank);
+        // An insertion copies nodes of the map, which the shards' views share.
+        if !self.placement.contains_key(&key) {
+            self.placement.insert(key, core);
+            self.last.insert(key, core);
         }
     }
 }

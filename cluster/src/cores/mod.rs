@@ -1,10 +1,14 @@
-//! Which core of a node has which of its partitions: decided by the node alone, nobody else needs
-//! to know.
+//! Which core of a node has which of its partitions. The node decides that alone.
+//!
+//! [`Homes`] places new replicas by the rule of `spread.rs`, on the cores that [`pins`] permits.
 
+#[doc(hidden)]
+--
 mod homes;
 mod load;
 #[doc(hidden)]
 pub mod pins;
+mod spread;
 
 pub use homes::{Homes, Placement};
 pub use load::{Load, relief};

@@ -180,16 +180,6 @@ fn hold_all(image: &Image) -> Held {
     held
 }
 
-fn per_core(placement: &Placement, image: &Image) -> [usize; CORES] {
-    let mut counts = [0; CORES];
-    for (key, core) in placement {
-        if image.topic_by_id(&key.topic).is_some_and(|t| t.name != PINNED) {
-            counts[core.index()] += 1;
-        }
-    }
-    counts
-}
-
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
     /// Several changes may be installed at once, as when one is committed during an installation.
@@ -240,16 +230,20 @@ proptest! {
         for (image, snapshot) in earlier {
             prop_assert_eq!(image.snapshot(), snapshot, "an earlier image has changed");
         }
-        // The cores have been counted right: many new partitions make them even.
-        let id = [99; 16];
-        let mut records = vec![MetadataRecord::Topic { id, name: "last".into() }];
-        let state = PartitionImage::new(vec![ME]);
-        let partition = |partition| MetadataRecord::Partition { topic: id, partition, state: state.clone() };
-        records.extend((0..200).map(partition));
-        image.extend_noting(&records, &mut delta);
+        // The cores have been counted right: new partitions go where they go after a count of all.
         image.version += 1;
-        let counts = per_core(&homes.place(&image, &delta, |_| false), &image);
-        prop_assert!(counts.iter().max() <= counts.iter().map(|count| count + 1).min().as_ref(), "{:?}", counts);
+        let mut others = Homes::new(ME, CORES, PINNED);
+        homes.place(&image, &delta, |_| false).iter().for_each(|(key, core)| others.note(*key, *core));
+        others.place(&image, &Delta::everything(), |_| false);
+        for n in 100..130 {
+            let (id, mut delta) = ([n; 16], Delta::nothing_since(image.version));
+            let replicas = [[2, 1], [1, 3], [3, 1]][usize::from(n % 3)];
+            let state = PartitionImage::new(replicas.map(NodeId).to_vec());
+            let partition = MetadataRecord::Partition { topic: id, partition: 0, state };
+            image.extend_noting(&[MetadataRecord::Topic { id, name: n.to_string() }, partition], &mut delta);
+            image.version += 1;
+            prop_assert_eq!(homes.place(&image, &delta, |_| false), others.place(&image, &delta, |_| false));
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 mod assignors;
 mod catalog;
 mod comparison;
+mod cores;
 mod elections;
 mod fixtures;
 mod golden;
