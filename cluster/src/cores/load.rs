@@ -17,27 +17,33 @@ pub struct Load {
     pub movable: bool,
 }
 
-/// The transfer that relieves the busiest of `cores` most. `None` if that core has done less than
-/// `enough` work, if the idlest core has done more than three quarters as much, or if no transfer
-/// takes a tenth off the busier of the two.
-#[must_use]
-pub fn relief(loads: &[Load], cores: &[usize], enough: u64) -> Option<(PartitionKey, usize)> {
+/// The work of each of `cores`.
+pub(super) fn totals(loads: &[Load], cores: &[usize]) -> BTreeMap<usize, u64> {
     let mut totals: BTreeMap<usize, u64> = cores.iter().map(|core| (*core, 0)).collect();
     for load in loads {
         if let Some(total) = totals.get_mut(&load.core) {
             *total += load.work;
         }
     }
+    totals
+}
+
+/// The transfer that relieves the busiest of `cores` most. `None` if that core has done less than
+/// `enough` work, if the idlest core has done more than three quarters as much, or if all possible
+/// transfers together take less than a tenth off the busier of the two.
+#[must_use]
+pub fn relief(loads: &[Load], cores: &[usize], enough: u64) -> Option<(PartitionKey, usize)> {
+    let totals = totals(loads, cores);
     let (busiest, most) = totals.iter().map(|(core, work)| (*core, *work)).max_by_key(|t| t.1)?;
     let (idlest, least) = totals.iter().map(|(core, work)| (*core, *work)).min_by_key(|t| t.1)?;
     if most < enough.max(1) || least > most / 4 * 3 {
         return None;
     }
-    let after = |load: &&Load| (most - load.work).max(least + load.work);
-    let best = (loads.iter())
-        .filter(|l| l.core == busiest && l.movable && l.work > 0)
-        .min_by_key(|l| (after(l), l.work))?;
-    (after(&best) <= most - most.div_ceil(10)).then_some((best.key, idlest))
+    let after = |load: &Load| (most - load.work).max(least + load.work);
+    let movable = || loads.iter().filter(|l| l.core == busiest && l.movable);
+    let gain: u64 = movable().map(|l| most.saturating_sub(after(l))).sum();
+    let best = movable().min_by_key(|l| (after(l), l.work))?;
+    (gain >= most.div_ceil(10)).then_some((best.key, idlest))
 }
 
 #[cfg(test)]

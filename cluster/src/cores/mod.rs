@@ -1,9 +1,10 @@
 //! Which core of a node has which of its partitions. The node decides that alone.
 //!
-//! [`Homes`] places new replicas by the rule of `spread.rs`, on the cores that [`pins`] permits.
+//! [`Homes`] places new replicas by the rule of `spread.rs`, on the cores that [`pins`] permits. [`balancer`] plans
+//! the transfers of replicas that are placed already.
 
 #[doc(hidden)]
---
+pub mod balancer;
 mod homes;
 mod load;
 #[doc(hidden)]

@@ -20,6 +20,8 @@ const FULL_SHARE: usize = 5;
 /// From so many shards on, the first core gets half as many of the further replicas as the others, and below it four
 /// fifths. The work of the coordinators grows with the node.
 const MANY_SHARDS: usize = 8;
+/// No replica moves for a difference of less than this fraction.
+const TOLERANCE: usize = 16;
 
 /// When a node leads a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -170,5 +172,19 @@ impl<'a> Spread<'a> {
             (key, rank, core)
         };
         replicas.into_iter().map(place).collect()
+    }
+
+    /// Moves a replica to a core that `is_open`, if that is worth a pause of its partition.
+    pub(super) fn improve(&mut self, rank: Rank, from: usize, is_open: impl Fn(usize) -> bool) -> Option<usize> {
+        self.topic.remove(rank, from);
+        self.node.remove(rank, from);
+        let now = self.costs(rank)(from);
+        let is_better = |core, cost: [usize; 4]| {
+            let mut no_worse = cost.into_iter().zip(now).take_while(|(then, now)| then <= now);
+            is_open(core) && no_worse.any(|(then, now)| then + then / TOLERANCE < now)
+        };
+        let to = self.best(rank, is_better);
+        self.add(rank, to.unwrap_or(from));
+        to
     }
 }

@@ -1,5 +1,6 @@
 //! The cores of one node: the placement of replicas, pins, and the balancer.
 
+mod balancer;
 mod pins;
 mod placement;
 
@@ -10,7 +11,7 @@ use millrace_cluster::{
     cores::{Homes, Placement},
     metadata::{Delta, Image, MetadataRecord, NodeId, PINS_LEVEL, PartitionImage},
 };
-use millrace_engine::PartitionKey;
+use millrace_engine::{PartitionKey, ShardId};
 use uuid::Uuid;
 
 const ME: NodeId = NodeId(0);
@@ -69,6 +70,11 @@ impl Node {
             });
         let topic = MetadataRecord::Topic { id, name };
         self.commit(&Vec::from_iter([topic].into_iter().chain(partitions)));
+    }
+
+    fn transfer(&mut self, moves: &[(PartitionKey, usize)]) {
+        (moves.iter()).for_each(|(key, core)| self.homes.note(*key, ShardId(*core as u32)));
+        self.commit(&[]);
     }
 
     /// The replicas on each core that `counts` selects.
