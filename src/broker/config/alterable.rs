@@ -6,7 +6,7 @@ use millrace_cluster::{
         configs::{COMMIT_QUORUM, Registry},
         leadership::{MIN_INSYNC, UNCLEAN},
     },
-    metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, MAJORITY_LEVEL, MetadataRecord, TIERING_LEVEL},
+    metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, MAJORITY_LEVEL, MetadataRecord, PINS_LEVEL, TIERING_LEVEL},
 };
 
 use super::{
@@ -100,6 +100,7 @@ impl Registry for Alterable {
     fn broker_level(&self, name: &str) -> u16 {
         match OF_ALL_LEVELS.iter().any(|known| name.starts_with(known)) {
             true => 0,
+            false if name == "auto.core.rebalance.enable" => PINS_LEVEL,
             false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
             false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
             false => CLUSTER_WIDE_LEVEL,

@@ -272,11 +272,11 @@ define_broker_settings! {
             /// State of an idempotent producer is removed when it has not written to a partition
             /// for this long.
             producer_id_expiration: Duration = "producer.id.expiration.ms", Int(1, INT), "86400000";
-            /// Balances the load of this broker's cores: moves a partition to another core when one
-            /// core has had more work for some time.
-            auto_core_rebalance_enable: bool = "auto.core.rebalance.enable", Bool, "true";
-            /// How often the load is compared for `auto.core.rebalance.enable`. A partition moves
-            /// after two checks with the same result.
+            /// Moves partitions to other cores of this broker when one core has had more work for
+            /// some time, or leads more partitions. Pins are enforced without it, too.
+            auto_core_rebalance_enable: bool = "auto.core.rebalance.enable", Bool, "true", dynamic;
+            /// How often the cores are compared for `auto.core.rebalance.enable`. A core is relieved
+            /// after two checks in a row have found it overloaded.
             core_imbalance_check_interval: Duration =
                 "core.imbalance.check.interval.seconds", Int(1, 1_000_000), "30";
         }

@@ -1,9 +1,13 @@
-//! Balances the load of this node's cores: when one core has had more work than another for a
-//! while, a partition is transferred.
+//! Measures the work of this node's partitions at intervals, and requests the transfers between cores that
+//! [`Balancer`] plans.
 
-use std::rc::Rc;
+use std::{collections::BTreeSet, rc::Rc, sync::atomic::Ordering};
 
-use millrace_cluster::cores::{Load, relief};
+use millrace_cluster::cores::{
+    Load,
+    balancer::{Balancer, Layout},
+    pins::Reserved,
+};
 use millrace_engine::{PartitionMap, host::Host, shard::Partition};
 
 use super::{services::NodePlatform, state::Node};
@@ -18,65 +22,89 @@ const ENOUGH: u64 = 16 << 20;
 /// Partitions that are looked at before other tasks run.
 const TURN: usize = 512;
 
-/// Compares the cores at intervals while the broker runs, and requests one transfer at a time.
+/// Compares the cores at intervals while the broker runs, and requests transfers.
 pub async fn run(node: &Rc<Node<impl NodePlatform>>) {
-    let settings = node.context.settings();
-    let pause = settings.core_imbalance_check_interval;
-    if node.router.shards() == 1 || !settings.auto_core_rebalance_enable {
+    let (context, coordinator) = (&node.context, node.coordinator());
+    let (transfers, pause) = (
+        &coordinator.core_transfers,
+        context.settings().core_imbalance_check_interval,
+    );
+    if node.router.shards() == 1 {
         return;
     }
-    let coordinator = node.coordinator();
-    let mut before: PartitionMap<u64> = PartitionMap::default();
-    let mut wish = None;
+    let (mut balancer, mut before) = (Balancer::default(), PartitionMap::default());
     loop {
-        after(&node.context, pause, &node.context.stop, || {
-            node.context.is_stop_wanted()
-        })
-        .await;
-        if node.context.is_stop_wanted() {
+        after(context, pause, &context.stop, || context.is_stop_wanted()).await;
+        if context.is_stop_wanted() {
             return;
         }
-        let (healthy, totals) = totals(node).await;
-        let since = |total: &Load| {
-            // The count restarts when a partition has changed cores.
-            let before = before.get(&total.key).filter(|b| **b <= total.work);
-            let work = total.work - before.unwrap_or(&0);
-            Load { work, ..*total }
+        if !context.settings().auto_core_rebalance_enable || !transfers.is_idle() {
+            before.clear();
+            continue;
+        }
+        let (totals, layout, now) = (totals(node).await, layout(node), context.host.uptime());
+        // It takes tens of milliseconds with 100,000 partitions.
+        let check = move || {
+            let loads = Vec::from_iter(totals.iter().map(|total| since(total, &before)));
+            let moves = balancer.check(&layout(), &loads, ENOUGH * pause.as_secs(), now);
+            (
+                balancer,
+                totals.into_iter().map(|total| (total.key, total)).collect(),
+                moves,
+            )
         };
-        let loads: Vec<Load> = totals.iter().map(since).collect();
-        before = totals.iter().map(|total| (total.key, total.work)).collect();
-        let wanted = relief(&loads, &healthy, ENOUGH * pause.as_secs());
-        let from = |key| loads.iter().find(|l| l.key == key).map(|l| l.core);
-        let lane = wanted.map(|(key, to)| (from(key), to));
-        // Only if two intervals in a row agree: a short peak does not justify the pause for
-        // clients.
-        wish = match wanted {
-            Some((key, to)) if lane == wish && coordinator.core_transfers.is_idle() => {
+        let moves;
+        (balancer, before, moves) = context.host.spawn_blocking(check).await;
+        let view = context.view();
+        // An operator may have moved the partition in the meantime.
+        for (key, to) in moves {
+            if transfers.target(&key).is_none() && !transfers.is_kept(&view, key) {
                 tracing::info!(target: LOG_TARGET, partition = %key, to, "transferring a partition to a core with less load");
-                coordinator.core_transfers.want(key, to);
-                None
+                transfers.want(key, to);
             }
-            _ => lane,
-        };
+        }
     }
 }
 
-/// The cores that are not offline, and the work of each partition on them since it came there.
-async fn totals(node: &Rc<Node<impl NodePlatform>>) -> (Vec<usize>, Vec<Load>) {
-    let (mut healthy, mut all) = (Vec::new(), Vec::new());
+/// A partition's work since the last check. One that has come to its core since then stays for now.
+fn since(total: &Load, before: &PartitionMap<Load>) -> Load {
+    // The count restarts when a partition changes cores.
+    let before = (before.get(&total.key)).filter(|before| before.core == total.core && before.work <= total.work);
+    Load {
+        work: total.work - before.map_or(0, |before| before.work),
+        movable: total.movable && before.is_some(),
+        ..*total
+    }
+}
+
+/// Where the replicas are once the requested transfers are done. The function that makes it can run on any thread.
+pub(super) fn layout<P: NodePlatform>(node: &Node<P>) -> impl FnOnce() -> Layout + Send + use<P> {
+    let (view, reserved) = (node.context.view(), Reserved::clone(&node.context.reserved()));
+    let is_offline = |core: &usize| node.context.shared.is_offline[*core].load(Ordering::Relaxed);
+    let offline = BTreeSet::from_iter((0..reserved.shards()).filter(is_offline));
+    let mut targets = node.coordinator().core_transfers.targets();
+    move || {
+        targets.retain(|key, to| reserved.permits(&key.topic, *to));
+        let offsets = view.image.topic(OFFSETS_TOPIC).map(|topic| topic.id);
+        let placed = view.placement.iter().filter(|(key, _)| Some(key.topic) != offsets);
+        let placed = placed.map(|(key, core)| (*key, targets.get(key).map_or(core.index(), |to| *to)));
+        Layout::new(&view.image, view.me, reserved, offline, placed)
+    }
+}
+
+/// The work of each partition since it came to its core.
+async fn totals(node: &Rc<Node<impl NodePlatform>>) -> Vec<Load> {
+    let (mut all, kept) = (Vec::new(), node.coordinator().core_transfers.kept_in_memory());
     for core in 0..node.router.shards() {
         let here = node.router.call(node, core, move |n| async move {
-            if n.context.engine.offline_cause().is_some() {
-                return None;
-            }
             let view = n.context.view();
             let load = |p: &Rc<Partition>| {
-                let topic = view.image.topic_by_id(&p.key.topic);
                 view.placement.contains_key(&p.key).then(|| Load {
                     key: p.key,
                     core,
                     work: p.traffic().work(),
-                    movable: topic.is_some_and(|t| t.name != OFFSETS_TOPIC),
+                    // The transfer would fail.
+                    movable: !p.is_damaged() && p.check_healthy().is_ok(),
                 })
             };
             let mut loads = Vec::new();
@@ -86,12 +114,12 @@ async fn totals(node: &Rc<Node<impl NodePlatform>>) -> (Vec<usize>, Vec<Load>) {
                 }
                 loads.extend(some.iter().filter_map(load));
             }
-            Some(loads)
+            loads
         });
-        if let Ok(Some(loads)) = here.await {
-            healthy.push(core);
-            all.extend(loads);
-        }
+        all.extend(here.await.into_iter().flatten().map(|load| Load {
+            movable: load.movable && kept.get(&load.key) != Some(&core),
+            ..load
+        }));
     }
-    (healthy, all)
+    all
 }

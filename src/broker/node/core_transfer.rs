@@ -4,6 +4,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, ops::Bound, rc::Rc, time::Duration};
 
+use millrace_cluster::{cores::pins, metadata::Image};
 use millrace_engine::{PartitionKey, ShardId, StorageError, host::Host, log::LogState, sync::WaitList};
 
 use super::{brokers, controller::ControllerDriver, services::NodePlatform, state::Node};
@@ -11,7 +12,7 @@ use crate::{
     error::{BrokerError, MetadataError},
     replication,
     router::Stopping,
-    shard::{context::Context, topics::OFFSETS_TOPIC},
+    shard::{context::Context, topics::OFFSETS_TOPIC, view::View},
 };
 
 /// Name of this module in the log and in `logging.level`.
@@ -24,14 +25,51 @@ const RETRY: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct CoreTransfers {
     wanted: RefCell<BTreeMap<PartitionKey, usize>>,
+    /// The cores that an operator has chosen, until the metadata has them. Below the feature level of pins it never
+    /// does.
+    kept: RefCell<BTreeMap<PartitionKey, usize>>,
     wake: WaitList,
 }
 
 impl CoreTransfers {
     /// Requests a transfer. Naming the partition's present core cancels one that has not begun.
     pub fn want(&self, key: PartitionKey, to: usize) {
+        self.kept.borrow_mut().remove(&key);
         self.wanted.borrow_mut().insert(key, to);
         self.wake.wake_all();
+    }
+
+    /// Requests a transfer for an operator. The balancer then leaves the partition on that core.
+    pub(crate) fn keep(&self, key: PartitionKey, to: usize) {
+        self.want(key, to);
+        self.kept.borrow_mut().insert(key, to);
+    }
+
+    /// Forgets the operator's choices that the metadata lacks.
+    pub(crate) fn release(&self, keys: &[PartitionKey]) {
+        keys.iter().for_each(|key| _ = self.kept.borrow_mut().remove(key));
+    }
+
+    /// Those choices.
+    pub(crate) fn kept_in_memory(&self) -> BTreeMap<PartitionKey, usize> {
+        self.kept.borrow().clone()
+    }
+
+    /// Whether a partition is on a core that an operator has chosen.
+    pub(super) fn is_kept(&self, view: &View, key: PartitionKey) -> bool {
+        let kept = self.kept.borrow().get(&key).copied();
+        let kept = kept.or_else(|| pins::kept_on(&view.image, key, view.me));
+        kept.is_some() && kept == view.placement.get(&key).map(|core| core.index())
+    }
+
+    /// The cores of all requested transfers.
+    pub(super) fn targets(&self) -> BTreeMap<PartitionKey, usize> {
+        self.wanted.borrow().clone()
+    }
+
+    /// Waits until each requested transfer is done or has failed.
+    pub(super) async fn wait_idle(&self) {
+        self.wake.wait(|| self.is_idle().then_some(())).await;
     }
 
     /// Core that a partition is to be transferred to, if any.
@@ -73,7 +111,7 @@ impl CoreTransfers {
                 node.context.sleep(RETRY).await;
                 continue;
             }
-            match carry(node, key, to).await {
+            match self.carry_and_record(node, key, to).await {
                 Ok(()) => {}
                 Err(failure) if is_passing(&failure) && node.context.view().placement.contains_key(&key) => {
                     tracing::warn!(
@@ -97,7 +135,41 @@ impl CoreTransfers {
             if wanted.get(&key) == Some(&to) {
                 wanted.remove(&key);
             }
+            if wanted.is_empty() {
+                drop(wanted);
+                // What is left of failed transfers, and of partitions that are gone.
+                let view = node.context.view();
+                let is_there = |key: &PartitionKey, to: usize| view.placement.get(key).is_some_and(|c| c.index() == to);
+                self.kept.borrow_mut().retain(|key, to| is_there(key, *to));
+                self.wake.wake_all();
+            }
         }
+    }
+
+    /// Transfers a partition, and notes in the metadata whether an operator has chosen its new core.
+    async fn carry_and_record<P: NodePlatform>(
+        &self,
+        node: &Rc<Node<P>>,
+        key: PartitionKey,
+        to: usize,
+    ) -> Result<(), BrokerError> {
+        // A pin has come since the request.
+        if !node.context.reserved().permits(&key.topic, to) {
+            return Ok(());
+        }
+        carry(node, key, to).await?;
+        let (me, kept) = (node.context.shared.node_id, || {
+            self.kept.borrow().get(&key) == Some(&to)
+        });
+        let records = |image: &Image| pins::keep(image, key, me, kept().then_some(to));
+        if !records(&node.context.view().image).is_empty() {
+            let controller = &node.coordinator().controller;
+            controller.change_for_client(node, |image| (records(image), ())).await?;
+        }
+        if kept() && pins::kept_on(&node.context.view().image, key, me) == Some(to) {
+            self.kept.borrow_mut().remove(&key);
+        }
+        Ok(())
     }
 }
 

@@ -14,6 +14,7 @@ use std::{
 };
 
 use millrace_cluster::{
+    cores::pins::Reserved,
     lease::Lease,
     metadata::{ClientListener, Image, NodeId},
 };
@@ -110,6 +111,10 @@ pub struct Context<H: Host = LinuxHost> {
     /// Latest metadata; replaced as a whole.
     pub(super) view: RefCell<Arc<View>>,
     pub(super) view_listeners: RefCell<Vec<ViewListener>>,
+    pub(super) reserved: RefCell<Rc<Reserved>>,
+    pub(crate) reserved_changed: WaitList,
+    /// How often a topic has taken this shard for itself. Connections end when it grows.
+    pub(crate) dismissals: Cell<u64>,
     pub(super) lease: Cell<Lease>,
     pub(super) lease_changed: WaitList,
     /// Broker settings; replaced as a whole when a dynamic one changes.
@@ -136,6 +141,7 @@ impl<H: Host> Context<H> {
         }
         let (pools, disk_health) = common_of(&shared);
         engine.share_producer_limits(&pools.producers, &pools.open_transactions);
+        let reserved = RefCell::new(Rc::new(Reserved::none(shared.shards)));
         Rc::new(Self {
             shard,
             shared,
@@ -151,6 +157,9 @@ impl<H: Host> Context<H> {
             started_ms,
             view: RefCell::default(),
             view_listeners: RefCell::default(),
+            reserved,
+            reserved_changed: WaitList::default(),
+            dismissals: Cell::new(0),
             lease: Cell::default(),
             lease_changed: WaitList::default(),
             settings: RefCell::new(settings),

@@ -53,6 +53,7 @@ impl<H: Host> Context<H> {
         // A default that was given earlier takes effect once the feature level allows it.
         let has_new_defaults =
             self.update_settings(&old.image, &view.image, changed) || at_majority(&old) != at_majority(&view);
+        self.update_reserved(&view, changed);
         for listener in self.view_listeners.borrow().iter() {
             listener(&old, &view);
         }

@@ -16,6 +16,7 @@ mod lease;
 pub mod levels;
 pub(crate) mod pools;
 pub(crate) mod recovered;
+mod reserved;
 pub mod scrubber_stats;
 #[doc(hidden)]
 pub mod set_aside;

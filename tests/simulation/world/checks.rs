@@ -2,7 +2,10 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
-use millrace_cluster::{controller::slow_disks, metadata::NodeId};
+use millrace_cluster::{
+    controller::slow_disks,
+    metadata::{ConfigResource, NodeId},
+};
 use millrace_engine::{Offset, PartitionKey, ReadError, host::Host};
 
 use super::{RECOVERY_MS, World};
@@ -11,7 +14,7 @@ use crate::{
     clients::{plain, records},
     cluster::Member,
     groups::GROUPS,
-    node::{PARTITIONS, SESSION_MS},
+    node::{self, PARTITIONS, SESSION_MS},
     tiering::read_replica,
 };
 
@@ -121,8 +124,19 @@ impl World {
     pub(super) fn check_nobody_is_fenced_in_vain(&mut self) -> Result<(), String> {
         // A reassignment raises the leader epoch too, and so does a move to another core.
         self.step_until("the operator's changes end", RECOVERY_MS, |world| {
-            let mut members = world.cluster.nodes().filter_map(|node| world.cluster.member(node));
-            world.admin.is_idle() && members.all(|member| member.coordinator().core_transfers.is_idle())
+            let members = || world.cluster.nodes().filter_map(|node| world.cluster.member(node));
+            let balancing = members().find(|member| member.context.settings().auto_core_rebalance_enable);
+            if let Some(member) = balancing.as_ref().filter(|_| world.admin.is_idle()) {
+                let off = node::setting(ConfigResource::Broker(None), "auto.core.rebalance.enable", false);
+                world.admin.apply(member, vec![off]);
+            }
+            let is_at_rest = |member: Member| {
+                let (view, reserved) = (member.context.view(), member.context.reserved());
+                let mut placed = view.placement.iter();
+                member.coordinator().core_transfers.is_idle()
+                    && placed.all(|(key, core)| reserved.permits(&key.topic, core.index()))
+            };
+            balancing.is_none() && world.admin.is_idle() && members().all(is_at_rest)
         })?;
         self.step_for(SESSION_MS)?;
         self.step_until("all replicas are in sync", RECOVERY_MS, |world| {

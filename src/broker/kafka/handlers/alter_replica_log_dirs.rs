@@ -1,6 +1,7 @@
 //! AlterReplicaLogDirs, versions 1 to 2 (KIP-113): transfers partitions to other cores of this
 //! broker. Tools see each core as a log directory ([`core_dir`]). As in Kafka, the response only
 //! confirms the request, and DescribeLogDirs lists future replicas until the transfer is done.
+//! The balancer then leaves the partition there. A move that a pin forbids gets POLICY_VIOLATION.
 
 use std::rc::Rc;
 
@@ -38,7 +39,10 @@ pub async fn handle(
                     let topic = id.ok_or_else(Failure::unknown_partition)?;
                     let key = PartitionKey { topic, partition };
                     core_transfer::check(&service.node, &key, to)?;
-                    Ok::<_, Failure>((key, to))
+                    match service.context.reserved().permits(&topic, to) {
+                        true => Ok((key, to)),
+                        false => Err(Failure::from(ResponseError::PolicyViolation)),
+                    }
                 };
                 let code = match want() {
                     Ok(move_to) => {
@@ -60,9 +64,10 @@ pub async fn handle(
     }
     let noted = service.router.call(service, 0, move |service| async move {
         let coordinator = service.node.coordinator();
-        wanted
-            .into_iter()
-            .for_each(|(key, to)| coordinator.core_transfers.want(key, to));
+        // A broker with one core offers no choice that would be worth keeping.
+        for (key, to) in wanted.into_iter().filter(|_| cores > 1) {
+            coordinator.core_transfers.keep(key, to);
+        }
     });
     if noted.await.is_err() {
         let failed = results.iter_mut().flat_map(|t| &mut t.partitions);
