@@ -9,6 +9,7 @@ use millrace_cluster::{
         reassign::{self, Reassignment},
         topics::{self, NewTopic},
     },
+    cores::pins,
     metadata::{FEATURE_LEVELS, Image, MetadataRecord, NodeId},
 };
 use millrace_engine::{PartitionKey, host::Host};
@@ -189,6 +190,16 @@ impl Admin {
             change(&member, prefer).await;
             change(&member, elect).await;
         });
+    }
+
+    /// Reserves so many cores for a topic if they are free, or with 0 frees them.
+    pub(crate) fn pin(&self, member: &Member, topic: Uuid, cores: usize) {
+        let shards = self.cluster.plan.shards;
+        let decide = move |image: &Image| match image.topic_by_id(&topic).filter(|_| cores > 0) {
+            Some(topic) => pins::pin(image, topic, cores, |_| shards).unwrap_or_default(),
+            None => pins::unpin(image, topic),
+        };
+        self.spawn(member, |member| async move { change(&member, decide).await });
     }
 
     /// Raises the feature level by one.

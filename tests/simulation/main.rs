@@ -89,7 +89,7 @@ const BAD_DISK_SEEDS: u64 = 6;
 const GROUP_SEEDS: u64 = 16;
 /// The same for histories that mix everything.
 const MIXED_SEEDS: u64 = 30;
-/// The same for histories of one node, of five, and of an upgrade.
+/// The same for histories of one node, of five, of pinned cores, and of an upgrade.
 const SHAPE_SEEDS: u64 = 4;
 /// The same for histories of two clusters and a mirror: one for each ending.
 const MIRROR_SEEDS: u64 = 3;
@@ -216,6 +216,14 @@ fn nothing_is_lost_by_five_nodes() {
     let run = |seed| run_workload(Plan::mixed(seed).with_nodes(5), 0);
     if let Some(tallies) = histories(SHAPE_SEEDS, run) {
         assert_happened(&tallies, &[("records acknowledged", 1_000), ("core moves", 2)]);
+    }
+}
+
+#[test]
+fn nothing_is_lost_while_cores_are_pinned_and_balanced() {
+    let run = |seed| run_workload(Plan::mixed(seed).with_pins(), 0);
+    if let Some(tallies) = histories(SHAPE_SEEDS, run) {
+        assert_happened(&tallies, &[("records acknowledged", 1_000), ("changes of pins", 5)]);
     }
 }
 

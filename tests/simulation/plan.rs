@@ -55,6 +55,8 @@ pub(crate) struct Plan {
     pub(crate) has_slow_faults: bool,
     /// Topics commit at a majority, and the operator switches that off and on.
     pub(crate) has_majorities: bool,
+    /// The operator pins topics to cores, and unpins them.
+    pub(crate) has_pins: bool,
     /// The nodes have an object store, which has faults too.
     pub(crate) has_store: bool,
     /// Counts the faults and repairs of the history. Clones share it.
@@ -123,6 +125,7 @@ impl Plan {
             has_bit_rot: false,
             has_slow_faults: false,
             has_majorities: false,
+            has_pins: false,
             has_store: false,
             tally: Rc::default(),
         }
@@ -222,6 +225,12 @@ impl Plan {
     pub(crate) fn at_majority(mut self) -> Self {
         self.has_majorities = true;
         self.set("commit.quorum", "majority")
+    }
+
+    /// Nodes with four shards, whose cores are pinned, and balanced every second.
+    pub(crate) fn with_pins(mut self) -> Self {
+        (self.shards, self.has_pins) = (4, true);
+        self.set("core.imbalance.check.interval.seconds", 1)
     }
 
     /// Stragglers and slow disks are waited for, so partitions stall for longer.

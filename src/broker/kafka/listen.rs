@@ -3,14 +3,16 @@
 use std::{
     io,
     net::{SocketAddr, TcpListener, ToSocketAddrs},
+    os::fd::AsFd,
     rc::Rc,
     sync::Arc,
     time::Duration,
 };
 
-use millrace_cluster::metadata::NodeId;
+use millrace_cluster::{cores::pins::Reserved, metadata::NodeId};
 use millrace_engine::host::Host;
 use millrace_net::listener::{self, Listener};
+use millrace_runtime::net::TcpStream;
 use thiserror::Error;
 
 use crate::{
@@ -21,6 +23,7 @@ use crate::{
         connection::{self, Entrance},
         service::{Service, endpoints::Endpoints},
     },
+    shard::context::Context,
 };
 
 /// Name of this module in the log and in `logging.level`.
@@ -209,7 +212,11 @@ pub async fn accept(service: &Rc<Service>, all: Vec<Bound>) -> Result<(), Listen
                 // The first socket is shared by all shards.
                 for (index, socket) in sockets.into_iter().enumerate() {
                     let to_core = index > 0;
-                    spawn_accept(&service, socket.into(), Entrance { listener, to_core });
+                    let at = Entrance { listener, to_core };
+                    match to_core {
+                        true => spawn_accept(&service, socket.into(), at),
+                        false => SharedSocket::new(socket, at, shard).spawn(service.clone()),
+                    }
                 }
             });
             accepting.await.map_err(|e| ListenError::new(&bound.address, e))?;
@@ -226,6 +233,62 @@ fn spawn_accept(service: &Rc<Service>, listener: Listener, at: Entrance) {
         }
     })
     .detach();
+}
+
+/// A shard's socket of the port that all shards share. The kernel gives it connections even while a topic has the shard
+/// to itself. The free shards then take turns with the socket, one connection each.
+struct SharedSocket {
+    socket: TcpListener,
+    at: Entrance,
+    home: usize,
+    turn: usize,
+}
+
+impl SharedSocket {
+    fn new(socket: TcpListener, at: Entrance, home: usize) -> Self {
+        (socket.set_nonblocking(true)).expect("every open socket can be made non-blocking");
+        let turn = home;
+        Self { socket, at, home, turn }
+    }
+
+    /// Accepts on this shard, until another one is to.
+    fn spawn(mut self, service: Rc<Service>) {
+        millrace_runtime::spawn(async move {
+            let context = &service.context;
+            while let Some(accepted) = next_client(&service, async || self.accept_while_free(context).await).await {
+                if let Some(stream) = accepted {
+                    millrace_runtime::spawn(connection::serve(Rc::clone(&service), stream, self.at)).detach();
+                }
+                let next = self.next_shard(&context.reserved());
+                if next != context.shard {
+                    let resume = move |service: Rc<Service>| async move { self.spawn(service) };
+                    // It fails only when the broker stops.
+                    _ = service.router.call(&service, next, resume).await;
+                    return;
+                }
+            }
+        })
+        .detach();
+    }
+
+    /// `None` once the shard is reserved.
+    async fn accept_while_free(&self, context: &Context) -> io::Result<Option<TcpStream>> {
+        let reserved = (context.reserved_changed).wait(|| context.is_reserved().then_some(Ok(None)));
+        let accepted = async {
+            let stream = millrace_runtime::net::accept(self.socket.as_fd()).await?;
+            stream.set_nodelay(true).map(|()| Some(stream))
+        };
+        futures_lite::future::or(reserved, accepted).await
+    }
+
+    fn next_shard(&mut self, reserved: &Reserved) -> usize {
+        if reserved.owner(self.home).is_none() {
+            return self.home;
+        }
+        let free = reserved.free();
+        self.turn = (self.turn + 1) % free.len();
+        free[self.turn]
+    }
 }
 
 /// The next connection that `accept` gives; none once the broker stops.

@@ -20,7 +20,7 @@ use super::{
     clock,
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
-    lease,
+    lease, pins,
     producer_ids::ProducerIds,
     quorum::{QuorumDriver, QuorumLink},
     services::{NodePlatform, Surroundings},
@@ -127,6 +127,7 @@ pub async fn register(
 pub(crate) fn balance_cores<P: NodePlatform>(node: &Rc<Node<P>>) {
     spawn(node, |n| async move { n.coordinator().core_transfers.run(&n).await });
     spawn(node, |n| async move { balance::run(&n).await });
+    spawn(node, |n| async move { pins::run(&n).await });
 }
 
 /// Starts the tasks of a registered node; `view` is what the shards have installed.

@@ -5,9 +5,9 @@
 //! metadata quorum, and [`controller`] makes changes through it. [`brokers`] registers and fences
 //! brokers, [`lease`] bounds how long this node trusts its metadata, and [`liveness`] and
 //! [`suspicion`] notice dead processes. [`join`] and [`admission`] bring nodes into a cluster,
-//! [`core_transfer`] and [`balance`] move partitions between cores, and [`producer_ids`] hands out
-//! ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and `clock.rs` stops
-//! a broker whose clock is wrong.
+//! [`core_transfer`], [`balance`] and `pins.rs` move partitions between cores, and [`producer_ids`]
+//! hands out ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and
+//! `clock.rs` stops a broker whose clock is wrong.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
@@ -22,6 +22,7 @@ pub mod lease;
 mod linux;
 pub mod liveness;
 pub mod member;
+mod pins;
 pub mod producer_ids;
 pub mod quorum;
 pub mod services;

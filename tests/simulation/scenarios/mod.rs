@@ -2,6 +2,7 @@
 
 mod clocks;
 mod core_moves;
+mod core_pins;
 mod dead_letters;
 mod deleted_groups;
 mod deleted_topics;

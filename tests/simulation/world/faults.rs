@@ -213,6 +213,13 @@ impl World {
                     false => self.cluster.network.hold(node, to, ms as i64),
                 }
             }
+            155..=160 if self.cluster.plan.has_pins => {
+                let (topic, cores) = (self.any_partition().topic, self.rng.below(3) as usize);
+                if member.context.reserved().grant(&topic).is_some() {
+                    self.cluster.count("changes of pins");
+                }
+                self.admin.pin(member, topic, cores);
+            }
             _ => {}
         }
     }

@@ -405,6 +405,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let mut was_handled_here = false;
     let mut workarounds = Workarounds::new(service, peer.address);
     let mut watches = Watches::default();
+    let dismissals = context.dismissals.get();
     while !responses.closed.get() {
         if std::mem::replace(&mut was_handled_here, true) && reader.has_more() {
             // A client that does not wait for responses could keep this thread with cheap requests.
@@ -430,7 +431,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
         let Some(length) = next? else {
             return Ok(());
         };
-        if service.context.is_stopping() {
+        if context.is_stopping() || context.dismissals.get() != dismissals {
             // Requests in progress get their responses. The client retries this one, elsewhere or
             // later.
             return Ok(());

@@ -7,14 +7,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_cluster::metadata::{Address, Broker, Image, NodeId};
+use millrace_cluster::{
+    cores::pins::Reserved,
+    metadata::{Address, Broker, Image, NodeId},
+};
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
 use crate::shard::view::View;
 
 /// Difference between the broker ids of a node's cores. Node ids are smaller.
-const ID_STEP: i32 = 100_000;
+#[doc(hidden)]
+pub const ID_STEP: i32 = 100_000;
 
 /// The node that a broker id stands for, which may be the id of one of its cores. Unknown ids are
 /// returned unchanged.
@@ -139,19 +143,22 @@ impl Endpoints {
         self.registered(broker).next()
     }
 
-    /// Endpoints of another node for clients of this listener. A node without a listener of this
+    /// Addresses of another node for clients of this listener. A node without a listener of this
     /// name has none.
-    fn registered(&self, broker: &Broker) -> impl Iterator<Item = Endpoint> {
-        let registration = &broker.registration;
-        let named = broker.listeners.iter().find(|l| l.name == self.listener);
-        let addresses = match named {
-            Some(listener) => &listener.addresses[..],
+    fn addresses_of<'a>(&self, broker: &'a Broker) -> &'a [Address] {
+        match broker.listeners.iter().find(|l| l.name == self.listener) {
+            Some(listener) => &listener.addresses,
             // It has one listener, whose name it does not say.
-            None if broker.listeners.is_empty() => &registration.clients[..],
+            None if broker.listeners.is_empty() => &broker.registration.clients,
             None => &[],
-        };
-        addresses.iter().enumerate().map(|(core, address)| Endpoint {
-            id: registration.node.0 + ID_STEP * core as i32,
+        }
+    }
+
+    /// The endpoints at those addresses.
+    fn registered(&self, broker: &Broker) -> impl Iterator<Item = Endpoint> {
+        let addresses = self.addresses_of(broker).iter().enumerate();
+        addresses.map(|(core, address)| Endpoint {
+            id: broker.registration.node.0 + ID_STEP * core as i32,
             host: address.host.clone(),
             port: address.port,
         })
@@ -175,6 +182,7 @@ impl Endpoints {
     /// Maps node ids to the broker ids that clients see for the leader and the replicas of a
     /// partition that `leader` leads. This node has the id of the partition's core if it leads. As
     /// a follower it has its own id, by which leaders name it to consumers in its rack (KIP-392).
+    /// Another leader has its own id too, unless the topic is pinned.
     pub fn naming<'a>(
         &'a self,
         view: &View,
@@ -188,7 +196,22 @@ impl Endpoints {
             .then(core)
             .flatten()
             .map_or(self.node_id.0, |e| e.id);
-        move |node| if *node == self.node_id { ours } else { node.0 }
+        let other = leader.filter(|leader| *leader != self.node_id && view.image.is_pinned(&topic));
+        let pinned = other.and_then(|leader| Some((leader, self.reserved_for(&view.image, leader, key)?)));
+        move |node| match pinned {
+            Some((leader, id)) if leader == *node => id,
+            _ if *node == self.node_id => ours,
+            _ => node.0,
+        }
+    }
+
+    /// The broker id of a core that another node reserves for a partition's topic. Only that node knows which of
+    /// several has the partition, but each keeps the client away from other topics' load.
+    fn reserved_for(&self, image: &Image, node: NodeId, key: PartitionKey) -> Option<i32> {
+        let reserved = Reserved::of(image, node, self.addresses_of(image.broker(node)?).len());
+        let cores = &reserved.grant(&key.topic)?.cores;
+        let core = cores[(key.partition as usize).checked_rem(cores.len())?];
+        Some(node.0 + ID_STEP * core as i32)
     }
 }
 
