@@ -33,7 +33,12 @@ CHANGES = {
     **{f"mirror.{action}": ("mirror", {"name": "dr", "action": action, **more}) for action, more in MIRROR_CHANGES.items()},
     **{f"restore.{step}": ("restore", {"url": "file:///none", "action": action}) for step, action in RESTORE_STEPS.items()},
 }
-COMMANDS = CHANGES | {
+CORE_CHANGES = {
+    f"cores.{action}": ("change_cores", {"topic": "none", "action": action, **more})
+    for action, more in {"pin": {"cores": 1}, "unpin": {}, "release": {}}.items()
+}
+COMMANDS = CHANGES | CORE_CHANGES | {
+    "cores": ("cores", {"has_load": False}),
     "mirror.status": ("mirror", {"name": "", "action": "status"}),
     "limits": ("limits", {}),
     "set_aside": ("set_aside", {}),
@@ -45,8 +50,8 @@ RELEASED = {label: COMMANDS[label] for label in [*CHANGES, "mirror.status", "lim
 # One ACL, and the commands that it allows. Alter implies Describe.
 GRANTS = {
     "describe-configs --cluster": {"mirror.status", "limits", "set_aside"},
-    "describe --cluster": {"store"},
-    "alter --cluster": {*CHANGES, "store"},
+    "describe --cluster": {"store", "cores"},
+    "alter --cluster": {*CHANGES, *CORE_CHANGES, "store", "cores"},
     "describe --topic t": {"topic t"},
 }
 MIXED = pytest.mark.parametrize(("ours", "theirs"), [(BINARY, PREVIOUS), (PREVIOUS, BINARY)], ids=["new-to-old", "old-to-new"])

@@ -28,7 +28,7 @@ pub enum CommandError {
     Stopping(#[from] Stopping),
     #[error(transparent)]
     Storage(#[from] io::Error),
-    /// A mirror or a restore is not in the state for it.
+    /// A mirror, a restore or the cluster is not in the state for it.
     #[error("{reason}")]
     Refused { reason: String, is_passing: bool },
 }

@@ -51,6 +51,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         r#"tier_status {"topic":"t"}"#,
         "limits {}",
         "set_aside {}",
+        r#"cores {"has_load":true}"#,
+        r#"change_cores {"topic":"t","action":"pin","cores":2}"#,
+        r#"change_cores {"topic":"t","action":"release","partition":null}"#,
     ];
     for seed in sound {
         AdminCommand::decode(&request(seed.as_bytes())).expect("a sound command");

@@ -3,7 +3,12 @@
 
 use millrace_net::kafka::messages::AdminCommandRequest;
 
-use super::{set_aside::SetAsideQuery, tier_status::TierQuery, usage::LimitsQuery};
+use super::{
+    cores::{self, CoresChange, CoresQuery},
+    set_aside::SetAsideQuery,
+    tier_status::TierQuery,
+    usage::LimitsQuery,
+};
 use crate::{
     commands::{ARGUMENTS_BYTES_MAX, Arguments, CommandError},
     mirror::api as mirror,
@@ -21,6 +26,8 @@ pub enum AdminCommand {
     TierStatus(TierQuery),
     Limits(LimitsQuery),
     SetAside(SetAsideQuery),
+    Cores(CoresQuery),
+    ChangeCores(CoresChange),
 }
 
 impl AdminCommand {
@@ -35,6 +42,8 @@ impl AdminCommand {
             TierQuery::NAME => Self::TierStatus(serde_json::from_slice(json)?),
             LimitsQuery::NAME => Self::Limits(serde_json::from_slice(json)?),
             SetAsideQuery::NAME => Self::SetAside(serde_json::from_slice(json)?),
+            CoresQuery::NAME => Self::Cores(serde_json::from_slice(json)?),
+            CoresChange::NAME => Self::ChangeCores(serde_json::from_slice(json)?),
             other => {
                 let name = other.chars().take(SHOWN_MAX).collect();
                 return Err(CommandError::Unknown { name });
@@ -70,6 +79,12 @@ impl AdminCommand {
             Self::TierStatus(_) => TierQuery::NAME,
             Self::Limits(_) => LimitsQuery::NAME,
             Self::SetAside(_) => SetAsideQuery::NAME,
+            Self::Cores(_) => CoresQuery::NAME,
+            Self::ChangeCores(change) => match change.action {
+                cores::Action::Pin { .. } => "cores.pin",
+                cores::Action::Unpin => "cores.unpin",
+                cores::Action::Release { .. } => "cores.release",
+            },
         }
     }
 }

@@ -7,6 +7,8 @@ pub mod commands;
 pub(super) mod commits;
 pub mod configs;
 pub mod core_dirs;
+#[doc(hidden)]
+pub mod cores;
 pub mod create;
 pub mod dead_letters;
 pub mod features;

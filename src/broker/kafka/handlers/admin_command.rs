@@ -10,7 +10,7 @@ use crate::{
     commands::{CommandError, Outcome, json},
     kafka::{
         access::{self, Ask},
-        common::{commands::AdminCommand, set_aside::Listing, tier_status::TierStatus, usage},
+        common::{commands::AdminCommand, cores::NodeCores, set_aside::Listing, tier_status::TierStatus, usage},
         service::{Peer, Service},
     },
     mirror::api::Refusal,
@@ -79,5 +79,7 @@ async fn run(
         AdminCommand::TierStatus(query) => json(&TierStatus::of_node(service, &query.topic).await?),
         AdminCommand::Limits(_) => json(&usage::of_node(service).await?),
         AdminCommand::SetAside(_) => json(&Listing::of_node(&service.context)?),
+        AdminCommand::Cores(query) => json(&NodeCores::of(&service.node, query).await?),
+        AdminCommand::ChangeCores(change) => json(&change.run(&service.node).await?),
     })
 }
