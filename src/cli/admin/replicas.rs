@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_broker::kafka::service::endpoints::node_of;
 use millrace_client::requests::{ClientError, Cluster, Connection, Target, tell};
 use millrace_cluster::{
     controller::{
@@ -67,22 +68,24 @@ pub fn reassign(target: &Target, topic: &str, partition: i32, replicas: Vec<i32>
         replicas,
     };
     carry_out(cluster.any(), std::slice::from_ref(&wanted))?;
-    let now = cluster.partition(&ByteString::from(topic), partition)?.replica_nodes;
-    if now != wanted.replicas {
+    let snapshot = Snapshot::take(cluster.any())?;
+    // With `core.endpoints`, either list may have the id of a core.
+    let to_nodes = |all: &[i32]| Vec::from_iter(all.iter().map(|id| node_of(*id, |n| snapshot.quorum.has(n.0)).0));
+    let now = to_nodes(&cluster.partition(&ByteString::from(topic), partition)?.replica_nodes);
+    if now != to_nodes(&wanted.replicas) {
         let name = wanted.name();
         return Err(ClientError::Refused(format!(
             "{name} is on nodes {}: its reassignment was cancelled or replaced by another",
             ids(&now)
         )));
     }
-    let snapshot = Snapshot::take(cluster.any())?;
     if Racks::of(&places(cluster.any(), &snapshot)?).are_too_few(&nodes(&now)) {
         tell(format_args!(
             "{} spans fewer racks than it could: `millrace cluster rebalance` would move it again",
             wanted.name()
         ));
     }
-    Ok(format!("{} is on nodes {}\n", wanted.name(), ids(&wanted.replicas)))
+    Ok(format!("{} is on nodes {}\n", wanted.name(), ids(&now)))
 }
 
 /// Moves replicas to racks that their partitions lack, and from nodes that have more than others, of
