@@ -57,6 +57,12 @@ struct Core {
     /// Includes the bytes that its followers get from their leaders.
     bytes_in: Option<f64>,
     bytes_out: Option<f64>,
+    /// Builds before feature level 15 do not count them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    leaders: Option<usize>,
+    /// The topic that has the core to itself, if the viewer may describe it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pinned: Option<String>,
 }
 
 /// A replica on the node.
@@ -151,7 +157,8 @@ pub(super) async fn own(console: &Console, viewer: &Viewer, replicas_max: usize)
             journal_size,
             ..Core::default()
         };
-        (core, service.node.shares.totals())
+        let owner = service.context.reserved().owner(service.context.shard);
+        ((core, owner), service.node.shares.totals())
     });
     let (all, (sample, gauges)) = zip(replicas::all(console, &viewer.view), zip(load::sample(console), gauges)).await;
     let all = all?;
@@ -159,13 +166,20 @@ pub(super) async fn own(console: &Console, viewer: &Viewer, replicas_max: usize)
     let shares = shares(gauges.iter().flatten().map(|(_, totals)| totals));
     let cores = gauges.into_iter().enumerate().map(|(shard, gauges)| {
         let interval = Interval::of(&baseline, &sample, shard);
+        let ((gauges, owner), _) = gauges?;
+        let here = || visible.iter().filter(|(replica, _)| replica.core == shard);
+        let owner = owner.and_then(|topic| viewer.view.image.topic_by_id(&topic));
         Some(Core {
-            replicas: visible.iter().filter(|(replica, _)| replica.core == shard).count(),
+            replicas: here().count(),
+            leaders: Some(here().filter(|(replica, _)| replica.is_leader).count()),
+            pinned: owner
+                .filter(|topic| viewer.sees(&topic.key(0)))
+                .map(|topic| topic.name.clone()),
             busy: interval.map(|interval| interval.busy()),
             flush: interval.and_then(|interval| interval.flushes().latency()),
             bytes_in: interval.map(|interval| interval.bytes_appended()),
             bytes_out: interval.map(|interval| interval.bytes_out()),
-            ..gauges?.0
+            ..gauges
         })
     });
     let (cores, count) = (cores.collect(), replicas_max.min(REPLICAS_MAX));

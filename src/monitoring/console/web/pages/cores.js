@@ -18,6 +18,8 @@ import { alarming, charts, empty, heading, hint, name, notice, section, tabs } f
  * @property {Value} busy
  * @property {string | null} offline
  * @property {number} replicas
+ * @property {number} [leaders]
+ * @property {string} [pinned]
  * @property {number} journal_used
  * @property {number} journal_size
  * @property {Latency} flush
@@ -125,7 +127,9 @@ function coreColumn(core, index, squares) {
   return h('div', { class: 'core' },
     h('h3', {}, `Core ${index}`, h('span', {}, `${percent(core.busy)} busy`)),
     h('meter', { low: 0.85, high: 0.95, optimum: 0, value: core.busy ?? 0, 'aria-label': `Load of core ${index}` }),
-    facts(count(core.replicas, 'replica'), `in ${byteRate(core.bytes_in)}`, `out ${byteRate(core.bytes_out)}`,
+    facts(...core.pinned === undefined ? [] : [`reserved for ${core.pinned}`], count(core.replicas, 'replica'),
+      ...core.leaders === undefined ? [] : [count(core.leaders, 'leader')],
+      `in ${byteRate(core.bytes_in)}`, `out ${byteRate(core.bytes_out)}`,
       `flush p99 ${latency(core.flush?.p99)}`, `journal ${percent(core.journal_used / core.journal_size)}`),
     h('div', { class: 'cells' }, squares))
 }
