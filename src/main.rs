@@ -15,9 +15,9 @@ use millrace::{
     cli::{
         command_line::{
             acl::Acl, cert::Cert, chosen_cluster, cluster::Cluster, cluster_restore::Restore, cluster_wait::Wait,
-            config::Config, consume::Consume, core::Core, group::Group, mirror::Mirror, name_and_value,
-            produce::Produce, profile::Profile, quota::Quota, support_bundle::SupportBundle, topic::Topic, txn::Txn,
-            user::User,
+            config::Config, consume::Consume, core::Core, core_pins::Pins, group::Group, mirror::Mirror,
+            name_and_value, produce::Produce, profile::Profile, quota::Quota, support_bundle::SupportBundle,
+            topic::Topic, txn::Txn, user::User,
         },
         exposure, node_id_of,
         offline::{Log, Stored},
@@ -120,9 +120,9 @@ enum Command {
     /// Manages the nodes of a cluster and their certificates.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Shows which core has which partitions, and moves partitions between cores.
+    /// Shows which core has which partitions, moves them, and gives topics cores of their own.
     #[command(subcommand)]
-    Core(Core),
+    Core(CoreCommand),
     /// Writes a file for somebody who is asked for help: the state of the host and of the broker.
     SupportBundle(SupportBundle),
     /// Lists all settings with their defaults.
@@ -165,6 +165,15 @@ enum ClusterCommand {
     /// Fills a new cluster from the backup of a lost one: topics, records, settings, users, ACLs and
     /// the offsets of groups. It can be repeated after an interruption.
     Restore(Restore),
+}
+
+// As `Cluster`, `Core` cannot grow.
+#[derive(Subcommand)]
+enum CoreCommand {
+    #[command(flatten)]
+    Place(Core),
+    #[command(flatten)]
+    Pin(Pins),
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -323,7 +332,8 @@ fn main() -> ExitCode {
             Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
             Err(error) => fail(error),
         },
-        Command::Core(core) => finish(core.run()),
+        Command::Core(CoreCommand::Place(core)) => finish(core.run()),
+        Command::Core(CoreCommand::Pin(pins)) => finish(pins.run()),
         Command::SupportBundle(bundle) => match settings_of(bundle.config.as_deref(), &[]).and_then(Sources::finish) {
             Ok(settings) => finish(bundle.run(&settings)),
             Err(error) => fail(error),

@@ -16,6 +16,8 @@ pub mod cluster_wait;
 pub mod config;
 pub mod consume;
 pub mod core;
+#[doc(hidden)]
+pub mod core_pins;
 pub mod group;
 mod lines;
 mod meter;
