@@ -76,7 +76,7 @@ impl HostFile for SimFile {
             *now += len as u64;
             *most = (*most).max(*now);
         }
-        self.host.turns().await;
+        self.host.turns(len).await;
         let mut s = self.host.0.borrow_mut();
         s.reading.0 -= len as u64;
         let blocks = position / BLOCK..(position + len as u64).div_ceil(BLOCK);
@@ -163,7 +163,7 @@ impl SimFile {
         assert_eq!(position % BLOCK, 0, "direct writes are block-aligned");
         assert_eq!(buf.len() as u64 % BLOCK, 0, "direct writes are whole blocks");
         let number = self.submit(buf, position);
-        self.host.change().await;
+        self.host.change_bytes(buf.len()).await;
         let mut s = self.host.0.borrow_mut();
         s.submitted.remove(&number);
         if count_down(&mut s.fail_write) {

@@ -185,7 +185,7 @@ impl Host for SimHost {
 
     async fn read_unflushed(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
         let file = self.open(path, OpenMode::Existing).await?;
-        self.turns().await;
+        self.turns(0).await;
         let content = &self.0.borrow().inodes[&file.inode].current;
         Ok(content[..content.len().min(bytes_max as usize)].to_vec())
     }

@@ -6,8 +6,9 @@
 //! written, not written, or torn (in part old, in part new). Flushed writes are there. Creations,
 //! removals and renames are durable once their folder is synced; before that a power cut keeps or
 //! undoes each. Operations in flight may complete in any order. Writes and flushes can be made to
-//! fail with EIO or ENOSPC, the disk can be slow or hang, and durable bytes can be flipped, zeroed or
-//! lost with their file. The writes in flight of a killed process can land while the next one runs.
+//! fail with EIO or ENOSPC, the disk can be slow, hang or have a limit of IOPS, and durable bytes can
+//! be flipped, zeroed or lost with their file. The writes in flight of a killed process can land while
+//! the next one runs.
 
 mod contents;
 mod executor;
@@ -37,6 +38,10 @@ use crate::host::Host;
 
 /// Bytes of new buffers: not zero, so that tests notice bytes that were written without being set.
 pub const UNFILLED: u8 = 0xa5;
+/// A longer read or write counts as several requests against a limit of IOPS, as on a cloud volume.
+const REQUEST_BYTES: usize = 256 << 10;
+/// Unused requests are saved up for at most so long, µs.
+const BURST_US: i64 = 10_000;
 
 /// A fault to be injected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,6 +91,11 @@ struct State {
     latency_ms: i64,
     /// No disk operation completes before this time, ms.
     hangs_until_ms: i64,
+    /// Time that each request uses of the limit of IOPS, µs; 0 without a limit.
+    request_us: i64,
+    /// The limit of IOPS is used up until this time, µs.
+    admitted_us: i64,
+    requests: u64,
     cut_at: Option<u64>,
     fail_write: Option<u64>,
     fail_flush: Option<u64>,
@@ -106,6 +116,15 @@ struct State {
 impl State {
     fn used(&self) -> u64 {
         self.inodes.values().map(|i| i.current.len() as u64).sum()
+    }
+
+    /// Queues an operation of so many bytes behind the limit of IOPS, and returns its wait, ms.
+    fn admit(&mut self, bytes: usize) -> i64 {
+        let requests = bytes.div_ceil(REQUEST_BYTES).max(1);
+        self.requests += requests as u64;
+        let first_us = self.admitted_us.max(self.now_ms * 1_000 - BURST_US);
+        self.admitted_us = first_us + requests as i64 * self.request_us;
+        (self.admitted_us / 1_000 - self.now_ms).max(0)
     }
 
     /// Carries out the late writes that are due, over whatever was written meanwhile.
@@ -167,6 +186,9 @@ impl SimHost {
             ids: SimRng::new(0),
             latency_ms: 0,
             hangs_until_ms: 0,
+            request_us: 0,
+            admitted_us: 0,
+            requests: 0,
             cut_at: None,
             fail_write: None,
             fail_flush: None,
@@ -209,6 +231,18 @@ impl SimHost {
     /// Makes each disk operation that begins from now on take `latency`.
     pub fn set_disk_latency(&self, latency: Duration) {
         self.0.borrow_mut().latency_ms = latency.as_millis() as i64;
+    }
+
+    /// Limits the disk to so many requests a second, which it serves in order. Each operation is one
+    /// request for every 256 KiB.
+    pub fn limit_iops(&self, iops: u32) {
+        self.0.borrow_mut().request_us = 1_000_000 / i64::from(iops.max(1));
+    }
+
+    /// Number of requests so far, as a limit of IOPS counts them.
+    #[must_use]
+    pub fn requests(&self) -> u64 {
+        self.0.borrow().requests
     }
 
     /// Holds the disk operations that begin within `time` until that time has passed.
@@ -438,10 +472,10 @@ impl SimHost {
 
     /// Lets other tasks run between a call and its effect, as with a real disk: mostly for a few
     /// turns, now and then for so many that later operations complete first.
-    async fn turns(&self) {
+    async fn turns(&self, bytes: usize) {
         let delay_ms = {
-            let s = self.0.borrow();
-            s.latency_ms.max(s.hangs_until_ms - s.now_ms)
+            let mut s = self.0.borrow_mut();
+            (s.admit(bytes) + s.latency_ms).max(s.hangs_until_ms - s.now_ms)
         };
         if delay_ms > 0 {
             self.sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
@@ -465,7 +499,12 @@ impl SimHost {
     /// Carries out an operation that changes the disk: returns when it takes effect, or never after
     /// a power cut.
     async fn change(&self) {
-        self.turns().await;
+        self.change_bytes(0).await;
+    }
+
+    /// The same for a write of so many bytes.
+    async fn change_bytes(&self, bytes: usize) {
+        self.turns(bytes).await;
         if !self.count_operation() {
             pending::<()>().await;
         }
