@@ -13,6 +13,8 @@ pub mod collections;
 pub mod compaction;
 mod config;
 pub mod delays;
+#[doc(hidden)]
+pub mod device;
 pub mod disk;
 pub mod error;
 pub mod format;

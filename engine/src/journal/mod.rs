@@ -29,6 +29,7 @@ use std::{
 use uuid::Uuid;
 
 use crate::{
+    device::IN_USE_MS,
     error::StorageError,
     format::{
         batch::Batch,
@@ -94,6 +95,13 @@ pub struct Group<C> {
     must_flush: bool,
 }
 
+impl<C> Group<C> {
+    /// Encoded length, a multiple of the block.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
 /// A group whose write has ended. To be passed to [`Journal::finish`] in the order of the groups.
 #[derive(Clone, Copy, Debug)]
 pub struct Written {
@@ -134,6 +142,7 @@ pub struct Journal<H: Host, C> {
     /// What offline partitions take in it.
     carried_bytes: Cell<u64>,
     queued: WaitList,
+    metadata_queued: WaitList,
     ring_changed: WaitList,
     /// Everything before it is flushed.
     flushed: Cell<Position>,
@@ -167,9 +176,6 @@ const WRITE_BACK_BYTES: u64 = 12 << 20;
 
 /// The same per partition that has something to write.
 const PARTITION_BYTES: u64 = 32 << 10;
-
-/// The journal counts as in use for so long after a group.
-const IN_USE_MS: u64 = 50;
 
 /// Result of [`Journal::grow`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -222,6 +228,7 @@ impl<H: Host, C> Journal<H, C> {
             gathered: Cell::default(),
             carried_bytes: Cell::new(0),
             queued: WaitList::default(),
+            metadata_queued: WaitList::default(),
             ring_changed: WaitList::default(),
             flushed: Cell::new(Position::START),
             written: Cell::new(Position::START),
@@ -341,6 +348,15 @@ impl<H: Host, C> Journal<H, C> {
             Priority::Append => self.end_gathering(),
             Priority::Metadata | Priority::CarriedForward => self.queued.wake_all(),
         }
+        if priority == Priority::Metadata {
+            self.metadata_queued.wake_all();
+        }
+    }
+
+    /// Waits until an entry of [`Priority::Metadata`] is queued.
+    pub(crate) async fn wait_metadata(&self) {
+        let has_some = || !self.queues.borrow()[Priority::Metadata as usize].is_empty();
+        self.metadata_queued.wait(|| has_some().then_some(())).await;
     }
 
     /// Queues an entry of [`Priority::Append`] without triggering a write. The entry is written
@@ -414,6 +430,11 @@ impl<H: Host, C> Journal<H, C> {
     #[must_use]
     pub fn is_in_use(&self) -> bool {
         self.host.now_ms().abs_diff(self.used_ms.get()) < IN_USE_MS
+    }
+
+    /// When a group was last written, ms.
+    pub(crate) fn used_ms(&self) -> i64 {
+        self.used_ms.get()
     }
 
     /// Whether less than a quarter of what appends may use of the ring is left: they may soon have to

@@ -21,22 +21,35 @@ use crate::{
 impl<H: Host, C> Journal<H, C> {
     /// Waits for entries and takes as many as one group holds.
     pub async fn next_group(&self) -> Group<C> {
+        let last = self.wait_due().await;
+        self.take_group(last)
+    }
+
+    /// Waits until a group is [due](Self::due).
+    pub(crate) async fn wait_due(&self) -> Priority {
+        self.queued.wait(|| self.due()).await
+    }
+
+    /// The lowest priority that the next group may take; `None` if no entry triggers a write.
+    pub(crate) fn due(&self) -> Option<Priority> {
         let group_max = GroupHeader::group_len(self.config.group_bytes_max);
-        let last = self.queued.wait(|| {
-            let queues = self.queues.borrow();
-            let last = match self.ring.borrow().has_room_for_appends(group_max) {
-                true => Priority::Append,
-                false => Priority::CarriedForward,
-            };
-            let queued: usize = queues[..=last as usize].iter().map(VecDeque::len).sum();
-            let gathered = if last == Priority::Append {
-                self.gathered.get().0
-            } else {
-                0
-            };
-            (queued > gathered).then_some(last)
-        });
-        let last = last.await as usize;
+        let queues = self.queues.borrow();
+        let last = match self.ring.borrow().has_room_for_appends(group_max) {
+            true => Priority::Append,
+            false => Priority::CarriedForward,
+        };
+        let queued: usize = queues[..=last as usize].iter().map(VecDeque::len).sum();
+        let gathered = if last == Priority::Append {
+            self.gathered.get().0
+        } else {
+            0
+        };
+        (queued > gathered).then_some(last)
+    }
+
+    /// Takes the group that is [due](Self::due).
+    pub(crate) fn take_group(&self, last: Priority) -> Group<C> {
+        let last = last as usize;
         let mut queues = self.queues.borrow_mut();
         let mut body = 0;
         let mut entries = Vec::with_capacity(queues.iter().map(VecDeque::len).sum::<usize>().min(256));

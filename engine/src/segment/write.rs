@@ -9,6 +9,7 @@
 use std::{cell::Cell, io, path::Path, rc::Rc};
 
 use crate::{
+    device::{Device, JournalPlace, Lane, Turn},
     error::StorageError,
     format::{
         batch::Batch,
@@ -25,7 +26,8 @@ const PIECE: u64 = 1 << 20;
 /// Bytes of one write of write-back: the journal's next write waits in the disk's queue behind at
 /// most a few of these.
 const PACED_PIECE: u64 = 128 << 10;
-/// The same while write-back is slower than appends.
+/// The same while write-back is slower than appends, while the disk is short of requests, and where
+/// the journal is on another disk.
 const PACED_PIECE_BEHIND: u64 = 512 << 10;
 /// Writes of write-back in flight: the disk has the next one before it has ended the last.
 const PACED_PIECES: u64 = 2;
@@ -37,25 +39,45 @@ pub struct Pace {
     /// large ones.
     in_flight: Rc<Budget>,
     is_behind: Cell<bool>,
+    is_hurried: Cell<bool>,
+    device: Device,
 }
 
 impl Default for Pace {
     fn default() -> Self {
-        Self {
-            in_flight: Budget::new(PACED_PIECES * PACED_PIECE_BEHIND),
-            is_behind: Cell::new(false),
-        }
+        Self::on(Device::default())
     }
 }
 
 impl Pace {
+    pub(crate) fn on(device: Device) -> Self {
+        Self {
+            in_flight: Budget::new(PACED_PIECES * PACED_PIECE_BEHIND),
+            is_behind: Cell::new(false),
+            is_hurried: Cell::new(false),
+            device,
+        }
+    }
+
+    /// Says whether the journal is nearly full. Write-back then waits for no other shard.
+    pub(crate) fn set_hurried(&self, is_hurried: bool) {
+        self.is_hurried.set(is_hurried);
+    }
+
+    /// Waits for the turn on the disk of a write or flush; `None` if it needs no turn.
+    pub(crate) async fn turn<H: Host>(pace: Option<&Self>, host: &H) -> Option<Turn<H>> {
+        let pace = pace.filter(|pace| !pace.is_hurried.get())?;
+        pace.device.beside_journal(host, Lane::WriteBack).await
+    }
+
     /// Says whether write-back is slower than appends.
     pub fn set_behind(&self, is_behind: bool) {
         self.is_behind.set(is_behind);
     }
 
     fn piece(&self) -> u64 {
-        if self.is_behind.get() {
+        let is_apart = self.device.journal_place() == JournalPlace::OtherDisk;
+        if self.is_behind.get() || self.device.is_short() || is_apart {
             PACED_PIECE_BEHIND
         } else {
             PACED_PIECE
@@ -126,6 +148,7 @@ async fn write_pieces<H: Host>(
             Some(pace) => Some(pace.enter(piece_end - at).await),
             None => None,
         };
+        let _turn = Pace::turn(pace, host).await;
         let mut buf = host.buffer((piece_end - at) as usize);
         if at == 0 {
             FileHeader {
@@ -177,6 +200,7 @@ pub(crate) async fn write_blocks<H: Host>(
         .zip((at..).step_by(PACED_PIECE as usize))
     {
         let _permit = pace.enter(piece.len() as u64).await;
+        let _turn = Pace::turn(Some(pace), host).await;
         let mut buf = host.buffer(piece.len());
         stream::copy(&mut buf, piece);
         file.write_at(buf, at).await?;

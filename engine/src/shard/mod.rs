@@ -40,6 +40,7 @@ pub use self::{
 pub use crate::config::ShardConfig;
 use crate::{
     collections::arena::{self, Arena},
+    device::{Device, DeviceUser, JournalPlace},
     error::StorageError,
     format::layout,
     host::Host,
@@ -63,6 +64,15 @@ impl<H: Host> Shard<H> {
     /// # Errors
     /// Any failure of the disk.
     pub async fn open(host: H, config: ShardConfig) -> Result<Self, StorageError> {
+        Self::open_on(host, config, Device::default()).await
+    }
+
+    /// As [`open`](Self::open), for a shard that shares `device` with the others of its node.
+    ///
+    /// # Errors
+    /// Any failure of the disk.
+    #[doc(hidden)]
+    pub async fn open_on(host: H, config: ShardConfig, device: Device) -> Result<Self, StorageError> {
         let journal = Journal::open(
             host.clone(),
             JournalConfig {
@@ -88,7 +98,8 @@ impl<H: Host> Shard<H> {
             recent: RecentMemory::default(),
             write_back: WriteBack::default(),
             small_segments: SmallSegments::default(),
-            pace: Pace::default(),
+            pace: Pace::on(device.clone()),
+            disk: DeviceUser::new(device),
             disk_space: DiskSpace::new(&config, &host),
             expiry_clock: Cell::new(ExpiryClock::new(host.now_ms(), host.uptime())),
             clock_stepped: Cell::new(false),
@@ -148,6 +159,11 @@ impl<H: Host> Shard<H> {
         while !inner.is_closing.get() {
             // With one file the journal stops when that is full, and so do metadata and deletions.
             let room = match inner.journal.files() {
+                // No space is kept free on a file system without segments. If its free space is
+                // unknown, the write finds out.
+                _ if inner.disk.device.journal_place() != JournalPlace::SameFileSystem => {
+                    inner.host.free_space(&inner.config.journal_dir()).unwrap_or(u64::MAX)
+                }
                 ..2 => inner.disk_space.free(),
                 _ => inner.disk_space.for_clients(),
             };

@@ -23,5 +23,6 @@ mod replica_removal;
 mod salvage;
 #[cfg(feature = "runtime")]
 mod segment_files;
+mod shared_disk;
 mod transactions;
 mod truncation;

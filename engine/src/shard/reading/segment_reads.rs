@@ -276,8 +276,8 @@ impl<H: Host> Shard<H> {
         let inner = &self.0;
         let file = inner.files.get_named(key, name, Missing::Refuse).await?;
         while out.len() < len {
-            let (piece, turn) = match inner.journal.is_in_use() {
-                true => (PIECE.min(len - out.len()), Some(inner.reads.acquire(1).await)),
+            let (piece, turn) = match inner.is_beside_journal() {
+                true => (PIECE.min(len - out.len()), Some(inner.read_turn().await)),
                 false => (len - out.len(), None),
             };
             let (position, expected) = (start + out.len() as u64, out.len() + piece);

@@ -32,13 +32,14 @@ use crate::{
     collections::arena::Arena,
     config::ShardConfig,
     delays::Delays,
+    device::{DeviceUser, JournalPlace, Lane, Turn},
     host::Host,
     journal::Journal,
     latencies::Latencies,
     log::retention::ExpiryClock,
     segment::{FileCache, Pace, cache::ReadCache, index_cache::IndexCache},
     shard::partition::Partition,
-    sync::{Budget, WaitList},
+    sync::{Budget, Permit, WaitList},
     types::PartitionMap,
 };
 
@@ -86,6 +87,7 @@ pub(super) struct Inner<H: Host> {
     pub journal: Journal<H, Completion>,
     /// When the oldest journal write in flight was submitted ([`Host::uptime`]).
     pub oldest_write: Cell<Option<Duration>>,
+    pub disk: DeviceUser,
     pub staging: Staging,
     pub recent: RecentMemory,
     pub write_back: WriteBack,
@@ -122,6 +124,18 @@ pub(super) struct Inner<H: Host> {
 }
 
 impl<H: Host> Inner<H> {
+    /// Whether a read of a segment is likely to delay the next journal write of any shard.
+    pub(super) fn is_beside_journal(&self) -> bool {
+        let device = &self.disk.device;
+        device.journal_place() != JournalPlace::OtherDisk && (self.journal.is_in_use() || device.is_in_use(&self.host))
+    }
+
+    /// Waits until the shard's and the disk's limits allow such a read.
+    pub(super) async fn read_turn(&self) -> (Permit, Option<Turn<H>>) {
+        let permit = self.reads.acquire(1).await;
+        (permit, self.disk.device.beside_journal(&self.host, Lane::Read).await)
+    }
+
     pub(super) fn check_disk_space(&self) {
         let (own, of_all) = (self.journal.needed_bytes(), &self.config.unwritten);
         if let Some(of_this) = of_all.get(self.config.shard.index()) {

@@ -1,4 +1,5 @@
 //! The group commit: writes the journal's groups, a few in flight, and completes them in order.
+//! On a disk that does not keep up, each group first waits for its [turn](crate::device).
 //!
 //! Invariant: a failed write or flush of the journal is never retried. It takes the whole shard
 //! offline.
@@ -8,6 +9,7 @@ use std::{collections::VecDeque, future::Future, ops::ControlFlow, pin::Pin, rc:
 use futures_lite::future;
 
 use crate::{
+    device::Turn,
     error::StorageError,
     host::Host,
     journal::{Group, WRITES_MAX, WriteMode, Written},
@@ -17,10 +19,11 @@ use crate::{
 type Outcome = (Group<Completion>, Result<Written, StorageError>);
 
 /// A group on its way to the disk. Only writes of the same [`WriteMode`] are in flight together.
-struct Write {
+struct Write<H: Host> {
     mode: WriteMode,
     /// [`Host::uptime`] when it was submitted.
     submitted: Duration,
+    turn: Option<Turn<H>>,
     state: State,
 }
 
@@ -29,7 +32,7 @@ enum State {
     Ended(Group<Completion>, Result<Written, StorageError>),
 }
 
-impl Write {
+impl<H: Host> Write<H> {
     /// Waits until the write has ended. May be dropped and called again.
     async fn wait_end(&mut self) {
         if let State::InFlight(write) = &mut self.state {
@@ -42,10 +45,11 @@ impl Write {
 impl<H: Host> Shard<H> {
     pub(in crate::shard) async fn commit_loop(&self) {
         let journal = &self.0.journal;
-        let mut writes: VecDeque<Write> = VecDeque::with_capacity(WRITES_MAX);
+        let mut writes: VecDeque<Write<H>> = VecDeque::with_capacity(WRITES_MAX);
+        let mut waiting = None;
         loop {
             let group = if writes.len() < WRITES_MAX {
-                let next = async { Some(journal.next_group().await) };
+                let next = async { Some(self.next_group(&mut waiting).await) };
                 match writes.front_mut() {
                     Some(oldest) => {
                         let ended = async {
@@ -59,7 +63,7 @@ impl<H: Host> Shard<H> {
             } else {
                 None
             };
-            let Some(group) = group else {
+            let Some((group, turn)) = group else {
                 if self.finish_oldest(&mut writes).await.is_break() {
                     return;
                 }
@@ -79,6 +83,7 @@ impl<H: Host> Shard<H> {
             let mut write = Write {
                 mode,
                 submitted: shard.0.host.uptime(),
+                turn,
                 state: State::InFlight(Box::pin(async move {
                     let written = shard.0.journal.write(&group).await;
                     (group, written)
@@ -86,12 +91,54 @@ impl<H: Host> Shard<H> {
             };
             // The write begins now, whatever the loop waits for next.
             future::poll_once(write.wait_end()).await;
+            self.0.disk.note_use(journal.used_ms());
             writes.push_back(write);
             self.0.oldest_write.set(writes.front().map(|oldest| oldest.submitted));
         }
     }
 
-    /// Time for which the oldest write of the journal has been in flight; zero if there is none.
+    /// Waits for entries and for the disk, and takes all entries that have gathered by then. May be
+    /// dropped and called again: `waiting` keeps the place in the queue for the disk, and its time.
+    async fn next_group(&self, waiting: &mut Option<(Turn<H>, Duration)>) -> (Group<Completion>, Option<Turn<H>>) {
+        let (host, journal, disk) = (&self.0.host, &self.0.journal, &self.0.disk);
+        loop {
+            let (turn, since) = match waiting {
+                Some(waiting) => waiting,
+                None => {
+                    let last = journal.wait_due().await;
+                    match disk.ask_to_write(host) {
+                        Some(turn) => waiting.insert((turn, host.uptime())),
+                        None => return (journal.take_group(last), None),
+                    }
+                }
+            };
+            // Elections wait for the metadata log, so its batches wait for no turn.
+            future::or(turn.wait(), journal.wait_metadata()).await;
+            disk.waited.update(|sum| sum + host.uptime().saturating_sub(*since));
+            let turn = waiting.take().map(|(turn, _)| turn);
+            // The entries may have been given up meanwhile.
+            if let Some(last) = journal.due() {
+                return (journal.take_group(last), turn);
+            }
+        }
+    }
+
+    /// Says whether this shard's journal writes begin at once, while those of other shards wait for
+    /// their turns on the disk.
+    #[doc(hidden)]
+    pub fn set_urgent(&self, is_urgent: bool) {
+        self.0.disk.is_urgent.set(is_urgent);
+    }
+
+    /// Time that the journal has waited for turns on the disk since the shard was opened.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn journal_wait(&self) -> Duration {
+        self.0.disk.waited.get()
+    }
+
+    /// Time for which the oldest write of the journal has been in flight; zero if there is none. The
+    /// wait for a turn does not count.
     #[must_use]
     pub fn oldest_write_age(&self) -> Duration {
         let submitted = self.0.oldest_write.get();
@@ -99,7 +146,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Waits for the oldest write and completes its group. Breaks once the journal has failed.
-    async fn finish_oldest(&self, writes: &mut VecDeque<Write>) -> ControlFlow<()> {
+    async fn finish_oldest(&self, writes: &mut VecDeque<Write<H>>) -> ControlFlow<()> {
         let Some(mut oldest) = writes.pop_front() else {
             return ControlFlow::Continue(());
         };
@@ -114,6 +161,7 @@ impl<H: Host> Shard<H> {
             Ok(written) => {
                 let now = inner.host.uptime();
                 let took = now.saturating_sub(oldest.submitted);
+                inner.disk.end_write(&inner.host, oldest.turn, took, group.bytes());
                 inner.counters.journal_writes.note(took);
                 inner.counters.journal_delays.note(now, took);
                 inner.journal.finish(written);
@@ -125,6 +173,7 @@ impl<H: Host> Shard<H> {
             }
         }
         inner.pace.set_behind(inner.journal.is_behind());
+        inner.pace.set_hurried(inner.journal.is_tight());
         if inner.journal.wants_write_back(inner.write_back.len()) {
             inner.write_back.want();
         }

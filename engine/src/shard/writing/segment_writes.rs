@@ -192,10 +192,12 @@ impl<H: Host> Shard<H> {
                 && b != base
                 && !flush_later
             {
+                let _turn = Pace::turn(pace, &inner.host).await;
                 flush(partition, &**old, &old_path).await?;
             }
         }
         if let Some((_, file, path)) = flush_last.filter(|_| !flush_later) {
+            let _turn = Pace::turn(pace, &inner.host).await;
             flush(partition, &**file, &path).await?;
         }
         Ok(())
