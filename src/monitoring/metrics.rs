@@ -512,6 +512,7 @@ mod tests {
             disk: DiskCounts::default(),
             paths: Vec::new(),
             journal_groups: 0,
+            journal_wait: Duration::ZERO,
             batches: 0,
             reads: (0, 0),
             journal_writes: latencies.clone(),

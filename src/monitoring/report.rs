@@ -59,6 +59,8 @@ pub(super) struct ShardReport {
     pub paths: Vec<(NodeId, PathStats)>,
     /// Groups that the journal has written.
     pub journal_groups: u64,
+    /// Time that the journal has waited for turns on the disk.
+    pub journal_wait: Duration,
     /// Batches appended.
     pub batches: u64,
     /// Reads served from memory, and from segments.
@@ -224,6 +226,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         disk: service.context.host.disk_counts(),
         paths: service.replication.paths(),
         journal_groups: counters.groups.get(),
+        journal_wait: engine.journal_wait(),
         batches: counters.batches.get(),
         reads: (counters.memory_reads.get(), counters.segment_reads.get()),
         journal_writes: counters.journal_writes.snapshot(),

@@ -106,6 +106,12 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
         answered().map(|(labels, report)| (labels, &report.journal_writes)),
     );
     page.counters(
+        "millrace_journal_wait",
+        "Time that the journal waited for other shards, on a disk that does not keep up.",
+        Some(Unit::Seconds),
+        of(|r| r.journal_wait.as_secs_f64()),
+    );
+    page.counters(
         "millrace_reads",
         "Reads of batches in memory, and in segment files.",
         None,

@@ -34,7 +34,9 @@ use millrace_cluster::{
     peer::{Hello, Introduction, StreamKind, VERSIONS},
     raft,
 };
-use millrace_engine::{ShardId, disk::sim::SimHost, host::Host, log::LogState, shard::ShardConfig};
+use millrace_engine::{
+    ShardId, device::JournalPlace, disk::sim::SimHost, host::Host, log::LogState, shard::ShardConfig,
+};
 use uuid::Uuid;
 
 use crate::{
@@ -147,7 +149,8 @@ pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder
     };
     let shared = shared(node, plan, folder.get());
     let clients = clients(&shared.static_settings);
-    let (setup, first, others) = assemble::shards(shared, clients, storage, plan.buffers, folder.get().is_unclean);
+    let (place, is_unclean) = (JournalPlace::SameFileSystem, folder.get().is_unclean);
+    let (setup, first, others) = assemble::shards(shared, clients, storage, place, plan.buffers, is_unclean);
     let (ports, (ended, ends)) = (Ports(Rc::clone(&cluster)), flume::unbounded());
     for shard in others {
         let (on, ports, ended) = (host.for_shard(), ports.clone(), ended.clone());

@@ -17,6 +17,7 @@ use std::{
 use millrace_cluster::metadata::{Delta, Image, Registration};
 use millrace_engine::{
     PartitionKey, PartitionMap, ShardId, StorageError,
+    device::{Device, JournalPlace},
     host::Host,
     log::LogState,
     recovery::{self, high_watermark_checkpoint::HighWatermarkCheckpoint},
@@ -115,6 +116,7 @@ pub struct Setup<P: NodePlatform> {
     mirrors: Router<Mirrors<P>>,
     /// Each shard replaces `shard` and `incarnation`.
     storage: ShardConfig,
+    device: Device,
     buffers: Buffers,
     /// The recovered logs may lack records, and must be compared with other replicas'.
     was_unclean: bool,
@@ -164,6 +166,7 @@ pub fn shards<P: NodePlatform>(
     shared: Shared,
     clients: Clients,
     storage: ShardConfig,
+    journal_place: JournalPlace,
     buffers: Buffers,
     was_unclean: bool,
 ) -> (Arc<Setup<P>>, FirstShard<P>, Vec<OtherShard<P>>) {
@@ -171,6 +174,7 @@ pub fn shards<P: NodePlatform>(
     let (services, service_mailboxes) = Router::new(shared.shards);
     let (mirrors, mirror_mailboxes) = Router::new(shared.shards);
     let setup = Arc::new(Setup {
+        device: Device::new(shared.shards, journal_place),
         shared: Arc::new(shared),
         clients: Arc::new(clients),
         nodes,
@@ -346,7 +350,7 @@ impl<P: NodePlatform> NewShard<P> {
         has_dropped_write: bool,
     ) -> Result<Rc<Service<P>>, StorageError> {
         let (setup, shard) = (self.setup, self.number);
-        let engine = Shard::open(host.clone(), setup.storage(shard, start)).await?;
+        let engine = Shard::open_on(host.clone(), setup.storage(shard, start), setup.device.clone()).await?;
         let context = Context::new(shard, Arc::clone(&setup.shared), engine, host.clone(), start);
         let replication = Replication::new(context);
         replication.set_logs_trusted(!setup.was_unclean);

@@ -36,7 +36,7 @@ use self::{
 };
 use crate::{
     config::{BrokerSettings, Runtime, SecurityProtocol, ShardPlacement, StaticSettings},
-    data_dir::{identity, power_loss, registrations},
+    data_dir::{disks, identity, power_loss, registrations},
     hangups::Hangups,
     host::{container, cpu_plan::CpuPlan, cpus, doctor, placement::ShardThreads, sizing::Sizing, topology::Topology},
     kafka::{
@@ -221,6 +221,7 @@ pub fn run(
     let client_listeners = all.collect();
     // Before the shards, which share it: a bad key file is an error here, and its thread stays off their cores.
     let _store = Store::open(&static_settings, &helper_cores)?;
+    let journal_place = disks::journal_place(&dir);
     let was_unclean = power_loss::was_unclean(&dir);
     let storage = sizes.storage(&settings, &dir, cpus.len());
     let shared = Shared {
@@ -247,7 +248,7 @@ pub fn run(
         open_at,
         share_sessions: ShareSessions::new(sizes.share_sessions),
     };
-    let (setup, first, others) = assemble::shards(shared, clients, storage, sizes.buffers, was_unclean);
+    let (setup, first, others) = assemble::shards(shared, clients, storage, journal_place, sizes.buffers, was_unclean);
     signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;
     let (shared, clients) = (Arc::clone(&setup.shared), Arc::clone(&setup.clients));
     monitoring
