@@ -4,7 +4,12 @@
 //! journal writes cannot gather more batches. So the depth follows the latency of journal writes, as
 //! the window of TCP Vegas follows the round-trip time: it grows while the latency stays near that of
 //! an empty queue, and shrinks otherwise. Only the fastest write of a round counts, because a busy
-//! shard sees the end of its write late. This module does no I/O.
+//! shard sees the end of its write late.
+//!
+//! A cgroup's limit of IOPS looks different: the disk is fast until the requests of a slice of 100 ms
+//! are used up, and then stalls. So a series of stalls sets the depth to [`MIN`].
+//!
+//! This module does no I/O.
 //!
 //! Invariant: `MIN <= limit <= max`.
 
@@ -29,6 +34,15 @@ const BASE_WRITES: u32 = 4;
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 /// A disk without a whole round in this time is idle, and its old depth is forgotten.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// The disk stalls if it ends no journal write for so long, although one is in flight, and for so
+/// many times the latency of the write before. Otherwise it is only slow.
+const STALL: Duration = Duration::from_millis(10);
+const STALL_FACTOR: u32 = 4;
+/// So many stalls, each at most [`STALL_GAP`] after the last, mean that the disk is throttled.
+const STALLS: u32 = 3;
+const STALL_GAP: Duration = Duration::from_millis(250);
+/// The depth of a throttled disk stays at [`MIN`] for so long after its last stall.
+const THROTTLED_FOR: Duration = Duration::from_secs(2);
 
 /// A journal write that has ended.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +59,10 @@ impl Sample {
 
     pub(super) fn is_fast(self) -> bool {
         self.delay() < FAST
+    }
+
+    pub(super) fn may_have_stalled(self) -> bool {
+        self.delay() >= STALL
     }
 }
 
@@ -88,6 +106,12 @@ pub(super) struct Depth {
     /// The fastest write of the last round.
     latency: Duration,
     is_fast: bool,
+    /// When the last write ended, and how long it took.
+    last: (Duration, Duration),
+    /// Stalls in a row, and until when another one continues the series.
+    stalls: u32,
+    stalls_until: Duration,
+    throttled_until: Duration,
 }
 
 impl Depth {
@@ -104,6 +128,10 @@ impl Depth {
             round_began: Duration::ZERO,
             latency: Duration::ZERO,
             is_fast: true,
+            last: Default::default(),
+            stalls: 0,
+            stalls_until: Duration::ZERO,
+            throttled_until: Duration::ZERO,
         }
     }
 
@@ -129,9 +157,14 @@ impl Depth {
         self.latency
     }
 
-    /// A shard has seen slow writes. The next round decides whether all shards do.
-    pub(super) fn doubt(&mut self, now: Duration) {
+    /// A shard has seen slow writes. The next round decides whether all shards do, but after a
+    /// possible stall the disk is watched until another one would be due.
+    pub(super) fn doubt(&mut self, now: Duration, may_have_stalled: bool) {
         if self.is_open() {
+            self.last.0 = now;
+            if may_have_stalled {
+                (self.stalls, self.stalls_until) = (0, now + STALL_GAP);
+            }
             (self.is_fast, self.base, self.quiet_at) = (false, self.base.min(FAST), now);
             (self.round, self.round_began) = (Fastest::NONE, now);
         }
@@ -151,6 +184,10 @@ impl Depth {
         if was_quiet && let Some(fastest) = self.next_base.add(sample, BASE_WRITES) {
             self.base = fastest.took;
         }
+        let (ended_at, took) = std::mem::replace(&mut self.last, (now, sample.took));
+        if now.saturating_sub(ended_at).min(sample.delay()) >= STALL.max(took * STALL_FACTOR) {
+            self.note_stall(now);
+        }
         if now < self.round_began + sample.took {
             return;
         }
@@ -160,8 +197,18 @@ impl Depth {
         let target = (self.base * LATENCY_FACTOR).max(self.base + FAST);
         let scaled = self.limit as u128 * target.as_nanos() / round.delay.as_nanos().max(1);
         let step = scaled.clamp(self.limit as u128 / 2, self.limit as u128 * 3 / 2);
-        self.limit = (step as usize).clamp(MIN, self.max);
-        (self.latency, self.is_fast, self.round_began) = (round.took, round.delay < FAST, now);
+        let max = if now < self.throttled_until { MIN } else { self.max };
+        self.limit = (step as usize).clamp(MIN, max);
+        self.is_fast = round.delay < FAST && now >= self.stalls_until;
+        (self.latency, self.round_began) = (round.took, now);
+    }
+
+    fn note_stall(&mut self, now: Duration) {
+        let earlier = if now <= self.stalls_until { self.stalls } else { 0 };
+        (self.stalls, self.stalls_until) = (STALLS.min(earlier + 1), now + STALL_GAP);
+        if self.stalls == STALLS {
+            (self.limit, self.throttled_until) = (MIN, now + THROTTLED_FOR);
+        }
     }
 }
 
@@ -186,7 +233,7 @@ mod tests {
     impl Load {
         fn new(bytes: u64) -> Self {
             let mut depth = Depth::new(SHARDS);
-            depth.doubt(Duration::ZERO);
+            depth.doubt(Duration::ZERO, false);
             let now = Duration::ZERO;
             Self { depth, now, bytes }
         }
@@ -245,8 +292,21 @@ mod tests {
     #[test]
     fn a_fast_disk_is_open_again_soon_after_a_stall() {
         let mut load = Load::new(4_096);
-        assert_eq!(load.run(us(250_000), |_| us(40_000)), MIN);
-        load.run(us(2_000), |_| us(50));
+        load.run(us(1), |_| us(40_000));
+        assert_eq!(load.run(us(2_000), |_| us(200)), 2 * SHARDS);
+        load.run(STALL_GAP, |_| us(200));
+        assert!(load.depth.is_open());
+    }
+
+    #[test]
+    fn a_disk_that_is_throttled_in_slices_gets_few_writes_until_that_ends() {
+        let mut load = Load::new(4_096);
+        for slice in 0..30 {
+            let limit = load.run(us(20_000), |_| us(200));
+            assert_eq!(limit == MIN, slice >= STALLS, "slice {slice}: {limit}");
+            load.run(us(1), |_| us(80_000));
+        }
+        load.run(THROTTLED_FOR + STALL_GAP, |_| us(200));
         assert!(load.depth.is_open());
     }
 

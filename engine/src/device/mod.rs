@@ -233,6 +233,7 @@ impl DeviceUser {
             return;
         };
         let sample = Sample { took, bytes };
+        let may_have_stalled = turn.is_none() && sample.may_have_stalled();
         let slow_writes = match turn {
             Some(mut turn) => {
                 turn.sample = Some(sample);
@@ -242,8 +243,8 @@ impl DeviceUser {
             None => (self.slow_writes.get() + 1).min(SLOW_WRITES),
         };
         self.slow_writes.set(slow_writes);
-        if slow_writes == SLOW_WRITES {
-            shared.change(host, |turns, now| turns.depth.doubt(now));
+        if slow_writes == SLOW_WRITES || may_have_stalled {
+            shared.change(host, |turns, now| turns.depth.doubt(now, may_have_stalled));
         }
     }
 
