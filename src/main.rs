@@ -30,6 +30,7 @@ use millrace::{
     logging::{self, AuditFile},
     server,
 };
+use millrace_broker::server::journal_folder;
 use serde_json::json;
 
 #[global_allocator]
@@ -291,6 +292,7 @@ fn main() -> ExitCode {
             let dir = data_dir.unwrap_or_else(|| settings.broker(|_| None).data_dir);
             let node_id = node_id_of(&settings, &dir).unwrap_or_default();
             let mut findings = doctor::examine_node(&dir, &settings, node_id);
+            findings.extend(journal_folder::examine(&settings, &dir));
             findings.extend(exposure::examine(&settings));
             findings.extend(exposure::find_unusable(&settings));
             findings.extend(store_check::examine(&settings, &dir));

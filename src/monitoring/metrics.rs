@@ -9,7 +9,7 @@ use std::{
 use hdrhistogram::Histogram;
 use millrace_broker::{host::clock::now_ms, kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
 use millrace_cluster::metadata::NodeId;
-use millrace_engine::{PartitionMap, shard::Traffic};
+use millrace_engine::{PartitionMap, format::layout, shard::Traffic};
 use millrace_net::{kafka::errors::ResponseError, quic::PathStats};
 use prometheus_client::registry::Unit;
 use uuid::Uuid;
@@ -111,6 +111,23 @@ pub(super) fn broker(
         page.gauges("millrace_disk_free", free, Some(Unit::Bytes), bytes(disk.f_bavail));
         let size = "Size of the disk of the data folder.";
         page.gauges("millrace_disk_size", size, Some(Unit::Bytes), bytes(disk.f_blocks));
+    }
+    if let Ok(disk) = rustix::fs::statvfs(layout::journal_dir(data_dir)) {
+        let bytes = |blocks: u64| one((blocks * disk.f_frsize) as f64);
+        let free = "Free space on the disk of the journals.";
+        page.gauges(
+            "millrace_journal_disk_free",
+            free,
+            Some(Unit::Bytes),
+            bytes(disk.f_bavail),
+        );
+        let size = "Size of the disk of the journals.";
+        page.gauges(
+            "millrace_journal_disk_size",
+            size,
+            Some(Unit::Bytes),
+            bytes(disk.f_blocks),
+        );
     }
     let refused = connections.refused();
     page.counters(

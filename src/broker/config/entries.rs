@@ -532,6 +532,13 @@ define_broker_settings! {
             /// not `floating`. If empty, the broker chooses, and `millrace doctor` shows its choice.
             shard_cpus: CpuList = "shard.cpus", List, "";
         }
+        "Journal disk" {
+            /// Folder for the journals, best on a disk of its own. By default they are in the data folder. After a
+            /// change, the next start moves them to this folder, which must exist and be empty. The broker does not
+            /// start if the folder is missing, full, another broker's, or not from the same time as the data
+            /// folder.
+            journal_dir: Option<PathBuf> = "journal.dir", Text, "";
+        }
         "Schema registry" {
             /// URL of a Confluent-compatible schema registry, with which the console shows and
             /// searches Avro, Protobuf and JSON Schema records. Several are separated by commas.

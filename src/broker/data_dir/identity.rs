@@ -1,6 +1,7 @@
 //! Identity of a data folder: its cluster, its node, its own id. A lock keeps a second broker out.
 
 use std::{
+    fmt,
     fs::{self, File, Metadata, OpenOptions, TryLockError},
     io::{self, Write},
     os::unix::fs::{FileExt, MetadataExt},
@@ -23,17 +24,19 @@ use crate::{host::leftovers, logging::end_soon};
 
 /// Version of a new folder's layout.
 const LAYOUT: i64 = 1;
-/// The same layout, with settings of groups in the metadata log. A broker refuses any other.
+/// The same layout, with settings of groups in the metadata log.
 const LAYOUT_WITH_GROUPS: i64 = 2;
+/// Either of them, with the journals in another folder or on their way. A broker refuses any other.
+const LAYOUT_WITH_JOURNAL_DIR: i64 = 3;
 /// Name of the identity file.
 const FILE: &str = "millrace.identity";
 /// Name of the identity file while it is written.
-const HALF_WRITTEN: &str = "millrace.new";
+pub(super) const HALF_WRITTEN: &str = "millrace.new";
 /// File whose lock says that a broker uses the folder. It holds the last incarnation that marked the
 /// files that it wrote ([`Identity::note_start`]), or nothing.
 const LOCK: &str = "LOCK";
 /// Time between two checks that the folder is still at its path.
-const WATCH_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// Why a folder cannot be used; the text says what to do.
 #[derive(Debug, Error)]
@@ -62,8 +65,8 @@ pub enum IdentityError {
     },
     /// The folder has the layout of another version.
     #[error(
-        "{path}: the data folder has layout {found}, this build knows up to {LAYOUT_WITH_GROUPS}; use the release that \
-         wrote it",
+        "{path}: the data folder has layout {found}, this build knows up to {LAYOUT_WITH_JOURNAL_DIR}; use the release \
+         that wrote it",
         path = path.display()
     )]
     Layout {
@@ -132,10 +135,74 @@ pub struct Identity {
     pub node_id: NodeId,
     /// The folder's own id (KIP-858).
     pub directory_id: Uuid,
+    journal: JournalRecord,
     lock: File,
     /// The folder is removed at the end of this start, unless it joins a cluster or others know its id.
     pub undo_is_due: Arc<AtomicBool>,
     is_over: Arc<AtomicBool>,
+}
+
+/// What the identity file says of the journals.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(super) struct JournalRecord {
+    /// The journal folder; `None` if the journals are in the data folder.
+    pub(super) dir: Option<PathBuf>,
+    /// Where they were before a move that is committed, but not complete.
+    pub(super) moved_from: Option<PathBuf>,
+}
+
+impl JournalRecord {
+    const KEYS: [&str; 2] = ["journal_dir", "journal_moved_from"];
+
+    fn of(table: &toml::Table) -> Self {
+        let [dir, moved_from] = Self::KEYS.map(|key| table.get(key)?.as_str().map(PathBuf::from));
+        Self { dir, moved_from }
+    }
+
+    fn lines(&self) -> String {
+        let line = |(key, path): (&str, &Option<PathBuf>)| {
+            let value = toml::Value::from(path.as_ref()?.to_string_lossy().into_owned());
+            Some(format!("{key} = {value}\n"))
+        };
+        let fields = Self::KEYS.into_iter().zip([&self.dir, &self.moved_from]);
+        fields.filter_map(line).collect()
+    }
+}
+
+/// What a journal folder is compared with.
+#[derive(Debug)]
+pub(super) struct Stored {
+    /// The data folder's absolute path, if it exists.
+    pub(super) dir: PathBuf,
+    pub(super) is_new: bool,
+    pub(super) node_id: NodeId,
+    pub(super) directory_id: Uuid,
+    pub(super) journal: JournalRecord,
+}
+
+impl Stored {
+    /// That of a data folder that no broker has made yet.
+    pub(super) fn new(dir: &Path) -> Self {
+        Self {
+            dir: dir.canonicalize().unwrap_or_else(|_| dir.to_owned()),
+            is_new: true,
+            node_id: NodeId::default(),
+            directory_id: Uuid::nil(),
+            journal: JournalRecord::default(),
+        }
+    }
+}
+
+/// That of an existing data folder; `None` if its identity file is damaged.
+pub(super) fn stored(dir: &Path) -> Option<Stored> {
+    let table: toml::Table = fs::read_to_string(dir.join(FILE)).ok()?.parse().ok()?;
+    Some(Stored {
+        is_new: !table.contains_key("generation"),
+        node_id: node_id(dir)?,
+        directory_id: table.get("directory_id")?.as_str()?.parse().ok()?,
+        journal: JournalRecord::of(&table),
+        ..Stored::new(dir)
+    })
 }
 
 /// An id as Kafka writes it: url-safe base64 without padding, 22 characters.
@@ -187,12 +254,20 @@ pub struct Undo {
     dir: PathBuf,
     /// Folders that the start created.
     made: Vec<PathBuf>,
+    /// Files and whole folders that belong to the journal folder.
+    of_journal: Vec<PathBuf>,
     /// The folder has joined no cluster yet.
     is_due: Arc<AtomicBool>,
     /// Stops the thread that watches the folder.
     is_over: Arc<AtomicBool>,
     /// Held until everything is removed.
     _lock: File,
+}
+
+impl Undo {
+    pub(super) fn also_remove(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
+        self.of_journal.extend(paths);
+    }
 }
 
 impl Drop for Undo {
@@ -204,6 +279,9 @@ impl Drop for Undo {
         // The next start uses or removes what is left.
         for folder in layout::folders(&self.dir) {
             _ = fs::remove_dir_all(folder);
+        }
+        for path in &self.of_journal {
+            _ = fs::remove_file(path).or_else(|_| fs::remove_dir_all(path));
         }
         for name in [FILE, HALF_WRITTEN, LOCK] {
             _ = fs::remove_file(self.dir.join(name));
@@ -238,6 +316,7 @@ pub fn open(dir: &Path, node_id: Option<NodeId>) -> Result<(Identity, Undo), Ide
     let undo = Undo {
         dir: dir.to_owned(),
         made,
+        of_journal: Vec::new(),
         is_due: Arc::new(AtomicBool::new(is_new)),
         is_over: Arc::default(),
         _lock: lock.try_clone().map_err(io_error(dir))?,
@@ -248,6 +327,7 @@ pub fn open(dir: &Path, node_id: Option<NodeId>) -> Result<(Identity, Undo), Ide
             None,
             i64::from(node_id.unwrap_or_default().0),
             Uuid::new_v4(),
+            &JournalRecord::default(),
         );
         write_durably(dir, &path, &text).map_err(io_error(&path))?;
     }
@@ -270,8 +350,12 @@ pub fn open(dir: &Path, node_id: Option<NodeId>) -> Result<(Identity, Undo), Ide
             .ok_or_else(|| damaged(&format!("{name} is missing")))
     };
     let found = number("layout")?;
-    if ![LAYOUT, LAYOUT_WITH_GROUPS].contains(&found) {
+    if ![LAYOUT, LAYOUT_WITH_GROUPS, LAYOUT_WITH_JOURNAL_DIR].contains(&found) {
         return Err(IdentityError::Layout { path, found });
+    }
+    let journal = JournalRecord::of(&table);
+    if found == LAYOUT_WITH_JOURNAL_DIR && journal == JournalRecord::default() {
+        return Err(damaged("journal_dir is missing"));
     }
     let stored = number("node_id")?;
     if let Some(given) = node_id.map(|n| i64::from(n.0)).filter(|given| *given != stored) {
@@ -294,17 +378,30 @@ pub fn open(dir: &Path, node_id: Option<NodeId>) -> Result<(Identity, Undo), Ide
         directory_id: string("directory_id")?
             .parse()
             .map_err(|_| damaged("directory_id is no UUID"))?,
+        journal,
         lock,
     };
     Ok((identity, undo))
 }
 
 /// Content of the identity file. Without a generation the folder belongs to no cluster yet.
-fn text(cluster_id: &str, generation: Option<u32>, node_id: i64, directory_id: Uuid) -> String {
+fn text(
+    cluster_id: &str,
+    generation: Option<u32>,
+    node_id: i64,
+    directory_id: Uuid,
+    journal: &JournalRecord,
+) -> String {
+    let journal = journal.lines();
+    let layout = if journal.is_empty() {
+        LAYOUT
+    } else {
+        LAYOUT_WITH_JOURNAL_DIR
+    };
     let generation = generation.map_or(String::new(), |g| format!("generation = {g}\n"));
     format!(
-        "# Written by Millrace. Do not edit.\nlayout = {LAYOUT}\ncluster_id = \"{cluster_id}\"\n{generation}node_id = \
-         {node_id}\ndirectory_id = \"{directory_id}\"\n"
+        "# Written by Millrace. Do not edit.\nlayout = {layout}\ncluster_id = \"{cluster_id}\"\n{generation}node_id = \
+         {node_id}\ndirectory_id = \"{directory_id}\"\n{journal}"
     )
 }
 
@@ -320,12 +417,35 @@ impl Identity {
             Some(generation),
             i64::from(self.node_id.0),
             self.directory_id,
+            &self.journal,
         );
         write_durably(&self.dir, &path, &text).map_err(|source| IdentityError::Io { path, source })?;
         self.cluster_id = cluster_id.to_owned();
         self.generation = generation;
         self.is_new = false;
         self.undo_is_due.store(false, Ordering::Release);
+        Ok(())
+    }
+
+    pub(super) fn stored(&self) -> Stored {
+        Stored {
+            is_new: self.is_new,
+            node_id: self.node_id,
+            directory_id: self.directory_id,
+            journal: self.journal.clone(),
+            ..Stored::new(&self.dir)
+        }
+    }
+
+    /// Stores durably where the journals are. The mark of [`require_groups`] is set again later in
+    /// the start.
+    pub(super) fn set_journal(&mut self, journal: JournalRecord) -> io::Result<()> {
+        if journal != self.journal {
+            let (generation, node_id) = ((!self.is_new).then_some(self.generation), i64::from(self.node_id.0));
+            let text = text(&self.cluster_id, generation, node_id, self.directory_id, &journal);
+            write_durably(&self.dir, &self.dir.join(FILE), &text)?;
+            self.journal = journal;
+        }
         Ok(())
     }
 
@@ -352,16 +472,11 @@ impl Identity {
             if is_over.load(Ordering::Acquire) {
                 return;
             }
-            // Nothing more may be acknowledged.
-            end_soon(|| process::exit(1));
-            // Not through the log, whose writer may be blocked.
-            _ = writeln!(
-                io::stderr(),
-                "millrace: the data folder {} was removed or replaced under the running broker, which ends now; put \
-                 the folder back, or start with an empty one",
+            end_process(format_args!(
+                "the data folder {} was removed or replaced under the running broker, which ends now; put the folder \
+                 back, or start with an empty one",
                 dir.display()
-            );
-            process::exit(1);
+            ));
         })?;
         Ok(())
     }
@@ -379,6 +494,14 @@ impl Identity {
             found: cluster_id.to_owned(),
         })
     }
+}
+
+/// Ends the process at once, so that nothing more is acknowledged.
+pub(super) fn end_process(reason: fmt::Arguments<'_>) -> ! {
+    end_soon(|| process::exit(1));
+    // Not through the log, whose writer may be blocked.
+    _ = writeln!(io::stderr(), "millrace: {reason}");
+    process::exit(1);
 }
 
 /// Device and inode.

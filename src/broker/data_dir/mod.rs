@@ -1,7 +1,10 @@
 //! What a data folder stores beside its logs: what it belongs to ([`identity`]), whether the host
-//! rebooted under a running broker ([`power_loss`]), and its [`registrations`] with the cluster.
+//! rebooted under a running broker ([`power_loss`]), its [`registrations`] with the cluster, and where
+//! its journals are (`journal_dir`, `disks`).
 
 pub(crate) mod disks;
 pub mod identity;
+#[doc(hidden)]
+pub mod journal_dir;
 pub mod power_loss;
 pub mod registrations;

@@ -9,6 +9,8 @@
 pub mod assemble;
 mod error;
 pub mod first_user;
+#[doc(hidden)]
+pub mod journal_folder;
 mod levels;
 mod linux;
 mod signals;
@@ -170,8 +172,8 @@ pub fn run(
         return Err(ServeError::Host(format!("{}: {}", fatal.what, fatal.text)));
     }
     let node_id = static_settings.is_set("node.id").then_some(NodeId(settings.node_id));
-    // `_undo` is declared last, so that it is dropped after everything that uses the folder.
-    let (identity, _undo) = identity::open(&dir, node_id)?;
+    // `undo` is declared last, so that it is dropped after everything that uses the folder.
+    let (mut identity, mut undo) = identity::open(&dir, node_id)?;
     identity
         .watch()
         .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the data folder: {e}")))?;
@@ -221,6 +223,7 @@ pub fn run(
     let client_listeners = all.collect();
     // Before the shards, which share it: a bad key file is an error here, and its thread stays off their cores.
     let _store = Store::open(&static_settings, &helper_cores)?;
+    let _journal = journal_folder::open((&mut identity, &mut undo), &static_settings, &sizes, cpus.len())?;
     let journal_place = disks::journal_place(&dir);
     let was_unclean = power_loss::was_unclean(&dir);
     let storage = sizes.storage(&settings, &dir, cpus.len());

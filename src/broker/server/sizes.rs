@@ -7,6 +7,7 @@ use millrace_engine::{ShardId, shard::ShardConfig};
 
 use crate::{
     config::{BrokerSettings, ByteSize, ConfigError},
+    data_dir::journal_dir::FILES_MAX as FILES_OF_JOURNAL,
     host::container::Limit,
     kafka::service::Buffers,
 };
@@ -91,7 +92,11 @@ impl Sizes {
         // Batches that are in no segment yet are held in memory, so the journal must not be larger
         // than the memory for recent batches.
         let journal = settings.journal_bytes.0.min(part / 3);
-        let slots = if journal >= 32 << 20 { 8 } else { 4 };
+        let slots = if journal >= 32 << 20 {
+            FILES_OF_JOURNAL.into()
+        } else {
+            4_u64
+        };
         let (files, shards) = (files_allowed(), shards as u64);
         let left = files.saturating_sub(FILES_OF_PROCESS + FILES_OF_SHARD * shards);
         let open_files = (left / 2 / shards).clamp(16, 100_000);

@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use millrace_broker::{config::StaticSettings, host::doctor, kafka::auth::provider_keys::tls_config};
+use millrace_broker::{
+    config::StaticSettings, host::doctor, kafka::auth::provider_keys::tls_config, server::journal_folder,
+};
 use serde_json::json;
 use ureq::Agent;
 
@@ -93,6 +95,7 @@ impl SupportBundle {
         let node_id = node_id_of(settings, &data_dir).unwrap_or_default();
         let findings = doctor::examine_node(&data_dir, settings, node_id)
             .into_iter()
+            .chain(journal_folder::examine(settings, &data_dir))
             .chain(exposure::examine(settings));
         bundle.add("millrace doctor", ok(findings.map(|f| format!("{f}\n")).collect()));
         // Secrets are in files that settings name, and not in settings.

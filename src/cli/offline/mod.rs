@@ -15,14 +15,20 @@ use std::{
 use clap::Subcommand;
 use indicatif::HumanBytes;
 use millrace_broker::{
-    data_dir::identity::{self, IdentityError},
+    data_dir::{
+        identity::{self, IdentityError},
+        journal_dir::{self, JournalDirError},
+    },
     shard::{self, topics::METADATA_KEY},
 };
 use millrace_cluster::{metadata::Image, raft};
 use millrace_engine::{
     PartitionKey, StorageError,
     disk::linux::LinuxHost,
-    format::batch::{Batch, PayloadFormat},
+    format::{
+        batch::{Batch, PayloadFormat},
+        layout,
+    },
     recovery::salvage::{Damage, Salvage},
     segment::partition_dir,
 };
@@ -273,6 +279,24 @@ where
     W: AsyncFnOnce(&mut Reader) -> Result<String, OfflineError> + 'static,
 {
     let _lock = identity::lock(data_dir)?;
+    let (_journal_lock, missing) = match journal_dir::lock_for_reading(data_dir) {
+        Ok(lock) => (lock, None),
+        Err(error @ JournalDirError::Missing { .. }) => {
+            let (path, reason) = (layout::journal_dir(data_dir), error.to_string());
+            (None, Some(Damage::Missing { path, reason }))
+        }
+        Err(error) => {
+            let hint = match error {
+                JournalDirError::Moving => "",
+                _ => ". To read the segments alone, remove this link, which a broker makes anew",
+            };
+            let (path, source) = (
+                layout::journal_dir(data_dir),
+                io::Error::other(format!("{error}{hint}")),
+            );
+            return Err(IdentityError::Io { path, source }.into());
+        }
+    };
     let dir = data_dir.to_owned();
     let reading = async move {
         let host =
@@ -280,6 +304,7 @@ where
         let progress = Progress::waiting("reading the journals and the metadata");
         let mut reader = Reader::open(host, &dir).await?;
         drop(progress);
+        reader.damage.extend(missing);
         let text = work(&mut reader).await?;
         Ok(Read {
             text,
