@@ -26,6 +26,7 @@ impl<H: Host> Context<H> {
             return;
         };
         self.reserved.replace(Rc::new(reserved));
+        self.engine.set_urgent(self.is_reserved());
         self.reserved_changed.wake_all();
     }
 }
