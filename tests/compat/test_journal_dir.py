@@ -134,6 +134,28 @@ def test_a_disk_that_is_too_small_is_refused_and_one_that_fits_is_measured(make_
     assert broker.stop() == 0
 
 
+def test_a_node_refuses_the_journal_of_another_and_rejoins_with_both_folders_emptied(make_cluster, tmp_path):
+    cluster = make_cluster(settings={"journal.bytes": 4 << 20}, cores=2, start=False)
+    for node in cluster.nodes:
+        node.settings = node.settings | {"journal.dir": folder(tmp_path, str(node.number))}
+    cluster.start_all()
+    cluster.create("t", PARTITIONS)
+    write(cluster, b"first")
+    node = cluster.node(3)
+    node.kill()
+    own = node.settings["journal.dir"]
+    node.settings["journal.dir"] = tmp_path / "1"
+    assert node.launch().process.wait(30) == 1 and "is in use by another broker" in node.log_text()
+    node.settings["journal.dir"] = own
+    shutil.rmtree(node.folder)
+    assert node.launch().process.wait(30) == 1 and "holds the journal of another data folder" in node.log_text()
+    shutil.rmtree(own)
+    own.mkdir()
+    node.launch().wait_ready()
+    cluster.wait_in_sync("t")
+    assert_has(cluster, b"first")
+
+
 @needs_previous
 def test_the_last_release_refuses_a_data_folder_whose_journal_is_elsewhere(killed):
     started = run("serve", "--data-dir", killed.data_dir, "--kafka-listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", binary=PREVIOUS)
