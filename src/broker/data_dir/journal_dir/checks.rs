@@ -103,10 +103,12 @@ pub(super) fn resolve(data: &Stored, setting: &Path) -> Result<PathBuf, JournalD
 }
 
 /// The folder that must hold the journal now; `None` for the data folder. A stamped journal at the
-/// `wanted` place is one whose disk is mounted elsewhere, or a copy that the operator has made.
+/// `wanted` place is one whose disk is mounted elsewhere, or a copy that the operator has made. A copy
+/// may lack the last records, so it counts only if the recorded folder is known not to be the journal.
 pub(super) fn current(data: &Stored, wanted: Option<&Path>) -> Option<PathBuf> {
     let recorded = data.journal.dir.as_deref()?;
-    let stamped = wanted.filter(|dir| dir.join(stamp::FILE).exists());
+    let may_be_there = || matches!(check_own(data, recorded), Ok(()) | Err(JournalDirError::Io { .. }));
+    let stamped = wanted.filter(|dir| dir.join(stamp::FILE).exists() && (is_same(dir, recorded) || !may_be_there()));
     Some(stamped.unwrap_or(recorded).to_owned())
 }
 
@@ -188,6 +190,11 @@ pub(super) fn check_start(
             return Err(JournalDirError::Missing { dir: source });
         }
         wanted.map_or(Ok(()), |dir| check_target(data, dir))?;
+        // A move ends by removing its source, which a mount may show at another path.
+        if let Some(dir) = wanted.filter(|dir| dir.ancestors().any(|above| is_same(above, &source))) {
+            let (dir, reason) = (dir.to_owned(), "is inside the folder that has the journals now");
+            return Err(JournalDirError::Unfit { dir, reason });
+        }
         // A move first empties its target.
         if is_same(&source, &copy_path(data, wanted)) {
             let reason = "is a link to the place where the journal would be copied";

@@ -66,11 +66,13 @@ pub(super) fn create_folder(path: &Path) -> Result<(), JournalDirError> {
     sync_parent(path)
 }
 
-/// Removes a file, a link or a whole folder, if it is there.
+/// Removes a file, a link or a folder of files, if it is there. It fails at a folder inside, which no broker has made.
 pub(super) fn remove(path: &Path) -> Result<(), JournalDirError> {
     let removed = match fs::symlink_metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        Ok(found) if found.is_dir() => fs::read_dir(path)
+            .and_then(|mut entries| entries.try_for_each(|entry| fs::remove_file(entry?.path())))
+            .and_then(|()| fs::remove_dir(path)),
         _ => fs::remove_file(path),
     };
     removed.map_err(failed("remove", path))?;

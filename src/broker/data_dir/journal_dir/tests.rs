@@ -246,3 +246,22 @@ fn a_first_start_that_fails_leaves_the_journal_folder_empty() {
     drop((identity, undo));
     assert_eq!(host.run("ls . a"), ".:\na\nb\ndata\n\na:\n");
 }
+
+#[test]
+fn a_move_does_not_go_into_the_folder_that_it_will_remove() {
+    let host = Host::new(Some("a"));
+    host.run("mkdir a/journal/inner");
+    let error = host.refusal("data", Some("a/journal/inner"));
+    assert!(matches!(error, JournalDirError::Unfit { .. }), "{error}");
+}
+
+#[test]
+fn a_copy_with_the_same_stamp_does_not_replace_the_journal() {
+    let host = Host::new(Some("a"));
+    host.run("cp -a a copy");
+    host.write("second");
+    let error = host.refusal("data", Some("copy"));
+    assert!(matches!(error, JournalDirError::Unfit { .. }), "{error}");
+    host.start("data", Some("a")).expect("starts");
+    host.assert_in(Some("a"), "second");
+}
