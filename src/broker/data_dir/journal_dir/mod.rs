@@ -88,12 +88,20 @@ struct Start<'a> {
 impl Start<'_> {
     fn open(&mut self, setting: Option<&Path>, sizes: JournalSizes) -> Result<Option<JournalDir>, JournalDirError> {
         let data = self.identity.stored();
-        let wanted = setting.map(|dir| checks::resolve(&data, dir)).transpose()?;
+        // First, so that the consent cannot apply to a disk that is unmounted later.
+        let has_consent = data.dir.join(LOST).exists();
+        files::remove(&data.dir.join(LOST))?;
+        let wanted = match setting.map(|dir| checks::resolve(&data, dir)).transpose() {
+            Err(JournalDirError::Missing { dir }) if has_consent => Err(JournalDirError::NoFolder { dir }),
+            wanted => wanted,
+        }?;
         if data.journal.moved_from.is_some() {
             let _lock = data.journal.dir.as_deref().map(files::lock).transpose()?;
             self.complete_move()?;
         }
-        self.accept_loss(wanted.as_deref())?;
+        if has_consent {
+            self.accept_loss(wanted.as_deref())?;
+        }
         let data = self.identity.stored();
         let current = checks::current(&data, wanted.as_deref());
         let mut lock = current.as_deref().map(files::lock).transpose()?;
@@ -126,11 +134,6 @@ impl Start<'_> {
     /// Recovery then starts with what the checkpoints say of the segments.
     fn accept_loss(&mut self, wanted: Option<&Path>) -> Result<(), JournalDirError> {
         let data = self.identity.stored();
-        if !data.dir.join(LOST).exists() {
-            return Ok(());
-        }
-        // First, so that the consent cannot apply to a disk that is unmounted later.
-        self.remove(&data.dir.join(LOST))?;
         let checked = checks::current(&data, wanted).map(|dir| checks::check_pair(&data, &dir));
         let Some(Err(JournalDirError::Missing { dir })) = checked else {
             return Ok(());
@@ -232,16 +235,25 @@ impl Start<'_> {
             }
             self.remove(&data.dir.join(stamp::FILE))?;
         }
+        match data.journal.moved_from.as_deref().map(|old| self.remove_old(old)) {
+            // The old disk may be the reason for the move.
+            Some(Err(error @ JournalDirError::Io { .. })) => {
+                tracing::warn!(%error, "the journal has moved, but its old files are left: delete them");
+            }
+            removed => removed.unwrap_or(Ok(()))?,
+        }
+        self.record(data.journal.dir, None)
+    }
+
+    fn remove_old(&self, old: &Path) -> Result<(), JournalDirError> {
         // An old disk that is gone by now has nothing to remove.
-        if let Some(old) = &data.journal.moved_from
-            && Owner::read(old)?.is_some_and(|owner| owner.is(data.directory_id))
-        {
+        if Owner::read(old)?.is_some_and(|owner| owner.is(self.identity.stored().directory_id)) {
             let _lock = files::lock(old)?;
             for path in [old.join(stamp::FILE), layout::journal_dir(old), old.join(OWNER)] {
                 self.remove(&path)?;
             }
         }
-        self.record(data.journal.dir, None)
+        Ok(())
     }
 }
 
@@ -336,6 +348,10 @@ pub fn lock_for_reading(data_dir: &Path) -> Result<Option<File>, JournalDirError
     let Some(recorded) = &data.journal.dir else {
         return Ok(None);
     };
+    // A backup that has followed the link holds the journals itself.
+    if files::is_real_folder(&layout::journal_dir(data_dir)) {
+        return Ok(None);
+    }
     let Ok(journals) = layout::journal_dir(data_dir).canonicalize() else {
         return Err(JournalDirError::Missing { dir: recorded.clone() });
     };

@@ -265,3 +265,26 @@ fn a_copy_with_the_same_stamp_does_not_replace_the_journal() {
     host.start("data", Some("a")).expect("starts");
     host.assert_in(Some("a"), "second");
 }
+
+#[test]
+fn consent_to_a_loss_ends_with_a_start_that_fails() {
+    let host = Host::new(Some("a"));
+    host.run("rm -r a; touch data/journal-is-lost");
+    let started = host.start("data", Some("a"));
+    assert!(matches!(started, Err(JournalDirError::NoFolder { .. })));
+    host.run("mkdir a");
+    assert!(matches!(
+        host.refusal("data", Some("a")),
+        JournalDirError::Missing { .. }
+    ));
+}
+
+#[test]
+fn old_files_that_cannot_be_removed_do_not_stop_a_move() {
+    let host = Host::new(Some("a"));
+    host.run("mkdir a/journal/notes; touch a/journal/notes/kept");
+    host.start("data", Some("b")).expect("moved");
+    host.assert_in(Some("b"), "first");
+    host.run("test -e a/journal/notes/kept; cp -rL data backup");
+    assert!(matches!(lock_for_reading(&host.at("backup")), Ok(None)));
+}
