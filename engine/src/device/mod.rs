@@ -252,13 +252,17 @@ impl DeviceUser {
     ///
     /// Linux reports a failed write once to each shard's descriptor. After any shard's call has
     /// failed, the next one of that shard succeeds, so each shard must ask its own descriptor once.
-    pub(crate) async fn sync_all(&self, host: &impl Host) -> io::Result<()> {
+    ///
+    /// A shard that `is_hurried`, because its journal is nearly full, waits for no other.
+    pub(crate) async fn sync_all(&self, host: &impl Host, is_hurried: bool) -> io::Result<()> {
         let Some(shared) = &self.device.shared else {
             return host.sync_all().await;
         };
         let begun_before = shared.syncs_begun.load(SeqCst);
         let turn = shared.ask(host, Lane::Sync);
-        turn.wait().await;
+        if !is_hurried {
+            turn.wait().await;
+        }
         // In this order: a shard counts its failure before its next success.
         let is_covered = shared.synced.load(SeqCst) > begun_before;
         let failed = shared.syncs_failed.load(SeqCst);

@@ -137,8 +137,8 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
                 return Ok(Bytes::new());
             };
             let inner = &self.shard.0;
-            let turn = match inner.journal.is_in_use() {
-                true => Some(inner.reads.acquire(1).await),
+            let turn = match inner.is_beside_journal() {
+                true => Some(inner.read_turn().await),
                 false => None,
             };
             let wanted = align_up(self.segment.meta.end, BLOCK).saturating_sub(start);

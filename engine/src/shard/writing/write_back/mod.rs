@@ -195,7 +195,7 @@ impl<H: Host> Shard<H> {
         .await;
         let journal = &self.0.journal;
         let flushed = journal.flushed();
-        if sync_all && let Err(source) = self.0.disk.sync_all(&self.0.host).await {
+        if sync_all && let Err(source) = self.0.disk.sync_all(&self.0.host, journal.is_tight()).await {
             let error = StorageError::io("sync", self.0.files.logs())(source);
             // Large batches of other partitions may be among the writes that it has lost.
             let all = self.partitions();
