@@ -41,8 +41,11 @@ pub fn relief(loads: &[Load], cores: &[usize], enough: u64) -> Option<(Partition
     }
     let after = |load: &Load| (most - load.work).max(least + load.work);
     let movable = || loads.iter().filter(|l| l.core == busiest && l.movable);
-    let gain: u64 = movable().map(|l| most.saturating_sub(after(l))).sum();
-    let best = movable().min_by_key(|l| (after(l), l.work))?;
+    let best = movable().filter(|l| l.work > 0).min_by_key(|l| (after(l), l.work))?;
+    // Small partitions relieve a core together, but by no more than half of the difference.
+    let half = (most - least) / 2;
+    let small: u64 = movable().map(|l| l.work).filter(|work| *work <= half).sum();
+    let gain = most.saturating_sub(after(best)).max(small.min(half));
     (gain >= most.div_ceil(10)).then_some((best.key, idlest))
 }
 
@@ -85,6 +88,18 @@ mod tests {
             ..load(1, 0, 400)
         };
         assert_eq!(relief(&[load(0, 0, 600), pinned], &[0, 1], 1), Some((key(0), 1)));
+    }
+
+    #[test]
+    fn moves_that_exclude_each_other_do_not_add_up() {
+        let works = [(0, 26), (0, 26), (0, 26), (0, 26), (1, 24), (1, 24), (1, 24)];
+        let load = |(partition, (core, work))| Load {
+            key: key(partition),
+            core,
+            work,
+            movable: true,
+        };
+        assert_eq!(relief(&Vec::from_iter((0..).zip(works).map(load)), &[0, 1], 1), None);
     }
 
     #[test]
