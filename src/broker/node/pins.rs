@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use futures_lite::future::or;
 use millrace_cluster::cores::pins::Reserved;
-use millrace_engine::host::Host;
+use millrace_engine::{PartitionKey, host::Host};
 
 use super::{balance, services::NodePlatform, state::Node};
 use crate::shard::context::Context;
@@ -38,7 +38,14 @@ async fn enforce(node: &Rc<Node<impl NodePlatform>>) {
         if is_pinned && (is_new || has_strays()) {
             let layout = balance::layout(node);
             let moves = context.host.spawn_blocking(move || layout().enforce_pins(is_new)).await;
-            moves.into_iter().for_each(|(key, to)| transfers.want(key, to));
+            // A replica without a leader may be unable to move, and its transfer would be tried every second.
+            let view = context.view();
+            let is_led = |key: &PartitionKey| {
+                (view.image.partition(&key.topic, key.partition)).is_some_and(|partition| partition.leader.is_some())
+            };
+            for (key, to) in moves.into_iter().filter(|(key, _)| is_led(key)) {
+                transfers.want(key, to);
+            }
             or(transfers.wait_idle(), changed()).await;
         }
         // Only now, so that the metadata which the clients then ask for names the new cores.

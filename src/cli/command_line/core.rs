@@ -370,7 +370,9 @@ fn transfer(
             let Some(report) = report else { return Ok(node) };
             if report.cores.get(to).is_some_and(|core| core.kept.contains(&kept)) {
                 if !report.stores_moves {
-                    progress.tell("the balancer may move it after a restart, until you run `millrace cluster upgrade`");
+                    progress.tell(
+                        "the balancer may move it after a restart: run `millrace cluster upgrade`, and repeat the move",
+                    );
                 }
                 return Ok(node);
             }

@@ -208,7 +208,8 @@ impl Endpoints {
     /// The broker id of a core that another node reserves for a partition's topic. Only that node knows which of
     /// several has the partition, but each keeps the client away from other topics' load.
     fn reserved_for(&self, image: &Image, node: NodeId, key: PartitionKey) -> Option<i32> {
-        let reserved = Reserved::of(image, node, self.addresses_of(image.broker(node)?).len());
+        let cores = Some(self.addresses_of(image.broker(node)?).len()).filter(|cores| *cores > 1)?;
+        let reserved = Reserved::of(image, node, cores);
         let cores = &reserved.grant(&key.topic)?.cores;
         let core = cores[(key.partition as usize).checked_rem(cores.len())?];
         Some(node.0 + ID_STEP * core as i32)
