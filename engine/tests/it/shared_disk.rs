@@ -377,12 +377,8 @@ fn reads_give_way_to_the_journals_of_other_shards_unless_those_are_on_another_di
             }
             node.flush_all().await;
             node.saturate(0..8).await;
-            let read = async |n| {
-                node.shard(n)
-                    .read(key(n), Offset(0), 100_000, true)
-                    .await
-                    .expect("read")
-            };
+            // A visit has no limit of bytes, so it reads a whole chunk.
+            let read = async |n| node.shard(n).visit(key(n), Offset(0), |_| false).await.expect("read");
             concurrently(8, (8..SHARDS).map(read)).await;
             host.bytes_read_at_once()
         })
