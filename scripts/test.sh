@@ -251,7 +251,12 @@ runner_for() { # = | != , PACKAGE
 rust_with_one_seed() {
   local -x MILLRACE_SEED=1 MILLRACE_LOGGING_LEVEL=error
   local status=0
-  in_spare_time "the simulation" env RUSTC_WORKSPACE_WRAPPER="$wrapper" cargo test "${PACKAGES[@]}" --test simulation
+  step "the simulation, in the background"
+  {
+    ! has chrt || chrt --idle --pid 0 "$BASHPID"
+    linted test "${PACKAGES[@]}" --test simulation
+  } >"$WORK/spare.log" 2>&1 &
+  spare_pid=$!
   rust_programs --config "$(runner_for '!=' millrace-simulation)"
   wait "$spare_pid" || status=$?
   spare_pid=
