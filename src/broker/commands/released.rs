@@ -152,7 +152,7 @@ fn unknown(command: &AdminCommandRequest) -> CommandFailure {
         RESTORE => "a broker cannot restore".to_owned(),
         name => format!("that broker has no command {name:?}"),
     };
-    let reason = format!("{problem}: it is not Millrace, or an older version");
+    let reason = format!("{problem}: it is not Millrace, or an older version. In that case, upgrade it");
     CommandFailure::lasting(ResponseError::UnsupportedVersion, reason)
 }
 
