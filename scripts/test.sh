@@ -139,7 +139,7 @@ count() { # WHAT, COMMAND…
     /^  process didn.t exit successfully/ { failed += 1 }
     END { print passed + 0, failed + 0, skipped + 0 }' "$log")
   passed=$((passed + new_passed)) failed=$((failed + new_failed)) skipped=$((skipped + new_skipped))
-  mapfile -t -O "${#remarks[@]}" remarks < <(grep -aE '^(FAILED|ERROR|SKIPPED) |^test .* \.\.\. (FAILED|ignored)' "$log")
+  mapfile -t -O "${#remarks[@]}" remarks < <(grep -aE '^(FAILED|SKIPPED) |^ERROR [^ {]*\.py|^test .* \.\.\. (FAILED|ignored)' "$log")
   mapfile -t -O "${#remarks[@]}" remarks < <(repetitions_in "$log")
   mapfile -t -O "${#durations[@]}" durations < <(durations_in "$log")
   if [ "$status" != 0 ] && [ "$new_failed" = 0 ]; then
