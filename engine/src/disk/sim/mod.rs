@@ -235,12 +235,14 @@ impl SimHost {
 
     /// Limits the disk to so many requests a second, which it serves in order. Each operation is one
     /// request for every 256 KiB.
+    #[doc(hidden)]
     pub fn limit_iops(&self, iops: u32) {
         self.0.borrow_mut().request_us = 1_000_000 / i64::from(iops.max(1));
     }
 
     /// Number of requests so far, as a limit of IOPS counts them.
     #[must_use]
+    #[doc(hidden)]
     pub fn requests(&self) -> u64 {
         self.0.borrow().requests
     }
