@@ -31,7 +31,7 @@ pub(super) const NODES: usize = 3;
 /// Name of the figure by which shards are compared with one.
 pub(super) const RATE: &str = "MB/s";
 
-/// A case.
+/// A load with its figures, as `--case` names it.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Case {

@@ -56,7 +56,7 @@ pub(super) enum Job {
     Read,
 }
 
-/// A client library.
+/// The stock Kafka client that produces and consumes in a case.
 pub(super) enum Client {
     Librdkafka,
     /// Kafka's own client: the folder of its jars, and that of our compiled class and its log.

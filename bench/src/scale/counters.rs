@@ -182,7 +182,7 @@ pub(super) struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// Stops counting.
+    /// Stops counting, and returns the counts since the window was opened.
     pub(super) fn close(self) -> Outcome<Counts> {
         let (before, now) = (self.before, self.meter.read()?);
         let mut counts = Counts {

@@ -81,7 +81,7 @@ impl Fastest {
         delay: Duration::MAX,
     };
 
-    /// Adds a write. Returns the result and begins anew if that makes so many `writes`.
+    /// Adds a write. Returns the result and starts over if that makes so many `writes`.
     fn add(&mut self, sample: Sample, writes: u32) -> Option<Self> {
         self.writes += 1;
         self.took = self.took.min(sample.took);

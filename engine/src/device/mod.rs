@@ -169,7 +169,7 @@ impl<H: Host> Turn<H> {
                 false => Poll::Pending,
             }
         });
-        // The shards that hold the turns may stand still, and then no other call grants them anew.
+        // The shards that hold the turns may be stalled, and then no other call passes the turns on.
         let check = async {
             loop {
                 self.host.sleep(turns::HOLD_MIN).await;

@@ -27,7 +27,7 @@ use crate::{
     replication::partition_operations::Isolation,
 };
 
-/// Times that a wait for bytes begins anew because another partition has changed. After that, all partitions take
+/// Times that a wait for bytes restarts because another partition has changed. After that, all partitions take
 /// part in the wait.
 const RESTARTS_MAX: usize = 3;
 

@@ -18,7 +18,7 @@ const LASTING_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Lasting(Option<(Weak<View>, Instant)>);
 
 impl Lasting {
-    /// Whether the results still hold. If not, the caller drops them, and they are collected anew from now on.
+    /// Whether the results still hold. If not, the caller drops them, and a new period begins now.
     ///
     /// No result holds while another node may lead without this one's knowledge, because each read must then
     /// check that for its partition.
