@@ -5,7 +5,7 @@ use std::{cell::Cell, path::Path, rc::Rc, time::Duration};
 use millrace_broker::{config::Alterable, kafka::common::core_dirs::core_dir, node::controller};
 use millrace_cluster::{
     controller::{
-        ControllerError, brokers, members,
+        ControllerError, brokers, failed_replicas, members,
         reassign::{self, Reassignment},
         topics::{self, NewTopic},
     },
@@ -174,6 +174,12 @@ impl Admin {
     /// Lets this replica lead a partition that has no leader, whatever it lacks.
     pub(crate) fn elect_replica(&self, member: &Member, key: PartitionKey, node: usize) {
         let prefer = move |image: &Image| {
+            // Only a plan's founding records can make a broker lead before it has registered, and nobody fences
+            // such a broker.
+            let leader = image.partition(&key.topic, key.partition).and_then(|p| p.leader);
+            if let Some(leader) = leader.filter(|leader| image.broker(*leader).is_none()) {
+                return failed_replicas::emptied(image, leader);
+            }
             let mut replicas = image
                 .partition(&key.topic, key.partition)
                 .map_or_else(Vec::new, reassign::target);
