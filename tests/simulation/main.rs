@@ -42,6 +42,7 @@ mod dead_letters;
 mod exactly_once;
 mod groups;
 mod heartbeats;
+mod log_prefix;
 mod logs;
 mod mirrors;
 mod network;
@@ -119,7 +120,7 @@ fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> 
         let level = std::env::var("MILLRACE_LOGGING_LEVEL").unwrap_or_else(|_| "info".into());
         let level: tracing::Level = level.parse().expect("MILLRACE_LOGGING_LEVEL is a level");
         let logging = tracing_subscriber::fmt().with_ansi(false).with_max_level(level);
-        let _logs = tracing::subscriber::set_default(logging.without_time().finish());
+        let _logs = tracing::subscriber::set_default(logging.with_timer(log_prefix::LogPrefix).finish());
         println!("{:?}", history(seed, run));
         return None;
     }

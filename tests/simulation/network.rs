@@ -281,13 +281,15 @@ impl Network {
     /// Moves the time on, and wakes readers for whom something has come.
     pub(crate) fn advance(&self, now: i64) {
         self.0.now.set(now);
-        for pipe in self.pipes() {
+        self.0.pipes.borrow_mut().retain(|pipe| {
+            let Some(pipe) = pipe.upgrade() else { return false };
             let has_come = pipe.frames.borrow().front().is_some_and(|(at, _)| *at <= now);
             if (has_come || now >= pipe.link.lost_at.get())
                 && let Some(reader) = pipe.reader.take()
             {
                 reader.wake();
             }
-        }
+            true
+        });
     }
 }

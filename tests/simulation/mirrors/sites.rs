@@ -207,7 +207,6 @@ impl Sites {
         let sides = [(&mut self.source, &self.link), (&mut self.copy, &self.way_back)];
         for ((stage, around), is_spared) in sides.into_iter().zip(&mut self.is_spared) {
             let site = stage.wire.cluster.plan.cluster_id;
-            let _logs = tracing::error_span!("", site).entered();
             around.now.update(|now| now + Duration::from_millis(1));
             if self.has_faults && stage.wire.one_in(WAVE_MS) && !std::mem::replace(is_spared, !*is_spared) {
                 stage.world.heal();

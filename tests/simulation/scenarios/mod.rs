@@ -47,6 +47,7 @@ use tracing::{
 };
 
 use crate::{
+    log_prefix::LogPrefix,
     logs,
     plan::Plan,
     requests::{self, PRODUCE},
@@ -102,13 +103,13 @@ impl Scene {
 
     /// The brokers before their first step.
     fn starting(plan: Plan) -> Self {
-        // While only one subscriber exists, `tracing` asks the current thread whether a span is wanted, and keeps the
-        // result. A history on another thread would then hide the spans that name the nodes.
+        // While only one subscriber exists, `tracing` asks the current thread whether an event is wanted, and keeps
+        // the result. A history on another thread would then hide the scene's log lines.
         static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
         LazyLock::force(&SECOND);
         let log = Log::default();
         let writer = log.clone();
-        let logging = tracing_subscriber::fmt().with_ansi(false).without_time();
+        let logging = tracing_subscriber::fmt().with_ansi(false).with_timer(LogPrefix);
         Self {
             _logging: tracing::subscriber::set_default(logging.with_writer(move || writer.clone()).finish()),
             stage: Stage::new(plan),

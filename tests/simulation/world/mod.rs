@@ -150,10 +150,12 @@ impl World {
                 .filter(|(_, machine)| is_due(machine))
             {
                 if let Some(process) = &mut machine.process {
-                    tracing::error_span!("", at = self.now, node).in_scope(|| process.turn());
+                    crate::log_prefix::set(Some((self.cluster.plan.cluster_id, self.now, node)));
+                    process.turn();
                 }
             }
         }
+        crate::log_prefix::set(None);
         // A client sees a response in the millisecond in which it was sent.
         self.client_tasks.turn();
         match self.cluster.violation() {
