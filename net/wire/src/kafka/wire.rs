@@ -395,6 +395,7 @@ impl Writer {
         }
     }
 
+    #[inline]
     fn unsigned_varint(&mut self, mut value: u32) {
         while value >= 0x80 {
             self.put(&[value.to_le_bytes()[0] | 0x80]);
@@ -416,6 +417,7 @@ impl Writer {
 
     /// The tagged fields that a structure ends with, in the order of their tags: tag, whether it is
     /// set, and value.
+    #[inline]
     pub(crate) fn tags(&mut self, fields: &[(u32, bool, &dyn Wire)]) -> Result<(), WriteError> {
         if !self.flexible {
             return Ok(());
