@@ -72,4 +72,29 @@ pub trait ObjectStore {
 
     /// Deletes objects. One that does not exist is no error.
     fn delete(&self, names: Vec<String>) -> BoxedLocal<Result<(), StoreError>>;
+
+    /// The first 1,000 objects of a folder whose names sort after `after`, in that order, with their
+    /// sizes. A shorter page is the last one. The folder must hold no folders.
+    fn list_after(&self, folder: String, after: String) -> BoxedLocal<Result<Vec<(String, u64)>, StoreError>> {
+        let listing = self.list(folder);
+        Box::pin(async move { Ok(page_after(listing.await?.objects, &after)) })
+    }
+
+    /// Deletes at most 1,000 objects, and goes on after one that the store refuses. Returns those that may
+    /// be left, with the first error.
+    fn delete_each(&self, names: Vec<String>) -> BoxedLocal<Result<(), (Vec<String>, StoreError)>> {
+        let deleted = self.delete(names.clone());
+        Box::pin(async move { deleted.await.map_err(|error| (names, error)) })
+    }
+}
+
+/// Objects of one page of a listing, and of one deletion: S3's limit.
+#[doc(hidden)]
+pub const PAGE_OBJECTS: usize = 1000;
+
+fn page_after(mut objects: Vec<(String, u64)>, after: &str) -> Vec<(String, u64)> {
+    objects.retain(|(name, _)| name.as_str() > after);
+    objects.sort_unstable();
+    objects.truncate(PAGE_OBJECTS);
+    objects
 }
