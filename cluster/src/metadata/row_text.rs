@@ -10,7 +10,8 @@ use super::{
     link::Link,
     mirror::WriteGuard,
     node_id::NodeId,
-    restore::{Access, Origin, Topic},
+    points::{Loan, PointId, StoredPoint, Tail},
+    restore::{Access, Origin, Topic, TopicOrigin},
     skip::Tip,
     tier::{Catalog, ObjectId, Part, Role},
 };
@@ -58,7 +59,7 @@ codecs! {
     () => |_nothing| String::new(), |text| text.is_empty().then_some(());
     bool, u32, u64, i64, usize, String => |value| value.to_string(), |text| text.parse().ok();
     NodeId, LeaderEpoch => |value| value.0.to_string(), |text| text.parse().ok().map(Self);
-    Link, Origin, Topic, Vec<i64>, Vec<u32> =>
+    Link, Origin, Topic, TopicOrigin, Vec<i64>, Vec<u32> =>
         |value| serde_json::to_string(value).expect("texts and numbers are JSON"),
         |text| serde_json::from_str(text).ok();
     Vec<String> => |ids| ids.join(","), |text| Some(text.split(',').map(str::to_owned).collect());
@@ -66,6 +67,18 @@ codecs! {
     Vec<(u64, u64)> =>
         |stamps| Vec::from_iter(stamps.iter().map(|(version, ms)| format!("{version}-{ms}"))).join(" "),
         |text| text.split_whitespace().map(|stamp| pair(stamp, '-')).collect();
+    PointId =>
+        |id| format!("{}-{}", id.version, id.time_ms),
+        |text| pair(text, '-').map(|(version, time_ms)| Self { version, time_ms });
+    StoredPoint =>
+        |point| format!("{} {}", point.bytes, point.retention_ms),
+        |text| pair(text, ' ').map(|(bytes, retention_ms)| Self { bytes, retention_ms });
+    Loan =>
+        |loan| format!("{}@{}", loan.lender, loan.generation),
+        |text| pair(text, '@').map(|(lender, generation)| Self { lender, generation });
+    Vec<Loan> =>
+        |all| Vec::from_iter(all.iter().map(Codec::write)).join(" "),
+        |text| text.split_whitespace().map(Codec::read).collect();
 }
 
 fn pair<A: Codec, B: Codec>(text: &str, separator: char) -> Option<(A, B)> {
@@ -184,7 +197,8 @@ impl Codec for Catalog {
     fn read(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let (role, head) = lines.next()?.split_once(' ')?;
-        let [generation, start, released, end] = numbers(head)?;
+        let with_ends = || numbers(&format!("{head} 0 0"));
+        let [generation, start, released, end, transactional_end, cleaned_end] = numbers(head).or_else(with_ends)?;
         let epoch = |text: &str| {
             let (epoch, start) = text.split_once('@')?;
             let (epoch, start) = (LeaderEpoch(epoch.parse().ok()?), Offset(start.parse().ok()?));
@@ -226,8 +240,26 @@ impl Codec for Catalog {
             start: Offset(start),
             released: Offset(released),
             end: Offset(end),
+            transactional_end: Offset(transactional_end),
+            cleaned_end: Offset(cleaned_end),
             epochs: lines.next()?.split_whitespace().map(epoch).collect::<Option<_>>()?,
             parts: lines.map(part).collect::<Option<_>>()?,
+        })
+    }
+}
+
+impl Codec for Tail {
+    fn write(&self) -> String {
+        format!("{} {}\n{}", self.end, self.skips_damage, self.objects)
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let (head, objects) = text.split_once('\n')?;
+        let (end, skips_damage) = pair(head, ' ')?;
+        Some(Self {
+            end: Offset(end),
+            skips_damage,
+            objects: Catalog::read(objects)?,
         })
     }
 }
@@ -242,7 +274,11 @@ impl fmt::Display for Catalog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let role = self.role.write();
         let (generation, start, released, end) = (self.generation, self.start, self.released, self.end);
-        writeln!(f, "{role} {generation} {start} {released} {end}")?;
+        write!(f, "{role} {generation} {start} {released} {end}")?;
+        match (self.transactional_end, self.cleaned_end) {
+            (Offset(0), Offset(0)) => writeln!(f)?,
+            (transactional_end, cleaned_end) => writeln!(f, " {transactional_end} {cleaned_end}")?,
+        }
         let epochs: Vec<_> = self
             .epochs
             .iter()

@@ -30,8 +30,9 @@ use super::{
     link::Link,
     mirror::WriteGuard,
     node_id::NodeId,
+    points::{Loan, PointId, StoredPoint, Tail},
     record::{ConfigResource, DecodeError, MetadataRecord},
-    restore::{Access, Origin, Topic},
+    restore::{Access, Origin, Topic, TopicOrigin},
     skip::{Skip, Tip},
     tier::Catalog,
 };
@@ -119,6 +120,16 @@ kinds! {
     pub RESTORING: <(), (), True> = "tiering/store", "restoring";
     /// A topic as it was restored, by its name. It may have been deleted since.
     pub RESTORED: <(), String, Topic> = "tiering/restored", "";
+    /// A restore point. This kind and the next ones are written from feature level 16 on.
+    pub POINT: <(), PointId, StoredPoint> = "tiering/points", "";
+    /// An operator waits for a restore point of a later version of the metadata than this.
+    pub POINT_WANTED: <(), (), u64> = "tiering/store", "point.wanted";
+    /// What a restored partition has yet to append to its log.
+    pub TAIL: <PartitionKey, (), Tail> = "tiered/", "tail";
+    /// What a partition has borrowed, oldest first. It outlasts the topic for as long as a restore point has that.
+    pub LOANS: <(), PartitionKey, Vec<Loan>> = "tiering/loans", "";
+    /// The topic and the restore point that a topic was restored from.
+    pub TOPIC_ORIGIN: <Uuid, (), TopicOrigin> = "tiering/topics/", "origin";
 }
 
 /// The rows with values of type `V`, one for each owner `O` and key `K`. Either is `()` if the kind has none, or

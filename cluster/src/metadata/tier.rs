@@ -139,6 +139,11 @@ pub struct Catalog {
     pub released: Offset,
     /// The offset after the last uploaded one.
     pub end: Offset,
+    /// No uploaded batch from this offset on belongs to a transaction. Below feature level 16 it is 0.
+    pub transactional_end: Offset,
+    /// Compaction has removed no record from the objects for the sake of one from this offset on. Below feature
+    /// level 16 it is 0.
+    pub cleaned_end: Offset,
     /// The latest leader epochs of the uploaded records.
     pub epochs: Vec<EpochStart>,
     /// Pages, then objects.

@@ -6,11 +6,14 @@ use millrace_cluster::{
     cores::pins::{self, Reserved},
     metadata::{
         ConfigResource, Image, MetadataRecord, NodeId, PINS_LEVEL, PartitionImage,
+        points::{Loan, PointId, StoredPoint, Tail},
         restore::Access,
         rows::{self, Owned, True},
+        tier::{Catalog, Role},
     },
 };
 use millrace_engine::{LeaderEpoch, PartitionKey};
+use millrace_engine::{Offset, PartitionKey};
 use uuid::Uuid;
 
 const ID: Uuid = Uuid::from_u128(7);
@@ -95,6 +98,52 @@ fn rows_keep_the_text_of_the_releases() {
         assert_eq!(entries(&with_topic(&[line])), [record]);
     }
     assert_eq!(with_topic(&[owned]).row_keys(&rows::OWNED_ACL.of("dr")), [acl]);
+}
+
+#[test]
+fn the_rows_of_restore_points_keep_the_text_of_level_16() {
+    let key = PartitionKey {
+        topic: ID,
+        partition: 0,
+    };
+    let id = PointId {
+        version: 7,
+        time_ms: 10,
+    };
+    let point = StoredPoint {
+        bytes: 900,
+        retention_ms: 60_000,
+    };
+    let mut objects = Catalog::default().emptied(Role::Refill);
+    (objects.transactional_end, objects.cleaned_end) = (Offset(8), Offset(3));
+    let tail = Tail {
+        end: Offset(7),
+        skips_damage: false,
+        objects,
+    };
+    let loans = [4, 9].map(|generation| Loan { lender: ID, generation });
+    for (record, line) in [
+        (rows::POINT.at(id).set(point), "tiering/points 7-10 900 60000"),
+        (rows::POINT_WANTED.set(7), "tiering/store point.wanted 7"),
+        (
+            rows::TAIL.of(key).set(tail),
+            "tiered/ID/0 tail 7 false\nrefill 0 0 0 0 8 3\n\n",
+        ),
+        (rows::LOANS.at(key).set(loans.to_vec()), "tiering/loans ID/0 ID@4 ID@9"),
+    ] {
+        assert_eq!(record, stored(line));
+        assert_eq!(entries(&with_topic(&[line])), [record]);
+    }
+    let origin = concat!(
+        r#"tiering/topics/ID origin {"name":"o","point":{"version":7,"time_ms":10,"extent":"point"},"#,
+        r#""topic":{"name":"orders","id":"ID","replication_factor":1,"#,
+        r#""partitions":[{"end_offset":3,"whole_until_ms":null,"uploaded_end_offset":5}]}}"#
+    );
+    let lines = [origin, "tiering/loans ID/0 ID@4"];
+    let (image, row) = (with_topic(&lines), rows::TOPIC_ORIGIN.of(ID));
+    assert_eq!(row.set(image.row(&row).expect("it parses")), stored(origin));
+    let image = image.apply(&[MetadataRecord::RemoveTopic { id: ID.into_bytes() }]);
+    assert_eq!(entries(&image), [stored(lines[1])]);
 }
 
 #[test]

@@ -21,7 +21,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace_cluster::metadata::tier::{Catalog, ObjectId, Part};
+use millrace_cluster::metadata::{
+    Image,
+    tier::{Catalog, ObjectId, Part},
+};
 use millrace_engine::{Offset, PartitionKey, ReadError, StorageError, host::Host, pacer::Pacer, sync::Usage};
 use thiserror::Error;
 
@@ -167,6 +170,11 @@ impl<H: Host> Remote<H> {
         self.counted(self.store()?.list(folder).await)
     }
 
+    /// See [`ObjectStore::list_after`].
+    pub(crate) async fn list_after(&self, folder: String, after: String) -> Result<Vec<(String, u64)>, RemoteError> {
+        self.counted(self.store()?.list_after(folder, after).await)
+    }
+
     pub(crate) async fn put(&self, name: String, content: Vec<Bytes>) -> Result<(), RemoteError> {
         let bytes: u64 = content.iter().map(|piece| piece.len() as u64).sum();
         self.counted(self.store()?.put(name, content).await)?;
@@ -190,10 +198,6 @@ impl<H: Host> Remote<H> {
         }
     }
 
-    fn name(&self, key: &PartitionKey, part: &Part) -> String {
-        names::object(&self.context.view().image, key, part.id)
-    }
-
     /// Downloads bytes of an object, and has `check` make a value of them.
     async fn download<T>(
         &self,
@@ -208,17 +212,27 @@ impl<H: Host> Remote<H> {
 
     /// The objects that a part stands for, in order.
     pub(crate) async fn objects_of(&self, key: PartitionKey, part: &Part) -> Result<Vec<Part>, RemoteError> {
+        self.objects_in(&self.context.view().image, key, part).await
+    }
+
+    /// As [`objects_of`](Self::objects_of), for a partition of `image`, which may be another cluster's.
+    pub(crate) async fn objects_in(
+        &self,
+        image: &Image,
+        key: PartitionKey,
+        part: &Part,
+    ) -> Result<Vec<Part>, RemoteError> {
         if !part.is_page() {
             return Ok(vec![*part]);
         }
-        let page = self.page(key, part).await?;
+        let page = self.page(image, key, part).await?;
         Ok(page.iter().filter(|object| object.end > part.base).copied().collect())
     }
 
-    async fn page(&self, key: PartitionKey, page: &Part) -> Result<Rc<[Part]>, RemoteError> {
-        let bytes = u64::from(page.index_bytes);
-        let decode = |name: &str, sealed| Ok(format::decode_page(key, page, name, &sealed)?.into());
-        let download = self.download(self.name(&key, page), 0..bytes, decode);
+    async fn page(&self, image: &Image, key: PartitionKey, page: &Part) -> Result<Rc<[Part]>, RemoteError> {
+        let (bytes, holder) = (u64::from(page.index_bytes), names::holder(image, &key, page.id));
+        let decode = |name: &str, sealed| Ok(format::decode_page(holder, page, name, &sealed)?.into());
+        let download = self.download(names::object(image, &key, page.id), 0..bytes, decode);
         (self.pages.get(&self.context.host, ((key, page.id), bytes), download)).await
     }
 
@@ -231,16 +245,18 @@ impl<H: Host> Remote<H> {
     ) -> Result<Option<Part>, RemoteError> {
         let first = |parts: &[Part]| parts.get(parts.partition_point(|part| part.end <= offset)).copied();
         match first(&catalog.parts) {
-            Some(page) if page.is_page() => Ok(first(&self.page(key, &page).await?)),
+            Some(page) if page.is_page() => Ok(first(&self.page(&self.context.view().image, key, &page).await?)),
             object => Ok(object),
         }
     }
 
     /// The chunks of an object.
     pub(crate) async fn index(&self, key: PartitionKey, object: &Part) -> Result<Rc<[Chunk]>, RemoteError> {
-        let bytes = u64::from(object.index_bytes);
-        let decode = |name: &str, sealed| Ok(format::decode_index(key, object, name, &sealed)?.into());
-        let download = self.download(self.name(&key, object), object.bytes..object.bytes + bytes, decode);
+        let (bytes, view) = (u64::from(object.index_bytes), self.context.view());
+        let holder = names::holder(&view.image, &key, object.id);
+        let decode = |name: &str, sealed| Ok(format::decode_index(holder, object, name, &sealed)?.into());
+        let name = names::object(&view.image, &key, object.id);
+        let download = self.download(name, object.bytes..object.bytes + bytes, decode);
         (self
             .indexes
             .get(&self.context.host, ((key, object.id), bytes), download))
@@ -270,14 +286,24 @@ impl<H: Host> Remote<H> {
         }
         let check = |name: &str, bytes: Bytes| chunk.check(name, &bytes).map(|()| bytes);
         let range = chunk.position..chunk.position + chunk.bytes;
-        self.download(self.name(&key, object), range, check).await
+        let name = names::object(&self.context.view().image, &key, object.id);
+        self.download(name, range, check).await
     }
 
     /// Reads a whole object from the store, and checks it.
     pub(crate) async fn verify(&self, key: PartitionKey, object: &Part) -> Result<(), RemoteError> {
-        let (name, all) = (self.name(&key, object), object.bytes + u64::from(object.index_bytes));
+        self.verify_in(&self.context.view().image, key, object).await
+    }
+
+    /// As [`verify`](Self::verify), for a partition of `image`, which may be another cluster's.
+    pub(crate) async fn verify_in(&self, image: &Image, key: PartitionKey, object: &Part) -> Result<(), RemoteError> {
+        let (name, holder) = (
+            names::object(image, &key, object.id),
+            names::holder(image, &key, object.id),
+        );
+        let all = object.bytes + u64::from(object.index_bytes);
         let split = |name: &str, bytes: Bytes| {
-            let chunks = format::decode_index(key, object, name, &bytes.slice(object.bytes as usize..))?;
+            let chunks = format::decode_index(holder, object, name, &bytes.slice(object.bytes as usize..))?;
             Ok((chunks, bytes))
         };
         let (chunks, bytes) = self.download(name.clone(), 0..all, split).await?;

@@ -37,12 +37,27 @@ pub(crate) fn partition(cluster: &str, key: &PartitionKey) -> String {
     format!("{}/{}/{}", topics(cluster), key.topic, key.partition)
 }
 
-/// The full name of an object or page.
-pub(crate) fn object(image: &Image, key: &PartitionKey, id: ObjectId) -> String {
+/// The topic in whose folder an object of a partition is. A restored topic borrows objects of another one.
+pub(crate) fn holder(image: &Image, key: &PartitionKey, id: ObjectId) -> PartitionKey {
+    let loans = image.row(&rows::LOANS.at(*key)).unwrap_or_default();
+    let loan = loans.iter().find(|loan| id.generation < loan.generation);
+    let topic = loan.map_or(key.topic, |loan| loan.lender);
+    PartitionKey { topic, ..*key }
+}
+
+/// The folder of an object or page of a partition, and its name there.
+pub(crate) fn place(image: &Image, key: &PartitionKey, id: ObjectId) -> (String, String) {
     let ancestors = image.row(&rows::ANCESTORS).unwrap_or_default();
     let mut lineage = ancestors.iter().chain([&image.cluster_id]);
     let cluster = lineage.nth(id.era as usize).map_or("", String::as_str);
-    format!("{}/{:012}-{:016x}", partition(cluster, key), id.generation, id.random)
+    let name = format!("{:012}-{:016x}", id.generation, id.random);
+    (partition(cluster, &holder(image, key, id)), name)
+}
+
+/// The full name of an object or page.
+pub(crate) fn object(image: &Image, key: &PartitionKey, id: ObjectId) -> String {
+    let (folder, name) = place(image, key, id);
+    format!("{folder}/{name}")
 }
 
 /// The id of an object in a partition's folder; `None` for a name that no broker writes.

@@ -2,8 +2,8 @@
 
 use millrace_cluster::metadata::{
     ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, MAJORITY_LEVEL,
-    MIRROR_LEVEL, PINS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, SHARE_GROUPS_LEVEL, TIERING_LEVEL,
-    TRANSACTIONS_LEVEL,
+    MIRROR_LEVEL, PINS_LEVEL, POINTS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, SHARE_GROUPS_LEVEL,
+    TIERING_LEVEL, TRANSACTIONS_LEVEL,
 };
 
 /// Each level above the first, with what it enables.
@@ -22,6 +22,7 @@ const CAPABILITIES: &[(u16, &str)] = &[
     (PROOF_LEVEL, "proofs before deletions"),
     (PRESUMPTION_LEVEL, "checks for two bad disks and lost metadata"),
     (PINS_LEVEL, "topics with cores to themselves"),
+    (POINTS_LEVEL, "restore points"),
 ];
 
 /// Maximum number of topics that a message names.

@@ -101,6 +101,7 @@ pub(super) fn outcome(old: &Image, topic: &TopicImage, brokers: usize) -> api::T
         api::Partition {
             end_offset: catalog.next_offset().0,
             whole_until_ms: newest_ms.max().filter(|_| catalog.has_records()),
+            uploaded_end_offset: None,
         }
     };
     api::Topic {
@@ -195,6 +196,8 @@ pub(super) fn origin(
         quotas: old.quotas().len(),
         groups,
         notes,
+        point: None,
+        skips_damage: false,
     }
 }
 
