@@ -104,7 +104,7 @@ impl<P: Platform> Transactions<P> {
         let apply = |machine: &mut Machine, _| {
             writing.is_written.set(true);
             machine.change(id, |state| state.written(id));
-            self.start_markers(ids, id, machine);
+            self.start_markers(ids, id, machine, false);
         };
         ids.commit(&[record], |_, _| Ok(()), apply).await
     }
@@ -114,7 +114,7 @@ impl<P: Platform> Transactions<P> {
     pub(super) fn resume(self: &Rc<Self>, ids: &Ids<P>, machine: &Machine) {
         for (id, transaction) in machine.state.starting_at("") {
             if let TransactionState::Prepare(_) = transaction.state {
-                self.start_markers(ids, id, machine);
+                self.start_markers(ids, id, machine, true);
             }
         }
         let (this, ids) = (Rc::clone(self), Rc::clone(ids));

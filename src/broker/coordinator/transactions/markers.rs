@@ -9,9 +9,14 @@ use millrace_cluster::{
     metadata::record::{decode, encode},
     transaction::calls::{Mark, Marked},
 };
-use millrace_engine::{AppendError, PartitionKey, host::Host, kafka_batch::Marker, sync::concurrently};
+use millrace_engine::{
+    AppendError, PartitionKey,
+    host::Host,
+    kafka_batch::{Marker, Outcome},
+    sync::concurrently,
+};
 
-use super::{Ids, Machine, Transactions, check_enabled};
+use super::{Ids, Machine, Transactions, check_enabled, pause::Running};
 use crate::replication::partition_operations::append;
 use crate::{
     error::BrokerError,
@@ -72,8 +77,9 @@ impl<P: Platform> Transactions<P> {
         (appended.committed_within(&replication.context.host, COMMIT_PATIENCE)).await
     }
 
-    /// Writes the markers of an id in a task of their own, if its transaction is decided.
-    pub(super) fn start_markers(self: &Rc<Self>, ids: &Ids<P>, id: &str, machine: &Machine) {
+    /// Writes the markers of an id in a task of their own, if its transaction is decided. One that
+    /// `is_resumed` from an earlier coordinator may have some of its markers, so no pause holds it back.
+    pub(super) fn start_markers(self: &Rc<Self>, ids: &Ids<P>, id: &str, machine: &Machine, is_resumed: bool) {
         let Some(transaction) = machine.state.get(id) else {
             return;
         };
@@ -82,12 +88,23 @@ impl<P: Platform> Transactions<P> {
         };
         let partitions = transaction.partitions.keys().collect();
         let (this, ids, id) = (Rc::clone(self), Rc::clone(ids), id.to_owned());
-        (self.replication.context.host).spawn(async move { this.complete(&ids, &id, marker, partitions).await });
+        let commits = marker.outcome == Outcome::Commit;
+        if commits && is_resumed {
+            self.pause.count();
+        }
+        self.replication.context.host.spawn(async move {
+            if commits && !is_resumed {
+                this.pause.wait(&this.replication.context).await;
+                this.pause.count();
+            }
+            this.complete(&ids, &id, marker, partitions).await;
+        });
     }
 
     async fn complete(&self, ids: &Ids<P>, id: &str, marker: Marker, mut missing: Vec<PartitionKey>) {
         let host = &self.replication.context.host;
         let (call, began, mut pause) = (Bytes::from(encode(&Mark::from(marker))), host.uptime(), PAUSE_MIN);
+        let mut running = (marker.outcome == Outcome::Commit).then(|| self.pause.running());
         while !ids.is_over() {
             let sent = concurrently(AT_ONCE, missing.iter().map(|key| self.send(*key, call.clone()))).await;
             let failed = missing.into_iter().zip(sent);
@@ -95,6 +112,7 @@ impl<P: Platform> Transactions<P> {
             let Some((partition, reason)) = failed.first() else {
                 return ids.with(|machine, now| machine.change(id, |state| state.marked(id, now)));
             };
+            running.iter_mut().for_each(Running::note_failure);
             if host.uptime() - began > LATE
                 && let Some(before) = self.late_markers.note()
             {

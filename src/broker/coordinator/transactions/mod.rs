@@ -12,6 +12,7 @@ mod changes;
 mod eviction;
 mod machine;
 mod markers;
+mod pause;
 mod unclean;
 
 use std::{cell::OnceCell, rc::Rc};
@@ -24,7 +25,7 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, PartitionKey, ProducerId, host::Host, kafka_batch::Marker};
 
 pub use self::admission::{Admission, Writer};
-use self::{admission::Gates, eviction::Evictions, machine::Machine};
+use self::{admission::Gates, eviction::Evictions, machine::Machine, pause::CommitPause};
 use super::{
     groups::partition_of,
     runtime::{Instance, Runtime, memory_of_shard},
@@ -70,6 +71,7 @@ pub struct Transactions<P: Platform = LinuxQuic> {
     empty: Coordinator,
     first_shard: OnceCell<Box<dyn FirstShard>>,
     gates: Rc<Gates>,
+    pub(crate) pause: CommitPause,
     evictions: Evictions,
     no_room: LogRateLimiter,
     late_markers: LogRateLimiter,
@@ -112,6 +114,7 @@ impl<P: Platform> Transactions<P> {
             empty: Coordinator::new(config),
             first_shard: OnceCell::new(),
             gates: Rc::default(),
+            pause: CommitPause::default(),
             evictions: Evictions::default(),
             no_room: LogRateLimiter::default(),
             late_markers: LogRateLimiter::default(),
@@ -210,6 +213,12 @@ impl<P: Platform> Transactions<P> {
             self.visit(&ids, note).await?;
         }
         Ok(listed)
+    }
+
+    /// The partitions that this shard serves now, with their leader epochs.
+    pub(crate) fn serving(&self) -> Vec<(PartitionKey, LeaderEpoch)> {
+        let serving = self.runtime.serving().into_iter();
+        serving.map(|ids| (ids.key(), ids.epoch())).collect()
     }
 
     /// Describes the ids of each partition that this shard serves now, with the partition's index
