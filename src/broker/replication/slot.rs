@@ -39,6 +39,9 @@ pub struct Slot {
     replica: RefCell<Replica>,
     /// The latest catalog, if the partition is tiered.
     pub(super) catalog: RefCell<Option<Arc<Catalog>>>,
+    /// The last restore point needs the records below this offset in the store, and DeleteRecords waits for their
+    /// upload until this uptime.
+    pub(crate) owed: Cell<Option<(Offset, Duration)>>,
     /// Held by whoever changes the log of a follower or makes it the leader's log.
     pub(super) turn: Rc<Budget>,
     /// The turn, while the partition is transferred to another core.
@@ -77,6 +80,7 @@ impl Slot {
             partition: Rc::clone(partition),
             replica: RefCell::new(Replica::new(context.shared.node_id, timing)),
             catalog: RefCell::default(),
+            owed: Cell::new(None),
             turn: Budget::new(1),
             transfer: RefCell::default(),
             failed: Cell::new(false),

@@ -7,14 +7,14 @@ use millrace_cluster::metadata::{
     Image, MetadataRecord, POINTS_LEVEL,
     tier::{Catalog, Role},
 };
-use millrace_engine::{LeaderEpoch, Offset, PartitionKey, sync::Budget};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, sync::Budget};
 
 use super::{error::TierError, state::Tiering};
 use crate::{
     config,
     error::BrokerError,
     node::{Node, controller, services::NodePlatform},
-    replication::slot::Slot,
+    replication::{calls, slot::Slot},
 };
 
 enum Change {
@@ -96,6 +96,21 @@ impl<P: NodePlatform> Tiering<P> {
             (senders.iter().zip(results)).for_each(|(sender, result)| _ = sender.send(result));
         }
         result.try_recv().unwrap_or(Err(TierError::Superseded))
+    }
+}
+
+/// Waits a while until a restore point has the records that it needs below `to`.
+pub(crate) async fn wait_for_upload<P: NodePlatform>(node: &Node<P>, slot: &Slot, to: Offset) {
+    let context = &node.context;
+    while let Some((owed, until)) = slot.owed.get() {
+        let uploaded = (context.view().image.catalogs().get(&slot.key))
+            .filter(|catalog| catalog.role != Role::Off)
+            .map(|catalog| catalog.next_offset());
+        let left = until.saturating_sub(context.host.uptime());
+        if left.is_zero() || uploaded.is_none_or(|uploaded| uploaded >= owed.min(to)) {
+            return;
+        }
+        calls::pause(&node.replication, left).await;
     }
 }
 

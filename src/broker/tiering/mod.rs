@@ -31,7 +31,7 @@ use std::{cell::Cell, rc::Rc};
 use millrace_cluster::metadata::{Image, rows};
 use millrace_engine::host::Host;
 
-pub(crate) use self::commits::delete_records;
+pub(crate) use self::commits::{delete_records, wait_for_upload};
 pub use self::state::{PartitionStats, Stats, Tiering};
 use crate::node::services::NodePlatform;
 

@@ -37,6 +37,8 @@ const MANY_OBJECTS: f64 = 10_000.0;
 struct Built {
     part: Part,
     epochs: Vec<EpochStart>,
+    /// The offset after its last batch of a transaction.
+    transactional_end: Offset,
     content: Vec<Bytes>,
     memory: Permit,
 }
@@ -96,7 +98,13 @@ impl<P: NodePlatform> Led<P> {
         if !is_continued && catalog.has_records() && catalog.parts.last().is_some_and(|last| last.id.era == era) {
             return Err(TierError::BesideBackup { end });
         }
-        let is_bloated = catalog.bytes() > 2 * partition.size_bytes() + 2 * self.tiering.object_bytes;
+        // A restore point must not wait for a whole new backup.
+        let is_bloated = catalog.bytes() > 2 * partition.size_bytes() + 2 * self.tiering.object_bytes
+            && self
+                .slot
+                .owed
+                .get()
+                .is_none_or(|(owed, _)| owed <= catalog.next_offset());
         if self.due(&catalog, Offset::MAX, (None, None)).is_none() && !is_bloated {
             return Ok(());
         }
@@ -113,11 +121,12 @@ impl<P: NodePlatform> Led<P> {
             self.add_objects(&mut next, Due { until, is_all }).await?;
             until = until.max(replaced_below());
         }
+        next.cleaned_end = next.cleaned_end.max(replaced_below());
         self.commit_upload(next, Due { until, is_all }, now_ms).await
     }
 
-    /// Records are due once their segment is closed, they fill an object, or they have waited for the upload
-    /// interval. A smaller local retention, by time or by size, makes that `sooner`.
+    /// Records are due once their segment is closed, they fill an object, a restore point waits for them, or they
+    /// have waited for the upload interval. A smaller local retention, by time or by size, makes that `sooner`.
     fn due(&self, catalog: &Catalog, limit: Offset, sooner: (Option<Duration>, Option<u64>)) -> Option<Due> {
         let (tiering, progress) = (&self.tiering, &self.progress);
         let (now_ms, interval) = (tiering.context.wall_ms(), tiering.settings.upload_interval);
@@ -129,6 +138,9 @@ impl<P: NodePlatform> Led<P> {
                 .current_ms
                 .set(catalog.parts.last().map(|last| last.uploaded_ms));
         }
+        // A cut comes once an interval. An upload just before it would double the number of objects.
+        let owed = self.slot.owed.get().map(|(end, _)| end);
+        let longest = interval.saturating_add(owed.map_or(Duration::ZERO, |_| interval / 10));
         let due = self.slot.partition.with_state(|log| {
             let (from, until) = (
                 catalog.next_offset().max(log.log_start()),
@@ -141,7 +153,8 @@ impl<P: NodePlatform> Led<P> {
             let waited = Duration::from_millis(now_ms.abs_diff(progress.waiting_since(log, from)));
             let bytes = bytes_from(log, from).saturating_sub(bytes_from(log, until));
             let closed = log.segment_index(until).map(|index| log.segments()[index].base);
-            let is_all = waited >= sooner.0.map_or(interval, |time| time.clamp(least, interval))
+            let is_all = waited >= sooner.0.map_or(longest, |time| time.clamp(least, longest))
+                || owed.is_some_and(|end| from < end)
                 || sooner.1.is_some_and(|most| bytes >= most.max(CHUNK_BYTES as u64))
                 || closed.is_some_and(|end| end > from);
             (from < until && (is_all || bytes >= tiering.object_bytes)).then_some(Due { until, is_all })
@@ -186,6 +199,7 @@ impl<P: NodePlatform> Led<P> {
             match self.build(next, base, from..due.until, false).await {
                 Ok(built) => {
                     next.append(built.part, &built.epochs);
+                    next.transactional_end = next.transactional_end.max(built.transactional_end);
                     puts.push(self.put(built.part.id, built.content, built.memory).await);
                 }
                 // Damage further on is reported to the upload that begins there.
@@ -280,6 +294,7 @@ impl<P: NodePlatform> Led<P> {
         let mut part = Part::default();
         (part.id, part.base, part.end, part.max_timestamp) = (self.new_id(next), base, base, -1);
         let (mut chunks, mut content, mut epochs) = (Vec::new(), Vec::new(), Vec::<EpochStart>::new());
+        let mut transactional_end = Offset(0);
         while part.end < offsets.end && (chunks.is_empty() || part.bytes + CHUNK_BYTES as u64 <= bytes_max) {
             // One read gives the batches and their aborted transactions, so that the two belong together.
             let read = (tiering.context.engine).inspect(key, part.end.max(offsets.start), CHUNK_BYTES, true);
@@ -296,6 +311,9 @@ impl<P: NodePlatform> Led<P> {
                 }
                 (end, len) = (batch.end.min(end_max), batch.bytes.end);
                 max_timestamp = batch.info.max_timestamp.max(max_timestamp);
+                if batch.info.is_transactional() {
+                    transactional_end = end;
+                }
             }
             if len == 0 {
                 // The last stable offset is lower than it was, so the log has another leader.
@@ -327,6 +345,7 @@ impl<P: NodePlatform> Led<P> {
         Ok(Built {
             part,
             epochs,
+            transactional_end,
             content,
             memory,
         })

@@ -89,6 +89,9 @@ pub async fn handle(
             let until = service.context.now() + patience;
             let (node, mut begun) = (&service.node, Vec::with_capacity(list.len()));
             let mut wanted: Vec<_> = (list.into_iter().map(|(key, epoch, to)| check(node, key, epoch, to))).collect();
+            for deletion in wanted.iter().flatten() {
+                tiering::wait_for_upload(node, &deletion.slot, deletion.to).await;
+            }
             decide(node, &mut wanted).await;
             for deletion in wanted {
                 begun.push(match deletion {
