@@ -56,6 +56,8 @@ channels! {
     Scrub = Scrub 0,
     /// To a node, for a mirror: the partitions that it leads. From feature level 11 on.
     Mirrors = Scrub 1,
+    /// To a node: its part in a restore point. From feature level 16 on.
+    Points = Scrub 2,
 }
 
 impl Channel {
@@ -116,6 +118,7 @@ mod tests {
             (Channel::ConsoleRecords, 0, CallKind::ConsoleRecords, 0),
             (Channel::Scrub, 0, CallKind::Scrub, 0),
             (Channel::Mirrors, 0, CallKind::Scrub, 1),
+            (Channel::Points, 0, CallKind::Scrub, 2),
         ] {
             assert_eq!(channel.write(key(index)), (kind, key(in_frame)));
             assert_eq!(Channel::read(kind, key(in_frame)), Some((channel, key(index))));

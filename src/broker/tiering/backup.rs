@@ -26,7 +26,7 @@ use crate::{
         RemoteError,
         format::{seal, unseal},
     },
-    store::StoreError,
+    store::{PAGE_OBJECTS, StoreError},
 };
 
 const MAGIC: [u8; 4] = *b"MRBM";
@@ -84,7 +84,7 @@ impl Backup {
     }
 
     /// The feature level comes first, so that a build which cannot decode the records can say why.
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         let (version, records) = (self.image.version, self.image.snapshot());
         let mut payload = Vec::new();
         payload.put_u16_le(self.image.feature_level);
@@ -117,8 +117,8 @@ pub(super) fn folder(cluster: &str) -> String {
     format!("{cluster}/metadata")
 }
 
-/// Writes a backup of `image`. One of an unchanged image shows that the cluster still runs.
-pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image, stamp: Stamp) -> Result<(), TierError> {
+/// The metadata with the rows that say what a restore must know of this broker's settings file.
+pub(super) fn with_static_rows<P: NodePlatform>(tiering: &Tiering<P>, image: &Image) -> Image {
     let context = &tiering.context;
     let entry = |(name, of_brokers): (&str, &str)| {
         let value = context.shared.static_settings.get(of_brokers);
@@ -126,12 +126,17 @@ pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image, 
     };
     let mut records = DELETION_SETTINGS.map(entry).to_vec();
     records.extend((image.feature_level >= PROOF_LEVEL).then(|| rows::ACCESS.set(access_of(&context.settings()))));
+    image.apply(&records)
+}
+
+/// Writes a backup of `image`. One of an unchanged image shows that the cluster still runs.
+pub(super) async fn write<P: NodePlatform>(tiering: &Tiering<P>, image: &Image, stamp: Stamp) -> Result<(), TierError> {
     let backup = Backup {
         time_ms: stamp.1.cast_signed(),
         interval: tiering.settings.backup_interval,
-        image: image.apply(&records),
+        image: with_static_rows(tiering, image),
     };
-    let sealed = context.host.spawn_blocking(move || backup.encode()).await;
+    let sealed = tiering.context.host.spawn_blocking(move || backup.encode()).await;
     put(tiering, &folder(&image.cluster_id), stamp, sealed).await
 }
 
@@ -141,22 +146,31 @@ pub(super) async fn remove_before<P: NodePlatform>(
     all: &[Listed],
     version: u64,
 ) -> Result<(), TierError> {
-    let pairs = all.windows(2).skip(KEPT - 1);
+    let pairs = all.windows(2).skip(KEPT - 1).rev();
     let old = pairs.filter(|pair| pair[1].stamp.0 < version || pair[1].stamp.0 == pair[0].stamp.0);
-    Ok(remove(tiering, old.map(|pair| &pair[1])).await?)
+    // A bucket with a retention rule keeps thousands, and lets the oldest go first.
+    Ok(remove(tiering, old.take(PAGE_OBJECTS).map(|pair| &pair[1])).await?)
+}
+
+pub(super) fn name(folder: &str, (first, second): Stamp) -> String {
+    format!("{folder}/{first:012}-{second:013}")
+}
+
+pub(super) fn check_size(name: &str, bytes: u64) -> Result<(), TierError> {
+    let (name, limit) = (name.to_owned(), BYTES_MAX);
+    (bytes <= limit)
+        .then_some(())
+        .ok_or(TierError::TooLarge { name, bytes, limit })
 }
 
 pub(super) async fn put<P: NodePlatform>(
     tiering: &Tiering<P>,
     folder: &str,
-    (first, second): Stamp,
+    stamp: Stamp,
     sealed: Bytes,
 ) -> Result<(), TierError> {
-    let (name, bytes) = (format!("{folder}/{first:012}-{second:013}"), sealed.len() as u64);
-    if bytes > BYTES_MAX {
-        let limit = BYTES_MAX;
-        return Err(TierError::TooLarge { name, bytes, limit });
-    }
+    let name = name(folder, stamp);
+    check_size(&name, sealed.len() as u64)?;
     let remote = &tiering.remote;
     Ok(remote.counted(remote.store()?.put(name, vec![sealed]).await)?)
 }
@@ -179,9 +193,24 @@ pub(super) async fn remove<P: NodePlatform>(
 ) -> Result<(), RemoteError> {
     let names: Vec<_> = old.map(|backup| backup.name.clone()).collect();
     if !names.is_empty() {
-        tiering.remote.counted(tiering.remote.store()?.delete(names).await)?;
+        let deleted = tiering.remote.store()?.delete_each(names).await;
+        tiering.remote.counted(deleted.map_err(|(_, error)| error))?;
     }
     Ok(())
+}
+
+/// Reads a backup or a restore point of this size.
+pub(super) async fn read<P: NodePlatform, T: Send + 'static>(
+    tiering: &Tiering<P>,
+    name: String,
+    bytes: u64,
+    decode: fn(&str, &Bytes) -> Result<T, RemoteError>,
+) -> Result<T, RemoteError> {
+    if !(1..=BYTES_MAX).contains(&bytes) {
+        return Err(RemoteError::damaged(&name, format_args!("it has {bytes} bytes")));
+    }
+    let sealed = tiering.remote.store()?.get(name.clone(), 0..bytes).await?;
+    (tiering.context.host.spawn_blocking(move || decode(&name, &sealed))).await
 }
 
 /// The newest backup in a folder that is not damaged, and the damage of each newer one.
@@ -190,20 +219,12 @@ pub(super) async fn read_newest<P: NodePlatform, T: Send + 'static>(
     folder: &str,
     decode: fn(&str, &Bytes) -> Result<T, RemoteError>,
 ) -> Result<(Option<T>, Vec<RemoteError>), RemoteError> {
-    let (store, mut damage) = (tiering.remote.store()?, Vec::new());
+    let mut damage = Vec::new();
     for Listed { name, bytes, .. } in list(tiering, folder).await? {
-        if !(1..=BYTES_MAX).contains(&bytes) {
-            damage.push(RemoteError::damaged(&name, format_args!("it has {bytes} bytes")));
-            continue;
-        }
-        let decoded = match store.get(name.clone(), 0..bytes).await {
-            Ok(sealed) => (tiering.context.host.spawn_blocking(move || decode(&name, &sealed))).await,
-            Err(error @ StoreError::Short { .. }) => Err(error.into()),
-            // A backup that is missing was just replaced, so the caller tries again.
-            Err(error) => return Err(error.into()),
-        };
-        match decoded {
+        match read(tiering, name, bytes, decode).await {
             Ok(backup) => return Ok((Some(backup), damage)),
+            // A backup that is missing was just replaced, so the caller tries again.
+            Err(error @ RemoteError::Store(StoreError::Missing { .. })) => return Err(error),
             Err(error) if error.is_damage() => damage.push(error),
             Err(error) => return Err(error),
         }

@@ -4,12 +4,15 @@ use millrace_cluster::metadata::{NodeId, tier::OBJECTS_MAX};
 use millrace_engine::Offset;
 use thiserror::Error;
 
+use super::points::CutError;
 use crate::{error::BrokerError, remote::RemoteError, store::StoreError};
 
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub(crate) enum TierError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Cut(#[from] CutError),
     /// A log or the metadata has failed.
     #[error("{reason}")]
     Broker { reason: String },
@@ -55,6 +58,8 @@ pub(crate) enum TierError {
          topic trim`"
     )]
     LostPage { cause: RemoteError, end: Offset },
+    #[error("{error}. It is the oldest restore point, so no object is deleted until it is back or has expired")]
+    LostPoint { error: RemoteError },
     #[error("the partition has {OBJECTS_MAX} objects, which is the limit: lower retention.ms or retention.bytes")]
     TooManyObjects,
     #[error("the log ends at offset {log_end}, before its backup does at {end}: the backup is kept as it is")]

@@ -2,14 +2,15 @@
 //!
 //! Each shard's [`upkeep`] looks after the partitions that it leads: it runs their [`upload`] and
 //! [`retention`], which end in [`commits`] of their catalogs. On the quorum's leader the [`steward`] makes
-//! the [`claim`] to the store, writes a [`backup`] of the metadata, and runs the [`sweep`]. Coordinators
-//! back up their [`offsets`], and a [`restore`] reads both. [`state`] is what a shard has of all this.
+//! the [`claim`] to the store, takes restore [`points`], writes a [`backup`] of the metadata, and has the [`sweep`]
+//! delete the [`garbage`]. Coordinators back up their [`offsets`], and a [`restore`] reads all three. [`state`] is
+//! what a shard has of all this.
 //!
 //! Invariants:
 //! - No append waits for the store.
 //! - An object is whole in the store before a catalog names it, and is read back before replicas delete
 //!   its records.
-//! - An object is deleted only if no backup names it, and no catalog ever can.
+//! - An object is deleted only if no backup or restore point names it, and no catalog ever can.
 //! - A cluster writes and deletes only while its [`history`] contains the store's newest backup.
 
 mod backup;
@@ -18,6 +19,7 @@ mod commits;
 mod error;
 mod history;
 mod offsets;
+mod points;
 pub mod restore;
 mod retention;
 mod state;
@@ -38,6 +40,9 @@ use crate::node::services::NodePlatform;
 /// Starts a shard's tasks once this node or its cluster has a store. Call it once, after the first view.
 pub(crate) fn start<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
     (tiering.started).set((tiering.context.view().image.version, tiering.context.host.uptime()));
+    if tiering.context.shard == 0 {
+        points::survey::serve(tiering);
+    }
     let (weak, has_started) = (Rc::downgrade(tiering), Cell::new(false));
     let start_if_due = move |image: &Image| {
         // A node without a store still applies retention, and reports that it cannot upload.

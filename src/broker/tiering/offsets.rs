@@ -31,12 +31,13 @@ use super::{
 };
 use crate::{
     log_rate_limiter::LogRateLimiter,
-    node::services::NodePlatform,
+    node::{Node, services::NodePlatform},
     remote::{
         RemoteError,
         format::{seal, unseal},
     },
     shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC},
+    store::PAGE_OBJECTS,
 };
 
 const MAGIC: [u8; 4] = *b"MRBO";
@@ -81,7 +82,7 @@ pub(super) struct Position {
 }
 
 impl Position {
-    fn new(key: PartitionKey, offset: i64, metadata: &str) -> Self {
+    pub(super) fn new(key: PartitionKey, offset: i64, metadata: &str) -> Self {
         Self {
             topic: key.topic.into_bytes(),
             partition: key.partition,
@@ -120,7 +121,7 @@ impl Offsets {
 }
 
 /// A partition of a coordinator's topic, under one leader.
-type Term = (Kind, u32, LeaderEpoch);
+pub(super) type Term = (Kind, u32, LeaderEpoch);
 
 /// Backs up the groups that this node coordinates, until the broker stops. Each shard calls it once.
 pub(super) fn start<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
@@ -139,7 +140,7 @@ async fn run<P: NodePlatform>(tiering: &Tiering<P>) {
         if context.is_stopping() {
             return;
         }
-        let terms = terms(tiering);
+        let terms = terms(&tiering.node);
         if terms.is_empty() || tiering.check_store().await.is_err() {
             continue;
         }
@@ -159,8 +160,7 @@ async fn run<P: NodePlatform>(tiering: &Tiering<P>) {
 }
 
 /// The partitions whose coordinators serve on this shard.
-fn terms<P: NodePlatform>(tiering: &Tiering<P>) -> Vec<Term> {
-    let node = &tiering.node;
+pub(super) fn terms<P: NodePlatform>(node: &Node<P>) -> Vec<Term> {
     let shares = node.share_coordinator.serving().into_iter();
     let mut terms: Vec<_> = shares.map(|(index, epoch)| (Kind::Shares, index, epoch)).collect();
     if node.is_coordinator() {
@@ -179,7 +179,7 @@ async fn write<P: NodePlatform>(
 ) -> Result<Option<u64>, TierError> {
     let view = tiering.context.view();
     let is_restoring = view.image.has_row(&rows::RESTORING);
-    let Some(groups) = gather(tiering, term).await else {
+    let Some(groups) = gather(&tiering.node, term).await else {
         return Ok(None);
     };
     let encode = move || {
@@ -194,8 +194,9 @@ async fn write<P: NodePlatform>(
         let topic = view.image.topic(kind.topic());
         let unclean = topic.and_then(|topic| view.image.last_unproven_election(&topic.key(index)));
         let spared = last_before(all.iter().map(|backup| backup.stamp), unclean);
-        let old = all.iter().skip(backup::KEPT);
-        backup::remove(tiering, old.filter(|backup| Some(backup.stamp) != spared)).await?;
+        let old = all.iter().skip(backup::KEPT).rev().take(PAGE_OBJECTS);
+        // A refused deletion is no reason to write the backup again. The next one repeats the deletion.
+        _ = backup::remove(tiering, old.filter(|backup| Some(backup.stamp) != spared)).await;
     }
     Ok(Some(hash))
 }
@@ -207,8 +208,8 @@ fn last_before(stamps: impl Iterator<Item = Stamp>, election: Option<LeaderEpoch
 }
 
 /// `None` if the term has ended: its coordinator has then dropped its groups.
-async fn gather<P: NodePlatform>(tiering: &Tiering<P>, (kind, index, epoch): Term) -> Option<Groups> {
-    let (node, context) = (&tiering.node, &tiering.context);
+pub(super) async fn gather<P: NodePlatform>(node: &Node<P>, (kind, index, epoch): Term) -> Option<Groups> {
+    let context = &node.context;
     if kind == Kind::Shares {
         let mut groups = BTreeMap::<String, Vec<Position>>::new();
         for (key, start) in node.share_coordinator.start_offsets(index, epoch)? {

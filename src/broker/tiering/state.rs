@@ -16,7 +16,7 @@ use millrace_engine::{
     sync::{Budget, Usage},
 };
 
-use super::{backup::Stamp, commits::Queue, error::TierError};
+use super::{backup::Stamp, commits::Queue, error::TierError, points::survey::Session};
 use crate::{
     config::AddedSettings,
     node::{Node, services::NodePlatform},
@@ -59,6 +59,12 @@ pub struct Tiering<P: NodePlatform> {
     store_problem: RefCell<Option<TierError>>,
     /// Time of the last backup, ms since 1970, while this shard is the steward.
     pub(super) last_backup_ms: Cell<Option<i64>>,
+    /// Why the steward has no newer restore point, and whether that has lasted for long enough to be reported.
+    pub(super) point_problem: RefCell<Option<(TierError, bool)>>,
+    /// Why the steward's last sweep has left objects in the store.
+    deletion_problem: RefCell<Option<TierError>>,
+    /// This node's part in the latest cut, on the first shard.
+    pub(super) session: RefCell<Session>,
 }
 
 /// What a leader remembers of a partition during one leader epoch.
@@ -188,6 +194,9 @@ impl<P: NodePlatform> Tiering<P> {
             is_steward: Cell::default(),
             store_problem: RefCell::default(),
             last_backup_ms: Cell::default(),
+            point_problem: RefCell::default(),
+            deletion_problem: RefCell::default(),
+            session: RefCell::default(),
         })
     }
 
@@ -204,8 +213,38 @@ impl<P: NodePlatform> Tiering<P> {
         }
     }
 
+    /// Notes why there is no newer restore point, and logs when that begins or ends to be `lasting`.
+    pub(super) fn note_point(&self, problem: Option<TierError>, is_lasting: bool) {
+        let was_lasting = self.point_problem.borrow().as_ref().is_some_and(|(_, lasts)| *lasts);
+        match &problem {
+            Some(error) if is_lasting && !was_lasting => tracing::warn!("cannot take a restore point: {error}"),
+            None if was_lasting && self.is_steward.get() => tracing::info!("restore points are taken again"),
+            _ => {}
+        }
+        (self.point_problem).replace(problem.map(|error| (error, is_lasting || was_lasting)));
+    }
+
+    /// Notes whether a sweep has deleted all that it could, and logs when that ends.
+    pub(super) fn note_deletions(&self, outcome: Result<(), TierError>) {
+        let before = self.deletion_problem.replace(outcome.clone().err());
+        if let (None, Err(error)) = (before, outcome) {
+            tracing::warn!("some unused objects stay in the store for now: {error}");
+        }
+    }
+
+    /// Whether uploads and backups have failed.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.store_problem.borrow().is_some()
+    }
+
     pub fn store_problem(&self) -> Option<String> {
-        self.store_problem.borrow().as_ref().map(ToString::to_string)
+        let stopped = self.store_problem.borrow().as_ref().map(ToString::to_string);
+        let no_point = || match &*self.point_problem.borrow() {
+            Some((error, true)) => Some(format!("cannot take a restore point: {error}")),
+            _ => None,
+        };
+        let left = || (self.deletion_problem.borrow().as_ref()).map(|error| format!("unused objects stay: {error}"));
+        stopped.or_else(no_point).or_else(left)
     }
 
     /// `None` unless this shard leads the partition, and tiers it or backs it up.

@@ -81,14 +81,14 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
             context.host.yield_now().await;
         }
         tiering.led.replace(led);
-        if tiering.store_problem().is_some() {
+        if tiering.has_stopped() {
             // It may work again, and no upload be due that would show it.
             _ = tiering.check_store().await;
         }
     }
 }
 
-fn role<P: NodePlatform>(tiering: &Tiering<P>, topic: &TopicImage) -> Role {
+pub(super) fn role<P: NodePlatform>(tiering: &Tiering<P>, topic: &TopicImage) -> Role {
     match tiering.context.all_topic_settings(topic).added.remote_storage_enable {
         true => Role::Tier,
         false if tiering.context.is_compact(topic) => Role::Backup,

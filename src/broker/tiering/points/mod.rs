@@ -1,0 +1,18 @@
+//! Restore points: states of the whole cluster in which offsets, records and transactions agree.
+//!
+//! The steward pauses commits on all nodes, and has each make a [`survey`]: first the offsets of its groups, then the
+//! ends of its logs. That is a [`cut`]. Once the catalogs cover it, [`taking`] writes it in the [`format`] of a point,
+//! and commits its row. [`expiry`] decides which points stay.
+//!
+//! Invariants:
+//! - At a point, a transaction has a commit marker in all of its partitions or in none.
+//! - A record that was acknowledged before an offset of the point was committed is in the point, if its topic is.
+//! - The store has all that a point names for as long as a backup has the point's row.
+
+mod cut;
+pub(super) mod format;
+pub(super) mod survey;
+
+pub(super) use self::cut::CutError;
+#[cfg(test)]
+pub(super) use self::cut::tests;
