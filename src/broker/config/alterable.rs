@@ -6,7 +6,10 @@ use millrace_cluster::{
         configs::{COMMIT_QUORUM, Registry},
         leadership::{MIN_INSYNC, UNCLEAN},
     },
-    metadata::{CLUSTER_WIDE_LEVEL, ConfigResource, Image, MAJORITY_LEVEL, MetadataRecord, PINS_LEVEL, TIERING_LEVEL},
+    metadata::{
+        CLUSTER_WIDE_LEVEL, ConfigResource, Image, MAJORITY_LEVEL, MetadataRecord, PINS_LEVEL, POINTS_LEVEL,
+        TIERING_LEVEL,
+    },
 };
 
 use super::{
@@ -32,9 +35,17 @@ const OF_ALL_LEVELS: &[&str] = &[
 ];
 
 /// Dynamic settings that cannot be set for one broker. Elections rely on the first two, and a
-/// replica that alone is compacted lacks records when it becomes the leader. The last must not
-/// change with a partition's leader.
-pub(super) const CLUSTER_WIDE: [&str; 4] = [MIN_INSYNC, UNCLEAN, "log.cleanup.policy", COMMIT_QUORUM];
+/// replica that alone is compacted lacks records when it becomes the leader. The last two must
+/// not change with the leader of a partition or of the quorum.
+pub(super) const CLUSTER_WIDE: [&str; 5] = [
+    MIN_INSYNC,
+    UNCLEAN,
+    "log.cleanup.policy",
+    COMMIT_QUORUM,
+    BACKUP_RETENTION,
+];
+
+pub(crate) const BACKUP_RETENTION: &str = "remote.storage.backup.retention.ms";
 
 const COMPACTION_LAGS: [&str; 2] = ["log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"];
 
@@ -101,6 +112,7 @@ impl Registry for Alterable {
         match OF_ALL_LEVELS.iter().any(|known| name.starts_with(known)) {
             true => 0,
             false if name == "auto.core.rebalance.enable" => PINS_LEVEL,
+            false if name == BACKUP_RETENTION => POINTS_LEVEL,
             false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
             false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
             false => CLUSTER_WIDE_LEVEL,

@@ -565,13 +565,20 @@ define_broker_settings! {
             remote_storage_region: Option<String> = "remote.storage.region", Text, "us-east-1";
             /// Storage account of an `az://` container.
             remote_storage_azure_account: Option<String> = "remote.storage.azure.account", Text, "";
-            /// Records of a tiered topic are uploaded after this time at the latest, also from the active
-            /// segment, unless `remote.copy.lag.ms` delays them. It bounds what a restore loses. A lower
-            /// value makes more and smaller objects.
+            /// Records of a tiered topic are uploaded after about this time, also from the active
+            /// segment, unless `remote.copy.lag.ms` delays them. It is also the time between two restore points,
+            /// and so bounds what a restore loses. A lower value makes more and smaller objects.
             upload_interval: Duration = "remote.storage.upload.interval.ms", Long(10, MAX), "300000";
             /// How often the cluster's metadata and the offsets of groups are backed up to the store.
             /// Deleted records leave the store after two or three such intervals.
             backup_interval: Duration = "remote.storage.backup.interval.ms", Long(10, MAX), "60000";
+            /// Keeps restore points for this time, with the topics and records that are deleted meanwhile, so that
+            /// `millrace topic restore` can undo a mistake. With 0, only the last two points stay, and they keep
+            /// nothing that is deleted. Points that exist get a shorter time only from a dynamic value.
+            backup_retention: Duration = "remote.storage.backup.retention.ms", Long(0, 7_776_000_000), "0", dynamic;
+            /// Time in which all folders of the store are listed once, to find the objects of failed uploads and
+            /// of expired restore points.
+            sweep_interval: Duration = "remote.storage.sweep.interval.ms", Long(10, MAX), "86400000";
             /// How often leaders look for records to upload, and for local records to delete.
             tiering_task_interval: Duration = "remote.log.manager.task.interval.ms", Long(1, MAX), "1000";
             /// Maximum rate of this broker's uploads.

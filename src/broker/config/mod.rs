@@ -46,7 +46,7 @@ pub mod units;
 mod value;
 
 pub use alterable::Alterable;
-pub(crate) use alterable::{AlterableWith, check_defaults};
+pub(crate) use alterable::{AlterableWith, BACKUP_RETENTION, check_defaults};
 pub use choices::{
     AdminProtocol, AuthorizerClass, CleanupPolicy, CompressionType, Durability, GroupAssignor, GroupMigration,
     LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,

@@ -10,8 +10,10 @@
 //! - The store has all that a point names for as long as a backup has the point's row.
 
 mod cut;
+pub(super) mod expiry;
 pub(super) mod format;
 pub(super) mod survey;
+pub(super) mod taking;
 
 pub(super) use self::cut::CutError;
 #[cfg(test)]
