@@ -33,15 +33,13 @@ use crate::{
     error::BrokerError,
     log_rate_limiter::LogRateLimiter,
     shard::context::Context,
-    store::{Listing, ObjectStore, StoreError},
+    store::{Listing, ObjectStore, PAGE_OBJECTS, StoreError},
 };
 
 /// Uploads and the read cache each take a node's `memory` divided by this.
 pub(crate) const MEMORY_DIVISOR: u64 = 16;
 /// Least bytes of a shard's read cache.
 const CACHE_MIN: u64 = 4 << 20;
-/// Objects of one request for deletion, which is the limit of S3.
-const DELETED_AT_ONCE: usize = 1000;
 /// Time for which a downloaded chunk waits for its reader.
 const HOLD: Duration = Duration::from_secs(2);
 
@@ -182,12 +180,24 @@ impl<H: Host> Remote<H> {
         Ok(())
     }
 
-    pub(crate) async fn delete(&self, names: Vec<String>) -> Result<(), RemoteError> {
-        for names in names.chunks(DELETED_AT_ONCE) {
-            self.counted(self.store()?.delete(names.to_vec()).await)?;
-            self.count(|counters| counters.deleted_objects += names.len() as u64);
+    /// Deletes objects, and goes on after one that the store refuses. Returns those that may be left, with the first
+    /// error.
+    pub(crate) async fn delete_each(&self, names: Vec<String>) -> Result<(), (Vec<String>, RemoteError)> {
+        let (mut left, mut first) = (Vec::new(), None);
+        for names in names.chunks(PAGE_OBJECTS) {
+            let deleted = match self.store() {
+                Ok(store) => (store.delete_each(names.to_vec()).await).map_err(|(left, error)| (left, error.into())),
+                Err(error) => Err((names.to_vec(), error)),
+            };
+            let refused = deleted.as_ref().err().map_or(0, |(left, _)| left.len());
+            self.count(|counters| counters.deleted_objects += names.len().saturating_sub(refused) as u64);
+            if let Err((names, error)) = deleted {
+                self.count(|counters| counters.failed_requests += 1);
+                left.extend(names);
+                first.get_or_insert(error);
+            }
         }
-        Ok(())
+        first.map_or(Ok(()), |error| Err((left, error)))
     }
 
     pub(crate) fn cache_memory(&self) -> Usage {

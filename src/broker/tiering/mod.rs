@@ -17,6 +17,7 @@ mod backup;
 mod claim;
 mod commits;
 mod error;
+mod garbage;
 mod history;
 mod offsets;
 mod points;

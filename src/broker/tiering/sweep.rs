@@ -1,153 +1,450 @@
-//! Deletes the objects that nothing needs: those of deleted records and topics, replaced pages, and uploads
-//! that were never committed. It finds them by listing the store, so a request that completes late leaks
-//! nothing, and no list of pending deletions can be lost.
+//! Deletes the objects that nothing needs, as [`garbage`] decides.
+//!
+//! Most are found without a request, as the difference between two catalogs. A slow pass lists every partition's
+//! folder, and finds the rest: uploads that were never committed, what only an expired restore point has held, and
+//! what an earlier steward had yet to delete. So no list of pending deletions can be lost.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
 use millrace_cluster::metadata::{
     Image, rows,
-    tier::{Catalog, ObjectId},
+    tier::{Catalogs, ObjectId, Part},
 };
 use millrace_engine::{PartitionKey, host::Host, sync::concurrently};
 use uuid::Uuid;
 
-use super::{error::TierError, state::Tiering};
-use crate::{node::services::NodePlatform, remote::names};
+use super::{
+    error::TierError,
+    garbage::{self, Change, Horizon},
+    state::Tiering,
+};
+use crate::{
+    node::{controller::CaughtUp, services::NodePlatform},
+    remote::{RemoteError, names},
+    store::PAGE_OBJECTS,
+};
 
-/// Partitions that are swept side by side.
+/// Folders that are listed side by side, and changes whose pages are read so.
 const AT_ONCE: usize = 8;
-/// Partitions without a change that each round sweeps all the same, in turn, for late uploads.
-const UNCHANGED_MAX: usize = 8;
-/// Names that are looked at before other tasks run.
-const TURN: usize = 1000;
-/// Least time that a round may take for sweeping. Otherwise it is the interval between two backups.
+/// Changes and objects that wait for their deletion. Further ones are left to the slow pass.
+const WAITING_MAX: usize = 100_000;
+/// Longest wait before a refused deletion is tried again.
+const RETRY_MAX: Duration = Duration::from_hours(1);
+/// Least time that a round may take. Otherwise it is the interval between two backups.
 const TIME_MIN: Duration = Duration::from_secs(5);
 
-/// The topics that have a folder in the store, each with the era of that folder.
-pub(super) type Topics = BTreeSet<(u32, Uuid)>;
+/// A partition's folder below the cluster of an era.
+type Folder = (u32, PartitionKey);
+
+/// An object that a catalog has dropped.
+struct Dropped {
+    key: PartitionKey,
+    part: Part,
+    dropped_in: u64,
+}
+
+/// A listing that is due.
+#[derive(Clone, Default)]
+struct Listing {
+    /// It waits until all holders have this generation of the catalog.
+    generation: u64,
+    /// The topic is [gone](Horizon::is_gone).
+    is_gone: bool,
+    /// The last name that was looked at.
+    after: String,
+}
+
+/// The differences between catalogs, which the steward notes while a sweep runs.
+#[derive(Default)]
+pub(super) struct Changes {
+    seen: Option<Catalogs>,
+    /// Each with the generation after it.
+    changes: Vec<(PartitionKey, u64, Change)>,
+    /// Deleted topics, each with a version of the metadata that lacks it.
+    deleted: BTreeMap<Uuid, u64>,
+}
+
+impl Changes {
+    pub(super) fn note(&mut self, image: &Image) {
+        let Some(seen) = self.seen.replace(image.catalogs().clone()) else {
+            return;
+        };
+        for (key, after) in image.catalogs().iter() {
+            let before = seen.get(key);
+            if before.is_none_or(|before| !Arc::ptr_eq(before, after)) && self.changes.len() < WAITING_MAX {
+                let change = garbage::change(&before.cloned().unwrap_or_default(), after);
+                if change.may_hide || !change.gone.is_empty() {
+                    self.changes.push((*key, after.generation, change));
+                }
+            }
+        }
+        for (key, _) in seen.iter().filter(|(key, _)| image.catalogs().get(key).is_none()) {
+            if self.deleted.len() < WAITING_MAX {
+                self.deleted.insert(key.topic, image.version);
+            }
+        }
+    }
+}
+
+/// The slow pass.
+#[derive(Default)]
+struct Pass {
+    /// The uptime at which it began.
+    began: Duration,
+    left: VecDeque<Folder>,
+    total: usize,
+    /// Whether this cluster owned its ancestors' objects then; `None` before the first pass.
+    owned_ancestors: Option<bool>,
+}
 
 #[derive(Default)]
 pub(super) struct Sweeper {
-    rounds: u64,
-    /// For each folder of a partition, the generation and the round of its last sweep.
-    swept: BTreeMap<(u32, PartitionKey), (u64, u64)>,
+    dropped: Vec<Dropped>,
+    /// Deleted topics whose folders are still to be listed, by era.
+    deleted: BTreeMap<(u32, Uuid), u64>,
+    listings: BTreeMap<Folder, Listing>,
+    /// Names that the store has refused to delete, by the uptime of the next attempt and the last wait.
+    refused: BTreeMap<(Duration, Duration), Vec<String>>,
+    pass: Pass,
 }
 
-/// Lists the folders that this cluster may delete from.
-pub(super) async fn list_topics<P: NodePlatform>(tiering: &Tiering<P>, image: &Image) -> Result<Topics, TierError> {
-    let owns_all = image.has_row(&rows::OWNS_ANCESTORS);
-    let mut topics = Topics::new();
-    for (era, cluster) in (0..).zip(names::lineage(image)) {
-        if owns_all || era == names::own_era(image) {
-            let folders = tiering.remote.list(names::topics(&cluster)).await?.folders;
-            topics.extend(folders.iter().filter_map(|id| Some((era, Uuid::try_parse(id).ok()?))));
-        }
-    }
-    Ok(topics)
+/// The eras whose folders this cluster may delete from.
+fn own_eras(image: &Image) -> std::ops::RangeInclusive<u32> {
+    let own = names::own_era(image);
+    (if image.has_row(&rows::OWNS_ANCESTORS) { 0 } else { own })..=own
 }
 
 impl Sweeper {
-    /// `backups` has the metadata of the oldest backup and of the latest, which is newer than `topics`.
+    /// Runs one round. Each step goes on if another fails, and the first failure is returned.
     pub(super) async fn sweep<P: NodePlatform>(
         &mut self,
         tiering: &Tiering<P>,
-        backups: [&Image; 2],
-        topics: Topics,
+        horizon: &Horizon,
+        changes: &RefCell<Changes>,
     ) -> Result<(), TierError> {
-        let ([oldest, latest], host) = (backups, &tiering.context.host);
-        let (clusters, until) = (
-            names::lineage(latest),
-            host.uptime() + tiering.settings.backup_interval.max(TIME_MIN),
-        );
-        // A restore changes the eras, and a take-over makes the ancestors' backups void only from then on.
-        let ownership = |image: &Image| (names::lineage(image), image.has_row(&rows::OWNS_ANCESTORS));
-        if ownership(oldest) != ownership(latest) {
+        let until = tiering.context.host.uptime() + tiering.settings.backup_interval.max(TIME_MIN);
+        let (noted, deleted) = {
+            let changes = &mut *changes.borrow_mut();
+            (
+                std::mem::take(&mut changes.changes),
+                std::mem::take(&mut changes.deleted),
+            )
+        };
+        for (topic, version) in deleted {
+            (self.deleted).extend(own_eras(horizon.latest()).map(|era| ((era, topic), version)));
+        }
+        [
+            self.delete_dropped(tiering, horizon, noted).await,
+            self.retry(tiering).await,
+            self.end_loans(tiering, horizon).await,
+            self.plan_pass(tiering, horizon).await,
+            self.open_deleted(tiering, horizon, until).await,
+            self.list(tiering, horizon, until).await,
+        ]
+        .into_iter()
+        .collect()
+    }
+
+    /// Has a partition's folders listed, once all holders have this generation.
+    fn plan_listing(&mut self, horizon: &Horizon, key: PartitionKey, generation: u64) {
+        for era in own_eras(horizon.latest()) {
+            // An earlier generation stays, or a partition that changes all the time would never be listed.
+            self.listings.entry((era, key)).or_insert_with(|| Listing {
+                generation,
+                ..Listing::default()
+            });
+        }
+    }
+
+    async fn delete_dropped<P: NodePlatform>(
+        &mut self,
+        tiering: &Tiering<P>,
+        horizon: &Horizon,
+        mut noted: Vec<(PartitionKey, u64, Change)>,
+    ) -> Result<(), TierError> {
+        // Kept points hold objects for days, which is the time scale of the slow pass.
+        if horizon.has_kept_point() {
+            self.dropped.clear();
             return Ok(());
         }
-        self.rounds += 1;
-        self.swept.retain(|(era, key), _| topics.contains(&(*era, key.topic)));
-        let (mut changed, mut unchanged) = (Vec::new(), Vec::new());
-        for (era, id) in &topics {
-            let Some(topic) = oldest.topic_by_id(id) else {
-                if latest.topic_by_id(id).is_none() && host.uptime() < until {
-                    sweep_deleted_topic(tiering, &clusters[*era as usize], id).await?;
-                }
-                continue;
+        let view = tiering.context.view();
+        let exists = |key: &PartitionKey| view.image.catalogs().get(key).is_some();
+        noted.retain(|(key, ..)| exists(key));
+        let each = noted.iter().map(|(key, _, change)| gone_parts(tiering, *key, change));
+        for (&(key, dropped_in, ref change), gone) in noted.iter().zip(concurrently(AT_ONCE, each).await) {
+            if change.may_hide || gone.is_err() {
+                self.plan_listing(horizon, key, dropped_in);
+            }
+            let is_own = |part: &Part| {
+                own_eras(&view.image).contains(&part.id.era) && names::holder(&view.image, &key, part.id) == key
             };
-            for key in topic.enumerate().map(|(_, index, _)| topic.key(index)) {
-                let catalog = oldest.catalogs().get(&key).cloned().unwrap_or_default();
-                let (generation, round) = self.swept.get(&(*era, key)).copied().unwrap_or_default();
-                let due = if generation == catalog.generation {
-                    &mut unchanged
-                } else {
-                    &mut changed
-                };
-                due.push((round, *era, key, catalog));
+            let gone = gone.unwrap_or_default().into_iter().filter(is_own);
+            let room = WAITING_MAX.saturating_sub(self.dropped.len());
+            (self.dropped).extend(gone.take(room).map(|part| Dropped { key, part, dropped_in }));
+        }
+        self.dropped.retain(|dropped| exists(&dropped.key));
+        let free = (self.dropped).extract_if(.., |d| horizon.is_free(d.key, &d.part, d.dropped_in));
+        let names = free.map(|d| names::object(&view.image, &d.key, d.part.id)).collect();
+        self.delete(tiering, names, Duration::ZERO).await
+    }
+
+    /// Deletes objects. Those that the store refuses are tried again after twice the time that they have `waited`.
+    pub(super) async fn delete<P: NodePlatform>(
+        &mut self,
+        tiering: &Tiering<P>,
+        names: Vec<String>,
+        waited: Duration,
+    ) -> Result<(), TierError> {
+        let Err((mut left, error)) = tiering.remote.delete_each(names).await else {
+            return Ok(());
+        };
+        let wait = (2 * waited).min(RETRY_MAX).max(tiering.settings.backup_interval);
+        left.truncate(WAITING_MAX.saturating_sub(self.refused.values().map(Vec::len).sum()));
+        let at = (tiering.context.host.uptime() + wait, wait);
+        self.refused.entry(at).or_default().extend(left);
+        Err(error.into())
+    }
+
+    async fn retry<P: NodePlatform>(&mut self, tiering: &Tiering<P>) -> Result<(), TierError> {
+        let later = self.refused.split_off(&(tiering.context.host.uptime(), Duration::MAX));
+        let mut outcome = Ok(());
+        for ((_, waited), names) in std::mem::replace(&mut self.refused, later) {
+            outcome = outcome.and(self.delete(tiering, names, waited).await);
+        }
+        outcome
+    }
+
+    /// Whether the store has refused deletions that are still to be tried again.
+    pub(super) fn has_refused(&self) -> bool {
+        self.refused.values().any(|names| !names.is_empty())
+    }
+
+    async fn end_loans<P: NodePlatform>(&mut self, tiering: &Tiering<P>, horizon: &Horizon) -> Result<(), TierError> {
+        let (node, ended) = (&tiering.node, horizon.ended_loans());
+        if ended.is_empty() {
+            return Ok(());
+        }
+        let remove = |image: &Image| {
+            let left = ended.iter().map(|key| rows::LOANS.at(*key));
+            left.filter(|row| image.has_row(row)).map(|row| row.remove()).collect()
+        };
+        let controller = &node.coordinator().controller;
+        (controller.change_in_parts(node, remove).await).map_err(|_| TierError::Superseded)?;
+        // The next horizon is without the loans.
+        self.pass.owned_ancestors = None;
+        Ok(())
+    }
+
+    /// Begins a pass if that is due, and plans its listings evenly over its time.
+    async fn plan_pass<P: NodePlatform>(&mut self, tiering: &Tiering<P>, horizon: &Horizon) -> Result<(), TierError> {
+        let (node, now, interval) = (
+            &tiering.node,
+            tiering.context.host.uptime(),
+            tiering.settings.sweep_interval,
+        );
+        let owns = horizon.latest().has_row(&rows::OWNS_ANCESTORS);
+        let is_first = self.pass.owned_ancestors != Some(owns);
+        if horizon.ended_loans().is_empty()
+            && (is_first || self.pass.left.is_empty() && now >= self.pass.began + interval)
+        {
+            let (clusters, mut topics) = (names::lineage(horizon.latest()), Vec::new());
+            for era in own_eras(horizon.latest()) {
+                let folders = tiering
+                    .remote
+                    .list(names::topics(&clusters[era as usize]))
+                    .await?
+                    .folders;
+                topics.extend(folders.iter().filter_map(|id| Some((era, Uuid::try_parse(id).ok()?))));
             }
-        }
-        for due in [&mut changed, &mut unchanged] {
-            due.sort_by_key(|(round, ..)| *round);
-        }
-        changed.extend(unchanged.into_iter().take(UNCHANGED_MAX));
-        for due in changed.chunks(AT_ONCE).take_while(|_| host.uptime() < until) {
-            let sweeps = (due.iter())
-                .map(|(_, era, key, c)| sweep_partition(tiering, (*era, &clusters[*era as usize]), *key, c));
-            for ((_, era, key, catalog), result) in due.iter().zip(concurrently(AT_ONCE, sweeps).await) {
-                match result {
-                    // Without its page nothing of a partition is known to be unused. Its leader reports that.
-                    Err(TierError::Remote(error)) if error.is_damage() => {}
-                    result => result?,
+            // A topic that has a folder, and is not in later metadata, is deleted.
+            if node.coordinator().controller.catch_up(node).await != CaughtUp::Yes {
+                return Err(TierError::Superseded);
+            }
+            let (view, mut left) = (tiering.context.view(), VecDeque::new());
+            topics.sort_unstable();
+            for (era, id) in topics {
+                match view.image.topic_by_id(&id) {
+                    Some(topic) => left.extend(topic.enumerate().map(|(_, index, _)| (era, topic.key(index)))),
+                    None => _ = self.deleted.entry((era, id)).or_insert(view.image.version),
                 }
-                self.swept.insert((*era, *key), (catalog.generation, self.rounds));
             }
+            // What the last steward had yet to delete is not known. With kept points that can wait.
+            if is_first && !horizon.has_kept_point() {
+                for (_, key) in left.drain(..) {
+                    let generation = view.image.catalogs().get(&key).map_or(0, |catalog| catalog.generation);
+                    self.plan_listing(horizon, key, generation);
+                }
+            }
+            // Stewards may change more often than a pass takes.
+            let first = tiering.context.host.random_id().as_u64_pair().0 as usize;
+            left.rotate_left(first.checked_rem(left.len()).unwrap_or(0));
+            self.pass = Pass {
+                began: now,
+                total: left.len(),
+                left,
+                owned_ancestors: Some(owns),
+            };
+        }
+        let share = (now - self.pass.began).div_duration_f64(interval).min(1.0);
+        let not_due = self.pass.total - (self.pass.total as f64 * share) as usize;
+        let due = self.pass.left.len().saturating_sub(not_due);
+        for folder in self.pass.left.drain(..due) {
+            let listing = self.listings.entry(folder).or_default();
+            // A point that is not replaced must not hold up the pass.
+            listing.generation = 0;
         }
         Ok(())
     }
-}
 
-async fn sweep_deleted_topic<P: NodePlatform>(tiering: &Tiering<P>, cluster: &str, id: &Uuid) -> Result<(), TierError> {
-    let topic = format!("{}/{id}", names::topics(cluster));
-    let sweep = async |partition: String| {
-        let folder = format!("{topic}/{partition}");
-        let objects = tiering.remote.list(folder.clone()).await?.objects;
-        let names = objects.iter().map(|(name, _)| format!("{folder}/{name}"));
-        Ok(tiering.remote.delete(names.collect()).await?)
-    };
-    let partitions = tiering.remote.list(topic.clone()).await?.folders;
-    concurrently(AT_ONCE, partitions.into_iter().map(sweep))
-        .await
-        .into_iter()
-        .collect()
-}
-
-/// Deletes the objects that neither `catalog` nor any later one names.
-async fn sweep_partition<P: NodePlatform>(
-    tiering: &Tiering<P>,
-    (era, cluster): (u32, &str),
-    key: PartitionKey,
-    catalog: &Catalog,
-) -> Result<(), TierError> {
-    let folder = names::partition(cluster, &key);
-    let is_own = cluster == tiering.context.view().image.cluster_id;
-    let may_be_added = |id: &ObjectId| is_own && id.generation >= catalog.generation;
-    let mut unused = BTreeMap::new();
-    for objects in tiering.remote.list(folder.clone()).await?.objects.chunks(TURN) {
-        let ids = objects
+    /// Plans the listings of the deleted topics that nothing has any more.
+    async fn open_deleted<P: NodePlatform>(
+        &mut self,
+        tiering: &Tiering<P>,
+        horizon: &Horizon,
+        until: Duration,
+    ) -> Result<(), TierError> {
+        let (clusters, mut outcome) = (names::lineage(horizon.latest()), Ok(()));
+        let gone = self
+            .deleted
             .iter()
-            .filter_map(|(name, _)| Some((names::id_of(era, name)?, name.clone())));
-        unused.extend(ids.filter(|(id, _)| !may_be_added(id)));
-        tiering.context.host.yield_now().await;
-    }
-    for part in &catalog.parts {
-        unused.remove(&part.id);
-        for object in tiering.remote.objects_of(key, part).await? {
-            unused.remove(&object.id);
+            .filter(|((era, id), version)| horizon.is_gone((*era, id), **version));
+        for (era, topic) in Vec::from_iter(gone.map(|(folder, _)| *folder)) {
+            if tiering.context.host.uptime() >= until {
+                break;
+            }
+            match (tiering
+                .remote
+                .list(format!("{}/{topic}", names::topics(&clusters[era as usize]))))
+            .await
+            {
+                Ok(found) => {
+                    let listing = Listing {
+                        is_gone: true,
+                        ..Listing::default()
+                    };
+                    let indexes = found.folders.iter().filter_map(|index| index.parse().ok());
+                    let folders = indexes.map(|partition| (era, PartitionKey { topic, partition }));
+                    self.listings.extend(folders.map(|folder| (folder, listing.clone())));
+                    self.deleted.remove(&(era, topic));
+                }
+                Err(error) => outcome = outcome.and(Err(error.into())),
+            }
         }
-        tiering.context.host.yield_now().await;
+        outcome
     }
-    let names = unused.values().map(|name| format!("{folder}/{name}"));
-    Ok(tiering.remote.delete(names.collect()).await?)
+
+    /// Goes on with the listings that are due. Each gets one page in turn, so that a long one delays no other.
+    async fn list<P: NodePlatform>(
+        &mut self,
+        tiering: &Tiering<P>,
+        horizon: &Horizon,
+        until: Duration,
+    ) -> Result<(), TierError> {
+        let view = tiering.context.view();
+        // A deleted topic gets its listings later.
+        (self.listings).retain(|(_, key), l| view.image.catalogs().get(key).is_some() || l.is_gone);
+        let is_due = |key: PartitionKey, generation| generation == 0 || horizon.has_reached(key, generation);
+        let due = self.listings.iter().filter(|((_, key), l)| is_due(*key, l.generation));
+        let (mut due, mut outcome) = (VecDeque::from_iter(due.map(|(folder, _)| (*folder, None))), Ok(()));
+        while !due.is_empty() && tiering.context.host.uptime() < until {
+            let some = Vec::from_iter(due.drain(..due.len().min(AT_ONCE)));
+            let each = (some.iter().cloned())
+                .map(|(folder, named)| list_page(tiering, horizon, folder, self.listings[&folder].clone(), named));
+            let (pages, mut unused) = (concurrently(AT_ONCE, each).await, Vec::new());
+            for ((folder, _), page) in some.into_iter().zip(pages) {
+                match page {
+                    Ok(Page { names, next }) => {
+                        unused.extend(names);
+                        match next {
+                            Some((after, named)) => {
+                                self.listings.entry(folder).or_default().after = after;
+                                due.push_back((folder, Some(named)));
+                            }
+                            None => _ = self.listings.remove(&folder),
+                        }
+                    }
+                    // Without its page nothing of a partition is known to be unused. Its leader reports that.
+                    Err(error) if error.is_damage() => _ = self.listings.remove(&folder),
+                    Err(error) => outcome = outcome.and(Err(error.into())),
+                }
+            }
+            outcome = outcome.and(self.delete(tiering, unused, Duration::ZERO).await);
+        }
+        outcome
+    }
+}
+
+/// The objects and pages that a change has dropped.
+async fn gone_parts<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    key: PartitionKey,
+    change: &Change,
+) -> Result<Vec<Part>, RemoteError> {
+    let (mut gone, stays) = (BTreeMap::new(), named(tiering, key, &change.pages).await?);
+    for part in &change.gone {
+        let objects = tiering.remote.objects_of(key, part).await?;
+        gone.extend(objects.into_iter().chain([*part]).map(|part| (part.id, part)));
+    }
+    Ok(gone.into_values().filter(|part| !stays.contains(&part.id)).collect())
+}
+
+/// The ids of these parts, and of the objects that the pages among them list.
+async fn named<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    key: PartitionKey,
+    parts: &[Part],
+) -> Result<BTreeSet<ObjectId>, RemoteError> {
+    let mut ids = BTreeSet::new();
+    for part in parts {
+        let objects = tiering.remote.objects_of(key, part).await?;
+        ids.extend(objects.iter().chain([part]).map(|part| part.id));
+        if part.is_page() {
+            tiering.context.host.yield_now().await;
+        }
+    }
+    Ok(ids)
+}
+
+/// One page of a listing.
+#[derive(Default)]
+struct Page {
+    /// The objects that can be deleted.
+    names: Vec<String>,
+    /// The last name, unless this was the last page; and the objects that the holders name.
+    next: Option<(String, Rc<BTreeSet<ObjectId>>)>,
+}
+
+async fn list_page<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    horizon: &Horizon,
+    (era, key): Folder,
+    listing: Listing,
+    known: Option<Rc<BTreeSet<ObjectId>>>,
+) -> Result<Page, RemoteError> {
+    let Some(needed) = horizon.needed(key, listing.is_gone) else {
+        return Ok(Page::default());
+    };
+    let folder = names::partition(&names::lineage(horizon.latest())[era as usize], &key);
+    let found = tiering.remote.list_after(folder.clone(), listing.after).await?;
+    let named = match known {
+        Some(named) => named,
+        None => Rc::new(named(tiering, key, &needed.parts).await?),
+    };
+    let may_be_added =
+        |id: &ObjectId| era == names::own_era(horizon.latest()) && id.generation >= needed.from_generation;
+    let is_unused =
+        |id: ObjectId| id.generation >= needed.below_generation && !may_be_added(&id) && !named.contains(&id);
+    let unused = (found.iter()).filter(|(name, _)| names::id_of(era, name).is_some_and(is_unused));
+    let names = unused.map(|(name, _)| format!("{folder}/{name}")).collect();
+    // Names sort by their generation.
+    let has_more = |(name, _): &&(String, u64)| !names::id_of(era, name).is_some_and(|id| may_be_added(&id));
+    let last = found.get(PAGE_OBJECTS - 1).filter(has_more);
+    let next = last.map(|(name, _)| (name.clone(), named));
+    Ok(Page { names, next })
 }

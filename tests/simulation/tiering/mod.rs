@@ -58,6 +58,7 @@ impl Plan {
             .set("remote.storage.upload.interval.ms", one_of(rng, &[60, 250]))
             .set("remote.storage.backup.interval.ms", one_of(rng, &[150, 500]))
             .set("remote.log.manager.task.interval.ms", one_of(rng, &[20, 50]))
+            .set("remote.storage.sweep.interval.ms", 2_000)
     }
 }
 

@@ -47,7 +47,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Waiting
         for folder in folders {
             let objects = tiering.remote.list(folder.clone()).await?.objects;
             let names = objects.iter().map(|(name, _)| format!("{folder}/{name}"));
-            tiering.remote.delete(names.collect()).await?;
+            (tiering.remote.delete_each(names.collect()).await).map_err(|(_, error)| error)?;
         }
     }
     Ok(None)
