@@ -9,9 +9,13 @@
 
 use std::{borrow::Cow, rc::Rc, sync::Arc, time::Duration};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use futures_lite::future;
-use millrace_cluster::metadata::tier::{Catalog, Role};
+use millrace_cluster::metadata::{
+    points::Tail,
+    rows,
+    tier::{Catalog, Role},
+};
 use millrace_engine::{
     LeaderEpoch, Offset, StorageError,
     kafka_batch::{Marker, Outcome},
@@ -20,7 +24,13 @@ use millrace_engine::{
 };
 
 use super::{Replication, cuts, services::Platform, slot::Slot};
-use crate::{error::BrokerError, remote::format};
+use crate::{
+    error::BrokerError,
+    remote::{
+        RemoteError,
+        format::{self, Chunk},
+    },
+};
 
 /// Pause after a failed attempt to refill a log.
 const REFILL_PAUSE: Duration = Duration::from_secs(1);
@@ -85,10 +95,17 @@ pub(super) fn follow<P: Platform>(replication: &Replication<P>, slot: &Slot) {
     }
 }
 
-/// The transactions that a refill has left open.
-fn left_open(catalog: &Catalog, log: &LogState) -> Vec<OpenTransaction> {
+/// The transactions that a refill up to `end` has left open.
+fn left_open(end: Offset, log: &LogState) -> Vec<OpenTransaction> {
     let open = log.transactions.open();
-    open.filter(|open| open.first_offset < catalog.end).collect()
+    open.filter(|open| open.first_offset < end).collect()
+}
+
+/// The tail of a restored partition, if the log lacks records of it or the aborts after it.
+fn unmet_tail<P: Platform>(replication: &Replication<P>, slot: &Slot) -> Option<Tail> {
+    let tail = replication.context.view().image.row(&rows::TAIL.of(slot.key))?;
+    let lacks = |log: &LogState| log.log_end() < tail.end || !left_open(tail.end, log).is_empty();
+    slot.partition.with_state(lacks).then_some(tail)
 }
 
 /// What a compacted log needs of its backup.
@@ -124,7 +141,7 @@ fn need_of<P: Platform>(replication: &Replication<P>, slot: &Slot, catalog: &Cat
     // A mirror fetches the markers of its transactions again.
     let is_copy = (replication.context.view().image.mirrored().guard_of(&slot.key.topic)).is_some();
     slot.partition.with_state(|log| {
-        let has_left_open = !is_copy && !left_open(catalog, log).is_empty();
+        let has_left_open = !is_copy && !left_open(catalog.end, log).is_empty();
         need(catalog, log.log_end(), latest_epoch(log), has_left_open)
     })
 }
@@ -145,11 +162,11 @@ pub(super) fn unmet_catalog<P: Platform>(replication: &Replication<P>, slot: &Sl
     let is_unmet = match catalog.role {
         Role::Tier => slot.partition.with_state(|log| !catalog.is_continued_by(log)),
         Role::Refill => (slot.partition)
-            .with_state(|log| log.log_end() < catalog.next_offset() || !left_open(&catalog, log).is_empty()),
+            .with_state(|log| log.log_end() < catalog.next_offset() || !left_open(catalog.end, log).is_empty()),
         Role::Backup => need_of(replication, slot, &catalog) != Need::Nothing && relies_on_backup(replication, slot),
         _ => false,
     };
-    is_unmet.then_some(catalog)
+    (is_unmet || unmet_tail(replication, slot).is_some()).then_some(catalog)
 }
 
 /// Changes the log of a replica that is elected for `epoch` until it meets its catalog. The caller has the
@@ -165,9 +182,14 @@ pub(super) async fn meet_catalog<P: Platform>(
     let mut is_refilling = false;
     while let Some(catalog) = unmet_catalog(replication, slot) {
         if !is_due() || slot.partition.check_healthy().is_err() {
-            return;
+            break;
         }
+        let is_continued =
+            || catalog.role != Role::Tier || slot.partition.with_state(|log| catalog.is_continued_by(log));
         let step = match catalog.role {
+            _ if let Some(tail) = unmet_tail(replication, slot).filter(|_| is_continued()) => {
+                refill(replication, slot, epoch, (&tail.objects, Some(&tail))).await
+            }
             Role::Backup if !is_refilling && need_of(replication, slot, &catalog) == Need::All => {
                 make_room(replication, slot, epoch, &catalog).await
             }
@@ -179,7 +201,7 @@ pub(super) async fn meet_catalog<P: Platform>(
                          give the backup up, set cleanup.policy=delete with retention.ms=-1"
                     );
                 }
-                refill(replication, slot, epoch, &catalog).await
+                refill(replication, slot, epoch, (&catalog, None)).await
             }
             _ => give_way(replication, slot, &catalog).await,
         };
@@ -190,6 +212,7 @@ pub(super) async fn meet_catalog<P: Platform>(
             future::or(context.sleep(REFILL_PAUSE), deposed(slot, epoch)).await;
         }
     }
+    slot.refill_damage.take();
 }
 
 /// Waits until a replica is no longer elected for `epoch`. The next leader's requests then wait for the
@@ -258,42 +281,79 @@ async fn make_room<P: Platform>(
     restart(replication, slot, catalog, catalog.start).await
 }
 
-/// Appends the next chunk of a backup. After the last one, ends the transactions whose markers are
-/// beyond the backup.
+/// What a step of a refill appends.
+enum Next {
+    Chunk(Bytes, Chunk),
+    /// The operator has given up the records below this offset.
+    Gap(Offset),
+    Nothing,
+}
+
+/// Downloads the chunk with an offset.
+async fn download<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    (catalog, offset): (&Catalog, Offset),
+    skips_damage: bool,
+) -> Result<Next, BrokerError> {
+    let (remote, key) = (&replication.remote, slot.key);
+    let Some(mut part) = (catalog.parts.iter().copied()).find(|part| part.end > offset && catalog.has_records()) else {
+        return Ok(Next::Nothing);
+    };
+    let found = async {
+        part = remote.object_at(key, catalog, offset).await?.unwrap_or(part);
+        let Some((object, chunk)) = remote.chunk_at(key, catalog, offset).await? else {
+            return Ok(Next::Nothing);
+        };
+        part.end = chunk.end;
+        Ok::<_, RemoteError>(Next::Chunk(remote.batches(key, &object, &chunk).await?, chunk))
+    };
+    let found = found.await;
+    let damage = found.as_ref().err().filter(|error| error.is_damage());
+    if let Some(error) = damage.filter(|_| skips_damage) {
+        tracing::error!(partition = %key, from = %offset, below = %part.end, "{error}; its records are given up");
+        slot.refill_damage.take();
+        return Ok(Next::Gap(part.end));
+    }
+    slot.refill_damage.replace(damage.map(ToString::to_string));
+    Ok(found?)
+}
+
+/// Appends the next chunk of a backup, or of the objects of a tail. After the last one it ends the transactions that
+/// are open. Those of a tail are aborted, and the others end as their markers beyond the backup say.
 async fn refill<P: Platform>(
     replication: &Replication<P>,
     slot: &Slot,
     epoch: LeaderEpoch,
-    catalog: &Catalog,
+    (catalog, tail): (&Catalog, Option<&Tail>),
 ) -> Result<(), BrokerError> {
-    let (context, remote, key) = (&replication.context, &replication.remote, slot.key);
+    let (context, key) = (&replication.context, slot.key);
     let (engine, status) = (&context.engine, slot.partition.status());
-    let wanted = status.log_end.max(catalog.start).min(catalog.end - 1);
-    let download = async {
-        let Some((object, chunk)) = remote
-            .chunk_at(key, catalog, wanted)
-            .await?
-            .filter(|_| catalog.has_records())
-        else {
-            return Ok(None);
-        };
-        Ok(Some((remote.batches(key, &object, &chunk).await?, chunk)))
-    };
+    let until = tail.map_or(catalog.end, |tail| tail.end);
+    let wanted = status.log_end.max(catalog.start).min(until - 1);
     let given_up = async {
         deposed(slot, epoch).await;
         Err(BrokerError::NotLeader)
     };
-    let Some((bytes, chunk)) = future::or(download, given_up).await? else {
-        return Ok(engine.restart_at(&slot.partition, catalog.next_offset()).await?);
+    let download = download(
+        replication,
+        slot,
+        (catalog, wanted),
+        tail.is_some_and(|tail| tail.skips_damage),
+    );
+    let (bytes, chunk_end, aborted) = match future::or(download, given_up).await? {
+        Next::Chunk(bytes, chunk) => (bytes, chunk.end, chunk.aborted),
+        Next::Gap(end) => (Bytes::new(), end, Vec::new()),
+        Next::Nothing => return Ok(engine.restart_at(&slot.partition, catalog.next_offset()).await?),
     };
-    let (mut bytes, end) = if status.log_end < catalog.end {
-        (bytes, chunk.end)
+    let (mut bytes, end) = if status.log_end < until {
+        (bytes, chunk_end.min(until))
     } else {
-        let open = slot.partition.with_state(|log| left_open(catalog, log));
+        let open = slot.partition.with_state(|log| left_open(until, log));
         let mut markers = BytesMut::new();
         for (open, offset) in open.iter().zip(status.log_end.0..) {
             let is_aborted =
-                (chunk.aborted.iter()).any(|a| a.producer_id == open.producer_id && a.marker >= catalog.end);
+                tail.is_some() || (aborted.iter()).any(|a| a.producer_id == open.producer_id && a.marker >= until);
             let marker = Marker {
                 producer_id: open.producer_id,
                 producer_epoch: open.producer_epoch,
@@ -312,7 +372,7 @@ async fn refill<P: Platform>(
     let mut latest = slot.partition.with_state(latest_epoch);
     while let Some(batch) = FetchedBatch::take(&mut bytes)? {
         // An earlier leader may have replicated a part of the chunk.
-        if batch.end_offset() <= status.log_end.max(catalog.start) {
+        if batch.end_offset() <= status.log_end.max(catalog.start) || batch.base_offset() >= end {
             continue;
         }
         let stored = format::batches(batch.payload()).next().transpose()?;
@@ -328,7 +388,9 @@ async fn refill<P: Platform>(
     if runs.is_empty() {
         runs.push((latest.filter(|_| keeps_epochs).unwrap_or(epoch), Vec::new()));
     }
-    if status.log_start == status.log_end && status.log_end != first {
+    // The log of a tiered partition begins where its catalog ends, so missing records become a gap.
+    let is_placed = tail.is_some() && (catalog.start..=first).contains(&status.log_end);
+    if status.log_start == status.log_end && status.log_end != first && !is_placed {
         engine.restart_at(&slot.partition, first).await?;
     }
     for ((epoch, batches), end) in runs.into_iter().zip(ends.into_iter().chain([end])) {

@@ -42,6 +42,8 @@ pub struct Slot {
     /// The last restore point needs the records below this offset in the store, and DeleteRecords waits for their
     /// upload until this uptime.
     pub(crate) owed: Cell<Option<(Offset, Duration)>>,
+    /// The missing or altered object that holds up the refill of this new leader.
+    pub(crate) refill_damage: RefCell<Option<String>>,
     /// Held by whoever changes the log of a follower or makes it the leader's log.
     pub(super) turn: Rc<Budget>,
     /// The turn, while the partition is transferred to another core.
@@ -81,6 +83,7 @@ impl Slot {
             replica: RefCell::new(Replica::new(context.shared.node_id, timing)),
             catalog: RefCell::default(),
             owed: Cell::new(None),
+            refill_damage: RefCell::default(),
             turn: Budget::new(1),
             transfer: RefCell::default(),
             failed: Cell::new(false),

@@ -4,7 +4,7 @@
 use std::{cell::RefCell, rc::Rc};
 
 use millrace_cluster::metadata::{
-    Image, MetadataRecord, POINTS_LEVEL,
+    Image, MetadataRecord, POINTS_LEVEL, rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, sync::Budget};
@@ -21,6 +21,8 @@ enum Change {
     /// The next catalog, which still has the generation of the one that it was made from.
     Replace(Catalog),
     DeleteBelow(Offset),
+    /// The replicas have all of the tail.
+    EndTail,
 }
 
 struct Proposal {
@@ -52,6 +54,7 @@ fn decide(image: &Image, Proposal { key, epoch, change }: &Proposal) -> Option<V
     let (topic, _) = (image.find(&key.topic, key.partition)).filter(|(_, p)| p.leader_epoch == *epoch)?;
     let current = image.catalogs().get(key).map(|c| Catalog::clone(c)).unwrap_or_default();
     let next = match change {
+        Change::EndTail => return Some(vec![rows::TAIL.of(*key).remove()]),
         Change::DeleteBelow(offset) if current.role != Role::Tier || *offset <= current.start => {
             return Some(Vec::new());
         }
@@ -84,7 +87,16 @@ impl<P: NodePlatform> Tiering<P> {
     /// Makes `next` the catalog, unless another change has come since the one that it was made from. After
     /// an error the change may still take effect.
     pub(super) async fn commit(&self, key: PartitionKey, epoch: LeaderEpoch, next: Catalog) -> Result<(), TierError> {
-        let (change, (sender, result)) = (Change::Replace(next), flume::bounded(1));
+        self.propose(key, epoch, Change::Replace(next)).await
+    }
+
+    /// Removes the tail of a restored partition.
+    pub(super) async fn end_tail(&self, key: PartitionKey, epoch: LeaderEpoch) -> Result<(), TierError> {
+        self.propose(key, epoch, Change::EndTail).await
+    }
+
+    async fn propose(&self, key: PartitionKey, epoch: LeaderEpoch, change: Change) -> Result<(), TierError> {
+        let (sender, result) = flume::bounded(1);
         (self.commits.ready.borrow_mut()).push((Proposal { key, epoch, change }, sender));
         let _turn = self.commits.turn.acquire(1).await;
         if result.is_empty() {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use millrace_cluster::metadata::{
-    TIERING_LEVEL, TopicImage,
+    TIERING_LEVEL, TopicImage, rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::{Offset, host::Host, log::LogConfig};
@@ -178,7 +178,15 @@ impl<P: NodePlatform> Led<P> {
             tiering: context.all_topic_settings(topic).tiering(),
             total: context.untiered_log_config(topic),
         };
+        let tail = view.image.row(&rows::TAIL.of(self.slot.key));
         drop(view);
+        // Until the replicas have the tail and its abort markers, another leader must go on with it.
+        if let Some(tail) = tail {
+            return match self.slot.partition.last_stable_offset() >= tail.end {
+                true => self.tiering.end_tail(self.slot.key, self.progress.epoch).await,
+                false => Ok(()),
+            };
+        }
         if catalog.role == Role::Refill {
             return self.end_refill(&catalog, wanted.role).await;
         }
