@@ -187,6 +187,12 @@ pub fn time_text(timestamp: i64) -> String {
     format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
 }
 
+/// As [`time_text`], with milliseconds, for a time that is typed in again.
+#[doc(hidden)]
+pub fn exact_time_text(timestamp: i64) -> String {
+    time_text(timestamp).replace('Z', &format!(".{:03}Z", timestamp.rem_euclid(1000)))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -59,7 +59,7 @@ pub(super) type Stamp = (u64, u64);
 pub(super) struct Listed {
     pub stamp: Stamp,
     pub name: String,
-    bytes: u64,
+    pub bytes: u64,
 }
 
 /// A cluster's metadata at some time.

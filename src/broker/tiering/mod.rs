@@ -3,8 +3,8 @@
 //! Each shard's [`upkeep`] looks after the partitions that it leads: it runs their [`upload`] and
 //! [`retention`], which end in [`commits`] of their catalogs. On the quorum's leader the [`steward`] makes
 //! the [`claim`] to the store, takes restore [`points`], writes a [`backup`] of the metadata, and has the [`sweep`]
-//! delete the [`garbage`]. Coordinators back up their [`offsets`], and a [`restore`] reads all three. [`state`] is
-//! what a shard has of all this.
+//! delete the [`garbage`]. Coordinators back up their [`offsets`], and a [`restore`] reads all three. The other
+//! [`commands`] list and [`check`] what can be restored. [`state`] is what a shard has of all this.
 //!
 //! Invariants:
 //! - No append waits for the store.

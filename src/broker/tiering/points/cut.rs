@@ -237,7 +237,7 @@ fn split(base: &Catalog, covering: &Catalog, (stable, end): (Offset, Offset)) ->
 }
 
 /// The records of `objects` from `start` to `end`, if it has any.
-pub(super) fn tail_of(objects: &Catalog, start: Offset, end: Offset) -> Option<Tail> {
+pub(in crate::tiering) fn tail_of(objects: &Catalog, start: Offset, end: Offset) -> Option<Tail> {
     let mut objects = objects.clone();
     objects.delete_below(start);
     let start = objects.start;

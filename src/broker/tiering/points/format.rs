@@ -63,6 +63,16 @@ struct Stored {
 }
 
 impl Point {
+    /// Metadata alone.
+    pub(in crate::tiering) fn of(image: Image) -> Self {
+        Self {
+            image,
+            marks: Marks::new(),
+            groups: Groups::new(),
+            shares: Groups::new(),
+        }
+    }
+
     fn encode(self) -> Bytes {
         let backup = Backup {
             time_ms: 0,

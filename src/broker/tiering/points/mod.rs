@@ -2,7 +2,7 @@
 //!
 //! The steward pauses commits on all nodes, and has each make a [`survey`]: first the offsets of its groups, then the
 //! ends of its logs. That is a [`cut`]. Once the catalogs cover it, [`taking`] writes it in the [`format`] of a point,
-//! and commits its row. [`expiry`] decides which points stay.
+//! and commits its row. [`expiry`] decides which points stay, and [`select`] what a restore takes from one.
 //!
 //! Invariants:
 //! - At a point, a transaction has a commit marker in all of its partitions or in none.
@@ -12,9 +12,10 @@
 mod cut;
 pub(super) mod expiry;
 pub(super) mod format;
+pub(super) mod select;
 pub(super) mod survey;
 pub(super) mod taking;
 
-pub(super) use self::cut::CutError;
 #[cfg(test)]
 pub(super) use self::cut::tests;
+pub(super) use self::cut::{CutError, tail_of};

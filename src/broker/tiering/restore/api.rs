@@ -1,6 +1,8 @@
 //! The steps of a restore and their responses, as JSON. `millrace cluster restore --output json` prints a
 //! [`Report`], and the metadata stores its parts, so their keys are frozen.
 
+use std::ops::Not;
+
 pub use millrace_cluster::metadata::restore::{Origin, Partition, Topic};
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +13,26 @@ use crate::commands::Arguments;
 pub struct Command {
     pub url: String,
     pub action: Action,
+    #[serde(flatten)]
+    pub choice: Choice,
+}
+
+/// What the operator has chosen. A broker of release 0.2 ignores it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Choice {
+    /// The cluster as it was at the last restore point up to this time, ms since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at_ms: Option<i64>,
+    /// Also the transactions after the restore point.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub takes_all: bool,
+    /// The records of missing and altered objects are given up.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub skips_damage: bool,
+    /// A take-over may delete records that were not restored.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub discards_later: bool,
 }
 
 impl Arguments for Command {

@@ -2,11 +2,11 @@
 
 use millrace_cluster::{
     controller::ControllerError,
-    metadata::{NodeId, TIERING_LEVEL},
+    metadata::{NodeId, POINTS_LEVEL, TIERING_LEVEL},
 };
 use thiserror::Error;
 
-use crate::{error::BrokerError, remote::RemoteError, store::StoreError};
+use crate::{config::units::exact_time_text, error::BrokerError, remote::RemoteError, store::StoreError};
 
 /// Names in one message. The rest is counted.
 const LISTED_MAX: usize = 20;
@@ -67,10 +67,74 @@ pub(crate) enum RestoreError {
         quiet_s: u64,
     },
     #[error(
-        "cluster {cluster} went on after the restored backup, and a take-over would delete its newer records of \
-         {topics}: restore into a new cluster, or give them up by deleting {cluster}/metadata from the store"
+        "cluster {cluster} went on after what was restored, and a take-over would delete its newer records of \
+         {topics}: restore them into a new cluster, or give them up with --discard-later-records"
     )]
     WentOn { cluster: String, topics: String },
+    #[error("broker {node} has no object store: start all brokers with remote.storage.url")]
+    NoStoreSetting { node: NodeId },
+    #[error("the store has no backup yet: `millrace cluster status` shows whether the brokers can write to it")]
+    NoBackupAtAll,
+    #[error(
+        "restore points need feature level {POINTS_LEVEL}, and the cluster has {level}: upgrade all brokers, and run \
+         `millrace cluster upgrade`"
+    )]
+    NoPointsAtLevel { level: u16 },
+    #[error("the backup of cluster {cluster} has no restore point: restore it without --at")]
+    NoPoint { cluster: String },
+    #[error("the oldest restore point is from {}: choose a later time", exact_time_text(*oldest_ms))]
+    BeforeOldest { oldest_ms: i64 },
+    #[error(
+        "the restore point of {} cannot be read, because {cause}: put it back, or choose another of `millrace backup \
+         list` with --at",
+        exact_time_text(*time_ms)
+    )]
+    PointDamaged { time_ms: i64, cause: String },
+    #[error(
+        "no restore point can be read, so groups could skip records: put one back, or accept that with \
+         --skip-damaged. {damage}"
+    )]
+    PointsDamaged { damage: String },
+    #[error("the restore point of {} has just expired: choose a later one", exact_time_text(*time_ms))]
+    PointExpired { time_ms: i64 },
+    #[error(
+        "this cluster is restored to the point of {}, with other options: repeat the command without --at and \
+         --all-records, or start a new cluster",
+        exact_time_text(*time_ms)
+    )]
+    OtherPoint { time_ms: i64 },
+    #[error("the store has lost {name}, which says what this restore takes: start a new cluster, and restore that")]
+    LostPlan { name: String },
+    #[error(
+        "no restore point keeps topics: set remote.storage.backup.retention.ms for the future. That does not bring \
+         back what is deleted already"
+    )]
+    NoKeptPoint,
+    #[error(
+        "the restore point of {} has no topic {topic}: choose another time, or leave --at out for the last point that \
+         has it",
+        exact_time_text(*time_ms)
+    )]
+    NotInPoint { topic: String, time_ms: i64 },
+    #[error("no restore point since {} has a topic {topic}: check its name", exact_time_text(*oldest_ms))]
+    InNoPoint { topic: String, oldest_ms: i64 },
+    #[error("topic {topic} was neither tiered nor backed up, so the store has none of its records")]
+    NotInStore { topic: String },
+    #[error("topic {topic} exists, and is not overwritten: choose another name with --as")]
+    NameTaken { topic: String },
+    #[error("{topic} is an internal topic: name a topic of your own")]
+    Internal { topic: String },
+    #[error("topic {topic} was deleted during its restore: repeat this command")]
+    Deleted { topic: String },
+    #[error(
+        "topic {topic} has {partitions} partitions, and the limit here is {limit}: restore a new cluster with \
+         `millrace cluster restore --at`"
+    )]
+    TooWide {
+        topic: String,
+        partitions: usize,
+        limit: usize,
+    },
     #[error(transparent)]
     Remote(#[from] RemoteError),
     #[error(transparent)]
@@ -81,7 +145,7 @@ pub(crate) enum RestoreError {
 }
 
 impl RestoreError {
-    pub(super) fn not_yet(reason: impl ToString) -> Self {
+    pub(in crate::tiering) fn not_yet(reason: impl ToString) -> Self {
         let reason = reason.to_string();
         Self::NotYet { reason }
     }

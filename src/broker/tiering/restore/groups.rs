@@ -1,11 +1,14 @@
-//! Restores the offsets of groups. Each node reads all their backups, and commits those of the groups that
+//! Restores the offsets of groups. Each node reads all of them, and commits those of the groups that
 //! it coordinates.
 
-use std::{collections::BTreeMap, rc::Rc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use millrace_cluster::{
     group::{GroupError, classic::Group, coordinator::Caller},
-    metadata::Image,
+    metadata::{Image, restore::Extent},
 };
 use millrace_engine::{Offset, PartitionKey, sync::concurrently};
 
@@ -13,6 +16,7 @@ use super::{
     api::Coordinated,
     error::{RestoreError, abridged},
     progress,
+    sources::{self, Source},
 };
 use crate::{
     coordinator::groups::{RequestedOffset, partition_of},
@@ -21,6 +25,7 @@ use crate::{
     tiering::{
         Tiering, backup,
         offsets::{self, Groups, Kind, Offsets, Position},
+        points::select,
     },
 };
 
@@ -44,31 +49,50 @@ pub(super) async fn folders<P: NodePlatform>(
     Ok(all)
 }
 
-/// The number of groups that have offsets in the topics of `old`. Notes what is damaged.
-pub(super) async fn count<P: NodePlatform>(
+/// The offsets of groups and of share groups in the coordinators' own backups, and notes on what is damaged.
+async fn read_backups<P: NodePlatform>(
     tiering: &Tiering<P>,
-    old: &Image,
-    notes: &mut Vec<String>,
-) -> Result<usize, RestoreError> {
-    let read = async |(_, folder): (Kind, String)| {
+    cluster: &str,
+) -> Result<([Groups; 2], Vec<String>), RestoreError> {
+    let read = async |(kind, folder): (Kind, String)| {
         let (found, damage) = backup::read_newest(tiering, &folder, Offsets::decode).await?;
-        let is_known = |position: &Position| old.topic_by_id(&position.key().topic).is_some();
-        let (is_lost, groups) = (found.is_none(), found.into_iter().flat_map(|found| found.groups));
-        let ids = groups.filter_map(|(id, positions)| positions.iter().any(is_known).then_some(id));
-        Ok::<_, RestoreError>((ids.collect::<Vec<_>>(), damage, is_lost))
+        Ok::<_, RestoreError>((kind, found, damage))
     };
-    let folders = folders(tiering, &old.cluster_id).await?;
-    let (mut all, mut older, mut lost) = (Vec::new(), Vec::new(), Vec::new());
+    let folders = folders(tiering, cluster).await?;
+    let (mut all, mut older, mut lost) = ([Groups::new(), Groups::new()], Vec::new(), Vec::new());
     for found in concurrently(offsets::AT_ONCE, folders.into_iter().map(read)).await {
-        let (ids, damage, is_lost) = found?;
-        all.extend(ids);
-        (if is_lost { &mut lost } else { &mut older }).extend(damage);
+        let (kind, found, damage) = found?;
+        (if found.is_none() { &mut lost } else { &mut older }).extend(damage);
+        all[kind as usize].extend(found.into_iter().flat_map(|found| found.groups));
     }
-    notes.extend(abridged(older).map(|damage| format!("Some groups get earlier offsets, because {damage}.")));
-    notes.extend(abridged(lost).map(|damage| format!("Some groups get no offsets, because {damage}.")));
-    all.sort_unstable();
-    all.dedup();
-    Ok(all.len())
+    let older = abridged(older).map(|damage| format!("Some groups get earlier offsets, because {damage}."));
+    let lost = abridged(lost).map(|damage| format!("Some groups get no offsets, because {damage}."));
+    Ok((all, older.into_iter().chain(lost).collect()))
+}
+
+/// Completes the offsets of a source, and returns the number of groups that have some in its topics.
+pub(super) async fn complete<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    source: &mut Source,
+) -> Result<usize, RestoreError> {
+    let (chosen, extent) = (&mut source.chosen, source.point.map(|point| point.extent));
+    if extent != Some(Extent::Point) {
+        let ([groups, shares], damage) = read_backups(tiering, &source.newest.image.cluster_id).await?;
+        if extent.is_none() {
+            (chosen.groups, chosen.shares) = (groups, shares);
+            source.notes.extend(damage);
+        } else {
+            let mut later = select::add_later(&mut chosen.groups, groups, &chosen.image);
+            later.extend(select::add_later(&mut chosen.shares, shares, &chosen.image));
+            let note =
+                |list| format!("These groups read partitions from the start that they began after the point: {list}.");
+            source.notes.extend(abridged(later).map(note));
+        }
+    }
+    let is_known = |position: &Position| chosen.image.topic_by_id(&position.key().topic).is_some();
+    let all = chosen.groups.iter().chain(&chosen.shares);
+    let ids = all.filter_map(|(id, positions)| positions.iter().any(is_known).then_some(id));
+    Ok(BTreeSet::from_iter(ids).len())
 }
 
 /// Restores the groups that this node coordinates.
@@ -84,21 +108,27 @@ pub(super) async fn restore<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Coo
     let led = topic.enumerate().filter(|(.., p)| p.leader == Some(view.me));
     let (partitions, done) = (topic.partitions.len(), Vec::from_iter(led.map(|(_, index, _)| index)));
     let ends = ends(&view.image);
-    let restore_folder = async |(kind, folder): (Kind, String)| {
-        let (found, _) = backup::read_newest(tiering, &folder, Offsets::decode).await?;
-        let mut groups = found.map(|found| found.groups).unwrap_or_default();
-        groups.retain(|(id, _)| done.contains(&partition_of(id, partitions)));
-        for (_, positions) in &mut groups {
+    let all = match origin.point {
+        Some(point) => sources::read_plan(tiering, point)
+            .await
+            .map(|plan| [plan.groups, plan.shares])?,
+        None => read_backups(tiering, &origin.cluster_id).await?.0,
+    };
+    let mut kept = Vec::new();
+    for (kind, found) in Kind::ALL.into_iter().zip(all) {
+        // The state of a share group comes from many coordinators, and takes one change at a time.
+        let mut groups = BTreeMap::<String, Vec<Position>>::new();
+        for (id, mut positions) in found
+            .into_iter()
+            .filter(|(id, _)| done.contains(&partition_of(id, partitions)))
+        {
             // A group beyond the end would skip the new records that take those offsets.
             positions.retain_mut(|at| ends.get(&at.key()).map(|end| at.offset = at.offset.min(*end)).is_some());
+            groups.entry(id).or_default().extend(positions);
         }
-        let commit = move |first: Rc<Node<P>>| async move { commit_all(&first, kind, groups).await };
-        (node.router.call(node, 0, commit).await).map_err(RestoreError::not_yet)?
-    };
-    // One after the other: the state of a share group is in many folders, and takes one change at a time.
-    let mut kept = Vec::new();
-    for folder in folders(tiering, &origin.cluster_id).await? {
-        kept.extend(restore_folder(folder).await?);
+        let commit =
+            move |first: Rc<Node<P>>| async move { commit_all(&first, kind, groups.into_iter().collect()).await };
+        kept.extend((node.router.call(node, 0, commit).await).map_err(RestoreError::not_yet)??);
     }
     Ok(Coordinated { partitions, done, kept })
 }

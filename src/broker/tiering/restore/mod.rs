@@ -1,8 +1,8 @@
 //! `millrace cluster restore`: fills a new cluster from the backups of another.
 //!
-//! The command sends the steps of the [`api`] one after the other. [`sources`] finds the backup, and [`plan`]
-//! turns it into changes of the metadata. Each node commits the offsets of the [`groups`] that it
-//! coordinates, and the leaders of compacted partitions refill them. [`take_over`] lets the cluster delete
+//! The command sends the steps of the [`api`] one after the other. [`sources`] finds the backup and its
+//! restore point, and [`plan`] turns them into changes of the metadata. Each node commits the offsets of the [`groups`]
+//! that it coordinates, and leaders do the [`refills`]. [`take_over`] lets the cluster delete
 //! its ancestors' objects.
 //!
 //! Invariants:
@@ -15,14 +15,15 @@
 pub mod api;
 mod error;
 mod groups;
-mod plan;
+pub(super) mod plan;
 mod progress;
-mod sources;
+pub(super) mod refills;
+pub(super) mod sources;
 mod take_over;
 
 use millrace_cluster::{
     access::acl::Acls,
-    metadata::{Image, TIERING_LEVEL, rows, tier::Role},
+    metadata::{Image, POINTS_LEVEL, TIERING_LEVEL, restore::Extent, rows},
 };
 use millrace_engine::host::Host;
 use serde::Serialize;
@@ -30,11 +31,15 @@ use serde_json::Value;
 
 pub(crate) use self::error::RestoreError;
 use self::{
-    api::{Action, Command, Report, State, Waiting},
-    error::abridged,
-    plan::Step,
+    api::{Action, Choice, Command, Origin, Report, State, Waiting},
+    plan::{Chosen, Step},
+    sources::Source,
 };
-use super::{Tiering, backup::access_of};
+use super::{
+    Tiering,
+    backup::{self, access_of},
+    points::format::{self, Point},
+};
 use crate::node::{controller, services::NodePlatform};
 
 /// Runs a step. `may_alter` says whether these ACLs would allow the sender to alter the cluster.
@@ -50,14 +55,17 @@ pub(crate) async fn run<P: NodePlatform>(
             cluster_id,
             is_dry_run,
             is_without_authorizer,
-        } => (metadata(tiering, cluster_id, (is_dry_run, is_without_authorizer), may_alter).await).map(json),
+        } => {
+            let wanted = (cluster_id, command.choice);
+            (metadata(tiering, wanted, (is_dry_run, is_without_authorizer), may_alter).await).map(json)
+        }
         Action::Groups => groups::restore(tiering).await.map(json),
         Action::Finish => finish(tiering).await.map(json),
-        Action::TakeOver => take_over::run(tiering).await.map(json),
+        Action::TakeOver => take_over::run(tiering, command.choice.discards_later).await.map(json),
     }
 }
 
-fn json(response: impl Serialize) -> Value {
+pub(super) fn json(response: impl Serialize) -> Value {
     serde_json::to_value(response).expect("responses are JSON")
 }
 
@@ -80,62 +88,111 @@ async fn check<P: NodePlatform>(tiering: &Tiering<P>, url: &str) -> Result<(), R
     }
 }
 
+/// Fails if a repeated command asks for another restore than the one that has begun.
+fn check_choice(origin: &Origin, choice: &Choice) -> Result<(), RestoreError> {
+    let is_same = match (origin.point, choice.at_ms) {
+        (None, None) => true,
+        (None, Some(_)) => false,
+        (Some(point), Some(at_ms)) => point.extent == Extent::Point && point.id.time_ms <= at_ms,
+        (Some(point), None) => !choice.takes_all || point.extent == Extent::All,
+    };
+    let time_ms = origin.point.map_or(origin.backup_ms, |point| point.id.time_ms);
+    is_same.then_some(()).ok_or(RestoreError::OtherPoint { time_ms })
+}
+
+/// What a restore that has begun goes on with. Its source may still run, so the backup may be a newer one.
+async fn resume<P: NodePlatform>(tiering: &Tiering<P>, origin: &Origin) -> Result<Source, RestoreError> {
+    let (newest, notes) = sources::read(tiering, &origin.cluster_id).await?;
+    let chosen = match origin.point {
+        Some(point) => sources::read_plan(tiering, point).await?,
+        None => Point::of(newest.image.clone()),
+    };
+    Ok(Source {
+        newest,
+        point: origin.point,
+        chosen,
+        notes,
+    })
+}
+
 /// Restores everything that the metadata holds.
 async fn metadata<P: NodePlatform>(
     tiering: &Tiering<P>,
-    wanted: Option<String>,
+    (wanted, choice): (Option<String>, Choice),
     (is_dry_run, is_without_authorizer): (bool, bool),
     may_alter: &dyn Fn(&Acls) -> bool,
 ) -> Result<Report, RestoreError> {
     let (node, here) = (&tiering.node, tiering.context.view().image.clone());
     let begun = progress::origin(&here);
-    let cluster = match &begun {
+    let mut source = match &begun {
         Some(origin) => {
             progress::check_source(origin, wanted.as_deref())?;
+            check_choice(origin, &choice)?;
             if !progress::is_running(&here) {
                 return progress::report(&here);
             }
-            origin.cluster_id.clone()
+            resume(tiering, origin).await?
         }
         None => {
             plan::check_empty(&here)?;
             plan::check_founded(&here)?;
-            sources::choose(tiering, wanted).await?
+            sources::select(tiering, &sources::choose(tiering, wanted).await?, &choice).await?
         }
     };
-    // A source that still runs replaces its backups, so a repeated step may go on from a newer one.
-    let (backup, mut notes) = sources::read(tiering, &cluster).await?;
-    let old = plan::keep_retention(
-        &backup.image,
-        &here,
-        &tiering.context.shared.static_settings,
-        &mut notes,
-    );
+    if here.feature_level < POINTS_LEVEL && source.newest.image.feature_level >= POINTS_LEVEL {
+        let level = here.feature_level;
+        return Err(RestoreError::NoPointsAtLevel { level });
+    }
+    let given = &tiering.context.shared.static_settings;
+    let old = Chosen {
+        image: plan::keep_retention(&source.chosen.image, &here, given, &mut source.notes),
+        newest: source.newest.image.clone(),
+        point_ms: source.point.map(|point| point.id.time_ms),
+    };
     let access = access_of(&tiering.context.settings());
-    if plan::lacks_authorizer(&old, access) && !is_without_authorizer {
+    if plan::lacks_authorizer(&old.newest, access) && !is_without_authorizer {
         let node = tiering.context.shared.node_id;
         return Err(RestoreError::NoAuthorizer { node });
     }
-    notes.extend(plan::wider_rights(&old, &here, access));
+    source.notes.extend(plan::wider_rights(&old.newest, &here, access));
     let brokers = controller::defaults(node, &here).brokers.len();
-    let origin = match begun {
+    let origin = match begun.clone() {
         Some(origin) => origin,
         None => {
-            if !may_alter(here.apply(&plan::cluster_acls(&old)).acls()) {
+            if !may_alter(here.apply(&plan::cluster_acls(&old.newest)).acls()) {
                 return Err(RestoreError::LockOut);
             }
-            let groups = groups::count(tiering, &old, &mut notes).await?;
-            plan::origin((&old, backup.time_ms), (&here, brokers), groups, notes)
+            let groups = groups::complete(tiering, &mut source).await?;
+            source.notes.extend(plan::inconsistency(&source));
+            Origin {
+                point: source.point,
+                skips_damage: choice.skips_damage,
+                ..plan::origin((&old, source.newest.time_ms), (&here, brokers), groups, source.notes)
+            }
         }
     };
     if is_dry_run {
-        let topics = plan::topics(&old).map(|topic| plan::outcome(&old, topic, brokers));
+        let topics = plan::topics(&old.image).map(|topic| plan::outcome(&old, topic, brokers));
         let (state, topics) = (State::Planned, topics.collect());
         return Ok(Report { state, origin, topics });
     }
-    let source = old.clone();
-    controller::propose_on(node, false, move |_, image| plan::begin(image, &source, &origin)).await?;
-    for stage in [Step::before_topics, Step::of_topics] {
+    if let (None, Some(point)) = (begun, origin.point) {
+        let written = format::write(
+            tiering,
+            &sources::plan_folder(&here.cluster_id),
+            point.id,
+            source.chosen,
+        )
+        .await;
+        written.map_err(RestoreError::not_yet)?;
+    }
+    let (newest, skips_damage) = (old.newest.clone(), choice.skips_damage || origin.skips_damage);
+    controller::propose_on(node, false, move |_, image| plan::begin(image, &newest, &origin)).await?;
+    let stages: [fn(&Chosen) -> Vec<Step>; 2] = [
+        |old| Step::before_topics(&old.newest),
+        |old| Step::of_topics(&old.image),
+    ];
+    for stage in stages {
         let source = old.clone();
         let steps = tiering.context.host.spawn_blocking(move || stage(&source)).await;
         let source = old.clone();
@@ -143,26 +200,26 @@ async fn metadata<P: NodePlatform>(
         let outcomes: Vec<Result<(), RestoreError>> = controller::propose_each(node, steps, false, decide).await;
         outcomes.into_iter().collect::<Result<(), _>>()?;
     }
+    if skips_damage {
+        refills::skip_damage(tiering, None).await?;
+    }
     progress::report(&tiering.context.view().image)
 }
 
-/// Ends the restore once all compacted partitions are refilled.
+/// Ends the restore once all partitions are refilled.
 async fn finish<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Waiting, RestoreError> {
     let view = tiering.context.view();
-    let refilling = (view.image.catalogs().iter()).filter(|(_, catalog)| catalog.role == Role::Refill);
-    let left = refilling.filter_map(|(key, _)| {
-        let (topic, _) = view.image.find(&key.topic, key.partition)?;
-        Some(format!("{}-{}", topic.name, key.partition))
-    });
-    if let Some(left) = abridged(left) {
-        return Ok(Some(format!(
-            "leaders are refilling compacted partitions, and log why if they cannot: {left}"
-        )));
+    if let Some(waiting) = refills::waiting(&view.image, None) {
+        return Ok(Some(waiting));
     }
     let end = |_: &_, image: &Image| {
         let record = progress::is_running(image).then(|| rows::RESTORING.remove());
         Ok::<_, RestoreError>(Vec::from_iter(record))
     };
     controller::propose_on(&tiering.node, false, end).await?;
+    // The restore is complete even if the store refuses this deletion.
+    if let Ok(plans) = backup::list(tiering, &sources::plan_folder(&view.image.cluster_id)).await {
+        _ = backup::remove(tiering, plans.iter()).await;
+    }
     Ok(None)
 }

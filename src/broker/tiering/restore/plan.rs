@@ -16,7 +16,8 @@ use millrace_cluster::{
     },
     metadata::{
         ConfigResource, Image, MetadataRecord, PartitionImage, TopicImage,
-        restore::Access,
+        points::Tail,
+        restore::{Access, Extent},
         rows,
         tier::{Catalog, Role},
     },
@@ -27,6 +28,7 @@ use super::{
     api::{self, Origin},
     error::{RestoreError, abridged},
     progress,
+    sources::Source,
 };
 use crate::{
     config::{Alterable, StaticSettings},
@@ -62,7 +64,7 @@ pub(super) fn check_founded(here: &Image) -> Result<(), RestoreError> {
 }
 
 /// Throttles name the old brokers, or were meant for a move between them.
-fn is_throttle(setting: &str) -> bool {
+pub(in crate::tiering) fn is_throttle(setting: &str) -> bool {
     setting.contains(".replication.throttled.")
 }
 
@@ -78,30 +80,59 @@ fn replication_factor(topic: &TopicImage) -> usize {
     (topic.partitions.get(0)).map_or(1, |partition| reassign::target(partition).len())
 }
 
+/// What is to be restored.
+#[derive(Clone)]
+pub(in crate::tiering) struct Chosen {
+    /// It has the topics.
+    pub image: Image,
+    /// The newest backup has the users, ACLs and quotas, so that an earlier point brings back none that are revoked.
+    pub newest: Image,
+    /// Time of the restore point, ms since 1970.
+    pub point_ms: Option<i64>,
+}
+
+impl Chosen {
+    pub(super) fn all_of(image: &Image) -> Self {
+        Self {
+            image: image.clone(),
+            newest: image.clone(),
+            point_ms: None,
+        }
+    }
+}
+
 /// The catalog that a partition begins with.
-fn catalog(old: &Catalog) -> Catalog {
+pub(in crate::tiering) fn catalog(old: &Catalog, tail: Option<&Tail>) -> Catalog {
     let mut catalog = old.clone();
+    // New objects must not have the generation of those in the tail.
+    catalog.generation = (catalog.generation).max(tail.map_or(0, |tail| tail.objects.generation));
     match old.role {
         Role::Tier => catalog.released = old.next_offset(),
-        Role::Backup => catalog.role = Role::Refill,
+        Role::Backup if tail.is_none() => catalog.role = Role::Refill,
         _ => {}
     }
     catalog
 }
 
 /// A topic as it is restored on this number of brokers.
-pub(super) fn outcome(old: &Image, topic: &TopicImage, brokers: usize) -> api::Topic {
+pub(in crate::tiering) fn outcome(old: &Chosen, topic: &TopicImage, brokers: usize) -> api::Topic {
     let partition = |(_, index, _)| {
-        let catalog = old.catalogs().get(&topic.key(index)).cloned().unwrap_or_default();
+        let key = topic.key(index);
+        let (catalog, tail) = (old.image.catalogs().get(&key), old.image.row(&rows::TAIL.of(key)));
+        let catalog = catalog.cloned().unwrap_or_default();
+        let end = tail.as_ref().map_or(catalog.next_offset(), |tail| tail.end);
+        let parts = (catalog.parts.iter()).chain(tail.iter().flat_map(|tail| &tail.objects.parts));
         // Producers choose timestamps, so one may be missing or lie in the future.
-        let newest_ms = catalog.parts.iter().map(|part| match part.max_timestamp {
+        let newest_ms = parts.map(|part| match part.max_timestamp {
             ..0 => part.uploaded_ms,
             timestamp => timestamp.min(part.uploaded_ms),
         });
+        let cut_ms = old.point_ms.filter(|_| tail.is_some()).unwrap_or(i64::MAX);
+        let uploaded = old.newest.catalogs().get(&key).filter(|now| now.has_records());
         api::Partition {
-            end_offset: catalog.next_offset().0,
-            whole_until_ms: newest_ms.max().filter(|_| catalog.has_records()),
-            uploaded_end_offset: None,
+            end_offset: end.0,
+            whole_until_ms: (newest_ms.max().filter(|_| catalog.start < end)).map(|ms| ms.min(cut_ms)),
+            uploaded_end_offset: uploaded.map(|now| now.end.0).filter(|uploaded| *uploaded > end.0),
         }
     };
     api::Topic {
@@ -114,7 +145,12 @@ pub(super) fn outcome(old: &Image, topic: &TopicImage, brokers: usize) -> api::T
 
 /// Gives topics the old defaults as settings of their own where the defaults here differ, so that no record
 /// is deleted sooner. `given` has this broker's static settings.
-pub(super) fn keep_retention(old: &Image, here: &Image, given: &StaticSettings, notes: &mut Vec<String>) -> Image {
+pub(in crate::tiering) fn keep_retention(
+    old: &Image,
+    here: &Image,
+    given: &StaticSettings,
+    notes: &mut Vec<String>,
+) -> Image {
     let mut records = Vec::new();
     for (name, of_brokers) in DELETION_SETTINGS {
         let [restored, own] = [old, here].map(|image| image.config(&ConfigResource::Broker(None), of_brokers));
@@ -141,11 +177,12 @@ pub(super) fn keep_retention(old: &Image, here: &Image, given: &StaticSettings, 
 
 /// What a backup has, and what is to be said about its restore beside these `notes`.
 pub(super) fn origin(
-    (old, backup_ms): (&Image, i64),
+    (chosen, backup_ms): (&Chosen, i64),
     (here, brokers): (&Image, usize),
     groups: usize,
     mut notes: Vec<String>,
 ) -> Origin {
+    let (old, newest) = (&chosen.image, &chosen.newest);
     if let Some(origin) = progress::origin(old).filter(|_| progress::is_running(old)) {
         notes.push(format!(
             "That cluster was only partly restored from {}, so topics and groups may be missing.",
@@ -155,10 +192,13 @@ pub(super) fn origin(
     let named = |is_meant: &dyn Fn(&TopicImage) -> bool| {
         abridged(topics(old).filter(|topic| is_meant(topic)).map(|topic| &topic.name))
     };
-    let has_records = |topic: &TopicImage| {
-        let mut catalogs = (topic.enumerate()).filter_map(|(_, index, _)| old.catalogs().get(&topic.key(index)));
-        catalogs.any(|catalog| catalog.has_records())
+    let any_partition = |topic: &TopicImage, is_meant: fn(&api::Partition) -> bool| {
+        outcome(chosen, topic, brokers).partitions.iter().any(is_meant)
     };
+    let has_records = |topic: &TopicImage| any_partition(topic, |p| p.whole_until_ms.is_some());
+    let has_later = |topic: &TopicImage| any_partition(topic, |p| p.uploaded_end_offset.is_some());
+    let later = topics(newest).filter(|topic| old.topic_by_id(&topic.id).is_none());
+    let deleted = topics(old).filter(|topic| newest.topic_by_id(&topic.id).is_none());
     let has_throttle = |resource| old.configs(&resource).any(|(name, _)| is_throttle(name));
     let throttled = topics(old).filter(|topic| has_throttle(ConfigResource::Topic(topic.name.clone())));
     let throttled = (has_throttle(ConfigResource::Broker(None)).then_some("the brokers' default"))
@@ -169,7 +209,19 @@ pub(super) fn origin(
     let lists = [
         (
             "These topics have no records in the store, and begin empty",
-            named(&|topic| !has_records(topic)),
+            named(&|topic| !has_records(topic) && !has_later(topic)),
+        ),
+        (
+            "The store has records beyond the restore point that are not restored, of these topics",
+            named(&has_later),
+        ),
+        (
+            "These topics were created after the restore point, and are not restored",
+            abridged(later.map(|topic| &topic.name)),
+        ),
+        (
+            "Users and ACLs are those of the newest backup, so check who may use these topics, which were deleted",
+            abridged(deleted.map(|topic| &topic.name)),
         ),
         (
             "These topics get fewer replicas, because there are fewer brokers",
@@ -183,21 +235,39 @@ pub(super) fn origin(
         ("Settings of single brokers are not restored", abridged(configured)),
         (
             "These users exist here, and keep their passwords",
-            abridged(users(old).into_iter().filter(|user| has_user(here, user))),
+            abridged(users(newest).into_iter().filter(|user| has_user(here, user))),
         ),
     ];
     notes.extend((lists.into_iter()).filter_map(|(text, list)| Some(format!("{text}: {}.", list?))));
-    notes.push("Each partition ends at its own time, so a transaction over several may be there only in part.".into());
     Origin {
         cluster_id: old.cluster_id.clone(),
         backup_ms,
-        users: users(old).len(),
-        acls: old.acls().len(),
-        quotas: old.quotas().len(),
+        users: users(newest).len(),
+        acls: newest.acls().len(),
+        quotas: newest.quotas().len(),
         groups,
         notes,
         point: None,
         skips_damage: false,
+    }
+}
+
+/// A note on what may not agree after the restore.
+pub(super) fn inconsistency(source: &Source) -> Option<String> {
+    const IN_PART: &str =
+        "Each partition ends at its own time, so a transaction over several may be there only in part";
+    let image = &source.chosen.image;
+    let is_unmarked = |topic: &&Arc<TopicImage>| {
+        let (key, point) = (topic.key(0), &source.chosen);
+        image.catalogs().get(&key).is_some_and(|catalog| catalog.has_records()) && !point.marks.contains_key(&key)
+    };
+    match source.point.map(|point| point.extent) {
+        None => Some(format!(
+            "There is no restore point. {IN_PART}, and a group may be ahead of what it has written."
+        )),
+        Some(Extent::All) => Some(format!("{IN_PART}, and a job may write its results again.")),
+        Some(_) => abridged(topics(image).filter(is_unmarked).map(|topic| &topic.name))
+            .map(|list| format!("The restore point has not waited for the uploads of these topics: {list}.")),
     }
 }
 
@@ -255,7 +325,12 @@ pub(super) fn cluster_acls(old: &Image) -> Vec<MetadataRecord> {
 /// The first change of a restore; none if it has begun.
 pub(super) fn begin(here: &Image, old: &Image, origin: &Origin) -> Result<Vec<MetadataRecord>, RestoreError> {
     if let Some(begun) = progress::origin(here) {
-        return progress::check_source(&begun, Some(&origin.cluster_id)).map(|()| Vec::new());
+        progress::check_source(&begun, Some(&origin.cluster_id))?;
+        // Another command has begun at the same time.
+        return match begun.point == origin.point {
+            true => Ok(Vec::new()),
+            false => Err(RestoreError::not_yet("another command has begun the restore")),
+        };
     }
     check_empty(here)?;
     let mut records = vec![
@@ -315,14 +390,17 @@ impl Step {
                 steps.push(Self::Before(Arc::clone(topic), 0, record));
             }
             for key in topic.enumerate().map(|(_, index, _)| topic.key(index)) {
-                if let Some(old) = old.catalogs().get(&key) {
-                    steps.push(Self::Before(
-                        Arc::clone(topic),
-                        key.partition,
-                        catalog(old).record(&key),
-                    ));
-                }
+                let (tail, loans) = (old.row(&rows::TAIL.of(key)), rows::LOANS.at(key));
+                let records = [
+                    (old.catalogs().get(&key)).map(|old| catalog(old, tail.as_ref()).record(&key)),
+                    tail.map(|tail| rows::TAIL.of(key).set(tail)),
+                    old.row(&loans).map(|lent| loans.set(lent)),
+                ];
+                let before = |record| Self::Before(Arc::clone(topic), key.partition, record);
+                steps.extend(records.into_iter().flatten().map(before));
             }
+            let origin = rows::TOPIC_ORIGIN.of(topic.id);
+            steps.extend((old.row(&origin)).map(|known| Self::Before(Arc::clone(topic), 0, origin.set(known))));
             let count = topic.partitions.len();
             for first in (0..count).step_by(PARTITIONS_AT_ONCE) {
                 let range = first..count.min(first + PARTITIONS_AT_ONCE);
@@ -337,8 +415,9 @@ impl Step {
         &self,
         defaults: &Defaults,
         here: &Image,
-        old: &Image,
+        chosen: &Chosen,
     ) -> Result<Vec<MetadataRecord>, RestoreError> {
+        let old = &chosen.newest;
         Ok(match self {
             _ if !progress::is_running(here) => Vec::new(),
             Self::Acl(acl) => access::create_acl(here, acl)?,
@@ -363,7 +442,7 @@ impl Step {
                 vec![record.clone()]
             }
             Self::Partitions(topic, range) => match next_partition(here, topic)?.map(|next| next as usize) {
-                Some(next) if range.contains(&next) => partitions(defaults, (here, old), topic, next..range.end)?,
+                Some(next) if range.contains(&next) => partitions(defaults, (here, chosen), topic, next..range.end)?,
                 _ => Vec::new(),
             },
             Self::Quotas(..) | Self::User(_) | Self::Before(..) => Vec::new(),
@@ -386,7 +465,7 @@ fn next_partition(here: &Image, topic: &TopicImage) -> Result<Option<u32>, Resto
 /// Places these partitions on this cluster's brokers.
 fn partitions(
     defaults: &Defaults,
-    (here, old): (&Image, &Image),
+    (here, old): (&Image, &Chosen),
     topic: &TopicImage,
     range: Range<usize>,
 ) -> Result<Vec<MetadataRecord>, RestoreError> {
@@ -478,7 +557,14 @@ mod tests {
 
     fn begun(old: &Image) -> Image {
         let here = cluster("new");
-        here.apply(&begin(&here, old, &origin((old, 0), (&here, 1), 0, Vec::new())).expect("nothing is in the way"))
+        here.apply(
+            &begin(
+                &here,
+                old,
+                &origin((&Chosen::all_of(old), 0), (&here, 1), 0, Vec::new()),
+            )
+            .expect("nothing is in the way"),
+        )
     }
 
     fn take(here: &Image, old: &Image, steps: &[Step]) -> Result<Image, RestoreError> {
@@ -494,7 +580,7 @@ mod tests {
             replication_factor: 1,
         };
         (steps.iter()).try_fold(here.clone(), |here, step| {
-            Ok(here.apply(&step.records(&defaults, &here, old)?))
+            Ok(here.apply(&step.records(&defaults, &here, &Chosen::all_of(old))?))
         })
     }
 

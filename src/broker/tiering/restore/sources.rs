@@ -2,7 +2,11 @@
 
 use std::fmt::Write;
 
+use millrace_cluster::metadata::restore::{ChosenPoint, Extent};
+use millrace_engine::host::Host;
+
 use super::{
+    api::Choice,
     error::{RestoreError, abridged},
     progress,
 };
@@ -12,6 +16,11 @@ use crate::{
     tiering::{
         Tiering,
         backup::{self, Backup},
+        points::{
+            expiry,
+            format::{self, Point},
+            select,
+        },
     },
 };
 
@@ -29,7 +38,7 @@ pub(super) async fn others<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Vec<
 }
 
 /// The cluster to restore. Among several it is never guessed: the latest may be a drill.
-pub(super) async fn choose<P: NodePlatform>(
+pub(in crate::tiering) async fn choose<P: NodePlatform>(
     tiering: &Tiering<P>,
     wanted: Option<String>,
 ) -> Result<String, RestoreError> {
@@ -70,7 +79,7 @@ async fn describe<P: NodePlatform>(tiering: &Tiering<P>, cluster: &str, last_ms:
 }
 
 /// A cluster's newest intact backup, with a note for each newer one.
-pub(super) async fn read<P: NodePlatform>(
+pub(in crate::tiering) async fn read<P: NodePlatform>(
     tiering: &Tiering<P>,
     cluster: &str,
 ) -> Result<(Backup, Vec<String>), RestoreError> {
@@ -86,4 +95,106 @@ pub(super) async fn read<P: NodePlatform>(
     }
     let note = |error| format!("An earlier backup is used, because {error}.");
     Ok((backup, damage.iter().map(note).collect()))
+}
+
+/// What a restore takes.
+pub(in crate::tiering) struct Source {
+    pub newest: Backup,
+    /// `None` if the backup has no restore point. The offsets of groups are then in their own backups.
+    pub point: Option<ChosenPoint>,
+    /// The topics to restore, and the offsets of the point.
+    pub chosen: Point,
+    /// The damage that was passed over.
+    pub notes: Vec<String>,
+}
+
+/// Reads a cluster's newest backup, and the restore point that the operator has chosen.
+pub(in crate::tiering) async fn select<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    cluster: &str,
+    choice: &Choice,
+) -> Result<Source, RestoreError> {
+    let (newest, mut notes) = read(tiering, cluster).await?;
+    let (all, mut damage) = (expiry::points(&newest.image), Vec::new());
+    let extent = match choice.at_ms {
+        Some(_) => Extent::Point,
+        None if choice.takes_all => Extent::All,
+        None => Extent::Consistent,
+    };
+    for (id, stored) in Vec::from_iter(expiry::until(&all, choice.at_ms).take(backup::KEPT)) {
+        let error = match format::read(tiering, cluster, id, stored.bytes).await {
+            Ok(point) => {
+                notes.extend(
+                    damage
+                        .iter()
+                        .map(|error| format!("An earlier restore point is used, because {error}.")),
+                );
+                let (image, point_of) = (newest.image.clone(), Some(ChosenPoint { id, extent }));
+                let select = move || select::select(&image, point, stored.is_kept(), extent);
+                return Ok(Source {
+                    newest,
+                    point: point_of,
+                    chosen: tiering.context.host.spawn_blocking(select).await,
+                    notes,
+                });
+            }
+            Err(error) if error.is_damage() => error,
+            Err(error) => return Err(error.into()),
+        };
+        let (now, _) = read(tiering, cluster).await?;
+        if !expiry::points(&now.image).contains(&(id, stored)) {
+            return Err(RestoreError::not_yet("the restore point has just expired"));
+        }
+        if choice.at_ms.is_some() {
+            let (time_ms, cause) = (id.time_ms, error.to_string());
+            return Err(RestoreError::PointDamaged { time_ms, cause });
+        }
+        damage.push(error);
+    }
+    match (choice.at_ms, all.first(), abridged(&damage)) {
+        (Some(_), None, _) => {
+            return Err(RestoreError::NoPoint {
+                cluster: cluster.into(),
+            });
+        }
+        (Some(_), Some((oldest, _)), _) => {
+            return Err(RestoreError::BeforeOldest {
+                oldest_ms: oldest.time_ms,
+            });
+        }
+        (None, _, Some(damage)) if !choice.skips_damage => return Err(RestoreError::PointsDamaged { damage }),
+        (None, _, damage) => notes.extend(damage.map(|damage| format!("No restore point is used, because {damage}."))),
+    }
+    Ok(Source {
+        chosen: Point::of(newest.image.clone()),
+        newest,
+        point: None,
+        notes,
+    })
+}
+
+/// The folder in which a cluster keeps what it has chosen until its restore is complete. A source that still runs
+/// replaces its points, and every repeated step must take the same one.
+pub(super) fn plan_folder(cluster: &str) -> String {
+    format!("{cluster}/restore")
+}
+
+/// What this cluster has chosen when its restore began.
+pub(super) async fn read_plan<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    point: ChosenPoint,
+) -> Result<Point, RestoreError> {
+    let (folder, stamp) = (
+        plan_folder(&tiering.context.view().image.cluster_id),
+        format::stamp(point.id),
+    );
+    let (name, all) = (backup::name(&folder, stamp), backup::list(tiering, &folder).await?);
+    let bytes = all
+        .iter()
+        .find(|listed| listed.stamp == stamp)
+        .map_or(0, |listed| listed.bytes);
+    match backup::read(tiering, name.clone(), bytes, Point::decode).await {
+        Err(error) if error.is_damage() => Err(RestoreError::LostPlan { name }),
+        read => Ok(read?),
+    }
 }
