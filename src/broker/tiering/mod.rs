@@ -14,7 +14,9 @@
 //! - A cluster writes and deletes only while its [`history`] contains the store's newest backup.
 
 mod backup;
+mod check;
 mod claim;
+pub mod commands;
 mod commits;
 mod error;
 mod garbage;

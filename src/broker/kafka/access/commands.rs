@@ -5,8 +5,10 @@ use millrace_cluster::access::acl::Operation;
 
 use super::{Ask, Guard, Restricted};
 use crate::{
-    commands::CommandError, kafka::common::commands::AdminCommand, mirror::api::Action as Mirror,
-    tiering::restore::api::Action as Restore,
+    commands::CommandError,
+    kafka::common::commands::AdminCommand,
+    mirror::api::Action as Mirror,
+    tiering::{commands::api::Command as Backup, restore::api::Action as Restore},
 };
 
 enum Right<'a> {
@@ -14,6 +16,8 @@ enum Right<'a> {
     Topic(Operation, &'a str),
     /// Alter on the cluster. The audit log names the kind and the name of what is changed.
     Change(&'static str, String),
+    /// Alter on the cluster, and Read on the first topic, whose records the second one gets.
+    Copy(&'a str, &'a str),
 }
 
 #[deny(clippy::wildcard_enum_match_arm, reason = "no command may get a right by default")]
@@ -40,6 +44,12 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
                 Right::Change("RESTORE", ask.shard.store_url().to_owned())
             }
         },
+        AdminCommand::Backup(command) => match command {
+            Backup::List { .. } | Backup::Await { .. } | Backup::Problems => Right::Cluster(Operation::Describe),
+            // Both cause many requests to the store.
+            Backup::Verify { .. } | Backup::Request => Right::Change("BACKUP", ask.shard.store_url().to_owned()),
+            Backup::Topic { name, new_name, .. } => Right::Copy(name, new_name),
+        },
         AdminCommand::TierStatus(query) if query.topic.is_empty() => Right::Cluster(Operation::Describe),
         AdminCommand::TierStatus(query) => Right::Topic(Operation::Describe, &query.topic),
         AdminCommand::Limits(_) | AdminCommand::SetAside(_) => Right::Cluster(Operation::DescribeConfigs),
@@ -65,6 +75,18 @@ impl Restricted for AdminCommand {
                     CommandError::ClusterDenied { wanted },
                 )
             }
+            Right::Copy(old, new) => match ask.part_of_cluster(Operation::Alter, "RESTORE", [new.to_owned()]) {
+                true => {
+                    let wanted = Operation::Read;
+                    (ask.topic(wanted, old), CommandError::TopicDenied { wanted })
+                }
+                false => (
+                    false,
+                    CommandError::ClusterDenied {
+                        wanted: Operation::Alter,
+                    },
+                ),
+            },
         };
         Guard::whole(may, || Err(denial))
     }

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     commands::{ARGUMENTS_BYTES_MAX, Arguments, CommandError},
     mirror::api as mirror,
-    tiering::restore::api as restore,
+    tiering::{commands::api as backup, restore::api as restore},
 };
 
 /// Characters of an unknown name that its error repeats.
@@ -23,6 +23,7 @@ const SHOWN_MAX: usize = 100;
 pub enum AdminCommand {
     Mirror(mirror::Command),
     Restore(restore::Command),
+    Backup(backup::Command),
     TierStatus(TierQuery),
     Limits(LimitsQuery),
     SetAside(SetAsideQuery),
@@ -39,6 +40,7 @@ impl AdminCommand {
         Ok(match &*request.name {
             mirror::Command::NAME => Self::Mirror(serde_json::from_slice(json)?),
             restore::Command::NAME => Self::Restore(serde_json::from_slice(json)?),
+            backup::Command::NAME => Self::Backup(serde_json::from_slice(json)?),
             TierQuery::NAME => Self::TierStatus(serde_json::from_slice(json)?),
             LimitsQuery::NAME => Self::Limits(serde_json::from_slice(json)?),
             SetAsideQuery::NAME => Self::SetAside(serde_json::from_slice(json)?),
@@ -75,6 +77,14 @@ impl AdminCommand {
                 restore::Action::Groups => "restore.groups",
                 restore::Action::Finish => "restore.finish",
                 restore::Action::TakeOver => "restore.take_over",
+            },
+            Self::Backup(command) => match command {
+                backup::Command::List { .. } => "backup.list",
+                backup::Command::Verify { .. } => "backup.verify",
+                backup::Command::Request => "backup.request",
+                backup::Command::Await { .. } => "backup.await",
+                backup::Command::Problems => "backup.problems",
+                backup::Command::Topic { .. } => "backup.restore_topic",
             },
             Self::TierStatus(_) => TierQuery::NAME,
             Self::Limits(_) => LimitsQuery::NAME,

@@ -15,7 +15,10 @@ use crate::{
     },
     mirror::api::Refusal,
     node::services::NodePlatform,
-    tiering::restore,
+    tiering::{
+        commands as backup,
+        restore::{self, RestoreError},
+    },
 };
 
 /// Bytes of arguments that are decoded for any client. Decoding may take 50 times as much memory, and only changes
@@ -56,8 +59,15 @@ pub(crate) async fn handle(
     Ok(done?)
 }
 
-async fn run(
-    service: &Rc<Service<impl NodePlatform>>,
+fn refused(error: RestoreError) -> CommandError {
+    CommandError::Refused {
+        reason: error.to_string(),
+        is_passing: error.is_passing(),
+    }
+}
+
+async fn run<P: NodePlatform>(
+    service: &Rc<Service<P>>,
     peer: &Peer,
     command: AdminCommand,
 ) -> Result<Bytes, CommandError> {
@@ -71,11 +81,19 @@ async fn run(
             let may_alter =
                 |acls: &Acls| (peer.access).judge(rules, acls, Operation::Alter, ResourceType::Cluster, CLUSTER);
             let done = restore::run(service.tiering(), command, &may_alter).await;
-            json(&done.map_err(|error| CommandError::Refused {
-                reason: error.to_string(),
-                is_passing: error.is_passing(),
-            })?)
+            json(&done.map_err(refused)?)
         }
+        AdminCommand::Backup(backup::api::Command::Problems) => {
+            let mut all = backup::api::Problems::default();
+            for shard in 0..service.router.shards() {
+                let look = |service: Rc<Service<P>>| async move { backup::problems(service.tiering()) };
+                let found = service.router.call(service, shard, look).await?;
+                all.point = all.point.or(found.point);
+                all.refills.extend(found.refills);
+            }
+            json(&all)
+        }
+        AdminCommand::Backup(command) => json(&backup::run(service.tiering(), command).await.map_err(refused)?),
         AdminCommand::TierStatus(query) => json(&TierStatus::of_node(service, &query.topic).await?),
         AdminCommand::Limits(_) => json(&usage::of_node(service).await?),
         AdminCommand::SetAside(_) => json(&Listing::of_node(&service.context)?),
