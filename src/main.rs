@@ -14,10 +14,10 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use millrace::{
     cli::{
         command_line::{
-            acl::Acl, cert::Cert, chosen_cluster, cluster::Cluster, cluster_restore::Restore, cluster_wait::Wait,
-            config::Config, consume::Consume, core::Core, core_pins::Pins, group::Group, mirror::Mirror,
-            name_and_value, produce::Produce, profile::Profile, quota::Quota, support_bundle::SupportBundle,
-            topic::Topic, txn::Txn, user::User,
+            acl::Acl, backup::Backup, cert::Cert, chosen_cluster, cluster::Cluster, cluster_restore::Restore,
+            cluster_wait::Wait, config::Config, consume::Consume, core::Core, core_pins::Pins, group::Group,
+            mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota,
+            support_bundle::SupportBundle, topic::Topic, topic_restore::TopicRestore, txn::Txn, user::User,
         },
         exposure, node_id_of,
         offline::{Log, Stored},
@@ -90,7 +90,7 @@ enum Command {
     Profile(Profile),
     /// Manages topics and their partitions.
     #[command(subcommand)]
-    Topic(Topic),
+    Topic(TopicCommand),
     /// Writes each line of standard input as a record, and waits until all are acknowledged.
     Produce(Produce),
     /// Prints the records of topics.
@@ -103,6 +103,9 @@ enum Command {
     Txn(Txn),
     /// Copies topics of another cluster with the same offsets, and switches over to the copies.
     Mirror(Mirror),
+    /// Lists, checks and takes the restore points in the object store.
+    #[command(subcommand)]
+    Backup(Backup),
     /// Manages users: who may log in.
     #[command(subcommand)]
     User(User),
@@ -166,6 +169,16 @@ enum ClusterCommand {
     /// Fills a new cluster from the backup of a lost one: topics, records, settings, users, ACLs and
     /// the offsets of groups. It can be repeated after an interruption.
     Restore(Restore),
+}
+
+// As `Cluster`, `Topic` cannot grow.
+#[derive(Subcommand)]
+enum TopicCommand {
+    #[command(flatten)]
+    Manage(Topic),
+    /// Brings a topic back from a restore point, such as one that was deleted. It needs
+    /// remote.storage.backup.retention.ms, overwrites nothing, and can be repeated after an interruption.
+    Restore(TopicRestore),
 }
 
 // As `Cluster`, `Core` cannot grow.
@@ -311,7 +324,12 @@ fn main() -> ExitCode {
         Command::Log(log) => read_offline(log, 3),
         Command::Export { stored, to, output } => read_offline(Log::Export { stored, to, output }, 2),
         Command::Profile(profile) => finish(profile.run()),
-        Command::Topic(topic) => finish(topic.run()),
+        Command::Topic(TopicCommand::Manage(topic)) => finish(topic.run()),
+        Command::Topic(TopicCommand::Restore(restore)) => finish(restore.run()),
+        Command::Backup(backup) => match backup.run() {
+            Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
+            Err(error) => fail(error),
+        },
         Command::Produce(produce) => finish(produce.run().map(|()| String::new())),
         Command::Consume(consume) => finish(consume.run().map(|()| String::new())),
         Command::Group(group) => finish(group.run()),

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Exit code of `cluster status` if a node is down, or a partition is offline or damaged.
-const DEGRADED: u8 = 3;
+pub(super) const DEGRADED: u8 = 3;
 
 /// Exit code of `cluster upgrade` if the cluster refuses the level.
 const REFUSED: u8 = 1;

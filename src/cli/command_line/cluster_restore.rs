@@ -1,36 +1,27 @@
 //! `millrace cluster restore`: sends the steps of a restore in their order, and shows the outcome. The
 //! brokers do the work. Every step can be repeated, so one whose response was lost is sent again.
 
-use std::{
-    collections::BTreeSet,
-    fmt::Write,
-    io, thread,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, fmt::Write, io};
 
 use millrace_broker::{
-    commands::CommandFailure,
-    config::units::time_text,
-    tiering::restore::api::{Action, Command, Coordinated, Report, State, Waiting},
+    config::units::{exact_time_text, time_text},
+    tiering::{
+        commands::api::{Command as Backup, Extent},
+        restore::api::{Action, Choice, Command, Coordinated, Report, State, Topic, Waiting},
+    },
 };
 use millrace_client::requests::{
-    ClientError, Cluster,
-    cluster::PATIENCE,
+    ClientError,
     terminal::{self, escaped},
 };
-use serde::de::DeserializeOwned;
 
-use super::At;
-use crate::{
-    admin_command,
-    output::{Output, or_dash, show, table},
-    progress::Progress,
+use super::{
+    At, backup_check,
+    place::past_time,
+    steps::{Attempt, Failure, Session},
 };
+use crate::output::{Output, or_dash, show, table};
 
-/// First and longest time between two attempts.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
-/// Time between two messages about what the command is waiting for.
-const TELL_EVERY: Duration = Duration::from_secs(30);
 /// Bytes of an argument. Two of them fit into a string of the protocol, however JSON escapes them.
 const ARGUMENT_MAX: usize = 2048;
 
@@ -43,13 +34,26 @@ pub struct Restore {
     /// The cluster to restore, if the store has backups of several.
     #[arg(long, value_name = "ID", value_parser = argument, allow_hyphen_values = true)]
     cluster_id: Option<String>,
-    /// Only print what would be restored.
+    /// Restore the cluster as it was at the last restore point up to this time, such as
+    /// 2026-01-31T12:00:00Z, 2h or now [default: the newest records that are consistent]
+    #[arg(long = "at", value_name = "TIME", value_parser = past_time, allow_hyphen_values = true)]
+    at_ms: Option<i64>,
+    /// Also restore the transactions after the last restore point, although some may be there only in part.
+    #[arg(long, conflicts_with = "at_ms")]
+    all_records: bool,
+    /// Restore what is left although objects are missing or altered.
+    #[arg(long)]
+    skip_damaged: bool,
+    /// Only check the objects, and print what would be restored.
     #[arg(long)]
     dry_run: bool,
     /// Once the restore is complete, delete the old cluster's backups, and its records as they expire
     /// here. The old cluster must be gone for good.
     #[arg(long, conflicts_with = "dry_run")]
     take_over: bool,
+    /// Let the take-over delete the old cluster's records that were not restored.
+    #[arg(long, requires = "take_over")]
+    discard_later_records: bool,
     /// Restore a cluster that restricted access although this one has no authorizer. Everybody can then use
     /// its topics.
     #[arg(long)]
@@ -62,7 +66,7 @@ pub struct Restore {
     at: At,
 }
 
-fn argument(text: &str) -> Result<String, String> {
+pub(super) fn argument(text: &str) -> Result<String, String> {
     match text.len() {
         1..=ARGUMENT_MAX => Ok(text.into()),
         _ => Err(format!("it must have from 1 to {ARGUMENT_MAX} bytes")),
@@ -75,28 +79,62 @@ impl Restore {
     /// # Errors
     /// The cluster cannot be reached, or refuses a step.
     pub fn run(self) -> Result<String, ClientError> {
-        let mut session = Session {
-            cluster: Cluster::connect(&self.at.target()?)?,
-            url: self.from,
-            progress: Progress::waiting("restoring topics, settings and users"),
+        let choice = Choice {
+            at_ms: self.at_ms,
+            takes_all: self.all_records,
+            skips_damage: self.skip_damaged,
+            discards_later: self.discard_later_records,
         };
-        session.repeat(|session| session.ask_each(&Action::Check).map(|_: Vec<()>| Ok(())))?;
-        let metadata = Action::Metadata {
-            cluster_id: self.cluster_id,
-            is_dry_run: self.dry_run,
-            is_without_authorizer: self.without_authorizer,
+        let command = |action| Command {
+            url: self.from.clone(),
+            action,
+            choice,
         };
-        let mut report: Report = session.repeat(|session| session.ask(None, &metadata).map(Ok))?;
+        let metadata = |is_dry_run| {
+            command(Action::Metadata {
+                cluster_id: self.cluster_id.clone(),
+                is_dry_run,
+                is_without_authorizer: self.without_authorizer,
+            })
+        };
+        let mut session = Session::new(&self.at, "reading the backup")?;
+        session.repeat(|session| session.ask_each(&command(Action::Check)).map(|_: Vec<()>| Ok(())))?;
+        let mut report: Report = session.step(&metadata(true))?;
+        let can_check = session.knows(&Backup::Problems)?;
+        if !can_check && choice != Choice::default() {
+            let reason = "these brokers know no restore points: upgrade them, or leave the new options out";
+            return Err(ClientError::Refused(reason.into()));
+        }
+        let mut notes = Vec::new();
+        if report.state == State::Planned {
+            notes = match can_check {
+                true => check(&mut session, &report, choice)?,
+                false => vec!["These brokers cannot check whether the store has the objects.".into()],
+            };
+            if !self.dry_run {
+                session.progress.describe("restoring topics, settings and users");
+                report = session.step(&metadata(false))?;
+            }
+        }
+        report.origin.notes.extend(notes);
         if report.state == State::Restoring {
             if report.origin.groups > 0 {
-                let kept = session.repeat(Session::restore_groups)?.into_iter();
+                let kept = session.repeat(|session| restore_groups(session, &command(Action::Groups)))?;
                 let note = |group| format!("Group {group} keeps the offsets that it has here.");
-                report.origin.notes.extend(kept.map(note));
+                report.origin.notes.extend(kept.into_iter().map(note));
             }
-            session.wait_for(&Action::Finish)?;
+            session.repeat(|session| {
+                let waiting: Waiting = session.ask(&command(Action::Finish))?;
+                if waiting.is_some() && can_check && !choice.skips_damage {
+                    backup_check::check_refills(session, None)?;
+                }
+                Ok(waiting.map_or(Ok(()), Err))
+            })?;
             report.state = State::Restored;
         }
-        let taken_over = self.take_over.then(|| session.wait_for(&Action::TakeOver));
+        let take_over =
+            |session: &mut Session| Ok(session.ask::<Waiting>(&command(Action::TakeOver))?.map_or(Ok(()), Err));
+        let taken_over = self.take_over.then(|| session.repeat(take_over));
         drop(session);
         match taken_over {
             Some(Ok(())) => report.state = State::TakenOver,
@@ -111,121 +149,37 @@ impl Restore {
     }
 }
 
-/// Why an attempt has failed.
-enum Failure {
-    /// The next one may succeed.
-    Passing(ClientError),
-    Lasting(ClientError),
+/// Checks that the store has the objects of a planned restore. Returns notes on those that are given up.
+fn check(
+    session: &mut Session,
+    Report { origin, .. }: &Report,
+    mut choice: Choice,
+) -> Result<Vec<String>, ClientError> {
+    // A repeated command may lack the options of the first.
+    choice.skips_damage |= origin.skips_damage;
+    match origin.point {
+        Some(point) if point.extent == Extent::Point => _ = choice.at_ms.get_or_insert(point.id.time_ms),
+        Some(point) => choice.takes_all = point.extent == Extent::All,
+        None => {}
+    }
+    let verified = backup_check::verify(session, Some(&origin.cluster_id), choice, false)?;
+    backup_check::accept(&verified.checked.damage, choice.skips_damage)
 }
 
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Self {
-        match error.passes() {
-            true => Self::Passing(error),
-            false => Self::Lasting(error),
-        }
+/// Returns the groups that keep offsets of their own.
+fn restore_groups(session: &mut Session, command: &Command) -> Attempt<BTreeSet<String>> {
+    session.progress.describe("restoring the offsets of groups");
+    let all: Vec<Coordinated> = session.ask_each(command)?;
+    let done: BTreeSet<_> = all.iter().flat_map(|broker| &broker.done).collect();
+    if all.is_empty() || all.iter().any(|broker| broker.partitions > done.len()) {
+        let reason = "some groups have no coordinator: `millrace cluster status` shows why";
+        return Err(Failure::Passing(ClientError::Refused(reason.into())));
     }
+    Ok(Ok(all.into_iter().flat_map(|broker| broker.kept).collect()))
 }
 
-impl From<CommandFailure> for Failure {
-    fn from(refusal: CommandFailure) -> Self {
-        let error = ClientError::Refused(escaped(&refusal.reason).into_owned());
-        match refusal.is_passing {
-            true => Self::Passing(error),
-            false => Self::Lasting(error),
-        }
-    }
-}
-
-/// The inner error is work of the brokers that is still going on.
-type Attempt<T> = Result<Result<T, String>, Failure>;
-
-struct Session {
-    cluster: Cluster,
-    url: String,
-    progress: Progress,
-}
-
-impl Session {
-    /// Waits for the brokers' work without a limit, and for failures to pass as long as other commands do.
-    fn repeat<T>(&mut self, attempt: impl Fn(&mut Self) -> Attempt<T>) -> Result<T, ClientError> {
-        let (mut pause, mut told_at, mut failing_since) = (PAUSES.0, Instant::now(), None);
-        loop {
-            // This learns of the other brokers, and turns to one of them if the first is gone.
-            let outcome = match self.cluster.metadata(Some(&[])) {
-                Ok(_) => attempt(self),
-                Err(error) => Err(error.into()),
-            };
-            let reason = match outcome {
-                Ok(Ok(result)) => return Ok(result),
-                Ok(Err(work)) => {
-                    failing_since = None;
-                    escaped(&work).into_owned()
-                }
-                Err(Failure::Passing(error)) if failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {
-                    error.to_string()
-                }
-                Err(Failure::Passing(error) | Failure::Lasting(error)) => return Err(error),
-            };
-            self.progress.describe(&reason);
-            if told_at.elapsed() >= TELL_EVERY {
-                told_at = Instant::now();
-                self.progress.tell(format_args!("millrace: still waiting: {reason}"));
-            }
-            thread::sleep(pause);
-            pause = PAUSES.1.min(pause * 5 / 4);
-        }
-    }
-
-    fn wait_for(&mut self, action: &Action) -> Result<(), ClientError> {
-        self.repeat(|session| Ok(session.ask::<Waiting>(None, action)?.map_or(Ok(()), Err)))
-    }
-
-    /// Sends a step to one broker, or to any.
-    fn ask<T: DeserializeOwned>(&mut self, broker: Option<i32>, action: &Action) -> Result<T, Failure> {
-        let (url, action) = (self.url.clone(), action.clone());
-        let command = Command { url, action };
-        let outcome = match broker {
-            Some(id) => admin_command::send(&mut self.cluster.open(id)?, broker, &command)?,
-            None => admin_command::send(self.cluster.any(), broker, &command)?,
-        };
-        Ok(outcome?)
-    }
-
-    fn ask_each<T: DeserializeOwned>(&mut self, action: &Action) -> Result<Vec<T>, Failure> {
-        let brokers = self.cluster.brokers().into_iter();
-        brokers.map(|broker| self.ask(Some(broker), action)).collect()
-    }
-
-    /// Returns the groups that keep offsets of their own.
-    fn restore_groups(&mut self) -> Attempt<BTreeSet<String>> {
-        self.progress.describe("restoring the offsets of groups");
-        let all: Vec<Coordinated> = self.ask_each(&Action::Groups)?;
-        let done: BTreeSet<_> = all.iter().flat_map(|broker| &broker.done).collect();
-        if all.is_empty() || all.iter().any(|broker| broker.partitions > done.len()) {
-            let reason = "some groups have no coordinator: `millrace cluster status` shows why";
-            return Err(Failure::Passing(ClientError::Refused(reason.into())));
-        }
-        Ok(Ok(all.into_iter().flat_map(|broker| broker.kept).collect()))
-    }
-}
-
-fn text(Report { state, origin, topics }: &Report) -> String {
-    let verb = if *state == State::Planned {
-        "would restore"
-    } else {
-        "restored"
-    };
-    let mut text = format!(
-        "{verb} cluster {} from its backup of {}\ntopics: {}, users: {}, ACLs: {}, quotas: {}, groups: {}\n\n",
-        escaped(&origin.cluster_id),
-        time_text(origin.backup_ms),
-        topics.len(),
-        origin.users,
-        origin.acls,
-        origin.quotas,
-        origin.groups,
-    );
+/// A row for each partition.
+pub(super) fn partitions_table(topics: &[Topic]) -> String {
     let mut rows = Vec::new();
     for topic in topics {
         rows.extend(topic.partitions.iter().enumerate().map(|(index, partition)| {
@@ -235,10 +189,45 @@ fn text(Report { state, origin, topics }: &Report) -> String {
                 topic.replication_factor.to_string(),
                 partition.end_offset.to_string(),
                 or_dash(partition.whole_until_ms.map(time_text)),
+                or_dash(partition.uploaded_end_offset.map(|end| end - partition.end_offset)),
             ]
         }));
     }
-    text += &table(["TOPIC", "PARTITION", "REPLICAS", "END-OFFSET", "WHOLE-UNTIL"], &rows);
+    table(
+        ["TOPIC", "PARTITION", "REPLICAS", "END-OFFSET", "WHOLE-UNTIL", "BEYOND"],
+        &rows,
+    )
+}
+
+fn text(Report { state, origin, topics }: &Report) -> String {
+    let verb = if *state == State::Planned {
+        "would restore"
+    } else {
+        "restored"
+    };
+    let mut text = format!(
+        "{verb} cluster {} from its backup of {}\ntopics: {}, users: {}, ACLs: {}, quotas: {}, groups: {}\n",
+        escaped(&origin.cluster_id),
+        time_text(origin.backup_ms),
+        topics.len(),
+        origin.users,
+        origin.acls,
+        origin.quotas,
+        origin.groups,
+    );
+    if let Some(point) = origin.point {
+        let what = match point.extent {
+            Extent::Point => "topics, records and offsets",
+            Extent::Consistent => "offsets and transactions",
+            Extent::All => "offsets",
+        };
+        _ = writeln!(
+            text,
+            "{what} are those of the restore point of {}",
+            exact_time_text(point.id.time_ms)
+        );
+    }
+    _ = write!(text, "\n{}", partitions_table(topics));
     let ownership = match state {
         State::Planned | State::Restoring => "Nothing was changed.",
         State::Restored => "The old cluster's objects are only read. Once it is gone, repeat this with --take-over.",

@@ -7,6 +7,9 @@ pub use super::settings::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, name_and_value};
 
 pub mod acl;
 mod at;
+#[doc(hidden)]
+pub mod backup;
+mod backup_check;
 mod brokers;
 pub mod cert;
 mod client_errors;
@@ -33,8 +36,11 @@ mod question;
 pub mod quota;
 mod record_json;
 mod signals;
+mod steps;
 pub mod support_bundle;
 pub mod text;
 pub mod topic;
+#[doc(hidden)]
+pub mod topic_restore;
 pub mod txn;
 pub mod user;

@@ -39,6 +39,18 @@ pub(super) fn place(text: &str) -> Result<Place, PlaceError> {
     place_at(text, now_ms())
 }
 
+/// A time that has passed, ms since 1970: what [`place`] reads, without offsets.
+pub(super) fn past_time(text: &str) -> Result<i64, String> {
+    match place(text) {
+        Ok(Place::Time(ms)) if ms > now_ms() + CLOCK_MARGIN_MS => {
+            Err("it is in the future by this machine's clock: check its time zone (Z is UTC)".into())
+        }
+        Ok(Place::Time(ms)) => Ok(ms),
+        Err(error @ (PlaceError::NoZone | PlaceError::Duration(_))) => Err(error.to_string()),
+        _ => Err("write a time such as 2026-01-31T12:00:00Z, a duration before now such as 2h, or now".into()),
+    }
+}
+
 fn place_at(text: &str, now_ms: i64) -> Result<Place, PlaceError> {
     let text = text.trim();
     // Rust's parser reads +100 as 100.

@@ -1,0 +1,129 @@
+//! `millrace topic restore`: brings one topic back from a restore point.
+
+use std::{collections::BTreeSet, fmt::Write};
+
+use millrace_broker::{
+    config::units::exact_time_text,
+    tiering::{
+        commands::api::{Command, FoundTopic, Search, TopicStep},
+        restore::api::Waiting,
+    },
+};
+use millrace_client::requests::{ClientError, terminal::escaped};
+
+use super::{
+    At, backup_check,
+    cluster_restore::{argument, partitions_table},
+    place::past_time,
+    steps::Session,
+};
+use crate::output::{Output, show};
+
+/// `millrace topic restore`
+#[derive(clap::Args)]
+pub struct TopicRestore {
+    /// The topic's name at the restore point.
+    #[arg(value_parser = argument)]
+    name: String,
+    /// Take the last restore point up to this time, such as 2026-01-31T12:00:00Z or 2h [default: the last one that
+    /// has a topic of this name]
+    #[arg(long = "at", value_name = "TIME", value_parser = past_time, allow_hyphen_values = true)]
+    at_ms: Option<i64>,
+    /// Give the topic another name.
+    #[arg(long = "as", value_name = "NEW", value_parser = argument)]
+    new_name: Option<String>,
+    /// Set retention.ms and retention.bytes to -1. Otherwise records that are too old by now expire at once.
+    #[arg(long)]
+    no_retention: bool,
+    /// Restore what is left although objects are missing or altered.
+    #[arg(long)]
+    skip_damaged: bool,
+    /// Only check the objects, and print what would be restored.
+    #[arg(long)]
+    dry_run: bool,
+    /// Form of the output.
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+    /// The cluster.
+    #[command(flatten)]
+    at: At,
+}
+
+impl TopicRestore {
+    /// Runs the command and returns what it prints.
+    ///
+    /// # Errors
+    /// The cluster cannot be reached, or refuses a step.
+    pub fn run(self) -> Result<String, ClientError> {
+        let new_name = self.new_name.as_ref().unwrap_or(&self.name);
+        let command = |step| Command::Topic {
+            name: self.name.clone(),
+            new_name: new_name.clone(),
+            step,
+        };
+        let mut session = Session::new(&self.at, "looking for the restore point")?;
+        let find = |session: &mut Session, at_ms| {
+            let mut before = None;
+            loop {
+                match session.step(&command(TopicStep::Find { at_ms, before }))? {
+                    Search::Found(found) => return Ok::<_, ClientError>(found),
+                    Search::Before(id) => {
+                        before = Some(id);
+                        let time = exact_time_text(id.time_ms);
+                        (session.progress).describe(&format!("looking before {time}; --at is quicker"));
+                    }
+                }
+            }
+        };
+        let mut found = find(&mut session, self.at_ms)?;
+        let point = found.origin.point.id;
+        if !found.exists {
+            let call = |session: &mut Session, from| session.step(&command(TopicStep::Check { point, from }));
+            let damage = backup_check::check(&mut session, call)?.damage;
+            found.notes.extend(backup_check::accept(&damage, self.skip_damaged)?);
+        }
+        if !self.dry_run {
+            session.step::<()>(&command(TopicStep::Create {
+                point,
+                keeps_records: self.no_retention,
+                skips_damage: self.skip_damaged,
+            }))?;
+            session.repeat(|session| {
+                let waiting: Waiting = session.ask(&command(TopicStep::Wait))?;
+                if waiting.is_some() && !self.skip_damaged {
+                    backup_check::check_refills(session, Some(new_name))?;
+                }
+                Ok(waiting.map_or(Ok(()), Err))
+            })?;
+            // The topic has its id now.
+            found.origin = find(&mut session, None)?.origin;
+        }
+        drop(session);
+        Ok(show(self.output, &*found, |found| self.text(found)))
+    }
+
+    fn text(&self, found: &FoundTopic) -> String {
+        let verb = match (found.exists, self.dry_run) {
+            (true, _) => "an earlier command has restored",
+            (false, true) => "would restore",
+            (false, false) => "restored",
+        };
+        let (origin, time) = (&found.origin, exact_time_text(found.origin.point.id.time_ms));
+        let (name, new_name) = (escaped(&origin.name), escaped(&origin.topic.name));
+        let mut text = format!("{verb} {name} as {new_name}, from the restore point of {time}\n\n");
+        text += &partitions_table(std::slice::from_ref(&origin.topic));
+        let groups = BTreeSet::from_iter(found.groups.iter().map(|at| &*at.group));
+        let groups = (!groups.is_empty()).then(|| {
+            let list = Vec::from_iter(groups).join(", ");
+            format!(
+                "No group has offsets in it. --output json has those of the point, for `millrace group seek`: {list}."
+            )
+        });
+        let expiry = "Records beyond the topic's retention expire now. --no-retention prevents that.".to_owned();
+        let expiry = (!found.exists && !self.no_retention).then_some(expiry);
+        for note in found.notes.iter().chain(&groups).chain(&expiry) {
+            _ = write!(text, "\n{}", escaped(note));
+        }
+        text.trim_end().to_owned() + "\n"
+    }
+}
