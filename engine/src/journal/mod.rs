@@ -188,6 +188,11 @@ pub enum Grown {
     DiskFull,
 }
 
+/// Bytes of records in one group, for journal files of this length.
+pub(crate) fn group_bytes_max(slot_bytes: u64) -> u64 {
+    (1 << 20).min(slot_bytes / 4)
+}
+
 /// Path of a journal file.
 #[must_use]
 pub fn slot_path(dir: &Path, shard: ShardId, slot: u32) -> PathBuf {

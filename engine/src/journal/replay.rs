@@ -25,7 +25,7 @@ use crate::{
     journal::{
         Position,
         format::{self, GroupHeader},
-        parse_slot_name, slot_path,
+        group_bytes_max, parse_slot_name, slot_path,
     },
     late_writes,
     log::Truncation,
@@ -96,13 +96,60 @@ pub async fn replay<H: Host>(
     from: Position,
 ) -> Result<Replay, StorageError> {
     let slots = read_slots(host, dir, &format!("{shard:04}-"), Purpose::Recovery).await?;
+    replay_slots(&slots, shard, incarnation, from)
+}
+
+/// A replay, and what the journal says of its own age.
+pub(crate) struct Survey {
+    pub(crate) replay: Result<Replay, StorageError>,
+    /// The latest incarnation that has written a group.
+    pub(crate) incarnation: Option<u64>,
+    /// The journal was not written up to the position where the replay begins.
+    pub(crate) ends_early: bool,
+}
+
+/// As [`replay`], for a journal that may not be from the same time as the checkpoint.
+pub(crate) async fn survey<H: Host>(
+    host: &H,
+    dir: &Path,
+    shard: ShardId,
+    incarnation: u64,
+    from: Position,
+) -> Result<Survey, StorageError> {
+    let slots = read_slots(host, dir, &format!("{shard:04}-"), Purpose::Recovery).await?;
+    let (mut latest, mut has_reached) = (None, from <= Position { seq: 1, offset: BLOCK });
     for slot in &slots {
+        let len = slot.bytes.len() as u64;
+        for header in slot.headers() {
+            let Position { seq, offset } = header.position;
+            let offset = offset + GroupHeader::group_len(header.body_len.into());
+            // A checkpoint may name the start of the next file before that file's first group is written.
+            let may_be_last = offset + GroupHeader::group_len(group_bytes_max(len)) > len;
+            let is_followed = may_be_last && (seq.saturating_add(1), BLOCK) == (from.seq, from.offset);
+            let is_reached = is_followed || Position { seq, offset } >= from;
+            has_reached |= header.incarnation == incarnation && is_reached;
+            latest = latest.max(Some(header.incarnation));
+        }
+    }
+    // A start on a full disk, or an operator, may have emptied the file with the last groups.
+    let names = host.list(dir).map_err(StorageError::io("list", dir))?;
+    let is_own = |name: &&String| parse_slot_name(name).is_some_and(|(of, _)| of == shard);
+    let filled = slots.iter().filter(|slot| slot.bytes.len() as u64 > BLOCK);
+    Ok(Survey {
+        replay: replay_slots(&slots, shard, incarnation, from),
+        incarnation: latest,
+        ends_early: !has_reached && filled.count() == names.iter().filter(is_own).count(),
+    })
+}
+
+fn replay_slots(slots: &[Slot], shard: ShardId, incarnation: u64, from: Position) -> Result<Replay, StorageError> {
+    for slot in slots {
         slot.check_header(incarnation)?;
     }
     let mut by_seq: BTreeMap<u64, &Slot> = BTreeMap::new();
     // Position of each group, and up to where it states that the journal was flushed.
     let mut claims: BTreeMap<Position, Position> = BTreeMap::new();
-    for slot in &slots {
+    for slot in slots {
         for header in slot
             .headers()
             .filter(|h| h.incarnation == incarnation && h.shard == shard)
@@ -156,7 +203,7 @@ pub async fn replay<H: Host>(
             .expect("the claim came from a file");
         return Err(corrupt(slot, next, later));
     }
-    out.torn_at = dropped_write(&slots, by_seq.get(&next.seq).copied(), incarnation, next);
+    out.torn_at = dropped_write(slots, by_seq.get(&next.seq).copied(), incarnation, next);
     Ok(out)
 }
 

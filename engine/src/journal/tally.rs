@@ -70,6 +70,13 @@ pub(super) async fn store(host: &impl Host, config: &JournalConfig, files: u32) 
     host.sync_dir(dir).await
 }
 
+/// The last incarnation that has opened a shard's journal.
+pub(crate) fn incarnation_of(host: &impl Host, dir: &Path, shard: ShardId) -> Result<Option<u64>, StorageError> {
+    let names = host.list(dir).map_err(StorageError::io("list", dir))?;
+    let tallies = names.iter().filter_map(|name| Tally::parse(name));
+    Ok(tallies.filter(|t| t.shard == shard).map(|t| t.incarnation).max())
+}
+
 /// Fails if a journal file that `incarnation` has counted is missing, shorter or zeroed. A start on a full disk leaves
 /// only the header of a file that it does not need.
 pub(crate) async fn check(host: &impl Host, dir: &Path, incarnation: u64) -> Result<(), StorageError> {

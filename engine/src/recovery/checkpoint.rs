@@ -212,6 +212,10 @@ impl PartitionCheckpoint {
         }
     }
 
+    pub(super) fn log_end(&self) -> Offset {
+        self.log_end
+    }
+
     /// The first field that is out of range: a checksum does not exclude that.
     fn fault(&self) -> Option<&'static str> {
         if !(Offset(0) <= self.log_start && self.log_start <= self.log_end && self.log_end <= OFFSET_MAX) {

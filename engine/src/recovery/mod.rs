@@ -38,6 +38,8 @@
 pub mod checkpoint;
 pub mod high_watermark_checkpoint;
 mod leftovers;
+#[doc(hidden)]
+pub mod mismatch;
 pub mod salvage;
 
 use std::{

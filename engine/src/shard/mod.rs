@@ -81,7 +81,7 @@ impl<H: Host> Shard<H> {
                 incarnation: config.incarnation,
                 slot_bytes: config.journal_slot_bytes,
                 slots: config.journal_slots,
-                group_bytes_max: (1 << 20).min(config.journal_slot_bytes / 4),
+                group_bytes_max: crate::journal::group_bytes_max(config.journal_slot_bytes),
             },
         )
         .await?;
@@ -337,7 +337,7 @@ impl<H: Host> Shard<H> {
             inner.host.sleep(Duration::from_secs(1)).await;
             inner.check_disk_space();
             inner.arena.give_back();
-            inner.write_back.want_for_large();
+            inner.write_back.want_for_large(inner.is_journal_apart());
             // Notices when the clock steps, however seldom retention runs.
             self.expiry_ms();
             // The next start gives each partition to the shard whose checkpoint names it: there has

@@ -124,6 +124,11 @@ pub(super) struct Inner<H: Host> {
 }
 
 impl<H: Host> Inner<H> {
+    /// Whether the journal has a file system of its own, which can be restored without the segments.
+    pub(super) fn is_journal_apart(&self) -> bool {
+        self.disk.device.journal_place() != JournalPlace::SameFileSystem
+    }
+
     /// Whether a read of a segment is likely to delay the next journal write of any shard.
     pub(super) fn is_beside_journal(&self) -> bool {
         let device = &self.disk.device;

@@ -72,9 +72,12 @@ impl WriteBack {
     /// Asks for a pass if there were large batches, and none since the last call. No later record may
     /// say that the last ones were written, and after a crash damage of them would look like an
     /// unfinished write.
-    pub(in crate::shard) fn want_for_large(&self) {
+    ///
+    /// A journal that `is_apart` gets a pass after any large batch, because only a checkpoint shows that
+    /// an older snapshot of the journal lacks the batch.
+    pub(in crate::shard) fn want_for_large(&self, is_apart: bool) {
         let bytes = self.large_bytes.get();
-        if bytes > 0 && self.large_bytes_before.replace(bytes) == bytes {
+        if bytes > 0 && (is_apart || self.large_bytes_before.replace(bytes) == bytes) {
             self.want();
         }
     }
