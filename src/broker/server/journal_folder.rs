@@ -2,18 +2,33 @@
 
 use std::path::Path;
 
+use millrace_cluster::{metadata::Image, raft};
+use millrace_engine::{
+    PartitionKey, StorageError,
+    device::JournalPlace,
+    disk::linux::LinuxHost,
+    format::{batch::PayloadFormat, layout},
+    recovery::{
+        mismatch::{self, Mismatch},
+        salvage::Salvage,
+    },
+};
+
 use super::{ServeError, sizes::Sizes};
 use crate::{
     config::{ByteSize, ConfigError, StaticSettings},
     data_dir::{
-        identity::{Identity, Undo},
+        disks,
+        identity::{self, Identity, Undo},
         journal_dir::{self, JournalDir, JournalDirError, JournalSizes, Watch},
+        power_loss::PowerLoss,
     },
     host::{
         container,
         doctor::{Finding, Level, finding},
         sizing::Sizing,
     },
+    shard::topics::METADATA_KEY,
 };
 
 fn journal_sizes(sizes: &Sizes, shards: usize) -> JournalSizes {
@@ -32,7 +47,13 @@ pub(super) fn open(
     shards: usize,
 ) -> Result<Option<Watch>, ServeError> {
     let setting = settings.added(|_| None).journal_dir;
-    let opened = journal_dir::open(identity, undo, setting.as_deref(), journal_sizes(sizes, shards));
+    let opened = journal_dir::open(
+        identity,
+        undo,
+        setting.as_deref(),
+        journal_sizes(sizes, shards),
+        &compare,
+    );
     let opened = opened.map_err(|error| ConfigError::Host {
         setting: "journal.dir",
         reason: error.to_string(),
@@ -42,6 +63,57 @@ pub(super) fn open(
             "cannot start the thread that watches the journal's folder: {e}"
         ))
     })
+}
+
+/// Fails if the contents of the data folder and of the journal folder `dir` are from different times.
+fn compare(data_dir: &Path, dir: &Path) -> Result<(), JournalDirError> {
+    // Only a journal on another file system is flushed before each checkpoint.
+    let is_beside = disks::journal_place(data_dir) == JournalPlace::SameFileSystem;
+    let may_lack_groups = is_beside && PowerLoss::find(data_dir).is_some();
+    let (data, journals) = (data_dir.to_owned(), layout::journal_dir(dir));
+    let comparing = async move {
+        let host = LinuxHost::new(&data)?;
+        std::io::Result::Ok(match mismatch::find(&host, &data, &journals, may_lack_groups).await {
+            Ok(Some(Mismatch::LackingBatches(keys))) => {
+                let is_needed = has_replica(host, &data, &keys).await;
+                is_needed.map(|is_needed| is_needed.then_some(Mismatch::OlderData))
+            }
+            found => found,
+        })
+    };
+    let found = millrace_runtime::block_on(comparing).flatten();
+    let dir = dir.to_owned();
+    match found {
+        Ok(Ok(None)) => Ok(()),
+        Ok(Ok(Some(Mismatch::OlderJournal))) => Err(JournalDirError::OlderJournal { dir }),
+        Ok(Ok(Some(_))) => Err(JournalDirError::OlderData { dir }),
+        Ok(Err(error)) => Err(JournalDirError::Unrecoverable {
+            dir,
+            source: error.into(),
+        }),
+        Err(source) => Err(JournalDirError::Io {
+            operation: "read",
+            path: dir,
+            source,
+        }),
+    }
+}
+
+/// Whether the stored metadata has one of these partitions on this node, or cannot be read.
+async fn has_replica(host: LinuxHost, data_dir: &Path, keys: &[PartitionKey]) -> Result<bool, StorageError> {
+    let (salvage, mut stored) = (Salvage::open(host, data_dir).await?, Vec::new());
+    let reading = salvage.visit::<StorageError>(METADATA_KEY, |batch| {
+        stored.extend((batch.header.format == PayloadFormat::Metadata).then(|| batch.payload.clone()));
+        Ok(())
+    });
+    reading.await?;
+    let Some((images, node)) = raft::images_in(&stored).ok().zip(identity::node_id(data_dir)) else {
+        return Ok(true);
+    };
+    let is_here = |image: &Image, key: &PartitionKey| {
+        (image.partition(&key.topic, key.partition)).is_some_and(|partition| partition.replicas.contains(&node))
+    };
+    Ok(keys.iter().any(|key| images.iter().all(|image| is_here(image, key))))
 }
 
 /// Whether a broker with these settings accepts its journal; `None` if that is in the data folder.

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use millrace_engine::StorageError;
 use thiserror::Error;
 
 /// Why a journal folder cannot be used.
@@ -77,7 +78,7 @@ pub enum JournalDirError {
     /// The journal is older than the data folder.
     #[error(
         "the journal in {dir} is older than the data folder, and may lack acknowledged records: use the current \
-         journal, or restore both folders from one backup"
+         journal, or restore both folders from one backup. If there is neither, see docs/disks.md"
     )]
     OlderJournal {
         /// The folder.
@@ -86,11 +87,22 @@ pub enum JournalDirError {
     /// The data folder is older than the journal.
     #[error(
         "the data folder is older than the journal in {dir}, and may lack acknowledged records: use the current data \
-         folder, or restore both folders from one backup"
+         folder, or restore both folders from one backup. If there is neither, see docs/disks.md"
     )]
     OlderData {
         /// The journal's folder.
         dir: PathBuf,
+    },
+    /// Recovery would refuse the checkpoints or the journals.
+    #[error(
+        "the data folder cannot be recovered with the journal in {dir}. If either was restored from a snapshot, use \
+         the current one. Otherwise {source}"
+    )]
+    Unrecoverable {
+        /// The journal's folder.
+        dir: PathBuf,
+        /// What recovery has found.
+        source: Box<StorageError>,
     },
     /// The data folder names a journal folder, and has journals too.
     #[error("{path} must be a link to the journal in {dir}, but is a folder: move it out of the data folder")]

@@ -14,6 +14,7 @@
 //! Invariants:
 //!
 //! - A broker uses only a journal folder that names its data folder and has a matching [`stamp`].
+//! - A refused start renews no stamp, so the current folder still matches when it is put back.
 //! - Journals are deleted only while the identity file names another place with a flushed copy.
 //! - A journal folder without a stamp has never been written by a broker, or has been moved from.
 
@@ -47,16 +48,20 @@ use super::{
     power_loss,
 };
 
-/// Time between two renewals of the stamps. After a crash, a copy that is younger is not noticed.
+/// Time between two renewals of the stamps. After a crash, only [`Compare`] notices a younger copy.
 const STAMP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The file with which an operator lets the next start go without a missing journal.
+/// The file with which an operator lets the next start go without a missing journal, or with one that
+/// [`Compare`] refuses.
 const LOST: &str = "journal-is-lost";
 /// Most files of a shard's journal.
 pub(crate) const FILES_MAX: u32 = 8;
 
 /// Called before each change on disk. Tests interrupt a start with it.
 type Step<'a> = &'a dyn Fn() -> Result<(), JournalDirError>;
+
+/// Fails if the contents of a data folder and of a journal folder, in this order, are from different times.
+pub(crate) type Compare<'a> = &'a dyn Fn(&Path, &Path) -> Result<(), JournalDirError>;
 
 /// A journal folder that is in use, and locked until this is dropped.
 #[derive(Debug)]
@@ -74,15 +79,23 @@ pub(crate) fn open(
     undo: &mut Undo,
     setting: Option<&Path>,
     sizes: JournalSizes,
+    compare: Compare<'_>,
 ) -> Result<Option<JournalDir>, JournalDirError> {
     let step = &|| Ok(());
-    Start { identity, undo, step }.open(setting, sizes)
+    Start {
+        identity,
+        undo,
+        step,
+        compare,
+    }
+    .open(setting, sizes)
 }
 
 struct Start<'a> {
     identity: &'a mut Identity,
     undo: &'a mut Undo,
     step: Step<'a>,
+    compare: Compare<'a>,
 }
 
 impl Start<'_> {
@@ -108,6 +121,13 @@ impl Start<'_> {
         let target = wanted.as_deref().filter(|_| wanted != current);
         let target_lock = target.map(files::lock).transpose()?;
         checks::check_start(&data, current.as_deref(), wanted.as_deref(), sizes)?;
+        match current.as_deref().map(|dir| (self.compare)(&data.dir, dir)) {
+            Some(Err(JournalDirError::OlderJournal { dir } | JournalDirError::OlderData { dir })) if has_consent => {
+                tracing::warn!(dir = %dir.display(), "starting without the records that the older of the two folders lacks");
+                power_loss::has_dropped_write(&data.dir, true);
+            }
+            compared => compared.unwrap_or(Ok(()))?,
+        }
         if current != wanted {
             self.copy(current.as_deref(), wanted.as_deref())?;
             self.record(wanted.clone(), Some(current.unwrap_or_else(|| data.dir.clone())))?;

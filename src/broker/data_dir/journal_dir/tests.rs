@@ -41,7 +41,17 @@ impl Host {
             left.set(left.get().checked_sub(1).ok_or(JournalDirError::Moving)?);
             Ok(())
         };
-        Start { identity, undo, step }.open(place.map(|place| self.at(place)).as_deref(), SIZES)
+        let compare = &|_: &Path, dir: &Path| match self.at("differs").exists() {
+            true => Err(JournalDirError::OlderJournal { dir: dir.to_owned() }),
+            false => Ok(()),
+        };
+        Start {
+            identity,
+            undo,
+            step,
+            compare,
+        }
+        .open(place.map(|place| self.at(place)).as_deref(), SIZES)
     }
 
     fn start(&self, data: &str, place: Option<&str>) -> Result<Option<JournalDir>, JournalDirError> {
@@ -231,6 +241,23 @@ fn an_old_copy_of_either_folder_is_refused() {
 }
 
 #[test]
+fn contents_from_different_times_are_refused_before_a_stamp_or_a_move() {
+    let host = Host::new(Some("a"));
+    host.run("touch differs");
+    let stamps = || host.run("cat a/millrace.stamp data/millrace.stamp");
+    let before = stamps();
+    for place in PLACES {
+        let started = host.start("data", place);
+        assert!(matches!(started, Err(JournalDirError::OlderJournal { .. })));
+    }
+    assert_eq!(stamps(), before);
+    host.run("touch data/journal-is-lost");
+    host.start("data", Some("a")).expect("the loss is accepted");
+    host.assert_in(Some("a"), "first");
+    assert!(power_loss::has_dropped_write(&host.at("data"), false));
+}
+
+#[test]
 fn a_data_folder_from_before_the_move_does_not_overwrite_the_journal() {
     let host = Host::new(None);
     host.run("cp -a data old");
@@ -242,7 +269,7 @@ fn a_data_folder_from_before_the_move_does_not_overwrite_the_journal() {
 fn a_first_start_that_fails_leaves_the_journal_folder_empty() {
     let host = Host::new(None);
     let (mut identity, mut undo) = identity::open(&host.at("new"), None).expect("new");
-    drop(open(&mut identity, &mut undo, Some(&host.at("a")), SIZES).expect("opens"));
+    drop(open(&mut identity, &mut undo, Some(&host.at("a")), SIZES, &|_, _| Ok(())).expect("opens"));
     drop((identity, undo));
     assert_eq!(host.run("ls . a"), ".:\na\nb\ndata\n\na:\n");
 }
