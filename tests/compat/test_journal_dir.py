@@ -112,6 +112,15 @@ def test_an_old_journal_is_refused_and_a_lost_one_can_be_given_up(killed, tmp_pa
     assert_has(killed.start(), b"first", b"second", b"third")
 
 
+def test_a_new_disk_that_is_lost_during_a_move_is_given_up_for_the_old_one(killed, tmp_path):
+    identity, old = pathlib.Path(killed.data_dir, "millrace.identity"), f'"{tmp_path / "a"}"'
+    identity.write_text(identity.read_text().replace(old, f'"{tmp_path / "b"}"\njournal_moved_from = {old}'))
+    with pytest.raises(RuntimeError, match="is missing from"):
+        killed.start()
+    pathlib.Path(killed.data_dir, "journal-is-lost").touch()
+    assert_has(killed.start(), b"first")
+
+
 def test_a_broker_ends_when_its_journal_is_taken_away(killed, tmp_path):
     killed.start()
     (tmp_path / "a").rename(tmp_path / "gone")

@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, fadvise, syncfs};
 
 use super::error::{JournalDirError, failed};
 use crate::host::leftovers;
@@ -18,6 +18,11 @@ const PIECE: usize = 1 << 20;
 
 pub(super) fn sync_folder(dir: &Path) -> Result<(), JournalDirError> {
     (File::open(dir).and_then(|dir| dir.sync_all())).map_err(failed("flush", dir))
+}
+
+/// Flushes the names of `dir` and of the folders above it too, which the operator may just have made.
+pub(super) fn sync_file_system(dir: &Path) -> Result<(), JournalDirError> {
+    (File::open(dir).and_then(|dir| Ok(syncfs(dir)?))).map_err(failed("flush the file system of", dir))
 }
 
 fn sync_parent(path: &Path) -> Result<(), JournalDirError> {

@@ -108,12 +108,15 @@ impl Start<'_> {
             Err(JournalDirError::Missing { dir }) if has_consent => Err(JournalDirError::NoFolder { dir }),
             wanted => wanted,
         }?;
-        if data.journal.moved_from.is_some() {
-            let _lock = data.journal.dir.as_deref().map(files::lock).transpose()?;
-            self.complete_move()?;
-        }
         if has_consent {
             self.accept_loss(wanted.as_deref())?;
+        }
+        let journal = self.identity.stored().journal;
+        if journal.moved_from.is_some() {
+            let _lock = journal.dir.as_deref().map(files::lock).transpose()?;
+            // The start that has committed the move may have been killed before it flushed that.
+            files::sync_folder(&data.dir)?;
+            self.complete_move()?;
         }
         let data = self.identity.stored();
         let current = checks::current(&data, wanted.as_deref());
@@ -127,6 +130,9 @@ impl Start<'_> {
                 power_loss::has_dropped_write(&data.dir, true);
             }
             compared => compared.unwrap_or(Ok(()))?,
+        }
+        if let Some(dir) = wanted.as_deref().filter(|_| wanted != data.journal.dir) {
+            files::sync_file_system(dir)?;
         }
         if current != wanted {
             self.copy(current.as_deref(), wanted.as_deref())?;
@@ -150,33 +156,43 @@ impl Start<'_> {
         }))
     }
 
-    /// Puts empty journals into the data folder, if the operator says that the missing ones are lost.
-    /// Recovery then starts with what the checkpoints say of the segments.
+    /// Commits a move of empty journals into the data folder, if the operator says that the missing ones
+    /// are lost. Recovery then starts with what the checkpoints say of the segments. If the journals were
+    /// lost during a move, those that are left at the old place are used: no broker has run since.
     fn accept_loss(&mut self, wanted: Option<&Path>) -> Result<(), JournalDirError> {
         let data = self.identity.stored();
-        let checked = checks::current(&data, wanted).map(|dir| checks::check_pair(&data, &dir));
-        let Some(Err(JournalDirError::Missing { dir })) = checked else {
+        let old = data.journal.moved_from.as_deref();
+        let current = checks::current(&data, wanted.filter(|_| old.is_none()));
+        let Some(Err(JournalDirError::Missing { dir })) = current.map(|dir| checks::check_pair(&data, &dir)) else {
             return Ok(());
         };
         let place = layout::journal_dir(&data.dir);
-        if files::is_real_folder(&place) {
+        let is_inside = files::is_real_folder(&place);
+        if is_inside && old.is_none() {
             return Err(JournalDirError::NoLink { path: place, dir });
         }
         tracing::warn!(dir = %dir.display(), "starting without the lost journal, and without the records that only it had");
         power_loss::has_dropped_write(&data.dir, true);
-        let copy = data.dir.join(COPY);
-        self.remove(&copy)?;
-        files::create_folder(&copy)?;
+        let journals = if is_inside { place } else { data.dir.join(COPY) };
+        match old {
+            _ if is_inside => {}
+            Some(old) if self.owns(old)? => self.copy(Some(old), None)?,
+            _ => self.remove(&journals).and_then(|()| files::create_folder(&journals))?,
+        }
         let checkpoints = files::list(&layout::checkpoint_dir(&data.dir))?;
         let shard_of = |name: &str| name.strip_suffix(".checkpoint")?.split_once('-')?.1.parse().ok();
         for shard in checkpoints.iter().filter_map(|(name, _)| shard_of(name)).chain([0]) {
-            for path in (0..FILES_MAX).map(|slot| slot_path(&copy, ShardId(shard), slot)) {
-                File::create(&path).map_err(failed("create", &path))?;
+            for path in (0..FILES_MAX).map(|slot| slot_path(&journals, ShardId(shard), slot)) {
+                let opened = File::options().create(true).append(true).open(&path);
+                opened.map_err(failed("create", &path))?;
             }
         }
-        files::sync_folder(&copy)?;
-        self.record(None, Some(data.dir))?;
-        self.complete_move()
+        files::sync_folder(&journals)?;
+        self.record(None, Some(old.unwrap_or(&data.dir).to_owned()))
+    }
+
+    fn owns(&self, dir: &Path) -> Result<bool, JournalDirError> {
+        Ok(Owner::read(dir)?.is_some_and(|owner| owner.is(self.identity.stored().directory_id)))
     }
 
     fn record(&mut self, dir: Option<PathBuf>, moved_from: Option<PathBuf>) -> Result<(), JournalDirError> {
@@ -267,7 +283,7 @@ impl Start<'_> {
 
     fn remove_old(&self, old: &Path) -> Result<(), JournalDirError> {
         // An old disk that is gone by now has nothing to remove.
-        if Owner::read(old)?.is_some_and(|owner| owner.is(self.identity.stored().directory_id)) {
+        if self.owns(old)? {
             let _lock = files::lock(old)?;
             for path in [old.join(stamp::FILE), layout::journal_dir(old), old.join(OWNER)] {
                 self.remove(&path)?;

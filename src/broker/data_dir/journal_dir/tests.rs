@@ -167,6 +167,35 @@ fn consent_to_a_loss_counts_once_and_only_for_a_missing_journal() {
 }
 
 #[test]
+fn a_new_disk_that_is_lost_during_a_move_can_be_given_up() {
+    for from in [None, Some("a")] {
+        let mut kept = Vec::new();
+        for steps in 0.. {
+            let host = Host::new(from);
+            if host.start_for("data", Some("b"), steps).is_ok() {
+                break;
+            }
+            if identity::stored(&host.at("data"))
+                .expect("there")
+                .journal
+                .moved_from
+                .is_none()
+            {
+                continue;
+            }
+            host.run("rm -r b; mkdir data/checkpoint; touch data/checkpoint/0000000001-0001.checkpoint");
+            assert!(matches!(host.start("data", from), Err(JournalDirError::Missing { .. })));
+            let has_old = files::is_real_folder(&host.at(from.unwrap_or("data")).join("journal"));
+            host.run("touch data/journal-is-lost");
+            host.start("data", from).expect("starts");
+            host.assert_in(from, if has_old { "first" } else { "" });
+            kept.push(has_old);
+        }
+        assert!(kept.contains(&true) && kept.contains(&false), "{kept:?}");
+    }
+}
+
+#[test]
 fn the_folders_of_others_are_refused() {
     let host = Host::new(Some("a"));
     host.start("other", Some("b")).expect("new");
