@@ -74,6 +74,24 @@ def test_check_says_what_is_wrong_and_changes_nothing(host):
     assert files(host) == before
 
 
+def test_the_disk_of_the_journal_is_checked_too(host):
+    def of_devices(journal_dir):
+        checked = json.loads(on(host, "check", "--output", "json", "--set", f"journal.dir={journal_dir}").stdout)
+        return [(finding["check"], finding["device"], finding["state"]) for finding in checked["findings"] if finding["device"]]
+
+    queue = host / DISK / "virtio1/block/vdc/queue"
+    queue.mkdir(parents=True)
+    (queue / "scheduler").write_text("none [mq-deadline]\n")
+    (host / "sys/block/vdc").symlink_to(f"../../{DISK}/virtio1/block/vdc")
+    (host / "sys/dev/block/254:32").symlink_to("../../block/vdc")
+    (host / "journal").mkdir()
+    with open(host / "proc/self/mountinfo", "a") as mounts:
+        mounts.write("30 28 254:32 / /journal rw - btrfs /dev/vdc rw\n")
+    found, beside = of_devices("/journal"), of_devices("/data/journal")
+    assert {("I/O scheduler", "vdc", "apply"), ("file system", "journal.dir", "by-hand"), *beside} <= set(found)
+    assert {device for _, device, _ in beside} == {"vdb", "eth0"}
+
+
 def test_undo_gives_back_every_byte(host):
     before = files(host)
     for _ in range(2):

@@ -37,6 +37,9 @@ pub const OPEN_FILES_WANTED: u64 = 16_384;
 #[doc(hidden)]
 pub const O_DIRECT: i32 = rustix::fs::OFlags::DIRECT.bits() as i32;
 
+/// The file with which direct I/O is tried. A kill can leave it behind.
+pub(crate) const PROBE: &str = ".doctor";
+
 /// Memory that is aligned as direct I/O needs it.
 #[repr(align(4096))]
 #[doc(hidden)]
@@ -264,9 +267,14 @@ fn open_files() -> Finding {
 }
 
 fn direct_io(dir: &Path) -> Finding {
+    direct_io_in(dir, "--data-dir")
+}
+
+/// Whether direct I/O works in the folder that `option` names.
+pub(crate) fn direct_io_in(dir: &Path, option: &str) -> Finding {
     let is_folder = |d: &&Path| d.as_os_str().is_empty() || d.exists();
     let there = dir.ancestors().find(is_folder).unwrap_or(dir);
-    let name = there.join(".doctor");
+    let name = there.join(PROBE);
     let tried = rustix::fs::statfs(if there.as_os_str().is_empty() {
         Path::new(".")
     } else {
@@ -295,7 +303,7 @@ fn direct_io(dir: &Path) -> Finding {
             "direct I/O",
             Level::Fatal,
             format!(
-                "the file system of {} does not support O_DIRECT: choose a folder on ext4 or xfs with --data-dir",
+                "the file system of {} does not support O_DIRECT: choose a folder on ext4 or xfs with {option}",
                 dir.display()
             ),
         ),
@@ -303,7 +311,7 @@ fn direct_io(dir: &Path) -> Finding {
             "direct I/O",
             Level::Fatal,
             format!(
-                "{} cannot be written: {e}; choose another folder with --data-dir",
+                "{} cannot be written: {e}; choose another folder with {option}",
                 dir.display()
             ),
         ),

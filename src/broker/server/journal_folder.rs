@@ -25,7 +25,7 @@ use crate::{
     },
     host::{
         container,
-        doctor::{Finding, Level, finding},
+        doctor::{self, Finding, Level, finding},
         sizing::Sizing,
     },
     shard::topics::METADATA_KEY,
@@ -47,6 +47,13 @@ pub(super) fn open(
     shards: usize,
 ) -> Result<Option<Watch>, ServeError> {
     let setting = settings.added(|_| None).journal_dir;
+    let refused = |reason| ConfigError::Host {
+        setting: "journal.dir",
+        reason,
+    };
+    if let Some(reason) = setting.as_deref().and_then(lack_of_direct_io) {
+        return Err(refused(reason).into());
+    }
     let opened = journal_dir::open(
         identity,
         undo,
@@ -54,15 +61,18 @@ pub(super) fn open(
         journal_sizes(sizes, shards),
         &compare,
     );
-    let opened = opened.map_err(|error| ConfigError::Host {
-        setting: "journal.dir",
-        reason: error.to_string(),
-    })?;
+    let opened = opened.map_err(|error| refused(error.to_string()))?;
     (opened.map(JournalDir::watch).transpose()).map_err(|e| {
         ServeError::Host(format!(
             "cannot start the thread that watches the journal's folder: {e}"
         ))
     })
+}
+
+/// Why journals cannot be written to `dir`. A missing folder has errors of its own.
+fn lack_of_direct_io(dir: &Path) -> Option<String> {
+    let tried = dir.is_dir().then(|| doctor::direct_io_in(dir, "journal.dir"))?;
+    (tried.level == Level::Fatal).then_some(tried.text)
 }
 
 /// Fails if the contents of the data folder and of the journal folder `dir` are from different times.
@@ -124,6 +134,9 @@ pub fn examine(settings: &StaticSettings, data_dir: &Path) -> Option<Finding> {
     broker.memory = ByteSize(sizing.memory);
     let sizes = journal_sizes(&Sizes::new(&broker, sizing.shards), sizing.shards);
     let setting = settings.added(|_| None).journal_dir;
+    if let Some(reason) = setting.as_deref().and_then(lack_of_direct_io) {
+        return Some(finding("journal", Level::Fatal, reason));
+    }
     let (level, text) = match journal_dir::examine(data_dir, setting.as_deref(), sizes) {
         Ok(text) => (Level::Good, text?),
         Err(error @ JournalDirError::Moving) => (Level::Warning, error.to_string()),

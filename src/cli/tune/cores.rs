@@ -75,7 +75,7 @@ pub(super) fn measure(tree: &Tree, broker: &Broker) -> Result<Proposal, TuneErro
     if !isolated.is_empty() || broker.has_listed_cpus() {
         set.push(format!("shard.cpus={}", cpus::format_list(&facts.cores.shards)));
     }
-    let folder = tree.place(&facts.folder.there);
+    let folder = tree.place(&facts.journal_folder.as_ref().unwrap_or(&facts.folder).there);
     let load = tree.text("/proc/loadavg");
     let cores = (facts.cores.allowed.iter()).map(|core| measure_core(tree, &topology, &facts, *core, &folder));
     let cores = cores

@@ -1,6 +1,6 @@
 //! What `millrace tune` knows of a host: all of it is read here, and nothing is decided.
 
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use millrace_broker::{
     config::{ConfigError, StaticSettings},
@@ -41,6 +41,8 @@ pub(super) struct Facts {
     pub(super) disks: Vec<Disk>,
     pub(super) network_cards: Vec<NetworkCard>,
     pub(super) folder: Folder,
+    /// That of `journal.dir`, if it is another file system.
+    pub(super) journal_folder: Option<Folder>,
     /// Frequency governor of each core.
     pub(super) governors: Vec<Value>,
     pub(super) idle_states: Vec<IdleState>,
@@ -94,7 +96,7 @@ pub(super) struct Interrupt {
     pub(super) is_movable: bool,
 }
 
-/// A disk that holds the data folder, or a part of it.
+/// A disk that holds the data folder or the journals, or a part of them.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Disk {
     pub(super) name: String,
@@ -117,10 +119,10 @@ pub(super) struct NetworkCard {
     pub(super) xps: Vec<Value>,
 }
 
-/// The file system of the data folder.
+/// The file system of the data folder, or of the journals.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Folder {
-    /// The data folder, or the nearest folder above it that exists.
+    /// The folder, or the nearest folder above it that exists.
     pub(super) there: PathBuf,
     /// Where it is mounted.
     pub(super) mount: String,
@@ -152,7 +154,10 @@ impl Facts {
 
     /// The facts for a broker that follows this plan.
     pub(super) fn with_plan(tree: &Tree, broker: &Broker, topology: &Topology, plan: &CpuPlan) -> Self {
+        let journal_dir = broker.settings.added(|_| None).journal_dir;
+        let journal = journal_dir.map(|dir| folder(tree, &path::absolute(&dir).unwrap_or(dir)));
         let (folder, device) = folder(tree, &broker.data_dir);
+        let (journal_folder, journal_device) = journal.filter(|(other, _)| other.mount != folder.mount).unzip();
         let cores = Cores {
             allowed: topology.allowed.clone(),
             usable: topology.usable(),
@@ -170,9 +175,10 @@ impl Facts {
         };
         let cpu = |core: &usize| format!("/sys/devices/system/cpu/cpu{core}");
         Self {
-            disks: device.map(|device| disks(tree, &device)).unwrap_or_default(),
+            disks: disks(tree, device.into_iter().chain(journal_device.flatten()).collect()),
             network_cards: network_cards(tree),
             folder,
+            journal_folder,
             governors: (used.iter())
                 .filter_map(|core| tree.read(cpu(core) + "/cpufreq/scaling_governor"))
                 .collect(),
@@ -249,9 +255,9 @@ fn folder(tree: &Tree, folder: &Path) -> (Folder, Option<PathBuf>) {
     (found, device)
 }
 
-/// The disks that a block device consists of.
-fn disks(tree: &Tree, device: &Path) -> Vec<Disk> {
-    let (mut found, mut devices) = (Vec::<PathBuf>::new(), vec![device.to_owned()]);
+/// The disks that block devices consist of, each once.
+fn disks(tree: &Tree, mut devices: Vec<PathBuf>) -> Vec<Disk> {
+    let mut found = Vec::<PathBuf>::new();
     for _ in 0..DEVICE_LEVELS_MAX {
         for device in std::mem::take(&mut devices) {
             let whole = match tree.read(device.join("partition")) {

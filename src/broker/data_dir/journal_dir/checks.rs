@@ -15,7 +15,10 @@ use super::{
     error::{JournalDirError, failed},
     files, stamp,
 };
-use crate::data_dir::identity::{self, HALF_WRITTEN, Stored};
+use crate::{
+    data_dir::identity::{self, HALF_WRITTEN, Stored},
+    host::doctor::PROBE,
+};
 
 /// The file in a journal folder that names its data folder.
 pub(super) const OWNER: &str = "millrace.owner";
@@ -155,7 +158,8 @@ fn check_target(data: &Stored, dir: &Path) -> Result<(), JournalDirError> {
         };
     }
     let mut entries = fs::read_dir(dir).map_err(failed("list", dir))?;
-    let is_harmless = |entry: fs::DirEntry| matches!(entry.file_name().to_str(), Some(HALF_WRITTEN | "lost+found"));
+    let is_harmless =
+        |entry: fs::DirEntry| matches!(entry.file_name().to_str(), Some(HALF_WRITTEN | PROBE | "lost+found"));
     match entries.all(|entry| entry.is_ok_and(is_harmless)) {
         true => Ok(()),
         false => Err(JournalDirError::Unfit {

@@ -14,6 +14,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     found.extend(cores::examine(facts));
     found.extend(process::examine(facts));
     found.extend(folder::examine(&facts.folder));
+    found.extend(facts.journal_folder.iter().flat_map(folder::examine_journal));
     found
 }
 
