@@ -11,6 +11,8 @@ from conftest import BINARY, clean_environment, free_port
 from frames import answer, connect, request
 from frozen_folders import PREVIOUS, needs_previous
 from monitoring import get
+from raw_requests import produce
+from record_batches import batch, record
 from transaction_requests import wait
 
 
@@ -103,6 +105,33 @@ def test_connections_of_the_shared_port_leave_a_reserved_core_and_return(make_br
         run(broker, "core", "unpin", "ticks")
         pin_and_lose_some(open_many())
         assert all(map(is_answered, while_pinned))
+
+
+def test_a_reserved_core_handles_requests_with_acks_0_until_their_client_closes(make_broker):
+    broker = make_broker(settings={"cores": 2})
+    for topic in "ticks", "bulk":
+        run(broker, "topic", "create", topic, "--partitions", 1)
+
+    def is_answered_between_records(connection):
+        produce(connection, b"bulk", (0, batch([record(0, value=b"before")])), acks=0)
+        connection.sendall(request(18, 0, b""))
+        produce(connection, b"bulk", (0, batch([record(0, value=b"after")])), acks=0)
+        try:
+            return bool(answer(connection))
+        except ConnectionError:
+            return False
+
+    with contextlib.ExitStack() as stack:
+        connections, answers = [stack.enter_context(connect(broker)) for _ in range(40)], []
+
+        def have_some_ended():
+            answers.extend(map(is_answered_between_records, connections))
+            return not all(answers)
+
+        assert not have_some_ended()
+        run(broker, "core", "pin", "ticks")
+        wait("those on the reserved core end", have_some_ended)
+    wait("all records arrive", lambda: len(run(broker, "consume", "bulk").stdout.split()) == 2 * len(answers))
 
 
 @pytest.mark.parametrize("endpoints", ["false", "true"])

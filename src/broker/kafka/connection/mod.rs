@@ -80,6 +80,9 @@ const FIRST_CONTACT: Duration = Duration::from_millis(100);
 /// Time for a TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
+/// Time that a client has to notice that a reserved core ends its connection.
+const DISMISSAL_MAX: Duration = Duration::from_secs(5);
+
 /// Where a client has connected.
 #[derive(Clone, Copy, Debug)]
 pub struct Entrance {
@@ -103,6 +106,8 @@ struct Responses {
     unread: ConnectionUnread,
     /// The connection ends: no further responses come, or none can be sent.
     closed: Cell<bool>,
+    /// The sending direction closes after the reserved responses, while requests are still read.
+    is_half_closed: Cell<bool>,
     pushes: Pushes,
 }
 
@@ -115,14 +120,21 @@ impl Responses {
             unsent: Cell::new(0),
             unread,
             closed: Cell::new(false),
+            is_half_closed: Cell::new(false),
             pushes: Pushes::default(),
         }
     }
 
     fn reserve(&self) -> Rc<ReplySlot> {
         let slot = Rc::new(ReplySlot::default());
-        self.slots.borrow_mut().push_back(Rc::clone(&slot));
+        if !self.is_half_closed.get() {
+            self.slots.borrow_mut().push_back(Rc::clone(&slot));
+        }
         slot
+    }
+
+    fn is_all_sent(&self) -> bool {
+        (self.closed.get() || self.is_half_closed.get()) && self.slots.borrow().is_empty()
     }
 
     fn fill(&self, slot: &ReplySlot, reply: Reply) {
@@ -406,6 +418,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let mut workarounds = Workarounds::new(service, peer.address);
     let mut watches = Watches::default();
     let dismissals = context.dismissals.get();
+    let mut dismissed_until: Option<Instant> = None;
     while !responses.closed.get() {
         if std::mem::replace(&mut was_handled_here, true) && reader.has_more() {
             // A client that does not wait for responses could keep this thread with cheap requests.
@@ -418,9 +431,17 @@ async fn read_requests<R: AsyncRead + Unpin>(
             .changed
             .wait(|| (responses.has_room() || responses.closed.get()).then_some(()))
             .await;
-        let next = match workarounds.watch_for_stall() {
-            None => reader.next_length().await,
-            Some(stall) => {
+        let next = match (dismissed_until, workarounds.watch_for_stall()) {
+            (None, None) => reader.next_length().await,
+            (Some(until), _) if context.now() >= until => Ok(None),
+            (Some(until), _) => {
+                let end = async {
+                    context.sleep_until(until).await;
+                    Ok(None)
+                };
+                futures_lite::future::or(reader.next_length(), end).await
+            }
+            (None, Some(stall)) => {
                 let end = async {
                     stall.await;
                     Ok(None)
@@ -431,7 +452,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
         let Some(length) = next? else {
             return Ok(());
         };
-        if context.is_stopping() || context.dismissals.get() != dismissals {
+        let is_dismissed = context.dismissals.get() != dismissals;
+        if context.is_stopping() || (is_dismissed && login.is_awaited()) {
             // Requests in progress get their responses. The client retries this one, elsewhere or
             // later.
             return Ok(());
@@ -475,6 +497,16 @@ async fn read_requests<R: AsyncRead + Unpin>(
         let request = checked
             .decode()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        if is_dismissed {
+            // The client retries all requests but those with `acks=0`, so these are handled until the client has
+            // seen the end of the responses, and closes.
+            dismissed_until.get_or_insert(context.now() + DISMISSAL_MAX);
+            responses.is_half_closed.set(true);
+            responses.changed.wake_all();
+            if !matches!(&request.body, Body::Produce(produce) if produce.acks == 0) {
+                continue;
+            }
+        }
         stages.receive_at(context.now());
         workarounds.note(&request.body, peer);
         let below = match request.api {
@@ -569,7 +601,7 @@ async fn send_in_order(responses: &Responses, writer: &mut Writer) -> io::Result
         let next = responses
             .changed
             .wait(|| match responses.gather() {
-                None => (responses.closed.get() && responses.slots.borrow().is_empty()).then_some(None),
+                None => responses.is_all_sent().then_some(None),
                 gathered => Some(gathered),
             })
             .await;
