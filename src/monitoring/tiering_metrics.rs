@@ -61,7 +61,7 @@ fn of_store(page: &mut Page, reports: &Reports, now_ms: i64) {
     );
     page.gauges(
         "millrace_tiering_problems",
-        "Partitions whose uploads or deletions fail. The console names the cause.",
+        "Partitions whose uploads or deletions fail, or that have a damaged object. The console names the cause.",
         None,
         one(partitions().filter(|p| p.problem.is_some()).count() as f64),
     );

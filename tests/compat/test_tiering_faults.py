@@ -144,15 +144,31 @@ def test_a_damaged_object_without_another_copy_is_a_retriable_error_and_is_named
     assert topic.read() == topic.values[0]
 
 
-def test_delete_records_gets_past_a_lost_page(broker, store):
+def without_its_page(broker, store, objects=0):
+    """A topic whose records are only in the store. That has lost its page, and so many of the page's last objects."""
     topic = Topic.create(broker, TIERED)
     topic.add_objects(10)
     topic.release()
-    (page,) = (path for path in store.objects(topic) if path.read_bytes().startswith(b"MRTP"))
-    page.unlink()
     broker.kill()
+    (page,) = store.pages(topic)
+    listed = [path for path in store.objects(topic) if path != page][:9]
+    for path in [page, *listed[9 - objects:]]:
+        path.unlink()
     broker.start()
+    return topic, page
+
+
+def test_a_lost_page_is_rebuilt_when_a_consumer_needs_it(broker, store):
+    topic, page = without_its_page(broker, store)
+    wait_until_readable(topic, 0)
+    assert topic.read() == topic.values[0]
+    assert store.name(page) in broker.log_text() and len(store.pages(topic)) == 1
+
+
+def test_delete_records_gets_past_a_page_that_cannot_be_rebuilt(broker, store):
+    topic, page = without_its_page(broker, store, objects=1)
     assert error_at(topic, 0) == RETRIABLE and store.name(page) in broker.log_text()
+    wait("it says what is missing", lambda: "no object has the offsets 80 to 89" in broker.log_text())
     # The next page cannot begin with the objects of the lost one.
     topic.add_objects(10)
     topic.release()

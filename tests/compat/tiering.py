@@ -51,6 +51,10 @@ class Store:
         """The objects and pages of a `Topic`, oldest first in each partition."""
         return self.files(f"*/topics/{topic.id}/{partition}/{'[0-9]' * 12}-{'[0-9a-f]' * 16}")
 
+    def pages(self, topic):
+        """The objects that list others. None may be deleted meanwhile."""
+        return [path for path in self.objects(topic) if path.read_bytes().startswith(b"MRTP")]
+
     def wait_until_gone(self, topic):
         wait(f"the store has nothing of {topic.name}", lambda: not self.files(f"*/topics/{topic.id}/**/*"))
 

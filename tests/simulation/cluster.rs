@@ -189,6 +189,15 @@ impl Cluster {
         self.replica(self.leader_of(key)?, key)
     }
 
+    /// The problem that a partition's leader reports with its objects.
+    pub(crate) fn tiering_problem(&self, key: PartitionKey) -> Option<String> {
+        let (leader, nodes) = (self.leader_of(key)?, self.nodes.borrow());
+        let mut services = nodes[leader].services.iter();
+        services
+            .find_map(|service| service.tiering().partition_stats(&key))?
+            .problem
+    }
+
     pub(crate) fn image(&self) -> Image {
         self.image.borrow().clone()
     }

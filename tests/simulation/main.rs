@@ -445,6 +445,7 @@ fn uploaded_records_survive_all_faults_and_no_object_leaks() {
     ];
     let rare = [
         ("objects uploaded again", 10),
+        ("damaged pages replaced", 2),
         ("orphans deleted", 30),
         ("pages", 20),
         ("retries of remote batches", 15),

@@ -59,6 +59,8 @@ pub(crate) struct Plan {
     pub(crate) has_pins: bool,
     /// The nodes have an object store, which has faults too.
     pub(crate) has_store: bool,
+    /// Leaders soon read their old objects back, so the store damages those and pages too.
+    pub(crate) scrubs_store: bool,
     /// Counts the faults and repairs of the history. Clones share it.
     pub(crate) tally: Rc<RefCell<Tally>>,
 }
@@ -127,6 +129,7 @@ impl Plan {
             has_majorities: false,
             has_pins: false,
             has_store: false,
+            scrubs_store: false,
             tally: Rc::default(),
         }
     }

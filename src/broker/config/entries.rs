@@ -579,6 +579,9 @@ define_broker_settings! {
             /// Time in which all folders of the store are listed once, to find the objects of failed uploads and
             /// of expired restore points.
             sweep_interval: Duration = "remote.storage.sweep.interval.ms", Long(10, MAX), "86400000";
+            /// Time in which leaders read all their objects back, at an even pace, to find and repair damage. 0 stops
+            /// that. A damaged page that a reader finds is still rebuilt.
+            scrub_interval: Duration = "remote.storage.scrub.interval.ms", Long(0, MAX), "604800000";
             /// How often leaders look for records to upload, and for local records to delete.
             tiering_task_interval: Duration = "remote.log.manager.task.interval.ms", Long(1, MAX), "1000";
             /// Maximum rate of this broker's uploads.

@@ -33,6 +33,8 @@ pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 const VERSION: u32 = 1;
 const INDEX: [u8; 4] = *b"MRTI";
 const PAGE: [u8; 4] = *b"MRTP";
+/// Places that are tried as the beginning of an index, from the end of an object. Records may hold its magic, too.
+const HEADS_MAX: usize = 4;
 /// Bytes of a batch's base offset and length, which its leader epoch follows.
 const BATCH_PREFIX: usize = 12;
 
@@ -122,6 +124,22 @@ pub(crate) fn decode_index(
     });
     let is_its = (index.key, index.id, ends) == (key.into(), object.id, Some((object.end, object.bytes)));
     (is_its.then_some(index.chunks)).ok_or_else(|| RemoteError::damaged(name, "it holds another object"))
+}
+
+/// The object `id` and its chunks, from its last bytes, which begin at `position`. `None` unless they hold a sound
+/// index. The object's position and its time of upload are not in the index.
+pub(crate) fn find_index(key: PartitionKey, id: ObjectId, position: u64, tail: &Bytes) -> Option<(Part, Vec<Chunk>)> {
+    let head = [INDEX, VERSION.to_le_bytes()].concat();
+    let starts = (0..tail.len()).rev().filter(|at| tail[*at..].starts_with(&head));
+    starts.take(HEADS_MAX).find_map(|at| {
+        let sealed = tail.slice(at..);
+        let chunks = record::decode::<Index>(&unseal(INDEX, "", &sealed).ok()?).ok()?.chunks;
+        let mut object = Part::default();
+        (object.id, object.base, object.end) = (id, chunks.first()?.base, chunks.last()?.end);
+        (object.bytes, object.index_bytes) = (position + at as u64, sealed.len().try_into().ok()?);
+        object.max_timestamp = chunks.iter().map(|chunk| chunk.max_timestamp).fold(-1, i64::max);
+        Some((object, decode_index(key, &object, "", &sealed).ok()?))
+    })
 }
 
 pub(crate) fn encode_page(key: PartitionKey, id: ObjectId, objects: Vec<Part>) -> Bytes {
@@ -218,6 +236,19 @@ mod tests {
                 assert!(decode_index(KEY, &object, "o", &changed).is_err_and(|error| error.is_damage()));
             }
         }
+    }
+
+    #[test]
+    fn an_index_is_found_at_the_end_of_its_object() {
+        let (mut object, chunks) = sample();
+        let sealed = encode_index(KEY, object.id, chunks.clone());
+        (object.index_bytes, object.max_timestamp) = (sealed.len() as u32, -1);
+        let whole = Bytes::from([&sealed[..8], &[0; 132], &sealed[..]].concat());
+        let find = |id, from: usize| find_index(KEY, id, from as u64, &whole.slice(from..));
+        for from in [0, 3, 140] {
+            assert_eq!(find(object.id, from), Some((object, chunks.clone())));
+        }
+        assert_eq!((find(object.id, 141), find(ObjectId::new(0, 0, 1), 0)), (None, None));
     }
 
     #[test]

@@ -102,6 +102,8 @@ pub(crate) struct Remote<H: Host> {
     context: Rc<Context<H>>,
     store: OnceCell<Rc<dyn ObjectStore>>,
     pages: Cache<(PartitionKey, ObjectId), Rc<[Part]>>,
+    /// The last page of each partition that was found missing or altered.
+    damaged_pages: RefCell<BTreeMap<PartitionKey, Part>>,
     indexes: Cache<(PartitionKey, ObjectId), Rc<[Chunk]>>,
     /// By partition, the number of calls of [`forget`](Self::forget), and last offset.
     chunks: Cache<(PartitionKey, u64, Offset), Loaded>,
@@ -121,6 +123,7 @@ impl<H: Host> Remote<H> {
             context: Rc::clone(context),
             store: OnceCell::new(),
             pages: Cache::new(bytes / 8, Duration::ZERO),
+            damaged_pages: RefCell::default(),
             indexes: Cache::new(bytes / 16, Duration::ZERO),
             chunks: Cache::new(bytes - bytes / 8 - bytes / 16, HOLD),
             histories: Cell::new(0),
@@ -240,10 +243,49 @@ impl<H: Host> Remote<H> {
     }
 
     async fn page(&self, image: &Image, key: PartitionKey, page: &Part) -> Result<Rc<[Part]>, RemoteError> {
+        let (entry, download) = (
+            ((key, page.id), page.index_bytes.into()),
+            self.download_page(image, key, page),
+        );
+        let result = self.pages.get(&self.context.host, entry, download).await;
+        if result.as_ref().is_err_and(RemoteError::is_damage) {
+            self.damaged_pages.borrow_mut().insert(key, *page);
+        }
+        result
+    }
+
+    async fn download_page(&self, image: &Image, key: PartitionKey, page: &Part) -> Result<Rc<[Part]>, RemoteError> {
         let (bytes, holder) = (u64::from(page.index_bytes), names::holder(image, &key, page.id));
         let decode = |name: &str, sealed| Ok(format::decode_page(holder, page, name, &sealed)?.into());
-        let download = self.download(names::object(image, &key, page.id), 0..bytes, decode);
-        (self.pages.get(&self.context.host, ((key, page.id), bytes), download)).await
+        self.download(names::object(image, &key, page.id), 0..bytes, decode)
+            .await
+    }
+
+    /// Reads a page from the store, past the cache, and checks it.
+    pub(crate) async fn verify_page(&self, key: PartitionKey, page: &Part) -> Result<(), RemoteError> {
+        (self.download_page(&self.context.view().image, key, page).await).map(drop)
+    }
+
+    /// The pages that readers have found damaged since the last call, for their partitions' leaders.
+    pub(crate) fn take_damaged_pages(&self) -> BTreeMap<PartitionKey, Part> {
+        self.damaged_pages.take()
+    }
+
+    /// Downloads the last bytes of an object that no page names. See [`format::find_index`].
+    pub(crate) async fn find_index(
+        &self,
+        key: PartitionKey,
+        id: ObjectId,
+        tail: Range<u64>,
+    ) -> Result<Option<(Part, Vec<Chunk>)>, RemoteError> {
+        // Stores refuse an empty range.
+        if tail.is_empty() {
+            return Ok(None);
+        }
+        let (view, position) = (self.context.view(), tail.start);
+        let holder = names::holder(&view.image, &key, id);
+        let find = |_: &str, bytes| Ok(format::find_index(holder, id, position, &bytes));
+        self.download(names::object(&view.image, &key, id), tail, find).await
     }
 
     /// The first object that ends after `offset`.

@@ -54,6 +54,11 @@ pub(crate) fn place(image: &Image, key: &PartitionKey, id: ObjectId) -> (String,
     (partition(cluster, &holder(image, key, id)), name)
 }
 
+/// A name that sorts just before those of a generation's objects.
+pub(crate) fn before_generation(generation: u64) -> String {
+    format!("{generation:012}")
+}
+
 /// The full name of an object or page.
 pub(crate) fn object(image: &Image, key: &PartitionKey, id: ObjectId) -> String {
     let (folder, name) = place(image, key, id);

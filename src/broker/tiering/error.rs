@@ -4,7 +4,7 @@ use millrace_cluster::metadata::{NodeId, tier::OBJECTS_MAX};
 use millrace_engine::Offset;
 use thiserror::Error;
 
-use super::points::CutError;
+use super::{chain::NoChain, points::CutError};
 use crate::{error::BrokerError, remote::RemoteError, store::StoreError};
 
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
@@ -54,12 +54,25 @@ pub(crate) enum TierError {
     )]
     Unrepairable { cause: RemoteError, end: Offset },
     #[error(
-        "{cause}, and it lists the objects below offset {end}: put it back, or give these records up with `millrace \
-         topic trim`"
+        "{cause}, and its records have left the disks: put the object back, or give them up with `millrace topic trim` \
+         to offset {end}"
     )]
+    Lost { cause: RemoteError, end: Offset },
+    #[error("{cause}, so the backup is incomplete until the leader has replaced it")]
+    DamagedBackup { cause: RemoteError },
+    #[error("{cause}, so retention waits until that page of the objects below offset {end} is rebuilt")]
     LostPage { cause: RemoteError, end: Offset },
     #[error("{error}. It is the oldest restore point, so no object is deleted until it is back or has expired")]
     LostPoint { error: RemoteError },
+    #[error(
+        "{cause}, and that page cannot be rebuilt, because {reason}: put back what is missing, or give records up with \
+         `millrace topic trim` to offset {end}"
+    )]
+    NotRebuilt {
+        cause: RemoteError,
+        reason: Box<NoChain>,
+        end: Offset,
+    },
     #[error("the partition has {OBJECTS_MAX} objects, which is the limit: lower retention.ms or retention.bytes")]
     TooManyObjects,
     #[error("the log ends at offset {log_end}, before its backup does at {end}: the backup is kept as it is")]

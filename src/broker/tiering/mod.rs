@@ -6,6 +6,8 @@
 //! delete the [`garbage`]. Coordinators back up their [`offsets`], and a [`restore`] reads all three. The other
 //! [`commands`] list and [`check`] what can be restored. [`state`] is what a shard has of all this.
 //!
+//! A leader's [`scrub`] reads old objects back. It replaces lost [`pages`], whose objects a [`chain`] finds again.
+//!
 //! Invariants:
 //! - No append waits for the store.
 //! - An object is whole in the store before a catalog names it, and is read back before replicas delete
@@ -14,6 +16,7 @@
 //! - A cluster writes and deletes only while its [`history`] contains the store's newest backup.
 
 mod backup;
+mod chain;
 mod check;
 mod claim;
 pub mod commands;
@@ -22,9 +25,11 @@ mod error;
 mod garbage;
 mod history;
 mod offsets;
+mod pages;
 mod points;
 pub mod restore;
 mod retention;
+mod scrub;
 mod state;
 mod steward;
 mod sweep;

@@ -16,7 +16,7 @@ use millrace_engine::{
     sync::{Budget, Usage},
 };
 
-use super::{backup::Stamp, commits::Queue, error::TierError, points::survey::Session};
+use super::{backup::Stamp, commits::Queue, error::TierError, points::survey::Session, scrub::Scrub};
 use crate::{
     config::AddedSettings,
     node::{Node, services::NodePlatform},
@@ -37,6 +37,8 @@ pub struct Tiering<P: NodePlatform> {
     pub(super) object_bytes: u64,
     /// Memory of objects that are being uploaded or read back.
     pub(super) memory: Rc<Budget>,
+    /// Held while the slow pass reads, so that it has one object of the shard in memory.
+    pub(super) scrubbing: Rc<Budget>,
     pub(super) pacer: Pacer,
     pub(super) commits: Queue,
     /// The partitions that this shard leads, and that have objects or are to have some.
@@ -89,6 +91,7 @@ pub(super) struct Progress {
     /// A version of the metadata that no checked backup has yet, and the end of the objects in that version.
     awaited_backup: Cell<Option<(u64, Offset)>>,
     pub(super) problem: RefCell<Option<TierError>>,
+    pub(super) scrub: Scrub,
 }
 
 impl Progress {
@@ -182,6 +185,7 @@ impl<P: NodePlatform> Tiering<P> {
             // One object is read from the log while another is uploaded.
             object_bytes: most.min(bytes / 2),
             memory: Budget::new(bytes),
+            scrubbing: Budget::new(1),
             pacer: Pacer::new(&context.pools.upload_rate, &context.host, Duration::from_secs(1)),
             commits: Queue::default(),
             led: RefCell::default(),
@@ -253,7 +257,10 @@ impl<P: NodePlatform> Tiering<P> {
         let slot = self.node.replication.slot(key)?;
         let view = self.context.view();
         let catalog = view.image.catalogs().get(key).filter(|c| c.role != Role::Off)?;
-        let problem = progress.problem.borrow().as_ref().map(ToString::to_string);
+        let mut problems = Vec::from_iter(progress.scrub.problem());
+        problems.extend(progress.problem.borrow().clone());
+        problems.dedup();
+        let problem = (problems.iter().map(ToString::to_string)).reduce(|first, second| format!("{first}; {second}"));
         Some(slot.partition.with_state(|log| {
             let next = catalog.next_offset().max(log.log_start());
             let lag_ms = match next < log.high_watermark() {

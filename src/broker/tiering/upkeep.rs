@@ -17,9 +17,9 @@ use crate::{config::TopicTiering, node::services::NodePlatform, remote::RemoteEr
 /// Partitions that are looked at before other tasks run.
 const TURN: usize = 64;
 /// Intervals between two looks that a partition waits after a failure.
-const RETRY_INTERVALS: u32 = 5;
+pub(super) const RETRY_INTERVALS: u32 = 5;
 /// How often that wait doubles while uploads fail halfway.
-const DOUBLINGS_MAX: u32 = 6;
+pub(super) const DOUBLINGS_MAX: u32 = 6;
 
 /// What a topic's settings ask for.
 #[derive(Clone, Copy)]
@@ -46,6 +46,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
         if view.image.feature_level < TIERING_LEVEL {
             continue;
         }
+        let mut damaged_pages = tiering.remote.take_damaged_pages();
         for slots in tiering.node.replication.all().chunks(TURN) {
             for slot in slots {
                 let Some((topic, partition)) = view.image.find(&slot.key.topic, slot.key.partition) else {
@@ -66,17 +67,18 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
                 let known = (tiering.led.borrow().get(&slot.key).cloned()).filter(|known| known.epoch == epoch);
                 let progress = known.unwrap_or_else(|| Rc::new(Progress::new(epoch)));
                 led.insert(slot.key, Rc::clone(&progress));
+                let partition = || Led {
+                    tiering: Rc::clone(&tiering),
+                    slot: Rc::clone(slot),
+                    progress: Rc::clone(&progress),
+                };
                 if context.host.uptime() >= progress.retry_at.get() && !progress.is_running.replace(true) {
-                    let (tiering, slot) = (Rc::clone(&tiering), Rc::clone(slot));
-                    context.host.spawn(
-                        Led {
-                            tiering,
-                            slot,
-                            progress,
-                        }
-                        .run(),
-                    );
+                    context.host.spawn(partition().run());
                 }
+                if let Some(page) = damaged_pages.remove(&slot.key) {
+                    progress.scrub.suspect(page);
+                }
+                partition().scrub_if_due(&view.image);
             }
             context.host.yield_now().await;
         }
@@ -100,6 +102,7 @@ impl<P: NodePlatform> Led<P> {
     async fn run(self) {
         let (context, progress) = (&self.tiering.context, &self.progress);
         loop {
+            let _turn = progress.scrub.turn.acquire(1).await;
             let before = self.catalog().generation;
             let result = self.look().await;
             let is_behind = progress.due_since.get().is_some();
@@ -133,18 +136,24 @@ impl<P: NodePlatform> Led<P> {
             tiering.settings.tiering_task_interval * (RETRY_INTERVALS << progress.wasted.get().min(DOUBLINGS_MAX));
         progress.retry_at.set(tiering.context.host.uptime() + pause);
         let before = progress.problem.replace(Some(error.clone()));
-        match &error {
-            // These concern all partitions, and are logged once for the shard.
+        if !self.note_store_failure(&error) && before.as_ref() != Some(&error) {
+            tracing::error!(partition = %self.slot.key, "tiered storage cannot go on: {error}");
+        }
+    }
+
+    /// Whether a failure concerns all partitions. Such a failure is logged once for the shard.
+    pub(super) fn note_store_failure(&self, error: &TierError) -> bool {
+        match error {
             TierError::Unclaimed
             | TierError::Foreign { .. }
             | TierError::OtherStore { .. }
-            | TierError::Forked { .. } => {}
+            | TierError::Forked { .. } => true,
             TierError::Remote(cause @ (RemoteError::Store(_) | RemoteError::NoStore)) if !cause.is_damage() => {
-                tiering.doubt_store();
-                tiering.note_store(Err(error));
+                self.tiering.doubt_store();
+                self.tiering.note_store(Err(error.clone()));
+                true
             }
-            _ if before.as_ref() == Some(&error) => {}
-            _ => tracing::error!(partition = %self.slot.key, "tiered storage cannot go on: {error}"),
+            _ => false,
         }
     }
 
@@ -193,6 +202,7 @@ impl<P: NodePlatform> Led<P> {
         if catalog.role != wanted.role {
             self.progress.next_to_expire.iter().for_each(|next| next.set(None));
             self.progress.forget_backups();
+            self.progress.scrub.forget();
             return self.commit(catalog.emptied(wanted.role)).await;
         }
         match wanted.role {
@@ -205,7 +215,12 @@ impl<P: NodePlatform> Led<P> {
             }
             Role::Backup => {
                 let dropped = self.drop_deleted(self.local_start()).await;
-                self.back_up().await.and(dropped)
+                let was_damaged = self.progress.scrub.problem().is_some();
+                self.back_up().await?;
+                if was_damaged {
+                    self.progress.scrub.forget();
+                }
+                dropped
             }
             _ => Ok(()),
         }

@@ -34,13 +34,13 @@ const OBJECTS_AT_ONCE: usize = 8;
 const MANY_OBJECTS: f64 = 10_000.0;
 
 /// An object in memory.
-struct Built {
-    part: Part,
+pub(super) struct Built {
+    pub(super) part: Part,
     epochs: Vec<EpochStart>,
     /// The offset after its last batch of a transaction.
     transactional_end: Offset,
-    content: Vec<Bytes>,
-    memory: Permit,
+    pub(super) content: Vec<Bytes>,
+    pub(super) memory: Permit,
 }
 
 /// Records that are due for an upload.
@@ -99,19 +99,16 @@ impl<P: NodePlatform> Led<P> {
             return Err(TierError::BesideBackup { end });
         }
         // A restore point must not wait for a whole new backup.
-        let is_bloated = catalog.bytes() > 2 * partition.size_bytes() + 2 * self.tiering.object_bytes
-            && self
-                .slot
-                .owed
-                .get()
-                .is_none_or(|(owed, _)| owed <= catalog.next_offset());
-        if self.due(&catalog, Offset::MAX, (None, None)).is_none() && !is_bloated {
+        let is_awaited = (self.slot.owed.get()).is_some_and(|(owed, _)| owed > catalog.next_offset());
+        let is_bloated = catalog.bytes() > 2 * partition.size_bytes() + 2 * self.tiering.object_bytes;
+        let is_void = is_bloated && !is_awaited || self.progress.scrub.problem().is_some();
+        if self.due(&catalog, Offset::MAX, (None, None)).is_none() && !is_void {
             return Ok(());
         }
         // The cleaner may have removed a tombstone that the backup lacks, or a record whose successor it lacks.
         let replaced_below = || partition.with_state(|log| log.cleaning.replaced_below());
         let is_sound = replaced_below() <= end && is_continued;
-        let mut next = match is_sound && !is_bloated {
+        let mut next = match is_sound && !is_void {
             true => Catalog::clone(&catalog),
             false => catalog.emptied(Role::Backup),
         };
@@ -224,7 +221,7 @@ impl<P: NodePlatform> Led<P> {
             .objects_of(self.slot.key, &next.parts[parts.start])
             .await
         {
-            // A lost page must not stop uploads. Its readers report it.
+            // A lost page must not stop uploads. The scrub rebuilds it.
             Err(error) if error.is_damage() => {
                 parts.start += 1;
                 vec![next.parts[parts.start]]
@@ -237,7 +234,7 @@ impl<P: NodePlatform> Led<P> {
         Ok(())
     }
 
-    async fn write_page(&self, next: &Catalog, objects: Vec<Part>) -> Result<Part, TierError> {
+    pub(super) async fn write_page(&self, next: &Catalog, objects: Vec<Part>) -> Result<Part, TierError> {
         let id = self.new_id(next);
         let content = format::encode_page(self.slot.key, id, objects.clone());
         let page = Part::page(id, content.len() as u32, &objects);
@@ -270,7 +267,7 @@ impl<P: NodePlatform> Led<P> {
         self.commit(next).await
     }
 
-    fn new_id(&self, next: &Catalog) -> ObjectId {
+    pub(super) fn new_id(&self, next: &Catalog) -> ObjectId {
         let context = &self.tiering.context;
         let (high, low) = context.host.random_id().as_u64_pair();
         ObjectId::new(names::own_era(&context.view().image), next.generation, high ^ low)
@@ -278,7 +275,7 @@ impl<P: NodePlatform> Led<P> {
 
     /// Reads batches with these offsets into an object that begins at `base`. One that `is_whole` has exactly
     /// these offsets. Any other ends with a batch, which may be a later one if compaction has left a gap.
-    async fn build(
+    pub(super) async fn build(
         &self,
         next: &Catalog,
         base: Offset,
@@ -352,7 +349,7 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// Begins the upload of an object, when the rate allows it. The result tells how it has ended.
-    async fn put(
+    pub(super) async fn put(
         &self,
         id: ObjectId,
         content: Vec<Bytes>,

@@ -17,6 +17,8 @@ use crate::{
 
 /// Time after which the operator puts back an object that its leader cannot upload again, ms.
 const OPERATOR_MS: i64 = 1_500;
+/// The same for a page that its leader cannot rebuild, because several of its objects are damaged too.
+const PAGE_OPERATOR_MS: i64 = 6_000;
 /// Time after which an ambush is given up, because its upload has failed, ms.
 const AMBUSH_MS: i64 = 1_000;
 
@@ -96,7 +98,7 @@ impl World {
             drawn @ 20..=59 if drawn <= last_ambush && self.store_watch.faults.ambush.is_none() => {
                 self.lay_ambush(STEPS[bucket.below(4) as usize])
             }
-            100..=199 => {
+            drawn @ 100..=229 => {
                 let image = cluster.image();
                 let keys = Vec::from_iter(image.catalogs().iter().map(|(key, _)| *key));
                 let how = one_of(
@@ -104,7 +106,13 @@ impl World {
                     &[Damage::Lost, Damage::Altered, Damage::Shortened],
                 );
                 if let Some(key) = keys.get(bucket.below(keys.len() as u64 + 1) as usize) {
-                    self.damage_object(*key, how);
+                    match drawn {
+                        100..=199 => self.damage_object(*key, how),
+                        // Without the slow pass, nobody may ever read them.
+                        _ if !cluster.plan.scrubs_store => None,
+                        200..=219 => self.damage_page(*key, how),
+                        _ => self.damage_released(*key, how),
+                    };
                 }
             }
             _ => {}
@@ -137,6 +145,30 @@ impl World {
         let is_fresh = |object: &Rc<Object>| object.offsets.start >= catalog.released && !object.was_read.get();
         let mut named = objects::named(&self.cluster, key).into_iter();
         let object = named.find(|object| object.has_batches() && is_fresh(object) && bucket.is_sound(object))?;
+        self.spoil(key, object, how)
+    }
+
+    /// Damages one of a partition's pages.
+    pub(super) fn damage_page(&mut self, key: PartitionKey, how: Damage) -> Option<()> {
+        self.damage_any(key, how, |object| !object.has_batches())
+    }
+
+    /// Damages one of the objects whose records the replicas may delete.
+    fn damage_released(&mut self, key: PartitionKey, how: Damage) -> Option<()> {
+        let image = self.cluster.image();
+        let catalog = (image.catalogs().get(&key)).filter(|catalog| catalog.role == Role::Tier)?;
+        self.damage_any(key, how, |o| o.has_batches() && o.offsets.end <= catalog.released)
+    }
+
+    fn damage_any(&mut self, key: PartitionKey, how: Damage, is_wanted: impl Fn(&Object) -> bool) -> Option<()> {
+        let (mut all, bucket) = (objects::named(&self.cluster, key), &self.cluster.bucket);
+        all.retain(|object| is_wanted(object) && bucket.is_sound(object));
+        let object = Rc::clone(all.get(bucket.below(all.len().max(1) as u64) as usize)?);
+        self.spoil(key, object, how)
+    }
+
+    pub(super) fn spoil(&mut self, key: PartitionKey, object: Rc<Object>, how: Damage) -> Option<()> {
+        let bucket = &self.cluster.bucket;
         let mut bytes = bucket.contents.borrow_mut().remove(&object.name)?.to_vec();
         // Half of the damage is in the index.
         let from = object.batches.len() * bucket.below(2) as usize;
@@ -171,13 +203,23 @@ impl World {
             let start = cluster
                 .leader_of(key)
                 .and_then(|leader| cluster.local_start(leader, key));
+            let is_beyond_repair = match object.has_batches() {
+                true => now > since + OPERATOR_MS && start > Some(object.offsets.start),
+                false => now > since + PAGE_OPERATOR_MS,
+            };
             if !self.store_watch.is_named(&object.name) {
-                if (objects::named(cluster, key).iter()).any(|other| other.offsets.end == object.offsets.end) {
+                if !object.has_batches() {
+                    cluster.count("damaged pages replaced");
+                } else if (objects::named(cluster, key).iter()).any(|other| other.offsets.end == object.offsets.end) {
                     cluster.count("objects uploaded again");
                 }
-            } else if now > since + OPERATOR_MS && start > Some(object.offsets.start) {
+            } else if is_beyond_repair {
                 (cluster.bucket.contents.borrow_mut()).insert(object.name.clone(), object.bytes.clone());
-                cluster.count("objects put back");
+                cluster.count(if object.has_batches() {
+                    "objects put back"
+                } else {
+                    "pages put back"
+                });
             } else {
                 self.store_watch.faults.damaged.push((key, object, since));
             }

@@ -82,7 +82,7 @@ fn plan(seed: u64) -> Plan {
     };
     let aging = [("retention.ms", &*RETENTION_MS.to_string())];
     let toggled = [("remote.log.delete.on.disable", "true")];
-    (plan.tiered().with(fragile()).with(node::table()))
+    (plan.tiered().scrubbed(3_000).with(fragile()).with(node::table()))
         .with(tiered_topic(AGING, "aging", &[1, 2, 0], &aging))
         .with(tiered_topic(TOGGLED, TOGGLED_NAME, &[2, 0, 1], &toggled))
 }

@@ -4,7 +4,8 @@
 //!
 //! [`Plan::tiered`] gives the workloads of other histories such a store, so their checks hold for both tiers.
 //! `history.rs` adds unclean elections, new replicas, retention, tiering that is turned off, and the backup of
-//! a compacted topic. `scenarios.rs` has scripts of single faults, and planted bugs.
+//! a compacted topic. `scenarios.rs` has scripts of single faults, and planted bugs. `scrub.rs` has those of
+//! lost pages, old objects and the setting for backups.
 //!
 //! Checked all the time (`watch.rs`):
 //!
@@ -21,6 +22,7 @@ mod faults;
 pub(crate) mod history;
 mod objects;
 mod scenarios;
+mod scrub;
 pub(crate) mod watch;
 
 use std::{collections::BTreeMap, ops::Range};
@@ -59,6 +61,12 @@ impl Plan {
             .set("remote.storage.backup.interval.ms", one_of(rng, &[150, 500]))
             .set("remote.log.manager.task.interval.ms", one_of(rng, &[20, 50]))
             .set("remote.storage.sweep.interval.ms", 2_000)
+    }
+
+    /// Leaders read all their objects back in this time.
+    fn scrubbed(mut self, interval_ms: i64) -> Self {
+        self.scrubs_store = true;
+        self.set("remote.storage.scrub.interval.ms", interval_ms)
     }
 }
 

@@ -29,16 +29,16 @@ use crate::{
     wire::To,
 };
 
-type Outcome = Result<(), String>;
+pub(super) type Outcome = Result<(), String>;
 
 /// Long enough for a healthy store to settle, ms.
-const SETTLE_MS: i64 = 4_000;
+pub(super) const SETTLE_MS: i64 = 4_000;
 
 /// A cluster that has started, and the clients of one partition.
-struct Script {
-    stage: Stage,
-    cluster: Rc<Cluster>,
-    clients: Rc<Clients>,
+pub(super) struct Script {
+    pub(super) stage: Stage,
+    pub(super) cluster: Rc<Cluster>,
+    pub(super) clients: Rc<Clients>,
     /// The next sequence number of the producer of [`Script::write`].
     sequence: i32,
 }
@@ -48,7 +48,7 @@ impl Script {
         Self::with_plan(key, Plan::new(1).tiered())
     }
 
-    fn with_plan(key: PartitionKey, plan: Plan) -> Result<Self, String> {
+    pub(super) fn with_plan(key: PartitionKey, plan: Plan) -> Result<Self, String> {
         let mut stage = Stage::new(plan.with(fragile()));
         stage.heal()?;
         Ok(Self {
@@ -59,17 +59,17 @@ impl Script {
         })
     }
 
-    fn catalog(&self) -> Catalog {
+    pub(super) fn catalog(&self) -> Catalog {
         let image = self.cluster.image();
         (image.catalogs().get(&self.clients.key)).map_or_else(Catalog::default, |catalog| (**catalog).clone())
     }
 
-    fn count(&self, event: &str) -> usize {
+    pub(super) fn count(&self, event: &str) -> usize {
         self.cluster.plan.tally.borrow().get(event)
     }
 
     /// Appends so many batches.
-    fn write(&mut self, batches: usize) -> Outcome {
+    pub(super) fn write(&mut self, batches: usize) -> Outcome {
         let (clients, mut sequence) = (Rc::clone(&self.clients), self.sequence);
         self.sequence = self.stage.finish("records are acknowledged", async move {
             for _ in 0..batches {
@@ -80,7 +80,7 @@ impl Script {
         Ok(())
     }
 
-    fn until(&mut self, what: &str, is_reached: impl Fn(&Self) -> bool) -> Outcome {
+    pub(super) fn until(&mut self, what: &str, is_reached: impl Fn(&Self) -> bool) -> Outcome {
         for _ in 0..SETTLE_MS {
             if is_reached(self) {
                 return Ok(());
@@ -91,16 +91,16 @@ impl Script {
         Err(format!("it does not come about that {what}:\n{catalog}{state}"))
     }
 
-    fn wait_for_upload(&mut self) -> Outcome {
+    pub(super) fn wait_for_upload(&mut self) -> Outcome {
         self.until("all is uploaded", |script| script.catalog().end == script.clients.end())
     }
 
-    fn configure(&mut self, name: &str, value: &str) -> Outcome {
+    pub(super) fn configure(&mut self, name: &str, value: &str) -> Outcome {
         self.stage.apply(0, settings(TOPIC_NAME, &[(name, value)]))
     }
 
     /// Reads all acknowledged records from these nodes.
-    fn read(&mut self, nodes: std::ops::Range<usize>) -> Outcome {
+    pub(super) fn read(&mut self, nodes: std::ops::Range<usize>) -> Outcome {
         let clients = Rc::clone(&self.clients);
         self.stage.finish("all records are read", async move {
             for node in nodes {
@@ -110,7 +110,7 @@ impl Script {
     }
 
     /// Ends the faults, waits until only the store has the records, and reads them from every replica.
-    fn check(&mut self) -> Outcome {
+    pub(super) fn check(&mut self) -> Outcome {
         self.stage.heal()?;
         self.stage.world.settle_store(2 * SETTLE_MS)?;
         let remote_reads = self.count("remote reads");
@@ -120,7 +120,7 @@ impl Script {
     }
 }
 
-fn expect(outcome: impl FnOnce() -> Outcome) {
+pub(super) fn expect(outcome: impl FnOnce() -> Outcome) {
     outcome().unwrap_or_else(|found| panic!("{found}"));
 }
 
@@ -276,12 +276,16 @@ fn an_unclean_leader_goes_on_after_the_uploaded_records() {
 }
 
 /// A compacted partition on the nodes 0 and 1, which needs only one of them.
-const STATE: PartitionKey = first_partition(23);
+pub(super) const STATE: PartitionKey = first_partition(23);
 
 impl Script {
     fn compacted() -> Result<Self, String> {
-        let mut script = Self::new(STATE)?;
-        let configs = [("cleanup.policy", "compact"), ("min.insync.replicas", "1")];
+        Self::with_state(Plan::new(1).tiered(), &[("cleanup.policy", "compact")])
+    }
+
+    pub(super) fn with_state(plan: Plan, configs: &[(&str, &str)]) -> Result<Self, String> {
+        let mut script = Self::with_plan(STATE, plan)?;
+        let configs = [configs, &[("min.insync.replicas", "1")]].concat();
         let mut records = node::topic(STATE.topic, "state", 0, &configs);
         records.push(MetadataRecord::Partition {
             topic: STATE.topic.into_bytes(),
@@ -294,7 +298,7 @@ impl Script {
     }
 
     /// Writes each of these keys, with its number as the value.
-    fn set(&mut self, keys: std::ops::Range<u64>) -> Outcome {
+    pub(super) fn set(&mut self, keys: std::ops::Range<u64>) -> Outcome {
         let wire = Rc::clone(&self.stage.wire);
         self.stage.finish("keys are written", async move {
             for key in keys {
@@ -315,12 +319,12 @@ impl Script {
         image.serving_leader((topic, 0, partition)).is_some()
     }
 
-    fn backed_up(&self) -> BTreeMap<u64, u64> {
+    pub(super) fn backed_up(&self) -> BTreeMap<u64, u64> {
         last_values(objects::uploaded(&self.cluster, STATE, Offset(0)..Offset::MAX))
     }
 
     /// Waits until the backup has exactly these keys, and checks that the log has them too.
-    fn check_keys(&mut self, keys: impl IntoIterator<Item = u64>) -> Outcome {
+    pub(super) fn check_keys(&mut self, keys: impl IntoIterator<Item = u64>) -> Outcome {
         let expected = BTreeMap::from_iter(keys.into_iter().map(|key| (key, key)));
         let wire = Rc::clone(&self.stage.wire);
         let log = (self.stage).finish("the log is read", async move { logs::read(&wire, STATE).await })?;
@@ -331,7 +335,7 @@ impl Script {
     }
 
     /// Elects a node that is not in sync, once it is the only replica that runs.
-    fn elect_unclean(&mut self, node: usize) -> Outcome {
+    pub(super) fn elect_unclean(&mut self, node: usize) -> Outcome {
         self.until("no replica may lead", |script| {
             let (cluster, id) = (&script.cluster, NodeId(node as i32));
             cluster.leader_of(STATE).is_none() && cluster.image().is_active(id) && cluster.serving(node).is_some()
