@@ -118,3 +118,13 @@ def test_a_tiered_source_is_copied_and_verified_and_then_becomes_the_copy(start)
     assert source.read() == values + copy.values[0] and verified(origin) == 4
     assert copy.delete_records(10) == 10
     source.wait_for(EARLIEST, 10)
+
+
+def test_a_topic_that_stays_out_of_the_store_does_so_as_a_copy(start):
+    broker, target = start("source"), start("target")
+    for name, value in (("secrets", "false"), ("chosen", "true")):
+        Topic.create(broker, {"remote.storage.backup": value}, name=name)
+    run(target, "mirror", "create", "move", "--from", broker.bootstrap, "--topic", "secrets", "--topic", "chosen")
+    wait("the copies exist", lambda: all(name in run(target, "topic", "list") for name in ("secrets", "chosen")))
+    assert shown(target, "topic", "describe", "secrets")["settings"]["remote.storage.backup"] == "false"
+    assert "remote.storage.backup" not in shown(target, "topic", "describe", "chosen")["settings"]

@@ -168,7 +168,8 @@ def test_the_console_shows_the_backup_of_a_compacted_topic(start):
     Topic.create(broker, {"cleanup.policy": "compact"}, name="state").add()
     wait("it is backed up", lambda: console(broker, "topic?name=state").get("remote_bytes"))
     assert console(broker, "topic?name=state")["rows"][0]["is_backup"]
-    assert "tiering" not in shown(broker, "topic", "describe", "state")
+    described = shown(broker, "topic", "describe", "state")
+    assert "tiering" not in described and described["backup"]["partitions"][0]["uploaded_end_offset"] == 10
 
 
 def test_paused_uploads_lag_and_are_not_overdue(start):

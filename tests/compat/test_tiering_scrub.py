@@ -4,7 +4,7 @@ import json
 
 import pytest
 from commands import millrace
-from tiering import TIERED, Store, Topic
+from tiering import EARLIEST, LATEST, TIERED, Store, Topic
 from transaction_requests import OK, wait
 
 SMALL = {"memory": "256MiB", "journal.bytes": 8 << 20}
@@ -80,3 +80,39 @@ def test_a_rehearsal_stays_readable_while_the_original_replaces_its_page(start, 
     restored = Topic(new.start(), "orders")
     wait("the page is rebuilt", lambda: restored.client.fetch("orders", 0) == OK and not restored.fetched(0).error_code)
     assert restored.read() == restored_values
+
+
+def test_the_setting_and_the_names_of_streams_choose_the_topics_that_a_restore_fills(start, store):
+    old = start()
+    configs = {
+        "secrets": {"cleanup.policy": "compact", "remote.storage.backup": "false"},
+        "plain": {"retention.ms": -1},
+        "chosen": {"remote.storage.backup": "true"},
+        "app-counts-repartition": {"retention.ms": -1},
+        "app-purged-repartition": {"retention.ms": -1},
+    }
+    topics = {name: Topic.create(old, config, name=name) for name, config in configs.items()}
+    for topic in topics.values():
+        topic.add()
+    # A restore begins inside a batch, at the start, and at the end.
+    starts = {"chosen": 4, "app-counts-repartition": 0, "app-purged-repartition": 10}
+    for name, offset in starts.items():
+        def backup(name=name):
+            return shown(old, "topic", "describe", name).get("backup", {"partitions": []})["partitions"]
+
+        wait(f"{name} is backed up", lambda backup=backup: [p for p in backup() if p["uploaded_end_offset"] == 10])
+        assert topics[name].delete_records(offset) == offset
+    assert not store.objects(topics["secrets"]) and "backup" not in shown(old, "topic", "describe", "secrets")
+    store.wait_until_gone(topics["app-purged-repartition"])
+
+    new = restore(start, store)
+    for name, topic in topics.items():
+        restored = Topic(new, name)
+        offsets = (starts[name], 10) if name in starts else (0, 0)
+        assert (restored.offset(EARLIEST), restored.offset(LATEST)) == offsets, name
+        assert restored.read() == topic.values[0][slice(*offsets)], name
+
+
+def test_a_backup_is_refused_without_a_store(make_broker):
+    topic = Topic.create(make_broker(), {"remote.storage.backup": "false"})
+    assert "set remote.storage.url" in topic.try_configure({"remote.storage.backup": "true"})

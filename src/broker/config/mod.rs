@@ -65,6 +65,8 @@ pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_json, as_toml, for_terminal};
 pub use sources::Sources;
 pub use static_settings::StaticSettings;
+#[doc(hidden)]
+pub use tiering::{BACKUP, backs_up};
 pub(crate) use tiering::{TopicTiering, is_tiered};
 pub(crate) use tiering_rules::{check_mirrored, check_topic};
 pub use topic_entries::TopicSettings;

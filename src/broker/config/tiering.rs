@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use millrace_cluster::metadata::{ConfigResource, Image};
+use millrace_cluster::metadata::{ConfigResource, Image, POINTS_LEVEL};
 
-use super::dynamic::AllTopicSettings;
+use super::{choices::Backup, dynamic::AllTopicSettings, value::Value};
 
 /// The topic setting that turns tiered storage on.
 pub(super) const ENABLE: &str = "remote.storage.enable";
+/// The topic setting that says whether a topic that is not tiered is backed up.
+#[doc(hidden)]
+pub const BACKUP: &str = "remote.storage.backup";
 /// The value of `local.retention.*` that stands for `retention.*`.
 pub(super) const AS_TOTAL: i64 = -2;
 /// The value of `remote.copy.lag.*` that stands for the local retention.
@@ -28,6 +31,39 @@ pub(crate) struct TopicTiering {
 /// Whether a topic has `remote.storage.enable=true` in an image that need not be the shard's. It has no default.
 pub(crate) fn is_tiered(image: &Image, topic: &str) -> bool {
     image.config(&ConfigResource::Topic(topic.into()), ENABLE) == Some("true")
+}
+
+/// Whether a topic has records that one task of Kafka Streams has sent to another. A job that is restored without
+/// them skips them. The names are those of `StreamsResetter.matchesInternalTopicFormat`, except for changelogs.
+fn is_in_transit(topic: &str) -> bool {
+    let is_subscription = |kind: &str| {
+        let Some(name) = topic.strip_suffix("-topic") else {
+            return false;
+        };
+        // A foreign-key join without a name has a number.
+        let numbered = name.trim_end_matches(|c: char| c.is_ascii_digit());
+        name.ends_with(&format!("-subscription-{kind}"))
+            || numbered.ends_with(&format!("-KTABLE-FK-JOIN-SUBSCRIPTION-{}-", kind.to_uppercase()))
+    };
+    topic.ends_with("-repartition") || is_subscription("registration") || is_subscription("response")
+}
+
+impl Backup {
+    /// Whether this value backs up a topic that is neither tiered nor internal.
+    pub(crate) fn covers(self, topic: &str, is_compacted: bool, feature_level: u16) -> bool {
+        match self {
+            Self::Auto => is_compacted || feature_level >= POINTS_LEVEL && is_in_transit(topic),
+            Self::Always => true,
+            Self::Never => false,
+        }
+    }
+}
+
+/// Whether a value of [`BACKUP`] backs up a topic that is neither tiered nor internal, in a cluster with a store.
+#[doc(hidden)]
+#[must_use]
+pub fn backs_up(value: &str, topic: &str, is_compacted: bool, feature_level: u16) -> bool {
+    Backup::read(value, None).is_some_and(|backup| backup.covers(topic, is_compacted, feature_level))
 }
 
 impl AllTopicSettings {
@@ -66,6 +102,25 @@ mod tests {
 
     use super::*;
     use crate::config::Sources;
+
+    #[test]
+    fn auto_backs_up_compacted_topics_and_from_its_level_the_records_in_transit_of_streams() {
+        for (topic, is_in_transit) in [
+            ("app-counts-repartition", true),
+            ("app-join-subscription-registration-topic", true),
+            ("app-join-subscription-response-topic", true),
+            ("app-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-0000000006-topic", true),
+            ("app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic", true),
+            ("app-subscription-response", false),
+            ("orders-topic", false),
+            ("repartition", false),
+        ] {
+            assert_eq!(backs_up("auto", topic, false, POINTS_LEVEL), is_in_transit, "{topic}");
+            assert!(!backs_up("auto", topic, false, POINTS_LEVEL - 1));
+            assert!(backs_up("auto", topic, true, POINTS_LEVEL - 1));
+            assert!(backs_up("true", topic, false, POINTS_LEVEL) && !backs_up("false", topic, true, POINTS_LEVEL));
+        }
+    }
 
     #[test]
     fn negative_values_stand_for_other_settings_or_for_no_limit() {

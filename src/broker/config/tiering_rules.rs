@@ -12,7 +12,7 @@ use super::{
     kafka_names::elements,
     object_store::URL,
     static_settings::StaticSettings,
-    tiering::{AS_TOTAL, ENABLE, is_tiered},
+    tiering::{AS_TOTAL, BACKUP, ENABLE, backs_up, is_tiered},
 };
 
 const POLICY: &str = "cleanup.policy";
@@ -60,14 +60,8 @@ pub(crate) fn check_topic(
     is_internal: bool,
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
-    // The backup of a compacted partition has a catalog, too.
-    if changes(records).any(|(name, value)| name == POLICY && value.is_some_and(compacts))
-        && !(image.config(&ConfigResource::Topic(topic.into()), POLICY)).is_some_and(compacts)
-        && !is_internal
-        && given.added(|_| None).remote_storage_url.is_some()
-    {
-        size::check_room_for_rows(image)?;
-    }
+    let has_store = || given.added(|_| None).remote_storage_url.is_some();
+    check_backup(image, topic, is_internal, records, has_store)?;
     let was_tiered = is_tiered(image, topic);
     let is_enabled = changes(records).any(|change| change == (ENABLE, Some("true")));
     // A new default may have broken a rule. That must not block other changes, such as the throttles of a move.
@@ -92,7 +86,7 @@ pub(crate) fn check_topic(
     if is_internal {
         return refuse(format!("The internal topic {topic} cannot have {ENABLE}=true"));
     }
-    if !was_tiered && given.added(|_| None).remote_storage_url.is_none() {
+    if !was_tiered && !has_store() {
         return refuse(format!(
             "Tiered storage needs an object store: set {URL} on all brokers, and restart them"
         ));
@@ -110,6 +104,44 @@ pub(crate) fn check_topic(
     ];
     (LIMITS.into_iter().zip(values))
         .try_for_each(|(names, row)| check_limits(names, row, added.remote_log_copy_disable))
+}
+
+/// Checks that a topic can get the backup that the records ask for.
+fn check_backup(
+    image: &Image,
+    topic: &str,
+    is_internal: bool,
+    records: &[MetadataRecord],
+    has_store: impl Fn() -> bool,
+) -> Result<(), ControllerError> {
+    let resource = ConfigResource::Topic(topic.into());
+    let is_backed_up = |records: &[MetadataRecord]| {
+        let [backup, policy] = [BACKUP, POLICY].map(|name| {
+            let changed = changes(records).filter(|(changed, _)| *changed == name).last();
+            changed.map_or(image.config(&resource, name), |(_, value)| value)
+        });
+        backs_up(
+            backup.unwrap_or("auto"),
+            topic,
+            policy.is_some_and(compacts),
+            image.feature_level,
+        )
+    };
+    let is_demanded = changes(records).any(|change| change == (BACKUP, Some("true")));
+    if is_demanded && is_internal {
+        return refuse(format!("The internal topic {topic} cannot have {BACKUP}=true"));
+    }
+    if is_demanded && !has_store() {
+        return refuse(format!(
+            "{BACKUP}=true needs an object store: set {URL} on all brokers, and restart them"
+        ));
+    }
+    // A backup has a catalog, too.
+    let was_backed_up = image.topic(topic).is_some() && is_backed_up(&[]);
+    match is_backed_up(records) && !was_backed_up && !is_internal && has_store() {
+        true => size::check_room_for_rows(image),
+        false => Ok(()),
+    }
 }
 
 /// Checks one row of [`LIMITS`]. Negative values are no limit, but for [`AS_TOTAL`].
@@ -305,6 +337,8 @@ mod tests {
             (TIERED, TIERED, ""),
             ("", COMPACTED, "No further topic can be tiered"),
             (COMPACTED, COMPACTED, ""),
+            ("", "remote.storage.backup=true", "No further topic can be tiered"),
+            ("remote.storage.backup=false", COMPACTED, ""),
         ] {
             let (given, full) = (with_store("delete"), image(before).apply(&filling));
             check(

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{
-    choices::{CleanupPolicy, CommitQuorum, CompressionType, Durability, TimestampType},
+    choices::{Backup, CleanupPolicy, CommitQuorum, CompressionType, Durability, TimestampType},
     entries::{INT, MAX},
     registry::{Entry, Scope, define_topic_settings, optional, settings_struct},
     value::{ByteSize, Decimal, Kind::*},
@@ -140,6 +140,10 @@ define_topic_settings! {
             /// `local.retention.bytes` to the brokers' disks. Not for compacted or internal topics. Needs
             /// feature level 12.
             remote_storage_enable: bool = "remote.storage.enable", Bool, "false";
+            /// Whether a topic that is not tiered is backed up to the object store, for a restore. `auto` backs
+            /// up compacted topics, and the repartition and subscription topics of Kafka Streams. `false` also
+            /// deletes an existing backup. Needs feature level 16.
+            remote_storage_backup: Backup = "remote.storage.backup", OneOf(Backup::WORDS), "auto";
             /// Uploaded segments are deleted from the brokers' disks when their latest record is older than
             /// this. -2 uses `retention.ms`, which is also the maximum; -1 disables the limit.
             local_retention_ms: i64 =

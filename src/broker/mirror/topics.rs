@@ -25,7 +25,7 @@ use super::{
     stored::Copied,
 };
 use crate::{
-    config::{Alterable, check_mirrored},
+    config::{Alterable, BACKUP, check_mirrored},
     node::controller::awaited_founders,
     shard::topics::is_internal,
 };
@@ -184,6 +184,8 @@ impl Survey {
         let (name, value) = (&*setting.name, setting.value.as_deref()?);
         // Operators stop the writers of a Kafka topic with this limit.
         let is_own = OWN.iter().any(|own| name.starts_with(own)) || (name, value) == ("max.message.bytes", "0");
+        // Records that must stay out of the source's object store must stay out of this cluster's, too.
+        let is_own = is_own && (name, value) != (BACKUP, "false");
         if setting.config_source == DEFAULT && !ALWAYS.contains(&name) {
             return (!is_own).then(|| (name.into(), None));
         }

@@ -147,12 +147,12 @@ fn need_of<P: Platform>(replication: &Replication<P>, slot: &Slot, catalog: &Cat
 }
 
 /// Whether only the backup can have what this replica lacks. Any other replica that is in sync or eligible has
-/// more. An operator who turns compaction off gives the backup up.
+/// more. An operator who turns the backup off gives it up.
 fn relies_on_backup<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
     let (context, view) = (&replication.context, replication.context.view());
     (view.image.find(&slot.key.topic, slot.key.partition)).is_some_and(|(topic, p)| {
         let is_alone = p.isr.iter().chain(&p.elr).all(|node| *node == view.me);
-        is_alone && context.is_compact(topic) && replication.remote.store().is_ok()
+        is_alone && context.wants_backup(topic) && replication.remote.store().is_ok()
     })
 }
 
@@ -198,7 +198,8 @@ pub(super) async fn meet_catalog<P: Platform>(
                     tracing::warn!(
                         partition = %slot.key, log_end = %slot.partition.status().log_end, end = %catalog.end,
                         "the log of a new leader lacks records of its backup, and is refilled before it serves. To \
-                         give the backup up, set cleanup.policy=delete with retention.ms=-1"
+                         give the backup up, set remote.storage.backup=false, or below feature level 16 \
+                         cleanup.policy=delete with retention.ms=-1"
                     );
                 }
                 refill(replication, slot, epoch, (&catalog, None)).await

@@ -119,6 +119,14 @@ impl<H: Host> Context<H> {
             && !self.all_topic_settings(topic).added.remote_storage_enable
     }
 
+    /// Whether `remote.storage.backup` asks for a backup of a topic. A tiered topic needs none.
+    pub(crate) fn wants_backup(&self, topic: &TopicImage) -> bool {
+        let (added, level) = (self.all_topic_settings(topic).added, self.view().image.feature_level);
+        !is_internal(&topic.name)
+            && !added.remote_storage_enable
+            && (added.remote_storage_backup).covers(&topic.name, self.is_compact(topic), level)
+    }
+
     /// Settings of the logs of a topic's partitions.
     pub(super) fn log_config(&self, topic: &TopicImage) -> LogConfig {
         let mut config = self.untiered_log_config(topic);

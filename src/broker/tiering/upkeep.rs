@@ -12,7 +12,10 @@ use super::{
     error::TierError,
     state::{Progress, Tiering},
 };
-use crate::{config::TopicTiering, node::services::NodePlatform, remote::RemoteError, replication::slot::Slot};
+use crate::{
+    config::TopicTiering, error::BrokerError, node::services::NodePlatform, remote::RemoteError,
+    replication::slot::Slot,
+};
 
 /// Partitions that are looked at before other tasks run.
 const TURN: usize = 64;
@@ -90,10 +93,11 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
     }
 }
 
+/// What the objects of a topic's partitions are to be for.
 pub(super) fn role<P: NodePlatform>(tiering: &Tiering<P>, topic: &TopicImage) -> Role {
     match tiering.context.all_topic_settings(topic).added.remote_storage_enable {
         true => Role::Tier,
-        false if tiering.context.is_compact(topic) => Role::Backup,
+        false if tiering.context.wants_backup(topic) => Role::Backup,
         false => Role::Off,
     }
 }
@@ -213,6 +217,10 @@ impl<P: NodePlatform> Led<P> {
                 let released = self.release(&wanted).await;
                 uploaded.and(released).and(expired)
             }
+            // The log has lost offsets whose records are all deleted, and uses them again.
+            Role::Backup if !catalog.has_records() && self.slot.partition.status().log_end < catalog.next_offset() => {
+                self.commit(catalog.emptied(Role::Backup)).await
+            }
             Role::Backup => {
                 let dropped = self.drop_deleted(self.local_start()).await;
                 let was_damaged = self.progress.scrub.problem().is_some();
@@ -230,6 +238,11 @@ impl<P: NodePlatform> Led<P> {
     async fn end_refill(&self, catalog: &Catalog, role: Role) -> Result<(), TierError> {
         if self.slot.partition.last_stable_offset() < catalog.next_offset() {
             return Ok(());
+        }
+        // The first batch of a backup may begin with deleted records.
+        if self.local_start() < catalog.start {
+            let deleted = (self.tiering.context.engine).delete_records(&self.slot.partition, catalog.start);
+            deleted.await.map_err(BrokerError::from)?;
         }
         let mut next = if role == Role::Backup {
             catalog.clone()

@@ -84,7 +84,7 @@ impl<P: NodePlatform> Led<P> {
         self.commit_upload(next, due, now_ms).await
     }
 
-    /// Brings the backup of a compacted partition up to date, if that is due. A backup is replaced only by a
+    /// Brings the backup of a partition up to date, if that is due. A backup is replaced only by a
     /// complete one, from a log that continues it.
     pub(super) async fn back_up(&self) -> Result<(), TierError> {
         let (catalog, partition, now_ms) = (self.catalog(), &self.slot.partition, self.tiering.context.wall_ms());

@@ -8,14 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use clap::Subcommand;
-use millrace_broker::{config::StaticSettings, shard::durability::Level};
+use millrace_broker::{
+    config::{BACKUP, StaticSettings, backs_up},
+    shard::durability::Level,
+};
 use millrace_client::requests::{
     ClientError, Cluster,
     attempts::Attempts,
     offsets::{self, EARLIEST, LATEST, Place},
     terminal::escaped,
 };
-use millrace_cluster::controller::configs::DURABILITY;
+use millrace_cluster::{controller::configs::DURABILITY, metadata::POINTS_LEVEL};
 use millrace_net::kafka::messages::{
     CreatePartitionsRequest, CreateTopicsRequest,
     create_partitions::CreatePartitionsTopic,
@@ -189,6 +192,9 @@ struct Described {
     /// Only for a tiered topic of Millrace.
     #[serde(skip_serializing_if = "Option::is_none")]
     tiering: Option<Tiering>,
+    /// Only for a topic that is backed up instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<Tiering>,
 }
 
 /// What an acknowledgement means for a topic.
@@ -408,12 +414,19 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     let led = partitions.iter().filter(|p| p.leader_id >= 0);
     tell_of_missing_offsets(led.filter(|p| !ends.contains_key(&p.partition_index)).count());
     let durability = Promise::of(name, &settings);
-    let is_tiered = |s: &config::Setting| s.name == "remote.storage.enable" && s.value.as_deref() == Some("true");
-    // Kafka has no durability, and would not understand the question.
-    let tiering = (durability.is_some() && settings.iter().any(is_tiered)).then(|| {
+    let value = |name: &str| settings.iter().find(|s| s.name == name)?.value.as_deref();
+    let mut uploads = || {
         let responsive = (partitions.iter()).filter(|p| p.leader_id >= 0 && ends.contains_key(&p.partition_index));
         Tiering::of(cluster, name, responsive.map(|p| p.leader_id).collect())
-    });
+    };
+    // Kafka has no durability, and would not understand the question.
+    let tiering = (durability.is_some() && value("remote.storage.enable") == Some("true")).then(&mut uploads);
+    let is_compacted = value("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+    // Only the leaders know whether the cluster has a store, and the feature level.
+    let may_have_backup = value(BACKUP).is_some_and(|backup| backs_up(backup, name, is_compacted, POINTS_LEVEL));
+    let backup = (tiering.is_none() && may_have_backup)
+        .then(uploads)
+        .filter(Tiering::has_uploads);
     let partition = partitions.into_iter().map(|p| Partition {
         partition: p.partition_index,
         leader: (p.leader_id >= 0).then_some(p.leader_id),
@@ -427,6 +440,7 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
         partitions: partition.collect(),
         durability,
         tiering,
+        backup,
         settings: (settings.into_iter().filter(|s| !s.is_default()))
             .map(|s| (s.name, s.value))
             .collect(),
@@ -460,6 +474,7 @@ impl Described {
         };
         let promise = (self.durability.iter()).map(|d| format!("durability {}: {}\n", d.level, d.promise));
         let tiering = self.tiering.iter().map(|tiering| format!("\n{}", tiering.to_text()));
+        let backup = (self.backup.iter()).map(|backup| format!("\nbackup:\n{}", backup.to_text()));
         table(head, &rows)
             + &self
                 .settings
@@ -467,6 +482,7 @@ impl Described {
                 .map(setting)
                 .chain(promise)
                 .chain(tiering)
+                .chain(backup)
                 .collect::<String>()
     }
 }

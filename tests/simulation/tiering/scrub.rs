@@ -7,8 +7,9 @@ use millrace_engine::{Offset, PartitionKey};
 use super::{
     faults::Damage,
     history::KEPT,
-    objects::{self, Object},
-    scenarios::{Outcome, Script, expect},
+    objects::{self, Object, TOPICS},
+    scenarios::{Outcome, STATE, Script, expect},
+    settings,
 };
 use crate::{cluster::NODES, node::TOPIC_NAME, plan::Plan, requests, wire::To};
 
@@ -229,5 +230,50 @@ fn a_damaged_backup_is_replaced_once_by_a_complete_one() {
         script.stage.step_for(2 * PASS_MS)?;
         assert_eq!((script.count("backups copied again"), script.problem()), (1, None));
         script.check_keys(0..15)
+    });
+}
+
+#[test]
+fn a_topic_can_stay_out_of_the_store() {
+    expect(|| {
+        let configs = [("cleanup.policy", "compact"), ("remote.storage.backup", "false")];
+        let mut script = Script::with_state(plan(0), &configs)?;
+        let folder = format!("{TOPICS}{}", STATE.topic);
+        let choose = |script: &mut Script, value| script.stage.apply(0, settings("state", &[(configs[1].0, value)]));
+        script.set(0..5)?;
+        script.stage.step_for(2_000)?;
+        assert!(
+            !script
+                .cluster
+                .bucket
+                .sent
+                .borrow()
+                .keys()
+                .any(|name| name.starts_with(&folder))
+        );
+        choose(&mut script, "auto")?;
+        script.check_keys(0..5)?;
+        choose(&mut script, "false")?;
+        script.until("the backup is deleted", |script| {
+            script.cluster.bucket.names(&folder).is_empty()
+        })
+    });
+}
+
+#[test]
+fn the_backup_of_a_log_that_is_not_compacted_follows_its_start_and_refills_it() {
+    expect(|| {
+        let mut script = Script::with_state(plan(0), &[("remote.storage.backup", "true")])?;
+        script.set(0..5)?;
+        script.check_keys(0..5)?;
+        script.trim((STATE, "state"), Offset(5))?;
+        script.stage.world.kill(1);
+        script.set(5..20)?;
+        script.check_keys(5..20)?;
+        script.stage.world.kill(0);
+        script.stage.world.start(1);
+        script.elect_unclean(1)?;
+        script.set(20..25)?;
+        script.check_keys(5..25)
     });
 }

@@ -1,4 +1,4 @@
-//! The part of `topic describe` that only a tiered topic has.
+//! The part of `topic describe` that only a tiered or backed-up topic has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +57,10 @@ impl Tiering {
             others => format!("partition {first} and {others} more: {problem}"),
         }));
         all
+    }
+
+    pub(super) fn has_uploads(&self) -> bool {
+        !self.partitions.is_empty()
     }
 
     pub(super) fn to_text(&self) -> String {
