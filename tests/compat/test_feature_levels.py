@@ -190,6 +190,8 @@ def test_new_capabilities_wait_for_their_levels(make_cluster):
     assert cluster.command("upgrade", "--to", 11) == "the feature level is now 11: mirrors (level 11)\n"
     assert "needs feature level 12" in command(cluster, "config", "set", "topic", "paid", "remote.storage.enable=true", code=1)
     assert cluster.command("upgrade", "--to", 12) == "the feature level is now 12: tiered storage (level 12)\n"
+    no_backup = ["config", "set", "topic", "paid", "remote.storage.backup=false"]
+    assert "needs feature level 16" in command(cluster, *no_backup, code=1)
     if NEWEST_LEVEL > 12:
         assert cluster.command("upgrade").startswith(f"the feature level is now {NEWEST_LEVEL}: ")
     wait_for(cluster, "state", latest(written["state"]))

@@ -5,7 +5,7 @@ use std::{collections::HashSet, fmt};
 use super::{ControllerError, brokers, cluster_defaults, size};
 use crate::metadata::{
     CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeState,
-    SHARE_GROUPS_LEVEL, TIERING_LEVEL,
+    POINTS_LEVEL, SHARE_GROUPS_LEVEL, TIERING_LEVEL,
 };
 
 /// The topic setting that says when a record is acknowledged.
@@ -92,6 +92,7 @@ pub(super) fn read_value(
         ConfigResource::Topic(_) if name == COMMIT_QUORUM => (registry.read_topic(name, value)?, MAJORITY_LEVEL),
         ConfigResource::Topic(_) => match registry.read_topic(name, value)? {
             value if name == "remote.storage.enable" && value == "true" => (value, TIERING_LEVEL),
+            value if name == "remote.storage.backup" => (value, POINTS_LEVEL),
             value => return Ok(value),
         },
         ConfigResource::Broker(Some(_)) if registry.is_cluster_wide(name) => {
