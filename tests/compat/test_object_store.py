@@ -14,11 +14,9 @@ from confluent_kafka.admin import AdminClient, ConfigResource
 from conftest import Broker, free_port
 from pki import Pki
 from s3_servers import BUCKET, KEY_ID, SECRET, Moto, SeaweedFS, key_file
+from store_doctor import ENDPOINT, KEYS, URL, WRONG_SECRET, assert_no_secret, config_file, doctor
 from tiering import INTERVALS, TIERED, Store, Topic
 from transaction_requests import OK, unique, wait
-
-URL, ENDPOINT, KEYS = "remote.storage.url", "remote.storage.endpoint", "remote.storage.credentials.file"
-WRONG_SECRET = "not/the+secret"
 
 
 @pytest.fixture(scope="module", params=[Moto, pytest.param(SeaweedFS, marks=pytest.mark.soak(only=True))])
@@ -35,25 +33,6 @@ def with_folder(tmp_path_factory):
     broker = Broker(settings=store.settings({"remote.log.storage.system.enable": "true"})).start()
     yield broker
     broker.cleanup()
-
-
-def config_file(folder, settings):
-    path = folder / "server.properties"
-    path.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-    return path
-
-
-def doctor(folder, settings, data_dir=None, code=0, **variables):
-    """The levels and texts of the findings about the store."""
-    printed, errors = millrace("doctor", "--config", config_file(folder, settings), "--data-dir", data_dir or folder,
-                               "--output", "json", code=code, **variables)
-    assert_no_secret(printed.decode() + errors)
-    findings = json.loads(printed)["findings"]
-    return [(found["level"], found["text"]) for found in findings if found["what"] == "object store"]
-
-
-def assert_no_secret(text):
-    assert SECRET not in text and WRONG_SECRET not in text
 
 
 def test_records_go_through_s3_and_leave_it_with_their_topic(s3, make_broker, tmp_path):
