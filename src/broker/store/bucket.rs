@@ -26,6 +26,7 @@ use super::{
     Listing,
     failure::{self, Failure},
     keys::{self, AzureKey, KeyError},
+    responses::CheckedConnector,
 };
 use crate::config::{
     ConfigError,
@@ -101,6 +102,7 @@ fn client(bucket: &Bucket, keys: Option<&str>, options: ClientOptions) -> Result
                 .with_bucket_name(&bucket.name)
                 .with_region(&bucket.region)
                 .with_client_options(options)
+                .with_http_connector(CheckedConnector)
                 .with_retry(retry)
                 // TLS protects the content, and hashing an object would hold up the thread's reads.
                 .with_unsigned_payload(!is_plain);
@@ -119,6 +121,7 @@ fn client(bucket: &Bucket, keys: Option<&str>, options: ClientOptions) -> Result
             let mut builder = GoogleCloudStorageBuilder::new()
                 .with_bucket_name(&bucket.name)
                 .with_client_options(options)
+                .with_http_connector(CheckedConnector)
                 .with_retry(retry);
             if let Some(endpoint) = endpoint {
                 builder = builder.with_base_url(endpoint);
@@ -136,6 +139,7 @@ fn client(bucket: &Bucket, keys: Option<&str>, options: ClientOptions) -> Result
                 .with_account(&bucket.account)
                 .with_container_name(&bucket.name)
                 .with_client_options(options)
+                .with_http_connector(CheckedConnector)
                 .with_retry(retry);
             if let Some(endpoint) = endpoint {
                 builder = builder.with_endpoint(endpoint.into());

@@ -1,7 +1,7 @@
 //! Why a request has failed, and what a user can do about it.
 //!
-//! The texts of `object_store`'s errors are never passed on whole. They have the response, in which a server may
-//! repeat the request's token.
+//! Of a response only the status, the code and the message are passed on. `responses.rs` has removed the request's
+//! credentials from them.
 
 use std::{error::Error, iter};
 
@@ -11,7 +11,9 @@ use super::StoreError;
 use crate::config::object_store::{Bucket, Credentials, ENDPOINT, REGION, URL};
 
 /// Most characters of a text from outside in a message.
-const QUOTED_MAX: usize = 200;
+const QUOTED_MAX: usize = 400;
+/// A longer word in such a text may be a token. Only an ARN is kept.
+const WORD_MAX: usize = 100;
 
 /// A [`StoreError`] without the request.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,18 +39,83 @@ impl Failure {
     }
 }
 
-/// The HTTP status and the store's own code, if an error is a response.
-fn response(error: &object_store::Error) -> Option<(u16, String)> {
-    // The crate does not export the type that has them.
-    let text = error.to_string();
-    let after = |start: &str| text.split_once(start).map(|(_, rest)| rest);
-    // A deletion of several objects reports its failures in a successful response.
-    let status = after("non-2xx status code: ").map_or(Some(200), |rest| rest.get(..3)?.parse().ok())?;
-    let code = after("<Code>")
-        .or_else(|| after("(code: "))
-        .or((status != 200).then_some(""))?;
-    let code = code.chars().take_while(char::is_ascii_alphanumeric).take(QUOTED_MAX);
-    Some((status, code.collect()))
+/// A store's refusal of a request, or of one object in a deletion.
+struct Response {
+    status: u16,
+    code: String,
+    message: String,
+}
+
+impl Response {
+    fn of(error: &object_store::Error) -> Option<Self> {
+        // The crate does not export the types that have these parts.
+        let text = error.to_string();
+        let after = |start: &str| text.split_once(start).map(|(_, rest)| rest);
+        if let Some(rest) = after("non-2xx status code: ") {
+            let body = rest.split_once(": ").map_or("", |(_, body)| body);
+            return Some(Self::of_body(rest.get(..3)?.parse().ok()?, body));
+        }
+        if let Some(body) = after("returned error response: ") {
+            return Some(Self::of_body(200, body));
+        }
+        // A deletion of several objects reports its failures in a successful response.
+        let rest = after("elete failed for ").or_else(|| after("request failed for key "))?;
+        let (_, rest) = rest.split_once(": ")?;
+        Some(match rest.rsplit_once(" (code: ") {
+            // Azure's code is a status.
+            Some((message, code)) => match code.trim_end_matches(')').parse() {
+                Ok(status) => Self::new(status, "", message),
+                Err(_) => Self::new(200, code, message),
+            },
+            None => Self::new(rest.get(..3)?.parse().ok()?, "", rest.get(3..)?),
+        })
+    }
+
+    /// Stores respond in XML, and most services that issue tokens in JSON.
+    fn of_body(status: u16, body: &str) -> Self {
+        if let Ok(json) = serde_json::from_str::<serde_json::Value>(body) {
+            let first = |paths: [&str; 3]| paths.iter().find_map(|path| json.pointer(path)?.as_str());
+            let code = first(["/error", "/code", "/error/status"]);
+            let message = first(["/error_description", "/message", "/error/message"]);
+            return Self::new(status, code.unwrap_or_default(), message.unwrap_or_default());
+        }
+        let element = |start: &str| body.split_once(start)?.1.split('<').next();
+        // Google has the specific reason in `Details`.
+        let message = element("<Details>").or_else(|| element("<Message>"));
+        let message = message.unwrap_or(if body.contains('<') { "" } else { body });
+        let entities = [
+            ("&quot;", "\""),
+            ("&#34;", "\""),
+            ("&apos;", "'"),
+            ("&#39;", "'"),
+            ("&amp;", "&"),
+        ];
+        let message = (entities.iter()).fold(message.to_owned(), |text, (entity, plain)| text.replace(entity, plain));
+        Self::new(status, element("<Code>").unwrap_or_default(), &message)
+    }
+
+    fn new(status: u16, code: &str, message: &str) -> Self {
+        let code = code
+            .chars()
+            .take_while(|c| c.is_ascii_alphanumeric() || "._".contains(*c));
+        Self {
+            status,
+            code: code.take(WORD_MAX).collect(),
+            // Azure's further lines have the request's id and time.
+            message: quoted(message.trim().lines().next().unwrap_or_default()),
+        }
+    }
+}
+
+/// A text from outside as one short line.
+fn quoted(text: &str) -> String {
+    let words = text.split(|c: char| c.is_whitespace() || c.is_control());
+    let words = words.filter(|word| !word.is_empty());
+    let is_shown = |word: &str| word.len() <= WORD_MAX || word.trim_start_matches('"').starts_with("arn:");
+    let line = Vec::from_iter(words.map(|word| if is_shown(word) { word } else { "…" })).join(" ");
+    let mut chars = line.chars();
+    let start: String = chars.by_ref().take(QUOTED_MAX).collect();
+    if chars.next().is_some() { start + "…" } else { start }
 }
 
 fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
@@ -57,18 +124,15 @@ fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'st
 
 /// The innermost cause of an error, on one line.
 pub(super) fn first_cause(error: &object_store::Error) -> String {
-    let text = causes(error).last().map(ToString::to_string).unwrap_or_default();
-    let mut chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-    let start: String = chars.by_ref().take(QUOTED_MAX).collect();
-    if chars.next().is_some() { start + "…" } else { start }
+    quoted(&causes(error).last().map(ToString::to_string).unwrap_or_default())
 }
 
 /// Whether an error says that an object is not there or too short, while its bucket is there.
 pub(super) fn of_object(error: &object_store::Error) -> Option<Failure> {
-    let (status, code) = response(error)?;
-    match (status, code.as_str()) {
+    let response = Response::of(error)?;
+    match (response.status, response.code.as_str()) {
         // A proxy or another program at the endpoint has no such code.
-        (404, "NoSuchKey" | "BlobNotFound") => Some(Failure::Missing),
+        (200 | 404, "NoSuchKey" | "BlobNotFound") => Some(Failure::Missing),
         (416, _) => Some(Failure::Short),
         _ => None,
     }
@@ -77,7 +141,7 @@ pub(super) fn of_object(error: &object_store::Error) -> Option<Failure> {
 /// Names the cause of an error, and the next step.
 pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
     let server = bucket.endpoint.as_deref().unwrap_or("the cloud's server");
-    let Some((status, code)) = response(error) else {
+    let Some(Response { status, code, message }) = Response::of(error) else {
         let cause = first_cause(error);
         let transport = causes(error).find_map(|error| error.downcast_ref::<HttpError>());
         let peer = match bucket.credentials {
@@ -88,6 +152,9 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
             Some(HttpErrorKind::Connect) => Failure::Passing(format!(
                 "cannot connect to {peer} ({cause}): check {ENDPOINT} and the network"
             )),
+            Some(HttpErrorKind::Decode) => {
+                Failure::Passing(format!("unexpected response from {peer} ({cause}): check the store"))
+            }
             Some(_) => Failure::Passing(format!(
                 "no response from {peer} ({cause}): check the store and the network"
             )),
@@ -102,9 +169,43 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
         Credentials::File(path) => format!("the keys in {}", path.display()),
         Credentials::Instance => "the credentials of this machine".to_owned(),
     };
-    let said = format!("HTTP {status} {code}");
-    let said = said.trim_end();
+    let mut said = format!("HTTP {status} {code}").trim_end().to_owned();
+    if !message.is_empty() {
+        said = format!("{said}: {message}");
+    }
+    let mentions = |words: &[&str]| words.iter().any(|word| said.to_ascii_lowercase().contains(word));
     Failure::Lasting(match (status, code.as_str()) {
+        (408 | 429 | 500 | 502..=504, _)
+        | (
+            _,
+            "RequestTimeout"
+            | "SlowDown"
+            | "InternalError"
+            | "Throttling"
+            | "ThrottlingException"
+            | "KMS.ThrottlingException",
+        ) => {
+            return Failure::Passing(format!("{server} is overloaded or failing ({said}): check the store"));
+        }
+        (_, "InvalidObjectState" | "BlobArchived") => {
+            format!("the object is archived ({said}): restore it, and remove the rule that archives objects")
+        }
+        _ if code.starts_with("KMS.") || mentions(&[" kms:"]) => format!(
+            "the bucket's KMS key cannot be used ({said}): enable the key, and allow {keys} kms:GenerateDataKey and \
+             kms:Decrypt"
+        ),
+        (
+            _,
+            "RetentionPolicyNotMet"
+            | "ObjectUnderActiveHold"
+            | "BlobImmutableDueToPolicy"
+            | "BlobImmutableDueToLegalHold",
+        ) => {
+            return retained(&said);
+        }
+        (200 | 403 | 409, _) if mentions(&["object lock", "retention policy", "is retained", "immutable"]) => {
+            return retained(&said);
+        }
         (_, "NoSuchBucket" | "ContainerNotFound") => {
             format!("the bucket {name} does not exist ({said}): create it, or correct {URL}")
         }
@@ -129,9 +230,12 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
                  list and delete there"
             )
         }
-        (408 | 429 | 500 | 502..=504, _) | (_, "RequestTimeout" | "SlowDown" | "InternalError") => {
-            return Failure::Passing(format!("{server} is overloaded or failing ({said}): check the store"));
-        }
         _ => format!("{server} refuses the request ({said}): check {URL} and {ENDPOINT}"),
     })
+}
+
+fn retained(said: &str) -> Failure {
+    Failure::Lasting(format!(
+        "the store retains the object ({said}): wait for the end of its retention, or release its hold"
+    ))
 }

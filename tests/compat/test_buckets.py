@@ -1,0 +1,80 @@
+"""The rules and faults of real buckets, and logins to them, against a mock. No test leaves loopback."""
+
+import pytest
+from mock_bucket import MockBucket, refusal
+from store_doctor import URL, doctor
+
+AZURE = {URL: "az://logs/p", "remote.storage.azure.account": "acme"}
+
+
+@pytest.fixture
+def bucket(tmp_path):
+    with MockBucket(tmp_path) as server:
+        yield server
+
+
+def warning(folder, settings, **variables):
+    [(level, text)] = doctor(folder, settings, **variables)
+    assert level == "warning" and "\n" not in text
+    return text
+
+
+def levels(folder, settings, **variables):
+    return [level for level, _ in doctor(folder, settings, **variables)]
+
+
+@pytest.mark.parametrize(("method", "response", "expected"), [
+    ("POST", (200, "<DeleteResult><Error><Key></Key><Code>Odd</Code><Message>?</Message></Error></DeleteResult>", {}),
+     "names an object that was not in the request"),
+    ("LIST", (200, " " * (9 << 20), {"Content-Length": 1 << 62}), "larger than 8 MiB"),
+    ("PUT", (403, " " * (9 << 20), {"Content-Length": 1 << 62}), "larger than 8 MiB"),
+    ("GET", (206, "", {"Content-Range": f"bytes 8-{2**64 - 1}/9"}), "more than 18 digits"),
+], ids=["other key", "huge listing", "huge error", "huge range"])
+def test_an_odd_response_is_an_error_and_no_crash(bucket, tmp_path, method, response, expected):
+    bucket.rule = lambda request: response if request.method == method else None
+    assert expected in warning(tmp_path, bucket.settings())
+
+
+@pytest.mark.parametrize(("header", "expected"), [
+    ("Content-ID: 7", "not in the request"),
+    (f"{'x' * 70_000}: 0", "a line of more than"),
+], ids=["other part", "long name"])
+def test_an_odd_part_in_a_batch_of_azure_is_an_error_and_no_crash(bucket, tmp_path, header, expected):
+    bucket.keys.write_text("SharedAccessSignature=sv=1&sig=signed")
+    batch = f"--b\r\n{header}\r\n\r\nHTTP/1.1 403 No\r\n\r\n--b--\r\n"
+
+    def azure(request):
+        if request.query.get("comp") == "batch":
+            return 202, batch, {"Content-Type": "multipart/mixed; boundary=b"}
+        if request.query.get("comp") == "list":
+            properties = ("<Last-Modified>Mon, 01 Jan 2024 00:00:00 GMT</Last-Modified><Content-Length>1</Content-Length>"
+                          "<Content-Type>text/plain</Content-Type>")
+            blobs = "".join(f"<Blob><Name>{key}</Name><Properties>{properties}</Properties></Blob>" for key in bucket.objects)
+            return 200, f"<EnumerationResults><Blobs>{blobs}</Blobs></EnumerationResults>", {}
+        return None
+
+    bucket.rule = azure
+    assert expected in warning(tmp_path, bucket.settings() | AZURE)
+
+
+@pytest.mark.parametrize(("status", "code", "message", "advice"), [
+    (403, "AccessDenied", "User: arn:aws:iam::1:user/a is not authorized to perform: kms:Decrypt", "kms:GenerateDataKey"),
+    (400, "KMS.DisabledException", "The key is disabled.", "enable the key"),
+    (403, "InvalidObjectState", "Not valid for the storage class", "the object is archived"),
+    (400, "ThrottlingException", "Rate exceeded", "overloaded"),
+    (403, "AccessDenied", "Access Denied because object protected by object lock.", "the store retains the object"),
+    (400, "Unheard", "A reason of its own", "refuses the request"),
+])
+def test_an_error_keeps_the_reason_of_the_store(bucket, tmp_path, status, code, message, advice):
+    bucket.rule = lambda request: refusal(status, code, message) if request.method == "GET" else None
+    text = warning(tmp_path, bucket.settings())
+    assert f"(HTTP {status} {code}: {message})" in text and advice in text
+
+
+def test_a_reason_is_short_and_has_no_credentials(bucket, tmp_path):
+    bucket.keys.write_text(bucket.keys.read_text() + "aws_session_token = hunter2\n")
+    bucket.rule = lambda request: refusal(
+        400, "Echo", f"got\x1b{request.headers['X-Amz-Security-Token']} {request.headers['Authorization']} {'word ' * 500}")
+    text = warning(tmp_path, bucket.settings())
+    signature = bucket.requests[0].headers["Authorization"].rpartition("=")[2]
+    assert "Echo: got … " in text and "hunter2" not in text and signature not in text and len(text) < 700
