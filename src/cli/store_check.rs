@@ -47,7 +47,13 @@ async fn probe(store: &Store) -> Result<(), StoreError> {
             reason,
         })
     };
-    let is_listed = async || Ok(store.list(String::new()).await?.objects.iter().any(|(n, _)| *n == name));
+    let is_listed = async || {
+        Ok(store
+            .list_after(String::new(), PROBE.into())
+            .await?
+            .iter()
+            .any(|(n, _)| *n == name))
+    };
     store.put(name.clone(), vec![content.clone()]).await?;
     let read = async {
         let part = store.get(name.clone(), 8..20).await?;

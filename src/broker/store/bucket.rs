@@ -7,6 +7,7 @@ use std::{
     io,
     ops::Range,
     path::Path as FilePath,
+    slice,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -19,13 +20,15 @@ use object_store::{
     aws::AmazonS3Builder,
     azure::{AzureConfigKey, MicrosoftAzureBuilder},
     gcp::GoogleCloudStorageBuilder,
+    list::{PaginatedListOptions, PaginatedListStore},
     path::Path,
 };
 
 use super::{
-    Listing,
-    failure::{self, Failure},
+    Listing, PAGE_OBJECTS,
+    failure::{self, Failure, Left},
     keys::{self, AzureKey, KeyError},
+    page_after,
     responses::CheckedConnector,
 };
 use crate::config::{
@@ -37,11 +40,15 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// Longest wait for the next bytes of a response.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
+trait Client: ObjectStore + PaginatedListStore {}
+
+impl<C: ObjectStore + PaginatedListStore> Client for C {}
+
 /// The clients for one content of the key file.
 struct Clients {
     /// It has no [`SILENCE_MAX`], which would include the time to send an object.
-    uploads: Box<dyn ObjectStore>,
-    others: Box<dyn ObjectStore>,
+    uploads: Box<dyn Client>,
+    others: Box<dyn Client>,
 }
 
 pub(super) struct BucketStore {
@@ -66,7 +73,7 @@ fn unusable_keys(bucket: &Bucket, reason: impl ToString) -> ConfigError {
 }
 
 /// Builds a client. It sends nothing yet.
-fn client(bucket: &Bucket, keys: Option<&str>, options: ClientOptions) -> Result<Box<dyn ObjectStore>, ConfigError> {
+fn client(bucket: &Bucket, keys: Option<&str>, options: ClientOptions) -> Result<Box<dyn Client>, ConfigError> {
     let endpoint = bucket.endpoint.as_deref();
     let is_plain = endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http://"));
     let options = (options.with_connect_timeout(CONNECT_MAX))
@@ -253,27 +260,78 @@ impl BucketStore {
     }
 
     pub(super) async fn list(&self, folder: &str) -> Result<Listing, Failure> {
-        let (clients, path) = (self.clients(), self.path(folder)?);
-        let found = clients.others.list_with_delimiter(Some(&path)).await;
-        let found = found.map_err(|e| self.explain(&e))?;
-        // Some tools mark a folder with an empty object of its name.
-        let name = |inner: &Path| inner.filename().filter(|_| *inner != path).map(str::to_owned);
-        let objects = found.objects.iter();
-        Ok(Listing {
-            folders: found.common_prefixes.iter().filter_map(name).collect(),
-            objects: objects.filter_map(|o| Some((name(&o.location)?, o.size))).collect(),
-        })
+        self.list_pages(folder, "", usize::MAX).await
     }
 
-    pub(super) async fn delete(&self, names: &[String]) -> Result<(), Failure> {
-        let paths: Vec<Path> = names.iter().map(|name| self.path(name)).collect::<Result<_, _>>()?;
-        let mut results = self.clients().others.delete_stream(stream::iter(paths).map(Ok).boxed());
-        while let Some(result) = results.next().await {
-            match result {
-                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.explain(&error)),
+    pub(super) async fn list_after(&self, folder: &str, after: &str) -> Result<Vec<(String, u64)>, Failure> {
+        let listing = self.list_pages(folder, after, PAGE_OBJECTS).await?;
+        Ok(page_after(listing.objects, after))
+    }
+
+    /// Requests pages until it has `enough` objects whose names sort after `after`. A server may send a short or
+    /// empty page before the last one.
+    async fn list_pages(&self, folder: &str, after: &str, enough: usize) -> Result<Listing, Failure> {
+        let (clients, path) = (self.clients(), self.path(folder)?);
+        let prefix = (!path.as_ref().is_empty()).then(|| format!("{path}/"));
+        let mut options = PaginatedListOptions {
+            offset: (!after.is_empty()).then(|| format!("{}{after}", prefix.as_deref().unwrap_or_default())),
+            delimiter: Some("/".into()),
+            max_keys: Some(PAGE_OBJECTS),
+            ..PaginatedListOptions::default()
+        };
+        // Some tools mark a folder with an empty object of its name, and some servers ignore the offset.
+        let name = |inner: &Path| {
+            let name = inner.filename().filter(|name| *inner != path && *name > after);
+            name.map(str::to_owned)
+        };
+        let mut listing = Listing::default();
+        loop {
+            let page = clients.others.list_paginated(prefix.as_deref(), options.clone()).await;
+            let page = page.map_err(|e| self.explain(&e))?;
+            let objects = page.result.objects.iter();
+            (listing.objects).extend(objects.filter_map(|o| Some((name(&o.location)?, o.size))));
+            (listing.folders).extend(page.result.common_prefixes.iter().filter_map(name));
+            let token = page.page_token.filter(|token| !token.is_empty());
+            if token.is_none() || listing.objects.len() >= enough {
+                return Ok(listing);
+            }
+            if token == options.page_token {
+                return Err(Failure::Lasting(
+                    "it repeats a page of the listing: check the store".into(),
+                ));
+            }
+            options.page_token = token;
+        }
+    }
+
+    pub(super) async fn delete(&self, names: &[String]) -> Left {
+        // What one request takes, so that the crate's results can be matched with the names.
+        let batch_objects = match self.bucket.cloud {
+            Cloud::S3 => PAGE_OBJECTS,
+            Cloud::Google => 100,
+            Cloud::Azure => 256,
+        };
+        let (mut left, mut valid) = (Left::default(), Vec::new());
+        for name in names {
+            match self.path(name) {
+                Ok(path) => valid.push((name.clone(), path)),
+                Err(failure) => left.add(slice::from_ref(name), || failure),
             }
         }
-        Ok(())
+        for batch in valid.chunks(batch_objects) {
+            let (names, paths): (Vec<_>, Vec<_>) = batch.iter().cloned().unzip();
+            let results = self.clients().others.delete_stream(stream::iter(paths).map(Ok).boxed());
+            let results: Vec<_> = results.collect().await;
+            for (index, name) in names.iter().enumerate() {
+                // A request that fails as a whole has one result.
+                match results.get(index).or(results.last()) {
+                    Some(Err(error)) if !failure::is_gone(error) || results.len() < names.len() => {
+                        left.add(slice::from_ref(name), || self.explain(error));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        left
     }
 }

@@ -14,6 +14,8 @@ use crate::config::object_store::{Bucket, Credentials, ENDPOINT, REGION, URL};
 const QUOTED_MAX: usize = 400;
 /// A longer word in such a text may be a token. Only an ARN is kept.
 const WORD_MAX: usize = 100;
+/// What precedes the status of a refused request in the crate's errors.
+const WHOLE_REQUEST: &str = "non-2xx status code: ";
 
 /// A [`StoreError`] without the request.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,6 +41,21 @@ impl Failure {
     }
 }
 
+/// The objects of a deletion that may still exist.
+#[derive(Default, Debug, PartialEq, Eq)]
+pub(super) struct Left {
+    pub(super) names: Vec<String>,
+    /// Why the first of them is left.
+    pub(super) failure: Option<Failure>,
+}
+
+impl Left {
+    pub(super) fn add(&mut self, names: &[String], failure: impl FnOnce() -> Failure) {
+        self.names.extend_from_slice(names);
+        self.failure.get_or_insert_with(failure);
+    }
+}
+
 /// A store's refusal of a request, or of one object in a deletion.
 struct Response {
     status: u16,
@@ -51,7 +68,7 @@ impl Response {
         // The crate does not export the types that have these parts.
         let text = error.to_string();
         let after = |start: &str| text.split_once(start).map(|(_, rest)| rest);
-        if let Some(rest) = after("non-2xx status code: ") {
+        if let Some(rest) = after(WHOLE_REQUEST) {
             let body = rest.split_once(": ").map_or("", |(_, body)| body);
             return Some(Self::of_body(rest.get(..3)?.parse().ok()?, body));
         }
@@ -136,6 +153,13 @@ pub(super) fn of_object(error: &object_store::Error) -> Option<Failure> {
         (416, _) => Some(Failure::Short),
         _ => None,
     }
+}
+
+/// Whether the error of a deletion says that the object is not there.
+pub(super) fn is_gone(error: &object_store::Error) -> bool {
+    // The parts of a batch response have only a status.
+    let is_part = || !error.to_string().contains(WHOLE_REQUEST);
+    of_object(error) == Some(Failure::Missing) || matches!(error, object_store::Error::NotFound { .. }) && is_part()
 }
 
 /// Names the cause of an error, and the next step.

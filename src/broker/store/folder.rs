@@ -4,11 +4,13 @@
 //! missing objects then, and hides the temporary files of a crash, so that nothing deletes them.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io::{self, ErrorKind, Write},
     ops::Range,
     os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
+    slice,
     sync::{
         Mutex,
         atomic::{AtomicBool, Ordering},
@@ -18,7 +20,10 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Listing, failure::Failure};
+use super::{
+    Listing, PAGE_OBJECTS,
+    failure::{Failure, Left},
+};
 
 /// Prefix of the files that are being written. All are in the root, where one listing finds them.
 const TEMPORARY: &str = ".upload-";
@@ -154,6 +159,36 @@ impl Folder {
 
     pub(super) fn list(&self, folder: &str) -> Result<Listing, Failure> {
         let mut listing = Listing::default();
+        self.visit(folder, |name, path| {
+            fs::metadata(path).map(|found| match found.is_dir() {
+                true => listing.folders.push(name),
+                false => listing.objects.push((name, found.len())),
+            })
+        })?;
+        Ok(listing)
+    }
+
+    /// A file system has its entries in no order, so each page reads all names.
+    pub(super) fn list_after(&self, folder: &str, after: &str) -> Result<Vec<(String, u64)>, Failure> {
+        let mut page = BTreeMap::<String, u64>::new();
+        self.visit(folder, |name, path| {
+            let is_beyond = page.len() == PAGE_OBJECTS && page.last_key_value().is_some_and(|(last, _)| name > *last);
+            if name.as_str() > after && !is_beyond {
+                let found = fs::metadata(path)?;
+                if !found.is_dir() {
+                    page.insert(name, found.len());
+                }
+                if page.len() > PAGE_OBJECTS {
+                    page.pop_last();
+                }
+            }
+            Ok(())
+        })?;
+        Ok(page.into_iter().collect())
+    }
+
+    /// Calls `each` with the name and path of a folder's entries, which may be deleted meanwhile.
+    fn visit(&self, folder: &str, mut each: impl FnMut(String, PathBuf) -> io::Result<()>) -> Result<(), Failure> {
         let mut read = || {
             for entry in fs::read_dir(self.root.join(folder))? {
                 let entry = entry?;
@@ -162,29 +197,28 @@ impl Folder {
                 if name.starts_with('.') || name == "lost+found" {
                     continue;
                 }
-                let found = fs::metadata(entry.path()).map(|found| match found.is_dir() {
-                    true => listing.folders.push(name),
-                    false => listing.objects.push((name, found.len())),
-                });
-                ignoring(ErrorKind::NotFound, found)?;
+                ignoring(ErrorKind::NotFound, each(name, entry.path()))?;
             }
             Ok(())
         };
         let listed = ignoring(ErrorKind::NotFound, read());
         // Afterwards, so that a folder is empty only if the store is there.
         self.check_root()?;
-        listed.map(|()| listing).map_err(|e| self.failure(&e))
+        listed.map_err(|e| self.failure(&e))
     }
 
     /// Not durable: an object that is back after a crash is deleted again, as any that nothing names.
-    pub(super) fn delete(&self, names: &[String]) -> Result<(), Failure> {
+    pub(super) fn delete(&self, names: &[String]) -> Result<Left, Failure> {
         self.check_root()?;
+        let mut left = Left::default();
         for name in names {
-            ignoring(ErrorKind::NotFound, fs::remove_file(self.root.join(name))).map_err(|e| self.failure(&e))?;
+            if let Err(error) = ignoring(ErrorKind::NotFound, fs::remove_file(self.root.join(name))) {
+                left.add(slice::from_ref(name), || self.failure(&error));
+            }
             // It fails at the first folder that is not empty.
             _ = (self.folders_of(name)).try_for_each(|folder| ignoring(ErrorKind::NotFound, fs::remove_dir(folder)));
         }
-        Ok(())
+        Ok(left)
     }
 }
 
@@ -260,7 +294,8 @@ mod tests {
                 folder.put("c/one", &[]),
                 folder.get("c/one", 0..1).map(drop),
                 folder.list("c").map(drop),
-                folder.delete(&["c/one".into()]),
+                folder.delete(&["c/one".into()]).map(drop),
+                folder.list_after("c", "").map(drop),
             ] {
                 let is_named = matches!(&result, Err(Failure::Lasting(reason)) if reason.contains(expected));
                 assert!(is_named, "{result:?}");

@@ -59,26 +59,34 @@ impl Server {
 
     /// Reads bytes 2..5 of an object, while the server gives these responses: status with headers, and body.
     fn get(&self, responses: &[(&str, &str)]) -> Result<Bytes, StoreError> {
+        self.serve(responses, self.store.get("c/one".into(), 2..5)).0
+    }
+
+    /// The result of a request while the server gives these responses, and all that the server has received.
+    fn serve<T>(&self, responses: &[(&str, &str)], request: BoxedLocal<T>) -> (T, Vec<String>) {
+        let respond = |(head, body): &(&str, &str)| {
+            let (mut stream, _) = self.listener.accept().expect("a connection");
+            let (mut reader, mut received) = (BufReader::new(stream.try_clone().expect("a socket")), String::new());
+            while !received.ends_with("\r\n\r\n") {
+                assert_ne!(reader.read_line(&mut received).expect("a line"), 0);
+            }
+            assert!(
+                ["/logs/eu", "prefix=eu%2F", "/logs?delete"]
+                    .iter()
+                    .any(|part| received.contains(part))
+            );
+            let fixed = "ETag: \"1\"\r\nLast-Modified: Mon, 01 Jan 2024 00:00:00 GMT\r\nConnection: close";
+            let response = format!(
+                "HTTP/1.1 {head}\r\n{fixed}\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            stream.write_all(response.as_bytes()).expect("sent");
+            _ = reader.read_to_string(&mut received);
+            received
+        };
         thread::scope(|scope| {
-            scope.spawn(|| {
-                for (head, body) in responses {
-                    let (mut stream, _) = self.listener.accept().expect("a connection");
-                    let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-                    assert!(
-                        lines
-                            .take_while(|line| !line.is_empty())
-                            .any(|line| line.contains("/logs/eu"))
-                    );
-                    let fixed = "ETag: \"1\"\r\nLast-Modified: Mon, 01 Jan 2024 00:00:00 GMT\r\nConnection: close";
-                    let response = format!(
-                        "HTTP/1.1 {head}\r\n{fixed}\r\nContent-Length: {}\r\n\r\n{body}",
-                        body.len()
-                    );
-                    stream.write_all(response.as_bytes()).expect("sent");
-                    _ = stream.read_to_end(&mut Vec::new());
-                }
-            });
-            block_on(self.store.get("c/one".into(), 2..5))
+            let server = scope.spawn(|| responses.iter().map(respond).collect());
+            (block_on(request), server.join().expect("no panic"))
         })
     }
 }
@@ -179,4 +187,82 @@ fn no_name_leads_out_of_the_store() {
         store.list("..".into()).await.expect_err("outside");
     });
     assert_eq!(fs::read_to_string(beside).expect("still there"), "kept");
+}
+
+/// A page of S3's listing of the folder `c`, with the objects of these numbers.
+fn page(numbers: Range<usize>, token: &str) -> String {
+    let time = "<LastModified>2024-01-01T00:00:00Z</LastModified>";
+    let objects = numbers.map(|n| format!("<Contents><Key>eu/c/{n:04}</Key><Size>{n}</Size>{time}</Contents>"));
+    let objects = Vec::from_iter(objects).concat();
+    format!("<ListBucketResult>{objects}<NextContinuationToken>{token}</NextContinuationToken></ListBucketResult>")
+}
+
+fn numbered(numbers: Range<u64>) -> Vec<(String, u64)> {
+    numbers.map(|n| (format!("{n:04}"), n)).collect()
+}
+
+#[test]
+fn a_page_of_a_bucket_takes_one_request_unless_the_server_cuts_it_short() {
+    let server = Server::new("s3", AWS_KEYS).expect("valid");
+    let list = |pages: &[String]| {
+        let responses = Vec::from_iter(pages.iter().map(|page| ("200 OK", page.as_str())));
+        server.serve(&responses, server.store.list_after("c".into(), "0004".into()))
+    };
+    let (full, requests) = list(&[page(5..1005, "more")]);
+    assert_eq!(full, Ok(numbered(5..1005)));
+    assert!(requests[0].contains("start-after=eu%2Fc%2F0004"), "{requests:?}");
+    // This server also ignores the offset.
+    let (last, requests) = list(&[page(0..7, "a"), page(0..0, "b"), page(7..9, "")]);
+    assert_eq!(last, Ok(numbered(5..9)));
+    assert!(requests[2].contains("continuation-token=b"), "{requests:?}");
+    let (endless, _) = list(&[page(0..0, "a"), page(0..0, "a")]);
+    assert!(endless.expect_err("no end").to_string().contains("repeats a page"));
+}
+
+#[test]
+fn a_deletion_in_a_bucket_repeats_and_returns_only_what_is_left() {
+    let server = Server::new("s3", AWS_KEYS).expect("valid");
+    let errors = |all: &[(&str, &str)]| {
+        let error = |(name, code): &(&str, &str)| {
+            format!("<Error><Key>eu/c/{name}</Key><Code>{code}</Code><Message>why</Message></Error>")
+        };
+        format!(
+            "<DeleteResult>{}</DeleteResult>",
+            Vec::from_iter(all.iter().map(error)).concat()
+        )
+    };
+    let names = ["c/free", "c/busy", "c/held", "c/gone"].map(String::from).to_vec();
+    let first = errors(&[
+        ("busy", "InternalError"),
+        ("held", "AccessDenied"),
+        ("gone", "NoSuchKey"),
+    ]);
+    let responses = [("200 OK", &*first), ("200 OK", &errors(&[("held", "AccessDenied")]))];
+    let (result, requests) = server.serve(&responses, server.store.delete_each(names.clone()));
+    let (left, error) = result.expect_err("one is held");
+    assert_eq!(left, ["c/held"]);
+    assert!(error.to_string().contains("delete c/held: ") && error.to_string().contains("AccessDenied: why"));
+    assert_eq!(requests[1].matches("<Key>").count(), 2, "{requests:?}");
+
+    let (result, _) = server.serve(&[("404 No", "")], server.store.delete_each(names.clone()));
+    assert_eq!(result.expect_err("refused as a whole").0, names);
+}
+
+#[test]
+fn a_folder_is_listed_in_pages_and_deleted_past_a_failure() {
+    let root = TempDir::new().expect("a folder");
+    fs::create_dir(root.path().join("c")).expect("made");
+    for (name, bytes) in numbered(0..1100) {
+        let file = fs::File::create(root.path().join("c").join(name)).expect("a file");
+        file.set_len(bytes).expect("a size");
+    }
+    let store = open_with(&[(URL, &format!("file://{}", root.path().display()))]).expect("valid");
+    let after = |name: &str| block_on(store.list_after("c".into(), name.into())).expect("listed");
+    assert_eq!((after(""), after("0999")), (numbered(0..1000), numbered(1000..1100)));
+
+    // A folder cannot be deleted as an object.
+    let names = ["c/1097", "c", "../outside", "c/none", "c/1098"].map(String::from);
+    let (left, _) = block_on(store.delete_each(names.into())).expect_err("two are left");
+    assert_eq!(left, ["../outside", "c"]);
+    assert_eq!(after("1096"), numbered(1099..1100));
 }

@@ -2,8 +2,9 @@
 //! off the shards. It limits how many run at once, and for how long.
 
 use std::{
-    io,
+    io, mem,
     ops::Range,
+    slice,
     sync::{Arc, Mutex, Weak},
     thread,
     time::Duration,
@@ -18,7 +19,12 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{Listing, ObjectStore, StoreError, bucket::BucketStore, failure::Failure, folder::Folder};
+use super::{
+    Listing, ObjectStore, PAGE_OBJECTS, StoreError,
+    bucket::BucketStore,
+    failure::{Failure, Left},
+    folder::Folder,
+};
 use crate::{
     config::{
         ConfigError, StaticSettings,
@@ -40,8 +46,6 @@ const TRANSFER_BASE: Duration = Duration::from_secs(10);
 const TRANSFER_BYTES_PER_SECOND: u64 = 512 << 10;
 /// Time for a listing, which has a page for each 1,000 objects, and for a deletion.
 const BULK_MAX: Duration = Duration::from_secs(60);
-/// Objects in one deletion: S3's limit.
-const DELETED_AT_ONCE: usize = 1000;
 /// Pauses before the second and third attempt.
 const BACKOFF: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(400)];
 /// A request that has taken this long is not tried again.
@@ -201,6 +205,21 @@ async fn retrying<T, F: Future<Output = Result<T, Failure>>>(attempt: impl Fn() 
     }
 }
 
+/// Each attempt deletes what the previous one has left.
+async fn delete_retrying(bucket: &BucketStore, names: Vec<String>) -> Left {
+    let names = Mutex::new(names);
+    let names_left = || names.lock().expect("a panic ends the process");
+    let attempt = || async {
+        let tried = mem::take(&mut *names_left());
+        let left = bucket.delete(&tried).await;
+        *names_left() = left.names;
+        left.failure.map_or(Ok(()), Err)
+    };
+    let failure = retrying(attempt).await.err();
+    let names = mem::take(&mut *names_left());
+    Left { names, failure }
+}
+
 fn transfer_limit(bytes: u64) -> Duration {
     TRANSFER_BASE + Duration::from_secs(bytes / TRANSFER_BYTES_PER_SECOND)
 }
@@ -211,6 +230,10 @@ fn check_name(name: &str) -> Result<(), Failure> {
         true => Err(Failure::Lasting("no object can have this name".into())),
         false => Ok(()),
     }
+}
+
+fn shown_folder(name: &str) -> String {
+    if name.is_empty() { "its top folder" } else { name }.into()
 }
 
 /// The result of a request about one name, which is not sent if the name is invalid.
@@ -252,11 +275,7 @@ impl ObjectStore for Store {
     }
 
     fn list(&self, name: String) -> BoxedLocal<Result<Listing, StoreError>> {
-        let shown = if name.is_empty() {
-            "its top folder".into()
-        } else {
-            name.clone()
-        };
+        let shown = shown_folder(&name);
         let request = self.run(&self.0.others, BULK_MAX, |backend, turn| async move {
             match backend {
                 Backend::Folder(folder) => blocking(turn, move || folder.list(&name)).await,
@@ -266,24 +285,60 @@ impl ObjectStore for Store {
         about("list", shown, request)
     }
 
+    fn list_after(&self, name: String, after: String) -> BoxedLocal<Result<Vec<(String, u64)>, StoreError>> {
+        let shown = shown_folder(&name);
+        let request = self.run(&self.0.others, BULK_MAX, |backend, turn| async move {
+            match backend {
+                Backend::Folder(folder) => blocking(turn, move || folder.list_after(&name, &after)).await,
+                Backend::Bucket(bucket) => retrying(|| bucket.list_after(&name, &after)).await,
+            }
+        });
+        about("list", shown, request)
+    }
+
     fn delete(&self, names: Vec<String>) -> BoxedLocal<Result<(), StoreError>> {
         let store = self.clone();
         Box::pin(async move {
-            for name in &names {
-                check_name(name).map_err(|failure| failure.of_request("delete", name.clone()))?;
+            let mut result = Ok(());
+            for part in names.chunks(PAGE_OBJECTS) {
+                match store.delete_each(part.to_vec()).await {
+                    // The store may be down, and each further part would wait for its time limit.
+                    Err((left, error)) if left.len() == part.len() => return result.and(Err(error)),
+                    deleted => result = result.and(deleted.map_err(|(_, error)| error)),
+                }
             }
-            for part in names.chunks(DELETED_AT_ONCE) {
-                let names = part.to_vec();
-                let request = store.run(&store.0.others, BULK_MAX, |backend, turn| async move {
-                    match backend {
-                        Backend::Folder(folder) => blocking(turn, move || folder.delete(&names)).await,
-                        Backend::Bucket(bucket) => retrying(|| bucket.delete(&names)).await,
-                    }
-                });
-                let others = if part.len() > 1 { " and other objects" } else { "" };
-                (request.await).map_err(|failure| failure.of_request("delete", format!("{}{others}", part[0])))?;
+            result
+        })
+    }
+
+    fn delete_each(&self, mut names: Vec<String>) -> BoxedLocal<Result<(), (Vec<String>, StoreError)>> {
+        let mut left = Left::default();
+        names.retain(|name| {
+            let checked = check_name(name);
+            (checked.map_err(|failure| left.add(slice::from_ref(name), || failure))).is_ok()
+        });
+        let all = names.clone();
+        let request = self.run(&self.0.others, BULK_MAX, |backend, turn| async move {
+            match backend {
+                Backend::Folder(folder) => blocking(turn, move || folder.delete(&names)).await,
+                Backend::Bucket(bucket) => Ok(delete_retrying(&bucket, names).await),
             }
-            Ok(())
+        });
+        Box::pin(async move {
+            if !all.is_empty() {
+                match request.await {
+                    Ok(Left { failure: None, .. }) => {}
+                    Ok(Left {
+                        names,
+                        failure: Some(failure),
+                    }) => left.add(&names, || failure),
+                    Err(failure) => left.add(&all, || failure),
+                }
+            }
+            let Some(failure) = left.failure else { return Ok(()) };
+            let others = if left.names.len() > 1 { " and other objects" } else { "" };
+            let error = failure.of_request("delete", format!("{}{others}", left.names[0]));
+            Err((left.names, error))
         })
     }
 }
