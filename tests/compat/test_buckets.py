@@ -1,8 +1,12 @@
 """The rules and faults of real buckets, and logins to them, against a mock. No test leaves loopback."""
 
+import base64
+import hashlib
+
 import pytest
 from mock_bucket import MockBucket, refusal
 from store_doctor import URL, doctor
+from tiering import INTERVALS, Topic
 
 AZURE = {URL: "az://logs/p", "remote.storage.azure.account": "acme"}
 
@@ -78,3 +82,23 @@ def test_a_reason_is_short_and_has_no_credentials(bucket, tmp_path):
     text = warning(tmp_path, bucket.settings())
     signature = bucket.requests[0].headers["Authorization"].rpartition("=")[2]
     assert "Echo: got … " in text and "hunter2" not in text and signature not in text and len(text) < 700
+
+
+def test_uploads_get_a_checksum_once_a_bucket_with_object_lock_asks_for_it(bucket, make_broker, tmp_path):
+    assert levels(tmp_path, bucket.settings()) == ["good", "good"]
+    assert "X-Amz-Checksum-Sha256" not in bucket.sent("PUT")[0].headers
+    refused = []
+
+    def locked(request):
+        checksum = base64.b64encode(hashlib.sha256(request.body).digest()).decode()
+        if request.method == "PUT" and request.headers["X-Amz-Checksum-Sha256"] != checksum:
+            refused.append(request.key)
+            return refusal(400, "InvalidRequest", "Content-MD5 OR x-amz-checksum- HTTP header is required")
+        return None
+
+    bucket.rule = locked
+    topic = Topic.create(make_broker(settings=bucket.settings() | INTERVALS))
+    topic.add()
+    topic.wait_released()
+    assert topic.read() == topic.values[0]
+    assert ["/claims/" in key for key in refused] == [True]

@@ -8,7 +8,10 @@ use std::{
     ops::Range,
     path::Path as FilePath,
     slice,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -16,8 +19,8 @@ use bytes::Bytes;
 use futures_lite::{StreamExt, stream};
 use millrace_net::text;
 use object_store::{
-    ClientOptions, GetOptions, ObjectStore, PutOptions, RetryConfig,
-    aws::AmazonS3Builder,
+    ClientOptions, GetOptions, ObjectStore, PutOptions, PutPayload, RetryConfig,
+    aws::{AmazonS3Builder, Checksum},
     azure::{AzureConfigKey, MicrosoftAzureBuilder},
     gcp::GoogleCloudStorageBuilder,
     list::{PaginatedListOptions, PaginatedListStore},
@@ -48,6 +51,8 @@ impl<C: ObjectStore + PaginatedListStore> Client for C {}
 struct Clients {
     /// It has no [`SILENCE_MAX`], which would include the time to send an object.
     uploads: Box<dyn Client>,
+    /// The same with a checksum of each object. Only S3 has it.
+    summed_uploads: Option<Box<dyn Client>>,
     others: Box<dyn Client>,
 }
 
@@ -56,6 +61,9 @@ pub(super) struct BucketStore {
     clients: Mutex<Arc<Clients>>,
     /// What the key file had when it was last read, usable or not.
     seen: Mutex<Option<String>>,
+    /// The bucket takes no upload without a checksum. Other buckets get none: hashing holds up the thread's reads,
+    /// and not every server accepts the header.
+    needs_checksum: AtomicBool,
 }
 
 fn read_keys(path: &FilePath) -> io::Result<String> {
@@ -73,7 +81,12 @@ fn unusable_keys(bucket: &Bucket, reason: impl ToString) -> ConfigError {
 }
 
 /// Builds a client. It sends nothing yet.
-fn client(bucket: &Bucket, keys: Option<&str>, options: ClientOptions) -> Result<Box<dyn Client>, ConfigError> {
+fn client(
+    bucket: &Bucket,
+    keys: Option<&str>,
+    options: ClientOptions,
+    checksum: Option<Checksum>,
+) -> Result<Box<dyn Client>, ConfigError> {
     let endpoint = bucket.endpoint.as_deref();
     let is_plain = endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http://"));
     let options = (options.with_connect_timeout(CONNECT_MAX))
@@ -115,6 +128,9 @@ fn client(bucket: &Bucket, keys: Option<&str>, options: ClientOptions) -> Result
                 .with_unsigned_payload(!is_plain);
             if let Some(endpoint) = endpoint {
                 builder = builder.with_endpoint(endpoint);
+            }
+            if let Some(checksum) = checksum {
+                builder = builder.with_checksum_algorithm(checksum);
             }
             if let Some(keys) = keys.map(keys::of_aws).transpose().map_err(unusable)? {
                 builder = builder.with_access_key_id(keys.id).with_secret_access_key(keys.secret);
@@ -168,9 +184,11 @@ fn clients(bucket: &Bucket, keys: Option<&str>) -> Result<Arc<Clients>, ConfigEr
     // reqwest takes the process's default. It fails if that is set already.
     _ = rustls::crypto::ring::default_provider().install_default();
     let options = ClientOptions::new().with_timeout_disabled();
+    let summed = || client(bucket, keys, options.clone(), Some(Checksum::SHA256));
     Ok(Arc::new(Clients {
-        uploads: client(bucket, keys, options.clone())?,
-        others: client(bucket, keys, options.with_read_timeout(SILENCE_MAX))?,
+        uploads: client(bucket, keys, options.clone(), None)?,
+        summed_uploads: (bucket.cloud == Cloud::S3).then(summed).transpose()?,
+        others: client(bucket, keys, options.with_read_timeout(SILENCE_MAX), None)?,
     }))
 }
 
@@ -184,6 +202,7 @@ impl BucketStore {
         Ok(Self {
             clients: Mutex::new(clients(&bucket, keys.as_deref())?),
             seen: Mutex::new(keys),
+            needs_checksum: AtomicBool::new(false),
             bucket,
         })
     }
@@ -227,9 +246,35 @@ impl BucketStore {
 
     pub(super) async fn put(&self, name: &str, content: &[Bytes]) -> Result<(), Failure> {
         let (clients, path) = (self.clients(), self.path(name)?);
-        let payload = content.iter().filter(|piece| !piece.is_empty()).cloned().collect();
-        let written = clients.uploads.put_opts(&path, payload, PutOptions::default()).await;
+        let payload: PutPayload = content.iter().filter(|piece| !piece.is_empty()).cloned().collect();
+        let summed = clients.summed_uploads.as_ref();
+        let needed = summed.filter(|_| self.needs_checksum.load(Ordering::Relaxed));
+        let client = needed.unwrap_or(&clients.uploads);
+        let mut written = client.put_opts(&path, payload.clone(), PutOptions::default()).await;
+        if let Some(summed) = summed
+            && needed.is_none()
+            && written.as_ref().is_err_and(failure::asks_for_checksum)
+        {
+            written = summed.put_opts(&path, payload, PutOptions::default()).await;
+            if written.is_ok() && !self.needs_checksum.swap(true, Ordering::Relaxed) {
+                tracing::info!("the bucket requires checksums, as with Object Lock: all uploads now have one");
+            }
+        }
         written.map(drop).map_err(|e| self.explain(&e))
+    }
+
+    /// Whether a listing shows that an object does not exist.
+    async fn is_unlisted(&self, path: &Path) -> bool {
+        let options = PaginatedListOptions {
+            max_keys: Some(1),
+            ..PaginatedListOptions::default()
+        };
+        // A name sorts before all others that begin with it.
+        let listed = self.clients().others.list_paginated(Some(path.as_ref()), options).await;
+        listed.is_ok_and(|page| match page.result.objects.first() {
+            Some(first) => first.location != *path,
+            None => page.page_token.is_none_or(|token| token.is_empty()),
+        })
     }
 
     pub(super) async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, Failure> {
@@ -240,6 +285,10 @@ impl BucketStore {
         let (clients, path) = (self.clients(), self.path(name)?);
         let options = GetOptions::new().with_range(Some(range.clone()));
         let found = clients.others.get_opts(&path, options).await;
+        let may_be_missing = self.bucket.cloud == Cloud::S3 && found.as_ref().is_err_and(failure::may_hide_missing);
+        if may_be_missing && self.is_unlisted(&path).await {
+            return Err(Failure::Missing);
+        }
         let found = found.map_err(|e| failure::of_object(&e).unwrap_or_else(|| self.explain(&e)))?;
         if found.range != range {
             return Err(Failure::Short);

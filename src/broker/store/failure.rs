@@ -162,6 +162,16 @@ pub(super) fn is_gone(error: &object_store::Error) -> bool {
     of_object(error) == Some(Failure::Missing) || matches!(error, object_store::Error::NotFound { .. }) && is_part()
 }
 
+/// Whether S3 may have refused an upload because a bucket with Object Lock requires a checksum.
+pub(super) fn asks_for_checksum(error: &object_store::Error) -> bool {
+    Response::of(error).is_some_and(|r| r.status == 400 && ["InvalidRequest", "MissingContentMD5"].contains(&&*r.code))
+}
+
+/// Whether a read has been refused as S3 does for a missing object, if the keys may not list the whole bucket.
+pub(super) fn may_hide_missing(error: &object_store::Error) -> bool {
+    Response::of(error).is_some_and(|r| r.status == 403 && r.code == "AccessDenied")
+}
+
 /// Names the cause of an error, and the next step.
 pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
     let server = bucket.endpoint.as_deref().unwrap_or("the cloud's server");

@@ -119,7 +119,13 @@ fn an_error_has_its_cause_on_one_line_and_no_secret() {
         let mut errors = Vec::new();
         for (head, code, times, expected) in [
             ("403 No", "SignatureDoesNotMatch", 1, "are wrong or have expired"),
-            ("403 No", "AccessDenied", 1, "allow them to read"),
+            // S3 is asked whether the object exists.
+            (
+                "403 No",
+                "AccessDenied",
+                1 + usize::from(scheme == "s3"),
+                "allow them to read",
+            ),
             ("404 No", "NoSuchBucket", 1, "the bucket logs does not exist"),
             ("404 No", "", 1, "refuses the request (HTTP 404)"),
             (
@@ -217,6 +223,16 @@ fn a_page_of_a_bucket_takes_one_request_unless_the_server_cuts_it_short() {
     assert!(requests[2].contains("continuation-token=b"), "{requests:?}");
     let (endless, _) = list(&[page(0..0, "a"), page(0..0, "a")]);
     assert!(endless.expect_err("no end").to_string().contains("repeats a page"));
+}
+
+#[test]
+fn a_refused_object_is_missing_only_if_a_whole_listing_lacks_it() {
+    let server = Server::new("s3", AWS_KEYS).expect("valid");
+    let denied = ("403 No", "<Error><Code>AccessDenied</Code></Error>");
+    let is_missing = |page: &str| matches!(server.get(&[denied, ("200 OK", page)]), Err(StoreError::Missing { .. }));
+    assert!(is_missing(&page(0..0, "")));
+    assert!(!is_missing(&page(0..0, "more")));
+    assert!(!is_missing(&page(0..1, "").replace("0000", "one")));
 }
 
 #[test]
