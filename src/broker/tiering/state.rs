@@ -45,8 +45,8 @@ pub struct Tiering<P: NodePlatform> {
     pub(super) led: RefCell<BTreeMap<PartitionKey, Rc<Progress>>>,
     /// Held while the claim is checked.
     pub(super) checking: Rc<Budget>,
-    /// The result of the last check of the claim, and the uptime until which it counts.
-    pub(super) checked: RefCell<Option<(Result<(), TierError>, Duration)>>,
+    /// The last check of the claim.
+    pub(super) checked: RefCell<Option<super::claim::Check>>,
     /// The last backup that this shard has written or compared with its metadata, and whether it is this cluster's.
     pub(super) compared: Cell<Option<(Stamp, bool)>>,
     /// The version of the metadata in this cluster's newest backup, as last checked.
