@@ -110,6 +110,22 @@ def test_each_command_takes_its_right_in_both_forms(make_broker, tmp_path, grant
     wait_for_audit(secured.audit, principal="User:alice", operation="ALTER", resource="MIRROR", name="dr", allowed=False)
 
 
+def test_the_cause_of_a_problem_of_the_store_takes_describe_on_the_cluster(make_broker, tmp_path):
+    store = Store(tmp_path / "private-name")
+    store.folder.rmdir()
+    secured = Secured(lambda settings, **more: make_broker(settings=store.settings(settings), **more), tmp_path)
+    secured.allow("describe", "--topic", "t")
+    with connect(secured.broker, ("alice", "a")) as alice:
+        def problem():
+            assert send(alice, *COMMANDS["topic t"]) == OK
+            return json.loads(bytes(alice.response.Result))["store_problem"]
+
+        assert "private-name" not in wait("the store has a problem", problem)
+        assert "private-name" not in str(send_released(alice, *COMMANDS["topic t"]).Configs)
+        secured.allow("describe", "--cluster")
+        assert "private-name" in problem()
+
+
 @pytest.mark.parametrize("form", [send, send_released])
 def test_commands_are_audited_without_acls_and_counted(make_broker, tmp_path, form):
     port, audit, store = free_port(), tmp_path / "audit", Store(tmp_path / "store")

@@ -1,15 +1,18 @@
 //! Rights of the administrative commands. Each needs one, and a command without it does not compile.
 
 use bytes::Bytes;
-use millrace_cluster::access::acl::Operation;
+use millrace_cluster::access::acl::{Operation, ResourceType};
 
-use super::{Ask, Guard, Restricted};
+use super::{Ask, CLUSTER, Guard, Restricted};
 use crate::{
-    commands::CommandError,
-    kafka::common::commands::AdminCommand,
+    commands::{CommandError, json},
+    kafka::common::{commands::AdminCommand, tier_status::TierStatus},
     mirror::api::Action as Mirror,
     tiering::{commands::api::Command as Backup, restore::api::Action as Restore},
 };
+
+/// Stands for a problem of tiered storage, whose text may name the bucket, the key file and the role.
+const HIDDEN: &str = "tiered storage has a problem, whose cause only a user who may describe the cluster is shown";
 
 enum Right<'a> {
     Cluster(Operation),
@@ -88,6 +91,20 @@ impl Restricted for AdminCommand {
                 ),
             },
         };
+        let describes_cluster = || ask.may_without_audit(Operation::Describe, ResourceType::Cluster, CLUSTER);
+        if may && matches!(self, Self::TierStatus(_)) && !describes_cluster() {
+            return Guard::Partly(Box::new(hide_problems));
+        }
         Guard::whole(may, || Err(denial))
     }
+}
+
+fn hide_problems(response: &mut Result<Bytes, CommandError>) {
+    let Ok(result) = response else { return };
+    let mut status: TierStatus = serde_json::from_slice(result).expect("the handler's result");
+    let of_partitions = status.partitions.iter_mut().map(|partition| &mut partition.problem);
+    for problem in of_partitions.chain([&mut status.store_problem]).flatten() {
+        HIDDEN.clone_into(problem);
+    }
+    *result = json(&status);
 }

@@ -39,11 +39,16 @@ pub(crate) async fn handle(
     let (label, done) = match decoded {
         Ok(mut command) => {
             let label = command.label();
-            // A command is allowed or refused as a whole.
             match access::guard(service, peer, 0, &mut command).await.parts() {
                 (Some(refused), _) => (label, refused),
-                // In a box, or the commands' state would enlarge that of every request.
-                (None, _) => (label, Box::pin(run(service, peer, command)).await),
+                (None, correction) => {
+                    // In a box, or the commands' state would enlarge that of every request.
+                    let mut done = Box::pin(run(service, peer, command)).await;
+                    if let Some(correct) = correction {
+                        correct(&mut done);
+                    }
+                    (label, done)
+                }
             }
         }
         // A name that the client has chosen would make any number of labels.
