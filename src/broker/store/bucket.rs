@@ -1,7 +1,4 @@
 //! A bucket of S3, Google Cloud Storage or Azure as the store, through the crate `object_store`.
-//!
-//! Clients get their credentials from the settings, never from environment variables. Without keys the crate
-//! asks the cloud's metadata service, so it is left without them only for [`Credentials::Instance`].
 
 use std::{
     io,
@@ -12,49 +9,23 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use bytes::Bytes;
 use futures_lite::{StreamExt, stream};
 use millrace_net::text;
-use object_store::{
-    ClientOptions, GetOptions, ObjectStore, PutOptions, PutPayload, RetryConfig,
-    aws::{AmazonS3Builder, Checksum},
-    azure::{AzureConfigKey, MicrosoftAzureBuilder},
-    gcp::GoogleCloudStorageBuilder,
-    list::{PaginatedListOptions, PaginatedListStore},
-    path::Path,
-};
+use object_store::{GetOptions, PutOptions, PutPayload, list::PaginatedListOptions, path::Path};
 
 use super::{
     Listing, PAGE_OBJECTS,
+    clients::{Clients, clients, unusable_keys},
     failure::{self, Failure, Left},
-    keys::{self, AzureKey, KeyError},
     page_after,
-    responses::CheckedConnector,
 };
 use crate::config::{
     ConfigError,
-    object_store::{Bucket, Cloud, Credentials, KEY_FILE, URL},
+    object_store::{Bucket, Cloud, Credentials},
 };
-
-const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// Longest wait for the next bytes of a response.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
-
-trait Client: ObjectStore + PaginatedListStore {}
-
-impl<C: ObjectStore + PaginatedListStore> Client for C {}
-
-/// The clients for one content of the key file.
-struct Clients {
-    /// It has no [`SILENCE_MAX`], which would include the time to send an object.
-    uploads: Box<dyn Client>,
-    /// The same with a checksum of each object. Only S3 has it.
-    summed_uploads: Option<Box<dyn Client>>,
-    others: Box<dyn Client>,
-}
 
 pub(super) struct BucketStore {
     bucket: Bucket,
@@ -68,128 +39,6 @@ pub(super) struct BucketStore {
 
 fn read_keys(path: &FilePath) -> io::Result<String> {
     text::read_file(path).map(|bytes| text::decode(&bytes))
-}
-
-fn unusable_keys(bucket: &Bucket, reason: impl ToString) -> ConfigError {
-    let reason = reason.to_string();
-    let reason = match &bucket.credentials {
-        Credentials::File(path) => format!("cannot use {}: {reason}", path.display()),
-        Credentials::Instance => reason,
-    };
-    let setting = KEY_FILE;
-    ConfigError::Host { setting, reason }
-}
-
-/// Builds a client. It sends nothing yet.
-fn client(
-    bucket: &Bucket,
-    keys: Option<&str>,
-    options: ClientOptions,
-    checksum: Option<Checksum>,
-) -> Result<Box<dyn Client>, ConfigError> {
-    let endpoint = bucket.endpoint.as_deref();
-    let is_plain = endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http://"));
-    let options = (options.with_connect_timeout(CONNECT_MAX))
-        .with_allow_http(is_plain)
-        .with_no_system_certificates(is_plain);
-    // The crate would log each retry. `worker.rs` retries instead.
-    let retry = RetryConfig {
-        max_retries: 0,
-        ..RetryConfig::default()
-    };
-    let unusable = |error: KeyError| unusable_keys(bucket, error);
-    // The crate's text for a bad key may quote it.
-    let failed = |error: object_store::Error, about_keys: Option<KeyError>| match about_keys {
-        Some(about_keys)
-            if !matches!(
-                error,
-                object_store::Error::Generic {
-                    store: "HTTP client",
-                    ..
-                }
-            ) =>
-        {
-            unusable(about_keys)
-        }
-        _ => ConfigError::Host {
-            setting: URL,
-            reason: format!("cannot make a client for the store: {}", failure::first_cause(&error)),
-        },
-    };
-    match bucket.cloud {
-        Cloud::S3 => {
-            let mut builder = AmazonS3Builder::new()
-                .with_bucket_name(&bucket.name)
-                .with_region(&bucket.region)
-                .with_client_options(options)
-                .with_http_connector(CheckedConnector)
-                .with_retry(retry)
-                // TLS protects the content, and hashing an object would hold up the thread's reads.
-                .with_unsigned_payload(!is_plain);
-            if let Some(endpoint) = endpoint {
-                builder = builder.with_endpoint(endpoint);
-            }
-            if let Some(checksum) = checksum {
-                builder = builder.with_checksum_algorithm(checksum);
-            }
-            if let Some(keys) = keys.map(keys::of_aws).transpose().map_err(unusable)? {
-                builder = builder.with_access_key_id(keys.id).with_secret_access_key(keys.secret);
-                if let Some(token) = keys.token {
-                    builder = builder.with_token(token);
-                }
-            }
-            Ok(Box::new(builder.build().map_err(|e| failed(e, None))?))
-        }
-        Cloud::Google => {
-            let mut builder = GoogleCloudStorageBuilder::new()
-                .with_bucket_name(&bucket.name)
-                .with_client_options(options)
-                .with_http_connector(CheckedConnector)
-                .with_retry(retry);
-            if let Some(endpoint) = endpoint {
-                builder = builder.with_base_url(endpoint);
-            }
-            if let Some(keys) = keys {
-                builder = builder.with_service_account_key(keys);
-            }
-            let built = builder.build();
-            Ok(Box::new(
-                built.map_err(|e| failed(e, keys.and(Some(KeyError::NotOfGoogle))))?,
-            ))
-        }
-        Cloud::Azure => {
-            let mut builder = MicrosoftAzureBuilder::new()
-                .with_account(&bucket.account)
-                .with_container_name(&bucket.name)
-                .with_client_options(options)
-                .with_http_connector(CheckedConnector)
-                .with_retry(retry);
-            if let Some(endpoint) = endpoint {
-                builder = builder.with_endpoint(endpoint.into());
-            }
-            builder = match keys.map(keys::of_azure).transpose().map_err(unusable)? {
-                Some(AzureKey::Account(key)) => builder.with_access_key(key),
-                Some(AzureKey::Signature(signature)) => builder.with_config(AzureConfigKey::SasKey, signature),
-                None => builder,
-            };
-            let built = builder.build();
-            Ok(Box::new(
-                built.map_err(|e| failed(e, keys.and(Some(KeyError::NotOfAzure))))?,
-            ))
-        }
-    }
-}
-
-fn clients(bucket: &Bucket, keys: Option<&str>) -> Result<Arc<Clients>, ConfigError> {
-    // reqwest takes the process's default. It fails if that is set already.
-    _ = rustls::crypto::ring::default_provider().install_default();
-    let options = ClientOptions::new().with_timeout_disabled();
-    let summed = || client(bucket, keys, options.clone(), Some(Checksum::SHA256));
-    Ok(Arc::new(Clients {
-        uploads: client(bucket, keys, options.clone(), None)?,
-        summed_uploads: (bucket.cloud == Cloud::S3).then(summed).transpose()?,
-        others: client(bucket, keys, options.with_read_timeout(SILENCE_MAX), None)?,
-    }))
 }
 
 impl BucketStore {
