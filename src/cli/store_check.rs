@@ -33,7 +33,9 @@ pub fn examine(settings: &StaticSettings, data_dir: &Path) -> Vec<Finding> {
         let works = finding(WHAT, Level::Good, format!("{url}: writes, reads, lists and deletes"));
         Ok::<_, StoreError>(vec![works, clusters(&store, identity::cluster_id(data_dir)).await?])
     });
-    examined.unwrap_or_else(|error| vec![finding(WHAT, Level::Warning, format!("{url}: {error}"))])
+    let mut findings = examined.unwrap_or_else(|error| vec![finding(WHAT, Level::Warning, format!("{url}: {error}"))]);
+    findings.extend((store.warnings().iter()).map(|warning| finding(WHAT, Level::Warning, warning.clone())));
+    findings
 }
 
 async fn probe(store: &Store) -> Result<(), StoreError> {

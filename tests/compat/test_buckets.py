@@ -7,6 +7,7 @@ import pytest
 from mock_bucket import MockBucket, refusal
 from store_doctor import URL, doctor
 from tiering import INTERVALS, Topic
+from transaction_requests import wait
 
 AZURE = {URL: "az://logs/p", "remote.storage.azure.account": "acme"}
 
@@ -102,3 +103,33 @@ def test_uploads_get_a_checksum_once_a_bucket_with_object_lock_asks_for_it(bucke
     topic.wait_released()
     assert topic.read() == topic.values[0]
     assert ["/claims/" in key for key in refused] == [True]
+
+
+def test_a_half_written_key_file_does_not_replace_keys_that_work(bucket, make_broker):
+    keys = bucket.keys.read_text()
+    bucket.keys.write_text(keys + "aws_session_token = first\n")
+    bucket.rule = lambda request: (
+        None if request.headers["X-Amz-Security-Token"] in ("first", "second") else refusal(403, "InvalidToken"))
+    broker = make_broker(settings=bucket.settings() | INTERVALS)
+    with bucket.keys.open("w") as file:
+        print(keys + "aws_session_token = sec", end="", file=file, flush=True)
+        wait("the keys are tried", lambda: "the earlier keys stay in use until" in broker.log_text())
+        print("ond", file=file)
+
+    def tokens():
+        return {request.headers["X-Amz-Security-Token"] for request in bucket.sent("PUT")}
+
+    wait("the whole file is used", lambda: "second" in tokens())
+    assert tokens() <= {"first", "second"}
+
+
+def test_doctor_names_what_a_key_file_has_beside_its_keys(bucket, tmp_path):
+    keys = bucket.keys.read_text()
+    bucket.keys.write_text(keys + "region = eu-west-1\naws_sesion_token = hunter2\n")
+    assert doctor(tmp_path, bucket.settings())[2:] == [
+        ("warning", f"in {bucket.keys}, line 4 differs from remote.storage.region, which applies"),
+        ("warning", f"in {bucket.keys}, line 5 has text that is not used"),
+    ]
+    bucket.keys.write_text("[default]\ncredential_process = /bin/keys\n" + keys.replace("default", "other"))
+    [(level, text)] = doctor(tmp_path, bucket.settings(), code=1)
+    assert level == "fatal" and "line 2 gets keys from a role, a program or single sign-on" in text

@@ -1,81 +1,65 @@
 //! A bucket of S3, Google Cloud Storage or Azure as the store, through the crate `object_store`.
 
 use std::{
-    io,
     ops::Range,
-    path::Path as FilePath,
     slice,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
 use futures_lite::{StreamExt, stream};
-use millrace_net::text;
 use object_store::{GetOptions, PutOptions, PutPayload, list::PaginatedListOptions, path::Path};
+use tokio::time::timeout;
 
 use super::{
-    Listing, PAGE_OBJECTS,
-    clients::{Clients, clients, unusable_keys},
+    Listing, PAGE_OBJECTS, StoreError,
+    clients::Clients,
     failure::{self, Failure, Left},
     page_after,
 };
-use crate::config::{
-    ConfigError,
-    object_store::{Bucket, Cloud, Credentials},
-};
+use crate::config::object_store::{Bucket, Cloud};
+
+/// Time for the listing with which keys are tried.
+const TRIAL_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct BucketStore {
-    bucket: Bucket,
+    pub(super) bucket: Bucket,
     clients: Mutex<Arc<Clients>>,
-    /// What the key file had when it was last read, usable or not.
-    seen: Mutex<Option<String>>,
     /// The bucket takes no upload without a checksum. Other buckets get none: hashing holds up the thread's reads,
     /// and not every server accepts the header.
     needs_checksum: AtomicBool,
 }
 
-fn read_keys(path: &FilePath) -> io::Result<String> {
-    text::read_file(path).map(|bytes| text::decode(&bytes))
-}
-
 impl BucketStore {
-    /// Reads the key file, and so blocks.
-    pub(super) fn new(bucket: Bucket) -> Result<Self, ConfigError> {
-        let keys = match &bucket.credentials {
-            Credentials::File(path) => Some(read_keys(path).map_err(|e| unusable_keys(&bucket, e))?),
-            Credentials::Instance => None,
-        };
-        Ok(Self {
-            clients: Mutex::new(clients(&bucket, keys.as_deref())?),
-            seen: Mutex::new(keys),
-            needs_checksum: AtomicBool::new(false),
+    pub(super) fn new(bucket: Bucket, clients: Arc<Clients>) -> Self {
+        Self {
             bucket,
-        })
+            clients: Mutex::new(clients),
+            needs_checksum: AtomicBool::new(false),
+        }
     }
 
-    /// Uses the key file's new content, if it has changed. It blocks.
-    pub(super) fn reload_keys(&self) {
-        // A pipe can be read only once, and a file that is being replaced may be missing.
-        let path = match &self.bucket.credentials {
-            Credentials::File(path) if path.is_file() => path,
-            _ => return,
-        };
-        let read = read_keys(path);
-        let mut seen = self.seen.lock().expect("a panic ends the process");
-        if read.as_ref().ok() == seen.as_ref() {
-            return;
+    /// Uses the `new` clients from now on, unless they fail while the present ones work.
+    pub(super) async fn replace_clients(&self, new: Arc<Clients>) -> Result<(), StoreError> {
+        if let Err(failure) = self.try_out(&new).await
+            && self.try_out(&self.clients()).await.is_ok()
+        {
+            return Err(failure.of_request("list", "its top folder".into()));
         }
-        *seen = read.as_ref().ok().cloned();
-        let read = read.map_err(|e| unusable_keys(&self.bucket, e));
-        match read.and_then(|keys| clients(&self.bucket, Some(&keys))) {
-            Ok(new) => {
-                *self.clients.lock().expect("a panic ends the process") = new;
-                tracing::info!(file = %path.display(), "reloaded the keys of the object store");
-            }
-            Err(error) => tracing::warn!("{error}. The earlier keys stay in use"),
+        *self.clients.lock().expect("a panic ends the process") = new;
+        Ok(())
+    }
+
+    async fn try_out(&self, clients: &Clients) -> Result<(), Failure> {
+        let prefix = folder_prefix(&self.path("")?);
+        let listed = clients.others.list_paginated(prefix.as_deref(), first_name());
+        match timeout(TRIAL_MAX, listed).await {
+            Ok(listed) => listed.map(drop).map_err(|e| self.explain(&e)),
+            Err(_) => Err(Failure::Passing("it has not responded in time".into())),
         }
     }
 
@@ -114,12 +98,12 @@ impl BucketStore {
 
     /// Whether a listing shows that an object does not exist.
     async fn is_unlisted(&self, path: &Path) -> bool {
-        let options = PaginatedListOptions {
-            max_keys: Some(1),
-            ..PaginatedListOptions::default()
-        };
         // A name sorts before all others that begin with it.
-        let listed = self.clients().others.list_paginated(Some(path.as_ref()), options).await;
+        let listed = self
+            .clients()
+            .others
+            .list_paginated(Some(path.as_ref()), first_name())
+            .await;
         listed.is_ok_and(|page| match page.result.objects.first() {
             Some(first) => first.location != *path,
             None => page.page_token.is_none_or(|token| token.is_empty()),
@@ -170,7 +154,7 @@ impl BucketStore {
     /// empty page before the last one.
     async fn list_pages(&self, folder: &str, after: &str, enough: usize) -> Result<Listing, Failure> {
         let (clients, path) = (self.clients(), self.path(folder)?);
-        let prefix = (!path.as_ref().is_empty()).then(|| format!("{path}/"));
+        let prefix = folder_prefix(&path);
         let mut options = PaginatedListOptions {
             offset: (!after.is_empty()).then(|| format!("{}{after}", prefix.as_deref().unwrap_or_default())),
             delimiter: Some("/".into()),
@@ -231,5 +215,16 @@ impl BucketStore {
             }
         }
         left
+    }
+}
+
+fn folder_prefix(folder: &Path) -> Option<String> {
+    (!folder.as_ref().is_empty()).then(|| format!("{folder}/"))
+}
+
+fn first_name() -> PaginatedListOptions {
+    PaginatedListOptions {
+        max_keys: Some(1),
+        ..PaginatedListOptions::default()
     }
 }

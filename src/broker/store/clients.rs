@@ -15,7 +15,7 @@ use object_store::{
 
 use super::{
     failure,
-    keys::{self, AzureKey, KeyError},
+    keys::{KeyError, Keys},
     responses::CheckedConnector,
 };
 use crate::config::{
@@ -53,7 +53,7 @@ pub(super) fn unusable_keys(bucket: &Bucket, reason: impl ToString) -> ConfigErr
 /// Builds a client. It sends nothing yet.
 fn client(
     bucket: &Bucket,
-    keys: Option<&str>,
+    keys: Option<&Keys>,
     options: ClientOptions,
     checksum: Option<Checksum>,
 ) -> Result<Box<dyn Client>, ConfigError> {
@@ -67,7 +67,6 @@ fn client(
         max_retries: 0,
         ..RetryConfig::default()
     };
-    let unusable = |error: KeyError| unusable_keys(bucket, error);
     // The crate's text for a bad key may quote it.
     let failed = |error: object_store::Error, about_keys: Option<KeyError>| match about_keys {
         Some(about_keys)
@@ -79,7 +78,7 @@ fn client(
                 }
             ) =>
         {
-            unusable(about_keys)
+            unusable_keys(bucket, about_keys)
         }
         _ => ConfigError::Host {
             setting: URL,
@@ -102,9 +101,11 @@ fn client(
             if let Some(checksum) = checksum {
                 builder = builder.with_checksum_algorithm(checksum);
             }
-            if let Some(keys) = keys.map(keys::of_aws).transpose().map_err(unusable)? {
-                builder = builder.with_access_key_id(keys.id).with_secret_access_key(keys.secret);
-                if let Some(token) = keys.token {
+            if let Some(Keys::Aws(keys)) = keys {
+                builder = builder
+                    .with_access_key_id(&keys.id)
+                    .with_secret_access_key(&keys.secret);
+                if let Some(token) = &keys.token {
                     builder = builder.with_token(token);
                 }
             }
@@ -119,7 +120,7 @@ fn client(
             if let Some(endpoint) = endpoint {
                 builder = builder.with_base_url(endpoint);
             }
-            if let Some(keys) = keys {
+            if let Some(Keys::Google(keys)) = keys {
                 builder = builder.with_service_account_key(keys);
             }
             let built = builder.build();
@@ -137,10 +138,10 @@ fn client(
             if let Some(endpoint) = endpoint {
                 builder = builder.with_endpoint(endpoint.into());
             }
-            builder = match keys.map(keys::of_azure).transpose().map_err(unusable)? {
-                Some(AzureKey::Account(key)) => builder.with_access_key(key),
-                Some(AzureKey::Signature(signature)) => builder.with_config(AzureConfigKey::SasKey, signature),
-                None => builder,
+            builder = match keys {
+                Some(Keys::AzureAccount(key)) => builder.with_access_key(key),
+                Some(Keys::AzureSignature(signature)) => builder.with_config(AzureConfigKey::SasKey, signature),
+                _ => builder,
             };
             let built = builder.build();
             Ok(Box::new(
@@ -150,7 +151,7 @@ fn client(
     }
 }
 
-pub(super) fn clients(bucket: &Bucket, keys: Option<&str>) -> Result<Arc<Clients>, ConfigError> {
+pub(super) fn clients(bucket: &Bucket, keys: Option<&Keys>) -> Result<Arc<Clients>, ConfigError> {
     // reqwest takes the process's default. It fails if that is set already.
     _ = rustls::crypto::ring::default_provider().install_default();
     let options = ClientOptions::new().with_timeout_disabled();

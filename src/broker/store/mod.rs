@@ -1,13 +1,15 @@
 //! The object store that `remote.storage.url` names, as the broker's layers see it.
 //!
 //! `worker.rs` runs the requests of all shards on one thread, against `folder.rs` or `bucket.rs`. For a bucket,
-//! `clients.rs` builds the clients, `keys.rs` reads the credentials file, `responses.rs` checks what the server sends,
-//! and `failure.rs` words the errors. The simulation has a model in place of all these.
+//! `clients.rs` builds the clients, `key_file.rs` loads the credentials file, `responses.rs` checks what the server
+//! sends, and `failure.rs` words the errors. The simulation has a model in place of all these.
 
 mod bucket;
 mod clients;
 mod failure;
 mod folder;
+mod key_file;
+mod key_syntax;
 mod keys;
 mod responses;
 #[cfg(test)]

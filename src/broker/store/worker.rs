@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_lite::future::{self, BoxedLocal};
+use futures_lite::future::BoxedLocal;
 use tokio::{
     runtime::{Builder, Handle},
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
@@ -24,6 +24,7 @@ use super::{
     bucket::BucketStore,
     failure::{Failure, Left},
     folder::Folder,
+    key_file,
 };
 use crate::{
     config::{
@@ -50,8 +51,6 @@ const BULK_MAX: Duration = Duration::from_secs(60);
 const BACKOFF: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(400)];
 /// A request that has taken this long is not tried again.
 const RETRY_WITHIN: Duration = Duration::from_secs(5);
-/// Time between two reads of the key file.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The stores that are in use. A process has one, unless tests run several brokers in it.
 static RUNNING: Mutex<Vec<Weak<Worker>>> = Mutex::new(Vec::new());
@@ -65,6 +64,8 @@ enum Backend {
 struct Worker {
     location: StoreLocation,
     backend: Backend,
+    /// About the credentials file, as it was at the start.
+    warnings: Vec<String>,
     runtime: Handle,
     reads: Arc<Semaphore>,
     uploads: Arc<Semaphore>,
@@ -97,19 +98,30 @@ impl Store {
         {
             return Ok(Some(Self(worker)));
         }
-        let backend = match location.clone() {
-            StoreLocation::Folder(root) => Backend::Folder(Arc::new(Folder::new(root))),
-            StoreLocation::Bucket(bucket) => Backend::Bucket(Arc::new(BucketStore::new(bucket)?)),
+        let (backend, keys, warnings) = match location.clone() {
+            StoreLocation::Folder(root) => (Backend::Folder(Arc::new(Folder::new(root))), None, Vec::new()),
+            StoreLocation::Bucket(bucket) => {
+                let loaded = key_file::load(&bucket)?;
+                let store = Arc::new(BucketStore::new(bucket, loaded.clients));
+                (Backend::Bucket(store), loaded.text, loaded.warnings)
+            }
         };
+        for warning in &warnings {
+            tracing::warn!("{warning}");
+        }
         let (stop, stopped) = oneshot::channel();
-        let runtime = start_thread(backend.clone(), cores.to_vec(), stopped).map_err(|error| ConfigError::Host {
+        let runtime = start_thread(cores.to_vec(), stopped).map_err(|error| ConfigError::Host {
             setting: URL,
             reason: format!("cannot start the thread of the object store: {error}"),
         })?;
+        if let Backend::Bucket(store) = &backend {
+            runtime.spawn(key_file::watch(Arc::clone(store), keys));
+        }
         let [reads, uploads, others] = [READS, UPLOADS, LISTS_AND_DELETIONS].map(|n| Arc::new(Semaphore::new(n)));
         let worker = Arc::new(Worker {
             location,
             backend,
+            warnings,
             runtime,
             reads,
             uploads,
@@ -118,6 +130,12 @@ impl Store {
         });
         running.push(Arc::downgrade(&worker));
         Ok(Some(Self(worker)))
+    }
+
+    /// What the credentials file has that is not used.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.0.warnings
     }
 
     /// Runs a request on the thread, for at most `limit` after its turn in `lane` has come. Dropping the result
@@ -157,7 +175,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
-fn start_thread(backend: Backend, cores: Vec<usize>, stopped: oneshot::Receiver<()>) -> io::Result<Handle> {
+fn start_thread(cores: Vec<usize>, stopped: oneshot::Receiver<()>) -> io::Result<Handle> {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .thread_name("store-io")
@@ -171,18 +189,9 @@ fn start_thread(backend: Backend, cores: Vec<usize>, stopped: oneshot::Receiver<
         if let Err(error) = priority::give_way(NICE) {
             tracing::debug!(%error, "the thread of the object store keeps its priority");
         }
-        runtime.block_on(future::or(async { drop(stopped.await) }, reload_keys(backend)));
+        _ = runtime.block_on(stopped);
     })?;
     Ok(handle)
-}
-
-/// Never ends.
-async fn reload_keys(backend: Backend) {
-    while let Backend::Bucket(bucket) = backend.clone() {
-        sleep(RELOAD_INTERVAL).await;
-        _ = spawn_blocking(move || bucket.reload_keys()).await;
-    }
-    future::pending().await
 }
 
 /// Runs a call on another thread. It keeps its turn even after a timeout, which bounds the threads that a hanging
