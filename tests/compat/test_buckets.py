@@ -5,7 +5,7 @@ import hashlib
 
 import pytest
 from mock_bucket import MockBucket, refusal
-from store_doctor import URL, doctor
+from store_doctor import ENDPOINT, URL, doctor
 from tiering import INTERVALS, Topic
 from transaction_requests import wait
 
@@ -133,3 +133,27 @@ def test_doctor_names_what_a_key_file_has_beside_its_keys(bucket, tmp_path):
     bucket.keys.write_text("[default]\ncredential_process = /bin/keys\n" + keys.replace("default", "other"))
     [(level, text)] = doctor(tmp_path, bucket.settings(), code=1)
     assert level == "fatal" and "line 2 gets keys from a role, a program or single sign-on" in text
+
+
+def test_uploads_ask_for_the_encryption_of_the_settings(bucket, tmp_path):
+    more = {"remote.storage.s3.encryption": "aws:kms", "remote.storage.s3.kms.key.id": "alias/logs"}
+    assert levels(tmp_path, bucket.settings() | more) == ["good", "good"]
+    [upload], header = bucket.sent("PUT"), "X-Amz-Server-Side-Encryption"
+    assert (upload.headers[header], upload.headers[f"{header}-Aws-Kms-Key-Id"]) == ("aws:kms", "alias/logs")
+
+
+def test_a_server_without_bulk_deletion_gets_single_ones(bucket, tmp_path):
+    bucket.rule = lambda request: refusal(501, "NotImplemented") if request.method == "POST" else None
+    assert "set remote.storage.bulk.delete=false" in warning(tmp_path, bucket.settings())
+    assert levels(tmp_path, bucket.settings() | {"remote.storage.bulk.delete": "false"}) == ["good", "good"]
+    assert len(bucket.sent("DELETE")) == 1
+
+
+def test_a_virtual_hosted_bucket_is_named_in_the_host(bucket, tmp_path):
+    # The mock is the proxy too, so no name is resolved.
+    proxy = {"HTTP_PROXY": bucket.endpoint, "http_proxy": bucket.endpoint, "NO_PROXY": "", "no_proxy": ""}
+    host = f"localhost:{bucket.server.server_port}"
+    more = {ENDPOINT: f"http://{host}", URL: "s3://hosted/p", "remote.storage.s3.virtual.hosted": "true"}
+    assert levels(tmp_path, bucket.settings() | more, **proxy) == ["good", "good"]
+    assert {request.headers["Host"] for request in bucket.requests} == {f"hosted.{host}"}
+    assert bucket.sent("PUT")[0].key.startswith("p/")

@@ -563,6 +563,17 @@ define_broker_settings! {
             remote_storage_endpoint: Option<String> = "remote.storage.endpoint", Text, "";
             /// Region of an `s3://` bucket.
             remote_storage_region: Option<String> = "remote.storage.region", Text, "us-east-1";
+            /// Puts the name of an `s3://` bucket before the server's host name, instead of into the path.
+            remote_storage_s3_virtual_hosted: bool = "remote.storage.s3.virtual.hosted", Bool, "false";
+            /// The server-side encryption that each upload to an `s3://` bucket asks for. If empty, the
+            /// bucket's default applies.
+            remote_storage_s3_encryption: Option<String> =
+                "remote.storage.s3.encryption", OneOf(&["", "AES256", "aws:kms", "aws:kms:dsse"]), "";
+            /// Id or ARN of the KMS key for `remote.storage.s3.encryption`. If empty, S3 uses the key `aws/s3`.
+            remote_storage_s3_kms_key_id: Option<String> = "remote.storage.s3.kms.key.id", Text, "";
+            /// Deletes many objects with one request. Turn it off for a server of `s3://` or `gs://` that
+            /// lacks this request.
+            remote_storage_bulk_delete: bool = "remote.storage.bulk.delete", Bool, "true";
             /// Storage account of an `az://` container.
             remote_storage_azure_account: Option<String> = "remote.storage.azure.account", Text, "";
             /// Records of a tiered topic are uploaded after about this time, also from the active

@@ -14,6 +14,10 @@ pub(crate) const REGION: &str = "remote.storage.region";
 pub(crate) const ACCOUNT: &str = "remote.storage.azure.account";
 pub(crate) const KEY_FILE: &str = "remote.storage.credentials.file";
 pub(crate) const INSTANCE: &str = "remote.storage.credentials.instance";
+const VIRTUAL_HOSTED: &str = "remote.storage.s3.virtual.hosted";
+const ENCRYPTION: &str = "remote.storage.s3.encryption";
+const KMS_KEY: &str = "remote.storage.s3.kms.key.id";
+pub(crate) const BULK_DELETE: &str = "remote.storage.bulk.delete";
 
 /// A kind of cloud storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,10 +42,60 @@ pub(crate) struct Bucket {
     pub(crate) name: String,
     /// Without `/` at either end.
     pub(crate) prefix: String,
+    /// If the bucket is virtual-hosted, the host begins with its name.
     pub(crate) endpoint: Option<String>,
     pub(crate) region: String,
     pub(crate) account: String,
     pub(crate) credentials: Credentials,
+    pub(crate) is_virtual_hosted: bool,
+    /// The value of S3's header for server-side encryption.
+    pub(crate) encryption: Option<String>,
+    pub(crate) kms_key: Option<String>,
+    pub(crate) has_bulk_delete: bool,
+}
+
+impl Bucket {
+    /// The domain of AWS's servers in the bucket's region.
+    pub(crate) fn aws_domain(&self) -> &'static str {
+        match self.region.starts_with("cn-") {
+            true => "amazonaws.com.cn",
+            false => "amazonaws.com",
+        }
+    }
+
+    /// Refuses settings that would have no effect, and puts a virtual-hosted bucket's name into the endpoint.
+    fn checked(mut self) -> Result<Self, String> {
+        let of_s3 = [
+            (VIRTUAL_HOSTED, self.is_virtual_hosted),
+            (ENCRYPTION, self.encryption.is_some()),
+            (KMS_KEY, self.kms_key.is_some()),
+        ];
+        if let Some((setting, _)) = of_s3.iter().find(|(_, is_set)| *is_set && self.cloud != Cloud::S3) {
+            return Err(format!("{setting} applies only to s3://: remove it"));
+        }
+        if !self.has_bulk_delete && self.cloud == Cloud::Azure {
+            return Err(format!("{BULK_DELETE} applies only to s3:// and gs://: remove it"));
+        }
+        if let Some(key) = &self.kms_key {
+            if !self.encryption.as_ref().is_some_and(|kind| kind.starts_with("aws:kms")) {
+                return Err(format!("{KMS_KEY} needs {ENCRYPTION}=aws:kms"));
+            }
+            if !key.bytes().all(|b| b.is_ascii_graphic()) {
+                return Err(format!("{KMS_KEY} must be the id or ARN of a key, without spaces"));
+            }
+        }
+        if let Some(endpoint) = self.endpoint.as_mut().filter(|_| self.is_virtual_hosted) {
+            let has_name = |url: &str| url.parse().is_ok_and(|url: reqwest::Url| url.domain().is_some());
+            let hosted = endpoint.replacen("://", &format!("://{}.", self.name), 1);
+            if !has_name(endpoint) || !has_name(&hosted) {
+                return Err(format!(
+                    "{VIRTUAL_HOSTED} needs a host name in {ENDPOINT}, not an IP address"
+                ));
+            }
+            *endpoint = hosted;
+        }
+        Ok(self)
+    }
 }
 
 /// Where the objects are.
@@ -165,7 +219,7 @@ impl StaticSettings {
         if cloud == Cloud::Azure && given.remote_storage_azure_account.is_none() {
             return refuse(format!("az:// needs the name of the storage account: set {ACCOUNT}"));
         }
-        Ok(Some(StoreLocation::Bucket(Bucket {
+        let bucket = Bucket {
             cloud,
             name: name.to_owned(),
             prefix: prefix.to_owned(),
@@ -173,7 +227,12 @@ impl StaticSettings {
             region: (given.remote_storage_region).unwrap_or_else(|| self.default_of(REGION).to_owned()),
             account: given.remote_storage_azure_account.unwrap_or_default(),
             credentials,
-        })))
+            is_virtual_hosted: given.remote_storage_s3_virtual_hosted,
+            encryption: given.remote_storage_s3_encryption,
+            kms_key: given.remote_storage_s3_kms_key_id,
+            has_bulk_delete: given.remote_storage_bulk_delete,
+        };
+        (bucket.checked()).map_or_else(refuse, |bucket| Ok(Some(StoreLocation::Bucket(bucket))))
     }
 }
 
@@ -233,6 +292,22 @@ mod tests {
             ("s3://logs", &[keys, (ENDPOINT, "host:9000")], "must be a URL"),
             ("s3://logs", &[keys, (ENDPOINT, "http://host:port")], "must be a URL"),
             ("s3://logs", &[keys, (REGION, "eu west")], "letters, digits"),
+            ("gs://logs", &[keys, (ENCRYPTION, "aws:kms")], "applies only to s3://"),
+            (
+                "s3://logs",
+                &[keys, (KMS_KEY, "alias/logs")],
+                "needs remote.storage.s3.encryption",
+            ),
+            (
+                "az://logs",
+                &[keys, (ACCOUNT, "acme"), (BULK_DELETE, "false")],
+                "applies only to s3:// and gs://",
+            ),
+            (
+                "s3://logs",
+                &[keys, (VIRTUAL_HOSTED, "true"), (ENDPOINT, "http://127.0.0.1")],
+                "needs a host name",
+            ),
         ] {
             let error = location(url, others).expect_err(url).to_string();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{url}: {error}");

@@ -50,6 +50,15 @@ pub(super) fn unusable_keys(bucket: &Bucket, reason: impl ToString) -> ConfigErr
     ConfigError::Host { setting, reason }
 }
 
+fn s3_endpoint(bucket: &Bucket) -> String {
+    let server = format!("s3.{}.{}", bucket.region, bucket.aws_domain());
+    match &bucket.endpoint {
+        Some(endpoint) => endpoint.clone(),
+        None if bucket.is_virtual_hosted => format!("https://{}.{server}", bucket.name),
+        None => format!("https://{server}"),
+    }
+}
+
 /// Builds a client. It sends nothing yet.
 fn client(
     bucket: &Bucket,
@@ -94,9 +103,18 @@ fn client(
                 .with_http_connector(CheckedConnector)
                 .with_retry(retry)
                 // TLS protects the content, and hashing an object would hold up the thread's reads.
-                .with_unsigned_payload(!is_plain);
-            if let Some(endpoint) = endpoint {
-                builder = builder.with_endpoint(endpoint);
+                .with_unsigned_payload(!is_plain)
+                .with_endpoint(s3_endpoint(bucket))
+                .with_virtual_hosted_style_request(bucket.is_virtual_hosted)
+                .with_disable_bulk_delete(!bucket.has_bulk_delete);
+            // The crate does not export the type of these keys.
+            for (key, value) in [
+                ("aws_server_side_encryption", &bucket.encryption),
+                ("aws_sse_kms_key_id", &bucket.kms_key),
+            ] {
+                if let Some(value) = value {
+                    builder = builder.with_config(key.parse().expect("a key of the crate"), value);
+                }
             }
             if let Some(checksum) = checksum {
                 builder = builder.with_checksum_algorithm(checksum);
@@ -113,6 +131,7 @@ fn client(
         }
         Cloud::Google => {
             let mut builder = GoogleCloudStorageBuilder::new()
+                .with_disable_bulk_delete(!bucket.has_bulk_delete)
                 .with_bucket_name(&bucket.name)
                 .with_client_options(options)
                 .with_http_connector(CheckedConnector)

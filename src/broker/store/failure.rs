@@ -8,7 +8,7 @@ use std::{error::Error, iter};
 use object_store::client::{HttpError, HttpErrorKind};
 
 use super::StoreError;
-use crate::config::object_store::{Bucket, Credentials, ENDPOINT, REGION, URL};
+use crate::config::object_store::{BULK_DELETE, Bucket, Credentials, ENDPOINT, REGION, URL};
 
 /// Most characters of a text from outside in a message.
 const QUOTED_MAX: usize = 400;
@@ -263,6 +263,9 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
                 "{keys} are refused ({said}): check that the bucket {name} exists, and allow them to read, write, \
                  list and delete there"
             )
+        }
+        (405 | 501, _) if bucket.has_bulk_delete && error.to_string().contains("POST ") => {
+            format!("{server} does not delete several objects at once ({said}): set {BULK_DELETE}=false")
         }
         _ => format!("{server} refuses the request ({said}): check {URL} and {ENDPOINT}"),
     })

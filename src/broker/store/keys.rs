@@ -78,6 +78,7 @@ impl Rest {
         let named = address(named);
         match &bucket.endpoint {
             Some(endpoint) if address(endpoint) == named => {}
+            Some(endpoint) if address(endpoint) == format!("{}.{named}", bucket.name) => {}
             None if named == cloud_domain => {}
             // A signed request or a token would go to a server for which it is not meant.
             None if !named.ends_with(&format!(".{cloud_domain}")) => return Err(KeyError::OtherServer { line }),
@@ -192,7 +193,7 @@ fn of_aws(bucket: &Bucket, text: &str, rest: &mut Rest) -> Result<AwsKeys, KeyEr
             }
             (Meaning::Region, Some(region)) if region == bucket.region => {}
             (Meaning::Region, Some(_)) => rest.overridden(line, REGION),
-            (Meaning::Endpoint, Some(url)) => rest.server(bucket, "amazonaws.com", url, line)?,
+            (Meaning::Endpoint, Some(url)) => rest.server(bucket, bucket.aws_domain(), url, line)?,
             (Meaning::Indirect, _) => _ = indirect.get_or_insert(line),
             _ => _ = rest.unused_lines.insert(line),
         }
