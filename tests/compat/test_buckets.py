@@ -2,10 +2,12 @@
 
 import base64
 import hashlib
+import json
 
 import pytest
 from mock_bucket import MockBucket, refusal
-from store_doctor import ENDPOINT, URL, doctor
+from pki import Pki
+from store_doctor import ENDPOINT, KEYS, URL, doctor
 from tiering import INTERVALS, Topic
 from transaction_requests import wait
 
@@ -157,3 +159,65 @@ def test_a_virtual_hosted_bucket_is_named_in_the_host(bucket, tmp_path):
     assert levels(tmp_path, bucket.settings() | more, **proxy) == ["good", "good"]
     assert {request.headers["Host"] for request in bucket.requests} == {f"hosted.{host}"}
     assert bucket.sent("PUT")[0].key.startswith("p/")
+
+
+@pytest.fixture
+def pod(bucket, tmp_path):
+    """The settings for a role, a token file, and variables that hide any role of the machine that runs the tests."""
+    (tmp_path / "token").write_text("pod-token")
+    settings = bucket.settings() | {KEYS: "", "remote.storage.credentials.workload": "true"}
+    hidden = {"AWS_WEB_IDENTITY_TOKEN_FILE": "", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI": "", "NO_PROXY": "*"}
+    return settings, str(tmp_path / "token"), hidden
+
+
+ISSUED = {"AccessKeyId": "ROLEID", "SecretAccessKey": "role-secret", "Expiration": "2999-01-01T00:00:00Z"}
+
+
+def assert_has_role(bucket):
+    [upload] = bucket.sent("PUT")
+    assert "Credential=ROLEID/" in upload.headers["Authorization"] and upload.headers["X-Amz-Security-Token"] == "issued"
+
+
+def test_a_web_identity_gets_its_keys_from_the_token_service(bucket, pod, tmp_path):
+    (settings, token, hidden), pki = pod, Pki(tmp_path)
+    pki.self_signed("ca", options="-addext keyUsage=keyCertSign")
+    keys = "".join(f"<{name}>{value}</{name}>" for name, value in (ISSUED | {"SessionToken": "issued"}).items())
+    result = f"<AssumeRoleWithWebIdentityResult><Credentials>{keys}</Credentials></AssumeRoleWithWebIdentityResult>"
+    with MockBucket(tmp_path, pki.issue("server")) as service:
+        variables = hidden | {"AWS_WEB_IDENTITY_TOKEN_FILE": token, "AWS_ROLE_ARN": "arn:aws:iam::1:role/logs",
+                              "AWS_ENDPOINT_URL_STS": service.endpoint, "SSL_CERT_FILE": pki / "ca.crt"}
+        service.rule = lambda _: (200, f"<Response>{result}</Response>", {})
+        assert levels(tmp_path, settings, **variables) == ["good", "good"]
+        service.rule = lambda _: refusal(400, "InvalidIdentityToken", "cannot verify pod-token")
+        assert "cannot verify …): let the role trust" in warning(tmp_path, settings, **variables)
+    asked = service.requests[0].query
+    assert (asked["WebIdentityToken"], asked["RoleArn"]) == ("pod-token", "arn:aws:iam::1:role/logs")
+    assert_has_role(bucket)
+
+
+def test_a_pod_identity_gets_its_keys_from_the_agent(bucket, pod, tmp_path):
+    settings, token, hidden = pod
+    bucket.rule = lambda request: (200, json.dumps(ISSUED | {"Token": "issued"}), {}) if request.key == "agent" else None
+    variables = {"AWS_CONTAINER_CREDENTIALS_FULL_URI": f"{bucket.endpoint}/agent", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": token}
+    assert levels(tmp_path, settings, **hidden, **variables) == ["good", "good"]
+    assert bucket.requests[0].headers["Authorization"] == "pod-token"
+    assert_has_role(bucket)
+
+    bucket.requests.clear()
+    assert levels(tmp_path, bucket.settings(), **hidden, **variables) == ["good", "good"]
+    assert "agent" not in [request.key for request in bucket.requests], "only the setting turns a role on"
+
+
+@pytest.mark.parametrize(("lifetime_s", "expected"), [(3600, "Reached"), (2**64 - 1, "more than 18 digits")])
+def test_a_workload_identity_of_azure_gets_a_token(bucket, pod, tmp_path, lifetime_s, expected):
+    settings, token, hidden = pod
+
+    def azure(request):
+        if request.key == "tenant/oauth2/v2.0/token" and b"client_assertion=pod-token" in request.body:
+            return 200, json.dumps({"access_token": "issued", "expires_in": lifetime_s}), {}
+        return refusal(400, "Reached" if request.headers["Authorization"] == "Bearer issued" else "Stranger")
+
+    bucket.rule = azure
+    variables = {"AZURE_FEDERATED_TOKEN_FILE": token, "AZURE_CLIENT_ID": "client", "AZURE_TENANT_ID": "tenant",
+                 "AZURE_AUTHORITY_HOST": f"{bucket.endpoint}/"}
+    assert expected in warning(tmp_path, settings | AZURE, **hidden, **variables)

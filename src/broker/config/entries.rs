@@ -553,11 +553,14 @@ define_broker_settings! {
             /// nodes the same store.
             remote_storage_url: Option<String> = "remote.storage.url", Text, "";
             /// File with the keys of the store: AWS's credentials file, the JSON key of a Google service
-            /// account, or Azure's connection string. It is reloaded when it changes. A bucket needs either
-            /// this or `remote.storage.credentials.instance`.
+            /// account, or Azure's connection string. It is reloaded when it changes. A bucket needs this,
+            /// `remote.storage.credentials.instance` or `remote.storage.credentials.workload`.
             remote_storage_credentials_file: Option<PathBuf> = "remote.storage.credentials.file", Text, "";
             /// Uses the role or identity of this machine, from the cloud's metadata service.
             remote_storage_credentials_instance: bool = "remote.storage.credentials.instance", Bool, "false";
+            /// Uses the role of this pod or task on EKS or ECS, or its workload identity on Azure. The
+            /// platform names it in environment variables.
+            remote_storage_credentials_workload: bool = "remote.storage.credentials.workload", Bool, "false";
             /// URL of the store's server, if it is not the cloud's own: `https://HOST:PORT`. With `http://`,
             /// records are sent in clear text.
             remote_storage_endpoint: Option<String> = "remote.storage.endpoint", Text, "";

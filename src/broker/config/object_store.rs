@@ -14,6 +14,7 @@ pub(crate) const REGION: &str = "remote.storage.region";
 pub(crate) const ACCOUNT: &str = "remote.storage.azure.account";
 pub(crate) const KEY_FILE: &str = "remote.storage.credentials.file";
 pub(crate) const INSTANCE: &str = "remote.storage.credentials.instance";
+pub(crate) const WORKLOAD: &str = "remote.storage.credentials.workload";
 const VIRTUAL_HOSTED: &str = "remote.storage.s3.virtual.hosted";
 const ENCRYPTION: &str = "remote.storage.s3.encryption";
 const KMS_KEY: &str = "remote.storage.s3.kms.key.id";
@@ -33,6 +34,8 @@ pub(crate) enum Credentials {
     File(PathBuf),
     /// The cloud's metadata service.
     Instance,
+    /// The role of a pod or task, which environment variables name.
+    Workload,
 }
 
 /// A bucket, or a container of Azure.
@@ -205,15 +208,27 @@ impl StaticSettings {
         let credentials = match (
             given.remote_storage_credentials_file,
             given.remote_storage_credentials_instance,
+            given.remote_storage_credentials_workload,
         ) {
-            (Some(path), false) => Credentials::File(path),
-            (None, true) => Credentials::Instance,
-            (Some(_), true) => return refuse(format!("both {KEY_FILE} and {INSTANCE} are set: remove one of them")),
-            (None, false) => {
+            (Some(path), false, false) => Credentials::File(path),
+            (None, true, false) => Credentials::Instance,
+            (None, false, true) if cloud == Cloud::Google => {
                 return refuse(format!(
-                    "the store needs credentials: set {KEY_FILE} to a file with its keys, or {INSTANCE}=true to use \
-                     the role of this machine"
+                    "on Google Cloud the metadata service gives a pod its identity: set {INSTANCE}=true instead of \
+                     {WORKLOAD}"
                 ));
+            }
+            (None, false, true) => Credentials::Workload,
+            (None, false, false) => {
+                return refuse(format!(
+                    "the store needs credentials: set {KEY_FILE} to a file with its keys, {INSTANCE}=true to use the \
+                     role of this machine, or {WORKLOAD}=true for that of this pod or task"
+                ));
+            }
+            (file, _, is_workload) => {
+                let first = if file.is_some() { KEY_FILE } else { INSTANCE };
+                let second = if is_workload { WORKLOAD } else { INSTANCE };
+                return refuse(format!("both {first} and {second} are set: remove one of them"));
             }
         };
         if cloud == Cloud::Azure && given.remote_storage_azure_account.is_none() {
@@ -274,6 +289,8 @@ mod tests {
             ("s3://logs", &[][..], "set remote.storage.credentials.file"),
             ("gs://logs", &[], "set remote.storage.credentials.file"),
             ("s3://logs", &[keys, (INSTANCE, "true")], "remove one"),
+            ("s3://logs", &[keys, (WORKLOAD, "true")], "remove one"),
+            ("gs://logs", &[(WORKLOAD, "true")], "instance=true instead"),
             ("az://logs", &[keys], "set remote.storage.azure.account"),
             ("/mnt/logs", &[], "must be file:///PATH"),
             ("file://mnt/logs", &[], "three slashes"),

@@ -1,9 +1,9 @@
 //! Builds the clients of `object_store` for a bucket.
 //!
-//! Clients get their credentials from the settings, never from environment variables. Without keys the crate
-//! asks the cloud's metadata service, so it is left without them only for [`Credentials::Instance`].
+//! Keys never come from environment variables. Without keys or a role the crate asks the cloud's metadata service, so
+//! it is left without both only for [`Credentials::Instance`].
 
-use std::{sync::Arc, time::Duration};
+use std::{env, sync::Arc, time::Duration};
 
 use object_store::{
     ClientOptions, ObjectStore, RetryConfig,
@@ -17,10 +17,11 @@ use super::{
     failure,
     keys::{KeyError, Keys},
     responses::CheckedConnector,
+    role::Role,
 };
 use crate::config::{
     ConfigError,
-    object_store::{Bucket, Cloud, Credentials, KEY_FILE, URL},
+    object_store::{Bucket, Cloud, Credentials, KEY_FILE, URL, WORKLOAD},
 };
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
@@ -44,7 +45,7 @@ pub(super) fn unusable_keys(bucket: &Bucket, reason: impl ToString) -> ConfigErr
     let reason = reason.to_string();
     let reason = match &bucket.credentials {
         Credentials::File(path) => format!("cannot use {}: {reason}", path.display()),
-        Credentials::Instance => reason,
+        Credentials::Instance | Credentials::Workload => reason,
     };
     let setting = KEY_FILE;
     ConfigError::Host { setting, reason }
@@ -62,7 +63,7 @@ fn s3_endpoint(bucket: &Bucket) -> String {
 /// Builds a client. It sends nothing yet.
 fn client(
     bucket: &Bucket,
-    keys: Option<&Keys>,
+    (keys, role): (Option<&Keys>, Option<&Role>),
     options: ClientOptions,
     checksum: Option<Checksum>,
 ) -> Result<Box<dyn Client>, ConfigError> {
@@ -70,7 +71,8 @@ fn client(
     let is_plain = endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http://"));
     let options = (options.with_connect_timeout(CONNECT_MAX))
         .with_allow_http(is_plain)
-        .with_no_system_certificates(is_plain);
+        // The service that issues a role's credentials may have TLS where the store has none.
+        .with_no_system_certificates(is_plain && role.is_none());
     // The crate would log each retry. `worker.rs` retries instead.
     let retry = RetryConfig {
         max_retries: 0,
@@ -119,6 +121,9 @@ fn client(
             if let Some(checksum) = checksum {
                 builder = builder.with_checksum_algorithm(checksum);
             }
+            if let Some(Role::Aws(options)) = role {
+                builder = (options.iter()).fold(builder, |builder, (key, value)| builder.with_config(*key, value));
+            }
             if let Some(Keys::Aws(keys)) = keys {
                 builder = builder
                     .with_access_key_id(&keys.id)
@@ -157,6 +162,9 @@ fn client(
             if let Some(endpoint) = endpoint {
                 builder = builder.with_endpoint(endpoint.into());
             }
+            if let Some(Role::Azure(options)) = role {
+                builder = (options.iter()).fold(builder, |builder, (key, value)| builder.with_config(*key, value));
+            }
             builder = match keys {
                 Some(Keys::AzureAccount(key)) => builder.with_access_key(key),
                 Some(Keys::AzureSignature(signature)) => builder.with_config(AzureConfigKey::SasKey, signature),
@@ -174,10 +182,16 @@ pub(super) fn clients(bucket: &Bucket, keys: Option<&Keys>) -> Result<Arc<Client
     // reqwest takes the process's default. It fails if that is set already.
     _ = rustls::crypto::ring::default_provider().install_default();
     let options = ClientOptions::new().with_timeout_disabled();
-    let summed = || client(bucket, keys, options.clone(), Some(Checksum::SHA256));
+    let role = (bucket.credentials == Credentials::Workload).then(|| Role::find(bucket, |name| env::var(name).ok()));
+    let role = role.transpose().map_err(|error| ConfigError::Host {
+        setting: WORKLOAD,
+        reason: error.to_string(),
+    })?;
+    let login = (keys, role.as_ref());
+    let summed = || client(bucket, login, options.clone(), Some(Checksum::SHA256));
     Ok(Arc::new(Clients {
-        uploads: client(bucket, keys, options.clone(), None)?,
+        uploads: client(bucket, login, options.clone(), None)?,
         summed_uploads: (bucket.cloud == Cloud::S3).then(summed).transpose()?,
-        others: client(bucket, keys, options.with_read_timeout(SILENCE_MAX), None)?,
+        others: client(bucket, login, options.with_read_timeout(SILENCE_MAX), None)?,
     }))
 }

@@ -175,13 +175,14 @@ pub(super) fn may_hide_missing(error: &object_store::Error) -> bool {
 /// Names the cause of an error, and the next step.
 pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
     let server = bucket.endpoint.as_deref().unwrap_or("the cloud's server");
+    let peer = match bucket.credentials {
+        Credentials::File(_) => server.to_owned(),
+        Credentials::Instance => format!("{server} or this machine's metadata service"),
+        Credentials::Workload => format!("{server} or the service that issues the role's credentials"),
+    };
     let Some(Response { status, code, message }) = Response::of(error) else {
         let cause = first_cause(error);
         let transport = causes(error).find_map(|error| error.downcast_ref::<HttpError>());
-        let peer = match bucket.credentials {
-            Credentials::File(_) => server.to_owned(),
-            Credentials::Instance => format!("{server} or this machine's metadata service"),
-        };
         return match transport.map(HttpError::kind) {
             Some(HttpErrorKind::Connect) => Failure::Passing(format!(
                 "cannot connect to {peer} ({cause}): check {ENDPOINT} and the network"
@@ -202,6 +203,7 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
     let keys = match &bucket.credentials {
         Credentials::File(path) => format!("the keys in {}", path.display()),
         Credentials::Instance => "the credentials of this machine".to_owned(),
+        Credentials::Workload => "the credentials of this pod or task".to_owned(),
     };
     let mut said = format!("HTTP {status} {code}").trim_end().to_owned();
     if !message.is_empty() {
@@ -219,7 +221,7 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
             | "ThrottlingException"
             | "KMS.ThrottlingException",
         ) => {
-            return Failure::Passing(format!("{server} is overloaded or failing ({said}): check the store"));
+            return Failure::Passing(format!("{peer} is overloaded or failing ({said}): check the store"));
         }
         (_, "InvalidObjectState" | "BlobArchived") => {
             format!("the object is archived ({said}): restore it, and remove the rule that archives objects")
@@ -239,6 +241,9 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
         }
         (200 | 403 | 409, _) if mentions(&["object lock", "retention policy", "is retained", "immutable"]) => {
             return retained(&said);
+        }
+        _ if mentions(&["identitytoken", "idprejectedclaim", "sts:assumerole", "aadsts"]) => {
+            format!("the token of this pod is refused ({said}): let the role trust the pod's service account")
         }
         (_, "NoSuchBucket" | "ContainerNotFound") => {
             format!("the bucket {name} does not exist ({said}): create it, or correct {URL}")
@@ -267,7 +272,7 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
         (405 | 501, _) if bucket.has_bulk_delete && error.to_string().contains("POST ") => {
             format!("{server} does not delete several objects at once ({said}): set {BULK_DELETE}=false")
         }
-        _ => format!("{server} refuses the request ({said}): check {URL} and {ENDPOINT}"),
+        _ => format!("{peer} refuses the request ({said}): check {URL} and {ENDPOINT}"),
     })
 }
 

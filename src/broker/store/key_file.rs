@@ -38,7 +38,7 @@ fn read(path: &Path) -> io::Result<String> {
 pub(super) fn load(bucket: &Bucket) -> Result<Loaded, ConfigError> {
     match &bucket.credentials {
         Credentials::File(path) => from_text(bucket, path, read(path)),
-        Credentials::Instance => Ok(Loaded {
+        Credentials::Instance | Credentials::Workload => Ok(Loaded {
             clients: clients(bucket, None)?,
             text: None,
             warnings: Vec::new(),

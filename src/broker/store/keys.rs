@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
 use super::key_syntax::{self, Entry, Section};
-use crate::config::object_store::{ACCOUNT, Bucket, Cloud, ENDPOINT, REGION};
+use crate::config::object_store::{ACCOUNT, Bucket, Cloud, ENDPOINT, REGION, WORKLOAD};
 
 const ID: &str = "aws_access_key_id";
 const SECRET: &str = "aws_secret_access_key";
@@ -31,7 +31,10 @@ pub(super) enum KeyError {
     Profiles,
     #[error("its profile [{DEFAULT_PROFILE}] has no keys, and no other profile is used: move the keys there")]
     EmptyDefault,
-    #[error("line {line} gets keys from a role, a program or single sign-on, which a broker does not: put keys there")]
+    #[error(
+        "line {line} gets keys from a role, a program or single sign-on, which a broker does not: put keys there, \
+         or use the role of a pod or task with {WORKLOAD}"
+    )]
     Indirect { line: usize },
     #[error("line {line} is for another server than the cloud's own: set {ENDPOINT} to that server")]
     OtherServer { line: usize },

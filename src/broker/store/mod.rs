@@ -12,6 +12,7 @@ mod key_file;
 mod key_syntax;
 mod keys;
 mod responses;
+mod role;
 #[cfg(test)]
 mod tests;
 mod worker;
