@@ -7,6 +7,14 @@
 #   kubectl create secret generic millrace-nodes --from-file=millrace-ca/ca.pem \
 #     $(for n in 1 2 3; do echo --from-file=millrace-ca/node-$n.pem --from-file=millrace-ca/node-$n.key; done)
 #
+# The optional Secret millrace-keys appears in /etc/millrace-keys. It is for an object store's credentials
+# file and a mirror's client file. For the role of a pod, see docs/object-stores.md.
+#
+#   kubectl create secret generic millrace-keys --from-file=store=CREDENTIALS-FILE
+#
+# The brokers advertise names that resolve only in this Kubernetes cluster. A client or a standby's mirror
+# outside it needs another listener, with an address for each pod (docs/security.md).
+#
 # Whoever reaches port 9092 may do anything: see docs/security.md for users, TLS and ACLs.
 apiVersion: v1
 kind: Service
@@ -69,6 +77,10 @@ spec:
           args:
             - |
               node=$((${HOSTNAME##*-} + 1))
+              case $POD_IP in *:*)
+                export MILLRACE_LISTENERS='PLAINTEXT://[::]:9092'
+                export MILLRACE_CLUSTER_LISTEN='[::]:9192' MILLRACE_ADMIN_LISTEN='[::]:9644'
+              esac
               exec millrace serve --node-id $node --set broker.rack=$HOSTNAME \
                 --set advertised.listeners=PLAINTEXT://$HOSTNAME.millrace.$POD_NAMESPACE.svc:9092 \
                 --set cluster.tls.cert=/etc/millrace/node-$node.pem \
@@ -78,6 +90,10 @@ spec:
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+            # With an IPv6 address, the brokers listen on [::].
+            - name: POD_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
             - {name: MILLRACE_CLUSTER_LISTEN, value: "0.0.0.0:9192"}
             - name: MILLRACE_PEERS
               value: 1@millrace-0.millrace:9192,2@millrace-1.millrace:9192,3@millrace-2.millrace:9192
@@ -116,7 +132,11 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/millrace}
             - {name: certificates, mountPath: /etc/millrace, readOnly: true}
+            # Without subPath, so that a change of the Secret reaches the running broker.
+            - {name: keys, mountPath: /etc/millrace-keys, readOnly: true}
       volumes:
+        - name: keys
+          secret: {secretName: millrace-keys, optional: true, defaultMode: 0440}
         - name: certificates
           secret: {secretName: millrace-nodes, defaultMode: 0440}
   volumeClaimTemplates:

@@ -14,6 +14,7 @@ pub mod output;
 mod progress;
 mod settings;
 pub mod store_check;
+mod systemd_unit;
 pub mod tune;
 
 #[doc(hidden)]

@@ -12,6 +12,8 @@ use millrace_broker::{
     store::{ObjectStore, Store, StoreError},
 };
 
+use crate::systemd_unit;
+
 const WHAT: &str = "object store";
 /// Prefix of the probe's name. The probe is an object in the top folder, where clusters have only folders.
 const PROBE: &str = "doctor-probe-";
@@ -35,6 +37,17 @@ pub fn examine(settings: &StaticSettings, data_dir: &Path) -> Vec<Finding> {
     });
     let mut findings = examined.unwrap_or_else(|error| vec![finding(WHAT, Level::Warning, format!("{url}: {error}"))]);
     findings.extend((store.warnings().iter()).map(|warning| finding(WHAT, Level::Warning, warning.clone())));
+    if let Some(folder) = store
+        .folder()
+        .filter(|folder| systemd_unit::makes_read_only(folder, data_dir))
+    {
+        let text = format!(
+            "millrace.service makes the folder read-only for the broker: add ReadWritePaths=\"{}\" with `systemctl edit \
+             millrace`",
+            folder.display()
+        );
+        findings.push(finding(WHAT, Level::Warning, text));
+    }
     findings
 }
 

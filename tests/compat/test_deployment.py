@@ -11,6 +11,7 @@ import textwrap
 import pytest
 from conftest import BINARY, ROOT, clean_environment, free_port
 from pki import millrace, refusal
+from store_doctor import URL, doctor
 
 UNIT = (ROOT / "scripts/systemd/millrace.service").read_text()
 IMAGE = (ROOT / "scripts/container/Containerfile").read_text()
@@ -65,9 +66,38 @@ def test_the_image_has_root_certificates_and_exposes_only_ports_that_can_be_reac
     assert re.search(r"(?m)^EXPOSE (.*)", IMAGE)[1].split() == re.findall(r"0\.0\.0\.0:(\d+)", defaults)
 
 
+def start_script():
+    return textwrap.dedent(re.search(r"(?s)args:\n +- \|\n(.*?)\n +env:", MANIFEST)[1])
+
+
+def test_doctor_warns_of_a_store_that_the_unit_makes_read_only(tmp_path):
+    units, data, store = tmp_path / "units", tmp_path / "data", tmp_path / "old records"
+    for made in (units / "millrace.service.d", data, store):
+        made.mkdir(parents=True)
+    (units / "millrace.service").write_text(UNIT)
+
+    def warnings(drop_in):
+        (units / "millrace.service.d/override.conf").write_text(f"[Service]\n{drop_in}\n")
+        return [text for level, text in doctor(tmp_path, {URL: store.as_uri()}, data, SYSTEMD_UNIT_PATH=units) if level != "good"]
+
+    assert warnings("") == [], "the unit is for another data folder"
+    [warning] = warnings(f"ReadWritePaths={data}")
+    advice = re.search('ReadWritePaths=".*"', warning)[0]
+    assert warnings(f"ReadWritePaths={data}\n{advice}") == []
+    assert warnings(f"{advice}\nReadWritePaths=\nReadWritePaths=-{data}") == [warning]
+    assert warnings(f"ReadWritePaths={data}\nProtectSystem=full") == []
+
+
+@pytest.mark.parametrize(("address", "expected"), [("10.0.0.1", []), ("fd00::1", ["PLAINTEXT://[::]:9092", "[::]:9192", "[::]:9644"])])
+def test_a_pod_with_an_ipv6_address_listens_on_ipv6(address, expected):
+    assert re.search(r"name: POD_IP\s+valueFrom:\s+fieldRef: \{fieldPath: status.podIP\}", MANIFEST)
+    script = start_script().partition("exec millrace")[0] + "printenv MILLRACE_LISTENERS MILLRACE_CLUSTER_LISTEN MILLRACE_ADMIN_LISTEN || :"
+    assert subprocess.check_output(["sh", "-c", script], env={"HOSTNAME": "millrace-0", "POD_IP": address}, text=True).split() == expected
+
+
 def test_a_pod_advertises_a_name_that_resolves_in_other_namespaces():
     assert re.search(r"name: POD_NAMESPACE\s+valueFrom:\s+fieldRef: \{fieldPath: metadata.namespace\}", MANIFEST)
-    script = textwrap.dedent(re.search(r"(?s)args:\n +- \|\n(.*?)\n +env:", MANIFEST)[1]).replace("exec millrace", "echo")
+    script = start_script().replace("exec millrace", "echo")
     words = subprocess.check_output(["sh", "-c", script], env={"HOSTNAME": "millrace-2", "POD_NAMESPACE": "shop"}, text=True)
     assert "--node-id 3 " in words and "advertised.listeners=PLAINTEXT://millrace-2.millrace.shop.svc:9092 " in words
 

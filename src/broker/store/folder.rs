@@ -70,9 +70,8 @@ impl Folder {
 
     fn failure(&self, error: &io::Error) -> Failure {
         let advice = match error.kind() {
-            ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
-                ": let the broker's user read and write there"
-            }
+            ErrorKind::PermissionDenied => ": let the broker's user read and write there",
+            ErrorKind::ReadOnlyFilesystem => ": mount it for writing, and under systemd add it to ReadWritePaths=",
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => ": make room there",
             _ => "",
         };

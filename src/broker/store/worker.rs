@@ -4,6 +4,7 @@
 use std::{
     io, mem,
     ops::Range,
+    path::Path,
     slice,
     sync::{Arc, Mutex, Weak},
     thread,
@@ -130,6 +131,15 @@ impl Store {
         });
         running.push(Arc::downgrade(&worker));
         Ok(Some(Self(worker)))
+    }
+
+    /// The folder of a `file://` store.
+    #[must_use]
+    pub fn folder(&self) -> Option<&Path> {
+        match &self.0.location {
+            StoreLocation::Folder(root) => Some(root),
+            StoreLocation::Bucket(_) => None,
+        }
     }
 
     /// What the credentials file has that is not used.
