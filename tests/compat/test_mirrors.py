@@ -17,7 +17,7 @@ import monitoring
 import pytest
 from cluster import PARTITIONS, Load, read_all
 from commands import BOM, millrace
-from conftest import free_port
+from conftest import clean_environment, free_port
 from disks import KEPT_FREE, fill, loop_mounts_can_be_made
 from frozen_folders import ONE_NODE_AT_LEVEL_8, open_broker
 from group_requests import LEAVE, Member
@@ -695,6 +695,17 @@ def add_user(site, name, folder, certificates=None):
 def allow(site, user, *resource_and_operations):
     *resource, operations = resource_and_operations
     site.run("acl", "add", "--user", user, *resource, *(part for o in operations.split() for part in ("--operation", o)))
+
+
+def test_an_empty_client_file_for_a_source_with_logins_is_named(make_broker, standby, tmp_path):
+    source = make_broker(settings={"security.protocol": "SASL_PLAINTEXT"},
+                         env=clean_environment() | {"MILLRACE_BOOTSTRAP_USER": "admin:secret"})
+    (tmp_path / "empty").touch()
+    create = ["mirror", "create", "dr", "--from", source.bootstrap, "--all", "--client-file", tmp_path / "empty"]
+    # The client may or may not have found out why the source closes the connection.
+    for _ in range(2):
+        _, said = millrace(*create, "--bootstrap", standby.bootstrap, code=1)
+        assert has_all(said, "login", "client file"), said
 
 
 def test_a_source_with_tls_and_acls_names_what_is_missing_and_the_password_stays_in_its_file(

@@ -71,7 +71,15 @@ pub struct Refusal {
 
 fn explain(error: &millrace_client::Error) -> String {
     use ResponseError::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+    let last = match error {
+        millrace_client::Error::TimedOut { cause: Some(cause), .. } => cause,
+        other => other,
+    };
     let next = match (error, error.code()) {
+        // A broker closes the connection of a client that has not logged in.
+        _ if matches!(last, millrace_client::Error::Disconnected { .. }) => {
+            "if the source requires a login, the client file must have its security.protocol and SASL settings"
+        }
         (millrace_client::Error::Authentication { .. }, _) => "check the user and the password in the client file",
         (millrace_client::Error::UnsupportedVersion { .. }, _) => "a source must be Kafka 2.8 or later",
         (millrace_client::Error::TimedOut { .. }, _) => {
