@@ -195,7 +195,8 @@ impl<P: NodePlatform> Tiering<P> {
             );
         }
         if has_consent {
-            self.remote.delete(vec![format!("{folder}/{CONSENT}")]).await?;
+            let deleted = self.remote.delete_each(vec![format!("{folder}/{CONSENT}")]).await;
+            deleted.map_err(|(_, error)| error)?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Changes of catalogs. A change takes effect only in the leader epoch that it was made in, so nothing
 //! rests on conditional writes of the store.
 
-use std::{cell::RefCell, rc::Rc};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use millrace_cluster::metadata::{
     Image, MetadataRecord, POINTS_LEVEL, rows,
@@ -18,8 +18,9 @@ use crate::{
 };
 
 enum Change {
-    /// The next catalog, which still has the generation of the one that it was made from.
-    Replace(Catalog),
+    /// The next catalog, which still has the generation of the one that it was made from; and the claim to the store
+    /// that has its objects.
+    Replace(Catalog, Option<Arc<str>>),
     DeleteBelow(Offset),
     /// The replicas have all of the tail.
     EndTail,
@@ -63,7 +64,8 @@ fn decide(image: &Image, Proposal { key, epoch, change }: &Proposal) -> Option<V
             next.delete_below(*offset);
             next
         }
-        Change::Replace(next) => {
+        Change::Replace(_, claim) if image.row(&rows::CLAIM).as_deref() != claim.as_deref() => return None,
+        Change::Replace(next, _) => {
             let is_wanted = (next.role == Role::Tier) == config::is_tiered(image, &topic.name);
             let mut next = (next.generation == current.generation && is_wanted).then(|| next.clone())?;
             next.generation += 1;
@@ -86,8 +88,13 @@ fn decide(image: &Image, Proposal { key, epoch, change }: &Proposal) -> Option<V
 impl<P: NodePlatform> Tiering<P> {
     /// Makes `next` the catalog, unless another change has come since the one that it was made from. After
     /// an error the change may still take effect.
-    pub(super) async fn commit(&self, key: PartitionKey, epoch: LeaderEpoch, next: Catalog) -> Result<(), TierError> {
-        self.propose(key, epoch, Change::Replace(next)).await
+    pub(super) async fn commit(
+        &self,
+        (key, epoch): (PartitionKey, LeaderEpoch),
+        claim: Option<Arc<str>>,
+        next: Catalog,
+    ) -> Result<(), TierError> {
+        self.propose(key, epoch, Change::Replace(next, claim)).await
     }
 
     /// Removes the tail of a restored partition.

@@ -135,6 +135,11 @@ impl Steward {
         backup::write(tiering, &latest, stamp).await?;
         tiering.compared.set(Some((stamp, true)));
         tiering.last_backup_ms.set(Some(context.wall_ms()));
+        // What was to be deleted is in the old store.
+        let has_moved = |previous: &mut Image| previous.row(&rows::CLAIM) != latest.row(&rows::CLAIM);
+        if self.previous.take_if(has_moved).is_some() {
+            self.cleaner = Rc::default();
+        }
         // Two backups are kept, so that a restore survives damage to one.
         let Some(oldest) = self.previous.replace(latest).filter(|_| !self.cleaner.is_running.get()) else {
             return Ok(());

@@ -38,6 +38,8 @@ pub(super) struct Led<P: NodePlatform> {
     pub(super) tiering: Rc<Tiering<P>>,
     pub(super) slot: Rc<Slot>,
     pub(super) progress: Rc<Progress>,
+    /// The cluster's claim when the look began. After a move to another store, its objects may be in the old one.
+    claim: Option<Arc<str>>,
 }
 
 /// Runs until the broker stops.
@@ -49,6 +51,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
         if view.image.feature_level < TIERING_LEVEL {
             continue;
         }
+        let claim = view.image.row(&rows::CLAIM).map(Arc::from);
         let mut damaged_pages = tiering.remote.take_damaged_pages();
         for slots in tiering.node.replication.all().chunks(TURN) {
             for slot in slots {
@@ -74,6 +77,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
                     tiering: Rc::clone(&tiering),
                     slot: Rc::clone(slot),
                     progress: Rc::clone(&progress),
+                    claim: claim.clone(),
                 };
                 if context.host.uptime() >= progress.retry_at.get() && !progress.is_running.replace(true) {
                     context.host.spawn(partition().run());
@@ -173,7 +177,10 @@ impl<P: NodePlatform> Led<P> {
 
     /// Commits a changed catalog.
     pub(super) async fn commit(&self, next: Catalog) -> Result<(), TierError> {
-        self.tiering.commit(self.slot.key, self.progress.epoch, next).await?;
+        (self
+            .tiering
+            .commit((self.slot.key, self.progress.epoch), self.claim.clone(), next))
+        .await?;
         self.progress.has_strays.set(false);
         Ok(())
     }
@@ -195,10 +202,11 @@ impl<P: NodePlatform> Led<P> {
         drop(view);
         // Until the replicas have the tail and its abort markers, another leader must go on with it.
         if let Some(tail) = tail {
-            return match self.slot.partition.last_stable_offset() >= tail.end {
-                true => self.tiering.end_tail(self.slot.key, self.progress.epoch).await,
-                false => Ok(()),
-            };
+            if self.slot.partition.last_stable_offset() < tail.end {
+                return Ok(());
+            }
+            self.trim_refilled(&catalog).await?;
+            return self.tiering.end_tail(self.slot.key, self.progress.epoch).await;
         }
         if catalog.role == Role::Refill {
             return self.end_refill(&catalog, wanted.role).await;
@@ -234,16 +242,21 @@ impl<P: NodePlatform> Led<P> {
         }
     }
 
+    /// The first batch of a refill may begin with deleted records.
+    async fn trim_refilled(&self, catalog: &Catalog) -> Result<(), TierError> {
+        if self.local_start() < catalog.start {
+            let deleted = (self.tiering.context.engine).delete_records(&self.slot.partition, catalog.start);
+            deleted.await.map_err(BrokerError::from)?;
+        }
+        Ok(())
+    }
+
     /// Ends a refill once the replicas have all of the backup. Until then another leader must go on with it.
     async fn end_refill(&self, catalog: &Catalog, role: Role) -> Result<(), TierError> {
         if self.slot.partition.last_stable_offset() < catalog.next_offset() {
             return Ok(());
         }
-        // The first batch of a backup may begin with deleted records.
-        if self.local_start() < catalog.start {
-            let deleted = (self.tiering.context.engine).delete_records(&self.slot.partition, catalog.start);
-            deleted.await.map_err(BrokerError::from)?;
-        }
+        self.trim_refilled(catalog).await?;
         let mut next = if role == Role::Backup {
             catalog.clone()
         } else {
