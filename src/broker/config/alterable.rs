@@ -115,6 +115,7 @@ impl Registry for Alterable {
             false if name == BACKUP_RETENTION => POINTS_LEVEL,
             false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
             false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
+            false if name.starts_with("remote.log.manager.") => POINTS_LEVEL,
             false => CLUSTER_WIDE_LEVEL,
         }
     }

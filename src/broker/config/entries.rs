@@ -599,9 +599,11 @@ define_broker_settings! {
             /// How often leaders look for records to upload, and for local records to delete.
             tiering_task_interval: Duration = "remote.log.manager.task.interval.ms", Long(1, MAX), "1000";
             /// Maximum rate of this broker's uploads.
-            upload_rate: u64 = "remote.log.manager.copy.max.bytes.per.second", Long(1, MAX), "9223372036854775807";
+            upload_rate: u64 =
+                "remote.log.manager.copy.max.bytes.per.second", Long(1, MAX), "9223372036854775807", dynamic;
             /// Maximum rate at which this broker reads from the store for consumers.
-            download_rate: u64 = "remote.log.manager.fetch.max.bytes.per.second", Long(1, MAX), "9223372036854775807";
+            download_rate: u64 =
+                "remote.log.manager.fetch.max.bytes.per.second", Long(1, MAX), "9223372036854775807", dynamic;
         }
     }
     others {

@@ -9,6 +9,7 @@
 mod cache;
 pub(crate) mod format;
 pub mod names;
+pub(crate) mod rate;
 mod reads;
 mod times;
 
@@ -25,10 +26,10 @@ use millrace_cluster::metadata::{
     Image,
     tier::{Catalog, ObjectId, Part},
 };
-use millrace_engine::{Offset, PartitionKey, ReadError, StorageError, host::Host, pacer::Pacer, sync::Usage};
+use millrace_engine::{Offset, PartitionKey, ReadError, StorageError, host::Host, sync::Usage};
 use thiserror::Error;
 
-use self::{cache::Cache, format::Chunk, reads::Download};
+use self::{cache::Cache, format::Chunk, rate::RateLimit, reads::Download};
 use crate::{
     error::BrokerError,
     log_rate_limiter::LogRateLimiter,
@@ -110,8 +111,7 @@ pub(crate) struct Remote<H: Host> {
     histories: Cell<u64>,
     /// The downloads that consumers wait for, by the offset that they asked for.
     downloads: RefCell<BTreeMap<(PartitionKey, Offset), Download>>,
-    pacer: Pacer,
-    rate: u64,
+    rate_limit: RateLimit,
     counters: Cell<Counters>,
     failures: LogRateLimiter,
 }
@@ -128,8 +128,7 @@ impl<H: Host> Remote<H> {
             chunks: Cache::new(bytes - bytes / 8 - bytes / 16, HOLD),
             histories: Cell::new(0),
             downloads: RefCell::default(),
-            pacer: Pacer::new(&context.pools.download_rate, &context.host, Duration::from_secs(1)),
-            rate: context.added_settings().download_rate,
+            rate_limit: RateLimit::new(&context.pools.download_rate, &context.host),
             counters: Cell::default(),
             failures: LogRateLimiter::default(),
         })
@@ -331,11 +330,10 @@ impl<H: Host> Remote<H> {
 
     /// Downloads the batches of a chunk, past the cache.
     pub(crate) async fn batches(&self, key: PartitionKey, object: &Part, chunk: &Chunk) -> Result<Bytes, RemoteError> {
-        let host = &self.context.host;
-        self.pacer.charge(host.uptime(), chunk.bytes, self.rate);
-        if let Some(wait) = self.pacer.wait(host.uptime(), self.rate) {
-            host.sleep(wait).await;
-        }
+        let (turn, rate) = (self.rate_limit.turn().await, || {
+            self.context.added_settings().download_rate
+        });
+        turn.pay(&self.context.host, chunk.bytes, rate).await;
         let check = |name: &str, bytes: Bytes| chunk.check(name, &bytes).map(|()| bytes);
         let range = chunk.position..chunk.position + chunk.bytes;
         let name = names::object(&self.context.view().image, &key, object.id);

@@ -12,7 +12,6 @@ use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     host::Host,
     log::LogState,
-    pacer::Pacer,
     sync::{Budget, Usage},
 };
 
@@ -20,7 +19,7 @@ use super::{backup::Stamp, commits::Queue, error::TierError, points::survey::Ses
 use crate::{
     config::AddedSettings,
     node::{Node, services::NodePlatform},
-    remote::{Counters, MEMORY_DIVISOR, Remote},
+    remote::{Counters, MEMORY_DIVISOR, Remote, rate::RateLimit},
     shard::context::Context,
 };
 
@@ -39,7 +38,7 @@ pub struct Tiering<P: NodePlatform> {
     pub(super) memory: Rc<Budget>,
     /// Held while the slow pass reads, so that it has one object of the shard in memory.
     pub(super) scrubbing: Rc<Budget>,
-    pub(super) pacer: Pacer,
+    pub(super) rate_limit: RateLimit,
     pub(super) commits: Queue,
     /// The partitions that this shard leads, and that have objects or are to have some.
     pub(super) led: RefCell<BTreeMap<PartitionKey, Rc<Progress>>>,
@@ -186,7 +185,7 @@ impl<P: NodePlatform> Tiering<P> {
             object_bytes: most.min(bytes / 2),
             memory: Budget::new(bytes),
             scrubbing: Budget::new(1),
-            pacer: Pacer::new(&context.pools.upload_rate, &context.host, Duration::from_secs(1)),
+            rate_limit: RateLimit::new(&context.pools.upload_rate, &context.host),
             commits: Queue::default(),
             led: RefCell::default(),
             checking: Budget::new(1),

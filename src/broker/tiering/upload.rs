@@ -356,12 +356,10 @@ impl<P: NodePlatform> Led<P> {
         memory: Permit,
     ) -> impl Future<Output = Result<(), TierError>> + use<P> {
         let (tiering, (sender, result)) = (Rc::clone(&self.tiering), flume::bounded(1));
-        let (context, rate) = (&self.tiering.context, tiering.settings.upload_rate);
+        let context = &self.tiering.context;
         let bytes: u64 = content.iter().map(|piece| piece.len() as u64).sum();
-        tiering.pacer.charge(context.host.uptime(), bytes, rate);
-        if let Some(wait) = tiering.pacer.wait(context.host.uptime(), rate) {
-            context.sleep(wait).await;
-        }
+        let rate = || context.added_settings().upload_rate;
+        tiering.rate_limit.turn().await.pay(&context.host, bytes, rate).await;
         self.progress.has_strays.set(true);
         let name = names::object(&context.view().image, &self.slot.key, id);
         context.host.spawn(async move {
