@@ -280,6 +280,15 @@ mod tests {
     }
 
     #[test]
+    fn the_rates_of_the_store_change_from_the_level_whose_builds_all_follow_them() {
+        for way in ["copy", "fetch"] {
+            let name = format!("remote.log.manager.{way}.max.bytes.per.second");
+            assert!(Alterable.read_broker(&name, "5").is_ok());
+            assert_eq!(Alterable.broker_level(&name), POINTS_LEVEL);
+        }
+    }
+
+    #[test]
     fn brokers_take_dynamic_settings_only() {
         assert!(Alterable.read_broker("leader.replication.throttled.rate", "5").is_ok());
         let refused = Alterable

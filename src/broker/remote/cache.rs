@@ -1,9 +1,7 @@
-//! A cache of downloads, which counts a value's memory before its download begins.
-//!
-//! A new value is *held* for a while, or until its reader is done. So a fetch of more partitions than
-//! the cache has room for gets some of them, instead of evicting each before it is read.
+//! A cache of downloads, which counts a value's memory before its download begins. Downloads wait here for
+//! room and for each other, and [`Entries`] decides.
 
-use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use std::{cell::RefCell, time::Duration};
 
 use futures_lite::future;
 use millrace_engine::{
@@ -11,188 +9,168 @@ use millrace_engine::{
     sync::{Usage, WaitList},
 };
 
-/// How often a download that waits for room looks for holds that have expired.
+use super::{entries::Entries, reader::Reader};
+
+/// How often a download that waits for room looks for holds that have ended.
 const LOOK: Duration = Duration::from_millis(100);
 
-struct Entry<V> {
-    /// `None` during the download.
-    value: Option<V>,
-    bytes: u64,
-    /// Its key in [`Entries::order`].
-    used: u64,
-    /// By [`Host::uptime`].
-    held_until: Duration,
-}
-
-struct Entries<K, V> {
-    by_key: BTreeMap<K, Entry<V>>,
-    /// Keys by their last use.
-    order: BTreeMap<u64, K>,
-    uses: u64,
-    bytes: u64,
-}
-
-impl<K: Ord + Copy, V> Entries<K, V> {
-    fn insert(&mut self, key: K, entry: Entry<V>) {
-        self.uses += 1;
-        self.bytes += entry.bytes;
-        self.order.insert(self.uses, key);
-        let used = self.uses;
-        self.by_key.insert(key, Entry { used, ..entry });
-    }
-
-    fn remove(&mut self, key: &K) -> Option<Entry<V>> {
-        let entry = self.by_key.remove(key)?;
-        self.order.remove(&entry.used);
-        self.bytes -= entry.bytes;
-        Some(entry)
-    }
-}
-
 pub(super) struct Cache<K, V> {
-    /// Bytes of all values. A single one may be larger.
-    capacity: u64,
-    hold: Duration,
     entries: RefCell<Entries<K, V>>,
     changed: WaitList,
 }
 
-/// Frees the room of a download that has failed or was dropped.
-struct Reservation<'a, K: Ord + Copy, V>(&'a Cache<K, V>, K);
+/// What the cache has for a key.
+pub(super) enum Place<'a, K: Ord + Copy, V> {
+    Value(V),
+    /// The caller downloads the value.
+    Room(Reservation<'a, K, V>),
+}
+
+/// The room of a download, which is freed unless it is filled.
+pub(super) struct Reservation<'a, K: Ord + Copy, V> {
+    cache: &'a Cache<K, V>,
+    key: K,
+    reader: Option<&'a Reader>,
+}
+
+impl<K: Ord + Copy, V: Clone> Reservation<'_, K, V> {
+    pub(super) fn fill(self, value: V, now: Duration) -> V {
+        let mut entries = self.cache.entries.borrow_mut();
+        entries.fill(self.key, value.clone(), now);
+        if let Some(reader) = self.reader {
+            entries.renew(reader, now);
+        }
+        value
+    }
+}
 
 impl<K: Ord + Copy, V> Drop for Reservation<'_, K, V> {
     fn drop(&mut self) {
-        let mut entries = self.0.entries.borrow_mut();
-        if entries.by_key.get(&self.1).is_some_and(|entry| entry.value.is_none()) {
-            entries.remove(&self.1);
+        let mut entries = self.cache.entries.borrow_mut();
+        if matches!(entries.get(self.key), Some(None)) {
+            entries.remove(self.key);
         }
-        self.0.changed.wake_all();
+        drop(entries);
+        self.cache.changed.wake_all();
     }
 }
 
 impl<K: Ord + Copy, V: Clone> Cache<K, V> {
-    pub(super) fn new(capacity: u64, hold: Duration) -> Self {
-        let entries = Entries {
-            by_key: BTreeMap::new(),
-            order: BTreeMap::new(),
-            uses: 0,
-            bytes: 0,
-        };
+    pub(super) fn new(capacity: u64) -> Self {
         Self {
-            capacity,
-            hold,
-            entries: RefCell::new(entries),
+            entries: RefCell::new(Entries::new(capacity)),
             changed: WaitList::default(),
         }
     }
 
     pub(super) fn usage(&self) -> Usage {
+        let entries = self.entries.borrow();
         Usage {
-            used: self.entries.borrow().bytes,
-            limit: self.capacity,
+            used: entries.bytes,
+            limit: entries.capacity,
         }
     }
 
     /// The value of the first key from `key` on, if it is downloaded.
     pub(super) fn first_from(&self, key: K) -> Option<(K, V)> {
         let entries = self.entries.borrow();
-        let (key, entry) = entries.by_key.range(key..).next()?;
-        Some((*key, entry.value.clone()?))
+        let (key, value) = entries.first_from(key)?;
+        Some((key, value?.clone()))
     }
 
-    /// Ends the hold of a value.
-    pub(super) fn release(&self, key: &K) {
-        if let Some(entry) = self
-            .entries
-            .borrow_mut()
-            .by_key
-            .get_mut(key)
-            .filter(|e| e.value.is_some())
-        {
-            entry.held_until = Duration::ZERO;
+    /// Notes that a reader has used a value, and whether it is done with that.
+    pub(super) fn note_use(&self, key: K, reader: &Reader, is_done: bool, now: Duration) {
+        let mut entries = self.entries.borrow_mut();
+        entries.renew(reader, now);
+        if !is_done {
+            return entries.keep(key, reader, now);
+        }
+        if matches!(entries.get(key), Some(Some(_))) {
+            entries.release(key);
+            drop(entries);
             self.changed.wake_all();
         }
     }
 
-    /// Whether a value is missing, and downloading it ahead of its reader leaves a quarter of the cache
-    /// to values that are needed now.
-    pub(super) fn may_read_ahead(&self, key: &K, bytes: u64, now: Duration) -> bool {
-        let entries = self.entries.borrow();
-        let held = entries.by_key.values().filter(|entry| entry.held_until > now);
-        let held: u64 = held.map(|entry| entry.bytes).sum();
-        !entries.by_key.contains_key(key) && held + bytes <= self.capacity / 4 * 3
-    }
-
-    /// Evicts values that are not held, until `bytes` fit. Returns whether they do.
-    fn make_room(&self, entries: &mut Entries<K, V>, bytes: u64, now: Duration) -> bool {
-        while entries.bytes > 0 && entries.bytes + bytes > self.capacity {
-            let is_free = |key: &K| entries.by_key[key].held_until <= now;
-            let Some(oldest) = entries.order.values().copied().find(is_free) else {
-                return false;
-            };
-            entries.remove(&oldest);
+    /// Ends a reader's holds of downloaded values.
+    pub(super) fn release_all(&self, reader: &Reader) {
+        if self.entries.borrow_mut().release_all(reader) {
+            self.changed.wake_all();
         }
-        true
     }
 
-    /// The value of a key, which takes `bytes`. Callers share one download, and each has its own
-    /// attempt if that fails.
+    /// Holds a value that a reader will need later. Returns the room for its download, if it is missing
+    /// and the reader has room to spare.
+    pub(super) fn reserve_ahead<'a>(
+        &'a self,
+        (key, bytes): (K, u64),
+        reader: &'a Reader,
+        now: Duration,
+    ) -> Option<Reservation<'a, K, V>> {
+        let mut entries = self.entries.borrow_mut();
+        if !entries.may_read_ahead(reader, bytes, now) {
+            return None;
+        }
+        if entries.get(key).is_some() {
+            entries.keep(key, reader, now);
+            return None;
+        }
+        let (cache, reader) = (self, Some(reader));
+        (entries.reserve((key, bytes), reader, now)).then(|| Reservation { cache, key, reader })
+    }
+
+    /// The value of a key, which takes `bytes` and is not held. Callers share one download, and each has its
+    /// own attempt if that fails.
     pub(super) async fn get<E>(
         &self,
         host: &impl Host,
         entry: (K, u64),
         download: impl Future<Output = Result<V, E>>,
     ) -> Result<V, E> {
-        self.get_fitting(host, entry, |_| true, download).await
+        let place = self.place(host, entry, None, |_| true, || true).await;
+        match place.expect("the value is wanted") {
+            Place::Value(value) => Ok(value),
+            Place::Room(room) => Ok(room.fill(download.await?, host.uptime())),
+        }
     }
 
-    /// As [`get`](Self::get), but a value that does not fit is replaced.
-    pub(super) async fn get_fitting<E>(
-        &self,
+    /// Waits for the value of a key or for room, while `is_wanted`. A value that does not fit is removed.
+    pub(super) async fn place<'a>(
+        &'a self,
         host: &impl Host,
         (key, bytes): (K, u64),
+        reader: Option<&'a Reader>,
         fits: impl Fn(&V) -> bool,
-        download: impl Future<Output = Result<V, E>>,
-    ) -> Result<V, E> {
-        let entry = |value, held_until| Entry {
-            value,
-            bytes,
-            used: 0,
-            held_until,
-        };
-        // `Some(None)` once the room is reserved.
+        is_wanted: impl Fn() -> bool,
+    ) -> Option<Place<'a, K, V>> {
+        // `None` while the wait goes on.
         let look = || {
-            let mut entries = self.entries.borrow_mut();
-            if let Some(found) = entries.by_key.get(&key) {
-                let value = found.value.clone()?;
-                let found = entries.remove(&key).filter(|_| fits(&value));
-                if let Some(found) = found {
-                    entries.insert(key, found);
-                    return Some(Some(value));
-                }
+            if !is_wanted() {
+                return Some(None);
             }
-            self.make_room(&mut entries, bytes, host.uptime()).then(|| {
-                entries.insert(key, entry(None, Duration::MAX));
-                None
-            })
+            let (cache, mut entries, now) = (self, self.entries.borrow_mut(), host.uptime());
+            if let Some(found) = entries.get(key) {
+                let value = found?.clone();
+                if fits(&value) {
+                    entries.touch(key);
+                    if let Some(reader) = reader {
+                        entries.keep(key, reader, now);
+                    }
+                    return Some(Some(Place::Value(value)));
+                }
+                entries.remove(key);
+            }
+            (entries.reserve((key, bytes), reader, now)).then(|| Some(Place::Room(Reservation { cache, key, reader })))
         };
         loop {
             let later = async {
                 host.sleep(LOOK).await;
                 None
             };
-            match future::or(async { Some(self.changed.wait(look).await) }, later).await {
-                Some(Some(value)) => return Ok(value),
-                Some(None) => break,
-                None => {}
+            if let Some(place) = future::or(async { Some(self.changed.wait(look).await) }, later).await {
+                return place;
             }
         }
-        let _reservation = Reservation(self, key);
-        let value = download.await?;
-        let mut entries = self.entries.borrow_mut();
-        entries.remove(&key);
-        entries.insert(key, entry(Some(value.clone()), host.uptime() + self.hold));
-        Ok(value)
     }
 }
 
@@ -202,41 +180,23 @@ mod tests {
 
     use super::*;
 
-    const HOLD: Duration = Duration::from_secs(2);
-
     #[test]
     fn a_value_that_does_not_fit_is_downloaded_again() {
-        let (host, cache) = (SimHost::new(), Cache::new(20, HOLD));
-        let get = |value: u32| {
-            cache.get_fitting(&host, (0, 10), move |found| *found <= value, async move {
-                Ok::<_, ()>(value)
-            })
+        let (host, cache) = (SimHost::new(), Cache::<u32, u32>::new(20));
+        let get = async |value: u32| {
+            let place = cache.place(&host, (0, 10), None, |found| *found <= value, || true);
+            match place.await.expect("it is wanted") {
+                Place::Value(found) => found,
+                Place::Room(room) => room.fill(value, host.uptime()),
+            }
         };
         let found = host.run(async { [get(28).await, get(22).await, get(28).await] });
-        assert_eq!((found, cache.usage().used), (Some([Ok(28), Ok(22), Ok(22)]), 10));
-    }
-
-    #[test]
-    fn a_value_stays_until_it_is_read_or_its_hold_ends() {
-        let (host, cache) = (SimHost::new(), Cache::new(20, HOLD));
-        let get = async |key: u32| {
-            let began = host.uptime();
-            assert_eq!(cache.get(&host, (key, 10), async { Ok::<_, ()>(key) }).await, Ok(key));
-            host.uptime() - began > HOLD / 2
-        };
-        let waits = host.run(async {
-            let first = [get(1).await, get(2).await];
-            cache.release(&2);
-            let third = get(3).await;
-            assert_eq!([1, 2].map(|key| cache.first_from(key)), [Some((1, 1)), Some((3, 3))]);
-            (first, third, get(4).await)
-        });
-        assert_eq!((waits, cache.usage().used), (Some(([false; 2], false, true)), 20));
+        assert_eq!((found, cache.usage().used), (Some([28, 22, 22]), 10));
     }
 
     #[test]
     fn callers_share_a_download_unless_it_fails() {
-        let (host, cache) = (SimHost::new(), Cache::new(20, HOLD));
+        let (host, cache) = (SimHost::new(), Cache::new(20));
         let get = |result: Result<u32, u32>| {
             let host = &host;
             cache.get(host, (1, 10), async move {

@@ -2,14 +2,17 @@
 //! local logs.
 //!
 //! [`names`] says where objects are, and [`format`] what is in them. This file downloads and checks their
-//! parts through a [`cache`]. [`reads`] serves consumers, and [`times`] looks up timestamps.
+//! parts through a [`cache`]. [`reads`] serves consumers, each as a [`reader`] with its share, and [`times`]
+//! looks up timestamps.
 //!
 //! Invariant: every byte from the store is checked before it is used.
 
 mod cache;
+mod entries;
 pub(crate) mod format;
 pub mod names;
 pub(crate) mod rate;
+pub(crate) mod reader;
 mod reads;
 mod times;
 
@@ -18,7 +21,6 @@ use std::{
     collections::BTreeMap,
     ops::Range,
     rc::Rc,
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -29,7 +31,12 @@ use millrace_cluster::metadata::{
 use millrace_engine::{Offset, PartitionKey, ReadError, StorageError, host::Host, sync::Usage};
 use thiserror::Error;
 
-use self::{cache::Cache, format::Chunk, rate::RateLimit, reads::Download};
+use self::{
+    cache::Cache,
+    format::Chunk,
+    rate::{RateLimit, Turn},
+    reads::Download,
+};
 use crate::{
     error::BrokerError,
     log_rate_limiter::LogRateLimiter,
@@ -41,8 +48,8 @@ use crate::{
 pub(crate) const MEMORY_DIVISOR: u64 = 16;
 /// Least bytes of a shard's read cache.
 const CACHE_MIN: u64 = 4 << 20;
-/// Time for which a downloaded chunk waits for its reader.
-const HOLD: Duration = Duration::from_secs(2);
+/// Bytes that are checksummed before the shard's other tasks get a turn.
+const CHECKED_AT_ONCE: usize = 128 << 10;
 
 /// Why records cannot be read from the store.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
@@ -122,10 +129,10 @@ impl<H: Host> Remote<H> {
         Rc::new(Self {
             context: Rc::clone(context),
             store: OnceCell::new(),
-            pages: Cache::new(bytes / 8, Duration::ZERO),
             damaged_pages: RefCell::default(),
-            indexes: Cache::new(bytes / 16, Duration::ZERO),
-            chunks: Cache::new(bytes - bytes / 8 - bytes / 16, HOLD),
+            pages: Cache::new(bytes / 8),
+            indexes: Cache::new(bytes / 16),
+            chunks: Cache::new(bytes - bytes / 8 - bytes / 16),
             histories: Cell::new(0),
             downloads: RefCell::default(),
             rate_limit: RateLimit::new(&context.pools.download_rate, &context.host),
@@ -330,14 +337,34 @@ impl<H: Host> Remote<H> {
 
     /// Downloads the batches of a chunk, past the cache.
     pub(crate) async fn batches(&self, key: PartitionKey, object: &Part, chunk: &Chunk) -> Result<Bytes, RemoteError> {
-        let (turn, rate) = (self.rate_limit.turn().await, || {
-            self.context.added_settings().download_rate
-        });
-        turn.pay(&self.context.host, chunk.bytes, rate).await;
-        let check = |name: &str, bytes: Bytes| chunk.check(name, &bytes).map(|()| bytes);
+        self.batches_in_turn(self.rate_limit.turn().await, key, object, chunk)
+            .await
+    }
+
+    async fn batches_in_turn(
+        &self,
+        turn: Turn<'_>,
+        key: PartitionKey,
+        object: &Part,
+        chunk: &Chunk,
+    ) -> Result<Bytes, RemoteError> {
+        let (host, rate) = (&self.context.host, || self.context.added_settings().download_rate);
+        turn.pay(host, chunk.bytes, rate).await;
         let range = chunk.position..chunk.position + chunk.bytes;
         let name = names::object(&self.context.view().image, &key, object.id);
-        self.download(name, range, check).await
+        let bytes = self.download(name.clone(), range, |_, bytes| Ok(bytes)).await?;
+        let mut crc = 0;
+        for (number, piece) in bytes.chunks(CHECKED_AT_ONCE).enumerate() {
+            if number > 0 {
+                host.yield_now().await;
+            }
+            crc = crc32c::crc32c_append(crc, piece);
+        }
+        if (bytes.len() as u64, crc) != (chunk.bytes, chunk.crc) {
+            // The same check once more, for its error.
+            self.counted(chunk.check(&name, &bytes))?;
+        }
+        Ok(bytes)
     }
 
     /// Reads a whole object from the store, and checks it.

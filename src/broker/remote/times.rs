@@ -13,6 +13,7 @@ use millrace_engine::{
 use super::{
     Remote,
     format::{self, Chunk},
+    reader::Reader,
 };
 use crate::error::BrokerError;
 
@@ -112,8 +113,9 @@ impl<H: Host, T: RecordTimes> Search<'_, H, T> {
         mut visit: impl FnMut(FoundTime) -> bool,
     ) -> Result<(), BrokerError> {
         let (remote, mut goes_on) = (self.remote, true);
-        let loaded = remote.load(self.key, object, chunk).await?;
-        (remote.chunks).release(&(self.key, remote.histories.get(), chunk.end - 1));
+        let loaded = remote.load((self.key, object, chunk), &Reader::Broker, || true).await?;
+        let loaded = loaded.expect("the broker neither leaves nor pauses");
+        remote.note_use(self.key, chunk, &Reader::Broker, true);
         for batch in format::batches(&loaded.1) {
             let batch = batch?;
             if batch.end <= self.offsets.start || batch.info.max_timestamp < time {

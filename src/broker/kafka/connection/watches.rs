@@ -28,7 +28,10 @@ impl Watches {
         let memory = self.memory.get_or_insert_with(|| budget.nothing());
         match is_plausible && bytes <= memory.bytes() + budget.free() {
             true => memory.resize(bytes),
-            false => *self = Self::default(),
+            false => {
+                self.fetch.forget();
+                (self.share, self.memory) = Default::default();
+            }
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::{
     error::BrokerError,
     kafka::{errors::Failure, service::Service},
     node::services::NodePlatform,
+    remote::reader::Presence,
     replication::partition_operations::{self, Given, Isolation, Read},
     router::Stopping,
     shard::view::{View, check_epoch},
@@ -63,6 +64,8 @@ struct Progress {
 pub(crate) struct Feed {
     shard: usize,
     isolation: Isolation,
+    /// Shared by the feeds of a subscription.
+    presence: Rc<Presence>,
     /// Shared with a wait on another shard.
     reads: Arc<Vec<Read>>,
     /// One for each of `reads`.
@@ -79,10 +82,11 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    pub(crate) fn new(shard: usize, reads: Vec<Read>, isolation: Isolation) -> Self {
+    pub(crate) fn new(shard: usize, reads: Vec<Read>, isolation: Isolation, presence: Rc<Presence>) -> Self {
         Self {
             shard,
             isolation,
+            presence,
             progress: vec![Progress::default(); reads.len()],
             reads: Arc::new(reads),
             next: 0,
@@ -100,18 +104,19 @@ impl Feed {
     /// Waits until there is something to read. Dropping the future ends the wait on the other
     /// shard, too.
     pub(crate) async fn wait(&self, service: &Rc<Service<impl NodePlatform>>) -> Due {
-        let isolation = self.isolation;
+        let (isolation, reader) = (self.isolation, self.presence.reader());
         if self.is_stalled {
             service.context.sleep(MOVING_PAUSE).await;
             return Due::All;
         }
         if self.shard == service.context.shard {
-            return Due::News(partition_operations::wait_for_news(&service.replication, &self.reads, isolation).await);
+            let news = partition_operations::wait_for_news_as(&service.replication, &reader, &self.reads, isolation);
+            return Due::News(news.await);
         }
         let (_wanted, given_up) = flume::bounded::<()>(0);
         let reads = Arc::clone(&self.reads);
         let wait_there = move |service: Rc<Service<_>>| async move {
-            let news = partition_operations::wait_for_news(&service.replication, &reads, isolation);
+            let news = partition_operations::wait_for_news_as(&service.replication, &reader, &reads, isolation);
             let given_up = async {
                 let _disconnected = given_up.recv_async().await;
                 Vec::new()
@@ -197,9 +202,9 @@ impl Feed {
 
     async fn ask(&self, service: &Rc<Service<impl NodePlatform>>, places: &[usize], room: usize) -> Outcomes {
         let reads: Vec<Read> = places.iter().map(|place| self.reads[*place].clone()).collect();
-        let isolation = self.isolation;
+        let (isolation, reader) = (self.isolation, self.presence.reader());
         let read_there = move |service: Rc<Service<_>>| async move {
-            partition_operations::read_isolated(&service.replication, &reads, isolation, room, true).await
+            partition_operations::read_for(&service.replication, &reader, &reads, isolation, room, true).await
         };
         match service.router.call(service, self.shard, read_there).await {
             Ok(outcomes) => outcomes,

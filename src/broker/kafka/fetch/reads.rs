@@ -17,6 +17,7 @@ use crate::{
         service::{Service, sessions::Partitions},
     },
     node::services::NodePlatform,
+    remote::reader::Reader,
     replication::{
         partition_operations::{self, Given, Isolation, More, Read, Together, Waiting},
         services::LinuxQuic,
@@ -65,6 +66,7 @@ pub struct Reads<'a, P: NodePlatform = LinuxQuic> {
     partitions: Partitions,
     asked: Asked,
     isolation: Isolation,
+    reader: Reader,
     view: Arc<View>,
     /// The first one is chosen at random, so that each has its turn.
     parts: Vec<Part>,
@@ -92,6 +94,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             partitions,
             asked,
             isolation: Isolation::Uncommitted,
+            reader: Reader::Broker,
             view: service.context.view(),
             parts: Vec::new(),
             marks: Arc::default(),
@@ -105,6 +108,11 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
     #[must_use]
     pub fn at(self, isolation: Isolation) -> Self {
         Self { isolation, ..self }
+    }
+
+    /// Reads with this reader's share of the object store.
+    pub(super) fn of(self, reader: Reader) -> Self {
+        Self { reader, ..self }
     }
 
     /// Reads at most `room` bytes, and leaves a mark at each partition that the metadata has here.
@@ -260,13 +268,13 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
 
     /// Reads at most `room` bytes on one shard.
     async fn ask(&self, part: &Part, room: usize, at_least_one: bool) -> Outcomes {
-        let (reads, isolation) = (Arc::clone(&part.reads), self.isolation);
+        let (reads, isolation, reader) = (Arc::clone(&part.reads), self.isolation, self.reader.clone());
         let (places, marks) = (Arc::clone(&part.places), Arc::clone(&self.marks));
         let read_there = move |service: Rc<Service<P>>| async move {
             for (read, mark) in reads.iter().zip(places.iter().filter_map(|place| marks.get(*place))) {
                 partition_operations::leave_mark(&service.replication, &read.key, mark.clone());
             }
-            partition_operations::read_isolated(&service.replication, &reads, isolation, room, at_least_one).await
+            partition_operations::read_for(&service.replication, &reader, &reads, isolation, room, at_least_one).await
         };
         match self.service.router.call(self.service, part.shard, read_there).await {
             Ok(given) => given,
@@ -282,7 +290,8 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             // None of them can be read here any more.
             return;
         }
-        let together = Arc::new(Together::new(min_bytes, self.parts.len()).at(self.isolation));
+        let together = Together::new(min_bytes, self.parts.len()).at(self.isolation);
+        let together = Arc::new(together.of(self.reader.clone()));
         let (waiting, mut waits): (Vec<_>, Vec<_>) = self
             .parts
             .iter()

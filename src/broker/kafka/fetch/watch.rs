@@ -24,6 +24,7 @@ use crate::{
         },
     },
     node::services::NodePlatform,
+    remote::reader::Presence,
     replication::partition_operations::Isolation,
 };
 
@@ -44,6 +45,7 @@ pub(crate) struct FetchWatch {
     /// What the table's states were found with.
     asked: Option<Asked>,
     lasting: Lasting,
+    presence: Presence,
 }
 
 impl FetchWatch {
@@ -51,6 +53,12 @@ impl FetchWatch {
     pub(crate) fn replace(&mut self, all: impl Iterator<Item = (SessionPartition, Wanted)>) {
         self.table.replace(all);
         self.session = None;
+    }
+
+    /// Drops what is remembered. The connection stays the same reader of the object store.
+    pub(crate) fn forget(&mut self) {
+        let mut before = std::mem::take(self);
+        std::mem::swap(&mut self.presence, &mut before.presence);
     }
 
     /// The partitions of the full fetch, in its order.
@@ -201,7 +209,9 @@ impl<P: NodePlatform> Fetching<'_, P> {
     }
 
     fn reads(&self, listed: &[Listed]) -> Reads<'_, P> {
-        Reads::new(self.service, self.watch.partitions_of(listed), self.asked.clone()).at(self.isolation)
+        Reads::new(self.service, self.watch.partitions_of(listed), self.asked.clone())
+            .at(self.isolation)
+            .of(self.watch.presence.reader())
     }
 
     /// Waits after a read that has given less than `min_bytes`, at most for `time` or until the client hangs up.

@@ -84,9 +84,11 @@ pub(crate) async fn handle(
         return (refused(ResponseError::PolicyViolation), None);
     };
     let isolation = Isolation::of_level(request.isolation_level);
-    let parts = by_shard(reads.into_iter()).into_iter();
+    let (parts, presence) = (by_shard(reads.into_iter()).into_iter(), Rc::default());
     let subscription = Subscription {
-        feeds: parts.map(|part| Feed::new(part.shard, part.items, isolation)).collect(),
+        feeds: parts
+            .map(|part| Feed::new(part.shard, part.items, isolation, Rc::clone(&presence)))
+            .collect(),
         max_bytes: request.max_bytes as usize,
         credit_bytes: request.credit_bytes,
         admitted,

@@ -15,7 +15,8 @@ pub use self::read::read_waiting;
 pub(crate) use self::{
     append::AppendRequest,
     lookup::{Tier, lookup_tier},
-    wait::leave_mark,
+    read::{is_missing, read_for, read_waiting_for},
+    wait::{leave_mark, wait_for_news_as},
 };
 pub use self::{
     append::{Acked, Append, Appended, Wait},

@@ -13,12 +13,15 @@ use millrace_engine::{
 
 use crate::{
     error::BrokerError,
+    remote::reader::{Pass, Reader},
     replication::{Replication, services::Platform, slot::Slot},
 };
 
 /// Smallest part of a response for which records are read from disk, unless the client asked for
 /// less.
 const DISK_READ_MIN: usize = 64 << 10;
+/// Pause before a read asks again for a download that was refused.
+const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
 /// Which records a consumer may see.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -146,13 +149,25 @@ pub async fn read_isolated<P: Platform>(
     replication: &Rc<Replication<P>>,
     reads: &[Read],
     isolation: Isolation,
+    room: usize,
+    at_least_one: bool,
+) -> Vec<Result<Given, BrokerError>> {
+    read_for(replication, &Reader::Broker, reads, isolation, room, at_least_one).await
+}
+
+/// As [`read_isolated`], with the share of the object store that `reader` has.
+pub(crate) async fn read_for<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    reader: &Reader,
+    reads: &[Read],
+    isolation: Isolation,
     mut room: usize,
     mut at_least_one: bool,
 ) -> Vec<Result<Given, BrokerError>> {
-    let mut given = Vec::with_capacity(reads.len());
+    let (mut given, mut pass) = (Vec::with_capacity(reads.len()), Pass::new(reader, room));
     for read in reads {
         let most = room.min(read.max_bytes);
-        let result = read_one(replication, read, isolation, most, at_least_one).await;
+        let result = read_one(replication, read, isolation, most, at_least_one, &mut pass).await;
         if let Ok(g) = &result {
             room = room.saturating_sub(g.memory());
             at_least_one &= g.bytes.is_empty();
@@ -163,12 +178,13 @@ pub async fn read_isolated<P: Platform>(
 }
 
 /// Reads one partition, at most `max_bytes` unless `at_least_one`.
-pub(crate) async fn read_one<P: Platform>(
+async fn read_one<P: Platform>(
     replication: &Rc<Replication<P>>,
     read: &Read,
     isolation: Isolation,
     max_bytes: usize,
     at_least_one: bool,
+    pass: &mut Pass<'_>,
 ) -> Result<Given, BrokerError> {
     let slot = replication.slot(&read.key).ok_or(BrokerError::NotLeader)?;
     let partition = Rc::clone(&slot.partition);
@@ -214,7 +230,15 @@ pub(crate) async fn read_one<P: Platform>(
             return Err(if leads { error.into() } else { BrokerError::NotLeader });
         }
         if offset < status.log_start.min(catalog.end) {
-            return read_uploaded(replication, (&slot, &catalog), read, isolation, max_bytes, at_least_one);
+            return read_uploaded(
+                replication,
+                (&slot, &catalog),
+                read,
+                isolation,
+                max_bytes,
+                at_least_one,
+                pass,
+            );
         }
         if offset < status.log_start && !leads {
             return Err(BrokerError::NotLeader);
@@ -274,6 +298,7 @@ fn read_uploaded<P: Platform>(
     isolation: Isolation,
     max_bytes: usize,
     at_least_one: bool,
+    pass: &mut Pass<'_>,
 ) -> Result<Given, BrokerError> {
     let more = More::of(true, read, max_bytes);
     let mut given = Given::nothing(slot);
@@ -281,7 +306,8 @@ fn read_uploaded<P: Platform>(
         return Ok(Given { more, ..given });
     }
     let offsets = read.offset..slot.partition.status().log_start;
-    if let Some(found) = (replication.remote).read((&slot.partition, catalog), offsets, max_bytes, at_least_one)? {
+    let of = (&slot.partition, catalog);
+    if let Some(found) = replication.remote.read(of, offsets, max_bytes, at_least_one, pass)? {
         (given.bytes, given.more) = (found.bytes, more);
         if isolation == Isolation::Committed {
             given.aborted = found.aborted;
@@ -289,6 +315,16 @@ fn read_uploaded<P: Platform>(
         }
     }
     Ok(given)
+}
+
+/// Whether only the object store has the records at an offset.
+fn is_uploaded(slot: &Slot, offset: Offset) -> bool {
+    offset < slot.partition.status().log_start && slot.catalog().is_some_and(|catalog| offset < catalog.end)
+}
+
+/// Whether a read at an offset returns nothing until a download has ended.
+pub(crate) fn is_missing<P: Platform>(replication: &Replication<P>, slot: &Slot, offset: Offset) -> bool {
+    is_uploaded(slot, offset) && offset >= slot.log_start() && replication.remote.is_missing(slot.key, offset)
 }
 
 /// Reads at least one batch, for a reader that cannot wait for records as a fetch does. It waits for a
@@ -300,17 +336,35 @@ pub async fn read_waiting<P: Platform>(
     isolation: Isolation,
     patience: Duration,
 ) -> Result<Given, BrokerError> {
+    read_waiting_for(replication, &Reader::Broker, read, isolation, patience).await
+}
+
+/// As [`read_waiting`], with the share of the object store that `reader` has.
+pub(crate) async fn read_waiting_for<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    reader: &Reader,
+    read: &Read,
+    isolation: Isolation,
+    patience: Duration,
+) -> Result<Given, BrokerError> {
     let (context, began) = (&replication.context, replication.context.host.uptime());
     loop {
-        let given = read_one(replication, read, isolation, read.max_bytes, true).await?;
-        let is_uploaded = |slot: &Rc<Slot>| {
-            let local_start = slot.partition.status().log_start;
-            slot.catalog()
-                .is_some_and(|catalog| read.offset < local_start.min(catalog.end))
-        };
+        let given = read_one(
+            replication,
+            read,
+            isolation,
+            read.max_bytes,
+            true,
+            &mut Pass::new(reader, 0),
+        )
+        .await?;
         let is_missed = given.bytes.is_empty() && given.diverging.is_none() && given.preferred.is_none();
         let Some(slot) = is_missed
-            .then(|| replication.slot(&read.key).filter(is_uploaded))
+            .then(|| {
+                replication
+                    .slot(&read.key)
+                    .filter(|slot| is_uploaded(slot, read.offset))
+            })
             .flatten()
         else {
             return Ok(given);
@@ -319,6 +373,12 @@ pub async fn read_waiting<P: Platform>(
         if left.is_zero() {
             return Ok(given);
         }
+        if !replication.remote.is_downloading(read.key, read.offset) {
+            // The shard has too many downloads, and has started none for this read.
+            context.sleep(left.min(REFUSED_PAUSE)).await;
+            continue;
+        }
+        replication.remote.note_waiting(reader);
         let has_ended = || match replication.remote.is_downloading(read.key, read.offset) {
             true => ControlFlow::Continue(u64::MAX),
             false => ControlFlow::Break(()),

@@ -14,14 +14,18 @@ use std::{
 use atomic_waker::AtomicWaker;
 use millrace_engine::{PartitionKey, host::Host, watch::Mark};
 
-use super::read::{Isolation, Read};
-use crate::replication::{Replication, services::Platform, slot::Slot};
+use super::read::{Isolation, Read, is_missing};
+use crate::{
+    remote::reader::Reader,
+    replication::{Replication, services::Platform, slot::Slot},
+};
 
 /// State that the waits of one fetch share between shards.
 #[derive(Debug)]
 pub struct Together {
     min_bytes: u64,
     isolation: Isolation,
+    reader: Reader,
     shards: usize,
     /// Bytes that the shards have, together.
     found: AtomicU64,
@@ -35,6 +39,7 @@ impl Together {
         Self {
             min_bytes,
             isolation: Isolation::Uncommitted,
+            reader: Reader::Broker,
             shards,
             found: AtomicU64::new(0),
             over: AtomicBool::new(false),
@@ -46,6 +51,10 @@ impl Together {
     #[must_use]
     pub fn at(self, isolation: Isolation) -> Self {
         Self { isolation, ..self }
+    }
+
+    pub(crate) fn of(self, reader: Reader) -> Self {
+        Self { reader, ..self }
     }
 }
 
@@ -86,6 +95,12 @@ impl Waiting {
     }
 }
 
+/// Whether one of these reads waits for a download. A read starts only some downloads, and the partitions that
+/// have none yet wait with those.
+fn has_download<P: Platform>(replication: &Replication<P>, reads: &[Read]) -> bool {
+    (reads.iter()).any(|read| replication.remote.is_downloading(read.key, read.offset))
+}
+
 /// Waits until all shards together have the wanted bytes after the given offsets, for at most
 /// `time`. Returns early when a partition can no longer be read here, so that its client looks for
 /// the new leader.
@@ -112,10 +127,10 @@ pub async fn wait_for_bytes<P: Platform>(
             return Poll::Ready(());
         }
         waiting.waker.register(cx.waker());
-        let (mut bytes, mut appended) = (0, 0);
+        let (mut bytes, mut appended, has_download) = (0, 0, has_download(replication, reads));
         for (slot, read) in slots.iter().zip(reads) {
             let partition = &slot.partition;
-            if replication.remote.is_downloading(read.key, read.offset) {
+            if has_download && is_missing(replication, slot, read.offset) {
                 continue;
             }
             let limit = partition.with_state(|log| waiting.together.isolation.limit(log));
@@ -132,6 +147,9 @@ pub async fn wait_for_bytes<P: Platform>(
         }
         if waiting.is_enough_with(bytes, std::mem::replace(&mut before, bytes)) {
             return Poll::Ready(());
+        }
+        if has_download {
+            replication.remote.note_waiting(&waiting.together.reader);
         }
         // There cannot be enough before one of the partitions has got its share of what is missing.
         // What other shards have is known to them alone: then any byte may be the last.
@@ -167,23 +185,45 @@ pub async fn wait_for_news<P: Platform>(
     reads: &[Read],
     isolation: Isolation,
 ) -> Vec<usize> {
+    wait_for_news_as(replication, &Reader::Broker, reads, isolation).await
+}
+
+/// As [`wait_for_news`], with the share of the object store that `reader` has.
+pub(crate) async fn wait_for_news_as<P: Platform>(
+    replication: &Replication<P>,
+    reader: &Reader,
+    reads: &[Read],
+    isolation: Isolation,
+) -> Vec<usize> {
     let slots: Vec<_> = reads.iter().map(|read| replication.slot(&read.key)).collect();
     let registrations: Vec<_> = (slots.iter().flatten())
         .map(|slot| slot.partition.waits.readable_bytes.registration())
         .collect();
+    let has_ended = |slot: &Slot, read: &Read| {
+        slot.partition.is_removed() || slot.check_readable(read.epoch, read.followers).is_err()
+    };
     let has_news = |slot: &Slot, read: &Read| {
-        let partition = &slot.partition;
-        partition.with_state(|log| read.offset < isolation.limit(log) || read.offset < log.log_start())
-            && !replication.remote.is_downloading(read.key, read.offset)
-            || partition.is_removed()
-            || slot.check_readable(read.epoch, read.followers).is_err()
+        (slot.partition).with_state(|log| read.offset < isolation.limit(log) || read.offset < log.log_start())
+            || has_ended(slot, read)
     };
     poll_fn(|cx| {
         let news: Vec<usize> = (0..reads.len())
             .filter(|place| slots[*place].as_ref().is_none_or(|slot| has_news(slot, &reads[*place])))
             .collect();
-        if !news.is_empty() {
+        // Partitions that wait for the store end no wait. They are read with any others, to get their turn.
+        let has_download = has_download(replication, reads);
+        let is_waiting = |place: &usize| {
+            let is_missing = |slot: &Rc<Slot>| is_missing(replication, slot, reads[*place].offset);
+            has_download
+                && slots[*place]
+                    .as_ref()
+                    .is_some_and(|slot| is_missing(slot) && !has_ended(slot, &reads[*place]))
+        };
+        if !news.iter().all(is_waiting) {
             return Poll::Ready(news);
+        }
+        if has_download {
+            replication.remote.note_waiting(reader);
         }
         for registration in &registrations {
             // Every move of the high watermark reaches this threshold.

@@ -15,12 +15,14 @@ use std::{
 
 use atomic_waker::AtomicWaker;
 use bytes::Bytes;
+use futures_lite::future;
 use millrace_cluster::share::partition::{Acquired, Demand, Holder};
 use millrace_engine::{LeaderEpoch, PartitionKey, ReadError, host::Host, sync::WaitList};
 
 use super::{ShareError, SharePartitions, batches::Batches, instance::Instance};
 use crate::{
     error::BrokerError,
+    remote::reader::Reader,
     replication::{
         partition_operations::{self, Read},
         services::Platform,
@@ -29,7 +31,7 @@ use crate::{
 
 /// Rounds of reads that find only holes, after which a fetch returns empty and lets others read.
 const ROUNDS_MAX: u32 = 32;
-/// Longest wait for records from the object store, which holds up the fetch's other partitions.
+/// Longest wait for records from the object store, by a fetch that has no others to take.
 const DOWNLOAD_PATIENCE: Duration = Duration::from_millis(250);
 
 /// A worker's request for the partitions of one shard.
@@ -117,6 +119,8 @@ struct Fetching<'a, P: Platform> {
     fetch: &'a Fetch,
     ticket: &'a Ticket,
     has_claimed: bool,
+    /// This round has asked for a download, and asks for no second one.
+    has_missed: bool,
     number: u64,
     instances: Vec<Rc<Instance<P>>>,
     /// What is left of the limits.
@@ -142,6 +146,7 @@ impl<P: Platform> SharePartitions<P> {
             fetch,
             ticket,
             has_claimed: false,
+            has_missed: false,
             number: self.fetches.replace(self.fetches.get() + 1),
             instances: Vec::with_capacity(fetch.partitions.len()),
             records_left: fetch.max_records,
@@ -219,9 +224,10 @@ impl<P: Platform> Fetching<'_, P> {
     }
 
     /// Reads and acquires wherever this fetch is first in the queue. Returns whether another round
-    /// is useful, because this round has only skipped holes.
+    /// is useful, because this round has only skipped holes, or a download has ended meanwhile.
     async fn serve(&mut self, round: u32) -> bool {
         let mut has_advanced = false;
+        self.has_missed = false;
         for place in 0..self.instances.len() {
             let instance = Rc::clone(&self.instances[place]);
             let before = instance.acquirable();
@@ -230,7 +236,33 @@ impl<P: Platform> Fetching<'_, P> {
                 None => has_advanced |= instance.acquirable() != before,
             }
         }
-        self.deliveries.is_empty() && has_advanced
+        self.deliveries.is_empty() && (has_advanced || self.has_missed && self.has_records_at_hand())
+    }
+
+    /// Whether this fetch has records, or can acquire some without a download.
+    fn has_records_at_hand(&self) -> bool {
+        let is_at_hand = |one: &Rc<Instance<P>>| {
+            let is_here = |(offset, _)| !partition_operations::is_missing(&self.shares.replication, &one.slot, offset);
+            one.is_first(self.number) && one.acquirable().is_some_and(is_here)
+        };
+        self.records_left < self.fetch.max_records || self.instances.iter().any(is_at_hand)
+    }
+
+    async fn wait_for_records_at_hand(&self) {
+        let lists = self
+            .instances
+            .iter()
+            .map(|one| &one.slot.partition.waits.readable_bytes);
+        let registrations: Vec<_> = lists.map(|list| list.registration()).collect();
+        poll_fn(|cx| {
+            if self.has_records_at_hand() {
+                return Poll::Ready(());
+            }
+            // The end of a download wakes the waits of any threshold.
+            registrations.iter().for_each(|one| one.register(u64::MAX, cx));
+            Poll::Pending
+        })
+        .await;
     }
 
     async fn acquire(&mut self, instance: &Instance<P>, round: u32) -> Result<Option<Delivery>, ShareError> {
@@ -254,7 +286,28 @@ impl<P: Platform> Fetching<'_, P> {
         };
         let replication = &self.shares.replication;
         let isolation = instance.isolation.get();
-        let given = match partition_operations::read_waiting(replication, &read, isolation, DOWNLOAD_PATIENCE).await {
+        let is_missing = partition_operations::is_missing(replication, &instance.slot, offset);
+        if is_missing && std::mem::replace(&mut self.has_missed, true) {
+            return Ok(None);
+        }
+        let patience = match is_missing && self.has_records_at_hand() {
+            true => Duration::ZERO,
+            false => DOWNLOAD_PATIENCE,
+        };
+        let reader = Reader::Worker(self.fetch.holder.0);
+        let reading = partition_operations::read_waiting_for(replication, &reader, &read, isolation, patience);
+        // The worker's earlier downloads may have the room that this one waits for.
+        let overtaken = async {
+            match is_missing {
+                true => self.wait_for_records_at_hand().await,
+                false => future::pending().await,
+            }
+            None
+        };
+        let Some(result) = future::or(async { Some(reading.await) }, overtaken).await else {
+            return Ok(None);
+        };
+        let given = match result {
             Err(BrokerError::Read(ReadError::OffsetOutOfRange { log_start, .. })) if offset < log_start => {
                 instance.refresh();
                 return Ok(None);
