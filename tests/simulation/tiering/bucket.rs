@@ -295,6 +295,11 @@ impl ObjectStore for Access {
     }
 
     fn get(&self, name: String, range: Range<u64>) -> BoxedLocal<Result<Bytes, StoreError>> {
+        if name.contains("/topics/") {
+            let mut tally = self.bucket.tally.borrow_mut();
+            tally.add("reads of objects", 1);
+            tally.add("bytes read of objects", (range.end - range.start) as usize);
+        }
         Box::pin((self.clone()).request("read", name.clone(), move |bucket| bucket.read(name, range)))
     }
 

@@ -16,11 +16,14 @@
 //!
 //! And in the end: all records are in the store and on no disk, and the store has no other object of a topic.
 
+mod archive;
 pub(crate) mod bucket;
 mod clients;
 mod faults;
 pub(crate) mod history;
 mod objects;
+mod rates;
+mod readers;
 mod scenarios;
 mod scrub;
 pub(crate) mod watch;
