@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what tiered storage costs, on SeaweedFS. Each figure is a ratio within one run. The parts are:
+"""Measures what tiered storage costs. Each figure is a ratio within one run. These parts run on SeaweedFS:
 
 rates    uploads and one remote reader, against boto3 with the same sizes and concurrency; the memory for both
 first    the first Fetch from an object, against boto3's GET of a range
@@ -8,10 +8,18 @@ objects  start and failover with many objects, against those with none
 latency  the p99 of Produce beside uploads, remote reads and a store that does not respond, against a broker
          without a store under the same load
 
+These need no server, and `--part local` runs all four:
+
+listings   requests to a bucket for each uploaded object, of quiet partitions, at a fraction of the default intervals
+abandoned  first reads from a folder after another client has sent a wide Fetch, against those before it
+folder     the p99 of Produce beside reads from a folder in --store-dir, against reads of a broker without a store
+restore    `topic restore` of a tiered topic of ten times the size, against the smaller one
+
 Everything runs on this machine, so it should be quiet. Use the Python that `scripts/test.sh clients` installs:
 
     scripts/test-tools.sh target/test-tools s3
     target/test-tools/venv/bin/python scripts/tiering-cost.py target/release/millrace
+    target/test-tools/venv/bin/python scripts/tiering-cost.py target/release/millrace --part local --baseline OLD
 """
 
 import argparse
@@ -37,11 +45,12 @@ from typing import Any, NoReturn
 import measuring  # First: it finds the modules of tests/compat.
 from measuring import ROOT, connect, one_node, spread
 import conftest
+import s3_counter
 import s3_servers
 import transaction_requests
-from frames import answer
+from frames import answer, request, string
 from monitoring import samples
-from raw_requests import fetch
+from raw_requests import fetch, fetch_partitions
 from tiering import EARLIEST_LOCAL, LATEST, LATEST_TIERED, PAUSED, TIERED, Topic
 from transaction_requests import OK, Client, batch, wait
 
@@ -62,6 +71,15 @@ BACKUPS = {"remote.storage.backup.interval.ms": 500}
 PROMPT = {"remote.log.manager.task.interval.ms": 10, "remote.storage.upload.interval.ms": 10} | BACKUPS
 # The tests' settings, with which a busy node keeps its partitions. Failover is measured without them.
 PATIENCE, cluster.PATIENCE = cluster.PATIENCE, {}
+# The defaults in ms, which `listings` divides by --speed-up.
+INTERVALS = {
+    "remote.storage.upload.interval.ms": 300_000,
+    "remote.storage.backup.interval.ms": 60_000,
+    "remote.log.manager.task.interval.ms": 1_000,
+    "remote.storage.sweep.interval.ms": 86_400_000,
+}
+# What `--short` changes, unless an option says otherwise.
+SHORT = {"rounds": 1, "seconds": 1, "load_mib": 8, "intervals": 2, "wide": 24, "restore_mib": 2}
 
 Options = argparse.Namespace
 Part = Callable[[Any, Options], Iterator[str]]
@@ -398,6 +416,142 @@ def objects(server: Any, options: Options) -> Iterator[str]:
             yield figure(f"{what} with {count:.0f} objects / with none", ratios, f"<= 1.2 with {options.objects}")
 
 
+def command(*arguments: object) -> str:
+    words = [conftest.BINARY, *map(str, arguments)]
+    return measuring.run(words, f"{arguments} has failed: ", env=conftest.clean_environment())
+
+
+def known(settings: dict[str, int]) -> dict[str, int]:
+    """Leaves out the settings that an older build lacks."""
+    listed = command("settings", "--output", "json")
+    return {name: value for name, value in settings.items() if f'"{name}"' in listed}
+
+
+@contextlib.contextmanager
+def folder_store(options: Options) -> Iterator[dict[str, Any]]:
+    """The settings for an empty folder as the store."""
+    with tempfile.TemporaryDirectory(dir=options.store_dir) as path:
+        yield {"remote.storage.url": pathlib.Path(path).absolute().as_uri()}
+
+
+def listings(options: Options) -> Iterator[str]:
+    intervals = {name: ms // options.speed_up for name, ms in INTERVALS.items()}
+    upload_ms = intervals["remote.storage.upload.interval.ms"]
+    with s3_counter.running() as server, one_node(MEMORY_MIB, server.settings | known(intervals)) as broker:
+        # So that each object is also read back, and deleted.
+        config = TIERED | {"local.retention.ms": upload_ms, "retention.ms": 2 * upload_ms}
+        topic = Topic.create(broker, config, partitions=options.partitions)
+        with connect(broker.port) as connection:
+            # The first deletions come within four intervals.
+            for count in (4, options.intervals):
+                server.take_counts()
+                began = time.monotonic()
+                for number in range(1, 10 * count + 1):
+                    connection.sendall(produce_frame(topic, batch(["x" * 1_000], timestamp_ms=time.time_ns() // 10**6)))
+                    answer(connection)
+                    time.sleep(max(0, began + number * upload_ms / 10_000 - time.monotonic()))
+        counts, hours = server.take_counts(), (time.monotonic() - began) * options.speed_up / 3600
+        if not (uploaded := counts["PUT", "partitions"]):
+            raise RuntimeError(f"the broker has uploaded nothing: {counts}")
+    say(f"{uploaded} objects of {options.partitions} partitions, in what stands for {60 * hours:.0f} minutes")
+    if (backups := counts["PUT", "metadata"]) < 30 * hours:
+        say(f"only {backups} backups, where one is due each minute: the machine is too slow for this --speed-up")
+    say(f"{'request':8}{'folder':12}{'count':>8}{'per object':>12}{'per hour':>10}")
+    for (verb, kind), count in sorted(counts.items()):
+        say(f"{verb:8}{kind:12}{count:8}{count / uploaded:12.3f}{count / hours:10.0f}")
+    of_all = sum(count for (verb, _), count in counts.items() if verb == "LIST")
+    yield (f"listings for each uploaded object: {counts['LIST', 'partitions'] / uploaded:.3f} of partitions' folders, "
+           f"{of_all / uploaded:.3f} of all, target <= 0.05")  # fmt: skip
+
+
+def abandoned(options: Options) -> Iterator[str]:
+    reads, ratios = 16, []
+
+    def first_records(partitions: range) -> None:
+        for partition in partitions:
+            with connect(broker.port) as connection:
+                while not fetch_partitions(connection, other.name, {partition: 0})[partition]:
+                    pass
+
+    # The cache has room for 13 chunks.
+    with folder_store(options) as store, one_node(256, store | PROMPT) as broker:
+        wide, other = (Topic.create(broker, TIERED | PAUSED, partitions=n) for n in (options.wide, 3 * reads))
+        for topic in (wide, other):
+            fill(topic, 1)
+            topic.configure(dict.fromkeys(PAUSED))
+            topic.release()
+        partitions = b"".join(struct.pack(">iqi", partition, 0, MIB) for partition in range(options.wide))
+        head = struct.pack(">iiiibi", -1, 0, 1, MIB, 0, 1) + string(wide.name.encode())
+        wide_fetch = request(1, 4, head + struct.pack(">i", options.wide) + partitions)
+        # Nothing is due any more, and looks at every partition would be measured.
+        broker.settings["remote.log.manager.task.interval.ms"] = INTERVALS["remote.log.manager.task.interval.ms"]
+        for _ in range(options.rounds):
+            # This empties the cache. The first reads fill it, so that all measured ones evict a chunk.
+            broker.stop()
+            broker.start()
+            other.offset(LATEST)
+            first_records(range(reads))
+            time.sleep(0.1)
+            before = timed(first_records, range(reads, 2 * reads))
+            with connect(broker.port) as connection:
+                connection.sendall(wide_fetch)
+                answer(connection)
+            time.sleep(0.1)
+            after = timed(first_records, range(2 * reads, 3 * reads))
+            ratios.append(after / before)
+            say(f"{reads} reads take {1e3 * before:.0f} ms, and {1e3 * after:.0f} ms after the abandoned Fetch")
+    yield figure(f"remote reads beside an abandoned Fetch of {options.wide} partitions / without", ratios, "<= 1.5")
+
+
+def folder(options: Options) -> Iterator[str]:
+    def p99(settings: dict[str, Any], config: dict[str, str]) -> float:
+        with one_node(MEMORY_MIB, settings) as broker:
+            probed, bulk = Topic.create(broker, config), Topic.create(broker, config)
+            end = fill(bulk, options.seconds * options.load_mib)
+            if settings:
+                bulk.release()
+            os.sync()
+            return p99_beside(probed, read, bulk, end, options.seconds)
+
+    ratios = []
+    for _ in range(options.rounds):
+        with folder_store(options) as store:
+            local, remote = p99({}, UNTIERED), p99(store | BACKUPS, TIERED)
+        ratios.append(remote / local)
+        say(f"p99 in ms beside reads {1e3 * local:.2f}, remote {1e3 * remote:.2f}")
+    yield figure(f"producers' p99 with reads from a folder / local, at {options.load_mib} MiB/s", ratios, "<= 1.2")
+
+
+def restore(options: Options) -> Iterator[str]:
+    if not (points := known({"remote.storage.backup.retention.ms": 3_600_000})):
+        yield "restore: this build keeps no restore points"
+        return
+    with folder_store(options) as store, one_node(MEMORY_MIB, store | PROMPT | points) as broker:
+        ends = {}
+        for mib in (options.restore_mib, 10 * options.restore_mib):
+            topic = Topic.create(broker, TIERED | PAUSED)
+            ends[topic.name] = fill(topic, mib)
+            upload(topic)
+            topic.release()
+        command("backup", "now", "--bootstrap", broker.bootstrap)
+        os.sync()
+
+        def restored(name: str, new: str) -> float:
+            took = timed(command, "topic", "restore", name, "--as", new, "--bootstrap", broker.bootstrap)
+            topic = Topic(broker, new)
+            if topic.offset(LATEST) != ends[name] or not all(topic.fetched(at).records for at in (0, ends[name] - 1)):
+                raise RuntimeError(f"{new} lacks records of {name}")
+            return took
+
+        ratios = []
+        for number in range(options.rounds):
+            small, large = (restored(name, f"{name}-{number}") for name in ends)
+            ratios.append(large / small)
+            say(f"{options.restore_mib} MiB in {1e3 * small:.0f} ms, ten times as much in {1e3 * large:.0f} ms")
+    yield figure(f"restoring a tiered topic of {10 * options.restore_mib} MiB / of a tenth", ratios, "<= 2")
+
+
+LOCAL_PARTS = {part.__name__: part for part in (listings, abandoned, folder, restore)}
 # `latency` comes last, because it lowers the store's priority for good.
 PARTS: dict[str, Part] = {part.__name__: part for part in (rates, first, replace, objects, latency)}
 
@@ -411,39 +565,53 @@ def main() -> int:
     option = parser.add_argument
     option("binary", type=pathlib.Path, help="the broker, such as target/release/millrace")
     option("--weed", default=ROOT / "target/test-tools/seaweedfs/bin/weed", help="default: that of test-tools.sh")
-    option("--part", action="append", choices=PARTS, help="may be repeated; default: all")
+    option("--part", action="append", choices=["local", *LOCAL_PARTS, *PARTS], help="may be repeated; default: all")
+    option("--baseline", type=pathlib.Path, help="another broker, which runs each local part first")
+    option("--short", action="store_true", help="small defaults for the local parts, to see that they run")
     option("--rounds", type=int, default=3, help="default: %(default)s")
-    option("--seconds", type=float, default=3, help="of each load in `latency`; default: %(default)s")
-    option("--load-mib", type=int, default=32, help="per second, in `latency`; default: %(default)s")
+    option("--seconds", type=float, default=3, help="of each load in `latency` and `folder`; default: %(default)s")
+    option("--load-mib", type=int, default=32, help="per second, in those two; default: %(default)s")
     option("--mib", type=int, default=384, help="in `rates` and `first`; default: %(default)s")
     option("--node-mib", type=int, default=2048, help="in `replace`; default: %(default)s")
     option("--objects", type=int, default=100_000, help="default: %(default)s")
     option("--objects-seconds", type=float, default=75, help="longest time to upload them; default: %(default)s")
+    option("--partitions", type=int, default=100, help="in `listings`; default: %(default)s")
+    option("--intervals", type=int, default=5, help="upload intervals that `listings` counts; default: %(default)s")
+    option("--speed-up", type=int, choices=[10, 25, 50, 100], default=100, help="of those; default: %(default)s")
+    option("--wide", type=int, default=130, help="partitions of the Fetch in `abandoned`; default: %(default)s")
+    option("--restore-mib", type=int, default=48, help="of the smaller topic in `restore`; default: %(default)s")
     option("--patience", type=int, default=150, help="seconds for a part, beyond the above; default: %(default)s")
     option("--dir", help="for the brokers' data, on a disk; default: that for temporary files")
     option("--store-dir", default="/dev/shm", help="for the store's, best not on that disk; default: %(default)s")
+    if parser.parse_args().short:
+        parser.set_defaults(**SHORT)
     options = parser.parse_args()
-    if not (weed := shutil.which(options.weed)):
-        parser.error(f"{options.weed} is not a program: run `scripts/test-tools.sh FOLDER s3`, or pass --weed")
-    os.environ["MILLRACE_TEST_WEED"] = os.path.abspath(weed)
+    wanted = options.part or ["local", *PARTS]
+    binaries = [("baseline: ", options.baseline)] * bool(options.baseline) + [("", options.binary)]
+    runs = [(name, *binary) for name in LOCAL_PARTS if name in wanted or "local" in wanted for binary in binaries]
+    if on_seaweedfs := [(name, "", options.binary) for name in PARTS if name in wanted]:
+        if not (weed := shutil.which(options.weed)):
+            parser.error(f"{options.weed} is not a program: run `scripts/test-tools.sh FOLDER s3`, or pass --weed")
+        os.environ["MILLRACE_TEST_WEED"] = os.path.abspath(weed)
     tempfile.tempdir = options.dir
-    conftest.BINARY = cluster.BINARY = options.binary
     transaction_requests.PATIENCE_S = options.patience
     signal.signal(signal.SIGALRM, give_up)
     results, has_failed, server = [], False, None
     with contextlib.ExitStack() as stack:
-        for name in (name for name in PARTS if name in (options.part or PARTS)):
+        for name, label, binary in runs + on_seaweedfs:
             began = time.monotonic()
-            say(f"== {name}")
+            conftest.BINARY = cluster.BINARY = binary
+            say(f"== {label}{name}")
             signal.alarm(options.patience + int(options.objects_seconds) * (name == "objects"))
             try:
-                server = server or stack.enter_context(seaweedfs(options))
-                for result in PARTS[name](server, options):
+                if name in PARTS:
+                    server = server or stack.enter_context(seaweedfs(options))
+                for result in PARTS[name](server, options) if name in PARTS else LOCAL_PARTS[name](options):
                     say(result)
-                    results.append(result)
-            except Exception as error:  # noqa: BLE001 (the other parts go on, with a new store)
+                    results.append(label + result)
+            except (Exception, SystemExit) as error:  # noqa: BLE001 (the other parts go on, with a new store)
                 traceback.print_exc()
-                results.append(f"{name} has failed: {str(error)[:200]}")
+                results.append(f"{label}{name} has failed: {str(error)[:200]}")
                 has_failed, server = True, None
                 stack.close()
             signal.alarm(0)
