@@ -24,6 +24,21 @@ pub(super) struct Holder {
     pub marks: Marks,
     /// It also holds the topics and records that were deleted after it.
     pub is_kept: bool,
+    /// It is a point, whose catalogs are final.
+    pub is_complete: bool,
+}
+
+impl Holder {
+    /// Whether it holds only the objects that it names. A kept point also stands for the later ones.
+    fn is_alone(&self) -> bool {
+        self.is_complete && !self.is_kept
+    }
+
+    /// The generation below which all objects that it names for a partition were written.
+    fn generation(&self, key: PartitionKey, catalog: &Catalog) -> u64 {
+        let tail = self.image.row(&rows::TAIL.of(key));
+        catalog.generation.max(tail.map_or(0, |tail| tail.objects.generation))
+    }
 }
 
 /// All that can still be restored.
@@ -106,19 +121,12 @@ impl Horizon {
         self.points.iter().any(|point| point.is_kept)
     }
 
-    /// The points that hold objects of a partition, with their catalogs of it. One that is not kept gives way to a
-    /// change of the role, and holds nothing of a topic that is deleted or newer.
+    /// The points that hold objects of a partition, with their catalogs of it. One that is not kept holds nothing of
+    /// a partition that is newer. A cut may begin before the partition has its catalog.
     fn holders(&self, key: PartitionKey) -> impl Iterator<Item = (&Holder, Option<&Catalog>)> {
-        let role = self.backup.catalogs().get(&key).map(|catalog| catalog.role);
         let with_catalog = (self.points.iter()).map(move |p| (&**p, p.image.catalogs().get(&key).map(|c| &**c)));
-        with_catalog.filter(
-            move |(point, catalog)| match catalog.filter(|catalog| catalog.role != Role::Off) {
-                _ if point.is_kept => true,
-                Some(catalog) => Some(catalog.role) == role,
-                // A cut may begin before the partition has its role.
-                None => point.marks.contains_key(&key),
-            },
-        )
+        with_catalog
+            .filter(move |(point, catalog)| point.is_kept || catalog.is_some() || point.marks.contains_key(&key))
     }
 
     /// Whether the backups and points have this generation of a partition's catalog, or a later one.
@@ -140,8 +148,11 @@ impl Horizon {
             !point.is_kept && backup.role == Role::Tier && !part.is_page() && part.end <= floor
         };
         let is_lent = self.lent.get(&key).is_some_and(|lent| part.id.generation < *lent);
+        let is_apart = |point: &Holder, catalog: &Catalog| {
+            catalog.generation >= dropped_in || point.is_alone() && part.id.generation >= point.generation(key, catalog)
+        };
         let mut holders = self.holders(key);
-        !is_lent && holders.all(|(point, c)| c.is_some_and(|c| c.generation >= dropped_in) || has_expired(point))
+        !is_lent && holders.all(|(point, catalog)| catalog.is_some_and(|c| is_apart(point, c)) || has_expired(point))
     }
 
     /// Whether no backup or point has a topic that existed in an era, before `version` of the metadata.
@@ -171,10 +182,12 @@ impl Horizon {
         if is_gone {
             return Some(needed);
         }
-        let holders = self.holders(key).map(|(point, _)| &point.image);
-        for image in holders.chain([&self.backup]) {
+        let holders = self.holders(key).map(|(point, _)| (&point.image, point.is_alone()));
+        for (image, is_alone) in holders.chain([(&self.backup, false)]) {
             let (catalog, tail) = (image.catalogs().get(&key)?, image.row(&rows::TAIL.of(key)));
-            needed.from_generation = needed.from_generation.min(catalog.generation);
+            if !is_alone {
+                needed.from_generation = needed.from_generation.min(catalog.generation);
+            }
             for catalog in [&**catalog].into_iter().chain(tail.as_ref().map(|tail| &tail.objects)) {
                 let new = catalog.parts.iter().filter(|part| !needed.parts.contains(part));
                 needed.parts.extend(Vec::from_iter(new.copied()));
@@ -217,6 +230,7 @@ mod tests {
             image: image.clone(),
             marks: [(KEY, Mark { stable, needed_from })].into(),
             is_kept,
+            is_complete: true,
         })
     }
 
@@ -259,6 +273,8 @@ mod tests {
             &[holder(&old, false, Some(10)), holder(&new, true, None)]
         ));
         assert!(!is_free(&old, &[]));
+        let earlier = image(&catalog(Role::Tier, &[]));
+        assert!(is_free(&new, &[holder(&earlier, false, Some(0))]) && !is_free(&new, &[holder(&earlier, true, None)]));
         assert!(!is_free(&new, &[holder(&old, true, None)]));
         assert!(!is_free(&new, &[holder(&old, false, Some(9))]));
         let (lender, topic) = (KEY.topic, Uuid::from_u128(8));

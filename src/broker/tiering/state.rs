@@ -240,14 +240,18 @@ impl<P: NodePlatform> Tiering<P> {
         self.store_problem.borrow().is_some()
     }
 
-    pub fn store_problem(&self) -> Option<String> {
+    /// Why uploads, backups or restore points have stopped.
+    fn backup_problem(&self) -> Option<String> {
         let stopped = self.store_problem.borrow().as_ref().map(ToString::to_string);
-        let no_point = || match &*self.point_problem.borrow() {
+        stopped.or_else(|| match &*self.point_problem.borrow() {
             Some((error, true)) => Some(format!("cannot take a restore point: {error}")),
             _ => None,
-        };
+        })
+    }
+
+    pub fn store_problem(&self) -> Option<String> {
         let left = || (self.deletion_problem.borrow().as_ref()).map(|error| format!("unused objects stay: {error}"));
-        stopped.or_else(no_point).or_else(left)
+        self.backup_problem().or_else(left)
     }
 
     /// `None` unless this shard leads the partition, and tiers it or backs it up.
@@ -287,7 +291,8 @@ impl<P: NodePlatform> Tiering<P> {
         let led = self.led.borrow();
         Stats {
             partitions: led.keys().filter_map(|key| self.partition_stats(key)).collect(),
-            store_problem: self.store_problem(),
+            // A bucket with a retention rule refuses deletions all the time, and that is no reason for an alert.
+            store_problem: self.backup_problem(),
             last_backup_ms: self.last_backup_ms.get(),
             counters: self.remote.counters(),
             upload_memory: self.memory.usage(),

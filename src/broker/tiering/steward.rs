@@ -16,11 +16,7 @@ use super::{
     backup::{self, Listed},
     error::TierError,
     garbage::{Holder, Horizon},
-    points::{
-        expiry,
-        format::{self, Marks},
-        taking::Taker,
-    },
+    points::{expiry, format, taking::Taker},
     state::Tiering,
     sweep::{Changes, Sweeper},
 };
@@ -37,7 +33,7 @@ struct Order {
     /// The store's backups, newest first.
     backups: Vec<Listed>,
     /// The cut that was waiting for uploads.
-    cut: Option<(PointId, Image, Marks, bool)>,
+    cut: Option<(PointId, Holder)>,
 }
 
 /// The state of the steward in one term of the quorum.
@@ -192,6 +188,7 @@ impl Deletions {
                         image: point.image,
                         marks: point.marks,
                         is_kept: stored.is_kept(),
+                        is_complete: true,
                     }),
                     // The store may have lost the point only for a while, so its objects stay until it expires.
                     Err(error) if error.is_damage() && stored.is_kept() => return Err(TierError::LostPoint { error }),
@@ -203,7 +200,7 @@ impl Deletions {
             holders.insert(id, holder);
         }
         self.holders = holders;
-        let cut = (order.cut).map(|(_, image, marks, is_kept)| Rc::new(Holder { image, marks, is_kept }));
+        let cut = order.cut.map(|(_, holder)| Rc::new(holder));
         let holders = self.holders.values().cloned().chain(cut).collect();
         let swept = match Horizon::new(order.oldest, order.latest, holders) {
             Some(horizon) => self.sweeper.sweep(tiering, &horizon, changes).await,

@@ -13,7 +13,9 @@ use std::{
 };
 
 use millrace_cluster::metadata::{
-    Image, rows,
+    Image,
+    points::Loan,
+    rows,
     tier::{Catalogs, ObjectId, Part},
 };
 use millrace_engine::{PartitionKey, host::Host, sync::concurrently};
@@ -36,7 +38,7 @@ const AT_ONCE: usize = 8;
 const WAITING_MAX: usize = 100_000;
 /// Longest wait before a refused deletion is tried again.
 const RETRY_MAX: Duration = Duration::from_hours(1);
-/// Least time that a round may take. Otherwise it is the interval between two backups.
+/// Least time that a round may take for listings. Otherwise it is the interval between two backups.
 const TIME_MIN: Duration = Duration::from_secs(5);
 
 /// A partition's folder below the cluster of an era.
@@ -63,7 +65,8 @@ struct Listing {
 /// The differences between catalogs, which the steward notes while a sweep runs.
 #[derive(Default)]
 pub(super) struct Changes {
-    seen: Option<Catalogs>,
+    /// The catalogs at the last look, and their version of the metadata.
+    seen: Option<(u64, Catalogs)>,
     /// Each with the generation after it.
     changes: Vec<(PartitionKey, u64, Change)>,
     /// Deleted topics, each with a version of the metadata that lacks it.
@@ -72,11 +75,17 @@ pub(super) struct Changes {
 
 impl Changes {
     pub(super) fn note(&mut self, image: &Image) {
-        let Some(seen) = self.seen.replace(image.catalogs().clone()) else {
+        if self.seen.as_ref().is_some_and(|(version, _)| *version == image.version) {
+            return;
+        }
+        let Some((_, seen)) = self.seen.replace((image.version, image.catalogs().clone())) else {
             return;
         };
+        // Both are in the order of their keys, so no lookup is needed.
+        let (mut seen, mut deleted) = (seen.iter().peekable(), Vec::new());
         for (key, after) in image.catalogs().iter() {
-            let before = seen.get(key);
+            deleted.extend(std::iter::from_fn(|| seen.next_if(|(other, _)| *other < key)));
+            let before = seen.next_if(|(other, _)| *other == key).map(|(_, before)| before);
             if before.is_none_or(|before| !Arc::ptr_eq(before, after)) && self.changes.len() < WAITING_MAX {
                 let change = garbage::change(&before.cloned().unwrap_or_default(), after);
                 if change.may_hide || !change.gone.is_empty() {
@@ -84,11 +93,12 @@ impl Changes {
                 }
             }
         }
-        for (key, _) in seen.iter().filter(|(key, _)| image.catalogs().get(key).is_none()) {
-            if self.deleted.len() < WAITING_MAX {
-                self.deleted.insert(key.topic, image.version);
-            }
-        }
+        let topics = deleted
+            .into_iter()
+            .chain(seen)
+            .map(|(key, _)| (key.topic, image.version));
+        self.deleted
+            .extend(topics.take(WAITING_MAX.saturating_sub(self.deleted.len())));
     }
 }
 
@@ -128,7 +138,7 @@ impl Sweeper {
         horizon: &Horizon,
         changes: &RefCell<Changes>,
     ) -> Result<(), TierError> {
-        let until = tiering.context.host.uptime() + tiering.settings.backup_interval.max(TIME_MIN);
+        let until = || tiering.context.host.uptime() + tiering.settings.backup_interval.max(TIME_MIN);
         let (noted, deleted) = {
             let changes = &mut *changes.borrow_mut();
             (
@@ -142,10 +152,11 @@ impl Sweeper {
         [
             self.delete_dropped(tiering, horizon, noted).await,
             self.retry(tiering).await,
-            self.end_loans(tiering, horizon).await,
             self.plan_pass(tiering, horizon).await,
-            self.open_deleted(tiering, horizon, until).await,
-            self.list(tiering, horizon, until).await,
+            self.open_deleted(tiering, horizon, until()).await,
+            self.list(tiering, horizon, until()).await,
+            // Last, because only the next horizon is without these loans.
+            self.end_loans(tiering, horizon).await,
         ]
         .into_iter()
         .collect()
@@ -178,14 +189,14 @@ impl Sweeper {
         noted.retain(|(key, ..)| exists(key));
         let each = noted.iter().map(|(key, _, change)| gone_parts(tiering, *key, change));
         for (&(key, dropped_in, ref change), gone) in noted.iter().zip(concurrently(AT_ONCE, each).await) {
-            if change.may_hide || gone.is_err() {
+            let room = WAITING_MAX.saturating_sub(self.dropped.len());
+            if change.may_hide || !gone.as_ref().is_ok_and(|gone| gone.len() <= room) {
                 self.plan_listing(horizon, key, dropped_in);
             }
             let is_own = |part: &Part| {
                 own_eras(&view.image).contains(&part.id.era) && names::holder(&view.image, &key, part.id) == key
             };
             let gone = gone.unwrap_or_default().into_iter().filter(is_own);
-            let room = WAITING_MAX.saturating_sub(self.dropped.len());
             (self.dropped).extend(gone.take(room).map(|part| Dropped { key, part, dropped_in }));
         }
         self.dropped.retain(|dropped| exists(&dropped.key));
@@ -236,8 +247,15 @@ impl Sweeper {
         };
         let controller = &node.coordinator().controller;
         (controller.change_in_parts(node, remove).await).map_err(|_| TierError::Superseded)?;
-        // The next horizon is without the loans.
-        self.pass.owned_ancestors = None;
+        let latest = horizon.latest();
+        for key in ended {
+            for Loan { lender: topic, .. } in latest.row(&rows::LOANS.at(key)).unwrap_or_default() {
+                match latest.topic_by_id(&topic) {
+                    Some(_) => self.plan_listing(horizon, PartitionKey { topic, ..key }, 0),
+                    None => (self.deleted).extend(own_eras(latest).map(|era| ((era, topic), latest.version))),
+                }
+            }
+        }
         Ok(())
     }
 
@@ -250,9 +268,7 @@ impl Sweeper {
         );
         let owns = horizon.latest().has_row(&rows::OWNS_ANCESTORS);
         let is_first = self.pass.owned_ancestors != Some(owns);
-        if horizon.ended_loans().is_empty()
-            && (is_first || self.pass.left.is_empty() && now >= self.pass.began + interval)
-        {
+        if is_first || self.pass.left.is_empty() && now >= self.pass.began + interval {
             let (clusters, mut topics) = (names::lineage(horizon.latest()), Vec::new());
             for era in own_eras(horizon.latest()) {
                 let folders = tiering

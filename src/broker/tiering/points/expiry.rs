@@ -12,6 +12,8 @@ use crate::tiering::backup::KEPT;
 
 /// The newest points, which are not thinned out.
 const UNTHINNED: usize = 100;
+/// Points that expire by their age at once, so that an operator has time to notice a clock that is far ahead.
+const AGED_MAX: usize = 4;
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
@@ -32,12 +34,16 @@ pub(in crate::tiering) fn points(image: &Image) -> Vec<Listed> {
 /// has a point before it.
 pub(super) fn expired(all: &[Listed], now_ms: i64, retention_ms: impl Fn(&StoredPoint) -> u64) -> Vec<PointId> {
     assert!(all.is_sorted_by_key(|(id, _)| *id), "points are in their order");
-    let (mut expired, mut spans) = (Vec::new(), BTreeSet::new());
+    let (mut expired, mut spans, mut aged) = (Vec::new(), BTreeSet::new(), 0);
     for (at, (id, point)) in all.iter().enumerate().take(all.len().saturating_sub(KEPT)) {
         let (age_ms, limit_ms) = (now_ms.saturating_sub(id.time_ms), retention_ms(point).cast_signed());
         let is_old = |other: &PointId| now_ms.saturating_sub(other.time_ms) >= limit_ms;
+        // Later points that have a shorter retention never get that old.
+        let is_replaced =
+            retention_ms(&all[at + 1].1) < retention_ms(point) || all[at + 1..].iter().any(|(later, _)| is_old(later));
         // A later point from a clock that is behind must not end this one, and one from the future must not stay.
-        let is_over = (is_old(id) || age_ms < -HOUR_MS) && all[at + 1..].iter().any(|(later, _)| is_old(later));
+        let is_over = (is_old(id) || age_ms < -HOUR_MS) && is_replaced && aged < AGED_MAX;
+        aged += usize::from(is_over);
         let span_ms = if age_ms < DAY_MS { 5 * MINUTE_MS } else { HOUR_MS };
         if !point.is_kept()
             || limit_ms == 0
@@ -96,6 +102,19 @@ mod tests {
         let all = Vec::from_iter(all);
         assert_eq!(expired(&all, 0, |point| point.retention_ms), [all[0].0]);
         assert_eq!(expired(&all, 0, |_| 0), [all[0].0, all[1].0]);
+    }
+
+    #[test]
+    fn the_last_point_of_a_longer_retention_expires_too() {
+        let all = [point(0, 0, DAY_MS), point(1, DAY_MS, 0), point(2, DAY_MS, 0)];
+        assert_eq!(expired(&all, DAY_MS - 1, |point| point.retention_ms), []);
+        assert_eq!(expired(&all, DAY_MS, |point| point.retention_ms), [all[0].0]);
+    }
+
+    #[test]
+    fn a_clock_that_is_far_ahead_ends_few_points_at_once() {
+        let all = Vec::from_iter((0..20).map(|n| point(n, n.cast_signed() * HOUR_MS, DAY_MS)));
+        assert_eq!(expired(&all, 900 * DAY_MS, |point| point.retention_ms).len(), AGED_MAX);
     }
 
     #[test]

@@ -15,20 +15,24 @@ use millrace_engine::{host::Host, sync::concurrently};
 use super::{
     CutError,
     cut::{self, Cut},
-    expiry,
-    format::{self, Marks},
+    expiry, format,
     survey::{self, Call, Refusal, Survey},
 };
 use crate::{
     config::BACKUP_RETENTION,
     node::{controller::CaughtUp, services::NodePlatform},
     shard::topics::is_internal,
-    tiering::{Tiering, backup, error::TierError, upkeep},
+    tiering::{Tiering, backup, error::TierError, garbage::Holder, upkeep},
 };
 
 /// Intervals between two looks at partitions, after which a failed cut is repeated. The time doubles with each
 /// failure, because each cut pauses commits and causes uploads.
 const RETRY_INTERVALS: u32 = 5;
+
+/// Time after which a cut is given up for a new one, because it keeps the sweep from deleting replaced objects.
+const PENDING_MAX: Duration = Duration::from_hours(1);
+/// Least time after which a cut that waits is reported. Otherwise it is two upload intervals.
+const LATE_MIN: Duration = Duration::from_mins(1);
 
 /// A cut that waits for uploads.
 struct Pending {
@@ -67,10 +71,16 @@ impl Taker {
         }
     }
 
-    /// The cut that waits for uploads: its name, the metadata before it, its marks, and whether it will be kept.
-    pub(in crate::tiering) fn pending(&self) -> Option<(PointId, Image, Marks, bool)> {
+    /// The cut that waits for uploads, and what it holds.
+    pub(in crate::tiering) fn pending(&self) -> Option<(PointId, Holder)> {
         let Pending { cut, retention_ms, .. } = self.pending.as_ref()?;
-        Some((cut.id, cut.before.clone(), cut.marks(), *retention_ms > 0))
+        let holder = Holder {
+            image: cut.before.clone(),
+            marks: cut.marks(),
+            is_kept: *retention_ms > 0,
+            is_complete: false,
+        };
+        Some((cut.id, holder))
     }
 
     /// Does what is due. Returns whether an operator waits for the next backup.
@@ -95,8 +105,9 @@ impl Taker {
                 ..
             }) => {}
             TierError::Cut(CutError::Pending { .. }) => {
-                let is_late = self.pending.as_ref().is_some_and(|p| now > p.began + 2 * longest);
-                tiering.note_point(Some(error), is_late);
+                let waited = now.saturating_sub(self.pending.as_ref().map_or(now, |pending| pending.began));
+                self.pending.take_if(|_| waited > PENDING_MAX.max(longest));
+                tiering.note_point(Some(error), waited > (2 * longest).max(LATE_MIN));
             }
             // These are reported for the store as a whole, and have paused nothing.
             TierError::Starting | TierError::Unclaimed => tiering.note_point(Some(error), false),
@@ -220,7 +231,9 @@ async fn commit<P: NodePlatform>(
 ) -> Result<(), TierError> {
     let (node, context, id) = (&tiering.node, &tiering.context, cut.id);
     tiering.check_store().await?;
-    let (cluster, claim) = (cut.before.cluster_id.clone(), cut.before.row(&rows::CLAIM));
+    // A move to another store and a restore change what the names of objects mean.
+    let store_of = |image: &Image| (image.row(&rows::CLAIM), image.row(&rows::ANCESTORS));
+    let (cluster, store) = (cut.before.cluster_id.clone(), store_of(&cut.before));
     let point = context.host.spawn_blocking(move || cut.into_point()).await;
     let bytes = format::write(tiering, &format::folder(&cluster), id, point).await?;
     // Older points may go now, so this one is read back first.
@@ -228,13 +241,12 @@ async fn commit<P: NodePlatform>(
     let (controller, stored) = (&node.coordinator().controller, StoredPoint { bytes, retention_ms });
     let decide = |image: &Image| {
         // Another steward does not know this cut, and may have deleted its objects.
-        if controller.quorum.with(|quorum| quorum.term()) != term || image.row(&rows::CLAIM) != claim {
+        if controller.quorum.with(|quorum| quorum.term()) != term || store_of(image) != store {
             return (Vec::new(), Err(TierError::Superseded));
         }
         // Settings files may differ, so only the cluster's own value shortens the retention of a point.
-        let is_set = image.config(&ConfigResource::Broker(None), BACKUP_RETENTION).is_some();
-        let in_force = context.added_settings().backup_retention.as_millis() as u64;
-        let retention_of = |point: &StoredPoint| in_force.max(if is_set { 0 } else { point.retention_ms });
+        let set = (image.config(&ConfigResource::Broker(None), BACKUP_RETENTION)).and_then(|ms| ms.parse().ok());
+        let retention_of = |point: &StoredPoint| set.unwrap_or(point.retention_ms.max(retention_ms));
         let added = rows::POINT.at(id).set(stored);
         let all = expiry::points(&image.apply(std::slice::from_ref(&added)));
         let expired = expiry::expired(&all, context.engine.expiry_ms(), retention_of);
