@@ -19,7 +19,7 @@ use millrace_cluster::metadata::{
 use millrace_engine::{
     LeaderEpoch, Offset, StorageError,
     kafka_batch::{Marker, Outcome},
-    log::{EpochCache, LogState, OpenTransaction},
+    log::{Aborted, EpochCache, LogState, OpenTransaction},
     shard::FetchedBatch,
 };
 
@@ -377,6 +377,16 @@ async fn refill<P: Platform>(
             continue;
         }
         let stored = format::batches(batch.payload()).next().transpose()?;
+        // Aborted records would count as committed if their marker were in an object that is skipped.
+        let is_aborted = |stored: &format::Served| {
+            let covers = |a: &Aborted| {
+                a.producer_id == stored.info.producer_id && (a.first_offset..a.marker).contains(&stored.base)
+            };
+            stored.info.is_transactional() && status.log_end < until && aborted.iter().any(covers)
+        };
+        if catalog.role == Role::Refill && stored.as_ref().is_some_and(is_aborted) {
+            continue;
+        }
         latest = latest.max(stored.map(|stored| stored.epoch));
         let epoch = latest.filter(|_| keeps_epochs).unwrap_or(epoch);
         match runs.last_mut().filter(|(of_run, _)| *of_run == epoch) {

@@ -39,8 +39,8 @@ pub struct Slot {
     replica: RefCell<Replica>,
     /// The latest catalog, if the partition is tiered.
     pub(super) catalog: RefCell<Option<Arc<Catalog>>>,
-    /// The last restore point needs the records below this offset in the store, and DeleteRecords waits for their
-    /// upload until this uptime.
+    /// The last restore point needs the records below this offset in the store. Until this uptime, the
+    /// catalog is not to lose any.
     pub(crate) owed: Cell<Option<(Offset, Duration)>>,
     /// The missing or altered object that holds up the refill of this new leader.
     pub(crate) refill_damage: RefCell<Option<String>>,

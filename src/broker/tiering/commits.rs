@@ -1,7 +1,7 @@
 //! Changes of catalogs. A change takes effect only in the leader epoch that it was made in, so nothing
 //! rests on conditional writes of the store.
 
-use std::{cell::RefCell, rc::Rc, sync::Arc};
+use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use millrace_cluster::metadata::{
     Image, MetadataRecord, POINTS_LEVEL, rows,
@@ -14,8 +14,11 @@ use crate::{
     config,
     error::BrokerError,
     node::{Node, controller, services::NodePlatform},
-    replication::{calls, slot::Slot},
+    replication::slot::Slot,
 };
+
+/// Longest time between two looks of a deletion that waits for an upload.
+const POLL_MAX: Duration = Duration::from_millis(100);
 
 enum Change {
     /// The next catalog, which still has the generation of the one that it was made from; and the claim to the store
@@ -120,16 +123,24 @@ impl<P: NodePlatform> Tiering<P> {
 
 /// Waits a while until a restore point has the records that it needs below `to`.
 pub(crate) async fn wait_for_upload<P: NodePlatform>(node: &Node<P>, slot: &Slot, to: Offset) {
-    let context = &node.context;
-    while let Some((owed, until)) = slot.owed.get() {
-        let uploaded = (context.view().image.catalogs().get(&slot.key))
-            .filter(|catalog| catalog.role != Role::Off)
-            .map(|catalog| catalog.next_offset());
-        let left = until.saturating_sub(context.host.uptime());
-        if left.is_zero() || uploaded.is_none_or(|uploaded| uploaded >= owed.min(to)) {
+    let (context, Some((owed, last))) = (&node.context, slot.owed.get()) else {
+        return;
+    };
+    // A later cut does not prolong the wait.
+    while let Some((_, until)) = slot.owed.get().filter(|(_, until)| *until <= last) {
+        let waits = (context.view().image.catalogs().get(&slot.key)).is_some_and(|catalog| match catalog.role {
+            // Clients see the start of this catalog, so it moves with the deletion.
+            Role::Tier => to > catalog.start,
+            // A backup keeps deleted records for the cut.
+            Role::Backup => catalog.next_offset() < owed.min(to),
+            _ => false,
+        });
+        if !waits || context.host.uptime() >= until {
             return;
         }
-        calls::pause(&node.replication, left).await;
+        context
+            .sleep(context.added_settings().tiering_task_interval.min(POLL_MAX))
+            .await;
     }
 }
 

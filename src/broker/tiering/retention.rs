@@ -4,7 +4,11 @@
 use std::cell::Cell;
 
 use millrace_cluster::metadata::tier::{Catalog, Part};
-use millrace_engine::{Offset, log::retention, sync::concurrently};
+use millrace_engine::{
+    Offset,
+    log::{LogState, retention},
+    sync::concurrently,
+};
 
 use super::{
     error::TierError,
@@ -106,7 +110,9 @@ impl<P: NodePlatform> Led<P> {
             (self.beyond(&catalog, from, limits, DELETED_AT_ONCE).await?.last()).map(|last| last.end)
         } else {
             let now_ms = self.tiering.context.engine.expiry_ms();
-            (self.slot.partition).with_state(|log| retention::new_log_start(log, total, now_ms))
+            // The catalog of an empty log must reach its end, or restore points would wait for it.
+            let empty_at = |log: &LogState| Some(log.log_end()).filter(|end| *end == log.log_start());
+            (self.slot.partition).with_state(|log| retention::new_log_start(log, total, now_ms).or(empty_at(log)))
         };
         if let Some(log_start) = start.filter(|start| *start > catalog.start) {
             tracing::info!(partition = %self.slot.key, %log_start, "retention moves the log start");

@@ -230,7 +230,7 @@ impl<P: NodePlatform> Led<P> {
                 self.commit(catalog.emptied(Role::Backup)).await
             }
             Role::Backup => {
-                let dropped = self.drop_deleted(self.local_start()).await;
+                let dropped = self.drop_deleted(self.backup_start(&catalog)).await;
                 let was_damaged = self.progress.scrub.problem().is_some();
                 self.back_up().await?;
                 if was_damaged {

@@ -33,6 +33,9 @@ const OBJECTS_AT_ONCE: usize = 8;
 /// interval. An object each second would reach [`OBJECTS_MAX`] within two weeks.
 const MANY_OBJECTS: f64 = 10_000.0;
 
+/// Intervals between two looks, within which the steward sees a catalog although it writes a backup meanwhile.
+const SEEN_INTERVALS: u32 = 5;
+
 /// An object in memory.
 pub(super) struct Built {
     pub(super) part: Part,
@@ -65,6 +68,12 @@ fn lagged_end(log: &LogState, settings: &TopicTiering, now_ms: i64) -> Offset {
         (end, closed_ms) = (segment.base, segment.created_ms);
     }
     end
+}
+
+/// The end of the last segment that the cleaner has written.
+fn rewritten_end(log: &LogState) -> Offset {
+    let last = (log.segments().windows(2)).rfind(|pair| log.cleaning.generation_of(pair[0].base) > 0);
+    last.map_or(Offset(0), |pair| pair[1].base)
 }
 
 impl<P: NodePlatform> Led<P> {
@@ -112,14 +121,30 @@ impl<P: NodePlatform> Led<P> {
             true => Catalog::clone(&catalog),
             false => catalog.emptied(Role::Backup),
         };
-        next.delete_below(self.local_start());
+        next.delete_below(self.backup_start(&next));
         let (mut until, is_all) = (partition.last_stable_offset().max(end), true);
         while next.next_offset() < until {
             self.add_objects(&mut next, Due { until, is_all }).await?;
             until = until.max(replaced_below());
         }
-        next.cleaned_end = next.cleaned_end.max(replaced_below());
+        let cleaned_end = partition.with_state(rewritten_end).max(replaced_below());
+        next.cleaned_end = next.cleaned_end.max(cleaned_end);
+        // The cleaner makes plain records of committed ones.
+        if catalog.transactional_end.max(next.transactional_end) > Offset(0) {
+            next.transactional_end = next.transactional_end.max(cleaned_end.min(next.end));
+        }
         self.commit_upload(next, Due { until, is_all }, now_ms).await
+    }
+
+    /// The offset below which a backup is to drop its records. It keeps deleted ones until a cut has them.
+    pub(super) fn backup_start(&self, catalog: &Catalog) -> Offset {
+        let (start, now) = (self.local_start(), self.tiering.context.host.uptime());
+        let is_awaited =
+            (self.slot.owed.get()).is_some_and(|(owed, until)| owed > catalog.next_offset() || now < until);
+        match is_awaited && start <= catalog.end {
+            true => catalog.start,
+            false => start,
+        }
     }
 
     /// Records are due once their segment is closed, they fill an object, a restore point waits for them, or they
@@ -164,7 +189,12 @@ impl<P: NodePlatform> Led<P> {
     async fn commit_upload(&self, next: Catalog, due: Due, began_ms: i64) -> Result<(), TierError> {
         let left = |log: &LogState| bytes_from(log, next.next_offset()).saturating_sub(bytes_from(log, due.until));
         let has_caught_up = self.slot.partition.with_state(left) < self.tiering.object_bytes;
+        let end = next.next_offset();
         self.commit(next).await?;
+        // The steward takes this catalog at one of its next looks.
+        let seen_at = self.tiering.context.host.uptime() + self.tiering.settings.tiering_task_interval * SEEN_INTERVALS;
+        let shorten = |(owed, until): (Offset, Duration)| (owed, if owed <= end { until.min(seen_at) } else { until });
+        self.slot.owed.update(|owed| owed.map(shorten));
         if has_caught_up {
             self.progress.due_since.set(None);
             self.progress.current_ms.set(Some(began_ms));

@@ -101,7 +101,8 @@ pub(super) fn accept(damage: &[Damage], skips_damage: bool) -> Result<Vec<String
 
 /// Fails if a damaged object holds up a restored partition of a topic, or of any.
 pub(super) fn check_refills(session: &mut Session, topic: Option<&str>) -> Result<(), Failure> {
-    let all: Vec<Problems> = session.ask_each(&Command::Problems)?;
+    // A broker that is down or of an older release is asked in vain, and the restore goes on.
+    let all: Vec<Problems> = session.ask_each(&Command::Problems).unwrap_or_default();
     let mut refills = all.iter().flat_map(|problems| &problems.refills);
     match refills.find(|(of, _)| topic.is_none_or(|topic| topic == of)) {
         Some((_, cause)) => Err(Failure::Lasting(ClientError::Refused(format!(

@@ -157,11 +157,6 @@ fn check(
 ) -> Result<Vec<String>, ClientError> {
     // A repeated command may lack the options of the first.
     choice.skips_damage |= origin.skips_damage;
-    match origin.point {
-        Some(point) if point.extent == Extent::Point => _ = choice.at_ms.get_or_insert(point.id.time_ms),
-        Some(point) => choice.takes_all = point.extent == Extent::All,
-        None => {}
-    }
     let verified = backup_check::verify(session, Some(&origin.cluster_id), choice, false)?;
     backup_check::accept(&verified.checked.damage, choice.skips_damage)
 }

@@ -89,11 +89,11 @@ async fn verify<P: NodePlatform>(
     reads_all: bool,
 ) -> Result<Verified, RestoreError> {
     let cluster_id = cluster(tiering, wanted).await?;
-    let source = sources::select(tiering, &cluster_id, choice).await?;
+    let source = sources::planned(tiering, &cluster_id, choice).await?;
     let image = &source.chosen.image;
     let checked = check::run(tiering, (image, None), from, reads_all).await?;
     if !checked.damage.is_empty() {
-        let later = sources::select(tiering, &cluster_id, choice).await?.chosen.image;
+        let later = sources::planned(tiering, &cluster_id, choice).await?.chosen.image;
         let is_outdated = |damage: &Damage| {
             let key = image.topic(&damage.topic).map(|topic| topic.key(damage.partition));
             key.is_some_and(|key| !check::is_same((image, &later), key, damage))

@@ -155,7 +155,10 @@ async fn find<P: NodePlatform>(
     all.retain(|(_, point)| point.is_kept());
     let mut points = expiry::until(&all, at_ms).filter(|(id, _)| before.is_none_or(|before| *id < before));
     if let Some(origin) = origin(here, &name, &new_name)? {
-        if at_ms.is_some() && points.next().is_none_or(|(id, _)| id != origin.point.id) {
+        // A time such as `2h` means a later point when an interrupted command is repeated.
+        let id = here.topic(&new_name).map(|topic| topic.id);
+        let is_resumed = refills::waiting(here, id).is_some() && at_ms >= Some(origin.point.id.time_ms);
+        if at_ms.is_some() && !is_resumed && points.next().is_none_or(|(id, _)| id != origin.point.id) {
             return Err(RestoreError::NameTaken { topic: new_name });
         }
         let (exists, groups, notes) = (true, Vec::new(), Vec::new());

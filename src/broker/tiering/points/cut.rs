@@ -120,15 +120,17 @@ impl Cut {
             }
             let (end, role) = (ends.get(&(key, epoch)).ok_or_else(missing)?, role_of(topic));
             let known = before.catalogs().get(&key).cloned().unwrap_or_default();
+            // What is uploaded is stable, although a new leader's high watermark may not say so yet.
+            let stable = end.stable.max(known.end).min(end.end);
             let surveyed = Surveyed {
                 epoch,
                 role,
                 mark: Mark {
-                    stable: end.stable,
+                    stable,
                     needed_from: None,
                 },
                 end: end.end,
-                base: match known.role == role && known.end <= end.stable {
+                base: match known.role == role && known.end <= stable {
                     true => known,
                     false => Arc::new(known.emptied(role)),
                 },
@@ -138,7 +140,8 @@ impl Cut {
         }
         for position in groups.iter().chain(&shares).flat_map(|(_, positions)| positions) {
             let offset = Offset(position.offset);
-            if let Some(p) = (partitions.get_mut(&position.key())).filter(|p| (p.base.start..p.end).contains(&offset)) {
+            if let Some(p) = (partitions.get_mut(&position.key())).filter(|p| (p.base.start..=p.end).contains(&offset))
+            {
                 p.mark.needed_from = Some(p.mark.needed_from.map_or(offset, |other| other.min(offset)));
             }
         }
@@ -175,7 +178,10 @@ impl Cut {
                 p.base = Arc::clone(catalog);
             }
             match catalog.filter(|catalog| catalog.next_offset() >= p.end) {
-                Some(c) if c.cleaned_end > p.mark.stable || p.mark.needed_from.is_some_and(|from| from < c.start) => {
+                Some(c)
+                    if c.cleaned_end > p.mark.stable
+                        || p.mark.needed_from.is_some_and(|from| from < c.start.min(p.end)) =>
+                {
                     let partition = name(topic, key);
                     return Err(CutError::Lost { partition });
                 }

@@ -18,7 +18,7 @@ use super::{cut::tail_of, format::Point};
 use crate::tiering::offsets::Groups;
 
 /// The point with the topics, catalogs and tails that are to be restored. `newest` is the metadata of a later backup.
-pub(in crate::tiering) fn select(newest: &Image, point: Point, is_kept: bool, extent: Extent) -> Point {
+pub(in crate::tiering) fn select(newest: &Image, mut point: Point, is_kept: bool, extent: Extent) -> Point {
     let mut records = Vec::new();
     let mut replace = |key: &PartitionKey, (catalog, tail): (Catalog, Option<Tail>)| {
         records.extend([catalog.record(key), rows::TAIL.of(*key).set_or_remove(tail)]);
@@ -40,13 +40,12 @@ pub(in crate::tiering) fn select(newest: &Image, point: Point, is_kept: bool, ex
         }
         Extent::Consistent => {
             for (key, now) in newest.catalogs().iter() {
-                let has_role = point
-                    .image
-                    .catalogs()
-                    .get(key)
-                    .is_some_and(|then| then.role == now.role);
                 let is_later = point.image.partition(&key.topic, key.partition).is_none();
-                match point.marks.get(key).filter(|_| has_role) {
+                // The point has other objects of a partition whose role has changed.
+                if point.image.catalogs().get(key).is_none_or(|then| then.role != now.role) {
+                    point.marks.remove(key);
+                }
+                match point.marks.get(key) {
                     Some(mark)
                         if now.transactional_end > mark.stable || mark.needed_from.is_some_and(|at| at < now.start) =>
                     {
@@ -66,7 +65,8 @@ pub(in crate::tiering) fn select(newest: &Image, point: Point, is_kept: bool, ex
 }
 
 fn is_restored(image: &Image, key: &PartitionKey) -> bool {
-    image.has_row(&rows::TOPIC_ORIGIN.of(key.topic))
+    let origin = image.row(&rows::TOPIC_ORIGIN.of(key.topic));
+    origin.is_some_and(|origin| origin.topic.partitions.len() > key.partition as usize)
 }
 
 /// A partition's catalog and tail at a point. One that is not kept has lost what the catalog of `now` has deleted.

@@ -261,12 +261,14 @@ async fn copy_offsets<P: NodePlatform>(node: Rc<Node<P>>) -> Survey {
 }
 
 fn note_ends<P: NodePlatform>(node: &Node<P>) -> Vec<End> {
-    let until = node.context.host.uptime() + OWED_MAX;
+    let (now, view) = (node.context.host.uptime(), node.context.view());
     let note = |(slot, epoch): (Rc<Slot>, LeaderEpoch)| {
         let (stable, end) = slot
             .partition
             .with_state(|log| (log.last_stable_offset(), log.log_end()));
-        slot.owed.set(Some((end, until)));
+        let is_uploaded = (view.image.catalogs().get(&slot.key)).is_some_and(|catalog| catalog.next_offset() >= end);
+        slot.owed
+            .set(Some((end, if is_uploaded { now } else { now + OWED_MAX })));
         End {
             key: slot.key.into(),
             epoch: epoch.0,

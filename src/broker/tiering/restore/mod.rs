@@ -33,12 +33,11 @@ pub(crate) use self::error::RestoreError;
 use self::{
     api::{Action, Choice, Command, Origin, Report, State, Waiting},
     plan::{Chosen, Step},
-    sources::Source,
 };
 use super::{
     Tiering,
     backup::{self, access_of},
-    points::format::{self, Point},
+    points::format,
 };
 use crate::node::{controller, services::NodePlatform};
 
@@ -100,21 +99,6 @@ fn check_choice(origin: &Origin, choice: &Choice) -> Result<(), RestoreError> {
     is_same.then_some(()).ok_or(RestoreError::OtherPoint { time_ms })
 }
 
-/// What a restore that has begun goes on with. Its source may still run, so the backup may be a newer one.
-async fn resume<P: NodePlatform>(tiering: &Tiering<P>, origin: &Origin) -> Result<Source, RestoreError> {
-    let (newest, notes) = sources::read(tiering, &origin.cluster_id).await?;
-    let chosen = match origin.point {
-        Some(point) => sources::read_plan(tiering, point).await?,
-        None => Point::of(newest.image.clone()),
-    };
-    Ok(Source {
-        newest,
-        point: origin.point,
-        chosen,
-        notes,
-    })
-}
-
 /// Restores everything that the metadata holds.
 async fn metadata<P: NodePlatform>(
     tiering: &Tiering<P>,
@@ -131,7 +115,7 @@ async fn metadata<P: NodePlatform>(
             if !progress::is_running(&here) {
                 return progress::report(&here);
             }
-            resume(tiering, origin).await?
+            sources::resume(tiering, origin).await?
         }
         None => {
             plan::check_empty(&here)?;
@@ -139,7 +123,7 @@ async fn metadata<P: NodePlatform>(
             sources::select(tiering, &sources::choose(tiering, wanted).await?, &choice).await?
         }
     };
-    if here.feature_level < POINTS_LEVEL && source.newest.image.feature_level >= POINTS_LEVEL {
+    if here.feature_level < POINTS_LEVEL && (source.newest.image.feature_level >= POINTS_LEVEL || choice.skips_damage) {
         let level = here.feature_level;
         return Err(RestoreError::NoPointsAtLevel { level });
     }

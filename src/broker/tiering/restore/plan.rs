@@ -258,16 +258,18 @@ pub(super) fn inconsistency(source: &Source) -> Option<String> {
         "Each partition ends at its own time, so a transaction over several may be there only in part";
     let image = &source.chosen.image;
     let is_unmarked = |topic: &&Arc<TopicImage>| {
-        let (key, point) = (topic.key(0), &source.chosen);
-        image.catalogs().get(&key).is_some_and(|catalog| catalog.has_records()) && !point.marks.contains_key(&key)
+        let has_records = |key: &_| image.catalogs().get(key).is_some_and(|catalog| catalog.has_records());
+        let mut keys = topic.enumerate().map(|(_, index, _)| topic.key(index));
+        keys.any(|key| has_records(&key) && !source.chosen.marks.contains_key(&key))
     };
     match source.point.map(|point| point.extent) {
         None => Some(format!(
             "There is no restore point. {IN_PART}, and a group may be ahead of what it has written."
         )),
         Some(Extent::All) => Some(format!("{IN_PART}, and a job may write its results again.")),
-        Some(_) => abridged(topics(image).filter(is_unmarked).map(|topic| &topic.name))
-            .map(|list| format!("The restore point has not waited for the uploads of these topics: {list}.")),
+        Some(_) => abridged(topics(image).filter(is_unmarked).map(|topic| &topic.name)).map(|list| {
+            format!("The restore point does not cover these topics, so they may not agree with it: {list}.")
+        }),
     }
 }
 
@@ -345,6 +347,8 @@ pub(super) fn begin(here: &Image, old: &Image, origin: &Origin) -> Result<Vec<Me
     let secret = old.decoy_secret().filter(|_| here.decoy_secret().is_none());
     records.extend(secret.map(|secret| MetadataRecord::DecoySecret { secret: *secret }));
     records.extend(cluster_acls(old));
+    // The points of the empty cluster would take every restored record for a later one.
+    records.extend((here.row_keys(&rows::POINT).into_iter()).map(|id| rows::POINT.at(id).remove()));
     Ok(records)
 }
 

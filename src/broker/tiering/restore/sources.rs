@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use millrace_cluster::metadata::restore::{ChosenPoint, Extent};
+use millrace_cluster::metadata::restore::{ChosenPoint, Extent, Origin};
 use millrace_engine::host::Host;
 
 use super::{
@@ -109,7 +109,7 @@ pub(in crate::tiering) struct Source {
 }
 
 /// Reads a cluster's newest backup, and the restore point that the operator has chosen.
-pub(in crate::tiering) async fn select<P: NodePlatform>(
+pub(super) async fn select<P: NodePlatform>(
     tiering: &Tiering<P>,
     cluster: &str,
     choice: &Choice,
@@ -196,5 +196,33 @@ pub(super) async fn read_plan<P: NodePlatform>(
     match backup::read(tiering, name.clone(), bytes, Point::decode).await {
         Err(error) if error.is_damage() => Err(RestoreError::LostPlan { name }),
         read => Ok(read?),
+    }
+}
+
+/// What a restore that has begun goes on with. Its source may still run, so the backup may be a newer one.
+pub(super) async fn resume<P: NodePlatform>(tiering: &Tiering<P>, origin: &Origin) -> Result<Source, RestoreError> {
+    let (newest, notes) = read(tiering, &origin.cluster_id).await?;
+    let chosen = match origin.point {
+        Some(point) => read_plan(tiering, point).await?,
+        None => Point::of(newest.image.clone()),
+    };
+    Ok(Source {
+        newest,
+        point: origin.point,
+        chosen,
+        notes,
+    })
+}
+
+/// What a restore from a cluster takes, whether or not it has begun here.
+pub(in crate::tiering) async fn planned<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    cluster: &str,
+    choice: &Choice,
+) -> Result<Source, RestoreError> {
+    let here = tiering.context.view().image.clone();
+    match progress::origin(&here).filter(|origin| origin.cluster_id == cluster && progress::is_running(&here)) {
+        Some(origin) => resume(tiering, &origin).await,
+        None => select(tiering, cluster, choice).await,
     }
 }
