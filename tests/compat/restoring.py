@@ -26,8 +26,11 @@ class Site(Offsets):
         out, error = millrace(*arguments, "--bootstrap", self.served.bootstrap, *self.options, **more)
         return out.decode(), error
 
-    def shown(self, *arguments):
-        return json.loads(self.run(*arguments, "--output", "json")[0])
+    def start(self, *arguments):
+        return start(self.served, *arguments)
+
+    def shown(self, *arguments, **more):
+        return json.loads(self.run(*arguments, "--output", "json", **more)[0])
 
     def restore(self, *options):
         return self.shown("cluster", "restore", "--from", self.store.url, *options)

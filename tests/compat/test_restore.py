@@ -109,7 +109,7 @@ def test_a_rehearsal_changes_nothing_of_the_old_cluster_and_a_take_over_leaves_o
     plan = new.restore("--dry-run")
     assert (plan["state"], ends(plan)) == ("planned", {"gone": [20], "orders": [30]})
     text = new.run("cluster", "restore", "--from", store.url, "--dry-run")[0]
-    assert has_all(text, f"would restore cluster {old.id}", "only in part")
+    assert has_all(text, f"would restore cluster {old.id}", "restore point of 20") and "in part" not in text
     assert ["orders", "0", "1", "30"] in [line.split()[:4] for line in text.splitlines()]
     assert new.topics() == [] and not store.files(f"{new.id}/**/*")
     assert has_all(new.refusal("--take-over"), old.id, "may still use the store")
@@ -195,6 +195,7 @@ def test_a_take_over_keeps_records_that_were_not_restored(make_site, store):
     before = content(store, old)
     assert has_all(new.take_over(), "newer records", "orders")
     assert content(store, old) == before and new.restore()["state"] == "restored"
+    assert new.restore("--take-over", "--discard-later-records")["state"] == "taken_over"
 
 
 def test_an_interrupted_restore_goes_on_and_is_marked_meanwhile(make_site, store):
@@ -254,8 +255,12 @@ def test_damaged_backups_are_passed_over_and_named(make_site, store):
         damage(path)
     assert has_all(new.refusal(), "no backup", store.name(backups[-1]), "checksum")
     backups[-2].write_bytes(intact)
-    report = new.restore()
-    assert has_note(report, "earlier backup", store.name(backups[-1]))
+    assert has_note(new.restore("--dry-run"), "earlier backup", store.name(backups[-1]))
+    for path in store.files(f"{old.id}/points/*"):
+        damage(path)
+    assert has_all(new.refusal(), "no restore point can be read", "--skip-damaged", f"{old.id}/points/")
+    report = new.restore("--skip-damaged")
+    assert has_note(report, "no restore point", "only in part")
     assert has_note(report, "earlier offsets", store.name(newer[0]))
     assert (Topic(new.served, "orders").read(), new.committed("billing", "orders")) == (orders.values[0], 5)
 
