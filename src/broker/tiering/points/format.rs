@@ -144,7 +144,6 @@ mod tests {
     fn a_point_of_level_16_is_read() {
         let sealed = point(Role::Tier).encode();
         assert_eq!(Point::decode("p", &sealed), Ok(point(Role::Tier)));
-        std::fs::write("/tmp/w/point_16.bin", &sealed).unwrap(); // GOLDEN-TEMP
         assert_eq!(Point::decode("p", &GOLDEN.into()), Ok(point(Role::Tier)));
         assert!(Point::decode("p", &sealed.slice(1..)).is_err_and(|error| error.is_damage()));
     }
