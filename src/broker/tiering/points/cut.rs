@@ -145,6 +145,10 @@ impl Cut {
                 p.mark.needed_from = Some(p.mark.needed_from.map_or(offset, |other| other.min(offset)));
             }
         }
+        // A job may have read its first records without having committed an offset, and deletes them once it has.
+        for p in (partitions.values_mut()).filter(|p| p.role == Role::Backup && p.base.start < p.end) {
+            p.mark.needed_from.get_or_insert(p.base.start);
+        }
         let version = before.version;
         Ok(Self {
             id: PointId { version, time_ms },
@@ -203,12 +207,7 @@ impl Cut {
         for (key, p) in &self.partitions {
             let covering = p.covering.as_deref().expect("the cut is covered");
             let (catalog, tail) = split(&p.base, covering, (p.mark.stable, p.end));
-            let mut mark = p.mark;
-            // A job may have read its first records without having committed an offset, and deletes them once it has.
-            if p.role == Role::Backup && covering.start < p.end {
-                mark.needed_from.get_or_insert(covering.start);
-            }
-            marks.insert(*key, mark);
+            marks.insert(*key, p.mark);
             if self.after.catalogs().get(key).is_none_or(|known| **known != catalog) {
                 records.push(catalog.record(key));
             }
