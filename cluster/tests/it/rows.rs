@@ -12,8 +12,7 @@ use millrace_cluster::{
         tier::{Catalog, Role},
     },
 };
-use millrace_engine::{LeaderEpoch, PartitionKey};
-use millrace_engine::{Offset, PartitionKey};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
 use uuid::Uuid;
 
 const ID: Uuid = Uuid::from_u128(7);
