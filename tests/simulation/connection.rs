@@ -13,7 +13,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_lite::{AsyncRead, AsyncWrite};
 use millrace_broker::kafka::connection::{self, Entrance};
 use millrace_engine::{host::Host, sync::WaitList};
-use millrace_net::kafka::{codec, messages::Request};
+use millrace_net::kafka::{envelope, messages::ApiRequest};
 
 use crate::cluster::Cluster;
 
@@ -160,7 +160,7 @@ impl Connection {
     }
 
     /// Sends a request, and waits for its response or the end of the connection.
-    pub(crate) async fn exchange<Q: Request>(&self, version: i16, request: &Q) -> Option<Q::Response> {
+    pub(crate) async fn exchange<Q: ApiRequest>(&self, version: i16, request: &Q) -> Option<Q::Response> {
         self.write(&encode(version, request));
         Some(decode::<Q>(version, &self.next_frame().await?))
     }
@@ -172,11 +172,13 @@ pub(crate) fn take_frame(bytes: &mut BytesMut) -> Option<Bytes> {
     (bytes.len() >= 4 + length).then(|| bytes.split_to(4 + length).freeze().slice(4..))
 }
 
-pub(crate) fn encode(version: i16, request: &impl Request) -> Bytes {
-    let frame = codec::encode_request(request, version, 0, "simulated");
+pub(crate) fn encode(version: i16, request: &impl ApiRequest) -> Bytes {
+    let frame = envelope::encode_request(request, version, 0, "simulated");
     frame.expect("the version has these fields").freeze()
 }
 
-pub(crate) fn decode<Q: Request>(version: i16, frame: &Bytes) -> Q::Response {
-    codec::decode_response::<Q>(frame, version).expect("a valid response").1
+pub(crate) fn decode<Q: ApiRequest>(version: i16, frame: &Bytes) -> Q::Response {
+    envelope::decode_response::<Q>(frame, version)
+        .expect("a valid response")
+        .1
 }

@@ -13,7 +13,7 @@ use millrace_engine::{
     disk::sim::{SimHost, SimRng},
     host::Host,
 };
-use millrace_net::kafka::messages::Request;
+use millrace_net::kafka::messages::ApiRequest;
 
 use crate::{
     call_faults::{Stray, Strays},
@@ -174,7 +174,7 @@ impl Wire {
     }
 
     /// Sends a request, and waits without a limit. After `None` the broker has closed the connection or died.
-    pub(crate) async fn exchange<Q: Request>(&self, node: usize, version: i16, request: &Q) -> Option<Q::Response> {
+    pub(crate) async fn exchange<Q: ApiRequest>(&self, node: usize, version: i16, request: &Q) -> Option<Q::Response> {
         let connection = self.connect(node)?;
         let response = connection.exchange(version, request).await?;
         self.idle.borrow_mut().push(connection);
@@ -182,7 +182,7 @@ impl Wire {
     }
 
     /// Sends a request. `None` if no response has come in time; the broker may still act.
-    pub(crate) async fn request<Q: Request>(
+    pub(crate) async fn request<Q: ApiRequest>(
         &self,
         route: impl Into<Route>,
         version: i16,
@@ -192,7 +192,7 @@ impl Wire {
     }
 
     /// As [`request`](Self::request), with the node that has responded.
-    pub(crate) async fn request_at<Q: Request>(
+    pub(crate) async fn request_at<Q: ApiRequest>(
         &self,
         route: impl Into<Route>,
         version: i16,
