@@ -17,6 +17,7 @@ use crate::{
     cluster::NODES,
     node::{self, FREE_BYTES_MIN, GROUP_SESSION_MS, LOCK_MS, MIN_INSYNC, PARTITIONS, SESSION_MS, TOPIC, TOPIC_NAME},
     tally::Tally,
+    tiering::bucket::Bucket,
 };
 
 /// The data folder of every machine.
@@ -61,6 +62,10 @@ pub(crate) struct Plan {
     pub(crate) has_store: bool,
     /// Leaders soon read their old objects back, so the store damages those and pages too.
     pub(crate) scrubs_store: bool,
+    /// The store neither loses nor alters an object.
+    pub(crate) spares_objects: bool,
+    /// Another cluster's bucket, whose objects this cluster shares.
+    pub(crate) shared_bucket: Option<Rc<Bucket>>,
     /// Counts the faults and repairs of the history. Clones share it.
     pub(crate) tally: Rc<RefCell<Tally>>,
 }
@@ -130,6 +135,8 @@ impl Plan {
             has_pins: false,
             has_store: false,
             scrubs_store: false,
+            spares_objects: false,
+            shared_bucket: None,
             tally: Rc::default(),
         }
     }

@@ -1,5 +1,5 @@
 //! A model of the object store. A request takes effect in the bucket's own time, so it may do so after its
-//! requester has had an error, or has died.
+//! requester has had an error, or has died. Clusters that share the objects have their own requests and faults.
 
 use std::{
     cell::{Cell, RefCell},
@@ -25,7 +25,7 @@ const LATENCY_MS: u64 = 6;
 /// Longest time until a request fails, ms.
 const TIMEOUT_MS: u64 = 300;
 /// Longest time after which a failed request takes effect, ms: many intervals of the sweep.
-const LATE_MS: u64 = 3_000;
+pub(super) const LATE_MS: u64 = 3_000;
 
 /// A bug of the store, to show that the checks find it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -61,13 +61,21 @@ struct Request {
 }
 
 pub(crate) struct Bucket {
+    /// The cluster that sends the requests.
+    pub(super) cluster_id: &'static str,
     now: Cell<i64>,
     pub(super) rng: RefCell<SimRng>,
     tally: Rc<RefCell<Tally>>,
     /// What it holds.
-    pub(super) contents: RefCell<BTreeMap<String, Bytes>>,
+    pub(super) contents: Rc<RefCell<BTreeMap<String, Bytes>>>,
     /// Every object that a node has ever sent, as it was sent last.
-    pub(super) sent: RefCell<BTreeMap<String, Rc<Object>>>,
+    pub(super) sent: Rc<RefCell<BTreeMap<String, Rc<Object>>>>,
+    /// The names of the objects that any cluster has deleted, in that order.
+    pub(super) deleted: Rc<RefCell<Vec<String>>>,
+    /// The operation and the names of each request so far.
+    log: RefCell<Vec<(&'static str, String)>>,
+    /// It refuses to delete the objects whose names begin with this.
+    pub(super) locked: RefCell<Option<String>>,
     pub(super) events: RefCell<Vec<Event>>,
     requests: RefCell<Vec<Request>>,
     pub(super) latency_ms: Cell<u64>,
@@ -80,12 +88,17 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     pub(crate) fn new(plan: &Plan) -> Rc<Self> {
+        let shared = plan.shared_bucket.as_ref();
         Rc::new(Self {
+            cluster_id: plan.cluster_id,
             now: Cell::new(0),
             rng: RefCell::new(SimRng::new(plan.seed ^ 0x53)),
             tally: Rc::clone(&plan.tally),
-            contents: RefCell::default(),
-            sent: RefCell::default(),
+            contents: shared.map(|other| Rc::clone(&other.contents)).unwrap_or_default(),
+            sent: shared.map(|other| Rc::clone(&other.sent)).unwrap_or_default(),
+            deleted: shared.map(|other| Rc::clone(&other.deleted)).unwrap_or_default(),
+            log: RefCell::default(),
+            locked: RefCell::default(),
             events: RefCell::default(),
             requests: RefCell::default(),
             latency_ms: Cell::new(LATENCY_MS),
@@ -157,6 +170,13 @@ impl Bucket {
         names.take_while(|name| name.starts_with(prefix)).cloned().collect()
     }
 
+    /// The number of this cluster's requests to "write", "read", "list" or "delete" below a prefix.
+    pub(super) fn requests(&self, operation: &str, prefix: &str) -> usize {
+        let (log, is_below) = (self.log.borrow(), |name: &str| name.starts_with(prefix));
+        let is_meant = |(done, names): &&(&str, String)| *done == operation && names.split(", ").any(is_below);
+        log.iter().filter(is_meant).count()
+    }
+
     /// Whether it holds an object as that was sent.
     pub(super) fn is_sound(&self, object: &Object) -> bool {
         self.contents.borrow().get(&object.name) == Some(&object.bytes)
@@ -217,6 +237,7 @@ impl Bucket {
         };
         for name in names {
             if self.contents.borrow_mut().remove(&name).is_some() {
+                self.deleted.borrow_mut().push(name.clone());
                 self.events.borrow_mut().push(Event::Deleted(name));
             }
         }
@@ -246,6 +267,7 @@ impl Access {
             2 if fails => None,
             _ => Some(bucket.below(latency_ms)),
         };
+        bucket.log.borrow_mut().push((operation, name.clone()));
         let writes = (operation == "write").then(|| name.clone());
         bucket.requests.borrow_mut().extend(delay_ms.map(|ms| Request {
             due: now + 1 + ms as i64,
@@ -308,9 +330,26 @@ impl ObjectStore for Access {
     }
 
     fn delete(&self, names: Vec<String>) -> BoxedLocal<Result<(), StoreError>> {
-        Box::pin((self.clone()).request("delete", names.join(", "), move |bucket| {
-            names.into_iter().for_each(|name| bucket.remove(name));
-            Ok(())
-        }))
+        let deleted = self.delete_each(names);
+        Box::pin(async move { deleted.await.map_err(|(_, error)| error) })
+    }
+
+    fn delete_each(&self, names: Vec<String>) -> BoxedLocal<Result<(), (Vec<String>, StoreError)>> {
+        let mut left = names.clone();
+        let request = (self.clone()).request("delete", names.join(", "), move |bucket| {
+            let locked = bucket.locked.borrow();
+            let is_free = |name: &mut String| locked.as_ref().is_none_or(|prefix| !name.starts_with(prefix));
+            left.extract_if(.., is_free).for_each(|name| bucket.remove(name));
+            Ok(left)
+        });
+        Box::pin(async move {
+            let left = request.await.map_err(|error| (names, error))?;
+            let refusal = left.first().map(|name| StoreError::Failed {
+                operation: "delete",
+                name: name.clone(),
+                reason: "the object is locked".into(),
+            });
+            refusal.map_or(Ok(()), |error| Err((left, error)))
+        })
     }
 }

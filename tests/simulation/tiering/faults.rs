@@ -98,7 +98,7 @@ impl World {
             drawn @ 20..=59 if drawn <= last_ambush && self.store_watch.faults.ambush.is_none() => {
                 self.lay_ambush(STEPS[bucket.below(4) as usize])
             }
-            drawn @ 100..=229 => {
+            drawn @ 100..=229 if !cluster.plan.spares_objects => {
                 let image = cluster.image();
                 let keys = Vec::from_iter(image.catalogs().iter().map(|(key, _)| *key));
                 let how = one_of(

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use millrace_cluster::metadata::{Image, rows, tier::Catalog};
 use millrace_engine::{Offset, PartitionKey};
 use millrace_records::Record;
 
@@ -64,58 +65,70 @@ impl Object {
         !self.batches.is_empty()
     }
 
-    /// The other objects of its folder whose random number this page has.
-    fn listed(&self, sent: &BTreeMap<String, Rc<Self>>) -> &[String] {
+    /// The other objects of these folders whose random number this page has.
+    fn listed(&self, sent: &BTreeMap<String, Rc<Self>>, folders: &[String]) -> &[String] {
         let has = |name: &&String| {
             let random = name
                 .rsplit_once('-')
                 .and_then(|(_, hex)| u64::from_str_radix(hex, 16).ok());
             random.is_some_and(|random| memchr::memmem::find(&self.bytes, &random.to_le_bytes()).is_some())
         };
-        let folder = &self.name[..=self.name.rfind('/').expect("it is in a folder")];
         self.listed.get_or_init(|| {
             let others = sent
                 .keys()
-                .filter(|name| name.starts_with(folder) && **name != self.name);
+                .filter(|name| folders.iter().any(|folder| name.starts_with(folder)) && **name != self.name);
             others.filter(has).cloned().collect()
         })
     }
 }
 
-/// The image version of a backup of the metadata.
-pub(super) fn backup_version(name: &str) -> Option<u64> {
-    let mut numbers = name.strip_prefix(BACKUPS)?.split(|c: char| !c.is_ascii_digit());
-    numbers.next()?.parse().ok()
+/// The image version of a backup of the metadata, if it is one of the bucket's own cluster.
+pub(super) fn backup_version(bucket: &Bucket, name: &str) -> Option<u64> {
+    let stamp = name.strip_prefix(bucket.cluster_id)?.strip_prefix("/metadata/")?;
+    stamp.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
 pub(super) fn newest_backup(bucket: &Bucket) -> Option<u64> {
-    bucket
-        .names(BACKUPS)
-        .iter()
-        .filter_map(|name| backup_version(name))
-        .max()
+    let names = bucket.names(&format!("{}/metadata/", bucket.cluster_id));
+    names.iter().filter_map(|name| backup_version(bucket, name)).max()
 }
 
 /// The pages and objects that the latest catalog of a partition needs for the records that are not deleted.
 pub(super) fn named(cluster: &Cluster, key: PartitionKey) -> Vec<Rc<Object>> {
-    let (image, sent, mut all) = (cluster.image(), cluster.bucket.sent.borrow(), Vec::new());
+    let image = cluster.image();
     let Some(catalog) = image.catalogs().get(&key) else {
-        return all;
+        return Vec::new();
     };
+    named_by(&cluster.bucket, (&image, key), catalog).unwrap_or_else(|violation| {
+        cluster.violate(violation);
+        Vec::new()
+    })
+}
+
+/// The same for any catalog of an image. A restored partition has objects in the folders of other clusters and topics.
+pub(super) fn named_by(
+    bucket: &Bucket,
+    (image, key): (&Image, PartitionKey),
+    catalog: &Catalog,
+) -> Result<Vec<Rc<Object>>, String> {
+    let (sent, mut all) = (bucket.sent.borrow(), Vec::new());
+    let mut clusters = image.row(&rows::ANCESTORS).unwrap_or_default();
+    clusters.push(image.cluster_id.clone());
+    let loans = image.row(&rows::LOANS.at(key)).unwrap_or_default();
+    let topics = || loans.iter().map(|loan| loan.lender).chain([key.topic]);
+    let of_cluster = |cluster| topics().map(move |topic| format!("{cluster}/topics/{topic}/{}/", key.partition));
+    let folders = Vec::from_iter(clusters.iter().flat_map(of_cluster));
     for part in catalog.parts.iter().filter(|part| part.end > catalog.start) {
-        let (topic, partition, id) = (key.topic, key.partition, part.id);
-        let name = format!("{TOPICS}{topic}/{partition}/{:012}-{:016x}", id.generation, id.random);
-        let Some(object) = sent.get(&name) else {
-            cluster.violate(format!("a catalog names {name}, which nobody has sent"));
-            continue;
-        };
+        let name = format!("{:012}-{:016x}", part.id.generation, part.id.random);
+        let found = folders.iter().find_map(|folder| sent.get(&format!("{folder}{name}")));
+        let object = found.ok_or_else(|| format!("a catalog of {key} names {name}, which nobody has sent"))?;
         all.push(Rc::clone(object));
         if part.listed > 0 {
-            let listed = object.listed(&sent).iter().map(|name| Rc::clone(&sent[name]));
+            let listed = object.listed(&sent, &folders).iter().map(|name| Rc::clone(&sent[name]));
             all.extend(listed.filter(|object| !object.has_batches() || object.offsets.end > catalog.start));
         }
     }
-    all
+    Ok(all)
 }
 
 /// The records with these offsets in those objects.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use millrace_cluster::metadata::{
-    ConfigResource, Image,
+    ConfigResource, Image, rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::{Offset, PartitionKey};
@@ -122,7 +122,7 @@ impl Watch {
 
     fn check_deletion(&self, cluster: &Cluster, name: &str) -> Result<(), String> {
         let newest = objects::newest_backup(&cluster.bucket);
-        if objects::backup_version(name) > newest {
+        if objects::backup_version(&cluster.bucket, name) > newest {
             return Err(format!("the newest backup {name} is deleted"));
         }
         match self.spans.get(name) {
@@ -180,7 +180,12 @@ fn check_change(cluster: &Cluster, key: PartitionKey, before: &Entry, (catalog, 
     }
     let mut ranges = Vec::from_iter(named.iter().filter(|o| o.has_batches()).map(|o| o.offsets.clone()));
     ranges.sort_by_key(|range| range.start);
-    let follow = |next, range: &std::ops::Range<Offset>| range.contains(&next).then_some(range.end);
+    // A restored log lacks the aborted batches of its tail, so an object may begin with a gap.
+    let image = cluster.image();
+    let has_gaps = image.has_row(&rows::ANCESTORS) || image.has_row(&rows::TOPIC_ORIGIN.of(key.topic));
+    let follow = |next, range: &std::ops::Range<Offset>| {
+        (range.contains(&next) || has_gaps && next < range.start).then_some(range.end)
+    };
     if ranges.iter().try_fold(catalog.start, follow) != Some(catalog.end.max(catalog.start)) {
         return Err(format!("its objects have the offsets {ranges:?}"));
     }

@@ -192,7 +192,8 @@ impl World {
                 let key = self.any_partition();
                 self.replace_followers(member, key);
             }
-            34..=37 => self.admin.recreate_topic(member),
+            // A restore needs a cluster without topics.
+            34..=37 if self.cluster.plan.shared_bucket.is_none() => self.admin.recreate_topic(member),
             38..=41 => self.admin.elect_preferred(member),
             42..=141 if self.elects_uncleanly => self.admin.elect_outsiders(member),
             142..=145 => self.move_any_replica(member.context.shared.node_id.0 as usize),
