@@ -96,6 +96,8 @@ const SHAPE_SEEDS: u64 = 4;
 const MIRROR_SEEDS: u64 = 3;
 /// The same for each kind of history with an object store.
 const TIERING_SEEDS: u64 = 2;
+/// The same for histories of a lost cluster, which is restored by default or to a time.
+const RESTORE_SEEDS: u64 = 3;
 
 fn number_in(variable: &str) -> Option<u64> {
     let number = std::env::var(variable).ok()?.parse();
@@ -463,6 +465,33 @@ fn uploaded_records_survive_all_faults_and_no_object_leaks() {
         ("late changes of the store", 10),
     ];
     check_tiering(tiering::history::run, &usual, &rare);
+}
+
+#[test]
+fn a_restored_cluster_has_whole_transactions_and_offsets_that_agree_with_its_results() {
+    let Some(tallies) = histories(RESTORE_SEEDS, tiering::restores::history::run) else {
+        return;
+    };
+    let usual = [
+        ("points with open transactions", 5),
+        ("transactions restored", 50),
+        ("points verified", 10),
+    ];
+    let rare = [
+        ("points with open transactions", 25),
+        ("open transactions aborted", 10),
+        ("aborted records hidden", 100),
+        ("copies restored", 300),
+        ("points on request", 4),
+        ("deletions audited", 50),
+        ("deletions of records", 10),
+        ("crashes during a restore", 4),
+        ("take-overs", 1),
+    ];
+    assert_happened(
+        &tallies,
+        &[&usual[..], if tallies.len() >= 20 { &rare } else { &[] }].concat(),
+    );
 }
 
 #[test]
