@@ -18,6 +18,7 @@ mod clients;
 pub(crate) mod history;
 mod ledger;
 mod operator;
+mod scenarios;
 mod site;
 
 use millrace_cluster::metadata::MetadataRecord;
