@@ -151,6 +151,19 @@ def test_the_loss_of_what_an_older_journal_lacks_can_be_accepted(broker, tmp_pat
     assert_has(broker.start(), b"first", b"in its segment", b"last")
 
 
+def test_consent_does_not_let_a_data_folder_use_the_journal_of_a_later_start(broker, tmp_path):
+    snapshot = Snapshot(broker.process, tmp_path / "data")
+    restart(broker)
+    write(broker, b"last")
+    broker.kill()
+    snapshot.restore()
+    (tmp_path / "data/journal-is-lost").touch()
+    with pytest.raises(RuntimeError, match="cannot use that journal"):
+        broker.start()
+    snapshot.swap()
+    assert_has(broker.start(), b"first", b"last")
+
+
 def test_other_replicas_keep_the_records_that_the_older_journal_of_their_leader_lacks(make_cluster, tmp_path):
     cluster = make_cluster(settings={"journal.bytes": JOURNAL_BYTES}, start=False)
     for node in cluster.nodes:

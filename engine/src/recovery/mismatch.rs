@@ -33,6 +33,9 @@ pub enum Mismatch {
     OlderJournal,
     /// The data folder lacks checkpoints that the journals have seen.
     OlderData,
+    /// The journals are from a later start than the checkpoints. Recovery would ignore all their groups, and a later
+    /// recovery would take those for its own.
+    LaterStart,
     /// Segments of these partitions lack batches that were flushed. That is in order for a deleted topic, of which the
     /// journal has no record.
     LackingBatches(Vec<PartitionKey>),
@@ -60,9 +63,11 @@ pub async fn find<H: Host>(
     let mut lacking = Vec::new();
     for (shard, from) in replay_from(&found) {
         let survey = replay::survey(host, journals, shard, found.incarnation, from).await?;
-        let opened = tally::incarnation_of(host, journals, shard)?;
+        // A start on a full disk may write groups but no tally, and an idle shard writes only the tally.
+        let opened =
+            tally::incarnation_of(host, journals, shard)?.map(|opened| survey.incarnation.unwrap_or(0).max(opened));
         if opened.max(survey.incarnation) > Some(found.incarnation) {
-            return Ok(Some(Mismatch::OlderData));
+            return Ok(Some(Mismatch::LaterStart));
         }
         let files = found.journal_files(shard);
         let is_of_earlier_start = files > 0 && opened.is_some_and(|opened| opened < found.incarnation);

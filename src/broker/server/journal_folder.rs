@@ -96,6 +96,7 @@ fn compare(data_dir: &Path, dir: &Path) -> Result<(), JournalDirError> {
     match found {
         Ok(Ok(None)) => Ok(()),
         Ok(Ok(Some(Mismatch::OlderJournal))) => Err(JournalDirError::OlderJournal { dir }),
+        Ok(Ok(Some(Mismatch::LaterStart))) => Err(JournalDirError::LaterStart { dir }),
         Ok(Ok(Some(_))) => Err(JournalDirError::OlderData { dir }),
         Ok(Err(error)) => Err(JournalDirError::Unrecoverable {
             dir,

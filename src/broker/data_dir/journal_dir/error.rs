@@ -93,6 +93,15 @@ pub enum JournalDirError {
         /// The journal's folder.
         dir: PathBuf,
     },
+    /// The journal was written after a start that the data folder has not seen. `journal-is-lost` does not cover that.
+    #[error(
+        "the data folder is older than the start that wrote the journal in {dir}, and cannot use that journal: use the \
+         current data folder, or restore both folders from one backup. If there is neither, see docs/disks.md"
+    )]
+    LaterStart {
+        /// The journal's folder.
+        dir: PathBuf,
+    },
     /// Recovery would refuse the checkpoints or the journals.
     #[error(
         "the data folder cannot be recovered with the journal in {dir}. If either was restored from a snapshot, use \
