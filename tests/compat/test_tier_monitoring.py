@@ -144,6 +144,26 @@ def test_a_failing_store_is_named_everywhere_until_it_works_again(start, store):
     assert metric(broker, "tiering_upload_overdue_seconds") == 0
 
 
+def test_the_console_shows_the_cause_of_a_failing_store_only_with_describe_on_the_cluster(start, store):
+    broker = start({"authorizer.class.name": AUTHORIZER, "allow.everyone.if.no.acl.found": "true"})
+    topic = Topic.create(broker, TIERED, name="orders")
+    topic.add_objects(1)
+    topic.release()
+
+    def problems():
+        return [*console(broker, "overview")["problems"], console(broker, "topic?name=orders")["rows"][0]["upload_problem"]]
+
+    with unmounted(store):
+        topic.add()
+        wait("both pages have the cause", lambda: sum(str(store.folder) in str(text) for text in problems()) == 2)
+        run(broker, "acl", "add", "--user", "other", "--operation", "describe", "--cluster")
+        wait("both pages hide the cause", lambda: sum("may describe the cluster" in str(text) for text in problems()) == 2)
+        assert str(store.folder) not in str(problems())
+        read = []
+        wait("the read fails", lambda: read.extend(console(broker, "browse?topic=orders&from=oldest")["problems"]) or read)
+        assert "see the broker's log" in str(read) and str(store.folder) not in str(read)
+
+
 def test_describe_names_a_store_that_another_cluster_uses(start):
     Topic.create(start(), TIERED).add_objects(1)
     other = start()

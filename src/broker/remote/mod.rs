@@ -51,6 +51,10 @@ const CACHE_MIN: u64 = 4 << 20;
 /// Bytes that are checksummed before the shard's other tasks get a turn.
 const CHECKED_AT_ONCE: usize = 128 << 10;
 
+/// Stands for a problem of tiered storage, whose text may name the bucket, the key file and the role.
+pub const HIDDEN_PROBLEM: &str =
+    "tiered storage has a problem, whose cause only a user who may describe the cluster is shown";
+
 /// Why records cannot be read from the store.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum RemoteError {
@@ -79,16 +83,30 @@ impl RemoteError {
             Self::Damaged { .. } | Self::Store(StoreError::Missing { .. } | StoreError::Short { .. })
         )
     }
+
+    /// The error for the broker's log, with the store's own reason.
+    pub(crate) fn with_reason(self) -> BrokerError {
+        read_error(std::io::Error::other(self))
+    }
 }
 
-/// Clients get KAFKA_STORAGE_ERROR, and try the same offset again.
+fn read_error(source: std::io::Error) -> BrokerError {
+    BrokerError::Read(ReadError::Storage(StorageError::Io {
+        operation: "read from",
+        path: "remote.storage.url".into(),
+        source,
+    }))
+}
+
+/// Clients get KAFKA_STORAGE_ERROR, and try the same offset again. The store's reason is only for operators.
 impl From<RemoteError> for BrokerError {
     fn from(error: RemoteError) -> Self {
-        Self::Read(ReadError::Storage(StorageError::Io {
-            operation: "read from",
-            path: "remote.storage.url".into(),
-            source: std::io::Error::other(error),
-        }))
+        match error {
+            RemoteError::Store(StoreError::Failed { .. }) => read_error(std::io::Error::other(
+                "a request to the object store has failed: see the broker's log",
+            )),
+            error => error.with_reason(),
+        }
     }
 }
 

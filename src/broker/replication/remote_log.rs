@@ -270,6 +270,7 @@ async fn make_room<P: Platform>(
         }
         Ok(())
     };
+    let verify = async { verify.await.map_err(RemoteError::with_reason) };
     let given_up = async {
         deposed(slot, epoch).await;
         Err(BrokerError::NotLeader)
@@ -317,7 +318,7 @@ async fn download<P: Platform>(
         return Ok(Next::Gap(part.end));
     }
     slot.refill_damage.replace(damage.map(ToString::to_string));
-    Ok(found?)
+    found.map_err(RemoteError::with_reason)
 }
 
 /// Appends the next chunk of a backup, or of the objects of a tail. After the last one it ends the transactions that

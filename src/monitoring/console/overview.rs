@@ -96,7 +96,8 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
     let limits = of_shards.iter().flatten().flat_map(|(_, limits, ..)| limits);
     let near_limits = usage::fullest(limits.filter(|row| row.is_near()).cloned());
     let visible = || all.logs().filter(|(replica, _)| viewer.sees(&replica.key));
-    let store_problem = of_shards.iter().flatten().find_map(|(.., problem)| problem.clone());
+    let store_problem = of_shards.iter().flatten().find_map(|(.., problem)| problem.as_deref());
+    let store_problem = store_problem.map(|problem| viewer.store_problem(problem).to_owned());
     let failing = visible().filter_map(|(replica, _)| replica.tiering.as_ref()?.problem.as_ref());
     let upload_problems = Some(failing.count()).filter(|count| *count > 0);
     let set_aside = of_shards.iter().flatten().find_map(|(_, _, count, _)| *count);

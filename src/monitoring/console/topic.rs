@@ -73,11 +73,11 @@ struct ReplicaState {
 }
 
 /// What the leader of a tiered or backed-up partition says beside its sums.
-#[derive(Serialize, Deserialize)]
-struct Tier {
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Tier<Problem = String> {
     local_start: i64,
     is_backup: bool,
-    upload_problem: Option<String>,
+    upload_problem: Option<Problem>,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -150,7 +150,7 @@ struct Partition<'a> {
     #[serde(flatten)]
     volume: Volume,
     #[serde(flatten)]
-    tier: Option<&'a Tier>,
+    tier: Option<Tier<&'a str>>,
     replicas: Vec<Replica>,
 }
 
@@ -183,7 +183,11 @@ impl<'a> Partition<'a> {
             is_under_replicated: is_under_replicated(image),
             offsets: of_leader.map(|(offsets, _)| offsets).unwrap_or_default(),
             volume: Volume::of(of_leader.map(|(_, sums)| sums)),
-            tier: state.and_then(|state| state.tier.as_deref()),
+            tier: state.and_then(|state| state.tier.as_deref()).map(|tier| Tier {
+                local_start: tier.local_start,
+                is_backup: tier.is_backup,
+                upload_problem: (tier.upload_problem.as_deref()).map(|problem| viewer.store_problem(problem)),
+            }),
             replicas: Vec::new(),
         }
     }

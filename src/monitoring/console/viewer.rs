@@ -11,6 +11,7 @@ use millrace_broker::{
         auth::authorizer::{ANONYMOUS, Access},
         service::Clients,
     },
+    remote::HIDDEN_PROBLEM,
     shard::view::View,
 };
 use millrace_cluster::{
@@ -117,6 +118,14 @@ impl Viewer {
     /// Whether the viewer may see the settings that a node was started with.
     pub(super) fn sees_node_settings(&self) -> bool {
         !self.is_locked_out && self.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)
+    }
+
+    /// A problem of the object store, or a text that stands for it.
+    pub(super) fn store_problem<'a>(&self, problem: &'a str) -> &'a str {
+        match !self.is_locked_out && self.may(Operation::Describe, ResourceType::Cluster, CLUSTER) {
+            true => problem,
+            false => HIDDEN_PROBLEM,
+        }
     }
 
     /// The topics that the viewer may describe, by name.

@@ -8,11 +8,9 @@ use crate::{
     commands::{CommandError, json},
     kafka::common::{commands::AdminCommand, tier_status::TierStatus},
     mirror::api::Action as Mirror,
+    remote::HIDDEN_PROBLEM,
     tiering::{commands::api::Command as Backup, restore::api::Action as Restore},
 };
-
-/// Stands for a problem of tiered storage, whose text may name the bucket, the key file and the role.
-const HIDDEN: &str = "tiered storage has a problem, whose cause only a user who may describe the cluster is shown";
 
 enum Right<'a> {
     Cluster(Operation),
@@ -104,7 +102,7 @@ fn hide_problems(response: &mut Result<Bytes, CommandError>) {
     let mut status: TierStatus = serde_json::from_slice(result).expect("the handler's result");
     let of_partitions = status.partitions.iter_mut().map(|partition| &mut partition.problem);
     for problem in of_partitions.chain([&mut status.store_problem]).flatten() {
-        HIDDEN.clone_into(problem);
+        HIDDEN_PROBLEM.clone_into(problem);
     }
     *result = json(&status);
 }
