@@ -487,8 +487,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 correlation_id,
                 ..
             }) => {
-                let slot = responses.reserve();
-                responses.fill(&slot, dispatch::unsupported_api_versions(service, correlation_id));
+                if !responses.is_half_closed.get() {
+                    let slot = responses.reserve();
+                    responses.fill(&slot, dispatch::unsupported_api_versions(service, correlation_id));
+                }
                 continue;
             }
             Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
