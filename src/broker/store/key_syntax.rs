@@ -46,7 +46,13 @@ pub(super) fn sections(text: &str, is_secret: impl Fn(&str) -> bool) -> Result<V
         .lines()
         .map(str::trim)
         .find(|line| !line.is_empty() && !is_comment(line));
-    if first.is_some_and(|line| line.starts_with('{')) {
+    let is_json = |line: &str| {
+        line.trim_start_matches(['[', ' '])
+            .chars()
+            .next()
+            .is_none_or(|c| c == '{')
+    };
+    if first.is_some_and(is_json) {
         let (profile, entries) = (None, of_json(text)?);
         return Ok(vec![Section { profile, entries }]);
     }
@@ -93,7 +99,13 @@ fn of_json(text: &str) -> Result<Vec<Entry>, usize> {
             true => serde_json::from_str(value.as_str()).ok(),
             false => Some(value.as_str().to_owned()),
         };
-        entries.push(Entry::new(&found[1], value.as_deref(), line));
+        // The name in the responses of AWS's credential endpoints. In other files it may be any program's token.
+        let name = if &found[1] == "\"Token\"" {
+            "SessionToken"
+        } else {
+            &found[1]
+        };
+        entries.push(Entry::new(name, value.as_deref(), line));
     }
     Ok(entries)
 }

@@ -134,7 +134,7 @@ fn meaning(name: &str) -> Meaning {
     match name.trim_start_matches("aws") {
         "accesskeyid" | "accesskey" => Meaning::Key(ID),
         "secretaccesskey" | "secretkey" => Meaning::Key(SECRET),
-        "sessiontoken" | "securitytoken" | "token" => Meaning::Key(TOKEN),
+        "sessiontoken" | "securitytoken" => Meaning::Key(TOKEN),
         "region" | "defaultregion" => Meaning::Region,
         "endpointurl" | "endpointurls3" | "endpoint" => Meaning::Endpoint,
         "rolearn"
@@ -302,6 +302,8 @@ mod tests {
             "$Env:AWS_ACCESS_KEY_ID=\"ID\"\n$Env:AWS_SECRET_ACCESS_KEY=\"s/3+=\"",
             "{\n\"AccessKey\": {\n\"AccessKeyId\": \"ID\",\n\"SecretAccessKey\": \"s/3+=\",\n\"Status\": 1\n}\n}",
             r#"{"Version": 1, "AccessKeyId": "ID", "SecretAccessKey": "s\/3+=", "SessionToken": null}"#,
+            "[\n  {\"AccessKeyId\": \"ID\",\n  \"SecretAccessKey\": \"s/3+=\"}\n]",
+            "token=of another program\naws_access_key_id=ID\naws_secret_access_key=s/3+=",
             "User name,Access key ID,Secret access key,Link\nme,ID,s/3+=,https://example.com\n",
             "User name,Password,Access key ID,Secret access key\n\"Doe, \"\"J\"\"\",a;b\tc,ID,s/3+=",
             "Password;Access key ID;Secret access key\n;ID;s/3+=",
