@@ -12,11 +12,11 @@ use super::{
     api::{Action, Command, Refusal},
     create,
     error::MirrorError,
+    failover, freeze, promote, reverse,
     selection::Selection,
     state::Mirrors,
     status, steward,
     stored::{Copied, Link, Phase, Spec},
-    switch,
     topics::Survey,
     verify,
 };
@@ -45,22 +45,22 @@ async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, command: Command) -> Res
         Action::Create { spec, is_dry_run } => create::create(mirrors, name, spec, is_dry_run).await.map(json),
         Action::Pause => pause(mirrors, name).await.map(|_| Value::Null),
         Action::Resume => resume(mirrors, name).await.map(json),
-        Action::Promote { quiet_ms } => switch::promote(mirrors, name, quiet_ms).await.map(json),
-        Action::Failover => switch::failover(mirrors, name).await.map(json),
+        Action::Promote { quiet_ms } => promote::promote(mirrors, name, quiet_ms).await.map(json),
+        Action::Failover => failover::failover(mirrors, name).await.map(json),
         Action::Verify { cursors } => verify::verify(mirrors, name, cursors).await.map(json),
         Action::Resync { topic } => resync(mirrors, name, &topic).await.map(json),
         Action::Delete { with_topics } => delete(mirrors, name, with_topics).await.map(json),
         Action::Reverse { brokers, client_file } => {
-            switch::reverse(mirrors, name, brokers, client_file).await.map(json)
+            reverse::reverse(mirrors, name, brokers, client_file).await.map(json)
         }
-        Action::Freeze { cluster_id, topics } => switch::freeze(mirrors, name, &cluster_id, topics).await.map(json),
+        Action::Freeze { cluster_id, topics } => freeze::freeze(mirrors, name, &cluster_id, topics).await.map(json),
         Action::Thaw { cluster_id } => match mirrors.link(name) {
             Ok(link) if link.phase == Phase::Frozen && link.cluster_id == cluster_id => {
                 remove(mirrors, name, &link).await.map(json)
             }
             _ => Ok(Value::Null),
         },
-        Action::History => switch::history(mirrors, name).map(json),
+        Action::History => reverse::history(mirrors, name).map(json),
     }
 }
 
@@ -189,7 +189,7 @@ async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topi
 /// Removes a mirror that has no copies. Its topics and ACLs stay.
 async fn remove<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) -> Result<(), MirrorError> {
     let view = mirrors.context.view();
-    switch::release(mirrors, (name, link), &Copied::all(&view.image, name)).await?;
+    freeze::release(mirrors, (name, link), &Copied::all(&view.image, name)).await?;
     let owned = acls::owned(&view.image, name).into_iter().map(Change::Disown).collect();
     MirrorError::all(&steward::change_acls(mirrors, name, link, owned).await)?;
     mirrors.replace(name, Some(link), None).await

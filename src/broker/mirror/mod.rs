@@ -5,9 +5,10 @@
 //! its [`position`] decides what to append. On the quorum's leader the [`steward`] copies [`acls`],
 //! [`topics`] and the offsets of [`groups`]. All reach the [`source`] through the node's [`relay`].
 //!
-//! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`] and the
-//! [`switch`] to the copies. They learn the state of partitions from [`reports`], which are [`calls`]
-//! to the leaders. [`service`] starts the tasks and serves those calls.
+//! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`], [`promote`],
+//! [`failover`] and [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, and may [`freeze`]
+//! the source. Commands learn the state of partitions from [`reports`], which are [`calls`] to the
+//! leaders. [`service`] starts the tasks and serves those calls.
 //!
 //! Invariants:
 //! - A copy holds one history of its source. Nothing that happens at the source truncates it.
@@ -21,11 +22,16 @@ mod calls;
 mod commands;
 mod create;
 mod error;
+mod failover;
 mod fetcher;
+mod freeze;
 mod groups;
 mod position;
+mod promote;
+mod readiness;
 mod relay;
 mod reports;
+mod reverse;
 mod selection;
 mod service;
 mod source;

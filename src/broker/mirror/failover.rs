@@ -1,0 +1,90 @@
+//! `mirror failover`: makes copies writable without their source.
+
+use super::{
+    api::Switch,
+    error::MirrorError,
+    readiness::{FREEZE_LAG_MS, check_closed, check_settled},
+    reports::{self, Report},
+    state::Mirrors,
+    stored::{Copied, Link, Phase},
+    switch::{store_switch_offsets, switch_of, wait_for},
+};
+use crate::node::services::NodePlatform;
+
+/// Makes the copies writable without the source.
+pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<Switch, MirrorError> {
+    let mut link = Link::clone(&*mirrors.link(name)?);
+    match link.phase {
+        Phase::Promoted => return Ok(switch_of(mirrors, name, Vec::new())),
+        Phase::Frozen => {
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "`millrace mirror delete` makes its topics writable",
+            ));
+        }
+        Phase::FailingOver { has_offsets: true } => {}
+        _ => {
+            link = mirrors
+                .enter(name, &link, Phase::FailingOver { has_offsets: false })
+                .await?;
+            let next = format!(
+                "Repair that or delete the topic, and repeat this; `millrace mirror resume {name}` calls it off"
+            );
+            let settled = wait_for(mirrors, name, check_settled).await;
+            store_switch_offsets(
+                mirrors,
+                (name, &link),
+                &settled.map_err(|error| error.with_note(&next))?,
+            )
+            .await?;
+            link = mirrors
+                .enter(name, &link, Phase::FailingOver { has_offsets: true })
+                .await?;
+        }
+    }
+    reports::abort_all(mirrors, name).await?;
+    let reports = wait_for(mirrors, name, check_closed).await?;
+    mirrors.enter(name, &link, Phase::Promoted).await?;
+    Ok(switch_of(
+        mirrors,
+        name,
+        reports
+            .iter()
+            .flat_map(|(topic, reports)| losses(topic, reports))
+            .collect(),
+    ))
+}
+
+/// What a topic may lack after a failover.
+fn losses(topic: &Copied, reports: &[Report]) -> Vec<String> {
+    let (name, switched) = (topic.name(), || reports.iter().zip(&topic.switch_offsets));
+    let known: i64 = switched()
+        .filter_map(|(report, switch)| Some((report.source_end? - switch).max(0)))
+        .fold(0, i64::saturating_add);
+    let mut notes = vec![
+        match reports.iter().map(|report| report.lag_ms).collect::<Option<Vec<_>>>() {
+            Some(lags) => format!(
+                "{name}: records that are known to be missing: {known}; any of the last {} s may be missing, too",
+                lags.into_iter().max().unwrap_or(0).max(FREEZE_LAG_MS).div_ceil(1_000)
+            ),
+            None => format!("{name}: records that are known to be missing: {known}; more may be missing"),
+        },
+    ];
+    for (index, (report, switch)) in switched()
+        .enumerate()
+        .filter(|(_, (report, switch))| report.end > **switch)
+    {
+        let count = report.end - switch;
+        notes.push(format!(
+            "{name}-{index}: aborted {count} open transactions, which other partitions may have committed"
+        ));
+    }
+    notes.extend(
+        topic
+            .failed
+            .iter()
+            .map(|(index, reason)| format!("{name}-{index} had failed: {reason}")),
+    );
+    notes
+}

@@ -1,0 +1,223 @@
+//! `mirror promote`: makes copies writable once they have all of their source.
+//!
+//! Invariant: a promotion compares log ends only while the mirror is sealed, as leaders report them
+//! that know of the seal. So no copy grows between that comparison and the first write of a client.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+use millrace_engine::host::Host;
+
+use super::{
+    api::{Action, Command, Switch, TopicEnds},
+    error::{MirrorError, abridged},
+    groups::{self, Ends},
+    readiness::{FREEZE_LAG_MS, check_none, check_sound, check_whole, each},
+    reports::{self, Report},
+    source::{self, Source, Wanted},
+    state::Mirrors,
+    steward,
+    stored::{Copied, Link, Phase},
+    switch::{store_switch_offsets, switch_of, wait_for},
+};
+use crate::node::services::NodePlatform;
+
+/// One attempt to promote a mirror.
+pub(super) async fn promote<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+    quiet_ms: u64,
+) -> Result<Switch, MirrorError> {
+    let link = mirrors.link(name)?;
+    let link = match link.phase {
+        Phase::Promoted => return Ok(switch_of(mirrors, name, Vec::new())),
+        // An earlier attempt may have been cut off.
+        Phase::Copying | Phase::Sealed { .. } => mirrors.enter(name, &link, Phase::Copying).await?,
+        Phase::Paused => {
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "resume it first, or use `millrace mirror failover`",
+            ));
+        }
+        Phase::FailingOver { .. } => {
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "finish that with `millrace mirror failover`",
+            ));
+        }
+        Phase::Frozen => {
+            return Err(MirrorError::in_phase(
+                name,
+                &link,
+                "promote it in the cluster that has the copies",
+            ));
+        }
+    };
+    attempt(mirrors, name, link, quiet_ms)
+        .await
+        .map_err(|error| {
+            match mirrors.link(name) {
+        Ok(link) if link.may_have_frozen => error.with_note(&format!(
+            "The source may stay frozen until the promotion succeeds, or `millrace mirror resume {name}` calls it off"
+        )),
+        _ => error,
+    }
+        })
+}
+
+async fn attempt<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+    mut link: Link,
+    quiet_ms: u64,
+) -> Result<Switch, MirrorError> {
+    let (source, reports) = (mirrors.source(name).await?, reports::complete(mirrors, name).await?);
+    if reports.is_empty() {
+        return Err(MirrorError::in_phase(
+            name,
+            &link,
+            "it has no topics, so correct it with `millrace mirror create`",
+        ));
+    }
+    check_sound(&reports)?;
+    let behind: i64 = each(&reports)
+        .filter_map(|(_, report)| report.lag_records())
+        .fold(0, i64::saturating_add);
+    if each(&reports).any(|(_, report)| report.lag_ms.is_none_or(|ms| ms > FREEZE_LAG_MS)) {
+        return Err(MirrorError::not_yet(format!(
+            "the copies are catching up, and lack {behind} records"
+        )));
+    }
+    let can_freeze = source.is_millrace().await?;
+    if !can_freeze {
+        let reason = format!("has not stood still at the source for {quiet_ms} ms: stop its producers");
+        check_none(&reports, &reason, |report| report.still_ms < quiet_ms)?;
+    }
+    MirrorError::all(&steward::follow(mirrors, name, &link, &source).await?.errors)?;
+    if can_freeze {
+        source.check_freezes(name).await?;
+        let freezing = Link {
+            may_have_frozen: true,
+            ..link.clone()
+        };
+        mirrors.replace(name, Some(&link), Some(&freezing)).await?;
+        link = freezing;
+    }
+    let outcome = seal(mirrors, (name, &link), &source).await;
+    if let Ok(now) = mirrors.link(name)
+        && can_freeze
+        && !now.may_have_frozen
+    {
+        // `resume` has thawed the source meanwhile, perhaps before this attempt's freeze arrived.
+        let freezing = Link {
+            may_have_frozen: true,
+            ..Link::clone(&now)
+        };
+        mirrors.replace(name, Some(&now), Some(&freezing)).await?;
+    }
+    outcome
+}
+
+/// Waits for the source's last records, and finishes the promotion under a seal.
+async fn seal<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    (name, link): (&str, &Link),
+    source: &Source,
+) -> Result<Switch, MirrorError> {
+    let ends = final_ends(mirrors, (name, link), source).await?;
+    wait_for(mirrors, name, |reports| check_whole(reports, &ends)).await?;
+    let attempt = mirrors.context.host.random_id().as_u64_pair().1;
+    let sealed = mirrors.enter(name, link, Phase::Sealed { attempt }).await?;
+    let outcome = finish(mirrors, (name, &sealed), source, &ends).await;
+    if outcome.is_err() {
+        // If this fails, the next attempt lifts the seal.
+        _ = mirrors.enter(name, &sealed, Phase::Copying).await;
+    }
+    outcome
+}
+
+/// The steps of a promotion that run while the mirror is sealed.
+async fn finish<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    (name, sealed): (&str, &Link),
+    source: &Source,
+    ends: &[TopicEnds],
+) -> Result<Switch, MirrorError> {
+    let followed = steward::follow(mirrors, name, sealed, source).await?;
+    MirrorError::all(&followed.errors)?;
+    let (reports, mut by_name) = (
+        wait_for(mirrors, name, |reports| check_whole(reports, ends)).await?,
+        Ends::new(),
+    );
+    for (topic, reports) in &reports {
+        let named = |(key, report): (millrace_engine::PartitionKey, &Report)| {
+            ((topic.name().into(), key.partition as i32), (key, report.end))
+        };
+        by_name.extend(topic.keys().zip(reports).map(named));
+    }
+    let round = groups::copy(mirrors, (name, sealed), source, &by_name, &BTreeSet::new()).await?;
+    MirrorError::all(&round.errors)?;
+    if final_ends(mirrors, (name, sealed), source).await? != ends {
+        return Err(MirrorError::not_yet(
+            "the source has grown during the promotion: stop its producers",
+        ));
+    }
+    store_switch_offsets(mirrors, (name, sealed), &reports).await?;
+    mirrors.enter(name, sealed, Phase::Promoted).await?;
+    let notes = [abridged(round.notes.into_iter().collect()), abridged(followed.notes)].concat();
+    Ok(switch_of(mirrors, name, notes))
+}
+
+/// Where the source's logs end. It fails if they have uncommitted records or open transactions.
+async fn final_ends<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (name, link): (&str, &Link),
+    source: &Source,
+) -> Result<Vec<TopicEnds>, MirrorError> {
+    let view = mirrors.context.view();
+    let copies = Copied::all(&view.image, name);
+    let metadata = source
+        .metadata(Some(&link.cluster_id), Some(copies.iter().map(Copied::name).collect()))
+        .await?;
+    let found = source::by_name(&metadata.topics);
+    let same = |copy: &Copied| source::check_same(name, copy.name(), copy.source_id, found.get(copy.name()).copied());
+    let originals = copies.iter().map(same).collect::<Result<Vec<_>, _>>()?;
+    if link.may_have_frozen {
+        let topics = copies.iter().map(|copy| copy.name().into()).collect();
+        let (name, cluster_id) = (name.into(), view.image.cluster_id.clone());
+        return source
+            .command(&Command {
+                name,
+                action: Action::Freeze { cluster_id, topics },
+            })
+            .await;
+    }
+    // The lowest first: if all are equal, they were so at the time of the first.
+    let stable = source.offsets_of(originals.iter().copied(), Wanted::LastStable).await?;
+    for (wanted, reason) in [
+        (
+            Wanted::HighWatermark,
+            "has an open transaction or new records at the source",
+        ),
+        (Wanted::LogEnd, "has records at the source that are not committed yet"),
+    ] {
+        let higher = source.offsets_of(originals.iter().copied(), wanted).await?;
+        if let Some(((topic, index), _)) = stable.iter().find(|(named, offset)| higher.get(named) != Some(offset)) {
+            return Err(MirrorError::not_yet(format!(
+                "{topic}-{index} {reason}: stop its producers"
+            )));
+        }
+    }
+    let mut ends = BTreeMap::<String, Vec<i64>>::new();
+    for ((topic, _), end) in stable {
+        ends.entry(topic).or_default().push(end);
+    }
+    Ok(ends
+        .into_iter()
+        .map(|(name, end_offsets)| TopicEnds { name, end_offsets })
+        .collect())
+}

@@ -1,0 +1,169 @@
+//! `mirror reverse`: turns an old source into a mirror of the cluster that was promoted.
+
+use std::collections::BTreeMap;
+
+use millrace_cluster::metadata::rows;
+
+use super::{
+    api::{Action, Command, History, Switch, TopicEnds},
+    create,
+    error::MirrorError,
+    freeze::freeze,
+    source::Source,
+    state::Mirrors,
+    stored::{Copied, Link, Phase, Spec},
+    switch::switch_of,
+};
+use crate::node::services::NodePlatform;
+
+/// What the old source needs to know of a promoted mirror.
+pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<History, MirrorError> {
+    let link = mirrors.link(name)?;
+    if link.phase != Phase::Promoted {
+        return Err(MirrorError::in_phase(
+            name,
+            &link,
+            "only a promoted mirror can be reversed",
+        ));
+    }
+    let topic = |topic: Copied| {
+        let (name, ids) = (
+            topic.name().into(),
+            (topic.source_id.to_string(), topic.image.id.to_string()),
+        );
+        (
+            TopicEnds {
+                name,
+                end_offsets: topic.switch_offsets,
+            },
+            ids.0,
+            ids.1,
+        )
+    };
+    Ok(History {
+        spec: link.spec.clone(),
+        source_cluster_id: link.cluster_id.clone(),
+        topics: Copied::all(&mirrors.context.view().image, name)
+            .into_iter()
+            .map(topic)
+            .collect(),
+    })
+}
+
+/// Makes this cluster's topics copies of those that were promoted from them.
+pub(super) async fn reverse<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    name: &str,
+    brokers: String,
+    client_file: Option<String>,
+) -> Result<Switch, MirrorError> {
+    let reach = Spec {
+        brokers,
+        client_file,
+        ..Spec::default()
+    };
+    let (source, view) = (
+        Source::start::<P>(&mirrors.node.peers, &reach).await?,
+        mirrors.context.view(),
+    );
+    let metadata = source
+        .metadata(None, Some(Vec::new()))
+        .await
+        .map_err(MirrorError::unless_connected)?;
+    let cluster_id = metadata.cluster_id.as_deref().unwrap_or_default();
+    create::check_other_cluster(&view.image, cluster_id)?;
+    let history: History = source
+        .command(&Command {
+            name: name.into(),
+            action: Action::History,
+        })
+        .await?;
+    if history.source_cluster_id != view.image.cluster_id {
+        return Err(MirrorError::refused(format!(
+            "mirror {name} there was copied from cluster {}: run this command in that one",
+            history.source_cluster_id
+        )));
+    }
+    let is_reversed = mirrors
+        .link(name)
+        .is_ok_and(|link| link.phase.has_copies() && link.cluster_id == cluster_id);
+    if !is_reversed {
+        MirrorError::all(&create::check_nodes(mirrors, name, &reach, cluster_id).await)?;
+        let Spec {
+            brokers, client_file, ..
+        } = reach;
+        let spec = Spec {
+            brokers,
+            client_file,
+            since_ms: None,
+            ..history.spec
+        };
+        turn(
+            mirrors,
+            name,
+            &Link::new(spec, cluster_id.into(), Phase::Copying),
+            history.topics,
+        )
+        .await?;
+    }
+    let failed = |topic: Copied| {
+        let note = |(index, reason): (&u32, &String)| {
+            format!(
+                "{}-{index}: {}",
+                topic.name(),
+                MirrorError::failed(name, topic.name(), reason)
+            )
+        };
+        topic.failed.iter().map(note).collect::<Vec<_>>()
+    };
+    let notes = Copied::all(&mirrors.context.view().image, name)
+        .into_iter()
+        .flat_map(failed)
+        .collect();
+    Ok(switch_of(mirrors, name, notes))
+}
+
+/// Freezes the topics that `promoted` came from, and makes them the copies of `link`.
+async fn turn<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    name: &str,
+    link: &Link,
+    mut promoted: Vec<(TopicEnds, String, String)>,
+) -> Result<(), MirrorError> {
+    let view = mirrors.context.view();
+    promoted.retain(|(ends, id, _)| {
+        view.image
+            .topic(&ends.name)
+            .is_some_and(|topic| topic.id.to_string() == *id)
+    });
+    let names = promoted.iter().map(|(ends, ..)| ends.name.clone()).collect();
+    let ours = freeze(mirrors, name, &link.cluster_id, names).await?;
+    let ours: BTreeMap<String, Vec<i64>> = ours.into_iter().map(|ends| (ends.name, ends.end_offsets)).collect();
+    let frozen = Link::new(Spec::default(), link.cluster_id.clone(), Phase::Frozen);
+    let (mirror, now_ms) = (name.to_owned(), mirrors.context.monotonic_ms());
+    let joined = mirrors.change_each(name, &frozen, promoted, move |_, image, (switch, id, new_id)| {
+        let deleted = || MirrorError::not_yet(format!("{} was deleted", switch.name));
+        let topic = image
+            .topic(&switch.name)
+            .filter(|topic| topic.id.to_string() == *id)
+            .ok_or_else(deleted)?;
+        let mut records = Copied::join(
+            image,
+            &topic.id,
+            &mirror,
+            new_id.parse().map_err(MirrorError::refused)?,
+            now_ms,
+        );
+        records.push(rows::SWITCH_OFFSETS.of(topic.id).set(&switch.end_offsets));
+        for (index, end) in (0_u32..).zip(ours.get(&switch.name).ok_or_else(deleted)?) {
+            let shared = switch.end_offsets.get(index as usize).unwrap_or(&0);
+            if end > shared {
+                let reason = format!("only this cluster has its offsets from {shared} to {}", end - 1);
+                records.push(rows::FAILED.of(topic.id).at(index).set(reason));
+            }
+        }
+        Ok(records)
+    });
+    MirrorError::all(&joined.await)?;
+    mirrors.replace(name, Some(&frozen), Some(link)).await
+}
