@@ -20,6 +20,9 @@ pub struct Spec {
     pub excluded: Vec<String>,
     /// Regular expressions for groups; all groups if there is none.
     pub groups: Vec<String>,
+    /// Regular expressions for groups that are left out. From feature level 17 on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_groups: Vec<String>,
     pub skips_acls: bool,
     /// Empty partitions begin with the first record from this time on, ms since 1970.
     pub since_ms: Option<i64>,
@@ -87,6 +90,23 @@ pub struct Link {
     /// A promotion has begun to freeze the source, and nothing has called that off.
     #[serde(default)]
     pub may_have_frozen: bool,
+    /// The stages that have been promoted. Each makes this another link, so a change that was decided before it fails.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub stages: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
+/// A topic that was promoted in a stage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moved {
+    /// Its id in this cluster.
+    pub id: u128,
+    pub source_id: u128,
+    /// For each partition, the offset after the last record that came from the source.
+    pub switch_offsets: Vec<i64>,
 }
 
 impl Link {
@@ -96,6 +116,7 @@ impl Link {
             cluster_id,
             phase,
             may_have_frozen: false,
+            stages: 0,
         }
     }
 

@@ -27,7 +27,7 @@ use uuid::Uuid;
 pub use super::row_text::{Codec, Owned, True};
 use super::{
     facts::Facts,
-    link::Link,
+    link::{Link, Moved},
     mirror::WriteGuard,
     node_id::NodeId,
     points::{Loan, PointId, StoredPoint, Tail},
@@ -97,6 +97,10 @@ kinds! {
     pub SWITCH_OFFSETS: <Uuid, (), Vec<i64>> = "mirrored/", "switch.offsets";
     /// Why a partition of a copy has failed. Only a resync fixes it.
     pub FAILED: <Uuid, u32, String> = "mirrored/", "failed/";
+    /// When a topic of this cluster became a copy, ms since 1970. It is written from feature level 17 on.
+    pub REVERSED_MS: <Uuid, (), i64> = "mirrored/", "reversed.ms";
+    /// A topic that has left a mirror in a stage, by its name. It may have been deleted since. From level 17 on.
+    pub MOVED: <String, String, Moved> = "mirrors/moved/", "";
 
     /// What a partition has in the object store.
     pub(super) CATALOG: <PartitionKey, (), Catalog> = "tiered/", "catalog";

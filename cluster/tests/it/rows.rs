@@ -72,6 +72,15 @@ fn rows_keep_the_text_of_the_releases() {
             rows::FAILED.of(ID).at(1_u32).set(text("a b")),
             "mirrored/ID failed/1 a b",
         ),
+        (rows::REVERSED_MS.of(ID).set(5), "mirrored/ID reversed.ms 5"),
+        (
+            (rows::MOVED.of("dr").at("orders")).set(millrace_cluster::metadata::link::Moved {
+                id: 7,
+                source_id: u128::MAX,
+                switch_offsets: vec![5, 0],
+            }),
+            r#"mirrors/moved/dr orders {"id":7,"source_id":340282366920938463463374607431768211455,"switch_offsets":[5,0]}"#,
+        ),
         (rows::CLAIM.set(text("c1")), "tiering/store claim c1"),
         (
             rows::FOUND_CLAIM.at(NodeId(2)).set(text("c1")),

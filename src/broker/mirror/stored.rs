@@ -176,6 +176,7 @@ mod tests {
             is_all: true,
             excluded: vec!["x".into()],
             groups: vec!["g".into()],
+            excluded_groups: Vec::new(),
             skips_acls: true,
             since_ms: Some(1),
             keep_ms: Some(2),

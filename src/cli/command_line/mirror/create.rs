@@ -53,6 +53,9 @@ pub(super) struct Options {
     /// [default: all groups].
     #[arg(long = "group", value_name = "REGEX")]
     groups: Vec<String>,
+    /// Leave out the groups whose whole names match this. Can be given more than once.
+    #[arg(long = "exclude-group", value_name = "REGEX")]
+    excluded_groups: Vec<String>,
     /// Do not copy ACLs.
     #[arg(long)]
     no_acls: bool,
@@ -82,6 +85,7 @@ impl Options {
             is_all: self.all,
             excluded: self.excluded,
             groups: self.groups,
+            excluded_groups: self.excluded_groups,
             skips_acls: self.no_acls,
             since_ms: self.since,
             keep_ms: self.keep,
