@@ -1,6 +1,8 @@
 //! The commands of mirrors and their responses, as JSON. `millrace mirror --output json` prints the
 //! responses, so their keys are frozen.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 pub use super::{error::Refusal, stored::Spec};
@@ -35,6 +37,15 @@ pub enum Action {
     Promote {
         quiet_ms: u64,
     },
+    /// [`Switch`], with the topics of the stage.
+    PromoteStage {
+        stage: Stage,
+        quiet_ms: u64,
+    },
+    /// The copies as a list of [`Bundle`], or only those of a stage. It changes nothing.
+    Bundles {
+        stage: Option<Stage>,
+    },
     /// [`Switch`].
     Failover,
     /// A [`Compared`] for each cursor.
@@ -61,8 +72,33 @@ pub enum Action {
     Thaw {
         cluster_id: String,
     },
+    /// As `Freeze`, but topics that are frozen stay so.
+    FreezeStage {
+        cluster_id: String,
+        topics: Vec<String>,
+    },
+    /// As `Thaw`, for only these topics.
+    ThawStage {
+        cluster_id: String,
+        topics: Vec<String>,
+    },
     /// From an old source to the promoted mirror: [`History`].
     History,
+}
+
+/// Topics that are promoted while the others stay copies.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Stage {
+    pub topics: BTreeSet<String>,
+    /// Groups that may also have offsets in the other copies.
+    pub split_groups: BTreeSet<String>,
+}
+
+/// Topics that belong together, because groups have offsets in several of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bundle {
+    pub topics: BTreeSet<String>,
+    pub groups: BTreeSet<String>,
 }
 
 /// What a mirror would copy.
@@ -77,6 +113,9 @@ pub struct Plan {
     pub problems: Vec<String>,
     /// What is not copied, or works differently here.
     pub notes: Vec<String>,
+    /// The smallest stages that split no group.
+    #[serde(default)]
+    pub bundles: Vec<Bundle>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -87,6 +126,9 @@ pub struct Status {
     pub cluster_id: String,
     pub problems: Vec<String>,
     pub topics: Vec<TopicStatus>,
+    /// The topics that were promoted in stages.
+    #[serde(default)]
+    pub moved: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

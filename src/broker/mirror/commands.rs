@@ -12,11 +12,14 @@ use super::{
     api::{Action, Command, Refusal},
     create,
     error::MirrorError,
-    failover, freeze, promote, reverse,
+    failover,
+    freeze::{self, Others},
+    promote, reverse,
     selection::Selection,
     state::Mirrors,
     status, steward,
-    stored::{Copied, Link, Phase, Spec},
+    stored::{Copied, Link, Part, Phase, Spec},
+    switch,
     topics::Survey,
     verify,
 };
@@ -41,11 +44,15 @@ async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, command: Command) -> Res
     match command.action {
         Action::Status => status::of(mirrors, name).await.map(json),
         _ if caught_up != CaughtUp::Yes => Err(MirrorError::not_yet("the metadata quorum does not respond")),
-        _ if level < MIRROR_LEVEL => Err(MirrorError::Level { level }),
+        _ if let Err(error) = MirrorError::check_level(level, MIRROR_LEVEL, "mirrors") => Err(error),
         Action::Create { spec, is_dry_run } => create::create(mirrors, name, spec, is_dry_run).await.map(json),
         Action::Pause => pause(mirrors, name).await.map(|_| Value::Null),
         Action::Resume => resume(mirrors, name).await.map(json),
-        Action::Promote { quiet_ms } => promote::promote(mirrors, name, quiet_ms).await.map(json),
+        Action::Promote { quiet_ms } => promote::promote(mirrors, name, None, quiet_ms).await.map(json),
+        Action::PromoteStage { stage, quiet_ms } => {
+            promote::promote(mirrors, name, Some(&stage), quiet_ms).await.map(json)
+        }
+        Action::Bundles { stage } => promote::bundles(mirrors, name, stage.as_ref()).await.map(json),
         Action::Failover => failover::failover(mirrors, name).await.map(json),
         Action::Verify { cursors } => verify::verify(mirrors, name, cursors).await.map(json),
         Action::Resync { topic } => resync(mirrors, name, &topic).await.map(json),
@@ -53,14 +60,37 @@ async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, command: Command) -> Res
         Action::Reverse { brokers, client_file } => {
             reverse::reverse(mirrors, name, brokers, client_file).await.map(json)
         }
-        Action::Freeze { cluster_id, topics } => freeze::freeze(mirrors, name, &cluster_id, topics).await.map(json),
-        Action::Thaw { cluster_id } => match mirrors.link(name) {
-            Ok(link) if link.phase == Phase::Frozen && link.cluster_id == cluster_id => {
-                remove(mirrors, name, &link).await.map(json)
-            }
-            _ => Ok(Value::Null),
-        },
+        Action::Freeze { cluster_id, topics } => freeze::freeze(mirrors, (name, &cluster_id), topics, Others::Thawed)
+            .await
+            .map(json),
+        Action::FreezeStage { cluster_id, topics } => {
+            freeze::freeze(mirrors, (name, &cluster_id), topics, Others::Kept)
+                .await
+                .map(json)
+        }
+        Action::Thaw { cluster_id } => end_freeze(mirrors, (name, &cluster_id), None).await.map(json),
+        Action::ThawStage { cluster_id, topics } => {
+            let topics = topics.into_iter().collect();
+            end_freeze(mirrors, (name, &cluster_id), Some(&topics)).await.map(json)
+        }
         Action::History => reverse::history(mirrors, name).map(json),
+    }
+}
+
+/// Makes topics writable that were frozen for the cluster `cluster_id`. The frozen mirror ends with its last topic.
+async fn end_freeze<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (name, cluster_id): (&str, &str),
+    part: Part<'_>,
+) -> Result<(), MirrorError> {
+    let is_frozen = |link: &Rc<Link>| link.phase == Phase::Frozen && link.cluster_id == cluster_id;
+    let (Some(link), view) = (mirrors.link(name).ok().filter(is_frozen), mirrors.context.view()) else {
+        return Ok(());
+    };
+    let topics = Copied::of_part(&view.image, name, part);
+    match topics.len() == view.image.mirrored().topics_of(name).count() {
+        true => remove(mirrors, name, &link).await,
+        false => freeze::release(mirrors, (name, &link), &topics).await,
     }
 }
 
@@ -74,10 +104,19 @@ async fn pause<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<Link
     }
 }
 
-/// Lets the source's producers go on. The mirror is paused, so no promotion relies on the freeze.
-async fn thaw<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str) -> Result<(), MirrorError> {
-    let cluster_id = mirrors.context.view().image.cluster_id.clone();
-    let thawed = async { mirrors.source(name).await?.thaw(name, &cluster_id).await };
+/// Lets the source's producers go on, except in topics that have moved. The mirror is paused, so no promotion relies
+/// on the freeze.
+async fn thaw<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, paused: &Link) -> Result<(), MirrorError> {
+    let view = mirrors.context.view();
+    let copies = Copied::all(&view.image, name);
+    let part = (paused.stages > 0).then(|| copies.iter().map(|copy| copy.name().to_owned()).collect());
+    let thawed = async {
+        mirrors
+            .source(name)
+            .await?
+            .thaw(name, &view.image.cluster_id, part)
+            .await
+    };
     let next = format!("The source may still be frozen: repeat this, or run `millrace mirror delete {name}` there");
     thawed.await.map_err(|error| error.unless_connected().with_note(&next))
 }
@@ -89,7 +128,7 @@ async fn resume<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str) -> Result
     }
     let paused = pause(mirrors, name).await?;
     let thawed = if paused.may_have_frozen {
-        thaw(mirrors, name).await
+        thaw(mirrors, name, &paused).await
     } else {
         Ok(())
     };
@@ -167,7 +206,7 @@ async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topi
         return Err(MirrorError::Overtaken { name: name.into() });
     }
     let thawed = if paused.may_have_frozen {
-        thaw(mirrors, name).await
+        thaw(mirrors, name, &paused).await
     } else {
         Ok(())
     };
@@ -182,6 +221,7 @@ async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topi
     for changes in parting {
         MirrorError::all(&steward::change_acls(mirrors, name, &paused, changes).await)?;
     }
+    switch::forget_moved(mirrors, (name, &paused)).await?;
     mirrors.replace(name, Some(&paused), None).await?;
     thawed.map_err(|error| MirrorError::refused(format!("the mirror is deleted, but {error}")))
 }
@@ -192,5 +232,6 @@ async fn remove<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) 
     freeze::release(mirrors, (name, link), &Copied::all(&view.image, name)).await?;
     let owned = acls::owned(&view.image, name).into_iter().map(Change::Disown).collect();
     MirrorError::all(&steward::change_acls(mirrors, name, link, owned).await)?;
+    switch::forget_moved(mirrors, (name, link)).await?;
     mirrors.replace(name, Some(link), None).await
 }

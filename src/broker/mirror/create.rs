@@ -5,9 +5,9 @@ use std::rc::Rc;
 use millrace_client::ResponseError;
 use millrace_cluster::{
     controller::topics::Defaults,
-    metadata::{Image, MetadataRecord},
+    metadata::{Image, MetadataRecord, STAGES_LEVEL, rows},
 };
-use millrace_engine::{host::Host, sync::concurrently};
+use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest};
 
 use super::{
@@ -18,15 +18,13 @@ use super::{
     groups,
     selection::Selection,
     source::Source,
+    stages::{self, Readers},
     state::Mirrors,
     steward,
     stored::{self, Copied, Link, Phase, Spec},
     topics::{Original, Survey},
 };
 use crate::node::{controller, producer_ids, services::NodePlatform};
-
-/// Groups whose offsets are read at the same time.
-const AT_ONCE: usize = 32;
 
 fn check_spec(spec: &Spec) -> Result<(), MirrorError> {
     let reason = if spec.topics.is_empty() && spec.patterns.is_empty() && !spec.is_all {
@@ -49,6 +47,13 @@ pub(super) async fn create<P: NodePlatform>(
     is_dry_run: bool,
 ) -> Result<Plan, MirrorError> {
     check_spec(&spec)?;
+    if !spec.excluded_groups.is_empty() {
+        MirrorError::check_level(
+            mirrors.context.view().image.feature_level,
+            STAGES_LEVEL,
+            "excluded groups",
+        )?;
+    }
     let before = mirrors.link(name).ok();
     match &before {
         Some(link) if matches!(link.phase, Phase::Copying | Phase::Paused) => {}
@@ -81,7 +86,7 @@ pub(super) async fn create<P: NodePlatform>(
     };
     mirrors.replace(name, before.as_deref(), Some(&link)).await?;
     // The steward tries again, and `status` has what remains.
-    let followed = steward::follow(mirrors, name, &link, &source).await;
+    let followed = steward::follow(mirrors, (name, &link), &source, None).await;
     let errors = followed.map_or_else(|error| vec![error], |followed| followed.errors);
     plan.notes
         .extend(abridged(errors.iter().map(ToString::to_string).collect()));
@@ -94,7 +99,8 @@ async fn plan<P: NodePlatform>(
     spec: &Spec,
     source: &Source,
 ) -> Result<Plan, MirrorError> {
-    let (selection, view) = (Selection::of(spec)?, mirrors.context.view());
+    let view = mirrors.context.view();
+    let selection = Selection::of(spec)?.without(stored::moved_names(&view.image, name));
     let survey = Survey::take(source, (name, known_id), &selection, &Copied::all(&view.image, name)).await?;
     check_other_cluster(&view.image, &survey.cluster_id)?;
     let mut plan = Plan {
@@ -132,18 +138,25 @@ async fn plan<P: NodePlatform>(
     if spec.skips_acls && Listed::read(source).await.is_err() {
         (plan.notes).push("the mirror's user lacks Describe on the cluster, so it finds only some groups".into());
     }
-    let groups = groups::list(source, &plan.cluster_id, &selection).await?;
-    for offsets in concurrently(AT_ONCE, groups.iter().map(|group| groups::read(source, group, false))).await {
-        let offsets = offsets
-            .inspect_err(|error| errors.push(error.clone()))
-            .unwrap_or_default();
-        let has_copy = offsets
-            .iter()
-            .any(|((topic, _), ..)| plan.topics.binary_search(topic).is_ok());
-        plan.groups += usize::from(has_copy);
+    let topics = plan.topics.iter().cloned().collect();
+    let (readers, unread) = groups::readers(source, (&plan.cluster_id, &selection), &topics).await?;
+    (plan.groups, plan.bundles) = (readers.len(), stages::bundles(&topics, &readers));
+    errors.extend(unread);
+    for claim in claims(mirrors, name, &readers).await {
+        // A mirror that exists must stay changeable.
+        match claim {
+            Ok(claim) if known_id.is_none() => errors.push(MirrorError::refused(claim)),
+            Ok(note) | Err(note) => plan.notes.push(note),
+        }
     }
     if source.is_millrace().await? {
-        (plan.notes).extend(source.check_freezes(name).await.err().map(|error| error.to_string()));
+        (plan.notes).extend(
+            source
+                .check_freezes(name, false)
+                .await
+                .err()
+                .map(|error| error.to_string()),
+        );
     }
     plan.notes.extend(users_and_quotas(source, &view.image).await);
     errors.extend(try_topics(mirrors, name, survey.topics).await);
@@ -153,6 +166,40 @@ async fn plan<P: NodePlatform>(
     }
     plan.problems = errors.iter().map(ToString::to_string).collect();
     Ok(plan)
+}
+
+/// A sentence for each other mirror that copies offsets of these groups, or whose groups are unknown.
+async fn claims<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+    readers: &Readers,
+) -> Vec<Result<String, String>> {
+    let (view, mut claims) = (mirrors.context.view(), Vec::new());
+    let others = view.image.rows(&rows::LINK).into_iter();
+    for (other, link) in others.filter(|(other, link)| other != name && link.phase.has_copies() && !readers.is_empty())
+    {
+        let shared = async {
+            let (source, selection) = (mirrors.source(&other).await?, Selection::of(&link.spec)?);
+            let topics = Copied::all(&view.image, &other)
+                .iter()
+                .map(|copy| copy.name().to_owned())
+                .collect();
+            let (theirs, _) = groups::readers(&source, (&link.cluster_id, &selection), &topics).await?;
+            Ok::<_, MirrorError>(Vec::from_iter(
+                theirs.into_keys().filter(|group| readers.contains_key(group)),
+            ))
+        };
+        match shared.await {
+            Ok(shared) if shared.is_empty() => {}
+            Ok(shared) => claims.push(Ok(format!(
+                "mirror {other} copies the offsets of these groups, too: {}. Leave them out with --exclude-group, or add \
+                 the topics to that mirror and promote it in stages",
+                abridged(shared).join(", ")
+            ))),
+            Err(error) => claims.push(Err(format!("mirror {other} may copy the same groups: {error}"))),
+        }
+    }
+    claims
 }
 
 pub(super) fn check_other_cluster(image: &Image, cluster_id: &str) -> Result<(), MirrorError> {

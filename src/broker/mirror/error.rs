@@ -5,7 +5,7 @@ use std::fmt::Display;
 use millrace_client::ResponseError;
 use millrace_cluster::{
     controller::ControllerError,
-    metadata::{MIRROR_LEVEL, NodeId, link::Link},
+    metadata::{NodeId, link::Link},
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -18,10 +18,14 @@ const LISTED_MAX: usize = 20;
 #[derive(Clone, Debug, Error)]
 pub(super) enum MirrorError {
     #[error(
-        "mirrors need feature level {MIRROR_LEVEL}, and the cluster has {level}: upgrade all brokers, and run \
+        "{what} need feature level {needed}, and the cluster has {level}: upgrade all brokers, and run \
          `millrace cluster upgrade`"
     )]
-    Level { level: u16 },
+    Level {
+        what: &'static str,
+        needed: u16,
+        level: u16,
+    },
     #[error("there is no mirror {name}: `millrace mirror status` lists all")]
     Unknown { name: String },
     #[error("mirror {name} is {phase}: {next}")]
@@ -102,6 +106,13 @@ impl MirrorError {
     pub(super) fn refused(reason: impl ToString) -> Self {
         let reason = reason.to_string();
         Self::Refused { reason }
+    }
+
+    /// Fails if the cluster's feature `level` is below the one that `what` needs, which is a plural.
+    pub(super) fn check_level(level: u16, needed: u16, what: &'static str) -> Result<(), Self> {
+        (level >= needed)
+            .then_some(())
+            .ok_or(Self::Level { what, needed, level })
     }
 
     /// The error of a command that does not fit a mirror's phase.

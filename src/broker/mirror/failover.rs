@@ -31,7 +31,7 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
             let next = format!(
                 "Repair that or delete the topic, and repeat this; `millrace mirror resume {name}` calls it off"
             );
-            let settled = wait_for(mirrors, name, check_settled).await;
+            let settled = wait_for(mirrors, (name, None), check_settled).await;
             store_switch_offsets(
                 mirrors,
                 (name, &link),
@@ -44,7 +44,7 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
         }
     }
     reports::abort_all(mirrors, name).await?;
-    let reports = wait_for(mirrors, name, check_closed).await?;
+    let reports = wait_for(mirrors, (name, None), check_closed).await?;
     mirrors.enter(name, &link, Phase::Promoted).await?;
     Ok(switch_of(
         mirrors,

@@ -218,6 +218,10 @@ impl<P: NodePlatform> Lane<P> {
         self.mirror.lanes.borrow_mut().remove(&self.broker);
     }
 
+    fn is_copying(&self, key: &PartitionKey) -> bool {
+        self.mirrors.phase(&self.mirror.name) == Some(Phase::Copying) && self.mirrors.is_copy(key)
+    }
+
     fn now_ms(&self) -> i64 {
         self.mirrors.context.monotonic_ms()
     }
@@ -501,9 +505,8 @@ impl<P: NodePlatform> Lane<P> {
         let (key, view) = (asked.key, self.mirrors.context.view());
         let (topic, partition) = (view.image.find(&key.topic, key.partition)).ok_or(BrokerError::UnknownPartition)?;
         let min_insync = leadership::min_insync(&view.image, topic, partition);
-        let is_copying = || self.mirrors.phase(&self.mirror.name) == Some(Phase::Copying);
         let request = AppendRequest::mirrored(key, asked.epoch, step.offsets, step.batches, min_insync)
-            .only_if(|| is_copying().then_some(()).ok_or(BrokerError::NotLeader));
+            .only_if(|| self.is_copying(&key).then_some(()).ok_or(BrokerError::NotLeader));
         Ok(Some(request.submit(&self.mirrors.node.replication).await?))
     }
 
@@ -528,7 +531,7 @@ impl<P: NodePlatform> Lane<P> {
             });
             start = uploaded.into_iter().chain(local).fold(start, Offset::min);
         }
-        if start > slot.log_start() && self.mirrors.phase(&self.mirror.name) == Some(Phase::Copying) {
+        if start > slot.log_start() && self.is_copying(&slot.key) {
             tiering::delete_records(&self.mirrors.node, slot, epoch, start).await?;
         }
         Ok(())

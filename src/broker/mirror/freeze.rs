@@ -10,17 +10,26 @@ use super::{
     readiness::{check_closed, ends_of},
     state::Mirrors,
     stored::{Copied, Link, Phase, Spec},
-    switch::wait_for,
+    switch::{forget_moved, wait_for},
 };
 use crate::node::services::NodePlatform;
+
+/// What a freeze does to topics that earlier ones have frozen, and that it does not name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Others {
+    Thawed,
+    /// They may have moved in a stage.
+    Kept,
+}
 
 /// Stops the writes to these topics for the cluster `cluster_id`, and returns their final ends.
 pub(super) async fn freeze<P: NodePlatform>(
     mirrors: &Mirrors<P>,
-    name: &str,
-    cluster_id: &str,
+    (name, cluster_id): (&str, &str),
     topics: Vec<String>,
+    others: Others,
 ) -> Result<Vec<TopicEnds>, MirrorError> {
+    let wanted: BTreeSet<String> = topics.iter().cloned().collect();
     let frozen = Link::new(Spec::default(), cluster_id.into(), Phase::Frozen);
     let before = mirrors.link(name).ok();
     if let Some(link) = &before {
@@ -31,10 +40,12 @@ pub(super) async fn freeze<P: NodePlatform>(
                 "its name is needed for the topics that move, so delete it first",
             ));
         }
-        let mut others = Copied::all(&mirrors.context.view().image, name);
-        let wanted: BTreeSet<&str> = topics.iter().map(String::as_str).collect();
-        others.retain(|topic| !wanted.contains(topic.name()));
-        release(mirrors, (name, link), &others).await?;
+        if others == Others::Thawed || link.phase != Phase::Frozen {
+            let mut others = Copied::all(&mirrors.context.view().image, name);
+            others.retain(|topic| !wanted.contains(topic.name()));
+            release(mirrors, (name, link), &others).await?;
+        }
+        forget_moved(mirrors, (name, link)).await?;
     }
     mirrors.replace(name, before.as_deref(), Some(&frozen)).await?;
     let mirror = name.to_owned();
@@ -52,7 +63,7 @@ pub(super) async fn freeze<P: NodePlatform>(
         }
     });
     MirrorError::all(&joined.await)?;
-    Ok(ends_of(&wait_for(mirrors, name, check_closed).await?))
+    Ok(ends_of(&wait_for(mirrors, (name, Some(&wanted)), check_closed).await?))
 }
 
 /// Takes topics out of their mirror.

@@ -5,12 +5,15 @@ use std::{
     rc::Rc,
 };
 
-use millrace_client::{Lane, Route};
-use millrace_cluster::group::{GroupError, classic::Group, coordinator::Caller};
+use millrace_client::{Lane, ResponseError, Route, assignors::read_assignment};
+use millrace_cluster::{
+    group::{GroupError, classic::Group, coordinator::Caller},
+    metadata::rows,
+};
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, sync::concurrently};
 use millrace_net::kafka::messages::{
-    DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
-    describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup, list_groups::ListedGroup,
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest,
+    OffsetFetchRequest, describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup, list_groups::ListedGroup,
 };
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +22,7 @@ use super::{
     error::MirrorError,
     selection::Selection,
     source::{Named, Source},
+    stages::Readers,
     state::Mirrors,
     stored::{Link, Phase},
 };
@@ -38,7 +42,7 @@ const AT_ONCE: usize = 32;
 pub(super) struct GroupOffset {
     group: String,
     is_share: bool,
-    /// The group has no members at the source.
+    /// No member of the group reads the topic at the source.
     is_idle: bool,
     key: Key,
     offset: i64,
@@ -91,10 +95,11 @@ pub(super) async fn list(
     Ok(groups)
 }
 
-/// A group's offsets at the source, with their metadata. `is_last` waits for open transactions.
+/// A group's offsets at the source in the wanted topics, with their metadata. `is_last` waits for open transactions.
 pub(super) async fn read(
     source: &Source,
     (broker, group): &(i32, ListedGroup),
+    is_wanted: &impl Fn(&str) -> bool,
     is_last: bool,
 ) -> Result<Vec<(Named, i64, String)>, MirrorError> {
     let (route, group_id) = (Some(Route::new(*broker, Lane::Coordinator)), group.group_id.clone());
@@ -110,7 +115,8 @@ pub(super) async fn read(
             .groups
         {
             check(found.error_code)?;
-            for (topic, p) in (found.topics.iter()).flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p))) {
+            let wanted = found.topics.iter().filter(|topic| is_wanted(&topic.topic_name));
+            for (topic, p) in wanted.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p))) {
                 check(p.error_code)?;
                 offsets.push((
                     (topic.topic_name.to_string(), p.partition_index),
@@ -129,7 +135,15 @@ pub(super) async fn read(
     };
     let found = source.ask(route, 7..=7, request).await?;
     check(found.error_code)?;
-    for (topic, p) in (found.topics.iter()).flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p))) {
+    let wanted = found.topics.iter().filter(|topic| is_wanted(&topic.name));
+    for (topic, p) in wanted.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p))) {
+        if p.error_code == ResponseError::UnstableOffsetCommit.code() {
+            return Err(MirrorError::not_yet(format!(
+                "group {} has an offset of {}-{} in an open transaction at the source: stop that application, and let \
+                 the transaction end",
+                group.group_id, topic.name, p.partition_index
+            )));
+        }
         check(p.error_code)?;
         let metadata = p.metadata.as_deref().unwrap_or_default().to_owned();
         offsets.push((
@@ -139,6 +153,71 @@ pub(super) async fn read(
         ));
     }
     Ok(offsets)
+}
+
+/// The chosen groups that have offsets in these topics at the source.
+pub(super) async fn readers(
+    source: &Source,
+    (cluster_id, selection): (&str, &Selection),
+    topics: &BTreeSet<String>,
+) -> Result<(Readers, Vec<MirrorError>), MirrorError> {
+    let (groups, is_wanted) = (list(source, cluster_id, selection).await?, |topic: &str| {
+        topics.contains(topic)
+    });
+    let found = concurrently(
+        AT_ONCE,
+        groups.iter().map(|group| read(source, group, &is_wanted, false)),
+    )
+    .await;
+    let (mut readers, mut errors) = (Readers::new(), Vec::new());
+    for ((_, group), offsets) in groups.iter().zip(found) {
+        let offsets = offsets.inspect_err(|error| errors.push(error.clone()));
+        for ((topic, _), ..) in offsets
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|(_, offset, _)| *offset >= 0)
+        {
+            readers.entry(group.group_id.to_string()).or_default().insert(topic);
+        }
+    }
+    Ok((readers, errors))
+}
+
+/// The topics that a group's members read at the source; `None` during a rebalance, or if the source does not tell.
+async fn assigned(source: &Source, (broker, group): &(i32, ListedGroup)) -> Option<BTreeSet<String>> {
+    let (route, ids) = (
+        Some(Route::new(*broker, Lane::Coordinator)),
+        vec![group.group_id.clone()],
+    );
+    let mut topics = BTreeSet::new();
+    if matches!(&*group.group_state, "Empty" | "Dead") {
+        return Some(topics);
+    } else if group.group_type.eq_ignore_ascii_case("consumer") {
+        let request = ConsumerGroupDescribeRequest {
+            group_ids: ids,
+            ..Default::default()
+        };
+        let found = source.ask(route, 0..=1, request).await.ok()?.groups.pop();
+        for member in found.filter(|found| found.group_state == "Stable")?.members {
+            topics.extend((member.assignment.topic_partitions.iter()).map(|topic| topic.topic_name.to_string()));
+        }
+    } else {
+        let request = DescribeGroupsRequest {
+            groups: ids,
+            ..Default::default()
+        };
+        let found = source.ask(route, 0..=5, request).await.ok()?.groups.pop();
+        for member in
+            (found.filter(|found| found.group_state == "Stable" && found.protocol_type == "consumer"))?.members
+        {
+            topics.extend(
+                read_assignment(member.member_assignment)?
+                    .keys()
+                    .map(ToString::to_string),
+            );
+        }
+    }
+    Some(topics)
 }
 
 /// The outcome of one round.
@@ -161,9 +240,18 @@ pub(super) async fn copy<P: NodePlatform>(
 ) -> Result<Round, MirrorError> {
     let groups = list(source, &link.cluster_id, &Selection::of(&link.spec)?).await?;
     let is_last = matches!(link.phase, Phase::Sealed { .. });
-    let found = concurrently(AT_ONCE, groups.iter().map(|group| read(source, group, is_last))).await;
+    let topics: BTreeSet<&str> = ends.keys().map(|(topic, _)| &**topic).collect();
+    let is_wanted = |topic: &str| topics.contains(topic);
+    let look = async |group| {
+        let offsets = read(source, group, &is_wanted, is_last).await;
+        match offsets.as_ref().is_ok_and(|offsets| !offsets.is_empty()) {
+            true => (offsets, assigned(source, group).await),
+            false => (offsets, None),
+        }
+    };
+    let found = concurrently(AT_ONCE, groups.iter().map(look)).await;
     let (mut round, mut new) = (Round::default(), Vec::new());
-    for ((_, group), offsets) in groups.iter().zip(found) {
+    for ((_, group), (offsets, assigned)) in groups.iter().zip(found) {
         let offsets = offsets.inspect_err(|error| round.errors.push(error.clone()));
         for (named, offset, metadata) in offsets.unwrap_or_default() {
             let Some((key, end)) = ends.get(&named).filter(|_| offset >= 0) else {
@@ -172,7 +260,8 @@ pub(super) async fn copy<P: NodePlatform>(
             let offset = GroupOffset {
                 group: group.group_id.to_string(),
                 is_share: group.group_type.eq_ignore_ascii_case("share"),
-                is_idle: matches!(&*group.group_state, "Empty" | "Dead"),
+                // In doubt an own offset stays until the last round. That one rather repeats records than skips them.
+                is_idle: assigned.as_ref().map_or(!is_last, |topics| !topics.contains(&named.0)),
                 key: (*key).into(),
                 offset: offset.min(*end),
                 metadata,
@@ -253,6 +342,36 @@ fn refusal(error: GroupError) -> MirrorError {
     }
 }
 
+/// Where a group's offset in this cluster comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Copied,
+    /// A client committed it while the topic was this cluster's own, so the source's is newer.
+    BeforeReversal,
+    /// A client that reads the copy.
+    Client,
+}
+
+/// What becomes of the source's offset, given the group's `own` one.
+fn decide(own: Option<(Origin, i64)>, has_members: bool, source: &GroupOffset) -> Outcome {
+    let outcome = match own {
+        Some((Origin::Client, own)) if own > source.offset && source.is_idle => Outcome::Moved,
+        _ if !has_members => Outcome::Committed,
+        Some((Origin::Client | Origin::BeforeReversal, _)) => Outcome::Moved,
+        Some((Origin::Copied, own)) if own == source.offset => Outcome::Moved,
+        _ => Outcome::Blocked,
+    };
+    assert!(
+        outcome != Outcome::Committed || !has_members,
+        "members own the offsets of their group"
+    );
+    assert!(
+        outcome != Outcome::Moved || own.is_some(),
+        "a group without an offset would begin elsewhere"
+    );
+    outcome
+}
+
 /// Commits offsets of one group.
 async fn commit_group<P: NodePlatform>(
     mirrors: &Mirrors<P>,
@@ -265,17 +384,18 @@ async fn commit_group<P: NodePlatform>(
         let key = PartitionKey::from(offset.key);
         let topic = view.image.topic_by_id(&key.topic);
         let own = (here.zip(topic)).and_then(|(here, topic)| here.offsets.get(&topic.name, key.partition as i32));
-        let has_members = here.is_some_and(|here| here.member_count() > 0);
-        match own.map(|own| (own.leader_epoch == COPY_EPOCH, own.offset.0)) {
-            Some((false, own)) if has_members || own > offset.offset && offset.is_idle => Outcome::Moved,
-            _ if !has_members => Outcome::Committed,
-            Some((true, own)) if own == offset.offset => Outcome::Moved,
-            _ => Outcome::Blocked,
-        }
+        let reversed_ms = view.image.row(&rows::REVERSED_MS.of(key.topic));
+        let own = own.map(|own| match own.leader_epoch {
+            COPY_EPOCH => (Origin::Copied, own.offset.0),
+            _ if Some(own.commit_ms) <= reversed_ms => (Origin::BeforeReversal, own.offset.0),
+            _ => (Origin::Client, own.offset.0),
+        });
+        decide(own, here.is_some_and(|here| here.member_count() > 0), offset)
     };
     let look = |here: Option<&Group>| offsets.iter().map(|offset| outcome(here, offset)).collect();
     let outcomes: Vec<Outcome> = groups.read(replication, group, look).await.map_err(refusal)?;
-    if mirrors.phase(&subject.name) != subject.phase {
+    let is_copy = |offset: &GroupOffset| mirrors.is_copy(&offset.key.into());
+    if mirrors.phase(&subject.name) != subject.phase || !offsets.iter().all(is_copy) {
         return Err(MirrorError::Overtaken {
             name: subject.name.clone(),
         });

@@ -12,6 +12,7 @@
 //!
 //! Invariants:
 //! - A copy holds one history of its source. Nothing that happens at the source truncates it.
+//! - A topic that has moved in one of the [`stages`] is in no mirror, so nothing of the source reaches it.
 //! - Every change of the metadata names the state of the mirror that it was decided in, and fails in
 //!   any other. So a command or a former steward that is late changes nothing.
 //! - A command keeps no state of its own, and can be repeated on any node after any of its steps.
@@ -35,6 +36,7 @@ mod reverse;
 mod selection;
 mod service;
 mod source;
+mod stages;
 mod state;
 mod status;
 mod steward;

@@ -1,4 +1,4 @@
-//! `mirror promote`: makes copies writable once they have all of their source.
+//! `mirror promote`: makes copies writable once they have all of their source, all at once or in [`stages`].
 //!
 //! Invariant: a promotion compares log ends only while the mirror is sealed, as leaders report them
 //! that know of the seal. So no copy grows between that comparison and the first write of a client.
@@ -11,28 +11,71 @@ use std::{
 use millrace_engine::host::Host;
 
 use super::{
-    api::{Action, Command, Switch, TopicEnds},
+    api::{Action, Bundle, Command, Stage, Switch, TopicEnds},
     error::{MirrorError, abridged},
     groups::{self, Ends},
     readiness::{FREEZE_LAG_MS, check_none, check_sound, check_whole, each},
     reports::{self, Report},
+    selection::Selection,
     source::{self, Source, Wanted},
+    stages::{self, Readers},
     state::Mirrors,
     steward,
-    stored::{Copied, Link, Phase},
+    stored::{Copied, Link, Part, Phase},
     switch::{store_switch_offsets, switch_of, wait_for},
 };
 use crate::node::services::NodePlatform;
 
-/// One attempt to promote a mirror.
+/// The groups that have offsets in a mirror's copies, and the names of those copies.
+async fn readers<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    (name, link): (&str, &Link),
+) -> Result<(Readers, BTreeSet<String>), MirrorError> {
+    let (source, selection) = (mirrors.source(name).await?, Selection::of(&link.spec)?);
+    let copies = Copied::all(&mirrors.context.view().image, name);
+    let topics = copies.iter().map(|copy| copy.name().to_owned()).collect();
+    let (readers, errors) = groups::readers(&source, (&link.cluster_id, &selection), &topics).await?;
+    MirrorError::all(&errors).map(|()| (readers, topics))
+}
+
+/// The dry run of a promotion.
+pub(super) async fn bundles<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+    stage: Option<&Stage>,
+) -> Result<Vec<Bundle>, MirrorError> {
+    let link = mirrors.link(name)?;
+    if !link.phase.has_copies() {
+        return Err(MirrorError::in_phase(name, &link, "it has no copies"));
+    }
+    let (readers, copies) = readers(mirrors, (name, &link)).await?;
+    match stage {
+        None => Ok(stages::bundles(&copies, &readers)),
+        Some(stage) => {
+            let topics = stages::unmoved(&mirrors.context.view().image, name, stage)?;
+            Ok(vec![stages::choose(&topics, &stage.split_groups, &readers)?])
+        }
+    }
+}
+
+/// One attempt to promote a stage of a mirror, or all that is left of it.
 pub(super) async fn promote<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     name: &str,
+    stage: Option<&Stage>,
     quiet_ms: u64,
 ) -> Result<Switch, MirrorError> {
     let link = mirrors.link(name)?;
+    let topics = stage.map(|stage| stages::unmoved(&mirrors.context.view().image, name, stage));
+    let topics = topics.transpose()?;
+    let outcome = |notes| {
+        let mut switch = switch_of(mirrors, name, notes);
+        (switch.topics).retain(|topic| stage.is_none_or(|stage| stage.topics.contains(&topic.name)));
+        switch
+    };
     let link = match link.phase {
-        Phase::Promoted => return Ok(switch_of(mirrors, name, Vec::new())),
+        Phase::Promoted => return Ok(outcome(Vec::new())),
+        _ if topics.as_ref().is_some_and(BTreeSet::is_empty) => return Ok(outcome(Vec::new())),
         // An earlier attempt may have been cut off.
         Phase::Copying | Phase::Sealed { .. } => mirrors.enter(name, &link, Phase::Copying).await?,
         Phase::Paused => {
@@ -57,26 +100,36 @@ pub(super) async fn promote<P: NodePlatform>(
             ));
         }
     };
-    attempt(mirrors, name, link, quiet_ms)
-        .await
-        .map_err(|error| {
-            match mirrors.link(name) {
-        Ok(link) if link.may_have_frozen => error.with_note(&format!(
-            "The source may stay frozen until the promotion succeeds, or `millrace mirror resume {name}` calls it off"
-        )),
-        _ => error,
+    let bundle = match stage.zip(topics) {
+        Some((stage, topics)) => {
+            let (readers, _) = readers(mirrors, (name, &link)).await?;
+            Some(stages::choose(&topics, &stage.split_groups, &readers)?)
+        }
+        None => None,
+    };
+    let next = format!(
+        "The source may stay frozen until the promotion succeeds, or `millrace mirror resume {name}` calls it off"
+    );
+    match attempt(mirrors, (name, bundle.as_ref()), link, quiet_ms).await {
+        Ok(notes) => Ok(outcome(notes)),
+        Err(error) if mirrors.link(name).is_ok_and(|link| link.may_have_frozen) => Err(error.with_note(&next)),
+        Err(error) => Err(error),
     }
-        })
 }
 
+/// Returns the notes of the promotion.
 async fn attempt<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
-    name: &str,
+    (name, stage): (&str, Option<&Bundle>),
     mut link: Link,
     quiet_ms: u64,
-) -> Result<Switch, MirrorError> {
-    let (source, reports) = (mirrors.source(name).await?, reports::complete(mirrors, name).await?);
-    if reports.is_empty() {
+) -> Result<Vec<String>, MirrorError> {
+    let part = stage.map(|stage| &stage.topics);
+    let (source, reports) = (
+        mirrors.source(name).await?,
+        reports::complete(mirrors, (name, part)).await?,
+    );
+    if reports.is_empty() && link.stages == 0 {
         return Err(MirrorError::in_phase(
             name,
             &link,
@@ -97,9 +150,9 @@ async fn attempt<P: NodePlatform>(
         let reason = format!("has not stood still at the source for {quiet_ms} ms: stop its producers");
         check_none(&reports, &reason, |report| report.still_ms < quiet_ms)?;
     }
-    MirrorError::all(&steward::follow(mirrors, name, &link, &source).await?.errors)?;
+    MirrorError::all(&steward::follow(mirrors, (name, &link), &source, part).await?.errors)?;
     if can_freeze {
-        source.check_freezes(name).await?;
+        source.check_freezes(name, stage.is_some() || link.stages > 0).await?;
         let freezing = Link {
             may_have_frozen: true,
             ..link.clone()
@@ -107,7 +160,7 @@ async fn attempt<P: NodePlatform>(
         mirrors.replace(name, Some(&link), Some(&freezing)).await?;
         link = freezing;
     }
-    let outcome = seal(mirrors, (name, &link), &source).await;
+    let outcome = seal(mirrors, (name, &link), &source, stage).await;
     if let Ok(now) = mirrors.link(name)
         && can_freeze
         && !now.may_have_frozen
@@ -127,12 +180,14 @@ async fn seal<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     (name, link): (&str, &Link),
     source: &Source,
-) -> Result<Switch, MirrorError> {
-    let ends = final_ends(mirrors, (name, link), source).await?;
-    wait_for(mirrors, name, |reports| check_whole(reports, &ends)).await?;
+    stage: Option<&Bundle>,
+) -> Result<Vec<String>, MirrorError> {
+    let part = stage.map(|stage| &stage.topics);
+    let ends = final_ends(mirrors, (name, link), source, part).await?;
+    wait_for(mirrors, (name, part), |reports| check_whole(reports, &ends)).await?;
     let attempt = mirrors.context.host.random_id().as_u64_pair().1;
     let sealed = mirrors.enter(name, link, Phase::Sealed { attempt }).await?;
-    let outcome = finish(mirrors, (name, &sealed), source, &ends).await;
+    let outcome = finish(mirrors, (name, &sealed), source, (stage, &ends)).await;
     if outcome.is_err() {
         // If this fails, the next attempt lifts the seal.
         _ = mirrors.enter(name, &sealed, Phase::Copying).await;
@@ -145,12 +200,13 @@ async fn finish<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     (name, sealed): (&str, &Link),
     source: &Source,
-    ends: &[TopicEnds],
-) -> Result<Switch, MirrorError> {
-    let followed = steward::follow(mirrors, name, sealed, source).await?;
+    (stage, ends): (Option<&Bundle>, &[TopicEnds]),
+) -> Result<Vec<String>, MirrorError> {
+    let part = stage.map(|stage| &stage.topics);
+    let followed = steward::follow(mirrors, (name, sealed), source, part).await?;
     MirrorError::all(&followed.errors)?;
     let (reports, mut by_name) = (
-        wait_for(mirrors, name, |reports| check_whole(reports, ends)).await?,
+        wait_for(mirrors, (name, part), |reports| check_whole(reports, ends)).await?,
         Ends::new(),
     );
     for (topic, reports) in &reports {
@@ -161,15 +217,28 @@ async fn finish<P: NodePlatform>(
     }
     let round = groups::copy(mirrors, (name, sealed), source, &by_name, &BTreeSet::new()).await?;
     MirrorError::all(&round.errors)?;
-    if final_ends(mirrors, (name, sealed), source).await? != ends {
+    if final_ends(mirrors, (name, sealed), source, part).await? != ends {
         return Err(MirrorError::not_yet(
             "the source has grown during the promotion: stop its producers",
         ));
     }
-    store_switch_offsets(mirrors, (name, sealed), &reports).await?;
-    mirrors.enter(name, sealed, Phase::Promoted).await?;
-    let notes = [abridged(round.notes.into_iter().collect()), abridged(followed.notes)].concat();
-    Ok(switch_of(mirrors, name, notes))
+    if let Some(stage) = stage {
+        let ids = Vec::from_iter(reports.iter().map(|(topic, _)| topic.image.id));
+        let (mirror, link) = (name.to_owned(), sealed.clone());
+        let promoted = mirrors.change_each(
+            name,
+            sealed,
+            vec![(ids, ends.to_vec())],
+            move |_, image, (ids, ends)| stages::records(image, (&mirror, &link), ids.iter().zip(ends)),
+        );
+        MirrorError::all(&promoted.await)?;
+        let (topics, groups) = (stage.topics.len(), stage.groups.len());
+        tracing::info!(mirror = name, topics, groups, "a stage of a mirror is promoted");
+    } else {
+        store_switch_offsets(mirrors, (name, sealed), &reports).await?;
+        mirrors.enter(name, sealed, Phase::Promoted).await?;
+    }
+    Ok([abridged(round.notes.into_iter().collect()), abridged(followed.notes)].concat())
 }
 
 /// Where the source's logs end. It fails if they have uncommitted records or open transactions.
@@ -177,9 +246,10 @@ async fn final_ends<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     source: &Source,
+    part: Part<'_>,
 ) -> Result<Vec<TopicEnds>, MirrorError> {
     let view = mirrors.context.view();
-    let copies = Copied::all(&view.image, name);
+    let copies = Copied::of_part(&view.image, name, part);
     let metadata = source
         .metadata(Some(&link.cluster_id), Some(copies.iter().map(Copied::name).collect()))
         .await?;
@@ -189,12 +259,11 @@ async fn final_ends<P: NodePlatform>(
     if link.may_have_frozen {
         let topics = copies.iter().map(|copy| copy.name().into()).collect();
         let (name, cluster_id) = (name.into(), view.image.cluster_id.clone());
-        return source
-            .command(&Command {
-                name,
-                action: Action::Freeze { cluster_id, topics },
-            })
-            .await;
+        let action = match part.is_some() || link.stages > 0 {
+            true => Action::FreezeStage { cluster_id, topics },
+            false => Action::Freeze { cluster_id, topics },
+        };
+        return source.command(&Command { name, action }).await;
     }
     // The lowest first: if all are equal, they were so at the time of the first.
     let stable = source.offsets_of(originals.iter().copied(), Wanted::LastStable).await?;

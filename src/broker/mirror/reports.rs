@@ -15,7 +15,7 @@ use super::{
     calls::{self, Kind, Results},
     error::MirrorError,
     state::Mirrors,
-    stored::{Copied, Phase},
+    stored::{Copied, Part, Phase},
     track::Track,
 };
 use crate::{
@@ -59,10 +59,10 @@ pub(super) type OfTopic<R> = (Copied, Results<R>);
 
 async fn ask_all<P: NodePlatform, R: DeserializeOwned>(
     mirrors: &Mirrors<P>,
-    name: &str,
+    (name, part): (&str, Part<'_>),
     kind: Kind,
 ) -> Vec<OfTopic<R>> {
-    let topics = Copied::all(&mirrors.context.view().image, name);
+    let topics = Copied::of_part(&mirrors.context.view().image, name, part);
     let keys = topics.iter().flat_map(Copied::keys).map(|key| (key, ()));
     let mut results = calls::to_leaders(mirrors, name, kind, keys).await.into_iter();
     let with_results = |topic: Copied| {
@@ -77,21 +77,25 @@ async fn ask_all<P: NodePlatform, R: DeserializeOwned>(
 
 /// The reports of all partitions of a mirror. Each leader has at least this shard's metadata.
 pub(super) async fn gather<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Vec<OfTopic<Report>> {
-    ask_all(mirrors, name, Kind::Report).await
+    ask_all(mirrors, (name, None), Kind::Report).await
 }
 
-/// As [`gather`], but fails unless every leader has responded.
+/// As [`gather`] for a part of the topics, but fails unless every leader has responded.
 pub(super) async fn complete<P: NodePlatform>(
     mirrors: &Mirrors<P>,
-    name: &str,
+    of: (&str, Part<'_>),
 ) -> Result<Vec<(Copied, Vec<Report>)>, MirrorError> {
     let whole = |(topic, reports): OfTopic<Report>| Ok((topic, reports.into_iter().collect::<Result<_, _>>()?));
-    gather(mirrors, name).await.into_iter().map(whole).collect()
+    ask_all(mirrors, of, Kind::Report)
+        .await
+        .into_iter()
+        .map(whole)
+        .collect()
 }
 
 /// Aborts the open transactions in all partitions of a mirror that is failing over.
 pub(super) async fn abort_all<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<(), MirrorError> {
-    let results = ask_all::<P, ()>(mirrors, name, Kind::Abort).await;
+    let results = ask_all::<P, ()>(mirrors, (name, None), Kind::Abort).await;
     results.into_iter().flat_map(|(_, results)| results).collect()
 }
 

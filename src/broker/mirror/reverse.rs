@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use millrace_cluster::metadata::rows;
+use millrace_cluster::metadata::{STAGES_LEVEL, rows};
 
 use super::{
     api::{Action, Command, History, Switch, TopicEnds},
     create,
     error::MirrorError,
-    freeze::freeze,
+    freeze::{Others, freeze},
     source::Source,
     state::Mirrors,
     stored::{Copied, Link, Phase, Spec},
@@ -43,7 +43,7 @@ pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Resu
     Ok(History {
         spec: link.spec.clone(),
         source_cluster_id: link.cluster_id.clone(),
-        topics: Copied::all(&mirrors.context.view().image, name)
+        topics: Copied::with_moved(&mirrors.context.view().image, name)
             .into_iter()
             .map(topic)
             .collect(),
@@ -137,10 +137,11 @@ async fn turn<P: NodePlatform>(
             .is_some_and(|topic| topic.id.to_string() == *id)
     });
     let names = promoted.iter().map(|(ends, ..)| ends.name.clone()).collect();
-    let ours = freeze(mirrors, name, &link.cluster_id, names).await?;
+    let ours = freeze(mirrors, (name, &link.cluster_id), names, Others::Thawed).await?;
     let ours: BTreeMap<String, Vec<i64>> = ours.into_iter().map(|ends| (ends.name, ends.end_offsets)).collect();
     let frozen = Link::new(Spec::default(), link.cluster_id.clone(), Phase::Frozen);
     let (mirror, now_ms) = (name.to_owned(), mirrors.context.monotonic_ms());
+    let wall_ms = mirrors.context.wall_ms();
     let joined = mirrors.change_each(name, &frozen, promoted, move |_, image, (switch, id, new_id)| {
         let deleted = || MirrorError::not_yet(format!("{} was deleted", switch.name));
         let topic = image
@@ -155,6 +156,7 @@ async fn turn<P: NodePlatform>(
             now_ms,
         );
         records.push(rows::SWITCH_OFFSETS.of(topic.id).set(&switch.end_offsets));
+        records.extend((image.feature_level >= STAGES_LEVEL).then(|| rows::REVERSED_MS.of(topic.id).set(wall_ms)));
         for (index, end) in (0_u32..).zip(ours.get(&switch.name).ok_or_else(deleted)?) {
             let shared = switch.end_offsets.get(index as usize).unwrap_or(&0);
             if end > shared {

@@ -17,6 +17,8 @@ pub(super) struct Selection {
     patterns: Vec<Regex>,
     excluded: Vec<Regex>,
     groups: Vec<Regex>,
+    excluded_groups: Vec<Regex>,
+    moved: BTreeSet<String>,
 }
 
 fn compile(patterns: &[String]) -> Result<Vec<Regex>, MirrorError> {
@@ -49,7 +51,15 @@ impl Selection {
             patterns: compile(&spec.patterns)?,
             excluded: compile(&spec.excluded)?,
             groups: compile(&spec.groups)?,
+            excluded_groups: compile(&spec.excluded_groups)?,
+            moved: BTreeSet::new(),
         })
+    }
+
+    /// Leaves out the topics that have moved.
+    pub(super) fn without(mut self, moved: BTreeSet<String>) -> Self {
+        self.named.retain(|name| !moved.contains(name));
+        Self { moved, ..self }
     }
 
     /// Whether it can choose a topic that it does not name.
@@ -58,7 +68,8 @@ impl Selection {
     }
 
     pub(super) fn has_topic(&self, name: &str) -> bool {
-        self.named.contains(name) || (self.is_all || matches(&self.patterns, name)) && !matches(&self.excluded, name)
+        let is_left_out = || self.moved.contains(name) || matches(&self.excluded, name);
+        self.named.contains(name) || (self.is_all || matches(&self.patterns, name)) && !is_left_out()
     }
 
     /// For each pattern of topics, whether it matches none of these.
@@ -67,7 +78,7 @@ impl Selection {
     }
 
     pub(super) fn has_group(&self, name: &str) -> bool {
-        self.groups.is_empty() || matches(&self.groups, name)
+        (self.groups.is_empty() || matches(&self.groups, name)) && !matches(&self.excluded_groups, name)
     }
 }
 

@@ -363,22 +363,30 @@ impl Source {
         Ok(features.iter().any(|feature| feature.name == "millrace.version"))
     }
 
-    /// Ends the freeze that the cluster `cluster_id` has asked for, if there is one.
-    pub(super) async fn thaw(&self, mirror: &str, cluster_id: &str) -> Result<(), MirrorError> {
+    /// Ends the freeze that the cluster `cluster_id` has asked for, if there is one: of these topics, or of all.
+    pub(super) async fn thaw(
+        &self,
+        mirror: &str,
+        cluster_id: &str,
+        topics: Option<Vec<String>>,
+    ) -> Result<(), MirrorError> {
         let (name, cluster_id) = (mirror.into(), cluster_id.into());
-        self.command(&Command {
-            name,
-            action: Action::Thaw { cluster_id },
-        })
-        .await
+        let action = match topics {
+            Some(topics) => Action::ThawStage { cluster_id, topics },
+            None => Action::Thaw { cluster_id },
+        };
+        self.command(&Command { name, action }).await
     }
 
     /// Fails unless this Millrace cluster would accept a freeze from the mirror's user.
-    pub(super) async fn check_freezes(&self, mirror: &str) -> Result<(), MirrorError> {
+    pub(super) async fn check_freezes(&self, mirror: &str, in_stages: bool) -> Result<(), MirrorError> {
+        let what = match in_stages {
+            true => "a stage must freeze its topics at the source, which needs Millrace 0.3 or later there",
+            false => "a promotion must freeze the source",
+        };
         // No cluster has the empty id, so nothing changes.
-        self.thaw(mirror, "")
-            .await
-            .map_err(|error| error.about("a promotion must freeze the source"))
+        let thawed = self.thaw(mirror, "", in_stages.then(Vec::new)).await;
+        thawed.map_err(|error| error.about(what))
     }
 
     /// Runs a command in the source, which must be a Millrace cluster.

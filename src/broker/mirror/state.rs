@@ -10,7 +10,7 @@ use std::{
 use futures_lite::future;
 use millrace_cluster::{
     controller::topics::Defaults,
-    metadata::{Image, MetadataRecord, rows},
+    metadata::{Image, MetadataRecord, mirror::WriteGuard, rows},
 };
 use millrace_engine::{
     PartitionKey,
@@ -121,6 +121,11 @@ impl<P: NodePlatform> Mirrors<P> {
 
     pub(super) fn phase(&self, name: &str) -> Option<Phase> {
         self.link(name).ok().map(|link| link.phase)
+    }
+
+    /// Whether a partition is a read-only copy. One that has moved in a stage is none, though its mirror copies.
+    pub(super) fn is_copy(&self, key: &PartitionKey) -> bool {
+        self.context.write_guard(&key.topic) == Some(WriteGuard::Copy)
     }
 
     /// Waits until this shard has that version of the metadata.

@@ -10,7 +10,7 @@ use super::{
     error::{MirrorError, abridged},
     reports::{self, Report},
     state::{Mirror, Mirrors},
-    stored::{Copied, Link},
+    stored::{self, Copied, Link},
 };
 use crate::node::services::NodePlatform;
 
@@ -99,6 +99,7 @@ async fn one<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) -> 
         source: link.spec.brokers.clone(),
         cluster_id: link.cluster_id.clone(),
         problems: abridged(problems),
+        moved: stored::moved_names(&mirrors.context.view().image, name),
         topics: topics.iter().map(|(topic, reports)| of_topic(topic, reports)).collect(),
     }
 }

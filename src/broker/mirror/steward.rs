@@ -15,7 +15,7 @@ use super::{
     selection::Selection,
     source::{self, Source, Wanted as WantedOffset},
     state::{Mirror, Mirrors},
-    stored::{Copied, Link, Phase, Spec},
+    stored::{self, Copied, Link, Part, Phase, Spec},
     topics::{Original, Survey},
 };
 use crate::{node::services::NodePlatform, shard::topics::is_internal};
@@ -59,7 +59,12 @@ async fn round<P: NodePlatform>(
     copied: &mut BTreeSet<GroupOffset>,
 ) -> Result<Vec<MirrorError>, MirrorError> {
     let source = mirrors.source(name).await?;
-    let mut followed = follow(mirrors, name, link, &source).await?;
+    let mut followed = follow(mirrors, (name, link), &source, None).await?;
+    if link.stages > 0 {
+        followed
+            .errors
+            .extend(watch(mirrors, name, link).await.unwrap_or_default());
+    }
     let reports = reports::gather(mirrors, name).await;
     followed
         .errors
@@ -110,16 +115,17 @@ async fn note_current<P: NodePlatform>(
     changed.await
 }
 
-/// Finds records that the source has got since the promotion.
+/// Finds records that the source has got since the promotion of a topic.
 async fn watch<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     name: &str,
     link: &Link,
 ) -> Result<Vec<MirrorError>, MirrorError> {
-    let (source, copies) = (
-        mirrors.source(name).await?,
-        Copied::all(&mirrors.context.view().image, name),
-    );
+    let (source, view) = (mirrors.source(name).await?, mirrors.context.view());
+    let copies = match link.phase {
+        Phase::Promoted => Copied::with_moved(&view.image, name),
+        _ => Copied::moved(&view.image, name),
+    };
     let metadata = source
         .metadata(Some(&link.cluster_id), Some(copies.iter().map(Copied::name).collect()))
         .await?;
@@ -219,16 +225,20 @@ pub(super) struct Followed {
     pub notes: Vec<String>,
 }
 
-/// Makes the ACLs, topics, partitions and settings here like the source's.
+/// Makes the ACLs, topics, partitions and settings here like the source's. With a part, other topics stay as they are.
 pub(super) async fn follow<P: NodePlatform>(
     mirrors: &Mirrors<P>,
-    name: &str,
-    link: &Link,
+    (name, link): (&str, &Link),
     source: &Source,
+    part: Part<'_>,
 ) -> Result<Followed, MirrorError> {
-    let (context, selection) = (&mirrors.context, Selection::of(&link.spec)?);
-    let copies = Copied::all(&context.view().image, name);
-    let mut survey = Survey::take(source, (name, Some(&link.cluster_id)), &selection, &copies).await?;
+    let (context, view) = (&mirrors.context, mirrors.context.view());
+    let selection = match part {
+        Some(_) => Selection::of(&Spec::default())?,
+        None => Selection::of(&link.spec)?.without(stored::moved_names(&view.image, name)),
+    };
+    let (copies, followed) = (Copied::all(&view.image, name), Copied::of_part(&view.image, name, part));
+    let mut survey = Survey::take(source, (name, Some(&link.cluster_id)), &selection, &followed).await?;
     let originals: BTreeSet<String> = survey.topics.iter().map(|topic| topic.name.clone()).collect();
     let orphans = copies
         .iter()

@@ -1,11 +1,15 @@
 //! What the metadata holds of mirrors: a [`Link`] for each, and the state of each [`Copied`] topic.
 //! Both are [`rows`].
 
-use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use millrace_cluster::controller::topics;
 pub use millrace_cluster::metadata::link::Spec;
-pub(super) use millrace_cluster::metadata::link::{Link, Phase};
+pub(super) use millrace_cluster::metadata::link::{Link, Moved, Phase};
 use millrace_cluster::metadata::{Image, MetadataRecord, TopicImage, mirror, rows};
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
@@ -15,6 +19,14 @@ use super::error::MirrorError;
 const MIRRORS_MAX: usize = 16;
 /// Bytes of a mirror's name.
 const NAME_MAX: usize = 64;
+
+/// The names of some topics of a mirror; `None` for all.
+pub(super) type Part<'a> = Option<&'a BTreeSet<String>>;
+
+/// The names of the topics that have left a mirror in stages. It never copies them again.
+pub(super) fn moved_names(image: &Image, mirror: &str) -> BTreeSet<String> {
+    BTreeSet::from_iter(image.row_keys(&rows::MOVED.of(mirror)))
+}
 
 pub(super) fn names(image: &Image) -> Vec<String> {
     image.row_keys(&rows::LINK)
@@ -89,6 +101,34 @@ impl Copied {
         all
     }
 
+    /// Those of them that are in `part`.
+    pub(super) fn of_part(image: &Image, mirror: &str, part: Part<'_>) -> Vec<Self> {
+        let mut all = Self::all(image, mirror);
+        all.retain(|topic| part.is_none_or(|names| names.contains(topic.name())));
+        all
+    }
+
+    /// The topics that have left a mirror in stages, unless they were deleted or have joined a mirror since.
+    pub(super) fn moved(image: &Image, mirror: &str) -> Vec<Self> {
+        let still_here = |(_, moved): (String, Moved)| {
+            let topic = image.topic_by_id(&Uuid::from_u128(moved.id))?;
+            image.mirrored().mirror_of(&topic.id).is_none().then(|| Self {
+                source_id: Uuid::from_u128(moved.source_id),
+                switch_offsets: moved.switch_offsets,
+                ..Self::of(image, topic)
+            })
+        };
+        (image.rows(&rows::MOVED.of(mirror)).into_iter().filter_map(still_here)).collect()
+    }
+
+    /// The topics of a mirror, and those that have [moved](Self::moved), by name.
+    pub(super) fn with_moved(image: &Image, mirror: &str) -> Vec<Self> {
+        let mut all = Self::all(image, mirror);
+        all.extend(Self::moved(image, mirror));
+        all.sort_unstable_by(|a, b| a.name().cmp(b.name()));
+        all
+    }
+
     pub(super) fn name(&self) -> &str {
         &self.image.name
     }
@@ -115,6 +155,7 @@ impl Copied {
             image.removals(&rows::CURRENT_MS.of(*topic)),
             image.removals(&rows::FAILED.of(*topic)),
             image.removals(&rows::MIRROR.of(*topic)),
+            image.removals(&rows::REVERSED_MS.of(*topic)),
             image.removals(&rows::SOURCE_ID.of(*topic)),
             image.removals(&rows::SWITCH_OFFSETS.of(*topic)),
         ]

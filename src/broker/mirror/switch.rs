@@ -11,7 +11,7 @@ use super::{
     readiness::{Reports, ends_of},
     reports,
     state::Mirrors,
-    stored::{Copied, Link},
+    stored::{Copied, Link, Part},
 };
 use crate::node::services::NodePlatform;
 
@@ -21,12 +21,12 @@ const SETTLING: (Duration, Duration) = (Duration::from_secs(1), Duration::from_m
 /// Gathers reports until they pass `check`, for a short while.
 pub(super) async fn wait_for<P: NodePlatform>(
     mirrors: &Mirrors<P>,
-    name: &str,
+    of: (&str, Part<'_>),
     check: impl Fn(&Reports) -> Result<(), MirrorError>,
 ) -> Result<Reports, MirrorError> {
     let until = mirrors.context.now() + SETTLING.0;
     loop {
-        let reports = reports::complete(mirrors, name).await;
+        let reports = reports::complete(mirrors, of).await;
         match reports.and_then(|reports| check(&reports).map(|()| reports)) {
             Err(error) if error.is_passing() && mirrors.context.now() < until => {
                 mirrors.context.sleep(SETTLING.1).await
@@ -41,7 +41,7 @@ pub(super) fn switch_of<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, notes
         name: topic.name().into(),
         end_offsets: topic.switch_offsets,
     };
-    let topics = Copied::all(&mirrors.context.view().image, name)
+    let topics = Copied::with_moved(&mirrors.context.view().image, name)
         .into_iter()
         .map(ends)
         .collect();
@@ -63,4 +63,17 @@ pub(super) async fn store_switch_offsets<P: NodePlatform>(
         Ok(vec![rows::SWITCH_OFFSETS.of(topic.id).set(&ends.end_offsets)])
     });
     MirrorError::all(&stored.await)
+}
+
+/// Removes what a mirror knows of its stages, before the mirror is removed or gets another role.
+pub(super) async fn forget_moved<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (name, link): (&str, &Link),
+) -> Result<(), MirrorError> {
+    let removals = mirrors.context.view().image.removals(&rows::MOVED.of(name));
+    MirrorError::all(
+        &mirrors
+            .change_each(name, link, removals, |_, _, removal| Ok(vec![removal.clone()]))
+            .await,
+    )
 }

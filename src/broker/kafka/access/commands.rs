@@ -30,7 +30,11 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
             | Mirror::Pause
             | Mirror::Resume
             | Mirror::Promote { .. }
+            | Mirror::PromoteStage { .. }
+            | Mirror::Bundles { .. }
             | Mirror::Failover
+            | Mirror::FreezeStage { .. }
+            | Mirror::ThawStage { .. }
             | Mirror::Verify { .. }
             | Mirror::Resync { .. }
             | Mirror::Delete { .. }

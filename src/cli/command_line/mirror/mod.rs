@@ -2,17 +2,13 @@
 //! work; this module has the options, and asks before something is lost.
 
 mod create;
+mod promote;
 mod session;
 mod text;
 mod verify;
 
-use std::time::Duration;
-
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
-use millrace_broker::{
-    config::units::parse_duration,
-    mirror::api::{Action, Status, Switch},
-};
+use millrace_broker::mirror::api::{Action, Status, Switch};
 use millrace_client::requests::{ClientError, terminal::escaped};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
@@ -61,12 +57,8 @@ enum Command {
     Promote {
         #[command(flatten)]
         mirror: Named,
-        /// How long a source that cannot be frozen must have had no new records.
-        #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
-        quiet_for: Duration,
-        /// How long to try.
-        #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
-        wait: Duration,
+        #[command(flatten)]
+        options: promote::Options,
     },
     /// Makes the topics writable without the source. What has not been copied is missing, and open
     /// transactions are aborted.
@@ -147,11 +139,7 @@ impl Mirror {
             }
             Command::Pause(mirror) => mirror.change(Action::Pause, "pausing", "is paused"),
             Command::Resume(mirror) => mirror.change(Action::Resume, "resuming", "is copying"),
-            Command::Promote {
-                mirror,
-                quiet_for,
-                wait,
-            } => promote(&mirror, quiet_for, wait),
+            Command::Promote { mirror, options } => options.run(&mirror),
             Command::Failover { mirror, yes } => failover(&mirror, yes),
             Command::Verify { mirror, topics } => verify::run(&mirror, &topics),
             Command::Resync { mirror, topic, yes } => resync(&mirror, &topic, yes),
@@ -202,19 +190,6 @@ impl Named {
             )
         })
     }
-}
-
-fn promote(mirror: &Named, quiet_for: Duration, wait: Duration) -> Result<String, ClientError> {
-    let name = escaped(&mirror.name);
-    let quiet_ms = u64::try_from(quiet_for.as_millis()).unwrap_or(u64::MAX);
-    let outcome = mirror.open("promoting")?.ask_for(Action::Promote { quiet_ms }, wait)?;
-    let late = |reason| ClientError::Refused(format!("mirror {name} is not promoted after {wait:?}: {reason}"));
-    let switch = outcome.map_err(late)?;
-    let next = format!(
-        "restart producers and consumers with this cluster's address. Once you need no way back, run `millrace mirror \
-         delete {name}`, which keeps the topics"
-    );
-    Ok(mirror.switched(&switch, "is promoted: its topics are writable", &next))
 }
 
 fn failover(mirror: &Named, is_confirmed: bool) -> Result<String, ClientError> {

@@ -1,6 +1,8 @@
 //! The responses of mirrors, for people. Their texts may come from the source, so all are escaped.
 
-use millrace_broker::mirror::api::{Plan, Status, Switch, TopicEnds, TopicStatus};
+use std::collections::BTreeSet;
+
+use millrace_broker::mirror::api::{Bundle, Plan, Status, Switch, TopicEnds, TopicStatus};
 use millrace_client::requests::terminal::escaped;
 
 use crate::output::{or_dash, table};
@@ -13,6 +15,23 @@ pub(super) fn count(number: usize, noun: &str) -> String {
 /// A line for each text.
 pub(super) fn labelled(label: &str, texts: &[String]) -> String {
     (texts.iter().map(|text| format!("{label}: {}\n", escaped(text)))).collect()
+}
+
+fn joined(names: &BTreeSet<String>) -> String {
+    Vec::from_iter(names.iter().map(String::as_str)).join(", ")
+}
+
+pub(super) fn bundles(all: &[Bundle]) -> String {
+    let row = |bundle: &Bundle| {
+        [
+            joined(&bundle.topics),
+            or_dash(Some(joined(&bundle.groups)).filter(|g| !g.is_empty())),
+        ]
+    };
+    table(
+        ["topics that move together", "their groups"],
+        &Vec::from_iter(all.iter().map(row)),
+    )
 }
 
 /// Leaves out the problems, which are the command's error.
@@ -29,14 +48,17 @@ pub(super) fn plan(name: &str, plan: &Plan, is_dry_run: bool) -> String {
             ),
         ),
     };
+    let together = plan.bundles.iter().filter(|bundle| bundle.topics.len() > 1);
+    let together = together.map(|bundle| format!("{}, through {}", joined(&bundle.topics), joined(&bundle.groups)));
     format!(
-        "mirror {name} {verb} {} with {}, {} and {} from cluster {}\n{}{}{next}",
+        "mirror {name} {verb} {} with {}, {} and {} from cluster {}\n{}{}{}{next}",
         count(plan.topics.len(), "topic"),
         count(plan.partitions, "partition"),
         count(plan.groups, "group"),
         count(plan.acls, "ACL"),
         escaped(&plan.cluster_id),
         labelled("topic", &plan.topics),
+        labelled("together", &Vec::from_iter(together)),
         labelled("note", &plan.notes),
     )
 }
@@ -64,9 +86,13 @@ fn status(status: &Status) -> String {
         source => format!("source {source} (cluster {})", status.cluster_id),
     };
     format!(
-        "{}\n{}\n{}",
+        "{}\n{}{}\n{}",
         escaped(&format!("mirror {}: {}, {other}", status.name, status.state)),
         labelled("problem", &status.problems),
+        labelled(
+            "moved",
+            &Vec::from_iter((!status.moved.is_empty()).then(|| joined(&status.moved)))
+        ),
         table(["topic", "partitions", "lag in records", "lag in seconds"], &rows)
     )
 }

@@ -1,0 +1,111 @@
+"""A mirror that is promoted team by team, and the offsets of groups across switches."""
+
+import pytest
+from confluent_kafka import Consumer
+from test_mirrors import FROZEN, READ_ONLY, SMALL, Site, ends, has_all
+from transaction_requests import COMMIT, OK, Writer, wait
+
+STAGE = ["--topic", "orders", "--topic", "payments"]
+
+
+@pytest.fixture
+def main(make_broker):
+    """The group billing ties orders to payments. The group audit reads logs, and nobody reads idle."""
+    main = Site(make_broker(settings=SMALL))
+    main.fill("orders", "payments", "logs", "idle")
+    for group, topic in [("billing", "orders"), ("billing", "payments"), ("audit", "logs")]:
+        assert main.commit(group, topic, 3) == OK
+    return main
+
+
+@pytest.fixture
+def standby(make_broker):
+    return Site(make_broker(settings=SMALL))
+
+
+def test_teams_move_one_by_one_and_all_move_back(main, make_cluster):
+    standby = Site(make_cluster(settings=SMALL | {"cores": 2}))
+    bundles = [{"topics": ["idle"], "groups": []}, {"topics": ["logs"], "groups": ["audit"]},
+               {"topics": ["orders", "payments"], "groups": ["billing"]}]
+    assert standby.follow(main)["bundles"] == standby.mirror("promote", "dr", "--dry-run") == bundles
+    assert standby.mirror("promote", "dr", *STAGE, "--dry-run") == bundles[2:]
+    assert (main.write("orders", "last"), main.commit("billing", "orders", 11)) == (OK, OK)
+    # Another team has a record and an offset in an open transaction.
+    other = Writer(main, 2).started()
+    assert (other.write("logs", 0, "open"), other.write_offset("audit", "logs", 5)) == (OK, OK)
+
+    for _ in range(2):
+        assert ends(standby.mirror("promote", "dr", *STAGE)) == {"orders": [11], "payments": [10]}
+    assert (main.write("orders", "late"), main.write("idle", "still here")) == (FROZEN, OK)
+    assert (standby.write("orders", "moved"), standby.write("idle", "early")) == (OK, READ_ONLY)
+    assert standby.group_offset("billing", "orders") == 11
+    status = standby.status()
+    assert (status["state"], status["moved"], len(status["topics"])) == ("copying", ["orders", "payments"], 2)
+
+    # A stage that is called off thaws only its own topics.
+    assert "open transaction" in standby.run("mirror", "promote", "dr", "--topic", "logs", "--wait", "3s", code=1)[1]
+    standby.run("mirror", "resume", "dr")
+    assert (main.write("logs", "thawed"), main.write("orders", "late"), other.end(COMMIT)) == (OK, FROZEN, OK)
+
+    # Neither an old offset nor a deleted topic comes from the source again.
+    assert (standby.commit("billing", "orders", 2), main.commit("billing", "orders", 9)) == (OK, OK)
+    standby.run("topic", "delete", "payments", "--yes")
+    assert ends(standby.mirror("promote", "dr", "--topic", "logs")) == {"logs": [13]}
+    assert ends(standby.mirror("promote", "dr")) == {"idle": [11], "logs": [13], "orders": [11]}
+    assert (standby.group_offset("billing", "orders"), standby.group_offset("audit", "logs")) == (2, 5)
+    assert ("payments" in standby.topics(), main.write("orders", "late")) == (False, FROZEN)
+
+    assert main.mirror("reverse", "dr", "--from", standby.bootstrap)["notes"] == []
+    assert ends(main.mirror("promote", "dr")) == {"idle": [11], "logs": [13], "orders": [12]}
+    assert (main.log("orders"), main.group_offset("billing", "orders")) == (standby.log("orders"), 2)
+    assert (standby.write("orders", "late"), standby.status()["moved"]) == (FROZEN, [])
+
+
+def test_a_stage_that_splits_a_group_is_refused_until_the_group_is_named(main, standby):
+    standby.follow(main)
+    for more in ([], ["--dry-run"]):
+        refusal = standby.refusal("promote", "dr", "--topic", "orders", *more)
+        assert has_all(refusal, "group billing also has offsets in payments", "--split-group")
+    assert "has no topic typo" in standby.refusal("promote", "dr", "--topic", "typo")
+    assert (main.mirror("status"), standby.write("orders", "early")) == ([], READ_ONLY)
+
+    assert ends(standby.mirror("promote", "dr", "--topic", "orders", "--split-group", "billing")) == {"orders": [10]}
+    assert main.commit("billing", "payments", 7) == OK
+    wait("the other offset follows", lambda: standby.group_offset("billing", "payments") == 7)
+    standby.run("mirror", "delete", "dr", "--with-topics", "--yes")
+    assert (standby.topics(), standby.group_offset("billing", "orders")) == ({"orders": 1}, 3)
+    assert (main.write("orders", "late"), main.write("payments", "here")) == (FROZEN, OK)
+
+
+def test_records_that_reach_a_moved_topic_at_the_source_are_reported_and_not_copied(main, standby):
+    standby.follow(main)
+    standby.mirror("promote", "dr", "--topic", "idle")
+    main.run("mirror", "delete", "dr", "--yes")
+    assert (main.write("idle", "forgotten"), main.write("logs", "copied")) == (OK, OK)
+    assert "offset 10" in standby.problem("idle-0 has grown")
+    standby.wait_for(main, "logs")
+    assert standby.end_of("idle") == 10
+
+
+def test_two_mirrors_cannot_claim_one_group(main, standby):
+    standby.follow(main, "--topic", "orders")
+    second = ["create", "second", "--from", main.bootstrap, "--topic", "payments"]
+    assert has_all(standby.refusal(*second), "mirror dr copies the offsets of these groups, too: billing", "--exclude-group")
+    assert standby.topics() == {"orders": 1}
+    assert standby.mirror(*second, "--exclude-group", "bill.*")["groups"] == 0
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.parametrize(("still_read", "expected"), [("logs", 8), ("orders", 3)])
+def test_a_group_keeps_what_it_has_read_here_unless_it_still_reads_the_topic_at_the_source(main, standby, protocol, still_read, expected):
+    standby.follow(main, "--topic", "orders")
+    wait("the group is copied", lambda: standby.group_offset("billing", "orders") == 3)
+    consumer = Consumer({"bootstrap.servers": main.bootstrap, "group.id": "billing", "group.protocol": protocol,
+                         "enable.auto.commit": False, "auto.offset.reset": "earliest"})
+    consumer.subscribe([still_read])
+    assert consumer.poll(60).topic() == still_read
+    wait("the group is stable", lambda: main.shown("group", "describe", "billing")["state"] == "Stable")
+    assert standby.commit("billing", "orders", 8) == OK
+    standby.mirror("promote", "dr")
+    consumer.close()
+    assert standby.group_offset("billing", "orders") == expected
