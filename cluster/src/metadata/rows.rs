@@ -87,6 +87,12 @@ kinds! {
     pub(super) GUARD: <(), String, WriteGuard> = "mirrors/guards", "";
     /// An ACL that a mirror has created.
     pub OWNED_ACL: <String, Acl, Owned> = "mirrors/acls/", "";
+    /// Marks an owned ACL that is older than its reversed mirror, and says whether the other cluster has copied it
+    /// whole, or for each topic. From feature level 17 on.
+    pub ADOPTED_ACL: <String, Acl, bool> = "mirrors/adopted/", "";
+    /// A pattern and a principal whose rights have moved here with a topic, as an ACL that allows all operations.
+    /// It counts while the topic is no copy, and outlasts the mirror. From feature level 17 on.
+    pub MOVED_RIGHT: <Uuid, Acl, True> = "mirrored/", "right/";
     /// The name of a topic's mirror.
     pub MIRROR: <Uuid, (), String> = "mirrored/", "mirror";
     /// A mirrored topic's id in the other cluster; nil in a frozen topic.

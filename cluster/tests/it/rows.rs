@@ -62,6 +62,14 @@ fn rows_keep_the_text_of_the_releases() {
     let owned = r#"mirrors/acls/dr [[2,4,3,2],"o\"","User:ann","*"] owned"#;
     for (record, line) in [
         (rows::OWNED_ACL.of("dr").at(acl.clone()).set(Owned), owned),
+        (
+            rows::ADOPTED_ACL.of("dr").at(acl.clone()).set(false),
+            r#"mirrors/adopted/dr [[2,4,3,2],"o\"","User:ann","*"] false"#,
+        ),
+        (
+            rows::MOVED_RIGHT.of(ID).at(acl.clone()).set(True),
+            r#"mirrored/ID right/[[2,4,3,2],"o\"","User:ann","*"] true"#,
+        ),
         (rows::SOURCE_ID.of(ID).set(ID), "mirrored/ID source.id ID"),
         (rows::CURRENT_MS.of(ID).set(-5), "mirrored/ID current.ms -5"),
         (
