@@ -25,7 +25,7 @@ use super::{
     stored::Copied,
 };
 use crate::{
-    config::{Alterable, BACKUP, check_mirrored},
+    config::{Alterable, BACKUP, check_mirrored, registry::find_topic_setting},
     node::controller::awaited_founders,
     shard::topics::is_internal,
 };
@@ -36,6 +36,7 @@ const ALWAYS: &[&str] = &[
     "delete.retention.ms",
     "max.message.bytes",
     "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
     "message.timestamp.type",
     "min.compaction.lag.ms",
     "retention.bytes",
@@ -53,9 +54,12 @@ const OWN: &[&str] = &[
     "remote.",
     "unclean.leader.election.enable",
 ];
+/// Up to Kafka 3.5, the one limit of timestamps. Up to 3.9 it replaces each of the others that has no limit (KIP-937).
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
 /// Numbers of DescribeConfigs: the resource type, and the source of a value that nobody has set.
 const TOPIC: i8 = 2;
-const DEFAULT: i8 = 5;
+pub(super) const DEFAULT: i8 = 5;
 /// Topics in one request for settings.
 const DESCRIBED_AT_ONCE: usize = 200;
 
@@ -93,6 +97,26 @@ fn check_usable(topic: &MetadataResponseTopic) -> Result<(), MirrorError> {
         return Ok(());
     };
     Err(MirrorError::refused(format!("topic {name} {reason}")))
+}
+
+/// A topic's settings, with those of older Kafka replaced by the ones that have the same effect here.
+fn under_current_names(settings: &[DescribeConfigsResourceResult]) -> Vec<DescribeConfigsResourceResult> {
+    let mut settings = settings.to_vec();
+    let Some(old) = settings
+        .extract_if(.., |setting| setting.name == TIMESTAMP_DIFFERENCE)
+        .last()
+    else {
+        return settings;
+    };
+    let limits = |value: &str| value.parse() != Ok(i64::MAX);
+    for name in TIMESTAMP_LIMITS {
+        settings.retain(|setting| setting.name != name || setting.value.as_deref().is_some_and(limits));
+        if settings.iter().all(|setting| setting.name != name) {
+            let name = name.into();
+            settings.push(DescribeConfigsResourceResult { name, ..old.clone() });
+        }
+    }
+    settings
 }
 
 impl Survey {
@@ -154,8 +178,7 @@ impl Survey {
                 self.errors.push(error);
                 continue;
             }
-            let settings = (result
-                .configs
+            let settings = (under_current_names(&result.configs)
                 .iter()
                 .filter_map(|setting| self.take_setting(name, setting)))
             .collect();
@@ -186,7 +209,9 @@ impl Survey {
         let is_own = OWN.iter().any(|own| name.starts_with(own)) || (name, value) == ("max.message.bytes", "0");
         // Records that must stay out of the source's object store must stay out of this cluster's, too.
         let is_own = is_own && (name, value) != (BACKUP, "false");
-        if setting.config_source == DEFAULT && !ALWAYS.contains(&name) {
+        // Kafka also reports a value as its default if it comes from a setting such as log.roll.hours.
+        let is_usual = || find_topic_setting(name).is_none_or(|entry| entry.check(value) == entry.check(entry.default));
+        if setting.config_source == DEFAULT && !ALWAYS.contains(&name) && (is_own || is_usual()) {
             return (!is_own).then(|| (name.into(), None));
         }
         let accepted = Alterable.read_topic(name, value).ok().filter(|_| !is_own);
@@ -332,6 +357,46 @@ mod tests {
             replication_factor: 1,
         };
         (original, defaults)
+    }
+
+    #[test]
+    fn the_defaults_and_names_of_older_kafka_have_the_same_effect_here() {
+        let ([after, before], none) = (TIMESTAMP_LIMITS, &*i64::MAX.to_string());
+        let check = |theirs: &[(&str, &str)], expected: &[(&str, &str)]| {
+            let setting = |(name, value): &(&str, &str)| DescribeConfigsResourceResult {
+                name: (*name).into(),
+                value: Some((*value).into()),
+                config_source: DEFAULT,
+                ..Default::default()
+            };
+            let (mut survey, theirs) = (Survey::default(), Vec::from_iter(theirs.iter().map(setting)));
+            let theirs = under_current_names(&theirs);
+            let taken = theirs
+                .iter()
+                .filter_map(|setting| survey.take_setting("orders", setting));
+            let taken = BTreeMap::from_iter(taken.filter_map(|(name, value)| Some((name, value?))));
+            assert_eq!(
+                Vec::from_iter(taken.iter().map(|(name, value)| (&**name, &**value))),
+                expected
+            );
+            assert_eq!(survey.notes().count(), 0);
+        };
+        check(&[(TIMESTAMP_DIFFERENCE, none)], &[(after, none), (before, none)]);
+        check(&[(TIMESTAMP_DIFFERENCE, "5")], &[(after, "5"), (before, "5")]);
+        check(
+            &[(after, none), (before, "7"), (TIMESTAMP_DIFFERENCE, "5")],
+            &[(after, "5"), (before, "7")],
+        );
+        check(&[(after, "9"), (before, none)], &[(after, "9"), (before, none)]);
+        check(&[("segment.ms", "3600000")], &[("segment.ms", "3600000")]);
+        check(
+            &[
+                ("segment.ms", "604800000"),
+                ("flush.messages", none),
+                ("message.format.version", "2.8-IV1"),
+            ],
+            &[],
+        );
     }
 
     #[test]
