@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - Nobody is allowed anything before every denial is in force.
-//! - Only ACLs that a mirror has created are removed, and none because this cluster has got a topic of its own.
+//! - Only ACLs that a mirror has created or adopted are removed, and none because this cluster has got another topic.
 //! - Where everybody may use a resource without ACLs, a [`placeholder`] takes the place of its last one.
 
 use std::collections::BTreeSet;
@@ -23,7 +23,12 @@ use millrace_net::kafka::messages::{
     describe_acls::{AclDescription, DescribeAclsResource},
 };
 
-use super::{error::MirrorError, source::Source, stored};
+use super::{
+    acl_patterns::{Index, covered, covers, only_for, spans},
+    error::MirrorError,
+    source::Source,
+    stored,
+};
 
 /// A filter's number for any value.
 const ANY_CODE: i8 = 1;
@@ -34,11 +39,13 @@ const PLACEHOLDER: &str = "User:millrace-mirror-placeholder";
 #[derive(Default)]
 pub(super) struct Listed {
     pub has_authorizer: bool,
-    acls: Vec<Acl>,
+    pub acls: Vec<Acl>,
     /// Those that this cluster cannot enforce, each with whether it denies.
     unknown: Vec<(String, bool)>,
     /// The placeholders of the allows among those.
     placeholders: Vec<Acl>,
+    /// Everybody may use a resource without ACLs here.
+    is_open: bool,
 }
 
 /// How much of the source a mirror stands for.
@@ -65,14 +72,8 @@ fn placeholder(resource: ResourceType, pattern: PatternType, name: &str) -> Acl 
     }
 }
 
-/// Whether `wide` is about every resource that `narrow` is about.
-fn spans(wide: &Acl, narrow: &Acl) -> bool {
-    let is_any = |acl: &Acl| acl.pattern == PatternType::Literal && acl.name == ANY;
-    wide.resource == narrow.resource
-        && match wide.pattern {
-            PatternType::Literal => is_any(wide) || (wide.pattern, &wide.name) == (narrow.pattern, &narrow.name),
-            PatternType::Prefixed => !is_any(narrow) && narrow.name.starts_with(&wide.name),
-        }
+pub(super) fn is_placeholder(acl: &Acl) -> bool {
+    acl.principal == PLACEHOLDER
 }
 
 /// Whether a resource may be left without any ACL once `acl` is removed. A topic that is not here needs none.
@@ -97,23 +98,6 @@ fn read(resource: &DescribeAclsResource, entry: &AclDescription) -> Option<Acl> 
         operation: Operation::from_code(entry.operation)?,
         permission: Permission::from_code(entry.permission_type)?,
     })
-}
-
-fn covers(acl: &Acl, topic: &str) -> bool {
-    acl.resource == ResourceType::Topic
-        && match acl.pattern {
-            PatternType::Literal => acl.name == ANY || acl.name == topic,
-            PatternType::Prefixed => topic.starts_with(&acl.name),
-        }
-}
-
-fn covered<'a>(acl: &'a Acl, topics: &'a BTreeSet<String>) -> impl Iterator<Item = &'a String> {
-    let first = if acl.name == ANY {
-        String::new()
-    } else {
-        acl.name.clone()
-    };
-    topics.range(first..).take_while(|topic| covers(acl, topic))
 }
 
 /// The ACLs that a mirror should have.
@@ -159,9 +143,25 @@ impl Listed {
         Ok(listed)
     }
 
-    /// Keeps the resources closed whose allows cannot be copied.
-    pub(super) fn add_placeholders(&mut self) {
+    /// For a cluster in which everybody may use a resource without ACLs. It keeps the resources closed whose allows
+    /// cannot be copied.
+    pub(super) fn for_open_cluster(&mut self) {
         self.acls.append(&mut self.placeholders);
+        self.is_open = true;
+    }
+
+    /// A test of whether an ACL is about somebody who may use any of `topics`.
+    pub(super) fn users(&self, topics: &BTreeSet<String>) -> impl Fn(&Acl) -> bool {
+        let users = (self.acls.iter())
+            .filter(|acl| acl.permission == Permission::Allow && covered(acl, topics).next().is_some());
+        let users: BTreeSet<&str> = users.map(|acl| &*acl.principal).collect();
+        let has_open_topic = self.is_open && {
+            let all = Index::of(&self.acls);
+            topics.iter().any(|topic| !all.is_about(ResourceType::Topic, topic))
+        };
+        move |acl| {
+            has_open_topic || users.contains(&*acl.principal) || users.contains(ANYONE) || acl.principal == ANYONE
+        }
     }
 
     /// What a mirror of `topics` gets. A denial that it has `owned` stays for as long as the source has it, and
@@ -180,10 +180,7 @@ impl Listed {
             .filter(is_wide))
         .collect();
         let limits_kept = |denial: &Acl| wide.iter().any(|allow| spans(allow, denial) || spans(denial, allow));
-        let users = (self.acls.iter())
-            .filter(|acl| acl.permission == Permission::Allow && covered(acl, topics).next().is_some());
-        let users: BTreeSet<&str> = users.map(|acl| &*acl.principal).collect();
-        let is_user = |acl: &Acl| users.contains(&*acl.principal) || users.contains(ANYONE) || acl.principal == ANYONE;
+        let is_user = self.users(topics);
         for acl in &self.acls {
             let is_of_clients = matches!(acl.resource, ResourceType::Group | ResourceType::TransactionalId);
             let is_copied = match (acl.resource, acl.permission) {
@@ -191,11 +188,7 @@ impl Listed {
                 (_, Permission::Deny) if owned.contains(acl) || limits_kept(acl) => true,
                 (ResourceType::Topic, Permission::Deny) => covered(acl, topics).next().is_some(),
                 (ResourceType::Topic, Permission::Allow) => {
-                    wanted.acls.extend(covered(acl, topics).map(|topic| Acl {
-                        pattern: PatternType::Literal,
-                        name: topic.clone(),
-                        ..acl.clone()
-                    }));
+                    (wanted.acls).extend(covered(acl, topics).map(|topic| only_for(acl, topic)));
                     continue;
                 }
                 (_, Permission::Deny) if is_of_clients => true,
@@ -203,15 +196,6 @@ impl Listed {
             };
             if is_copied {
                 wanted.acls.insert(acl.clone());
-            } else if acl.resource != ResourceType::Topic && is_user(acl) {
-                let (permission, operation) = (acl.permission.name(), acl.operation.name());
-                wanted.notes.push(format!(
-                    "the ACL {permission} {} {operation} on {} {} is not copied, because it reaches beyond the mirror: \
-                     add it with `millrace acl add` if it is needed",
-                    acl.principal,
-                    acl.resource.name(),
-                    acl.name
-                ));
             }
         }
         if scope == Scope::AllAmongOthers && !self.acls.is_empty() {
@@ -232,7 +216,7 @@ impl Listed {
     }
 }
 
-/// The ACLs that a mirror has created.
+/// The ACLs that a mirror has created or adopted.
 pub(super) fn owned(image: &Image, mirror: &str) -> BTreeSet<Acl> {
     BTreeSet::from_iter(image.row_keys(&rows::OWNED_ACL.of(mirror)))
 }
@@ -244,9 +228,24 @@ pub(super) enum Change {
     Remove(Acl),
     /// The ACL stays, and is this cluster's own.
     Disown(Acl),
+    /// The ACL is added as this cluster's own.
+    Create(Acl),
+    /// An ACL of this cluster becomes the mirror's. The other cluster has copied it whole, or else for each topic.
+    Adopt(Acl, bool),
+}
+
+/// Whether another mirror owns an ACL.
+pub(super) fn is_shared(image: &Image, mirror: &str, acl: &Acl) -> bool {
+    let owns = |other: &str| image.has_row(&rows::OWNED_ACL.of(other).at(acl.clone()));
+    stored::names(image).iter().any(|other| other != mirror && owns(other))
 }
 
 impl Change {
+    pub(super) fn acl(&self) -> &Acl {
+        let (Self::Add(acl) | Self::Remove(acl) | Self::Disown(acl) | Self::Create(acl) | Self::Adopt(acl, _)) = self;
+        acl
+    }
+
     /// `is_open` says that everybody may use a resource without ACLs.
     pub(super) fn records(
         &self,
@@ -254,33 +253,40 @@ impl Change {
         mirror: &str,
         is_open: bool,
     ) -> Result<Vec<MetadataRecord>, MirrorError> {
-        let (Self::Add(acl) | Self::Remove(acl) | Self::Disown(acl)) = self;
+        let acl = self.acl();
         let row = |mirror: &str, acl: &Acl| rows::OWNED_ACL.of(mirror).at(acl.clone());
+        let adoption = |mirror: &str| rows::ADOPTED_ACL.of(mirror).at(acl.clone());
         let owns = |mirror: &str| image.has_row(&row(mirror, acl));
-        let is_shared = stored::names(image).iter().any(|other| other != mirror && owns(other));
-        let disowning = |mirror: &str| row(mirror, acl).remove();
+        let is_shared = is_shared(image, mirror, acl);
+        let disowning = |mirror: &str| {
+            let adoption = Some(adoption(mirror)).filter(|row| image.has_row(row));
+            Vec::from_iter(
+                adoption
+                    .map(|row| row.remove())
+                    .into_iter()
+                    .chain([row(mirror, acl).remove()]),
+            )
+        };
+        let removal = || [vec![MetadataRecord::RemoveAcl(acl.clone())], disowning(mirror)].concat();
         Ok(match self {
             Self::Add(_) if image.acls().contains(acl) && (owns(mirror) || !is_shared) => Vec::new(),
             Self::Add(_) => [access::create_acl(image, acl)?, vec![row(mirror, acl).set(Owned)]].concat(),
+            Self::Create(_) => access::create_acl(image, acl)?,
+            Self::Adopt(_, is_whole) => vec![row(mirror, acl).set(Owned), adoption(mirror).set(is_whole)],
             _ if !owns(mirror) => Vec::new(),
             Self::Remove(_) if !is_shared && is_open && is_last(image, acl) => {
                 let stand_in = placeholder(acl.resource, acl.pattern, &acl.name);
                 let owning = row(mirror, &stand_in).set(Owned);
                 match stand_in == *acl {
                     true => Vec::new(),
-                    false => vec![
-                        MetadataRecord::Acl(stand_in),
-                        owning,
-                        MetadataRecord::RemoveAcl(acl.clone()),
-                        disowning(mirror),
-                    ],
+                    false => [vec![MetadataRecord::Acl(stand_in), owning], removal()].concat(),
                 }
             }
-            Self::Remove(_) if !is_shared => vec![MetadataRecord::RemoveAcl(acl.clone()), disowning(mirror)],
-            Self::Remove(_) => vec![disowning(mirror)],
+            Self::Remove(_) if !is_shared => removal(),
+            Self::Remove(_) => disowning(mirror),
             // No other mirror may remove it later.
             Self::Disown(_) => (stored::names(image).iter().filter(|mirror| owns(mirror)))
-                .map(|mirror| disowning(mirror))
+                .flat_map(|mirror| disowning(mirror))
                 .collect(),
         })
     }
@@ -292,9 +298,11 @@ pub(super) fn changes(owned: &BTreeSet<Acl>, wanted: &BTreeSet<Acl>, orphans: &B
     let denies = |acl: &&Acl| acl.permission == Permission::Deny;
     let (denials, allows): (Vec<_>, Vec<_>) = wanted.iter().partition(denies);
     let (lifted, revoked): (Vec<_>, Vec<_>) = owned.difference(wanted).partition(denies);
-    let is_of_orphan = |acl: &Acl| acl.resource == ResourceType::Topic && orphans.contains(&acl.name);
+    let is_of_orphan = |acl: &Acl| {
+        (acl.resource, acl.pattern) == (ResourceType::Topic, PatternType::Literal) && orphans.contains(&acl.name)
+    };
     let allows = allows.into_iter().filter(|acl| !is_of_orphan(acl));
-    let lifted = lifted.into_iter().filter(|acl| covered(acl, orphans).next().is_none());
+    let lifted = lifted.into_iter().filter(|acl| !is_of_orphan(acl));
     let (add, remove) = (
         |acl: &Acl| Change::Add(acl.clone()),
         |acl: &Acl| Change::Remove(acl.clone()),
@@ -307,16 +315,6 @@ pub(super) fn changes(owned: &BTreeSet<Acl>, wanted: &BTreeSet<Acl>, orphans: &B
             .collect(),
         allows.map(add).chain(lifted.map(remove)).collect(),
     ]
-}
-
-/// What becomes of a mirror's ACLs once its copies are deleted. In a cluster that `is_open` without them, those
-/// stay that are about anything which may still be there.
-pub(super) fn parting(image: &Image, mirror: &str, is_open: bool) -> [Vec<Change>; 3] {
-    let topics = image.topics().map(|topic| topic.name.clone()).collect();
-    let guards = |acl: &Acl| is_open && (acl.resource != ResourceType::Topic || covered(acl, &topics).next().is_some());
-    let (kept, unused): (BTreeSet<_>, _) = owned(image, mirror).into_iter().partition(guards);
-    let [taking, giving] = changes(&unused, &[].into(), &[].into());
-    [kept.into_iter().map(Change::Disown).collect(), taking, giving]
 }
 
 #[cfg(test)]
@@ -367,7 +365,6 @@ mod tests {
             acl(Allow, "ann", Topic, "orders"),
         );
         assert_eq!(wanted.acls, kept.into_iter().chain([narrowed]).collect());
-        assert_eq!(wanted.notes.len(), 2);
         let whole = listed.wanted(&topics, &[].into(), Scope::Whole).acls;
         assert_eq!(whole.len(), listed.acls.len());
         let narrowed_later = listed.wanted(&topics, &whole, Scope::Some).acls;

@@ -162,6 +162,9 @@ pub(super) struct History {
     pub source_cluster_id: String,
     /// Each with its id at the source, and its id in the responding cluster.
     pub topics: Vec<(TopicEnds, String, String)>,
+    /// The ACLs that the mirror has copied, in their stored form.
+    #[serde(default)]
+    pub acls: Vec<String>,
 }
 
 /// Where the comparison of a partition goes on.

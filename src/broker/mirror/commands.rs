@@ -217,9 +217,9 @@ async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topi
             .map_or_else(Vec::new, |topic| topics::delete(topic.id)))
     });
     MirrorError::all(&deleted.await)?;
-    let parting = acls::parting(&mirrors.context.view().image, name, mirrors.access.allows_without_acl);
-    for changes in parting {
-        MirrorError::all(&steward::change_acls(mirrors, name, &paused, changes).await)?;
+    let view = mirrors.context.view();
+    for changes in steward::site(mirrors, &view.image, name).parting() {
+        MirrorError::all(&steward::change_acls(mirrors, (name, &paused), &view.image, changes).await)?;
     }
     switch::forget_moved(mirrors, (name, &paused)).await?;
     mirrors.replace(name, Some(&paused), None).await?;
@@ -231,7 +231,7 @@ async fn remove<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) 
     let view = mirrors.context.view();
     freeze::release(mirrors, (name, link), &Copied::all(&view.image, name)).await?;
     let owned = acls::owned(&view.image, name).into_iter().map(Change::Disown).collect();
-    MirrorError::all(&steward::change_acls(mirrors, name, link, owned).await)?;
+    MirrorError::all(&steward::change_acls(mirrors, (name, link), &view.image, owned).await)?;
     switch::forget_moved(mirrors, (name, link)).await?;
     mirrors.replace(name, Some(link), None).await
 }

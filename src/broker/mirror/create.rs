@@ -111,6 +111,7 @@ async fn plan<P: NodePlatform>(
         ..Plan::default()
     };
     let mut errors = Vec::new();
+    let acls = steward::plan_acls(mirrors, (name, spec), source, &survey).await;
     for error in survey.errors {
         // A copy without an original must not keep an operator from changing the mirror.
         match error {
@@ -118,12 +119,12 @@ async fn plan<P: NodePlatform>(
             _ => errors.push(error),
         }
     }
-    match steward::wanted_acls(mirrors, (name, spec), source, &survey.topics).await {
-        Ok(wanted) => {
-            let wanted = wanted.unwrap_or_default();
-            plan.acls = wanted.acls.len();
-            plan.notes.extend(wanted.notes);
-            errors.extend(wanted.errors);
+    match acls {
+        Ok(acls) => {
+            let (acls, _) = acls.unwrap_or_default();
+            plan.acls = acls.count;
+            plan.notes.extend(acls.notes);
+            errors.extend(acls.errors);
         }
         Err(error) => errors.push(error),
     }

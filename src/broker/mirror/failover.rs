@@ -5,6 +5,7 @@ use super::{
     error::MirrorError,
     readiness::{FREEZE_LAG_MS, check_closed, check_settled},
     reports::{self, Report},
+    rights,
     state::Mirrors,
     stored::{Copied, Link, Phase},
     switch::{store_switch_offsets, switch_of, wait_for},
@@ -45,6 +46,7 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
     }
     reports::abort_all(mirrors, name).await?;
     let reports = wait_for(mirrors, (name, None), check_closed).await?;
+    rights::settle(mirrors, (name, &link), None, None).await?;
     mirrors.enter(name, &link, Phase::Promoted).await?;
     Ok(switch_of(
         mirrors,

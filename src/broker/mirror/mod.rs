@@ -10,6 +10,8 @@
 //! the source. Commands learn the state of partitions from [`reports`], which are [`calls`] to the
 //! leaders. [`service`] starts the tasks and serves those calls.
 //!
+//! The [`acl_plan`] changes no [`moved_rights`], which a switch stores as its [`rights`].
+//!
 //! Invariants:
 //! - A copy holds one history of its source. Nothing that happens at the source truncates it.
 //! - A topic that has moved in one of the [`stages`] is in no mirror, so nothing of the source reaches it.
@@ -17,6 +19,8 @@
 //!   any other. So a command or a former steward that is late changes nothing.
 //! - A command keeps no state of its own, and can be repeated on any node after any of its steps.
 
+mod acl_patterns;
+mod acl_plan;
 mod acls;
 pub mod api;
 mod calls;
@@ -27,12 +31,14 @@ mod failover;
 mod fetcher;
 mod freeze;
 mod groups;
+mod moved_rights;
 mod position;
 mod promote;
 mod readiness;
 mod relay;
 mod reports;
 mod reverse;
+mod rights;
 mod selection;
 mod service;
 mod source;

@@ -16,6 +16,7 @@ use super::{
     groups::{self, Ends},
     readiness::{FREEZE_LAG_MS, check_none, check_sound, check_whole, each},
     reports::{self, Report},
+    rights,
     selection::Selection,
     source::{self, Source, Wanted},
     stages::{self, Readers},
@@ -217,6 +218,7 @@ async fn finish<P: NodePlatform>(
     }
     let round = groups::copy(mirrors, (name, sealed), source, &by_name, &BTreeSet::new()).await?;
     MirrorError::all(&round.errors)?;
+    rights::settle(mirrors, (name, sealed), Some(source), part).await?;
     if final_ends(mirrors, (name, sealed), source, part).await? != ends {
         return Err(MirrorError::not_yet(
             "the source has grown during the promotion: stop its producers",

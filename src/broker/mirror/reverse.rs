@@ -9,6 +9,7 @@ use super::{
     create,
     error::MirrorError,
     freeze::{Others, freeze},
+    rights,
     source::Source,
     state::Mirrors,
     stored::{Copied, Link, Phase, Spec},
@@ -47,6 +48,7 @@ pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Resu
             .into_iter()
             .map(topic)
             .collect(),
+        acls: rights::copied(mirrors, name),
     })
 }
 
@@ -103,6 +105,7 @@ pub(super) async fn reverse<P: NodePlatform>(
             name,
             &Link::new(spec, cluster_id.into(), Phase::Copying),
             history.topics,
+            &history.acls,
         )
         .await?;
     }
@@ -129,6 +132,7 @@ async fn turn<P: NodePlatform>(
     name: &str,
     link: &Link,
     mut promoted: Vec<(TopicEnds, String, String)>,
+    acls: &[String],
 ) -> Result<(), MirrorError> {
     let view = mirrors.context.view();
     promoted.retain(|(ends, id, _)| {
@@ -167,5 +171,6 @@ async fn turn<P: NodePlatform>(
         Ok(records)
     });
     MirrorError::all(&joined.await)?;
+    rights::adopt(mirrors, (name, &frozen), acls).await?;
     mirrors.replace(name, Some(&frozen), Some(link)).await
 }

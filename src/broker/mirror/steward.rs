@@ -3,14 +3,19 @@
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
-use millrace_cluster::metadata::{Image, rows};
+use millrace_cluster::{
+    access::acl::ResourceType,
+    metadata::{Image, rows},
+};
 use millrace_engine::host::Host;
 
 use super::{
-    acls::{self, Change, Listed, Scope, Wanted},
+    acl_plan::{Found, Plan, Site},
+    acls::{Change, Listed},
     api::{Action, Command, Status},
     error::{MirrorError, abridged},
     groups::{self, Ends, GroupOffset},
+    moved_rights,
     reports::{self, OfTopic, Report},
     selection::Selection,
     source::{self, Source, Wanted as WantedOffset},
@@ -18,7 +23,7 @@ use super::{
     stored::{self, Copied, Link, Part, Phase, Spec},
     topics::{Original, Survey},
 };
-use crate::{node::services::NodePlatform, shard::topics::is_internal};
+use crate::node::services::NodePlatform;
 
 /// Time between two rounds.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -168,13 +173,29 @@ async fn watch<P: NodePlatform>(
     Ok(errors)
 }
 
-/// The ACLs that a mirror of these topics should have here; `None` if it copies none.
-pub(super) async fn wanted_acls<P: NodePlatform>(
+pub(super) fn site<'a, P: NodePlatform>(mirrors: &Mirrors<P>, image: &'a Image, mirror: &'a str) -> Site<'a> {
+    let is_open = mirrors.access.allows_without_acl;
+    Site { image, mirror, is_open }
+}
+
+/// The source's groups that a spec selects.
+pub(super) async fn group_names(
+    source: &Source,
+    cluster_id: &str,
+    spec: &Spec,
+) -> Result<BTreeSet<String>, MirrorError> {
+    let groups = groups::list(source, cluster_id, &Selection::of(spec)?).await?;
+    Ok(groups.iter().map(|(_, group)| group.group_id.to_string()).collect())
+}
+
+/// How the ACLs of a mirror of the surveyed topics should change, and the metadata that this was decided in; `None` if
+/// the mirror copies no ACLs.
+pub(super) async fn plan_acls<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, spec): (&str, &Spec),
     source: &Source,
-    originals: &[Original],
-) -> Result<Option<Wanted>, MirrorError> {
+    survey: &Survey,
+) -> Result<Option<(Plan, Image)>, MirrorError> {
     let mut listed = if spec.skips_acls {
         Listed::default()
     } else {
@@ -183,37 +204,40 @@ pub(super) async fn wanted_acls<P: NodePlatform>(
     if !listed.has_authorizer {
         return Ok(None);
     }
-    let image: &Image = &mirrors.context.view().image;
-    let free = originals
-        .iter()
-        .filter(|topic| !topic.is_taken(image, name))
-        .map(|topic| topic.name.clone());
-    let topics = free
-        .chain(Copied::all(image, name).iter().map(|copy| copy.name().to_owned()))
-        .collect();
-    let is_alone = (image.topics()).all(|t| is_internal(&t.name) || image.mirrored().mirror_of(&t.id) == Some(name));
-    let scope = match (spec.is_all, is_alone) {
-        (true, true) => Scope::Whole,
-        (true, false) => Scope::AllAmongOthers,
-        (false, _) => Scope::Some,
-    };
     if mirrors.access.allows_without_acl {
-        listed.add_placeholders();
+        listed.for_open_cluster();
     }
-    let mut wanted = listed.wanted(&topics, &acls::owned(image, name), scope);
+    let image = Image::clone(&mirrors.context.view().image);
+    let moved = moved_rights::in_force(&image, &BTreeSet::new());
+    let groups = match moved.iter().any(|right| right.resource == ResourceType::Group) {
+        true => group_names(source, &survey.cluster_id, spec).await,
+        false => Ok(BTreeSet::new()),
+    };
+    let (unlisted, free) = (
+        groups.as_ref().err().cloned(),
+        survey.topics.iter().filter(|topic| !topic.is_taken(&image, name)),
+    );
+    let found = Found {
+        listed,
+        is_all: spec.is_all,
+        topics: free.map(|topic| topic.name.clone()).collect(),
+        groups: groups.ok(),
+    };
+    let mut plan = site(mirrors, &image, name).plan(&found);
+    plan.errors.extend(unlisted);
     if !mirrors.access.is_on {
-        wanted.errors.push(MirrorError::refused(
+        plan.errors.push(MirrorError::refused(
             "the source restricts access, and this cluster has no authorizer: set authorizer.class.name on its \
              brokers, or use --no-acls",
         ));
     } else if mirrors.access.allows_without_acl {
-        (wanted.notes).push(
+        (plan.notes).push(
             "allow.everyone.if.no.acl.found lets everybody use a copy that has no ACL, and likewise a group and the \
              cluster itself"
                 .into(),
         );
     }
-    Ok(Some(wanted))
+    Ok(Some((plan, image)))
 }
 
 /// The outcome of [`follow`].
@@ -221,7 +245,7 @@ pub(super) struct Followed {
     /// The topics that the source has, and that have no error.
     pub originals: BTreeSet<String>,
     pub errors: Vec<MirrorError>,
-    /// The ACLs that are not copied.
+    /// The ACLs that only one cluster has.
     pub notes: Vec<String>,
 }
 
@@ -237,18 +261,14 @@ pub(super) async fn follow<P: NodePlatform>(
         Some(_) => Selection::of(&Spec::default())?,
         None => Selection::of(&link.spec)?.without(stored::moved_names(&view.image, name)),
     };
-    let (copies, followed) = (Copied::all(&view.image, name), Copied::of_part(&view.image, name, part));
+    let followed = Copied::of_part(&view.image, name, part);
     let mut survey = Survey::take(source, (name, Some(&link.cluster_id)), &selection, &followed).await?;
     let originals: BTreeSet<String> = survey.topics.iter().map(|topic| topic.name.clone()).collect();
-    let orphans = copies
-        .iter()
-        .map(|copy| copy.name().to_owned())
-        .filter(|copy| !originals.contains(copy));
     let mut notes = Vec::new();
-    let mut errors = match wanted_acls(mirrors, (name, &link.spec), source, &survey.topics).await {
-        Ok(Some(wanted)) => {
-            notes.clone_from(&wanted.notes);
-            follow_acls(mirrors, name, link, wanted, &orphans.collect()).await
+    let mut errors = match plan_acls(mirrors, (name, &link.spec), source, &survey).await {
+        Ok(Some((plan, image))) => {
+            notes.clone_from(&plan.notes);
+            follow_acls(mirrors, (name, link), &image, plan).await
         }
         Ok(None) => Vec::new(),
         Err(error) => vec![error],
@@ -278,25 +298,26 @@ pub(super) async fn follow<P: NodePlatform>(
 
 async fn follow_acls<P: NodePlatform>(
     mirrors: &Mirrors<P>,
-    name: &str,
-    link: &Link,
-    wanted: Wanted,
-    orphans: &BTreeSet<String>,
+    of: (&str, &Link),
+    image: &Image,
+    plan: Plan,
 ) -> Vec<MirrorError> {
-    let owned = acls::owned(&mirrors.context.view().image, name);
-    let [taking, giving] = acls::changes(&owned, &wanted.acls, orphans);
-    let errors = [wanted.errors, change_acls(mirrors, name, link, taking).await].concat();
+    let [first, second, giving] = plan.steps;
+    let mut errors = change_acls(mirrors, of, image, first).await;
     if errors.is_empty() {
-        change_acls(mirrors, name, link, giving).await
-    } else {
-        errors
+        errors = change_acls(mirrors, of, image, second).await;
     }
+    if errors.is_empty() && plan.errors.is_empty() {
+        errors = change_acls(mirrors, of, image, giving).await;
+    }
+    [plan.errors, errors].concat()
 }
 
+/// Commits changes that were `decided` in that metadata, unless rights may have moved through another mirror since.
 pub(super) async fn change_acls<P: NodePlatform>(
     mirrors: &Mirrors<P>,
-    name: &str,
-    link: &Link,
+    (name, link): (&str, &Link),
+    decided: &Image,
     mut changes: Vec<Change>,
 ) -> Vec<MirrorError> {
     let (mirror, view) = (name.to_owned(), mirrors.context.view());
@@ -306,7 +327,11 @@ pub(super) async fn change_acls<P: NodePlatform>(
             .records(&view.image, name, is_open)
             .is_ok_and(|records| records.is_empty())
     });
+    let others = decided.rows(&rows::LINK).into_iter();
+    let others = others.filter(|(other, link)| other != name && link.phase.has_copies());
+    let unchanged = Vec::from_iter(others.map(|(other, link)| stored::check_for(&other, &link)));
     (mirrors.change_each(name, link, changes, move |_, image, change| {
+        unchanged.iter().try_for_each(|check| check(image))?;
         change.records(image, &mirror, is_open)
     }))
     .await
