@@ -1,8 +1,10 @@
 """The rights of clients across the switches of mirrors, and the notes on what would lock them out."""
 
 import pytest
-from test_mirrors import SMALL, WITH_ACLS, Site, allow
+from test_mirrors import SMALL, WITH_ACLS, Site, add_user, allow, has_all, with_logins
 from transaction_requests import OK
+
+OPEN = "allow.everyone.if.no.acl.found"
 
 
 @pytest.fixture
@@ -12,6 +14,10 @@ def make_site(make_broker):
 
 def revoke(site, user, *resource, operation):
     site.run("acl", "delete", "--user", user, *resource, "--operation", operation)
+
+
+def notes_with(report, *words):
+    return [note for note in report["notes"] if has_all(note, *words)]
 
 
 @pytest.mark.parametrize("selection", [["--all"], ["--topic", "a.in", "--topic", "b.in"]], ids=["all", "named"])
@@ -64,3 +70,33 @@ def test_a_right_that_was_revoked_between_two_switches_stays_revoked(make_site):
     main.mirror("reverse", "dr", "--from", standby.bootstrap)
     main.mirror("promote", "dr")
     assert main.acls() == {"User:kept ALLOW READ TOPIC or*", "User:kept ALLOW READ GROUP kept", "User:gone ALLOW READ TOPIC organs"}
+
+
+def test_the_dry_run_and_the_promotion_name_what_would_lock_clients_out(make_site):
+    old = make_site(WITH_ACLS | {OPEN: "true", "transaction.max.timeout.ms": 3_600_000, "super.users": "User:ANONYMOUS;User:root"})
+    new = make_site()
+    old.fill("open", "shop.in", count=1)
+    assert old.commit("readers", "open", 1) == OK
+    allow(old, "app", "--topic", "shop.*", "all")
+    old.run("user", "add", "app", "--mechanism", "SCRAM-SHA-512", input=b"secret")
+    new.run("user", "add", "app", input=b"secret")
+    selection = ["--topic", "open", "--topic", "shop.in"]
+    dry_run = new.follow(old, *selection, "--dry-run")
+    new.follow(old, *selection)
+    for report in (dry_run, new.mirror("promote", "dr")):
+        for words in [(f"has {OPEN}=true", "the topics open; the groups readers;"), ("--mechanism SCRAM-SHA-512`: app",),
+                      ("User:app ALL on TOPIC shop.*", "new ones"), ("transaction.max.timeout.ms=3600000",), ("User:root",)]:
+            assert len(notes_with(report, *words)) == 1, (words, report["notes"])
+        assert len(report["notes"]) == 5, report["notes"]
+
+
+def test_a_source_without_an_authorizer_or_with_hidden_settings_is_named(make_broker, make_site, tmp_path):
+    unrestricted, hiding, new = make_site({}), with_logins(make_broker, tmp_path / "hiding"), make_site()
+    for site in (unrestricted, hiding):
+        site.fill("orders", count=1)
+    assert notes_with(new.follow(unrestricted, "--all", "--dry-run"), "no authorizer", "the topics orders")
+    file = add_user(hiding, "mirror", tmp_path)
+    allow(hiding, "mirror", "--topic", "*", "read describe-configs")
+    allow(hiding, "mirror", "--cluster", "describe")
+    plan = new.follow(hiding, "--all", "--client-file", file, "--dry-run")
+    assert notes_with(plan, "not compared", "DescribeConfigs") and notes_with(plan, f"if the source has {OPEN}")

@@ -230,6 +230,19 @@ impl Site<'_> {
         [[first, parts].concat(), later, giving]
     }
 
+    /// Those of `names` that no ACL of the source is about, and that are not open to everybody here.
+    pub(super) fn closed_only_here(
+        self,
+        listed: &Listed,
+        resource: ResourceType,
+        names: &BTreeSet<String>,
+    ) -> Vec<String> {
+        let (theirs, ours) = (Index::of(&listed.acls), Index::of(self.image.acls().iter()));
+        let is_closed =
+            |name: &&String| !theirs.is_about(resource, name) && (!self.is_open || ours.is_about(resource, name));
+        names.iter().filter(is_closed).cloned().collect()
+    }
+
     /// What becomes of a mirror's ACLs once its copies are deleted. Moved rights and adopted ACLs stay. So do those
     /// that are about anything which may still be there, if the cluster is open without them.
     pub(super) fn parting(self) -> [Vec<Change>; 4] {

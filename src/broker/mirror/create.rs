@@ -8,14 +8,14 @@ use millrace_cluster::{
     metadata::{Image, MetadataRecord, STAGES_LEVEL, rows},
 };
 use millrace_engine::host::Host;
-use millrace_net::kafka::messages::{DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest};
+use millrace_net::kafka::messages::DescribeClientQuotasRequest;
 
 use super::{
     acls::Listed,
-    api::Plan,
+    api::{Bundle, Plan},
     calls::{self, Kind, Results},
     error::{MirrorError, abridged},
-    groups,
+    groups, lockouts,
     selection::Selection,
     source::Source,
     stages::{self, Readers},
@@ -159,7 +159,9 @@ async fn plan<P: NodePlatform>(
                 .map(|error| error.to_string()),
         );
     }
-    plan.notes.extend(users_and_quotas(source, &view.image).await);
+    let groups = readers.keys().cloned().collect();
+    (plan.notes).extend(lockouts::notes(mirrors, (name, spec), source, &Bundle { topics, groups }).await);
+    plan.notes.extend(quotas(source).await);
     errors.extend(try_topics(mirrors, name, survey.topics).await);
     errors.extend(check_nodes(mirrors, name, spec, &plan.cluster_id).await);
     if errors.iter().all(MirrorError::is_passing) {
@@ -261,32 +263,13 @@ pub(super) async fn reach<P: NodePlatform>(
     reached.map(drop).map_err(MirrorError::unless_connected)
 }
 
-/// Notes on what no broker hands out, or no mirror copies.
-async fn users_and_quotas(source: &Source, image: &Image) -> Vec<String> {
-    let mut notes = Vec::new();
-    let users = source
-        .ask(None, 0..=0, DescribeUserScramCredentialsRequest { users: None })
-        .await;
-    match users.ok().filter(|users| users.error_code == 0) {
-        Some(users) => {
-            let is_here = |user: &str| image.credentials().any(|(name, ..)| name == user);
-            let missing: Vec<&str> = (users.results.iter().map(|r| &*r.user).filter(|user| !is_here(user))).collect();
-            if !missing.is_empty() {
-                let names = missing.join(", ");
-                notes.push(format!(
-                    "passwords cannot be copied: create these users with `millrace user`: {names}"
-                ));
-            }
-        }
-        None => notes.push("passwords cannot be copied, and the source does not list its users".into()),
-    }
+/// A note if the source may have quotas.
+async fn quotas(source: &Source) -> Option<String> {
     let quotas = source
         .ask(None, 0..=1, DescribeClientQuotasRequest::default())
         .await
-        .ok();
-    let is_hidden = |code| code == ResponseError::ClusterAuthorizationFailed.code();
-    if quotas.is_some_and(|q| is_hidden(q.error_code) || q.entries.is_some_and(|entries| !entries.is_empty())) {
-        notes.push("client quotas are not copied: set them with `millrace quota`".into());
-    }
-    notes
+        .ok()?;
+    let is_hidden = quotas.error_code == ResponseError::ClusterAuthorizationFailed.code();
+    (is_hidden || quotas.entries.is_some_and(|entries| !entries.is_empty()))
+        .then(|| "client quotas are not copied: set them with `millrace quota`".into())
 }

@@ -10,7 +10,8 @@
 //! the source. Commands learn the state of partitions from [`reports`], which are [`calls`] to the
 //! leaders. [`service`] starts the tasks and serves those calls.
 //!
-//! The [`acl_plan`] changes no [`moved_rights`], which a switch stores as its [`rights`].
+//! The [`acl_plan`] changes no [`moved_rights`], which a switch stores as its [`rights`]. The dry run
+//! and a promotion name the [`lockouts`] that copying cannot prevent.
 //!
 //! Invariants:
 //! - A copy holds one history of its source. Nothing that happens at the source truncates it.
@@ -31,6 +32,7 @@ mod failover;
 mod fetcher;
 mod freeze;
 mod groups;
+mod lockouts;
 mod moved_rights;
 mod position;
 mod promote;

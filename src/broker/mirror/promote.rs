@@ -14,6 +14,7 @@ use super::{
     api::{Action, Bundle, Command, Stage, Switch, TopicEnds},
     error::{MirrorError, abridged},
     groups::{self, Ends},
+    lockouts,
     readiness::{FREEZE_LAG_MS, check_none, check_sound, check_whole, each},
     reports::{self, Report},
     rights,
@@ -218,7 +219,7 @@ async fn finish<P: NodePlatform>(
     }
     let round = groups::copy(mirrors, (name, sealed), source, &by_name, &BTreeSet::new()).await?;
     MirrorError::all(&round.errors)?;
-    rights::settle(mirrors, (name, sealed), Some(source), part).await?;
+    let moving = rights::settle(mirrors, (name, sealed), Some(source), part).await?;
     if final_ends(mirrors, (name, sealed), source, part).await? != ends {
         return Err(MirrorError::not_yet(
             "the source has grown during the promotion: stop its producers",
@@ -240,7 +241,13 @@ async fn finish<P: NodePlatform>(
         store_switch_offsets(mirrors, (name, sealed), &reports).await?;
         mirrors.enter(name, sealed, Phase::Promoted).await?;
     }
-    Ok([abridged(round.notes.into_iter().collect()), abridged(followed.notes)].concat())
+    let lockouts = lockouts::notes(mirrors, (name, &sealed.spec), source, &moving).await;
+    Ok([
+        abridged(round.notes.into_iter().collect()),
+        abridged(followed.notes),
+        lockouts,
+    ]
+    .concat())
 }
 
 /// Where the source's logs end. It fails if they have uncommitted records or open transactions.
