@@ -20,6 +20,8 @@
 //!   any other. So a command or a former steward that is late changes nothing.
 //! - A command keeps no state of its own, and can be repeated on any node after any of its steps.
 
+#[cfg(test)]
+mod acl_histories;
 mod acl_patterns;
 mod acl_plan;
 mod acls;
