@@ -13,7 +13,9 @@ use std::collections::{BTreeSet, HashMap};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::{
-    DescriptorPool, DynamicMessage, MessageDescriptor, ReflectMessage, prost::Message, prost_types::FileDescriptorProto,
+    DescriptorPool, DynamicMessage, MessageDescriptor, ReflectMessage,
+    prost::Message,
+    prost_types::{DescriptorProto, FileDescriptorProto, MessageOptions, field_descriptor_proto::Type},
 };
 
 use crate::{
@@ -59,8 +61,14 @@ impl Schema {
             exports: HashMap::new(),
         };
         let root = parse(root, files.memory)?;
+        // Confluent's indexes refer to the imported file if the schema is only one public import.
+        let own = match (&root.dependency[..], &root.public_dependency[..]) {
+            ([import], [0]) if root.message_type.is_empty() && root.enum_type.is_empty() => import.clone(),
+            _ => ROOT.to_owned(),
+        };
         files.add(ROOT, root)?;
-        let root = files.pool.get_file_by_name(ROOT).expect("the file was added");
+        let missing = || SchemaError::invalid(format_args!("its import {own} is not among its references"));
+        let root = files.pool.get_file_by_name(&own).ok_or_else(missing)?;
         Ok(Self(root.messages().map(Declared::of).collect()))
     }
 
@@ -87,6 +95,7 @@ impl Schema {
             let declared = level.get(index).ok_or_else(unknown)?;
             (level, found) = (&declared.nested, Some(declared));
         }
+        let found = found.filter(|declared| !declared.descriptor.is_map_entry());
         Ok(&found.ok_or_else(unknown)?.descriptor)
     }
 }
@@ -94,11 +103,24 @@ impl Schema {
 /// A registry returns a schema as text, or as the descriptor in Base64 that a client has registered.
 fn parse(text: &str, memory: &mut SchemaMemory) -> Result<FileDescriptorProto, SchemaError> {
     let Ok(encoded) = BASE64_STANDARD.decode(text.trim()) else {
-        return protox_parse::parse(ROOT, &source::declarations(text, memory)?).map_err(SchemaError::invalid);
+        let mut file = protox_parse::parse(ROOT, &source::declarations(text, memory)?).map_err(SchemaError::invalid)?;
+        file.message_type.iter_mut().for_each(put_implied_last);
+        return Ok(file);
     };
     let descriptor = FileDescriptorProto::default().descriptor();
     measure::check(&descriptor, &encoded, SCHEMA_MEMORY_MAX).map_err(SchemaError::invalid)?;
     FileDescriptorProto::decode(encoded.as_slice()).map_err(SchemaError::invalid)
+}
+
+/// In a text, Confluent's message indexes count only `message` declarations (`toMessageIndexes` of
+/// its Java library). The parser adds a message for each map field and group, and limits the nesting.
+fn put_implied_last(message: &mut DescriptorProto) {
+    let groups = message.field.iter().filter(|field| field.r#type() == Type::Group);
+    let groups: BTreeSet<&str> = groups.map(|field| field.type_name()).collect();
+    // The parser does not interpret the option of an entry that is written out, which therefore counts.
+    let is_entry = |nested: &DescriptorProto| nested.options.as_ref().is_some_and(MessageOptions::map_entry);
+    (message.nested_type).sort_by_key(|nested| is_entry(nested) || groups.contains(nested.name()));
+    message.nested_type.iter_mut().for_each(put_implied_last);
 }
 
 struct Files<'a> {

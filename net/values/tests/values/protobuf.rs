@@ -59,7 +59,7 @@ fn message_indexes_choose_the_message() {
     for (indexes, expected) in [
         (&[0][..], "A {}"),
         (&[2, 2], r#"B {"m":{}}"#),
-        (&[6, 2, 2, 0], "B.C.D {}"),
+        (&[6, 2, 0, 0], "B.C.D {}"),
     ] {
         assert_eq!(decode(&decoder, indexes).as_deref(), Ok(expected));
     }
@@ -69,6 +69,29 @@ fn message_indexes_choose_the_message() {
             "{wrong:?}"
         );
     }
+}
+
+#[test]
+fn message_indexes_count_what_the_registered_schema_declares() {
+    let nested = |schema: &str| {
+        let decoder = decoder("PROTOBUF", schema, &[]).expect("a valid schema");
+        [0, 1, 2].map(|index| decode(&decoder, &[4, 0, 2 * index]).unwrap_or_default())
+    };
+    let order = |first| format!("message O {{ {first} message Paid {{}} map<bool, O> m = 2; message Refunded {{}} }}");
+    let text = order("map<string, string> tags = 1;");
+    assert_eq!(nested(&text), ["O.Paid {}", "O.Refunded {}", ""]);
+    assert_eq!(
+        nested(&order("optional group G = 1 {}"))[..2],
+        ["O.Paid {}", "O.Refunded {}"]
+    );
+    let entry = "message E { option map_entry = true; optional bool key = 1; optional bool value = 2; }";
+    assert_eq!(nested(&order(entry)), ["", "O.Paid {}", "O.Refunded {}"]);
+    // Python registers a descriptor, and counts its entries.
+    let descriptor = protox_parse::parse("o.proto", &text).expect("valid").encode_to_vec();
+    assert_eq!(nested(&BASE64_STANDARD.encode(descriptor)), ["", "O.Paid {}", ""]);
+
+    let wrapper = decoder("PROTOBUF", "import public 'o.proto';", &[("o.proto", &text)]).expect("a valid schema");
+    assert_eq!(decode(&wrapper, &[4, 0, 2]).as_deref(), Ok("O.Refunded {}"));
 }
 
 #[test]
