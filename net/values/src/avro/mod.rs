@@ -2,10 +2,11 @@
 //! [`Node`]s. [`value`] reads a value by that table straight into JSON: the library's own reader
 //! builds a tree first, whose size only a setting for the whole process limits.
 
+mod names;
 mod outline;
 mod value;
 
-use std::collections::HashMap;
+use std::{collections::HashMap, fmt::Display};
 
 use apache_avro::schema::{self as parsed, InnerDecimalSchema, Name, UuidSchema};
 
@@ -59,7 +60,7 @@ impl Schema {
         memory: &mut SchemaMemory,
     ) -> Result<Self, SchemaError> {
         let outline = outline::of(references.chain([root]), memory)?;
-        let parsed::Schema::Record(all) = parsed::Schema::parse(outline).map_err(SchemaError::invalid)? else {
+        let parsed::Schema::Record(all) = parsed::Schema::parse(outline).map_err(invalid)? else {
             unreachable!("the outline is a record");
         };
         let mut table = Table::default();
@@ -71,7 +72,7 @@ impl Schema {
         Ok(Self {
             nodes: table.nodes,
             root,
-            name,
+            name: names::unescape(&name),
         })
     }
 
@@ -89,6 +90,16 @@ impl Schema {
     }
 }
 
+/// An escaped name as a JSON string.
+fn quoted(name: &str) -> String {
+    serde_json::Value::from(names::unescape(name)).to_string()
+}
+
+/// The error for a reason that has escaped names.
+fn invalid(reason: impl Display) -> SchemaError {
+    SchemaError::invalid(names::unescape(&reason.to_string()))
+}
+
 #[derive(Default)]
 struct Table<'a> {
     nodes: Vec<Node>,
@@ -99,7 +110,7 @@ impl<'a> Table<'a> {
     fn add(&mut self, schema: &'a parsed::Schema) -> Result<usize, SchemaError> {
         use parsed::Schema as S;
         if let S::Ref { name } = schema {
-            let unknown = || SchemaError::invalid(format_args!("the type {name} is not defined"));
+            let unknown = || invalid(format_args!("the type {name} is not defined"));
             return self.names.get(name).copied().ok_or_else(unknown);
         }
         // The place is taken first, because a record's fields may refer to the record.
@@ -124,8 +135,7 @@ impl<'a> Table<'a> {
                 },
                 scale: decimal.scale,
             },
-            // The library allows only letters, digits and `_` in symbols and the names of fields.
-            S::Enum(choice) => Node::Enum(choice.symbols.iter().map(|symbol| format!("\"{symbol}\"")).collect()),
+            S::Enum(choice) => Node::Enum(choice.symbols.iter().map(|symbol| quoted(symbol)).collect()),
             S::Array(array) => Node::Array(self.add(&array.items)?),
             S::Map(map) => Node::Map(self.add(&map.types)?),
             S::Union(union) => {
@@ -135,11 +145,11 @@ impl<'a> Table<'a> {
             S::Record(record) => {
                 let fields = record.fields.iter().enumerate().map(|(position, field)| {
                     let comma = if position > 0 { "," } else { "" };
-                    Ok((format!("{comma}\"{}\":", field.name), self.add(&field.schema)?))
+                    Ok((format!("{comma}{}:", quoted(&field.name)), self.add(&field.schema)?))
                 });
                 Node::Record(fields.collect::<Result<_, SchemaError>>()?)
             }
-            other => return Err(SchemaError::invalid(format_args!("the type {other} is not supported"))),
+            other => return Err(invalid(format_args!("the type {other} is not supported"))),
         };
         Ok(index)
     }

@@ -14,6 +14,7 @@ use serde::{
 };
 use serde_json::{Value, json, value::RawValue};
 
+use super::names::{escape, escape_dotted};
 use crate::{
     error::{SchemaError, SchemaMemory},
     limits::{NAME_BYTES_MAX, SCHEMA_DEPTH_MAX},
@@ -129,15 +130,21 @@ struct Scope {
 
 impl Scope {
     fn count(self, name: &str, memory: &mut SchemaMemory) -> Result<(), SchemaError> {
+        memory.add((ELEMENT_BYTES + 2 * name.len()) * (self.copies + 1) + NAME_FACTOR * name.len())
+    }
+
+    /// Escapes a name for the library, and counts the result.
+    fn name(self, name: &mut String, escape: fn(&str) -> String, memory: &mut SchemaMemory) -> Result<(), SchemaError> {
         if name.len() > NAME_BYTES_MAX {
             return Err(SchemaError::LongName);
         }
-        memory.add((ELEMENT_BYTES + 2 * name.len()) * (self.copies + 1) + NAME_FACTOR * name.len())
+        *name = escape(name);
+        self.count(name, memory)
     }
 }
 
 impl Type {
-    /// Measures the type, and drops the logical types that do not change its JSON.
+    /// Measures the type, escapes its names, and drops the logical types that do not change its JSON.
     fn prepare(&mut self, mut scope: Scope, memory: &mut SchemaMemory) -> Result<(), SchemaError> {
         if scope.depth > SCHEMA_DEPTH_MAX {
             return Err(SchemaError::TooDeep);
@@ -147,7 +154,7 @@ impl Type {
             Self::Name(name) if PRIMITIVES.contains(&name.as_str()) => scope.count("", memory),
             Self::Name(name) => {
                 memory.add(NAME_FACTOR * scope.namespace_bytes)?;
-                scope.count(name, memory)
+                scope.name(name, escape_dotted, memory)
             }
             Self::Union(variants) => {
                 scope.count("", memory)?;
@@ -174,16 +181,16 @@ impl Complex {
         });
         memory.add(OBJECT_BYTES)?;
         scope.copies += usize::from(self.name.is_some());
-        for name in [&self.name, &self.namespace].into_iter().flatten() {
-            scope.count(name, memory)?;
+        for name in [&mut self.name, &mut self.namespace].into_iter().flatten() {
+            scope.name(name, escape_dotted, memory)?;
             scope.namespace_bytes = scope.namespace_bytes.max(name.len());
         }
-        for symbol in self.symbols.iter().flatten() {
-            scope.count(symbol, memory)?;
+        for symbol in self.symbols.iter_mut().flatten() {
+            scope.name(symbol, escape, memory)?;
         }
         for field in self.fields.iter_mut().flatten() {
             memory.add(OBJECT_BYTES)?;
-            scope.count(&field.name, memory)?;
+            scope.name(&mut field.name, escape, memory)?;
             field.r#type.prepare(scope, memory)?;
         }
         let mut inner = [Some(&mut self.r#type), self.items.as_mut(), self.values.as_mut()]

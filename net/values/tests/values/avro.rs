@@ -90,6 +90,25 @@ fn references_define_names_for_the_schema() {
 }
 
 #[test]
+fn names_need_not_follow_avros_rule() {
+    let names = ["größe", "a-b", "a_0x2d_b", "-0x", "_0x", "1st", "a.b", "$ \"\\\n", ""];
+    for space in ["db-server.public", "10.0.0.1.é", "a..b", "_0x2e_"] {
+        for name in names {
+            let choice = json!({ "type": "enum", "name": "E-1", "symbols": names });
+            let fields = json!([{ "name": name, "type": choice }, { "name": "~", "type": format!("{space}.E-1") }]);
+            let schema = json!({ "type": "record", "name": "Value$", "namespace": space, "fields": fields });
+            let index = names.iter().position(|other| *other == name).expect("one of them");
+            let expected = format!(r#"{space}.Value$ {{{0}:{0},"~":"größe"}}"#, json!(name));
+            assert_eq!(decode(&avro(&schema.to_string()), &[2 * index as u8, 0]), Ok(expected));
+        }
+    }
+    let global = r#"{"type": "fixed", "name": ".a-b", "namespace": "n", "size": 0}"#;
+    assert_eq!(decode(&avro(global), &[]).as_deref(), Ok(r#"a-b """#));
+    let missing = decoder("AVRO", r#""db-1.Money""#, &[]).expect_err("it is unknown");
+    assert!(missing.to_string().contains("db-1.Money"), "{missing}");
+}
+
+#[test]
 fn values_that_expand_without_bound_are_refused() {
     let too_large = Err(ValueError::TooLarge { bytes_max: BYTES_MAX });
     for items in [r#""null""#, r#"{"type": "record", "name": "Empty", "fields": []}"#] {
