@@ -3,6 +3,7 @@
 use rkyv::primitive::{ArchivedU16, ArchivedU32, FixedUsize};
 
 use crate::{
+    alignment,
     describe::{Layout, Types},
     difference,
     id::LayoutId,
@@ -25,6 +26,8 @@ pub struct Description {
     text: Vec<u8>,
     /// Invariant: every index in it is that of one of its types.
     schema: Schema,
+    /// One for each type of the schema.
+    alignments: Vec<Option<usize>>,
 }
 
 /// Why a text is not the description that was asked for.
@@ -62,8 +65,17 @@ impl Description {
             types,
         };
         let text = serde_json::to_vec(&schema).expect("a schema has no maps");
-        let id = LayoutId::of_text(&text);
-        Self { id, text, schema }
+        Self::new(LayoutId::of_text(&text), text, schema)
+    }
+
+    fn new(id: LayoutId, text: Vec<u8>, schema: Schema) -> Self {
+        let alignments = alignment::of_all(&schema);
+        Self {
+            id,
+            text,
+            schema,
+            alignments,
+        }
     }
 
     /// Reads the description with this id from an untrusted text.
@@ -81,8 +93,7 @@ impl Description {
         let malformed = |error: serde_json::Error| DescriptionError::Malformed { column: error.column() };
         let schema = serde_json::from_slice(text).map_err(malformed)?;
         check(&schema).map_err(|reason| DescriptionError::Invalid { reason })?;
-        let text = text.to_vec();
-        Ok(Self { id, text, schema })
+        Ok(Self::new(id, text.to_vec(), schema))
     }
 
     /// The hash of its text.
@@ -120,14 +131,15 @@ impl Description {
     /// Appends an untrusted archive of this type to `out` as at most `bytes_max` bytes of JSON, in
     /// the form that serde gives the type. The time is proportional to `bytes_max` at most.
     ///
-    /// Integers keep all digits. Maps and other opaque types are a string with their name in angle
-    /// brackets, and floats that are not finite are strings, too.
+    /// Integers keep all digits, and floats that are not finite are strings. A map whose keys cannot
+    /// be strings is a list of pairs. An opaque field is a string with its name in angle brackets, and
+    /// so is a map or set whose entries have such a field.
     ///
     /// # Errors
     /// The archive does not fit the description, or exceeds a limit. Nothing is appended then.
     pub fn write_json(&self, archive: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<(), JsonError> {
         let start = out.len();
-        json::write(&self.schema, archive, out, bytes_max).inspect_err(|_| out.truncate(start))
+        json::write(&self.schema, &self.alignments, archive, out, bytes_max).inspect_err(|_| out.truncate(start))
     }
 }
 

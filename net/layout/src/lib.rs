@@ -7,11 +7,13 @@
 //!
 //! `#[derive(Value)]` of `millrace-client` implements [`Layout`], from which descriptions are built.
 
+mod alignment;
 mod describe;
 mod description;
 mod difference;
 mod id;
 mod json;
+mod opaque;
 mod shape;
 mod standard;
 

@@ -61,7 +61,8 @@ pub(crate) enum Kind {
     Struct(Vec<Field>),
     /// A byte with the variant's tag, and its fields.
     Enum(Vec<Variant>),
-    /// A type that is compared by its name and the types in it, and whose contents are not shown.
+    /// A type that is compared by its name and the types in it. Only the contents of rkyv's maps,
+    /// sets and addresses are shown.
     Opaque {
         name: String,
         parts: Vec<TypeIndex>,

@@ -1,6 +1,13 @@
 //! What `#[derive(Value)]` describes: stored bytes, differences, and values as JSON.
 
-use std::{collections::HashMap, fs, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    fs,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use millrace_client::{
     Value,
@@ -136,10 +143,99 @@ fn a_value_is_shown_as_serde_would_write_it() {
     let expected = json!({
         "flag": true, "letter": "é", "texts": ["", "8 bytes.", "a \"quote\"\n", "long ".repeat(20)], "boxed": "boxed",
         "shared": [null, 7], "sides": ["Buy", {"Sell": [1, -1]}, {"Swap": {"for": {"inner": 0.1}}}],
-        "outcome": {"Err": {"secs": 1, "nanos": 2}}, "map": "<HashMap>", "borrowed": 5, "moved": "NaN",
+        "outcome": {"Err": {"secs": 1, "nanos": 2}}, "map": {}, "borrowed": 5, "moved": "NaN",
         "_skipped": null, "niched": "<niche 1>",
     });
     assert_eq!(rest, expected);
+}
+
+/// The JSON of a value, as the only field of a type.
+macro_rules! json_of {
+    ($type:ty, $value:expr) => {{
+        #[derive(Archive, Serialize, Value)]
+        struct Only($type);
+        let (mut out, value) = (Vec::new(), Only($value));
+        of::<Only>()
+            .write_json(&archive(&value), &mut out, 1 << 20)
+            .expect("shown");
+        (
+            serde_json::from_slice::<serde_json::Value>(&out).expect("JSON"),
+            value.0,
+        )
+    }};
+}
+
+#[test]
+fn maps_sets_and_addresses_are_shown_as_serde_would_write_them() {
+    macro_rules! check {
+        ($($type:ty = $value:expr;)*) => {$(
+            let (shown, value) = json_of!($type, $value);
+            assert_eq!(shown, json!(value), "{}", stringify!($type));
+        )*};
+    }
+    // A tree gets another level at 6, 36 and 216 entries.
+    for len in (0..45).chain([215, 216, 250_u8]) {
+        let ip = |n| {
+            if n % 2 == 0 {
+                IpAddr::from([n; 4])
+            } else {
+                IpAddr::from([n; 16])
+            }
+        };
+        check! {
+            HashMap<String, u64> = (0..len).map(|n| ("key ".repeat(n.into()), n.into())).collect();
+            HashMap<u64, u8> = (0..len).map(|n| (n.into(), n)).collect();
+            HashMap<IpAddr, SocketAddr> = (0..len).map(|n| (ip(n), SocketAddr::new(ip(n), 9092))).collect();
+            HashMap<u8, BTreeSet<i16>> = (0..len).map(|n| (n, (0..i16::from(n % 9)).collect())).collect();
+            BTreeMap<u8, u8> = (0..len).map(|n| (n, !n)).collect();
+            BTreeMap<u8, Option<(u8, u128)>> = (0..len).map(|n| (n, Some((n, 7)))).collect();
+            BTreeMap<u64, Result<[u8; 3], u16>> = (0..len).map(|n| (n.into(), Ok([n; 3]))).collect();
+            BTreeMap<Box<str>, HashMap<bool, ()>> = (0..len).map(|n| (n.to_string().into(), [(true, ())].into())).collect();
+            BTreeSet<char> = (0..len).map(char::from).collect();
+        }
+    }
+    check! {
+        HashSet<String> = ["only".into()].into();
+        (Ipv4Addr, Ipv6Addr, SocketAddr) = (Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST, "[fe80::1%3]:80".parse().expect("valid"));
+    }
+    let (pairs, _) = json_of!(BTreeMap<(u8, i32), bool>, [((1, -1), true), ((2, 0), false)].into());
+    assert_eq!(pairs, json!([[[1, -1], true], [[2, 0], false]]));
+}
+
+#[test]
+fn a_map_whose_entries_cannot_be_placed_is_shown_by_its_name() {
+    #[derive(Archive, Serialize, Value)]
+    struct Hidden(#[value(opaque = "a number")] u64);
+    #[derive(Archive, Serialize, Value)]
+    #[rkyv(attr(repr(align(16))))]
+    struct Raised(u8);
+    assert_eq!(json_of!(HashMap<u8, Hidden>, [(1, Hidden(2))].into()).0, "<HashMap>");
+    assert_eq!(json_of!(BTreeMap<u8, Raised>, [(1, Raised(2))].into()).0, "<BTreeMap>");
+}
+
+#[test]
+fn damaged_maps_are_refused_or_shown_as_json() {
+    #[derive(Archive, Serialize, Value)]
+    struct Both(HashMap<u8, u16>, BTreeMap<u8, u16>);
+    let entries = || (0..12).map(|n| (n, 7));
+    let sound = archive(&Both(entries().collect(), entries().collect()));
+    let mut refused = 0;
+    for (position, byte) in (0..sound.len()).flat_map(|position| [0, 1, 0x7f, 0xff].map(|byte| (position, byte))) {
+        let mut damaged = sound.clone();
+        damaged[position] = byte;
+        match shown(of::<Both>(), &damaged) {
+            Ok(text) => assert!(serde_json::from_str::<serde_json::Value>(&text).is_ok(), "{text}"),
+            Err(_) => refused += 1,
+        }
+    }
+    assert!(refused > 50, "{refused}");
+
+    // Empty buckets take time, and write nothing.
+    #[derive(Archive, Value)]
+    struct Sparse(#[allow(dead_code)] HashSet<()>);
+    let table = [-20_000, 1, 20_000_i32].map(i32::to_le_bytes).concat();
+    let sparse = shown(of::<Sparse>(), &[vec![0xff; 20_000], table].concat());
+    assert_eq!(sparse, Err(JsonError::TooLarge { bytes_max: 10_000 }));
 }
 
 #[test]

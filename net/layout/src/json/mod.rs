@@ -1,11 +1,20 @@
 //! Walks an archive by its description, in safe code, and writes JSON. Neither input is trusted.
 //!
 //! Pointers may form cycles and share targets. The depth is limited, and all steps but at most that
-//! many in a row write a byte, so the limit of the output also limits the time.
+//! many in a row write a byte, so the limit of the output also limits the time. The empty
+//! buckets of hash tables write nothing, and are counted against the same limit.
+
+mod maps;
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use serde::Serialize;
 
-use crate::shape::{Field, Kind, Schema, TypeIndex};
+use crate::{
+    alignment,
+    opaque::{Address, Known},
+    shape::{Field, Kind, Schema, TypeIndex},
+};
 
 /// Levels of types in one another, which bounds the stack.
 const DEPTH_MAX: usize = 100;
@@ -29,22 +38,32 @@ type Result<T = ()> = std::result::Result<T, JsonError>;
 
 struct Walk<'a> {
     schema: &'a Schema,
+    alignments: &'a [Option<usize>],
     archive: &'a [u8],
     out: &'a mut Vec<u8>,
     /// The length of `out` before the walk.
     start: usize,
     bytes_max: usize,
+    empty_buckets: usize,
 }
 
-pub(crate) fn write(schema: &Schema, archive: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result {
+pub(crate) fn write(
+    schema: &Schema,
+    alignments: &[Option<usize>],
+    archive: &[u8],
+    out: &mut Vec<u8>,
+    bytes_max: usize,
+) -> Result {
     // The root is the last part of an archive.
     let root = archive.len().checked_sub(schema.types[schema.root].size);
     let mut walk = Walk {
         schema,
+        alignments,
         archive,
         start: out.len(),
         out,
         bytes_max,
+        empty_buckets: 0,
     };
     walk.value(schema.root, root.ok_or(JsonError::OutOfBounds)?, 0)
 }
@@ -90,8 +109,42 @@ impl<'a> Walk<'a> {
                 self.fields(&variant.fields, at, depth)?;
                 self.put("}")
             }
-            Kind::Opaque { name, .. } => self.scalar(format!("<{name}>")),
+            Kind::Opaque { name, .. } => match Known::of(of, self.schema.format) {
+                Some(Known::Table(entries)) if let Some(map) = self.map(entries) => self.table(map, at, depth),
+                Some(Known::Tree(entries)) if let Some(map) = self.map(entries) => self.tree(map, at, depth),
+                Some(Known::Address(address)) => self.scalar(self.address(address, at)?),
+                _ => self.scalar(format!("<{name}>")),
+            },
         }
+    }
+
+    fn address(&self, address: Address, at: usize) -> Result<String> {
+        let v4 = |at| self.octets::<4>(at).map(Ipv4Addr::from);
+        let v6 = |at| self.octets::<16>(at).map(Ipv6Addr::from);
+        let aligned = |offset: usize, size| offset.next_multiple_of(alignment::of_number(self.schema.format, size));
+        let port = |at| self.unsigned(at, 2).map(|port| port as u16);
+        Ok(match (address, self.octets(at)?) {
+            (Address::V4, _) => v4(at)?.to_string(),
+            (Address::V6, _) => v6(at)?.to_string(),
+            (Address::Ip, [0]) => v4(at + 1)?.to_string(),
+            (Address::Ip, [1]) => v6(at + 1)?.to_string(),
+            (Address::Socket, [0]) => {
+                let at = at + aligned(1, 2);
+                SocketAddr::new(IpAddr::V4(v4(at)?), port(at + 4)?).to_string()
+            }
+            (Address::Socket, [1]) => {
+                let at = at + aligned(1, 4);
+                // The flow label between the port and the scope is not part of the text.
+                let scope = self.unsigned(at + aligned(18, 4) + 4, 4)? as u32;
+                SocketAddrV6::new(v6(at)?, port(at + 16)?, 0, scope).to_string()
+            }
+            _ => {
+                return Err(JsonError::Invalid {
+                    position: at,
+                    expected: "tag",
+                });
+            }
+        })
     }
 
     fn field(&mut self, field: &Field, start: usize, depth: usize) -> Result {
@@ -202,6 +255,10 @@ impl<'a> Walk<'a> {
             true => bytes.fold(0, append),
             false => bytes.rev().fold(0, append),
         })
+    }
+
+    fn octets<const N: usize>(&self, at: usize) -> Result<[u8; N]> {
+        self.bytes(at, N)?.try_into().or(Err(JsonError::OutOfBounds))
     }
 
     fn bytes(&self, at: usize, len: usize) -> Result<&'a [u8]> {
