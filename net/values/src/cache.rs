@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{decoder::Decoder, frame::TypeId};
+use crate::{decoder::Decoder, frame::TypeId, subject::Subject};
 
 /// Estimated bytes of all entries. The oldest make room for new ones. It holds the largest schemas
 /// of a key and a value together.
@@ -15,7 +15,8 @@ const BYTES_MAX: usize = 2 * (crate::limits::SCHEMA_MEMORY_MAX + ENTRY_BYTES);
 const ENTRY_BYTES: usize = 1 << 10;
 /// How long a failure is remembered.
 const RETRY: Duration = Duration::from_secs(10);
-/// Time in failed lookups, within one [`PAUSE`], after which no lookup is made for a [`PAUSE`].
+/// Time in failed lookups, within one [`PAUSE`], after which a subject has no lookup for a [`PAUSE`].
+/// A single lookup that wastes as much pauses all subjects, because its source hangs.
 const WASTED_MAX: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_secs(30);
 /// A failed lookup counts at least so much. Binary data that only looks like ids then causes 200
@@ -25,64 +26,110 @@ const WASTED_MIN: Duration = Duration::from_millis(20);
 /// A decoder, or why there is none.
 pub type Loaded = Result<Arc<Decoder>, Arc<str>>;
 
+/// A type, with the subject that it is looked up in.
+type Key = (Option<Subject>, TypeId);
+/// When a pause ends, and the reason that is given until then.
+type Pause = (Instant, Arc<str>);
+
 /// Decides which types are looked up. A type never changes, so a decoder does not expire.
 #[derive(Default, Debug)]
 pub struct Cache {
-    entries: HashMap<TypeId, (Loaded, Instant)>,
+    entries: HashMap<Key, (Loaded, Instant)>,
     /// The keys of `entries`, the oldest first.
-    order: VecDeque<TypeId>,
+    order: VecDeque<Key>,
     bytes: usize,
-    /// Since when failed lookups are counted, and their time.
-    wasted: Option<(Instant, Duration)>,
-    /// When the pause ends, and the reason that is given until then.
-    pause: Option<(Instant, Arc<str>)>,
+    /// Only subjects whose lookups have failed lately.
+    failures: HashMap<Option<Subject>, Failures>,
+    /// The pause of all subjects.
+    pause: Option<Pause>,
+}
+
+/// The failed lookups of one subject. Numeric keys look like ids, and must not pause the lookups of
+/// their values or of other topics.
+#[derive(Debug)]
+struct Failures {
+    /// When the count or the pause ends.
+    until: Instant,
+    wasted: Duration,
+    /// The reason, during a pause.
+    pause: Option<Arc<str>>,
 }
 
 impl Cache {
     /// `None` if the caller should look the type up, and [`insert`](Self::insert) the result. `now` is
     /// not called for a type that has a decoder.
     pub fn get(&self, id: TypeId, now: impl FnOnce() -> Instant) -> Option<Loaded> {
-        let entry = self.entries.get(&id);
+        self.get_in(None, id, now)
+    }
+
+    /// As [`get`](Self::get), among the types of one subject.
+    pub fn get_in(&self, subject: Option<&Subject>, id: TypeId, now: impl FnOnce() -> Instant) -> Option<Loaded> {
+        let key = (subject.cloned(), id);
+        let entry = self.entries.get(&key);
         if let Some((Ok(decoder), _)) = entry {
             return Some(Ok(Arc::clone(decoder)));
         }
         let now = now();
-        match (entry, &self.pause) {
-            (Some((failure, at)), _) if now < *at + RETRY => Some(failure.clone()),
-            (_, Some((end, reason))) if now < *end => Some(Err(Arc::clone(reason))),
-            _ => None,
+        if let Some((failure, _)) = entry.filter(|(_, at)| now < *at + RETRY) {
+            return Some(failure.clone());
         }
+        let own = (self.failures.get(&key.0)).and_then(|failures| Some((failures.until, failures.pause.clone()?)));
+        let mut pauses = own.into_iter().chain(self.pause.clone());
+        pauses.find(|(end, _)| now < *end).map(|(_, reason)| Err(reason))
     }
 
     /// Notes the result of a lookup that took from `began` until `now`.
     pub fn insert(&mut self, id: TypeId, result: Result<Decoder, String>, began: Instant, now: Instant) -> Loaded {
+        self.insert_in(None, id, result, began, now)
+    }
+
+    /// As [`insert`](Self::insert), among the types of one subject.
+    pub fn insert_in(
+        &mut self,
+        subject: Option<&Subject>,
+        id: TypeId,
+        result: Result<Decoder, String>,
+        began: Instant,
+        now: Instant,
+    ) -> Loaded {
+        let key = (subject.cloned(), id);
         if let Err(reason) = &result {
-            let counted = self.wasted.take().filter(|(since, _)| now < *since + PAUSE);
-            let (since, before) = counted.unwrap_or((now, Duration::ZERO));
-            let wasted = before + (now - began).max(WASTED_MIN);
-            if wasted < WASTED_MAX {
-                self.wasted = Some((since, wasted));
-            } else {
-                let seconds = PAUSE.as_secs();
-                let reason = format!("lookups pause for {seconds} s after failures, the last for {id}: {reason}");
-                self.pause = Some((now + PAUSE, reason.into()));
-            }
+            self.note_failure(&key, reason, now - began, now);
         }
         let loaded = result.map(Arc::new).map_err(Arc::from);
         self.bytes += weight(&loaded);
-        match self.entries.insert(id, (loaded.clone(), now)) {
+        match self.entries.insert(key.clone(), (loaded.clone(), now)) {
             Some((replaced, _)) => self.bytes -= weight(&replaced),
-            None => self.order.push_back(id),
+            None => self.order.push_back(key.clone()),
         }
         while self.bytes > BYTES_MAX
             && let Some(oldest) = self.order.pop_front()
         {
-            match oldest == id && !self.order.is_empty() {
-                true => self.order.push_back(id),
+            match oldest == key && !self.order.is_empty() {
+                true => self.order.push_back(oldest),
                 false => self.bytes -= self.entries.remove(&oldest).map_or(0, |(loaded, _)| weight(&loaded)),
             }
         }
         loaded
+    }
+
+    fn note_failure(&mut self, (subject, id): &Key, reason: &str, took: Duration, now: Instant) {
+        self.failures.retain(|_, failures| now < failures.until);
+        let failures = self.failures.entry(subject.clone()).or_insert(Failures {
+            until: now + PAUSE,
+            wasted: Duration::ZERO,
+            pause: None,
+        });
+        failures.wasted += took.max(WASTED_MIN);
+        if failures.wasted >= WASTED_MAX {
+            let seconds = PAUSE.as_secs();
+            let reason: Arc<str> =
+                format!("lookups pause for {seconds} s after failures, the last for {id}: {reason}").into();
+            if took >= WASTED_MAX {
+                self.pause = Some((now + PAUSE, Arc::clone(&reason)));
+            }
+            (failures.until, failures.pause) = (now + PAUSE, Some(reason));
+        }
     }
 }
 

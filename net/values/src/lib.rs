@@ -18,11 +18,13 @@ mod json_schema;
 pub mod limits;
 mod protobuf;
 mod registry;
+mod subject;
 
 pub use self::{
     cache::{Cache, Loaded},
     decoder::{Decoder, ValueType},
     error::{SchemaError, ValueError},
     frame::{Framed, Part, SchemaId, TypeId},
-    registry::load,
+    registry::{load, load_in},
+    subject::Subject,
 };

@@ -13,6 +13,7 @@ use crate::{
     json_schema,
     limits::{NAME_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX},
     protobuf,
+    subject::Subject,
 };
 
 /// What is escaped in a segment of a path.
@@ -25,6 +26,8 @@ struct Response {
     #[serde(rename = "schemaType")]
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
+    /// With its context, as in `:.test:orders-value`, if the request has named a subject.
+    subject: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -40,26 +43,46 @@ struct Reference {
 ///
 /// # Errors
 /// [`SchemaError`] if a request fails, or the schema is invalid or exceeds a limit.
-pub fn load(id: SchemaId, get: impl FnMut(&str) -> Result<Vec<u8>, String>) -> Result<Decoder, SchemaError> {
+pub fn load(id: SchemaId, mut get: impl FnMut(&str) -> Result<Vec<u8>, String>) -> Result<Decoder, SchemaError> {
+    load_in(None, id, |path| get(path).map(Some))
+}
+
+/// As [`load`], from the context in which `subject` has this id. `get` returns `None` for the status
+/// 404.
+///
+/// # Errors
+/// [`SchemaError`] if a request fails, or the schema is invalid or exceeds a limit.
+pub fn load_in(
+    subject: Option<&Subject>,
+    id: SchemaId,
+    get: impl FnMut(&str) -> Result<Option<Vec<u8>>, String>,
+) -> Result<Decoder, SchemaError> {
     let mut loading = Loading {
         get,
         bytes: 0,
         is_loaded: HashMap::new(),
         references: Vec::new(),
     };
-    let root = loading.request(&match id {
-        SchemaId::Number(number) => format!("/schemas/ids/{number}"),
-        SchemaId::Guid(guid) => format!("/schemas/guids/{guid}"),
-    })?;
+    let (path, subject) = match id {
+        SchemaId::Number(number) => (format!("/schemas/ids/{number}"), subject),
+        SchemaId::Guid(guid) => (format!("/schemas/guids/{guid}"), None),
+    };
+    let query = subject.map(|subject| format!("{path}?subject={}", utf8_percent_encode(subject.name(), ESCAPED)));
+    let root = match query.map(|query| loading.find(&query)).transpose()?.flatten() {
+        Some(root) => root,
+        // The subject may be named after the record's type, or after the topic that it was copied from.
+        None => loading.request(&path)?,
+    };
+    let context = context_of(root.subject.as_deref().unwrap_or_default());
     let (references, mut memory) = (root.references.unwrap_or_default(), SchemaMemory::default());
     let format = match root.schema_type.as_deref().unwrap_or("AVRO") {
         "AVRO" => {
-            loading.follow(references)?;
+            loading.follow(references, context)?;
             let texts = loading.references.iter().map(|(_, text)| text.as_str());
             Format::Avro(avro::Schema::parse(texts, &root.schema, &mut memory)?)
         }
         "PROTOBUF" => {
-            loading.follow(references)?;
+            loading.follow(references, context)?;
             Format::Protobuf(protobuf::Schema::parse(&loading.references, &root.schema, &mut memory)?)
         }
         "JSON" => Format::Json {
@@ -73,6 +96,12 @@ pub fn load(id: SchemaId, get: impl FnMut(&str) -> Result<Vec<u8>, String>) -> R
     })
 }
 
+/// The `:.test:` of `:.test:orders-value`. It is empty if the subject names no context.
+fn context_of(subject: &str) -> &str {
+    let end = subject.strip_prefix(":.").and_then(|rest| rest.find(':'));
+    end.map_or("", |end| &subject[..end + ":.:".len()])
+}
+
 struct Loading<G> {
     get: G,
     /// The bytes of all responses so far.
@@ -83,19 +112,33 @@ struct Loading<G> {
     references: Vec<(String, String)>,
 }
 
-impl<G: FnMut(&str) -> Result<Vec<u8>, String>> Loading<G> {
+impl<G: FnMut(&str) -> Result<Option<Vec<u8>>, String>> Loading<G> {
     fn request(&mut self, path: &str) -> Result<Response, SchemaError> {
+        self.find(path)?.ok_or_else(|| SchemaError::Request {
+            reason: quoted(format_args!("the registry has no {path}")),
+        })
+    }
+
+    fn find(&mut self, path: &str) -> Result<Option<Response>, SchemaError> {
         let body = (self.get)(path).map_err(|reason| SchemaError::Request { reason: quoted(reason) })?;
+        let Some(body) = body else { return Ok(None) };
         self.bytes += body.len();
         if self.bytes > SCHEMA_BYTES_MAX {
             return Err(SchemaError::TooLong);
         }
-        serde_json::from_slice(&body).map_err(|error| SchemaError::Response { reason: quoted(error) })
+        serde_json::from_slice(&body)
+            .map(Some)
+            .map_err(|error| SchemaError::Response { reason: quoted(error) })
     }
 
     /// Each level of the recursion adds a name, so [`REFERENCES_MAX`] bounds it.
-    fn follow(&mut self, references: Vec<Reference>) -> Result<(), SchemaError> {
+    fn follow(&mut self, references: Vec<Reference>, context: &str) -> Result<(), SchemaError> {
         for Reference { name, subject, version } in references {
+            // A reference that names no context is in that of the schema which has it.
+            let subject = match context_of(&subject) {
+                "" => format!("{context}{subject}"),
+                _ => subject,
+            };
             match self.is_loaded.get(&name) {
                 Some(true) => continue,
                 Some(false) => return Err(SchemaError::Cycle),
@@ -108,10 +151,10 @@ impl<G: FnMut(&str) -> Result<Vec<u8>, String>> Loading<G> {
                 return Err(SchemaError::invalid(format_args!("{subject:?} is not a subject")));
             }
             self.is_loaded.insert(name.clone(), false);
-            let subject = utf8_percent_encode(&subject, ESCAPED);
+            let segment = utf8_percent_encode(&subject, ESCAPED);
             // Records outlive the soft deletion of a version that their schema refers to.
-            let response = self.request(&format!("/subjects/{subject}/versions/{version}?deleted=true"))?;
-            self.follow(response.references.unwrap_or_default())?;
+            let response = self.request(&format!("/subjects/{segment}/versions/{version}?deleted=true"))?;
+            self.follow(response.references.unwrap_or_default(), context_of(&subject))?;
             self.is_loaded.insert(name.clone(), true);
             self.references.push((name, response.schema));
         }

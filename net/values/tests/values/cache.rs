@@ -1,6 +1,6 @@
 use std::time::{Duration, Instant};
 
-use millrace_values::{Cache, SchemaId, TypeId};
+use millrace_values::{Cache, Part, SchemaId, Subject, TypeId};
 use serde_json::json;
 
 use crate::decoder;
@@ -42,6 +42,30 @@ fn one_slow_failure_or_many_quick_ones_pause_lookups() {
         );
         assert_eq!(failure(&cache, 999, end + 30 * SECOND), None);
     }
+}
+
+#[test]
+fn subjects_share_no_schema_and_only_the_pause_after_a_hang() {
+    let (mut cache, now) = (Cache::default(), Instant::now());
+    let subjects =
+        [("a", Part::Key), ("a", Part::Value), ("b", Part::Key)].map(|(topic, part)| Subject::of(topic, part));
+    let [keys, values, _] = subjects.each_ref().map(Some);
+    let is_settled =
+        |cache: &Cache, number| (subjects.each_ref()).map(|it| cache.get_in(Some(it), id(number), || now).is_some());
+    _ = cache.insert_in(
+        values,
+        id(500),
+        Ok(decoder("JSON", "{}", &[]).expect("valid")),
+        now,
+        now,
+    );
+    assert_eq!(is_settled(&cache, 500), [false, true, false]);
+    for number in 0..200 {
+        _ = cache.insert_in(keys, id(number), Err("unknown".into()), now, now);
+    }
+    assert_eq!(is_settled(&cache, 999), [true, false, false]);
+    _ = cache.insert_in(values, id(1), Err("no response".into()), now, now + 5 * SECOND);
+    assert_eq!(is_settled(&cache, 999), [true; 3]);
 }
 
 #[test]

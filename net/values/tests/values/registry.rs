@@ -1,4 +1,4 @@
-use millrace_values::{SchemaError, SchemaId, limits::REFERENCES_MAX, load};
+use millrace_values::{Part, SchemaError, SchemaId, Subject, limits::REFERENCES_MAX, load, load_in};
 use serde_json::json;
 
 /// Loads from a registry in which each schema refers to the subject that `next` names for the number
@@ -28,6 +28,29 @@ fn a_subject_stays_one_segment_of_the_path() {
         let (error, paths) = follow(|_| Some(subject.to_owned()));
         assert!(matches!(error, Some(SchemaError::Invalid { .. })) && paths.len() == 1);
     }
+}
+
+#[test]
+fn references_are_in_the_context_of_their_schema_unless_they_name_one() {
+    let schema = |subject: &str, next: &[&str]| {
+        let references = next
+            .iter()
+            .map(|next| json!({ "name": next, "subject": next, "version": 1 }));
+        json!({ "schema": "\"int\"", "subject": subject, "references": references.collect::<Vec<_>>() })
+    };
+    let mut responses = [
+        ("/schemas/ids/7?subject=t-key", schema(":.eu:t-key", &[":.us:a", "c"])),
+        ("/subjects/%3A.us%3Aa/versions/1?deleted=true", schema("", &["b"])),
+        ("/subjects/%3A.us%3Ab/versions/1?deleted=true", schema("", &[])),
+        ("/subjects/%3A.eu%3Ac/versions/1?deleted=true", schema("", &[])),
+    ]
+    .into_iter();
+    let loaded = load_in(Some(&Subject::of("t", Part::Key)), SchemaId::Number(7), |path| {
+        let (expected, response) = responses.next().expect("no further request");
+        assert_eq!(path, expected);
+        Ok(Some(response.to_string().into()))
+    });
+    assert_eq!((loaded.err(), responses.len()), (None, 0));
 }
 
 #[test]

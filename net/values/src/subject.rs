@@ -1,0 +1,25 @@
+//! The registry's name for the schemas of a topic's keys or values.
+
+use std::sync::Arc;
+
+use crate::frame::Part;
+
+/// `TOPIC-key` or `TOPIC-value`. Each context of a registry has its own ids, and the subject decides
+/// in which context an id is found.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Subject(Arc<str>);
+
+impl Subject {
+    /// The subject that Confluent's serializers use by default.
+    #[must_use]
+    pub fn of(topic: &str, part: Part) -> Self {
+        Self(Arc::from(match part {
+            Part::Key => format!("{topic}-key"),
+            Part::Value => format!("{topic}-value"),
+        }))
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.0
+    }
+}
