@@ -16,10 +16,19 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
-from conftest import free_port
+from conftest import ROOT, free_port
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory, text_format, timestamp_pb2
 
 BASE = "/apis/ccompat/v7"
+LAYOUTS = "_rkyv_layouts"
+GOLDEN = ROOT / "net" / "layout" / "tests"
+LAYOUT_ID = "c258041444c190ca"
+DESCRIPTION = (GOLDEN / "everything.description.json").read_bytes().strip()
+RKYV_JSON = (GOLDEN / "everything.json").read_text().strip()
+
+
+def rkyv_record(layout=LAYOUT_ID):
+    return {"value": (GOLDEN / "everything.rkyv").read_bytes(), "headers": [("rkyv.layout", bytes.fromhex(layout)), ("rkyv", bytes(9))]}
 
 
 class Registry(http.server.ThreadingHTTPServer):
@@ -31,6 +40,8 @@ class Registry(http.server.ThreadingHTTPServer):
             self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}{BASE}"
         self.login, self.schemas, self.gets, self.faults, self.closing = login, [], [], {}, threading.Event()
+        # The headers that a request must have.
+        self.required = {}
         threading.Thread(target=self.serve_forever, args=[0.02], daemon=True).start()
 
     def add(self, subject, schema):
@@ -74,6 +85,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         registry.gets.append(path)
         if registry.login and self.headers["Authorization"] != f"Basic {base64.b64encode(registry.login.encode()).decode()}":
             return self.respond(401, {})
+        if any(self.headers[name] != value for name, value in registry.required.items()):
+            return self.respond(401, dict(self.headers))
         if path in registry.faults:
             return registry.faults[path](self)
         wanted = None

@@ -10,24 +10,28 @@ from browser import console_tab, needs_chromium
 from commands import millrace, on_terminal
 from confluent_kafka.admin import NewTopic
 from confluent_kafka.schema_registry import header_schema_id_serializer
-from conftest import ROOT, free_port
+from conftest import free_port
 from console_cluster import ConsoleCluster
 from pki import Pki
 from playwright.sync_api import expect
-from schemas import AVRO_JSON, SAMPLES, Registry, avro_order, client, hang, write
+from schemas import (
+    AVRO_JSON,
+    DESCRIPTION,
+    LAYOUT_ID,
+    LAYOUTS,
+    RKYV_JSON,
+    SAMPLES,
+    Registry,
+    avro_order,
+    client,
+    hang,
+    rkyv_record,
+    write,
+)
 
 LOGIN = "reader:s3cret"
-LAYOUTS = "_rkyv_layouts"
-GOLDEN = ROOT / "net" / "layout" / "tests"
-LAYOUT_ID = "c258041444c190ca"
-DESCRIPTION = (GOLDEN / "everything.description.json").read_bytes().strip()
-RKYV_JSON = (GOLDEN / "everything.json").read_text().strip()
 # An array of 2^62 nulls.
 NULLS = ({"type": "array", "items": "null"}, b"\x80" * 9 + b"\x01")
-
-
-def rkyv_record(layout=LAYOUT_ID):
-    return {"value": (GOLDEN / "everything.rkyv").read_bytes(), "headers": [("rkyv.layout", bytes.fromhex(layout)), ("rkyv", bytes(9))]}
 
 
 def create(cluster, topic, node=3):
@@ -155,7 +159,8 @@ def test_what_cannot_be_decoded_is_shown_as_bytes_with_the_reason(cluster, regis
     assert len(first) == 10 and "2 more keys or values were not decoded" in rest
     for offset, (line, reason) in enumerate(zip(first, reasons)):
         assert f"the value at offset {offset} of bad-0 is not decoded: schema " in line and reason in line
-    assert registry.gets.count("/schemas/ids/900") == 1 and "/elsewhere" not in registry.gets
+    # One lookup: with the subject, and then without it.
+    assert registry.gets.count("/schemas/ids/900") == 2 and "/elsewhere" not in registry.gets
     shown = decoded(cluster, "bad", limit=6, offset=0)
     assert [reason in one["error"] for one, reason in zip(shown, reasons)] == [True] * 6, shown
     assert [one and one["text"] for one in decoded(cluster, "bad", offset=12)] == ['"ok"', None, None]

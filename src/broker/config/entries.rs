@@ -546,6 +546,14 @@ define_broker_settings! {
             schema_registry_url: Option<String> = "schema.registry.url", Text, "";
             /// USER:PASSWORD for the schema registry (HTTP Basic).
             schema_registry_basic_auth_user_info: Option<Secret> = "schema.registry.basic.auth.user.info", Password, "";
+            /// A bearer token for the schema registry, in place of a user and a password.
+            schema_registry_bearer_auth_token: Option<Secret> = "schema.registry.bearer.auth.token", Password, "";
+            /// File with such a token. It is read for each lookup, so another program can renew the token.
+            schema_registry_bearer_auth_token_file: Option<PathBuf> = "schema.registry.bearer.auth.token.file", Text, "";
+            /// The id of the registry in Confluent Cloud, which needs it beside a token.
+            schema_registry_bearer_auth_logical_cluster: Option<String> = "schema.registry.bearer.auth.logical.cluster", Text, "";
+            /// The id of the identity pool in Confluent Cloud, which needs it beside a token.
+            schema_registry_bearer_auth_identity_pool_id: Option<String> = "schema.registry.bearer.auth.identity.pool.id", Text, "";
         }
         "Tiered storage" {
             /// The object store that holds old records and backups: `file:///PATH`, `s3://BUCKET/PREFIX`,

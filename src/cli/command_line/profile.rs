@@ -26,8 +26,16 @@ const NAME_BYTES_MAX: usize = 128;
 const BROKER_LIST: &str = "metadata.broker.list";
 /// The property with the address of the schema registry.
 pub(super) const REGISTRY_URL: &str = "schema.registry.url";
-/// Confluent's two names for the property with the registry's `USER:PASSWORD`.
-pub(super) const REGISTRY_LOGIN: [&str; 2] = ["schema.registry.basic.auth.user.info", "basic.auth.user.info"];
+/// Confluent's clients take each property of the registry's login with and without this prefix.
+pub(super) const REGISTRY_PREFIX: &str = "schema.registry.";
+/// The properties of the registry's login, in the order of the fields of `Login`.
+pub(super) const REGISTRY_LOGIN: [&str; 5] = [
+    "basic.auth.user.info",
+    "bearer.auth.token",
+    "bearer.auth.token.file",
+    "bearer.auth.logical.cluster",
+    "bearer.auth.identity.pool.id",
+];
 /// Properties whose values are shown, beside those that name files. Any other may be a secret.
 const PUBLIC: [&str; 11] = [
     "client.id",
@@ -122,8 +130,8 @@ pub struct Contents {
     #[arg(long, value_name = "FILE")]
     command_config: Option<PathBuf>,
     /// Sets security.protocol, client.id, schema.registry.url, schema.registry.basic.auth.user.info,
-    /// or an ssl.* or sasl.* property. Can be given more than once. The password for sasl.username
-    /// is read from the terminal or from standard input.
+    /// or a schema.registry.bearer.auth.*, ssl.* or sasl.* property. Can be given more than once. The
+    /// password for sasl.username is read from the terminal or from standard input.
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = name_and_value)]
     sets: Vec<(String, String)>,
 }
@@ -181,14 +189,16 @@ fn check_effect(name: &str, protocol: &str) -> Result<(), ClientError> {
         Some(("ssl", _)) if !protocol.ends_with("SSL") => "it needs security.protocol=SSL or SASL_SSL",
         Some(("sasl", _)) if !protocol.starts_with("SASL") => "it needs security.protocol=SASL_SSL or SASL_PLAINTEXT",
         Some(("ssl" | "sasl", _) | ("security", "protocol") | ("client", "id")) => return Ok(()),
-        _ if name == REGISTRY_URL || REGISTRY_LOGIN.contains(&name) => return Ok(()),
+        _ if name == REGISTRY_URL || REGISTRY_LOGIN.contains(&name.strip_prefix(REGISTRY_PREFIX).unwrap_or(name)) => {
+            return Ok(());
+        }
         _ => "a profile takes security.protocol, client.id, ssl.* and sasl.*, and a schema registry's URL and login",
     };
     Err(ClientError::Refused(format!("--set {}: {reason}", escaped(name))))
 }
 
 fn names_file(property: &str) -> bool {
-    property.starts_with("ssl.") && property.ends_with(".location")
+    property.starts_with("ssl.") && property.ends_with(".location") || property.ends_with("bearer.auth.token.file")
 }
 
 /// A profile without its secrets.

@@ -8,16 +8,19 @@ use std::{
     sync::Arc,
 };
 
-use millrace_broker::{config::StaticSettings, schema_registry::Registry};
+use millrace_broker::{
+    config::StaticSettings,
+    schema_registry::{Login, Registry},
+};
 use millrace_engine::sync::Budget;
-use millrace_values::{Decoder, SchemaId, TypeId};
+use millrace_values::{Decoder, SchemaId, Subject};
 
 use super::readers::Worker;
-use crate::console::browse::decoding::Types;
+use crate::console::browse::decoding::{Missing, Types};
 
 pub(super) struct Lookups {
     pub(super) types: Arc<Types>,
-    pub(super) pending: RefCell<HashSet<TypeId>>,
+    pub(super) pending: RefCell<HashSet<Missing>>,
     /// One schema and one layout are looked up at a time, which bounds the memory of parsing.
     pub(super) schema_turn: Rc<Budget>,
     pub(super) layout_turn: Rc<Budget>,
@@ -30,14 +33,21 @@ pub(super) struct Lookups {
 impl Lookups {
     pub(super) fn new(settings: &StaticSettings) -> Self {
         let added = settings.added(|_| None);
-        let login = added.schema_registry_basic_auth_user_info.as_ref();
-        let registry = added.schema_registry_url.map(|urls| {
-            Registry::new(&urls, login.map(|login| login.expose()))
-                .map(Arc::new)
-                .map_err(|error| {
-                    tracing::warn!("the console cannot use schema.registry.url: {error}");
-                    error.to_string()
-                })
+        let login = Login {
+            user_info: added
+                .schema_registry_basic_auth_user_info
+                .as_ref()
+                .map(|it| it.expose()),
+            token: added.schema_registry_bearer_auth_token.as_ref().map(|it| it.expose()),
+            token_file: added.schema_registry_bearer_auth_token_file.as_deref(),
+            logical_cluster: added.schema_registry_bearer_auth_logical_cluster.as_deref(),
+            identity_pool: added.schema_registry_bearer_auth_identity_pool_id.as_deref(),
+        };
+        let registry = added.schema_registry_url.as_deref().map(|urls| {
+            Registry::new(urls, login).map(Arc::new).map_err(|error| {
+                tracing::warn!("the console cannot use schema.registry.url: {error}");
+                error.to_string()
+            })
         });
         Self {
             types: Arc::default(),
@@ -54,7 +64,7 @@ impl Lookups {
     }
 
     /// Gets and parses a schema on a thread of low priority, which the first lookup starts.
-    pub(super) async fn schema(&self, id: SchemaId) -> Result<Decoder, String> {
+    pub(super) async fn schema(&self, subject: Option<Subject>, id: SchemaId) -> Result<Decoder, String> {
         let registry = self.registry.clone().ok_or("schema.registry.url is not set")??;
         let thread = match self.thread.get() {
             Some(thread) => thread,
@@ -64,6 +74,6 @@ impl Lookups {
                 self.thread.get_or_init(|| started)
             }
         };
-        thread.run(move || registry.load(id)).await
+        thread.run(move || registry.load(subject.as_ref(), id)).await
     }
 }

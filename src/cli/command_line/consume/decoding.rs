@@ -3,18 +3,19 @@
 
 use std::{
     collections::BTreeMap,
+    path::Path,
     time::{Duration, Instant},
 };
 
-use millrace_broker::schema_registry::Registry;
+use millrace_broker::schema_registry::{Login, Registry};
 use millrace_client::{
-    Config,
+    Config, Error,
     consumer::{Record, fetch_description},
     requests::{ClientError, tell, terminal::escaped},
 };
-use millrace_values::{Cache, Decoder, Framed, Loaded, Part, TypeId};
+use millrace_values::{Cache, Decoder, Framed, Loaded, Part, Subject, TypeId};
 
-use crate::command_line::profile::{REGISTRY_LOGIN, REGISTRY_URL};
+use crate::command_line::profile::{REGISTRY_LOGIN, REGISTRY_PREFIX, REGISTRY_URL};
 
 /// Bytes of the JSON of one key or value.
 const JSON_BYTES_MAX: usize = 16 << 20;
@@ -57,6 +58,8 @@ pub(super) struct Decoding {
     registry: Option<Registry>,
     schemas: Cache,
     layouts: Cache,
+    /// The subjects of each topic's keys and values.
+    subjects: BTreeMap<String, [Subject; 2]>,
     /// Keys and values that were not decoded.
     failures: u64,
 }
@@ -68,8 +71,27 @@ pub(super) fn registry(flag: Option<&str>, all: &BTreeMap<String, String>) -> Re
     let Some(url) = flag.or(property(REGISTRY_URL)) else {
         return Ok(None);
     };
-    let login = REGISTRY_LOGIN.into_iter().find_map(property);
-    let registry = Registry::new(url, login.filter(|_| property(REGISTRY_URL) == Some(url)));
+    let of_login = |name: &str| {
+        let value = property(&format!("{REGISTRY_PREFIX}{name}")).or(property(name));
+        value.filter(|_| property(REGISTRY_URL) == Some(url))
+    };
+    let [user_info, token, token_file, logical_cluster, identity_pool] = REGISTRY_LOGIN.map(of_login);
+    // A file that is shared with Confluent's clients may have both kinds of login, and say which one counts.
+    let has_token = token.or(token_file).is_some();
+    let login = match user_info.is_none() || has_token && of_login("bearer.auth.credentials.source").is_some() {
+        true => Login {
+            user_info: None,
+            token,
+            token_file: token_file.map(Path::new),
+            logical_cluster,
+            identity_pool,
+        },
+        false => Login {
+            user_info,
+            ..Login::default()
+        },
+    };
+    let registry = Registry::new(url, login);
     registry
         .map(Some)
         .map_err(|error| ClientError::Refused(error.to_string()))
@@ -82,6 +104,7 @@ impl Decoding {
             registry,
             schemas: Cache::default(),
             layouts: Cache::default(),
+            subjects: BTreeMap::new(),
             failures: 0,
         }
     }
@@ -98,7 +121,7 @@ impl Decoding {
         let Some(framed) = bytes.and_then(|bytes| Framed::of(part, bytes, record.headers())) else {
             return;
         };
-        let reason = match self.decoder(framed.id()) {
+        let reason = match self.decoder(record.topic(), part, framed.id()) {
             None => return,
             Some(Ok(decoder)) => match decoder.write_json(&framed, &mut decoded.json, JSON_BYTES_MAX) {
                 Ok(of) => {
@@ -126,25 +149,42 @@ impl Decoding {
     }
 
     /// `None` for a schema if there is no registry.
-    fn decoder(&mut self, id: TypeId) -> Option<Loaded> {
+    fn decoder(&mut self, topic: &str, part: Part, id: TypeId) -> Option<Loaded> {
         Some(match id {
             TypeId::Schema(schema) => {
                 let registry = self.registry.as_ref()?;
-                cached(&mut self.schemas, id, || registry.load(schema))
+                let subjects = match self.subjects.get(topic) {
+                    Some(subjects) => subjects,
+                    None => (self.subjects.entry(topic.to_owned()))
+                        .or_insert([Part::Key, Part::Value].map(|part| Subject::of(topic, part))),
+                };
+                let subject = Some(&subjects[usize::from(part == Part::Value)]);
+                cached(&mut self.schemas, subject, id, || registry.load(subject, schema))
             }
-            TypeId::Layout(layout) => cached(&mut self.layouts, id, || {
+            TypeId::Layout(layout) => cached(&mut self.layouts, None, id, || {
                 let description = fetch_description(&self.config, layout, DESCRIPTION_TIME);
-                description.map(Decoder::of_layout).map_err(|error| error.to_string())
+                description.map(Decoder::of_layout).map_err(|error| match error {
+                    Error::TimedOut { .. } => format!(
+                        "{error}. It is missing if its producer may not write that topic or has exited without a \
+                         flush, or if a mirror's user may not read that topic at the source"
+                    ),
+                    other => other.to_string(),
+                })
             }),
         })
     }
 }
 
-fn cached(cache: &mut Cache, id: TypeId, load: impl FnOnce() -> Result<Decoder, String>) -> Loaded {
-    cache.get(id, Instant::now).unwrap_or_else(|| {
+fn cached(
+    cache: &mut Cache,
+    subject: Option<&Subject>,
+    id: TypeId,
+    load: impl FnOnce() -> Result<Decoder, String>,
+) -> Loaded {
+    cache.get_in(subject, id, Instant::now).unwrap_or_else(|| {
         let began = Instant::now();
         let loaded = load();
-        cache.insert(id, loaded, began, Instant::now())
+        cache.insert_in(subject, id, loaded, began, Instant::now())
     })
 }
 

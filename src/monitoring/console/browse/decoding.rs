@@ -9,7 +9,7 @@ use std::{
 
 use memchr::memmem::Finder;
 use millrace_layout::TOPIC;
-use millrace_values::{Cache, Framed, Loaded, TypeId, ValueType};
+use millrace_values::{Cache, Framed, Loaded, Subject, TypeId, ValueType};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -20,8 +20,11 @@ use super::{
 
 /// Most bytes of the JSON of one key or value. All of it is searched, but only its start is shown.
 const JSON_BYTES_MAX: usize = 4 << 20;
-/// Missing types that one pass through the records notes.
+/// Missing types of keys, and of values, that one pass through the records notes.
 const MISSING_MAX: usize = 32;
+
+/// A type to look up. A schema has the subject of the keys or values that name it.
+pub(crate) type Missing = (Option<Subject>, TypeId);
 
 /// The types that a node has loaded.
 #[derive(Default, Debug)]
@@ -168,18 +171,28 @@ pub(super) enum Searched {
 #[derive(Debug)]
 pub(crate) struct Decoding {
     types: Arc<Types>,
+    /// Those of the topic's values and keys.
+    subjects: [Subject; 2],
     has_registry: bool,
     may_read_layouts: bool,
     /// No record of a page is decoded after this time. That bounds the time for a batch whose
     /// values each expand to the limit.
     deadline: Instant,
-    missing: Mutex<Vec<TypeId>>,
+    /// The types of values, and apart from them those of keys: numeric keys look like ever new ids.
+    missing: Mutex<[Vec<Missing>; 2]>,
 }
 
 impl Decoding {
-    pub(crate) fn new(types: Arc<Types>, has_registry: bool, may_read_layouts: bool, deadline: Instant) -> Self {
+    pub(crate) fn new(
+        types: Arc<Types>,
+        topic: &str,
+        has_registry: bool,
+        may_read_layouts: bool,
+        deadline: Instant,
+    ) -> Self {
         Self {
             types,
+            subjects: [millrace_values::Part::Value, millrace_values::Part::Key].map(|part| Subject::of(topic, part)),
             has_registry,
             may_read_layouts,
             deadline,
@@ -188,8 +201,8 @@ impl Decoding {
     }
 
     /// The types that should be loaded for another pass.
-    pub(crate) fn missing(&self) -> MutexGuard<'_, Vec<TypeId>> {
-        self.missing.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn missing(&self) -> Vec<Missing> {
+        self.missing.lock().unwrap_or_else(PoisonError::into_inner).concat()
     }
 
     pub(super) fn is_late(&self) -> bool {
@@ -207,15 +220,18 @@ impl Decoding {
     }
 
     /// `None` if the type is missing.
-    fn decoder(&self, id: TypeId) -> Option<Loaded> {
+    fn decoder(&self, part: Part, id: TypeId) -> Option<Loaded> {
         if matches!(id, TypeId::Layout(_)) && !self.may_read_layouts {
             return Some(Err(format!("an ACL must allow you to read the topic {TOPIC}").into()));
         }
-        let loaded = self.types.cache(id).get(id, Instant::now);
+        let index = usize::from(matches!(part, Part::Key));
+        let subject = matches!(id, TypeId::Schema(_)).then_some(&self.subjects[index]);
+        let loaded = self.types.cache(id).get_in(subject, id, Instant::now);
         if loaded.is_none() {
-            let mut missing = self.missing();
-            if missing.len() < MISSING_MAX && !missing.contains(&id) {
-                missing.push(id);
+            let missing = &mut self.missing.lock().unwrap_or_else(PoisonError::into_inner)[index];
+            let wanted = (subject.cloned(), id);
+            if missing.len() < MISSING_MAX && !missing.contains(&wanted) {
+                missing.push(wanted);
             }
         }
         loaded
@@ -226,7 +242,7 @@ impl Decoding {
         for (part, framed) in self.framed(fields) {
             let shown = match is_late() {
                 true => Err("the time for decoding has run out; choose fewer records".to_owned()),
-                false => self.shown(&framed),
+                false => self.shown(part, &framed),
             };
             let shown = shown.unwrap_or_else(|reason| DecodedPart::Failed {
                 error: format!("{}: {reason}", framed.id()),
@@ -236,9 +252,9 @@ impl Decoding {
         decoded
     }
 
-    fn shown(&self, framed: &Framed<'_>) -> Result<DecodedPart, String> {
+    fn shown(&self, part: Part, framed: &Framed<'_>) -> Result<DecodedPart, String> {
         let decoder = self
-            .decoder(framed.id())
+            .decoder(part, framed.id())
             .ok_or("it is still being looked up; try again in a moment")?;
         let (decoder, mut json) = (decoder.map_err(|reason| reason.to_string())?, Vec::new());
         let of = decoder.write_json(framed, &mut json, JSON_BYTES_MAX);
@@ -256,7 +272,7 @@ impl Decoding {
     ) -> Searched {
         let (mut found, mut failure) = (None, None);
         for (part, framed) in parts {
-            let Some(decoder) = self.decoder(framed.id()) else {
+            let Some(decoder) = self.decoder(part, framed.id()) else {
                 return Searched::Missing;
             };
             json.clear();

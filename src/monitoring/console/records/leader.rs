@@ -23,7 +23,6 @@ use millrace_cluster::{
 };
 use millrace_engine::sync::concurrently;
 use millrace_layout::TOPIC;
-use millrace_values::TypeId;
 use uuid::Uuid;
 
 use super::{
@@ -34,7 +33,7 @@ use crate::console::{
     browse::{
         Start,
         batches::Sink,
-        decoding::{Decode, Decoding, DecodingQuestion},
+        decoding::{Decode, Decoding, DecodingQuestion, Missing},
         merge::{Direction, Merge, PAGE_BYTES},
         messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Span, Task, Walk},
         outcomes::{self, MarkedAnswer},
@@ -94,7 +93,7 @@ async fn pass(
     question: &Question,
     decode: Option<&Decode>,
     arrived: Instant,
-) -> Result<(Bytes, Vec<TypeId>), Failure> {
+) -> Result<(Bytes, Vec<Missing>), Failure> {
     let _turn = console.readers.questions.acquire(1).await;
     // A page, and the entries that wait to be offered to it.
     let _memory = console.reserve(2 * PAGE_BYTES as u64).await?;
@@ -112,6 +111,7 @@ async fn pass(
             let (types, has_registry) = (Arc::clone(&console.lookups.types), console.lookups.has_registry());
             Some(Arc::new(Decoding::new(
                 types,
+                &topic.name,
                 has_registry,
                 may_read_layouts,
                 reading.deadline,
@@ -134,7 +134,7 @@ async fn pass(
     marked.answer.bytes = reading.bytes;
     let may_mark = NodeId(question.reader.node) == view.me || view.image.feature_level >= RECOVERY_LEVEL;
     marked.uncommitted = may_mark.then(|| outcomes::marks(&marked.answer, &reading.uncommitted));
-    let missing = decoding.map(|decoding| decoding.missing().clone());
+    let missing = decoding.map(|decoding| decoding.missing());
     Ok((json(&marked)?, missing.unwrap_or_default()))
 }
 

@@ -14,7 +14,7 @@ use millrace_values::{Decoder, TypeId};
 
 use super::selection::{Asked, Selection};
 use crate::console::{
-    browse::messages::Reader,
+    browse::{decoding::Missing, messages::Reader},
     context::Console,
     viewer::{Viewer, Visitor},
 };
@@ -26,39 +26,47 @@ const PENDING_MAX: usize = 64;
 const POLL: Duration = Duration::from_millis(5);
 
 /// Starts the lookups of `missing`, and waits for them until `deadline`. Returns whether any has ended.
-pub(super) async fn load(console: &Rc<Console>, reader: &Reader, missing: &[TypeId], deadline: Instant) -> bool {
+pub(super) async fn load(console: &Rc<Console>, reader: &Reader, missing: &[Missing], deadline: Instant) -> bool {
     let pending = &console.lookups.pending;
     let mut awaited = Vec::new();
-    for &id in missing {
-        if pending.borrow().len() < PENDING_MAX && pending.borrow_mut().insert(id) {
-            tokio::task::spawn_local(look_up(Rc::clone(console), reader.clone(), id));
+    for wanted in missing {
+        if pending.borrow().len() < PENDING_MAX && pending.borrow_mut().insert(wanted.clone()) {
+            tokio::task::spawn_local(look_up(Rc::clone(console), reader.clone(), wanted.clone()));
         }
-        awaited.extend(pending.borrow().get(&id).copied());
+        awaited.extend(pending.borrow().get(wanted).cloned());
     }
-    let left = || awaited.iter().filter(|id| pending.borrow().contains(id)).count();
+    let left = || {
+        awaited
+            .iter()
+            .filter(|wanted| pending.borrow().contains(wanted))
+            .count()
+    };
     while left() > 0 && Instant::now() < deadline {
         tokio::time::sleep(POLL).await;
     }
     left() < awaited.len()
 }
 
-async fn look_up(console: Rc<Console>, reader: Reader, id: TypeId) {
-    let lookups = &console.lookups;
+async fn look_up(console: Rc<Console>, reader: Reader, wanted: Missing) {
+    let (lookups, subject, id) = (&console.lookups, wanted.0.as_ref(), wanted.1);
     let _turn = match id {
         TypeId::Schema(_) => lookups.schema_turn.acquire(1).await,
         TypeId::Layout(_) => lookups.layout_turn.acquire(1).await,
     };
     // Lookups may have been paused while this one waited.
-    let is_wanted = lookups.types.cache(id).get(id, Instant::now).is_none();
+    let is_wanted = lookups.types.cache(id).get_in(subject, id, Instant::now).is_none();
     if is_wanted {
         let began = Instant::now();
         let loaded = match id {
-            TypeId::Schema(schema) => lookups.schema(schema).await,
+            TypeId::Schema(schema) => lookups.schema(subject.cloned(), schema).await,
             TypeId::Layout(layout) => description(&console, reader, layout).await,
         };
-        _ = lookups.types.cache(id).insert(id, loaded, began, Instant::now());
+        _ = lookups
+            .types
+            .cache(id)
+            .insert_in(subject, id, loaded, began, Instant::now());
     }
-    lookups.pending.borrow_mut().remove(&id);
+    lookups.pending.borrow_mut().remove(&wanted);
 }
 
 /// A reader whom this node has admitted, for its ACLs.
