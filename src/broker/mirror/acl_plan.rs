@@ -156,7 +156,8 @@ impl Site<'_> {
     pub(super) fn plan(self, found: &Found) -> Plan {
         let (image, mirror, copies) = (self.image, self.mirror, self.copies());
         let (topics, orphans) = (&copies | &found.topics, &copies - &found.topics);
-        let is_alone = (image.topics()).all(|topic| is_internal(&topic.name) || copies.contains(&topic.name));
+        let is_shared = |topic: &str| is_internal(topic) || topic == millrace_layout::TOPIC;
+        let is_alone = (image.topics()).all(|topic| is_shared(&topic.name) || copies.contains(&topic.name));
         let scope = match (found.is_all, is_alone) {
             (true, true) => Scope::Whole,
             (true, false) => Scope::AllAmongOthers,

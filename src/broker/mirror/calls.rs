@@ -31,6 +31,7 @@ pub(super) enum Kind {
     Commit = 3,
     Problems = 4,
     Reach = 5,
+    Describe = 6,
 }
 
 impl Kind {
@@ -42,6 +43,7 @@ impl Kind {
             Self::Commit,
             Self::Problems,
             Self::Reach,
+            Self::Describe,
         ];
         all.into_iter().find(|kind| call.first() == Some(&(*kind as u8)))
     }

@@ -14,6 +14,7 @@ use super::{
     acls::Listed,
     api::{Bundle, Plan},
     calls::{self, Kind, Results},
+    descriptions,
     error::{MirrorError, abridged},
     groups, lockouts,
     selection::Selection,
@@ -101,6 +102,7 @@ async fn plan<P: NodePlatform>(
 ) -> Result<Plan, MirrorError> {
     let view = mirrors.context.view();
     let selection = Selection::of(spec)?.without(stored::moved_names(&view.image, name));
+    let selection = selection.without_descriptions(&view.image);
     let survey = Survey::take(source, (name, known_id), &selection, &Copied::all(&view.image, name)).await?;
     check_other_cluster(&view.image, &survey.cluster_id)?;
     let mut plan = Plan {
@@ -162,6 +164,7 @@ async fn plan<P: NodePlatform>(
     let groups = readers.keys().cloned().collect();
     (plan.notes).extend(lockouts::notes(mirrors, (name, spec), source, &Bundle { topics, groups }).await);
     plan.notes.extend(quotas(source).await);
+    (plan.notes).extend(descriptions::note(mirrors, (name, &plan.cluster_id), spec, source).await);
     errors.extend(try_topics(mirrors, name, survey.topics).await);
     errors.extend(check_nodes(mirrors, name, spec, &plan.cluster_id).await);
     if errors.iter().all(MirrorError::is_passing) {

@@ -3,7 +3,8 @@
 //! [`stored`] is what the metadata holds of a mirror, and [`state`] what a shard has of all. Each
 //! shard's [`fetcher`] fills the partitions that it leads: a [`track`] has what it knows of one, and
 //! its [`position`] decides what to append. On the quorum's leader the [`steward`] copies [`acls`],
-//! [`topics`] and the offsets of [`groups`]. All reach the [`source`] through the node's [`relay`].
+//! [`topics`], the offsets of [`groups`] and the [`descriptions`] of rkyv types. All reach the [`source`]
+//! through the node's [`relay`].
 //!
 //! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`], [`promote`],
 //! [`failover`] and [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, and may [`freeze`]
@@ -29,6 +30,7 @@ pub mod api;
 mod calls;
 mod commands;
 mod create;
+mod descriptions;
 mod error;
 mod failover;
 mod fetcher;

@@ -12,6 +12,7 @@ use millrace_engine::host::Host;
 
 use super::{
     api::{Action, Bundle, Command, Stage, Switch, TopicEnds},
+    descriptions,
     error::{MirrorError, abridged},
     groups::{self, Ends},
     lockouts,
@@ -205,8 +206,9 @@ async fn finish<P: NodePlatform>(
     (stage, ends): (Option<&Bundle>, &[TopicEnds]),
 ) -> Result<Vec<String>, MirrorError> {
     let part = stage.map(|stage| &stage.topics);
-    let followed = steward::follow(mirrors, (name, sealed), source, part).await?;
+    let mut followed = steward::follow(mirrors, (name, sealed), source, part).await?;
     MirrorError::all(&followed.errors)?;
+    (followed.notes).extend(descriptions::copy_last(mirrors, (name, sealed), source).await?);
     let (reports, mut by_name) = (
         wait_for(mirrors, (name, part), |reports| check_whole(reports, ends)).await?,
         Ends::new(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use millrace_cluster::metadata::{Image, STAGES_LEVEL};
 use regex_lite::{Regex, RegexBuilder};
 
 use super::{error::MirrorError, stored::Spec};
@@ -60,6 +61,16 @@ impl Selection {
     pub(super) fn without(mut self, moved: BTreeSet<String>) -> Self {
         self.named.retain(|name| !moved.contains(name));
         Self { moved, ..self }
+    }
+
+    /// Leaves out the topic of [descriptions](super::descriptions), unless it is named. Call it last.
+    pub(super) fn without_descriptions(mut self, image: &Image) -> Self {
+        (self.moved).extend((image.feature_level >= STAGES_LEVEL).then(|| millrace_layout::TOPIC.to_owned()));
+        self
+    }
+
+    pub(super) fn excludes(&self, name: &str) -> bool {
+        matches(&self.excluded, name)
     }
 
     /// Whether it can choose a topic that it does not name.

@@ -9,7 +9,7 @@ use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
     calls::{self, Kind, Subject},
-    create, fetcher, groups, reports,
+    create, descriptions, fetcher, groups, reports,
     state::{Mirror, Mirrors},
     steward, stored, verify,
 };
@@ -68,6 +68,7 @@ async fn serve<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, call: &[u8]) -> Bytes 
         Some(Kind::Report) => calls::respond_on_shards(mirrors, call, reports::report).await,
         Some(Kind::Abort) => calls::respond_on_shards(mirrors, call, reports::abort).await,
         Some(Kind::Compare) => calls::respond_on_shards(mirrors, call, verify::compare).await,
+        Some(Kind::Describe) => calls::respond_on_shards(mirrors, call, descriptions::append).await,
         Some(Kind::Commit) => {
             let commit = async |subject, offsets| groups::commit(mirrors, subject, offsets).await;
             calls::respond(mirrors, call, commit).await

@@ -18,6 +18,7 @@ use millrace_engine::{
 };
 
 use super::{
+    descriptions::Progress,
     error::MirrorError,
     source::Source,
     stored::{self, Link, Phase},
@@ -51,6 +52,7 @@ pub(super) struct Mirror {
     /// The source's brokers that a task fetches from.
     pub lanes: RefCell<BTreeSet<i32>>,
     pub fetched_bytes: Cell<u64>,
+    pub descriptions: RefCell<Progress>,
     /// What the steward could not copy in its last round, on the first shard of the quorum's leader.
     pub problems: RefCell<Vec<String>>,
     /// The node's connections and the time of their start, on the first shard.

@@ -13,6 +13,7 @@ use super::{
     acl_plan::{Found, Plan, Site},
     acls::{Change, Listed},
     api::{Action, Command, Status},
+    descriptions,
     error::{MirrorError, abridged},
     groups::{self, Ends, GroupOffset},
     moved_rights,
@@ -93,6 +94,7 @@ async fn round<P: NodePlatform>(
         }
         Err(error) => followed.errors.push(error),
     }
+    (followed.errors).extend(descriptions::follow(mirrors, (name, link), &source).await.err());
     Ok(followed.errors)
 }
 
@@ -261,6 +263,7 @@ pub(super) async fn follow<P: NodePlatform>(
         Some(_) => Selection::of(&Spec::default())?,
         None => Selection::of(&link.spec)?.without(stored::moved_names(&view.image, name)),
     };
+    let selection = selection.without_descriptions(&view.image);
     let followed = Copied::of_part(&view.image, name, part);
     let mut survey = Survey::take(source, (name, Some(&link.cluster_id)), &selection, &followed).await?;
     let originals: BTreeSet<String> = survey.topics.iter().map(|topic| topic.name.clone()).collect();
