@@ -45,6 +45,25 @@ def test_the_readme_shows_the_example_that_runs(tmp_path):
     assert printed == "ACME costs 1250 cents\n"
 
 
+def test_the_readmes_lines_read_a_value_at_any_address_without_a_copy(tmp_path):
+    """`hello` asserts that. Each byte of a key moves the value in the receive buffer."""
+    (shown,) = re.findall(r"^rkyv = .*", (ROOT / "README.md").read_text(), re.MULTILINE)
+    assert shown in (ROOT / "examples/Cargo.toml").read_text().splitlines()
+    hello = BINARY.parent / "hello"
+    printed = run(tmp_path, f"""
+        millrace serve --cores 1 > log 2>&1 &
+        listens 127.0.0.1:9092
+        {hello}
+        millrace consume quotes --output json > quote
+        for key in k kk kkk kkkk kkkkk kkkkkk kkkkkkk; do
+            millrace topic delete quotes --yes > /dev/null
+            millrace topic create quotes --partitions 1 > /dev/null
+            sed 's/"key":null/"key":"'$key'"/' quote | grep $key | millrace produce quotes --input json
+            {hello}
+        done""")
+    assert printed == "ACME costs 1250 cents\n" * 8
+
+
 def read(cluster, topic, is_enough):
     """The keys and values of a topic with one partition, as soon as they are enough."""
     consumer, records = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "reader"}), []

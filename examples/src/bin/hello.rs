@@ -18,5 +18,6 @@ fn main() -> Result<(), millrace_client::Error> {
     if let Some(quote) = consumer.recv()?.value() {
         println!("{} costs {} cents", quote.symbol, quote.cents); // read in the receive buffer
     }
+    assert_eq!(consumer.stats().copied_values, 0);
     Ok(())
 }
