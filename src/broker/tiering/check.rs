@@ -8,12 +8,10 @@ use millrace_cluster::metadata::{
     tier::{Catalog, Part},
 };
 use millrace_engine::{Offset, PartitionKey, host::Host, sync::concurrently};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{
-    Tiering,
-    commands::api::{Checked, Cursor, Damage},
-};
+use super::Tiering;
 use crate::{
     node::services::NodePlatform,
     remote::{RemoteError, names},
@@ -28,6 +26,57 @@ const AT_ONCE: usize = 8;
 const FEW_OBJECTS: usize = 32;
 /// Damaged ranges after which a call ends.
 const DAMAGE_MAX: usize = 1000;
+
+/// Where a check goes on.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Cursor {
+    topic: [u8; 16],
+    partition: u32,
+    pub(crate) offset: i64,
+}
+
+impl Cursor {
+    pub(crate) fn new(key: PartitionKey, offset: i64) -> Self {
+        Self {
+            topic: key.topic.into_bytes(),
+            partition: key.partition,
+            offset,
+        }
+    }
+
+    pub(crate) fn key(&self) -> PartitionKey {
+        PartitionKey {
+            topic: Uuid::from_bytes(self.topic),
+            partition: self.partition,
+        }
+    }
+}
+
+/// What one call of a check has found.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Checked {
+    pub partitions: usize,
+    /// Those that are done, by this call and the earlier ones.
+    pub partitions_done: usize,
+    /// Sound objects, and their bytes.
+    pub objects: u64,
+    pub bytes: u64,
+    pub damage: Vec<Damage>,
+    /// `None` after the last call.
+    pub next: Option<Cursor>,
+}
+
+/// Records whose objects are missing or altered.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Damage {
+    pub topic: String,
+    pub partition: u32,
+    pub start_offset: i64,
+    /// The offset after the last one.
+    pub end_offset: i64,
+    /// Names the first of the objects.
+    pub reason: String,
+}
 
 /// The parts of a partition that have records to restore, and the offsets of those records.
 struct Needed {

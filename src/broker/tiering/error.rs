@@ -2,9 +2,10 @@
 
 use millrace_cluster::metadata::{NodeId, tier::OBJECTS_MAX};
 use millrace_engine::Offset;
+use rkyv::{Archive, Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{chain::NoChain, points::CutError};
+use super::chain::NoChain;
 use crate::{error::BrokerError, remote::RemoteError, store::StoreError};
 
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
@@ -104,4 +105,33 @@ impl From<BrokerError> for TierError {
             },
         }
     }
+}
+
+/// Why a cut makes no restore point. The next one may.
+#[derive(Debug, Error, Clone, PartialEq, Eq)]
+pub(crate) enum CutError {
+    #[error("node {node} has not responded: {reason}")]
+    Unreachable { node: NodeId, reason: String },
+    #[error("node {node} {}", match refusal {
+        Refusal::NotUploaded => "has records to upload",
+        Refusal::MarkersMissing => "has a committed transaction that lacks a marker: `millrace txn list` shows it",
+        Refusal::PauseEnded => "has gone on with commits before all nodes had responded",
+        Refusal::Interrupted => "is stopping, or serves another leader of the quorum",
+    })]
+    Refused { node: NodeId, refusal: Refusal },
+    #[error("{partition} has no leader that serves, or a new one: if that lasts, see `millrace cluster status`")]
+    NoLeader { partition: String },
+    #[error("records of {partition} were deleted or compacted before they were uploaded")]
+    Lost { partition: String },
+    #[error("{partition} is not uploaded up to offset {end}: if that lasts, see `millrace topic describe`")]
+    Pending { partition: String, end: Offset },
+}
+
+/// Why a node cannot do its part in a restore point.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Refusal {
+    NotUploaded,
+    MarkersMissing,
+    PauseEnded,
+    Interrupted,
 }

@@ -4,10 +4,9 @@ pub use millrace_cluster::metadata::{
     points::PointId,
     restore::{ChosenPoint, Extent, TopicOrigin},
 };
-use millrace_engine::PartitionKey;
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
+pub use crate::tiering::check::{Checked, Cursor, Damage};
 use crate::{commands::Arguments, tiering::restore::api::Choice};
 
 /// Each step names its response.
@@ -105,57 +104,6 @@ pub struct ListedPoint {
     pub id: PointId,
     /// The point has the topics and records that were deleted after it.
     pub keeps_deleted: bool,
-}
-
-/// Where a check goes on.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Cursor {
-    topic: [u8; 16],
-    partition: u32,
-    pub(crate) offset: i64,
-}
-
-impl Cursor {
-    pub(crate) fn new(key: PartitionKey, offset: i64) -> Self {
-        Self {
-            topic: key.topic.into_bytes(),
-            partition: key.partition,
-            offset,
-        }
-    }
-
-    pub(crate) fn key(&self) -> PartitionKey {
-        PartitionKey {
-            topic: Uuid::from_bytes(self.topic),
-            partition: self.partition,
-        }
-    }
-}
-
-/// What one call of a check has found.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Checked {
-    pub partitions: usize,
-    /// Those that are done, by this call and the earlier ones.
-    pub partitions_done: usize,
-    /// Sound objects, and their bytes.
-    pub objects: u64,
-    pub bytes: u64,
-    pub damage: Vec<Damage>,
-    /// `None` after the last call.
-    pub next: Option<Cursor>,
-}
-
-/// Records whose objects are missing or altered.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Damage {
-    pub topic: String,
-    pub partition: u32,
-    pub start_offset: i64,
-    /// The offset after the last one.
-    pub end_offset: i64,
-    /// Names the first of the objects.
-    pub reason: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

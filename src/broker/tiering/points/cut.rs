@@ -7,43 +7,23 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use millrace_cluster::metadata::{
-    Image, MetadataRecord, NodeId, TopicImage,
+    Image, MetadataRecord, TopicImage,
     points::{PointId, Tail},
     rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::{Offset, PartitionKey};
-use thiserror::Error;
 
 use super::{
     format::{Mark, Marks, Point},
-    survey::{Refusal, Survey},
+    survey::Survey,
 };
 use crate::{
     remote::names,
     shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal},
+    tiering::error::CutError,
     tiering::offsets::Groups,
 };
-
-/// Why a cut makes no restore point. The next one may.
-#[derive(Debug, Error, Clone, PartialEq, Eq)]
-pub(crate) enum CutError {
-    #[error("node {node} has not responded: {reason}")]
-    Unreachable { node: NodeId, reason: String },
-    #[error("node {node} {}", match refusal {
-        Refusal::NotUploaded => "has records to upload",
-        Refusal::MarkersMissing => "has a committed transaction that lacks a marker: `millrace txn list` shows it",
-        Refusal::PauseEnded => "has gone on with commits before all nodes had responded",
-        Refusal::Interrupted => "is stopping, or serves another leader of the quorum",
-    })]
-    Refused { node: NodeId, refusal: Refusal },
-    #[error("{partition} has no leader that serves, or a new one: if that lasts, see `millrace cluster status`")]
-    NoLeader { partition: String },
-    #[error("records of {partition} were deleted or compacted before they were uploaded")]
-    Lost { partition: String },
-    #[error("{partition} is not uploaded up to offset {end}: if that lasts, see `millrace topic describe`")]
-    Pending { partition: String, end: Offset },
-}
 
 /// The role in which a restore point has a topic; [`Role::Off`] if it does not wait for the topic.
 pub(super) type RoleOf<'a> = &'a dyn Fn(&TopicImage) -> Role;
@@ -301,7 +281,7 @@ pub(in crate::tiering) mod tests {
             partition: 0,
             state: PartitionImage {
                 leader_epoch: LeaderEpoch(epoch),
-                ..PartitionImage::new(vec![NodeId(1)])
+                ..PartitionImage::new(vec![millrace_cluster::metadata::NodeId(1)])
             },
         }
     }

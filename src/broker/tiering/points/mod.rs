@@ -16,6 +16,6 @@ pub(super) mod select;
 pub(super) mod survey;
 pub(super) mod taking;
 
+pub(super) use self::cut::tail_of;
 #[cfg(test)]
 pub(super) use self::cut::tests;
-pub(super) use self::cut::{CutError, tail_of};

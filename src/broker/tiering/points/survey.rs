@@ -14,7 +14,6 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, host::Host};
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::CutError;
 use crate::{
     node::{Node, services::NodePlatform},
     replication::{
@@ -25,6 +24,7 @@ use crate::{
     shard::{context::Context, topics::is_internal},
     tiering::{
         Tiering,
+        error::{CutError, Refusal},
         offsets::{self, Groups, Kind},
     },
 };
@@ -55,15 +55,6 @@ struct Request {
     /// Tells the cuts of two stewards apart.
     cut: u64,
     call: Call,
-}
-
-/// Why a node cannot do its part.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Refusal {
-    NotUploaded,
-    MarkersMissing,
-    PauseEnded,
-    Interrupted,
 }
 
 /// Where a leader's log ends.

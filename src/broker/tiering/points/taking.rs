@@ -13,16 +13,20 @@ use millrace_cluster::metadata::{
 use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
-    CutError,
     cut::{self, Cut},
     expiry, format,
-    survey::{self, Call, Refusal, Survey},
+    survey::{self, Call, Survey},
 };
 use crate::{
     config::BACKUP_RETENTION,
     node::{controller::CaughtUp, services::NodePlatform},
     shard::topics::is_internal,
-    tiering::{Tiering, backup, error::TierError, garbage::Holder, upkeep},
+    tiering::{
+        Tiering, backup,
+        error::{CutError, Refusal, TierError},
+        garbage::Holder,
+        upkeep,
+    },
 };
 
 /// Intervals between two looks at partitions, after which a failed cut is repeated. The time doubles with each
