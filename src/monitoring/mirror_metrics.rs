@@ -35,6 +35,12 @@ pub(super) fn add<'a>(page: &mut Page, shares: impl Iterator<Item = &'a Stats>) 
         of(|shares| shares.iter().map(|share| share.lag_ms).max().unwrap_or(0) as f64 / 1000.0),
     );
     page.gauges(
+        "millrace_mirror_missed_offsets",
+        "Offsets that the source deleted before they were copied, in the partitions that this broker leads.",
+        None,
+        of(|shares| shares.iter().map(|share| share.missed_offsets as f64).sum()),
+    );
+    page.gauges(
         "millrace_mirror_problems",
         "Problems that this broker has with the mirror. `millrace mirror status` names them.",
         None,
@@ -54,6 +60,7 @@ mod tests {
             lag_records: 10 * amount,
             lag_ms: 500 * amount,
             problems: amount,
+            missed_offsets: 2 * amount,
         };
         let mut page = Page::default();
         add(&mut page, [share("a", 3), share("b", 0), share("a", 1)].iter());
@@ -66,6 +73,8 @@ mod tests {
             r#"millrace_mirror_lag_records{mirror="b"} 0.0"#,
             r#"millrace_mirror_lag_seconds{mirror="a"} 1.5"#,
             r#"millrace_mirror_lag_seconds{mirror="b"} 0.0"#,
+            r#"millrace_mirror_missed_offsets{mirror="a"} 8.0"#,
+            r#"millrace_mirror_missed_offsets{mirror="b"} 0.0"#,
             r#"millrace_mirror_problems{mirror="a"} 4.0"#,
             r#"millrace_mirror_problems{mirror="b"} 0.0"#,
         ];

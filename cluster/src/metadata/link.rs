@@ -1,5 +1,7 @@
 //! A mirror, as the metadata holds it. The names of fields and variants are its stored form.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
 use super::mirror::WriteGuard;
@@ -107,6 +109,28 @@ pub struct Moved {
     pub source_id: u128,
     /// For each partition, the offset after the last record that came from the source.
     pub switch_offsets: Vec<i64>,
+}
+
+/// The offsets of its source that a copy never got, by partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Missing {
+    /// The source deleted these before they were copied.
+    pub deleted: BTreeMap<u32, Holes>,
+    /// [`Spec::since_ms`] left these out.
+    pub skipped: BTreeMap<u32, Holes>,
+    /// The source was known to have these at a failover.
+    pub unreached: BTreeMap<u32, Holes>,
+    /// The source's partition was seen without any offset, so its copy is due all of them.
+    pub found_empty: BTreeSet<u32>,
+}
+
+/// So many offsets between `from` and `until`, which is exclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holes {
+    pub offsets: i64,
+    pub from: i64,
+    pub until: i64,
 }
 
 impl Link {

@@ -27,7 +27,7 @@ use uuid::Uuid;
 pub use super::row_text::{Codec, Owned, True};
 use super::{
     facts::Facts,
-    link::{Link, Moved},
+    link::{Link, Missing, Moved},
     mirror::WriteGuard,
     node_id::NodeId,
     points::{Loan, PointId, StoredPoint, Tail},
@@ -101,6 +101,8 @@ kinds! {
     pub CURRENT_MS: <Uuid, (), i64> = "mirrored/", "current.ms";
     /// For each partition of a copy, the offset after the last record that came from the source.
     pub SWITCH_OFFSETS: <Uuid, (), Vec<i64>> = "mirrored/", "switch.offsets";
+    /// What a copy never got. It stays until the topic joins a mirror again. From feature level 17 on.
+    pub MISSING: <Uuid, (), Missing> = "mirrored/", "missing";
     /// Why a partition of a copy has failed. Only a resync fixes it.
     pub FAILED: <Uuid, u32, String> = "mirrored/", "failed/";
     /// When a topic of this cluster became a copy, ms since 1970. It is written from feature level 17 on.

@@ -49,6 +49,12 @@ fn entries(image: &Image) -> Vec<MetadataRecord> {
 
 #[test]
 fn rows_keep_the_text_of_the_releases() {
+    use millrace_cluster::metadata::link::{Holes, Missing};
+    let holes = Holes {
+        offsets: 3,
+        from: 5,
+        until: 9,
+    };
     let acl = Acl {
         resource: ResourceType::Topic,
         pattern: PatternType::Prefixed,
@@ -75,6 +81,14 @@ fn rows_keep_the_text_of_the_releases() {
         (
             rows::SWITCH_OFFSETS.of(ID).set(vec![5, 0]),
             "mirrored/ID switch.offsets [5,0]",
+        ),
+        (
+            rows::MISSING.of(ID).set(Missing {
+                deleted: [(1, holes)].into(),
+                found_empty: [2].into(),
+                ..Missing::default()
+            }),
+            r#"mirrored/ID missing {"deleted":{"1":{"offsets":3,"from":5,"until":9}},"skipped":{},"unreached":{},"found_empty":[2]}"#,
         ),
         (
             rows::FAILED.of(ID).at(1_u32).set(text("a b")),

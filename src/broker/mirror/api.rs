@@ -129,6 +129,9 @@ pub struct Status {
     /// The topics that were promoted in stages.
     #[serde(default)]
     pub moved: BTreeSet<String>,
+    /// What the topics never got from the source. `None` from a broker of release 0.2.
+    #[serde(default)]
+    pub missing: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

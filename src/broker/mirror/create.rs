@@ -112,6 +112,12 @@ async fn plan<P: NodePlatform>(
         notes: survey.notes().collect(),
         ..Plan::default()
     };
+    let compacted = abridged(survey.compacted()).join(", ");
+    if spec.since_ms.is_some() && !compacted.is_empty() {
+        (plan.notes).push(format!(
+            "compacted topics are copied whole, in spite of --since: {compacted}"
+        ));
+    }
     let mut errors = Vec::new();
     let acls = steward::plan_acls(mirrors, (name, spec), source, &survey).await;
     for error in survey.errors {

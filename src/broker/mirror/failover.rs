@@ -1,8 +1,11 @@
 //! `mirror failover`: makes copies writable without their source.
 
+use millrace_engine::PartitionKey;
+
 use super::{
     api::Switch,
     error::MirrorError,
+    missing::{self, Finding},
     readiness::{FREEZE_LAG_MS, check_closed, check_settled},
     reports::{self, Report},
     rights,
@@ -16,7 +19,7 @@ use crate::node::services::NodePlatform;
 pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<Switch, MirrorError> {
     let mut link = Link::clone(&*mirrors.link(name)?);
     match link.phase {
-        Phase::Promoted => return Ok(switch_of(mirrors, name, Vec::new())),
+        Phase::Promoted => return Ok(switch_of(mirrors, (name, None), Vec::new())),
         Phase::Frozen => {
             return Err(MirrorError::in_phase(
                 name,
@@ -47,15 +50,24 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
     reports::abort_all(mirrors, name).await?;
     let reports = wait_for(mirrors, (name, None), check_closed).await?;
     rights::settle(mirrors, (name, &link), None, None).await?;
+    let findings = reports.iter().flat_map(|(topic, reports)| unreached(topic, reports));
+    missing::record(mirrors, (name, &link), findings.collect()).await?;
     mirrors.enter(name, &link, Phase::Promoted).await?;
     Ok(switch_of(
         mirrors,
-        name,
+        (name, None),
         reports
             .iter()
             .flat_map(|(topic, reports)| losses(topic, reports))
             .collect(),
     ))
+}
+
+/// The offsets beyond the switch that the source was last seen to have.
+fn unreached(topic: &Copied, reports: &[Report]) -> Vec<(PartitionKey, Finding)> {
+    (topic.keys().zip(reports).zip(&topic.switch_offsets))
+        .filter_map(|((key, report), switch)| Some((key, Finding::Unreached(*switch..report.source_end?))))
+        .collect()
 }
 
 /// What a topic may lack after a failover.
@@ -82,11 +94,5 @@ fn losses(topic: &Copied, reports: &[Report]) -> Vec<String> {
             "{name}-{index}: aborted {count} open transactions, which other partitions may have committed"
         ));
     }
-    notes.extend(
-        topic
-            .failed
-            .iter()
-            .map(|(index, reason)| format!("{name}-{index} had failed: {reason}")),
-    );
     notes
 }

@@ -25,6 +25,7 @@ use uuid::Uuid;
 
 use super::{
     error::MirrorError,
+    missing::{self, Finding},
     position::{Fault, Fingerprint, Position, Step},
     reports,
     source::{self, Source, Wanted},
@@ -385,7 +386,7 @@ impl<P: NodePlatform> Lane<P> {
         Ok(Position::new(end, last))
     }
 
-    /// Moves positions up to the source's log start, and those of new copies to `since_ms`.
+    /// Moves positions up to the source's log start, and those of new copies to `since_ms`. Records what that skips.
     async fn place(&self, link: &Link, source: &Source, unplaced: &mut [Asked]) -> Result<(), MirrorError> {
         let named = |asked: &Asked| (asked.topic.to_string(), asked.key.partition as i32);
         let led = || (unplaced.iter()).map(|asked| (named(asked), (self.broker, asked.source_epoch)));
@@ -397,25 +398,38 @@ impl<P: NodePlatform> Lane<P> {
             let found = source.offsets(led(), Wanted::Time(ms)).await?;
             recent.extend(found.into_iter().filter(|(_, offset)| *offset >= 0));
         }
+        let (view, mut findings, mut topics) = (self.mirrors.context.view(), Vec::new(), BTreeMap::new());
         for asked in unplaced {
-            let (start, end) = (starts[&named(asked)], asked.position.end.0);
-            if 0 < end && end < start {
-                let (mirror, topic, partition) = (&self.mirror.name, &*asked.topic, asked.key.partition);
+            let (key, named) = (asked.key, named(asked));
+            let (found_empty, reversed, is_compact) = topics.entry(key.topic).or_insert_with(|| {
+                let (image, topic) = (&view.image, view.image.topic_by_id(&key.topic));
+                (
+                    missing::of(image, key.topic).found_empty,
+                    image
+                        .row(&rows::SWITCH_OFFSETS.of(key.topic))
+                        .map_or(0, |ends| ends.len()),
+                    topic.is_some_and(|topic| self.mirrors.context.is_compact(topic)),
+                )
+            });
+            let is_due_all = found_empty.contains(&key.partition) || (key.partition as usize) < *reversed;
+            // An old record of a compacted topic may be the current value of its key.
+            let since = recent.get(&named).copied().filter(|_| !*is_compact);
+            let (from, finding) = missing::place(asked.position.end.0, is_due_all, starts[&named]..ends[&named], since);
+            if let Some(Finding::Deleted(offsets)) = &finding {
                 tracing::warn!(
-                    mirror,
-                    topic,
-                    partition,
-                    from = end,
-                    to = start,
+                    mirror = self.mirror.name,
+                    topic = &*asked.topic,
+                    partition = key.partition,
+                    from = offsets.start,
+                    to = offsets.end,
                     "the source has deleted records before they were copied: raise its retention"
                 );
             }
-            let since = recent.get(&named(asked)).filter(|_| end == 0);
+            findings.extend(finding.map(|finding| (key, finding)));
             asked.is_placed = true;
-            let from = Offset(since.map_or(start, |since| start.max(*since)));
-            asked.position = asked.position.starting_at(from, Offset(ends[&named(asked)]));
+            asked.position = asked.position.starting_at(Offset(from), Offset(ends[&named]));
         }
-        Ok(())
+        missing::record(&self.mirrors, (&self.mirror.name, link), findings).await
     }
 
     /// Appends what a response has for one partition.

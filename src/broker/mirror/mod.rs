@@ -9,7 +9,7 @@
 //! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`], [`promote`],
 //! [`failover`] and [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, and may [`freeze`]
 //! the source. Commands learn the state of partitions from [`reports`], which are [`calls`] to the
-//! leaders. [`service`] starts the tasks and serves those calls.
+//! leaders, and what a copy never got from [`missing`]. [`service`] starts the tasks and serves those calls.
 //!
 //! The [`acl_plan`] changes no [`moved_rights`], which a switch stores as its [`rights`]. The dry run
 //! and a promotion name the [`lockouts`] that copying cannot prevent.
@@ -38,6 +38,7 @@ mod freeze;
 mod groups;
 mod lockouts;
 mod moved_rights;
+mod missing;
 mod position;
 mod promote;
 mod readiness;

@@ -86,7 +86,7 @@ pub(super) enum Fault {
     Diverged { at: Offset },
     #[error(
         "the source's batch at offset {at} has the message format {magic}, of Kafka 0.10 or earlier: begin later \
-         with `millrace mirror create --since`, and resync the topic"
+         with `millrace mirror create --since`, and resync the topic. Leave a compacted topic out of the mirror"
     )]
     OldFormat { at: Offset, magic: i8 },
     #[error("the source's batch at offset {at} cannot be read: {error}")]

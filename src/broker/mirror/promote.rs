@@ -71,11 +71,7 @@ pub(super) async fn promote<P: NodePlatform>(
     let link = mirrors.link(name)?;
     let topics = stage.map(|stage| stages::unmoved(&mirrors.context.view().image, name, stage));
     let topics = topics.transpose()?;
-    let outcome = |notes| {
-        let mut switch = switch_of(mirrors, name, notes);
-        (switch.topics).retain(|topic| stage.is_none_or(|stage| stage.topics.contains(&topic.name)));
-        switch
-    };
+    let outcome = |notes| switch_of(mirrors, (name, stage.map(|stage| &stage.topics)), notes);
     let link = match link.phase {
         Phase::Promoted => return Ok(outcome(Vec::new())),
         _ if topics.as_ref().is_some_and(BTreeSet::is_empty) => return Ok(outcome(Vec::new())),

@@ -123,7 +123,7 @@ pub(super) async fn reverse<P: NodePlatform>(
         .into_iter()
         .flat_map(failed)
         .collect();
-    Ok(switch_of(mirrors, name, notes))
+    Ok(switch_of(mirrors, (name, None), notes))
 }
 
 /// Freezes the topics that `promoted` came from, and makes them the copies of `link`.

@@ -8,6 +8,7 @@ use super::{
     api::{Status, TopicStatus},
     calls::{self, Kind, Results},
     error::{MirrorError, abridged},
+    missing,
     reports::{self, Report},
     state::{Mirror, Mirrors},
     stored::{self, Copied, Link},
@@ -23,6 +24,8 @@ pub struct Stats {
     /// Of the partition that lags most.
     pub lag_ms: u64,
     pub problems: u64,
+    /// Offsets that the source deleted before they were copied.
+    pub missed_offsets: u64,
 }
 
 impl<P: NodePlatform> Mirrors<P> {
@@ -35,7 +38,12 @@ impl<P: NodePlatform> Mirrors<P> {
                 problems: mirror.problems.borrow().len() as u64,
                 ..Stats::default()
             };
+            let (view, mut deleted) = (self.context.view(), BTreeMap::new());
             for (key, track) in mirror.tracks.borrow().iter() {
+                let of_topic = || missing::of(&view.image, key.topic).deleted;
+                let holes = deleted.entry(key.topic).or_insert_with(of_topic).get(&key.partition);
+                let missed = holes.map_or(0, |holes| holes.offsets.unsigned_abs());
+                stats.missed_offsets = stats.missed_offsets.saturating_add(missed);
                 let end = (self.node.replication.slot(key)).map(|slot| slot.partition.status().high_watermark);
                 let lag: i64 = track
                     .source_end()
@@ -93,13 +101,15 @@ async fn one<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) -> 
         0 => format!("{first}: {problem}"),
         others => format!("{first} and {others} more: {problem}"),
     }));
+    let image = &mirrors.context.view().image;
     Status {
         name: name.into(),
         state: link.phase.name().into(),
         source: link.spec.brokers.clone(),
         cluster_id: link.cluster_id.clone(),
         problems: abridged(problems),
-        moved: stored::moved_names(&mirrors.context.view().image, name),
+        moved: stored::moved_names(image, name),
+        missing: Some(missing::sentences(image, link, &Copied::with_moved(image, name))),
         topics: topics.iter().map(|(topic, reports)| of_topic(topic, reports)).collect(),
     }
 }

@@ -165,6 +165,7 @@ impl Copied {
     /// The records that put a topic into a mirror, without what it had of an earlier one.
     pub(super) fn join(image: &Image, topic: &Uuid, mirror: &str, source_id: Uuid, now_ms: i64) -> Vec<MetadataRecord> {
         let mut records = Self::leave(image, topic);
+        records.extend(image.removals(&rows::MISSING.of(*topic)));
         records.extend([
             mirror::membership(topic, Some(mirror)),
             rows::SOURCE_ID.of(*topic).set(source_id),

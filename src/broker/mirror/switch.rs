@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::{
     api::{Switch, TopicEnds},
     error::MirrorError,
+    missing,
     readiness::{Reports, ends_of},
     reports,
     state::Mirrors,
@@ -36,15 +37,23 @@ pub(super) async fn wait_for<P: NodePlatform>(
     }
 }
 
-pub(super) fn switch_of<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, notes: Vec<String>) -> Switch {
+/// The switch offsets of a part of a mirror's topics, with `notes` and what those topics lack.
+pub(super) fn switch_of<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (name, part): (&str, Part<'_>),
+    mut notes: Vec<String>,
+) -> Switch {
+    let view = mirrors.context.view();
+    let mut topics = Copied::with_moved(&view.image, name);
+    topics.retain(|topic| part.is_none_or(|names| names.contains(topic.name())));
+    if let Ok(link) = mirrors.link(name) {
+        notes.extend(missing::sentences(&view.image, &link, &topics));
+    }
     let ends = |topic: Copied| TopicEnds {
         name: topic.name().into(),
         end_offsets: topic.switch_offsets,
     };
-    let topics = Copied::with_moved(&mirrors.context.view().image, name)
-        .into_iter()
-        .map(ends)
-        .collect();
+    let topics = topics.into_iter().map(ends).collect();
     Switch { topics, notes }
 }
 

@@ -238,6 +238,15 @@ impl Survey {
         }
     }
 
+    /// The names of the compacted topics.
+    pub(super) fn compacted(&self) -> Vec<String> {
+        let is_compacted = |topic: &&Original| {
+            let policy = topic.settings.get("cleanup.policy").and_then(Option::as_ref);
+            policy.is_some_and(|policy| policy.contains("compact"))
+        };
+        (self.topics.iter().filter(is_compacted).map(|topic| topic.name.clone())).collect()
+    }
+
     /// A sentence for each setting that is not copied.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         self.left_out.iter().map(|(setting, (topic, count))| match count - 1 {

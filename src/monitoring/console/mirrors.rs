@@ -22,6 +22,7 @@ const COLUMNS: &[&str] = &["name", "mirror", "partitions", "lag_records", "lag_m
 const PATIENCE: Duration = Duration::from_secs(15);
 /// Stands for the problems of a mirror with topics that the viewer may not describe.
 const HIDDEN: &str = "it has problems, which only a viewer who may describe all its topics is shown";
+const HIDDEN_MISSING: &str = "it lacks records, which only a viewer who may describe all its topics is shown";
 
 #[derive(Serialize)]
 struct Mirrors<'a> {
@@ -38,6 +39,7 @@ struct Mirror<'a> {
     source: &'a str,
     cluster_id: &'a str,
     problems: Vec<&'a str>,
+    missing: Vec<&'a str>,
     topics: usize,
 }
 
@@ -58,6 +60,9 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
     for status in statuses.as_ref().as_ref().map_err(Failure::clone)? {
         let is_visible = |topic: &&TopicStatus| viewer.may(Operation::Describe, ResourceType::Topic, &topic.name);
         let visible: Vec<&TopicStatus> = status.topics.iter().filter(is_visible).collect();
+        let missing = status.missing.as_deref().unwrap_or_default();
+        let sees_all = visible.len() == status.topics.len()
+            && (status.moved.iter()).all(|topic| viewer.may(Operation::Describe, ResourceType::Topic, topic));
         mirrors.push(Mirror {
             name: &status.name,
             state: &status.state,
@@ -67,6 +72,10 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
             problems: match visible.len() == status.topics.len() || status.problems.is_empty() {
                 true => status.problems.iter().map(String::as_str).collect(),
                 false => vec![HIDDEN],
+            },
+            missing: match sees_all || missing.is_empty() {
+                true => missing.iter().map(String::as_str).collect(),
+                false => vec![HIDDEN_MISSING],
             },
             topics: visible.len(),
         });

@@ -86,9 +86,10 @@ fn status(status: &Status) -> String {
         source => format!("source {source} (cluster {})", status.cluster_id),
     };
     format!(
-        "{}\n{}{}\n{}",
+        "{}\n{}{}{}\n{}",
         escaped(&format!("mirror {}: {}, {other}", status.name, status.state)),
         labelled("problem", &status.problems),
+        labelled("missing", status.missing.as_deref().unwrap_or_default()),
         labelled(
             "moved",
             &Vec::from_iter((!status.moved.is_empty()).then(|| joined(&status.moved)))

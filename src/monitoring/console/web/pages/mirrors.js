@@ -14,6 +14,7 @@ import { badge, code, empty, heading, name, notice, panel, section, topicLink } 
  * @property {string} source Empty on a frozen source.
  * @property {string} cluster_id
  * @property {string[]} problems
+ * @property {string[]} missing What its topics never got from the source.
  * @property {number} topics
  */
 /**
@@ -58,6 +59,7 @@ export async function mirrorsPage(query, signal) {
   const content = [
     heading('Mirrors'),
     mirrors.flatMap(mirror => mirror.problems.map(problem => notice('bad', name(mirror.name), ': ', name(problem)))),
+    mirrors.flatMap(mirror => mirror.missing.map(text => notice('warning', name(mirror.name), ': ', name(text)))),
     panel(mirrors.length ? table(MIRROR_COLUMNS, mirrors, mirror => mirror.name) : empty(none)),
     mirrors.length > 0 && section('Topics', list({
       query, response, noun: 'topic', filter: 'topic or mirror', columns: TOPIC_COLUMNS, key: topic => topic.name,

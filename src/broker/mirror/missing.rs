@@ -1,0 +1,164 @@
+//! The offsets that a copy never gets, as the metadata records them and as commands report them.
+//!
+//! Invariant: offsets are recorded before the copy passes them, so no crash or election hides a hole. Recording
+//! them again changes nothing.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use millrace_cluster::metadata::{
+    Image, STAGES_LEVEL,
+    link::{Holes, Missing},
+    rows,
+};
+use millrace_engine::PartitionKey;
+use uuid::Uuid;
+
+use super::{
+    error::{MirrorError, abridged},
+    state::Mirrors,
+    stored::{Copied, Link},
+};
+use crate::node::services::NodePlatform;
+
+/// What has been found out about one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// The source has no offset yet.
+    Empty,
+    /// A new copy begins at the end of this range, and the source's log at its start.
+    Begins(Range<i64>),
+    Deleted(Range<i64>),
+    Unreached(Range<i64>),
+}
+
+pub(super) fn of(image: &Image, topic: Uuid) -> Missing {
+    image.row(&rows::MISSING.of(topic)).unwrap_or_default()
+}
+
+/// Where a copy that ends at `end` goes on in the source's log, and what that means. `since` is the first offset that a
+/// new copy needs. An empty copy is new unless it `is_due_all`.
+pub(super) fn place(end: i64, is_due_all: bool, source: Range<i64>, since: Option<i64>) -> (i64, Option<Finding>) {
+    if end > 0 || is_due_all {
+        let deleted = (end < source.start).then_some(Finding::Deleted(end..source.start));
+        return (source.start, deleted);
+    }
+    let from = since.map_or(source.start, |since| source.start.max(since));
+    match source.end {
+        0 => (from, Some(Finding::Empty)),
+        _ => (from, Some(Finding::Begins(source.start..from))),
+    }
+}
+
+fn add(missing: &mut Missing, partition: u32, finding: &Finding) {
+    let extend = |all: &mut BTreeMap<u32, Holes>, range: &Range<i64>| {
+        if range.is_empty() {
+            return;
+        }
+        let (offsets, from, until) = (0, range.start, range.start);
+        let holes = all.entry(partition).or_insert(Holes { offsets, from, until });
+        holes.offsets += (range.end - range.start.max(holes.until)).max(0);
+        holes.until = holes.until.max(range.end);
+    };
+    match finding {
+        Finding::Empty => _ = missing.found_empty.insert(partition),
+        Finding::Begins(skipped) => {
+            missing.skipped.remove(&partition);
+            extend(&mut missing.skipped, skipped);
+        }
+        Finding::Deleted(range) => extend(&mut missing.deleted, range),
+        Finding::Unreached(range) => extend(&mut missing.unreached, range),
+    }
+}
+
+/// A topic's row with these findings; `None` if it has them already.
+fn updated(image: &Image, topic: Uuid, findings: &[(u32, Finding)]) -> Option<Missing> {
+    let before = of(image, image.topic_by_id(&topic)?.id);
+    let mut after = before.clone();
+    for (partition, finding) in findings {
+        add(&mut after, *partition, finding);
+    }
+    (after != before).then_some(after)
+}
+
+/// Stores findings, if the feature level has a row for them.
+pub(super) async fn record<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (name, link): (&str, &Link),
+    findings: Vec<(PartitionKey, Finding)>,
+) -> Result<(), MirrorError> {
+    let (view, mut by_topic) = (mirrors.context.view(), BTreeMap::<Uuid, Vec<_>>::new());
+    for (key, finding) in findings {
+        by_topic.entry(key.topic).or_default().push((key.partition, finding));
+    }
+    by_topic.retain(|topic, findings| updated(&view.image, *topic, findings).is_some());
+    if by_topic.is_empty() || view.image.feature_level < STAGES_LEVEL {
+        return Ok(());
+    }
+    let stored = mirrors.change_each(name, link, Vec::from_iter(by_topic), |_, image, (topic, findings)| {
+        let missing = updated(image, *topic, findings);
+        Ok(Vec::from_iter(missing.map(|row| rows::MISSING.of(*topic).set(row))))
+    });
+    MirrorError::all(&stored.await)
+}
+
+fn sentence(topic: &str, all: &BTreeMap<u32, Holes>, cause: &str) -> Option<String> {
+    let (partition, first) = all.first_key_value()?;
+    let offsets = all.values().map(|holes| holes.offsets).fold(0, i64::saturating_add);
+    let others = match all.len() - 1 {
+        0 => String::new(),
+        others => format!(", and in {others} more of its partitions"),
+    };
+    Some(format!(
+        "{topic} lacks {offsets} offsets that {cause}: in partition {partition} between {} and {}{others}",
+        first.from,
+        first.until - 1
+    ))
+}
+
+/// What these topics never got. Losses come before what the operator has asked for.
+pub(super) fn sentences(image: &Image, link: &Link, topics: &[Copied]) -> Vec<String> {
+    let (mut losses, mut skips) = (Vec::new(), Vec::new());
+    for topic in topics {
+        let (name, missing) = (topic.name(), of(image, topic.image.id));
+        losses.extend(sentence(
+            name,
+            &missing.deleted,
+            "the source deleted before they were copied",
+        ));
+        losses.extend(sentence(
+            name,
+            &missing.unreached,
+            "were not copied before the failover",
+        ));
+        // Until then a failed partition is a problem, which a resync ends.
+        let failed = topic.failed.iter().filter(|_| !link.phase.has_copies());
+        losses.extend(failed.map(|(index, reason)| format!("{name}-{index} had failed: {reason}")));
+        skips.extend(sentence(name, &missing.skipped, "--since left out"));
+    }
+    [abridged(losses), abridged(skips)].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_copy_that_has_begun_can_lose_offsets() {
+        assert_eq!(place(0, false, 5..9, None), (5, Some(Finding::Begins(5..5))));
+        assert_eq!(place(0, false, 5..9, Some(7)), (7, Some(Finding::Begins(5..7))));
+        assert_eq!(place(0, false, 0..0, Some(0)), (0, Some(Finding::Empty)));
+        assert_eq!(place(0, true, 5..9, Some(7)), (5, Some(Finding::Deleted(0..5))));
+        assert_eq!(place(3, false, 5..9, Some(7)), (5, Some(Finding::Deleted(3..5))));
+        assert_eq!(place(5, false, 5..9, None), (5, None));
+    }
+
+    #[test]
+    fn offsets_that_are_found_twice_count_once() {
+        let mut missing = Missing::default();
+        for range in [3..5, 3..5, 3..8, 20..22, 3..8] {
+            add(&mut missing, 1, &Finding::Deleted(range));
+        }
+        let (offsets, from, until) = (7, 3, 22);
+        assert_eq!(missing.deleted, BTreeMap::from([(1, Holes { offsets, from, until })]));
+    }
+}

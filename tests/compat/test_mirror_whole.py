@@ -1,0 +1,74 @@
+"""A copy that lacks something says so, and a switch and a switch back change nothing else."""
+
+import time
+
+import monitoring
+import pytest
+from conftest import free_port
+from test_mirrors import HOUR_MS, SMALL, Site, has_all
+from transaction_requests import OK, wait
+
+
+@pytest.fixture
+def main(make_broker):
+    return Site(make_broker(settings=SMALL))
+
+
+@pytest.fixture
+def standby(make_broker):
+    port = free_port()
+    site = Site(make_broker(settings=SMALL | {"cores": 2}, args=["--admin-listen", f"127.0.0.1:{port}"]))
+    site.admin_port = port
+    return site
+
+
+def test_since_leaves_compacted_topics_whole_and_names_what_it_skips(main, standby):
+    main.run("topic", "create", "_schemas", "--partitions", 1, "--config", "cleanup.policy=compact")
+    main.create(1, name="events")
+    now = int(time.time() * 1000)
+    for key, hours in enumerate((5, 4, 1)):
+        record = f'{{"key": "{key}", "value": "v", "timestamp": {now - hours * HOUR_MS}}}\n'.encode()
+        for topic in ("_schemas", "events"):
+            main.run("produce", topic, "--input", "json", input=record)
+    assert any(has_all(note, "copied whole", "_schemas") for note in standby.follow(main, "--all", "--since", "2h")["notes"])
+    skipped = ["events lacks 2 offsets that --since left out: in partition 0 between 0 and 1"]
+    assert standby.mirror("promote", "dr")["notes"] == standby.status()["missing"] == skipped
+    assert (list(standby.log("_schemas")), list(standby.log("events"))) == ([0, 1, 2], [2])
+
+
+def test_records_that_the_source_has_deleted_show_after_a_restart_a_stage_and_a_failover(main, standby):
+    main.fill("orders", "logs", "whole")
+    standby.follow(main)
+    standby.wait_for(main, "orders", "logs", "whole")
+    standby.run("mirror", "pause", "dr")
+    for topic in ("orders", "logs"):
+        assert [main.write(topic, "later") for _ in range(4)] == [OK] * 4
+        main.run("topic", "trim", topic, "--partition", 0, "--before", 13)
+    standby.run("mirror", "resume", "dr")
+    standby.wait_for(main, "orders", "logs")
+    standby.served.kill()
+    standby.start()
+
+    logs, orders = (f"{topic} lacks 3 offsets that the source deleted before they were copied: in partition 0 between 10 and 12"
+                    for topic in ("logs", "orders"))
+    assert standby.status()["missing"] == [logs, orders]
+    assert f"\nmissing: {logs}\n" in standby.run("mirror", "status")[0]
+    assert logs in monitoring.get(standby.admin_port, "/console/mirrors")[1]
+    metric = ("millrace_mirror_missed_offsets", ("mirror", "dr"))
+    wait("the metric has both", lambda: monitoring.samples(standby.admin_port).get(metric) == 6)
+    assert standby.mirror("promote", "dr", "--topic", "whole")["notes"] == []
+    assert standby.mirror("promote", "dr", "--topic", "orders")["notes"] == [orders]
+    assert standby.mirror("failover", "dr", "--yes")["notes"][-2:] == [logs, orders]
+    assert standby.mirror("failover", "dr", "--yes")["notes"] == standby.status()["missing"] == [logs, orders]
+
+
+def test_what_a_failover_is_known_to_have_lost_stays_in_the_status(main, standby):
+    main.create(1, name="large")
+    assert [main.write("large", "x" * 100_000) for _ in range(20)] == [OK] * 20
+    standby.follow(main, "--all", "--rate", 1_000)
+    wait("the lag is known", lambda: standby.status()["topics"][0]["lag_records"])
+    ((switch,),) = (topic["end_offsets"] for topic in standby.mirror("failover", "dr", "--yes")["topics"])
+    standby.served.kill()
+    standby.start()
+    (missing,) = standby.status()["missing"]
+    assert has_all(missing, f"large lacks {20 - switch} offsets", "before the failover", f"between {switch} and 19")

@@ -1,0 +1,83 @@
+//! A copy that has missed records of its source says so, whatever happens to its leaders.
+
+use std::rc::Rc;
+
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
+use millrace_engine::Offset;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::{
+    clients::{self, FOLLOWED, TRIMMED},
+    contents::settled_end,
+    sites::{self, Named, Sites, key_in},
+};
+use crate::{
+    cluster::NODES,
+    node::{self, TOPIC_NAME},
+    plan::Plan,
+    requests,
+    wire::To,
+};
+
+/// Writes at the source until a partition ends at `end`, and deletes its records below `start`.
+fn advance(sites: &mut Sites, named: Named, start: i64, end: i64) -> Result<(), String> {
+    let wire = Rc::clone(&sites.source.wire);
+    let key = key_in(&wire.cluster, named).ok_or("the topic exists")?;
+    sites.finish("the source advances", &wire, async move |wire| {
+        while clients::high_watermark(wire, named).await < Offset(end) {
+            clients::write(wire, key).await;
+        }
+        while (requests::delete_records(wire, To::Leader(key), named, Offset(start)).await).is_none() {}
+    })
+}
+
+fn await_end(sites: &mut Sites, named: Named, end: i64) -> Result<(), String> {
+    sites.step_until("the copy catches up", |sites| {
+        settled_end(&sites.copy.world, named) == Some(Offset(end))
+    })
+}
+
+/// The source deletes records while the link is cut. The copy's machines lose power so many ms after it is back.
+fn miss_records(after_ms: i64) -> Result<(), String> {
+    let offsets_topic = || node::topic(Uuid::from_u128(9), OFFSETS_TOPIC, 2, &[]);
+    let source = Plan::new(after_ms as u64).with(offsets_topic());
+    let copy = sites::standby(Plan::new(1_000), &source).with(offsets_topic());
+    let mut sites = Sites::new(source, copy)?;
+    // What the source has deleted before the mirror was created is no loss.
+    advance(&mut sites, TRIMMED, 2, 5)?;
+    sites.run(sites::create(&[TOPIC_NAME]))?;
+    await_end(&mut sites, TRIMMED, 5)?;
+    sites.step_for(2_000)?;
+    assert_eq!(sites.run(json!({"action": "status"}))?[0]["missing"], json!([]));
+
+    sites.set_cut(true);
+    advance(&mut sites, TRIMMED, 8, 10)?;
+    // This copy is still empty.
+    advance(&mut sites, FOLLOWED, 4, 6)?;
+    sites.set_cut(false);
+    sites.step_until("a copy has passed its hole, or the time has come", {
+        let until = sites.now() + after_ms;
+        move |sites| sites.now() >= until || settled_end(&sites.copy.world, TRIMMED) == Some(Offset(10))
+    })?;
+    (0..NODES).for_each(|node| sites.copy.world.cut_power(node));
+    sites.step_for(200)?;
+    sites.copy.world.heal();
+    await_end(&mut sites, TRIMMED, 10)?;
+    await_end(&mut sites, FOLLOWED, 6)?;
+
+    let expected = json!([format!(
+        "{TOPIC_NAME} lacks 7 offsets that the source deleted before they were copied: in partition 1 between 0 and 3, \
+         and in 1 more of its partitions"
+    )]);
+    assert_eq!(sites.run(json!({"action": "status"}))?[0]["missing"], expected);
+    assert_eq!(sites.run(sites::promote())?["notes"], expected);
+    Ok(())
+}
+
+#[test]
+fn records_that_the_source_has_deleted_are_counted_once_across_a_loss_of_power() {
+    for after_ms in [300, 900, 10_000] {
+        miss_records(after_ms).unwrap_or_else(|found| panic!("after {after_ms} ms: {found}"));
+    }
+}
