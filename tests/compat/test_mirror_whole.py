@@ -51,7 +51,7 @@ def test_records_that_the_source_has_deleted_show_after_a_restart_a_stage_and_a_
 
     logs, orders = (f"{topic} lacks 3 offsets that the source deleted before they were copied: in partition 0 between 10 and 12"
                     for topic in ("logs", "orders"))
-    assert standby.status()["missing"] == [logs, orders]
+    assert standby.status()["missing"] == standby.mirror("verify", "dr")["missing"] == [logs, orders]
     assert f"\nmissing: {logs}\n" in standby.run("mirror", "status")[0]
     assert logs in monitoring.get(standby.admin_port, "/console/mirrors")[1]
     metric = ("millrace_mirror_missed_offsets", ("mirror", "dr"))
@@ -72,3 +72,25 @@ def test_what_a_failover_is_known_to_have_lost_stays_in_the_status(main, standby
     standby.start()
     (missing,) = standby.status()["missing"]
     assert has_all(missing, f"large lacks {20 - switch} offsets", "before the failover", f"between {switch} and 19")
+
+
+def test_verify_fails_for_a_short_copy_and_waits_for_one_that_catches_up(main, standby):
+    main.fill("orders", "grown")
+    standby.follow(main)
+    standby.wait_for(main, "orders", "grown")
+    standby.run("mirror", "pause", "dr")
+    assert [main.write("orders", "later") for _ in range(3)] == [OK] * 3
+    main.grow("grown", 3)
+    main.fill("new")
+    absent = "there is no copy of it, nor of any later partition"
+    assert [tuple(found.values()) for found in standby.mirror("verify", "dr", code=1)["differences"]] == [
+        ("grown", 1, absent), ("new", 0, absent), ("orders", 0, "the copy lacks the source's 3 offsets from 10 on"),
+    ]
+    standby.run("mirror", "resume", "dr")
+    verified = standby.mirror("verify", "dr", "--wait", "100s")
+    assert (verified["partitions"], verified["equal_batches"]) == (5, 33)
+
+    standby.mirror("failover", "dr", "--yes")
+    standby.run("mirror", "verify", "dr")
+    assert main.write("orders", "forgotten") == OK
+    assert "lacks the source's 1 offsets from 13 on" in standby.run("mirror", "verify", "dr", code=1)[1]

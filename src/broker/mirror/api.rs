@@ -52,6 +52,8 @@ pub enum Action {
     Verify {
         cursors: Vec<Cursor>,
     },
+    /// A list of [`Uncopied`].
+    Uncopied,
     Resync {
         topic: String,
     },
@@ -178,6 +180,9 @@ pub struct Cursor {
     pub offset: i64,
     /// Where the comparison ends; `None` for the end of the copy.
     pub until: Option<i64>,
+    /// The source's high watermark at the first step, which fills it in.
+    #[serde(default)]
+    pub source_end: Option<i64>,
 }
 
 /// One step of a partition's comparison.
@@ -189,4 +194,17 @@ pub struct Compared {
     /// Batches that compaction has changed or removed on one side.
     pub compacted_batches: u64,
     pub difference: Option<String>,
+    /// At the end, the offsets below `source_end` that are not compared. A copy that lags gets them later.
+    #[serde(default)]
+    pub rest: Option<Cursor>,
+    /// The partition is being copied, so a wait for the rest may succeed.
+    #[serde(default)]
+    pub is_copying: bool,
+}
+
+/// A chosen topic of the source whose partitions have no copies, from `partition` on.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Uncopied {
+    pub topic: String,
+    pub partition: u32,
 }

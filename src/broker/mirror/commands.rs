@@ -55,6 +55,7 @@ async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, command: Command) -> Res
         Action::Bundles { stage } => promote::bundles(mirrors, name, stage.as_ref()).await.map(json),
         Action::Failover => failover::failover(mirrors, name).await.map(json),
         Action::Verify { cursors } => verify::verify(mirrors, name, cursors).await.map(json),
+        Action::Uncopied => verify::uncopied(mirrors, name).await.map(json),
         Action::Resync { topic } => resync(mirrors, name, &topic).await.map(json),
         Action::Delete { with_topics } => delete(mirrors, name, with_topics).await.map(json),
         Action::Reverse { brokers, client_file } => {

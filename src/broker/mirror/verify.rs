@@ -1,4 +1,5 @@
 //! `mirror verify`: each partition's leader compares its batches with the source's, by offsets and CRC.
+//! A comparison is complete only once it has reached the end that the source had at its first step.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,16 +13,18 @@ use millrace_net::kafka::messages::fetch::FetchPartition;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    api::{Compared, Cursor},
+    api::{Compared, Cursor, Uncopied},
     calls::{self, Kind},
     error::MirrorError,
+    missing,
     position::{Fingerprint, Likeness},
     reports,
+    selection::Selection,
     source::{self, Wanted},
     state::Mirrors,
-    stored::{Copied, Phase},
+    stored::{self, Copied, Phase},
 };
-use crate::node::services::NodePlatform;
+use crate::{node::services::NodePlatform, shard::topics::is_internal};
 
 /// Cursors of one command.
 const CURSORS_MAX: usize = 16;
@@ -76,13 +79,42 @@ pub(super) async fn verify<P: NodePlatform>(
     let named = |cursor: &Cursor| (cursor.topic.clone(), cursor.partition as i32);
     let led = steps.iter().map(|(_, step)| (named(&step.cursor), step.leader));
     let starts = source.offsets(led, Wanted::LogStart).await?;
+    let first = steps.iter().filter(|(_, step)| step.cursor.source_end.is_none());
+    let led = first.map(|(_, step)| (named(&step.cursor), step.leader));
+    let ends = source.offsets(led, Wanted::HighWatermark).await?;
     for (_, step) in &mut steps {
         step.cursor.offset = step.cursor.offset.max(starts[&named(&step.cursor)]);
+        step.cursor.source_end = step.cursor.source_end.or(ends.get(&named(&step.cursor)).copied());
     }
     calls::to_leaders(mirrors, name, Kind::Compare, steps.into_iter())
         .await
         .into_iter()
         .collect()
+}
+
+/// The topics and partitions that a mirror should copy, and that are not here.
+pub(super) async fn uncopied<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+) -> Result<Vec<Uncopied>, MirrorError> {
+    let link = mirrors.link(name)?;
+    if !link.phase.has_copies() {
+        return Ok(Vec::new());
+    }
+    let source = mirrors.source(name).await?;
+    let metadata = source.metadata(Some(&link.cluster_id), None).await?;
+    let view = mirrors.context.view();
+    let selection = Selection::of(&link.spec)?.without(stored::moved_names(&view.image, name));
+    let mut all = Vec::new();
+    for (topic, original) in source::by_name(&metadata.topics) {
+        let copied = Copied::named(&view.image, name, topic).map_or(0, |copy| copy.image.partitions.len());
+        let is_chosen = copied > 0 || !original.is_internal && !is_internal(topic) && selection.has_topic(topic);
+        if is_chosen && original.partitions.len() > copied {
+            let (topic, partition) = (topic.to_owned(), copied as u32);
+            all.push(Uncopied { topic, partition });
+        }
+    }
+    Ok(all)
 }
 
 /// The batches with records by their first offsets, and the offset after the last batch.
@@ -104,19 +136,30 @@ pub(super) async fn compare<P: NodePlatform>(
 ) -> Result<Compared, MirrorError> {
     let (context, (slot, epoch, _)) = (&mirrors.context, reports::led(&mirrors, key)?);
     let (log_start, status) = (slot.log_start(), slot.partition.status());
-    let copy = Copied::named(&context.view().image, &name, &cursor.topic)?;
+    let (link, view) = (mirrors.link(&name)?, context.view());
+    let copy = Copied::named(&view.image, &name, &cursor.topic)?;
+    let skipped = missing::of(&view.image, key.topic).skipped.remove(&key.partition);
     let (from, until) = (
-        log_start.max(Offset(cursor.offset)),
-        cursor.until.map_or(status.high_watermark, Offset),
+        log_start.max(Offset(cursor.offset.max(skipped.map_or(0, |holes| holes.until)))),
+        (status.high_watermark).min(Offset(cursor.until.unwrap_or(i64::MAX))),
     );
-    let mut compared = Compared::default();
+    let rest = (cursor.source_end > Some(until.0)).then(|| Cursor {
+        offset: until.0,
+        until: cursor.source_end,
+        ..cursor.clone()
+    });
+    let mut compared = Compared {
+        is_copying: link.phase == Phase::Copying && !copy.failed.contains_key(&key.partition),
+        ..Compared::default()
+    };
     if from >= until {
+        compared.rest = rest;
         return Ok(compared);
     }
     let (ours, our_end) =
         fingerprints(reports::read(&mirrors, (&slot, epoch), (from, STEP_BYTES), STORE_PATIENCE).await?)?;
     // A copy that began at a time has nothing to compare before its first batch.
-    let is_late = mirrors.link(&name)?.spec.since_ms.is_some() && cursor.until.is_none_or(|_| from == log_start);
+    let is_late = link.spec.since_ms.is_some() && cursor.until.is_none_or(|_| from == log_start);
     let from = if is_late {
         from.max(ours.keys().next().copied().unwrap_or(our_end - 1))
     } else {
@@ -172,6 +215,7 @@ pub(super) async fn compare<P: NodePlatform>(
             }
         }
     }
+    compared.rest = rest.filter(|_| end == until);
     compared.next = (end < until).then_some(Cursor {
         offset: end.0,
         until: Some(until.0),

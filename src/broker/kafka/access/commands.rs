@@ -36,6 +36,7 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
             | Mirror::FreezeStage { .. }
             | Mirror::ThawStage { .. }
             | Mirror::Verify { .. }
+            | Mirror::Uncopied
             | Mirror::Resync { .. }
             | Mirror::Delete { .. }
             | Mirror::Reverse { .. }

@@ -68,6 +68,7 @@ impl AdminCommand {
                 mirror::Action::ThawStage { .. } => "mirror.thaw_stage",
                 mirror::Action::Failover => "mirror.failover",
                 mirror::Action::Verify { .. } => "mirror.verify",
+                mirror::Action::Uncopied => "mirror.uncopied",
                 mirror::Action::Resync { .. } => "mirror.resync",
                 mirror::Action::Delete { .. } => "mirror.delete",
                 mirror::Action::Reverse { .. } => "mirror.reverse",

@@ -7,8 +7,13 @@ mod session;
 mod text;
 mod verify;
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
-use millrace_broker::mirror::api::{Action, Status, Switch};
+use millrace_broker::{
+    config::units::parse_duration,
+    mirror::api::{Action, Status, Switch},
+};
 use millrace_client::requests::{ClientError, terminal::escaped};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
@@ -69,13 +74,17 @@ enum Command {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Compares the copies with the source, batch by batch. The exit code is 1 if they differ.
+    /// Compares the copies with the source, batch by batch. The exit code is 1 if they differ, or if
+    /// a copy does not reach the end that its source had when the comparison began.
     Verify {
         #[command(flatten)]
         mirror: Named,
         /// Compare only this topic. Can be given more than once.
         #[arg(long = "topic", value_name = "TOPIC")]
         topics: Vec<String>,
+        /// How long to wait for copies that lag.
+        #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]
+        wait: Duration,
     },
     /// Deletes the records of one copy, and copies its topic anew.
     Resync {
@@ -141,7 +150,7 @@ impl Mirror {
             Command::Resume(mirror) => mirror.change(Action::Resume, "resuming", "is copying"),
             Command::Promote { mirror, options } => options.run(&mirror),
             Command::Failover { mirror, yes } => failover(&mirror, yes),
-            Command::Verify { mirror, topics } => verify::run(&mirror, &topics),
+            Command::Verify { mirror, topics, wait } => verify::run(&mirror, &topics, wait),
             Command::Resync { mirror, topic, yes } => resync(&mirror, &topic, yes),
             Command::Delete {
                 mirror,
