@@ -55,7 +55,8 @@ def test_teams_move_one_by_one_and_all_move_back(main, make_cluster):
     assert (standby.group_offset("billing", "orders"), standby.group_offset("audit", "logs")) == (2, 5)
     assert ("payments" in standby.topics(), main.write("orders", "late")) == (False, FROZEN)
 
-    assert main.mirror("reverse", "dr", "--from", standby.bootstrap)["notes"] == []
+    (note,) = main.mirror("reverse", "dr", "--from", standby.bootstrap)["notes"]
+    assert note.endswith("are writable here again: payments")
     assert ends(main.mirror("promote", "dr")) == {"idle": [11], "logs": [13], "orders": [12]}
     assert (main.log("orders"), main.group_offset("billing", "orders")) == (standby.log("orders"), 2)
     assert (standby.write("orders", "late"), standby.status()["moved"]) == (FROZEN, [])

@@ -94,3 +94,32 @@ def test_verify_fails_for_a_short_copy_and_waits_for_one_that_catches_up(main, s
     standby.run("mirror", "verify", "dr")
     assert main.write("orders", "forgotten") == OK
     assert "lacks the source's 1 offsets from 13 on" in standby.run("mirror", "verify", "dr", code=1)[1]
+
+
+def test_each_site_has_its_settings_and_its_kept_records_after_two_switches_and_back(main, standby):
+    main.run("topic", "create", "clicks", "--partitions", 1, "--config", "retention.ms=1h", "--config", "retention.bytes=1000000")
+    main.fill("plain", "dropped")
+    standby.follow(main, "--all", "--keep", "30d")
+    standby.wait_for(main, "plain")
+    main.run("topic", "trim", "plain", "--partition", 0, "--before", 4)
+
+    def settings():
+        return [site.shown("topic", "describe", topic)["settings"] for site in (main, standby) for topic in ("clicks", "plain")]
+
+    before = settings()
+    assert [found.get("retention.ms") for found in before] == [str(HOUR_MS), None, *[str(720 * HOUR_MS)] * 2]
+    for is_first in (True, False):
+        standby.mirror("promote", "dr")
+        if is_first:
+            standby.delete("dropped")
+        notes = main.mirror("reverse", "dr", "--from", standby.bootstrap)["notes"]
+        assert "--keep" in notes[0] and [has_all(note, "writable", "dropped") for note in notes[1:]] == [True] * is_first
+        if not is_first:
+            main.run("mirror", "resync", "dr", "--topic", "clicks", "--yes")
+        main.mirror("promote", "dr")
+        if is_first:
+            main.delete("dropped")
+        standby.mirror("reverse", "dr", "--from", main.bootstrap)
+        assert main.write("plain", "later") == OK
+        standby.run("mirror", "verify", "dr", "--topic", "plain")
+        assert (settings(), main.start_of("plain"), standby.start_of("plain")) == (before, 4, 0)

@@ -89,6 +89,10 @@ pub struct Link {
     /// The id of the other cluster.
     pub cluster_id: String,
     pub phase: Phase,
+    /// The [`Spec::keep_ms`] that the source had while it was the copy, or -1. `None` in a mirror that began below
+    /// feature level 17, whose `keep_ms` counts for both clusters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_keep_ms: Option<i64>,
     /// A promotion has begun to freeze the source, and nothing has called that off.
     #[serde(default)]
     pub may_have_frozen: bool,
@@ -139,6 +143,7 @@ impl Link {
             spec,
             cluster_id,
             phase,
+            source_keep_ms: None,
             may_have_frozen: false,
             stages: 0,
         }

@@ -28,6 +28,12 @@ impl StaticSettings {
         self.topic_with_defaults(|_| None, |name| dynamic_value(image, node, name))
     }
 
+    /// The text of one of those; `None` if topics have no such setting.
+    pub(crate) fn topic_default_on<'a>(&'a self, image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
+        let entry = super::registry::topic_settings().find(|entry| entry.name == name)?;
+        Some(self.topic_default(entry.name, |name| dynamic_value(image, node, name)))
+    }
+
     /// As [`topic_defaults`](Self::topic_defaults), with the added settings.
     pub(crate) fn all_topic_defaults(&self, image: &Image, node: NodeId) -> AllTopicSettings {
         AllTopicSettings {

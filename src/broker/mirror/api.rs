@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::keep::Keeps;
 pub use super::{error::Refusal, stored::Spec};
 use crate::commands::Arguments;
 
@@ -163,7 +164,10 @@ pub struct TopicEnds {
 /// What a promoted mirror knows of its source.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct History {
+    /// Its `keep_ms` is the longer one of `keeps`, for a broker that does not know those.
     pub spec: Spec,
+    #[serde(default)]
+    pub keeps: Option<Keeps>,
     pub source_cluster_id: String,
     /// Each with its id at the source, and its id in the responding cluster.
     pub topics: Vec<(TopicEnds, String, String)>,

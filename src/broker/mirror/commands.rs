@@ -2,7 +2,10 @@
 
 use std::rc::Rc;
 
-use millrace_cluster::{controller::topics, metadata::MIRROR_LEVEL};
+use millrace_cluster::{
+    controller::topics,
+    metadata::{MIRROR_LEVEL, rows},
+};
 use millrace_engine::host::Host;
 use serde::Serialize;
 use serde_json::Value;
@@ -157,8 +160,9 @@ async fn resync<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, topic: &s
         ..Spec::default()
     })?;
     let source = mirrors.source(name).await?;
-    let survey = Survey::take(&source, (name, Some(&link.cluster_id)), &selection, &[]).await?;
+    let mut survey = Survey::take(&source, (name, Some(&link.cluster_id)), &selection, &[]).await?;
     MirrorError::all(&survey.errors)?;
+    survey.keep(context, &link);
     let (mirror, new) = (name.to_owned(), (context.host.random_id(), context.monotonic_ms()));
     let replaced = mirrors.change_each(name, &link, survey.topics, move |defaults, image, original| {
         if image.topic_by_id(&old).is_none() {
@@ -168,7 +172,9 @@ async fn resync<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, topic: &s
         let creation = original
             .with_own_settings(image)
             .create((defaults, &image.apply(&deletion)), &mirror, new)?;
-        Ok([deletion, creation].concat())
+        let reversed_ms = image.row(&rows::REVERSED_MS.of(old));
+        let reversal = Vec::from_iter(reversed_ms.map(|ms| rows::REVERSED_MS.of(new.0).set(ms)));
+        Ok([deletion, creation, reversal].concat())
     });
     MirrorError::all(&replaced.await)
 }

@@ -16,7 +16,9 @@ use super::{
     calls::{self, Kind, Results},
     descriptions,
     error::{MirrorError, abridged},
-    groups, lockouts,
+    groups,
+    keep::Keeps,
+    lockouts,
     selection::Selection,
     source::Source,
     stages::{self, Readers},
@@ -83,7 +85,11 @@ pub(super) async fn create<P: NodePlatform>(
             spec,
             ..Link::clone(link)
         },
-        None => Link::new(spec, plan.cluster_id.clone(), Phase::Copying),
+        None => {
+            let (own, source) = (spec.keep_ms, None);
+            let link = Link::new(spec, plan.cluster_id.clone(), Phase::Copying);
+            Keeps { own, source }.store(&mirrors.context.view().image, link)
+        }
     };
     mirrors.replace(name, before.as_deref(), Some(&link)).await?;
     // The steward tries again, and `status` has what remains.

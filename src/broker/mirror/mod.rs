@@ -5,6 +5,7 @@
 //! its [`position`] decides what to append. On the quorum's leader the [`steward`] copies [`acls`],
 //! [`topics`], the offsets of [`groups`] and the [`descriptions`] of rkyv types. All reach the [`source`]
 //! through the node's [`relay`].
+//! [`keep`] decides the retention of copies.
 //!
 //! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`], [`promote`],
 //! [`failover`] and [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, and may [`freeze`]
@@ -36,6 +37,7 @@ mod failover;
 mod fetcher;
 mod freeze;
 mod groups;
+mod keep;
 mod lockouts;
 mod moved_rights;
 mod missing;

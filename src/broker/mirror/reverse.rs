@@ -7,8 +7,9 @@ use millrace_cluster::metadata::{STAGES_LEVEL, rows};
 use super::{
     api::{Action, Command, History, Switch, TopicEnds},
     create,
-    error::MirrorError,
+    error::{MirrorError, abridged},
     freeze::{Others, freeze},
+    keep::{self, Keeps},
     rights,
     source::Source,
     state::Mirrors,
@@ -41,8 +42,13 @@ pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Resu
             ids.1,
         )
     };
+    let keeps = Keeps::of(&link);
     Ok(History {
-        spec: link.spec.clone(),
+        spec: Spec {
+            keep_ms: link.spec.keep_ms.max(keeps.and_then(|keeps| keeps.source)),
+            ..link.spec.clone()
+        },
+        keeps,
         source_cluster_id: link.cluster_id.clone(),
         topics: Copied::with_moved(&mirrors.context.view().image, name)
             .into_iter()
@@ -100,15 +106,14 @@ pub(super) async fn reverse<P: NodePlatform>(
             since_ms: None,
             ..history.spec
         };
-        turn(
-            mirrors,
-            name,
-            &Link::new(spec, cluster_id.into(), Phase::Copying),
-            history.topics,
-            &history.acls,
-        )
-        .await?;
+        let mut link = Link::new(spec, cluster_id.into(), Phase::Copying);
+        if let Some(theirs) = history.keeps {
+            let (own, source) = (theirs.source, theirs.own);
+            link = Keeps { own, source }.store(&view.image, link);
+        }
+        turn(mirrors, name, &link, history.topics, &history.acls).await?;
     }
+    let (link, image) = (mirrors.link(name)?, &mirrors.context.view().image);
     let failed = |topic: Copied| {
         let note = |(index, reason): (&u32, &String)| {
             format!(
@@ -119,10 +124,16 @@ pub(super) async fn reverse<P: NodePlatform>(
         };
         topic.failed.iter().map(note).collect::<Vec<_>>()
     };
-    let notes = Copied::all(&mirrors.context.view().image, name)
-        .into_iter()
-        .flat_map(failed)
-        .collect();
+    let mut notes = Vec::from_iter(Copied::all(image, name).into_iter().flat_map(failed));
+    notes.extend(keep::note(image, &link));
+    let is_released = |topic: &Copied| {
+        image.topic_by_id(&topic.image.id).is_some() && image.mirrored().mirror_of(&topic.image.id).is_none()
+    };
+    let released = Copied::all(&view.image, name).into_iter().filter(is_released);
+    let released = abridged(released.map(|topic| topic.name().to_owned()).collect()).join(", ");
+    notes.extend((!released.is_empty()).then(|| {
+        format!("these topics are no longer in the other cluster's mirror, and are writable here again: {released}")
+    }));
     Ok(switch_of(mirrors, (name, None), notes))
 }
 

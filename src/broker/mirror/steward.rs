@@ -282,7 +282,7 @@ pub(super) async fn follow<P: NodePlatform>(
             .topics
             .retain(|topic| context.view().image.topic(&topic.name).is_some());
     }
-    survey.keep(link.spec.keep_ms);
+    survey.keep(context, link);
     let topics = (survey.topics.into_iter().map(|topic| (topic, context.host.random_id()))).collect();
     let (mirror, now_ms) = (name.to_owned(), context.monotonic_ms());
     let changed = mirrors.change_each(

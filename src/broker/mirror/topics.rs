@@ -11,6 +11,7 @@ use millrace_cluster::{
     },
     metadata::{ConfigResource, Image, MetadataRecord},
 };
+use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{
     DescribeConfigsRequest,
     describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult},
@@ -20,14 +21,15 @@ use uuid::Uuid;
 
 use super::{
     error::MirrorError,
+    keep,
     selection::Selection,
     source::{self, Source},
-    stored::Copied,
+    stored::{Copied, Link},
 };
 use crate::{
     config::{Alterable, BACKUP, check_mirrored, registry::find_topic_setting},
     node::controller::awaited_founders,
-    shard::topics::is_internal,
+    shard::{context::Context, topics::is_internal},
 };
 
 /// These decide which records a topic takes and keeps, so the source's defaults are copied, too.
@@ -224,17 +226,10 @@ impl Survey {
         Some((name.into(), Some(accepted?)))
     }
 
-    /// Raises the retention of all topics to `keep_ms`, so that a switch deletes nothing that the mirror has kept.
-    pub(super) fn keep(&mut self, keep_ms: Option<i64>) {
-        let Some(keep_ms) = keep_ms else { return };
+    /// Adapts the settings of all topics to the mirror's `--keep`, and to what reversed topics have of their own.
+    pub(super) fn keep<H: Host>(&mut self, context: &Context<H>, link: &Link) {
         for topic in &mut self.topics {
-            let ms = topic
-                .settings
-                .get("retention.ms")
-                .and_then(|ms| ms.as_ref()?.parse::<i64>().ok());
-            let ms = ms.filter(|ms| *ms >= 0).map_or(-1, |ms| ms.max(keep_ms));
-            topic.settings.insert("retention.ms".into(), Some(ms.to_string()));
-            topic.settings.insert("retention.bytes".into(), Some("-1".into()));
+            keep::adjust(context, link, (&topic.name, &mut topic.settings));
         }
     }
 
