@@ -1,12 +1,14 @@
 """A copy that lacks something says so, and a switch and a switch back change nothing else."""
 
+import json
 import time
 
 import monitoring
 import pytest
+from commands import start
 from conftest import free_port
 from test_mirrors import HOUR_MS, SMALL, Site, has_all
-from transaction_requests import OK, wait
+from transaction_requests import ABORT, COMMIT, OK, Writer, wait
 
 
 @pytest.fixture
@@ -123,3 +125,39 @@ def test_each_site_has_its_settings_and_its_kept_records_after_two_switches_and_
         assert main.write("plain", "later") == OK
         standby.run("mirror", "verify", "dr", "--topic", "plain")
         assert (settings(), main.start_of("plain"), standby.start_of("plain")) == (before, 4, 0)
+
+
+def test_transactions_that_both_sites_abort_after_a_failover_need_no_resync(main, standby):
+    main.fill("orders", "committed", "longer")
+    writers = [Writer(main, protocol).started() for protocol in (1, 2, 2, 2)]
+    for writer, topic in zip(writers, ("orders", "orders", "committed", "longer"), strict=True):
+        assert writer.write(topic, 0, "open") == OK
+    standby.follow(main)
+    standby.wait_for(main, "orders", "committed", "longer")
+    standby.mirror("failover", "dr", "--yes")
+    # The failover has aborted them in the order of their producer ids.
+    last, first = sorted(writers[:2], key=lambda writer: writer.id)
+    assert (first.end(ABORT), writers[2].end(COMMIT), writers[3].end(ABORT), main.write("longer", "extra")) == (OK,) * 4
+    for topic in ("committed", "longer"):
+        main.wait_until_stable(topic)
+    kept = [main.log(topic) for topic in ("committed", "longer")]
+
+    with start(main, "mirror", "reverse", "dr", "--from", standby.bootstrap, "--output", "json") as reversing:
+        assert any(has_all(line, "orders-0", "open transaction", "millrace txn abort") for line in reversing.stderr)
+        main.run("txn", "abort", last.name)
+        out, error = reversing.communicate(timeout=120)
+    assert reversing.returncode == 0, error
+    assert [note.split(":")[0] for note in json.loads(out)["notes"]] == ["committed-0", "longer-0"]
+    assert [main.log(topic) for topic in ("committed", "longer")] == kept
+    for topic in ("committed", "longer"):
+        main.run("mirror", "resync", "dr", "--topic", topic, "--yes")
+
+    # Each site in turn is the copy while its log ends with its own marker.
+    for to, away in ((main, standby), (standby, main)):
+        to.mirror("promote", "dr")
+        away.mirror("reverse", "dr", "--from", to.bootstrap)
+        away.run("mirror", "verify", "dr", "--topic", "orders")
+    assert standby.write("orders", "after") == OK
+    assert main.mirror("verify", "dr", "--topic", "orders")["equal_batches"] == 15
+    assert main.read("orders").values[-2:] == ["orders 9", "after"]
+    assert main.log("orders")[13] != standby.log("orders")[13]

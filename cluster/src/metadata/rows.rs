@@ -101,6 +101,9 @@ kinds! {
     pub CURRENT_MS: <Uuid, (), i64> = "mirrored/", "current.ms";
     /// For each partition of a copy, the offset after the last record that came from the source.
     pub SWITCH_OFFSETS: <Uuid, (), Vec<i64>> = "mirrored/", "switch.offsets";
+    /// The ranges of a partition in which both clusters have their own abort markers, after failovers. They stay with
+    /// the topic. From feature level 17 on.
+    pub OWN_ABORTS: <Uuid, u32, Vec<(u64, u64)>> = "mirrored/", "own.aborts/";
     /// What a copy never got. It stays until the topic joins a mirror again. From feature level 17 on.
     pub MISSING: <Uuid, (), Missing> = "mirrored/", "missing";
     /// Why a partition of a copy has failed. Only a resync fixes it.

@@ -83,6 +83,10 @@ fn rows_keep_the_text_of_the_releases() {
             "mirrored/ID switch.offsets [5,0]",
         ),
         (
+            rows::OWN_ABORTS.of(ID).at(1_u32).set(vec![(5_u64, 7_u64), (9, 10)]),
+            "mirrored/ID own.aborts/1 5-7 9-10",
+        ),
+        (
             rows::MISSING.of(ID).set(Missing {
                 deleted: [(1, holes)].into(),
                 found_empty: [2].into(),

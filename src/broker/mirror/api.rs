@@ -1,7 +1,7 @@
 //! The commands of mirrors and their responses, as JSON. `millrace mirror --output json` prints the
 //! responses, so their keys are frozen.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -174,6 +174,9 @@ pub(super) struct History {
     /// The ACLs that the mirror has copied, in their stored form.
     #[serde(default)]
     pub acls: Vec<String>,
+    /// By topic and partition, where the abort markers of a failover end.
+    #[serde(default)]
+    pub abort_ends: BTreeMap<String, BTreeMap<u32, i64>>,
 }
 
 /// Where the comparison of a partition goes on.
@@ -194,6 +197,7 @@ pub struct Cursor {
 pub struct Compared {
     /// `None` at the end, or at a difference.
     pub next: Option<Cursor>,
+    /// It includes the abort markers that each cluster has written after a failover.
     pub equal_batches: u64,
     /// Batches that compaction has changed or removed on one side.
     pub compacted_batches: u64,

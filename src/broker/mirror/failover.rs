@@ -1,8 +1,11 @@
 //! `mirror failover`: makes copies writable without their source.
 
+use std::ops::Range;
+
 use millrace_engine::PartitionKey;
 
 use super::{
+    aborts,
     api::Switch,
     error::MirrorError,
     missing::{self, Finding},
@@ -52,6 +55,11 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
     rights::settle(mirrors, (name, &link), None, None).await?;
     let findings = reports.iter().flat_map(|(topic, reports)| unreached(topic, reports));
     missing::record(mirrors, (name, &link), findings.collect()).await?;
+    let markers = reports.iter().flat_map(|(topic, reports)| markers(topic, reports));
+    let stored = mirrors.change_each(name, &link, markers.collect(), |_, image, (key, range)| {
+        Ok(Vec::from_iter(aborts::add(image, *key, Range::clone(range))))
+    });
+    MirrorError::all(&stored.await)?;
     mirrors.enter(name, &link, Phase::Promoted).await?;
     Ok(switch_of(
         mirrors,
@@ -61,6 +69,14 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
             .flat_map(|(topic, reports)| losses(topic, reports))
             .collect(),
     ))
+}
+
+/// The offsets of the abort markers that the failover has appended.
+fn markers(topic: &Copied, reports: &[Report]) -> Vec<(PartitionKey, Range<i64>)> {
+    (topic.keys().zip(reports).zip(&topic.switch_offsets))
+        .map(|((key, report), switch)| (key, *switch..report.end))
+        .filter(|(_, range)| !range.is_empty())
+        .collect()
 }
 
 /// The offsets beyond the switch that the source was last seen to have.

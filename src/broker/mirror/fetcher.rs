@@ -24,6 +24,7 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use super::{
+    aborts,
     error::MirrorError,
     missing::{self, Finding},
     position::{Fault, Fingerprint, Position, Step},
@@ -119,7 +120,8 @@ fn follow_view<P: NodePlatform>(mirrors: &Mirrors<P>, mirror: &Mirror, view: &Vi
             };
             let known = before
                 .remove(&led.key)
-                .filter(|track| track.source_id == copied.source_id);
+                .filter(|track| track.source_id == copied.source_id)
+                .filter(|track| !track.is_failed || copied.failed.contains_key(&led.key.partition));
             let current_ms = known.as_ref().map_or(0, |track| track.current_ms);
             let mut track = (known.filter(|track| track.epoch == led.leader_epoch))
                 .unwrap_or_else(|| Track::new(Arc::clone(&name), copied.source_id, led.leader_epoch));
@@ -383,7 +385,8 @@ impl<P: NodePlatform> Lane<P> {
         let mut bytes = reports::read(&self.mirrors, (&slot, asked.epoch), (end - 1, 1), Duration::ZERO).await?;
         let last = FetchedBatch::take(&mut bytes).map_err(BrokerError::from)?;
         let last = last.and_then(|last| Fingerprint::of(last.base_offset(), last.payload()));
-        Ok(Position::new(end, last))
+        let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
+        Ok(Position::new(end, last.map(|last| last.among(&own_aborts))))
     }
 
     /// Moves positions up to the source's log start, and those of new copies to `since_ms`. Records what that skips.

@@ -4,8 +4,8 @@
 //! shard's [`fetcher`] fills the partitions that it leads: a [`track`] has what it knows of one, and
 //! its [`position`] decides what to append. On the quorum's leader the [`steward`] copies [`acls`],
 //! [`topics`], the offsets of [`groups`] and the [`descriptions`] of rkyv types. All reach the [`source`]
-//! through the node's [`relay`].
-//! [`keep`] decides the retention of copies.
+//! through the node's [`relay`]. [`keep`] decides the retention of copies, and [`aborts`] has the markers
+//! that differ after a failover.
 //!
 //! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`], [`promote`],
 //! [`failover`] and [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, and may [`freeze`]
@@ -22,6 +22,7 @@
 //!   any other. So a command or a former steward that is late changes nothing.
 //! - A command keeps no state of its own, and can be repeated on any node after any of its steps.
 
+mod aborts;
 #[cfg(test)]
 mod acl_histories;
 mod acl_patterns;

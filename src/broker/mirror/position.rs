@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use millrace_engine::{
     BatchError, Offset,
-    kafka_batch::{self, BatchInfo, rewrite},
+    kafka_batch::{self, BatchInfo, Marker, Outcome, rewrite},
     shard::FetchedBatch,
 };
 use millrace_net::kafka::messages::fetch::PartitionData;
@@ -29,6 +29,9 @@ pub(super) struct Fingerprint {
     pub base_offset: Offset,
     info: BatchInfo,
     crc: i32,
+    is_abort: bool,
+    /// It is one of the [`aborts`](super::aborts) that each cluster has written itself.
+    is_own_abort: bool,
 }
 
 /// How two batches compare.
@@ -37,6 +40,8 @@ pub(super) enum Likeness {
     Equal,
     /// They have the same offsets and producer, and compaction has changed one of them.
     Compacted,
+    /// Each is its cluster's own abort marker after a failover.
+    Aborts,
     Different,
 }
 
@@ -45,7 +50,20 @@ impl Fingerprint {
     pub(super) fn of(base_offset: Offset, payload: &[u8]) -> Option<Self> {
         let info = kafka_batch::header(payload).ok().filter(|info| info.record_count > 0)?;
         let crc = field(payload, CRC);
-        Some(Self { base_offset, info, crc })
+        let marker = Marker::from_batch(payload).ok().flatten();
+        Some(Self {
+            base_offset,
+            info,
+            crc,
+            is_abort: marker.is_some_and(|marker| marker.outcome == Outcome::Abort),
+            is_own_abort: false,
+        })
+    }
+
+    /// The fingerprint of a batch of this cluster, whose own abort markers lie in these ranges.
+    pub(super) fn among(self, own_aborts: &[Range<i64>]) -> Self {
+        let is_own_abort = self.is_abort && own_aborts.iter().any(|range| range.contains(&self.base_offset.0));
+        Self { is_own_abort, ..self }
     }
 
     pub(super) fn end_offset(&self) -> Offset {
@@ -69,6 +87,7 @@ impl Fingerprint {
             || self.info.is_transactional() != other.info.is_transactional();
         match identity(self) == identity(other) {
             true if self.crc == other.crc => Likeness::Equal,
+            _ if self.is_own_abort && other.is_abort && self.base_offset == other.base_offset => Likeness::Aborts,
             true if is_rewritten => Likeness::Compacted,
             _ => Likeness::Different,
         }
@@ -275,6 +294,26 @@ mod tests {
             let taken = after_old().take(&response(&[other]));
             assert!(matches!(taken, Err(Fault::Diverged { .. })), "{taken:?}");
         }
+    }
+
+    #[test]
+    fn only_the_abort_marker_of_a_failover_is_like_another_abort_marker() {
+        let marker = |producer_id, outcome| {
+            let marker = Marker {
+                producer_id,
+                producer_epoch: 0,
+                coordinator_epoch: 0,
+                outcome,
+                bumps_epoch: false,
+            };
+            Fingerprint::of(Offset(10), &marker.to_batch(1)).expect("it has a record")
+        };
+        let (abort, commit, own) = (marker(1, Outcome::Abort), marker(1, Outcome::Commit), [3..4, 10..12]);
+        assert_eq!(abort.among(&own).compare(&marker(2, Outcome::Abort)), Likeness::Aborts);
+        assert_eq!(abort.among(&own).compare(&commit), Likeness::Different);
+        assert_eq!(commit.among(&own).compare(&abort), Likeness::Different);
+        let elsewhere = abort.among(&own[..1]);
+        assert_eq!(elsewhere.compare(&marker(2, Outcome::Abort)), Likeness::Different);
     }
 
     #[test]

@@ -1,20 +1,23 @@
 //! `mirror reverse`: turns an old source into a mirror of the cluster that was promoted.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
-use millrace_cluster::metadata::{STAGES_LEVEL, rows};
+use millrace_cluster::metadata::{MetadataRecord, STAGES_LEVEL, rows};
 
 use super::{
-    api::{Action, Command, History, Switch, TopicEnds},
+    aborts,
+    api::{Action, Command, Cursor, History, Switch, TopicEnds},
     create,
     error::{MirrorError, abridged},
     freeze::{Others, freeze},
     keep::{self, Keeps},
+    reports,
     rights,
     source::Source,
     state::Mirrors,
     stored::{Copied, Link, Phase, Spec},
     switch::switch_of,
+    verify,
 };
 use crate::node::services::NodePlatform;
 
@@ -42,7 +45,13 @@ pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Resu
             ids.1,
         )
     };
-    let keeps = Keeps::of(&link);
+    let (keeps, image) = (Keeps::of(&link), &mirrors.context.view().image);
+    let topics = Copied::with_moved(image, name);
+    let abort_ends = |topic: &Copied| {
+        let ends = (topic.keys().zip(&topic.switch_offsets))
+            .filter_map(|(key, switch)| Some((key.partition, aborts::end_after(image, key, *switch)?)));
+        Some((topic.name().to_owned(), BTreeMap::from_iter(ends))).filter(|(_, ends)| !ends.is_empty())
+    };
     Ok(History {
         spec: Spec {
             keep_ms: link.spec.keep_ms.max(keeps.and_then(|keeps| keeps.source)),
@@ -50,17 +59,15 @@ pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Resu
         },
         keeps,
         source_cluster_id: link.cluster_id.clone(),
-        topics: Copied::with_moved(&mirrors.context.view().image, name)
-            .into_iter()
-            .map(topic)
-            .collect(),
+        abort_ends: topics.iter().filter_map(abort_ends).collect(),
+        topics: topics.into_iter().map(topic).collect(),
         acls: rights::copied(mirrors, name),
     })
 }
 
 /// Makes this cluster's topics copies of those that were promoted from them.
 pub(super) async fn reverse<P: NodePlatform>(
-    mirrors: &Mirrors<P>,
+    mirrors: &Rc<Mirrors<P>>,
     name: &str,
     brokers: String,
     client_file: Option<String>,
@@ -111,8 +118,9 @@ pub(super) async fn reverse<P: NodePlatform>(
             let (own, source) = (theirs.source, theirs.own);
             link = Keeps { own, source }.store(&view.image, link);
         }
-        turn(mirrors, name, &link, history.topics, &history.acls).await?;
+        turn(mirrors, name, &link, history.topics, history.abort_ends, &history.acls).await?;
     }
+    accept_aborts(mirrors, name).await?;
     let (link, image) = (mirrors.link(name)?, &mirrors.context.view().image);
     let failed = |topic: Copied| {
         let note = |(index, reason): (&u32, &String)| {
@@ -137,12 +145,65 @@ pub(super) async fn reverse<P: NodePlatform>(
     Ok(switch_of(mirrors, (name, None), notes))
 }
 
+/// Why a partition with offsets beyond its switch offset is no copy.
+fn surplus(offsets: &Range<i64>) -> String {
+    format!(
+        "only this cluster has its offsets from {} to {}",
+        offsets.start,
+        offsets.end - 1
+    )
+}
+
+async fn has_open_transaction<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> bool {
+    let mut reports = (reports::gather(mirrors, name).await.into_iter()).flat_map(|(_, reports)| reports);
+    reports.any(|report| report.is_ok_and(|report| report.has_open_transaction))
+}
+
+/// Lets the partitions be copied whose surplus is like the failover's [`aborts`]. The batch before it must be equal,
+/// too, since the fetcher compares only the last one.
+async fn accept_aborts<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str) -> Result<(), MirrorError> {
+    let (link, view, mut candidates) = (mirrors.link(name)?, mirrors.context.view(), Vec::new());
+    for topic in Copied::all(&view.image, name) {
+        for (key, switch) in topic.keys().zip(&topic.switch_offsets) {
+            let reason = topic.failed.get(&key.partition);
+            let markers = reason.and_then(|_| Some(*switch..aborts::end_after(&view.image, key, *switch)?));
+            let markers = markers.filter(|markers| reason == Some(&surplus(markers)));
+            candidates.extend(markers.map(|markers| (key, topic.name().to_owned(), markers)));
+        }
+    }
+    // Each part is stored at once, so an attempt that is cut off has made progress.
+    for part in candidates.chunks(verify::CURSORS_MAX) {
+        let cursors = |range: fn(&Range<i64>) -> Range<i64>| {
+            Vec::from_iter(part.iter().map(|(key, topic, markers)| Cursor {
+                topic: topic.clone(),
+                partition: key.partition,
+                offset: range(markers).start,
+                until: Some(range(markers).end),
+                source_end: None,
+            }))
+        };
+        let before = verify::count_equal(mirrors, name, cursors(|markers| markers.start - 1..markers.start)).await?;
+        let beyond = verify::count_equal(mirrors, name, cursors(Range::clone)).await?;
+        let accepted = (part.iter().zip(before).zip(beyond))
+            .filter(|(((.., markers), before), beyond)| {
+                before.is_some() && *beyond == Some(markers.end.abs_diff(markers.start))
+            })
+            .map(|(((key, ..), _), _)| rows::FAILED.of(key.topic).at(key.partition).remove());
+        let removed = mirrors.change_each(name, &link, accepted.collect(), |_, _, removal| {
+            Ok(vec![MetadataRecord::clone(removal)])
+        });
+        MirrorError::all(&removed.await)?;
+    }
+    Ok(())
+}
+
 /// Freezes the topics that `promoted` came from, and makes them the copies of `link`.
 async fn turn<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     name: &str,
     link: &Link,
     mut promoted: Vec<(TopicEnds, String, String)>,
+    abort_ends: BTreeMap<String, BTreeMap<u32, i64>>,
     acls: &[String],
 ) -> Result<(), MirrorError> {
     let view = mirrors.context.view();
@@ -152,7 +213,15 @@ async fn turn<P: NodePlatform>(
             .is_some_and(|topic| topic.id.to_string() == *id)
     });
     let names = promoted.iter().map(|(ends, ..)| ends.name.clone()).collect();
-    let ours = freeze(mirrors, (name, &link.cluster_id), names, Others::Thawed).await?;
+    let ours = match freeze(mirrors, (name, &link.cluster_id), names, Others::Thawed).await {
+        Err(error) if error.is_passing() && has_open_transaction(mirrors, name).await => {
+            return Err(error.with_note(
+                "The topics are frozen, and the other cluster will never commit it. `millrace txn list --state \
+                 Ongoing` shows its id here, and `millrace txn abort ID` ends it at once",
+            ));
+        }
+        outcome => outcome?,
+    };
     let ours: BTreeMap<String, Vec<i64>> = ours.into_iter().map(|ends| (ends.name, ends.end_offsets)).collect();
     let frozen = Link::new(Spec::default(), link.cluster_id.clone(), Phase::Frozen);
     let (mirror, now_ms) = (name.to_owned(), mirrors.context.monotonic_ms());
@@ -175,8 +244,10 @@ async fn turn<P: NodePlatform>(
         for (index, end) in (0_u32..).zip(ours.get(&switch.name).ok_or_else(deleted)?) {
             let shared = switch.end_offsets.get(index as usize).unwrap_or(&0);
             if end > shared {
-                let reason = format!("only this cluster has its offsets from {shared} to {}", end - 1);
-                records.push(rows::FAILED.of(topic.id).at(index).set(reason));
+                records.push(rows::FAILED.of(topic.id).at(index).set(surplus(&(*shared..*end))));
+                if abort_ends.get(&switch.name).and_then(|ends| ends.get(&index)) == Some(end) {
+                    records.extend(aborts::add(image, topic.key(index), *shared..*end));
+                }
             }
         }
         Ok(records)

@@ -13,6 +13,7 @@ use millrace_net::kafka::messages::fetch::FetchPartition;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    aborts,
     api::{Compared, Cursor, Uncopied},
     calls::{self, Kind},
     error::MirrorError,
@@ -27,7 +28,7 @@ use super::{
 use crate::{node::services::NodePlatform, shard::topics::is_internal};
 
 /// Cursors of one command.
-const CURSORS_MAX: usize = 16;
+pub(super) const CURSORS_MAX: usize = 16;
 /// Bytes of each side in one step.
 const STEP_BYTES: usize = 512 << 10;
 /// Longest wait for the object store of either side. Both fit into a call between nodes.
@@ -90,6 +91,27 @@ pub(super) async fn verify<P: NodePlatform>(
         .await
         .into_iter()
         .collect()
+}
+
+/// Takes all steps from each cursor, and returns the numbers of equal batches; `None` at a difference.
+pub(super) async fn count_equal<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    name: &str,
+    cursors: Vec<Cursor>,
+) -> Result<Vec<Option<u64>>, MirrorError> {
+    let (mut counts, mut due) = (
+        vec![Some(0); cursors.len()],
+        Vec::from_iter(cursors.into_iter().enumerate()),
+    );
+    while !due.is_empty() {
+        let (places, cursors): (Vec<usize>, Vec<Cursor>) = std::mem::take(&mut due).into_iter().unzip();
+        for (place, step) in places.into_iter().zip(verify(mirrors, name, cursors).await?) {
+            counts[place] =
+                (counts[place].map(|count| count + step.equal_batches)).filter(|_| step.difference.is_none());
+            due.extend(step.next.map(|next| (place, next)));
+        }
+    }
+    Ok(counts)
 }
 
 /// The topics and partitions that a mirror should copy, and that are not here.
@@ -199,13 +221,14 @@ pub(super) async fn compare<P: NodePlatform>(
         return Ok(compared);
     }
     let bases: BTreeSet<&Offset> = ours.keys().chain(theirs.keys()).filter(|base| **base < end).collect();
+    let own_aborts = aborts::ranges(&view.image, key);
     for base in bases {
         let likeness = ours
             .get(base)
             .zip(theirs.get(base))
-            .map(|(ours, theirs)| ours.compare(theirs));
+            .map(|(ours, theirs)| ours.among(&own_aborts).compare(theirs));
         match likeness {
-            Some(Likeness::Equal) => compared.equal_batches += 1,
+            Some(Likeness::Equal | Likeness::Aborts) => compared.equal_batches += 1,
             Some(Likeness::Compacted) => compared.compacted_batches += 1,
             None if is_late && ours.is_empty() => {}
             None if context.is_compact(&copy.image) => compared.compacted_batches += 1,

@@ -232,7 +232,10 @@ fn delete(mirror: &Named, with_topics: bool, is_confirmed: bool) -> Result<Strin
 fn reverse(mirror: &Named, source: Source) -> Result<String, ClientError> {
     let outcome = format!("copies from {} now", escaped(&source.brokers));
     let Source { brokers, client_file } = source;
-    let switch = mirror.ask(Action::Reverse { brokers, client_file }, "reversing")?;
+    let mut session = mirror.open("reversing")?;
+    // The operator can end a transaction that would hold it up until its timeout.
+    session.tells_at_once = true;
+    let switch = session.ask(Action::Reverse { brokers, client_file })?;
     let next = format!(
         "`millrace mirror status {0}` shows the lag, and `millrace mirror promote {0}` switches back",
         mirror.name

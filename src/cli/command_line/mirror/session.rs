@@ -29,6 +29,8 @@ pub(super) struct Session {
     cluster: Cluster,
     name: String,
     pub(super) progress: Progress,
+    /// Each new reason for a wait is printed at once, also without a terminal.
+    pub(super) tells_at_once: bool,
 }
 
 impl Session {
@@ -37,6 +39,7 @@ impl Session {
             cluster: Cluster::connect(target)?,
             name: name.to_owned(),
             progress: Progress::waiting(work),
+            tells_at_once: false,
         })
     }
 
@@ -53,7 +56,7 @@ impl Session {
     ) -> Result<Result<T, String>, ClientError> {
         let name = self.name.clone();
         let (command, began) = (Command { name, action }, Instant::now());
-        let mut told_at = began;
+        let (mut told_at, mut told) = (began, String::new());
         loop {
             let reason = match self.attempt(&command) {
                 Ok(Ok(response)) => return Ok(Ok(response)),
@@ -66,9 +69,10 @@ impl Session {
                 return Ok(Err(reason));
             }
             self.progress.describe(&reason);
-            if told_at.elapsed() >= TELL_EVERY {
+            if told_at.elapsed() >= TELL_EVERY || self.tells_at_once && reason != told {
                 told_at = Instant::now();
                 self.progress.tell(format_args!("millrace: still waiting: {reason}"));
+                told = reason;
             }
             thread::sleep(PAUSE);
         }
