@@ -161,3 +161,18 @@ def test_transactions_that_both_sites_abort_after_a_failover_need_no_resync(main
     assert main.mirror("verify", "dr", "--topic", "orders")["equal_batches"] == 15
     assert main.read("orders").values[-2:] == ["orders 9", "after"]
     assert main.log("orders")[13] != standby.log("orders")[13]
+
+
+def test_a_promoted_mirror_logs_no_warning_for_its_stopped_source_and_notices_its_return(main, standby):
+    main.fill("orders")
+    standby.follow(main)
+    standby.wait_for(main, "orders")
+    standby.mirror("failover", "dr", "--yes")
+    assert standby.served.stop() == 0
+    main.served.kill()
+    standby.start()
+    wait("it has looked", lambda: "cannot be watched" in standby.served.log_text())
+    assert "a connection has failed" not in standby.served.log_text()
+    main.start()
+    assert main.write("orders", "forgotten") == OK
+    standby.problem("orders-0 has grown")

@@ -50,6 +50,7 @@ pub struct Config {
     pub(crate) response_bytes_max: usize,
     pub(crate) spin: Duration,
     pub(crate) transport: Transport,
+    pub(crate) expects_outage: bool,
 }
 
 impl Config {
@@ -67,6 +68,7 @@ impl Config {
             response_bytes_max: 256 << 20,
             spin: Duration::ZERO,
             transport: Transport::Auto,
+            expects_outage: false,
         }
     }
 
@@ -121,6 +123,13 @@ impl Config {
     /// A larger response closes the connection with [`Error::Protocol`]. Default: 256 MiB.
     pub fn response_bytes_max(mut self, bytes: usize) -> Self {
         self.response_bytes_max = bytes;
+        self
+    }
+
+    /// Whether the cluster may be gone for good, so that a failed connection is no reason for a warning.
+    #[doc(hidden)]
+    pub fn expects_outage(mut self, is_expected: bool) -> Self {
+        self.expects_outage = is_expected;
         self
     }
 

@@ -124,7 +124,17 @@ pub(super) fn leader_of(topic: &MetadataResponseTopic, index: u32) -> Result<(i3
 impl Source {
     /// Reads the client file. The first request connects.
     pub(super) async fn start<P: NodePlatform>(peers: &P::Peers, spec: &Spec) -> Result<Self, MirrorError> {
+        Self::start_with::<P>(peers, spec, false).await
+    }
+
+    /// As [`start`](Self::start). The source of a promoted mirror `may_be_gone`, which is not logged.
+    pub(super) async fn start_with<P: NodePlatform>(
+        peers: &P::Peers,
+        spec: &Spec,
+        may_be_gone: bool,
+    ) -> Result<Self, MirrorError> {
         let config = Config::new(&spec.brokers)
+            .expects_outage(may_be_gone)
             .client_id("millrace-mirror")
             .transport(Transport::Tcp)
             .request_timeout(REQUEST_TIMEOUT)

@@ -67,6 +67,11 @@ impl Mirror {
             ..Self::default()
         })
     }
+
+    /// Ends the node's client of the source, which reconnects for as long as it exists. The next use starts another.
+    pub(super) fn disconnect(&self) {
+        self.source.take();
+    }
 }
 
 /// The mirrors of a shard.
@@ -156,7 +161,7 @@ impl<P: NodePlatform> Mirrors<P> {
             if let Some(source) = usable() {
                 return Ok(source);
             }
-            let started = Source::start::<P>(&first.node.peers, &link.spec).await?;
+            let started = Source::start_with::<P>(&first.node.peers, &link.spec, !link.phase.has_copies()).await?;
             // Another task may have started one meanwhile.
             Ok(usable().unwrap_or_else(|| {
                 mirror.source.replace(Some((started.clone(), first.context.now())));

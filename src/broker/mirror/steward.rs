@@ -1,7 +1,11 @@
 //! Copies everything but records: ACLs, topics, settings and the offsets of groups. The quorum's
 //! leader does so in rounds, and commands do once more when they need it.
 
-use std::{collections::BTreeSet, rc::Rc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    rc::Rc,
+    time::{Duration, Instant},
+};
 
 use millrace_cluster::{
     access::acl::ResourceType,
@@ -28,6 +32,8 @@ use crate::node::services::NodePlatform;
 
 /// Time between two rounds.
 const PAUSE: Duration = Duration::from_secs(5);
+/// Longest time between two looks for a source that has not responded since the promotion.
+const ABSENT_PAUSE: Duration = Duration::from_mins(1);
 /// Offsets that have not changed are committed again after this time, so that they do not expire.
 const RENEWAL: Duration = Duration::from_hours(1);
 /// Bounds of the time between two updates of a topic's `current_ms`.
@@ -37,6 +43,7 @@ const CURRENT_PAUSE: (Duration, Duration) = (PAUSE, Duration::from_mins(10));
 pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirror) {
     let (context, name) = (&mirrors.context, &mirror.name);
     let (mut copied, mut renewed) = (BTreeSet::new(), context.now());
+    let mut watcher = Watcher::default();
     while let Some(link) = mirrors.link_of(mirror) {
         let leads = mirrors.node.coordinator().controller.quorum.is_leader();
         if !leads || link.phase != Phase::Copying || context.now() >= renewed + RENEWAL {
@@ -44,10 +51,15 @@ pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirr
         }
         let mut errors = match link.phase {
             Phase::Copying if leads => (round(mirrors, name, &link, &mut copied).await).unwrap_or_else(|e| vec![e]),
-            // A source that has been shut down is no problem.
-            Phase::Promoted if leads => watch(mirrors, name, &link).await.unwrap_or_default(),
+            Phase::Promoted if leads => watcher.look(mirrors, mirror, &link).await,
             _ => Vec::new(),
         };
+        if link.phase != Phase::Promoted || !leads {
+            watcher = Watcher::default();
+            if !link.phase.has_copies() {
+                mirror.disconnect();
+            }
+        }
         errors.retain(|_| mirrors.link(name).is_ok_and(|now| now == link));
         let problems = abridged(errors.iter().map(ToString::to_string).collect());
         let before = mirror.problems.replace(problems.clone());
@@ -55,6 +67,43 @@ pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirr
             tracing::warn!(mirror = name, problem, "a mirror has a problem");
         }
         context.sleep(PAUSE).await;
+    }
+}
+
+/// Looks at the source of a promoted mirror. One that has been shut down is no problem, and is looked for less often.
+#[derive(Default)]
+struct Watcher {
+    /// The node's client was started by the last look, and the source has responded.
+    is_connected: bool,
+    /// The times of the first look that has failed, and of the next one.
+    absence: Option<(Instant, Instant)>,
+}
+
+impl Watcher {
+    async fn look<P: NodePlatform>(
+        &mut self,
+        mirrors: &Rc<Mirrors<P>>,
+        mirror: &Mirror,
+        link: &Link,
+    ) -> Vec<MirrorError> {
+        if !self.is_connected {
+            mirror.disconnect();
+        }
+        if self.absence.is_some_and(|(_, due)| mirrors.context.now() < due) {
+            return Vec::new();
+        }
+        let (found, now) = (watch(mirrors, &mirror.name, link).await, mirrors.context.now());
+        let since = self.absence.take().map(|(since, _)| since);
+        self.is_connected = found.is_ok();
+        found.unwrap_or_else(|error| {
+            if since.is_none() {
+                tracing::info!(mirror = mirror.name, %error, "the source of a promoted mirror cannot be watched");
+            }
+            let since = since.unwrap_or(now);
+            self.absence = Some((since, now + ((now - since) / 4).min(ABSENT_PAUSE)));
+            mirror.disconnect();
+            Vec::new()
+        })
     }
 }
 

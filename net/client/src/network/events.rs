@@ -146,7 +146,7 @@ impl Network {
         self.close(index, &error);
         let failures = self.slots[index].failures.saturating_add(1);
         // An outage is logged at growing intervals.
-        match failures.is_power_of_two() {
+        match failures.is_power_of_two() && !self.config.expects_outage {
             true => tracing::warn!(%error, failures, "a connection has failed"),
             false => tracing::debug!(%error, failures, "a connection has failed"),
         }
