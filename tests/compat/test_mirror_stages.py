@@ -110,3 +110,24 @@ def test_a_group_keeps_what_it_has_read_here_unless_it_still_reads_the_topic_at_
     standby.mirror("promote", "dr")
     consumer.close()
     assert standby.group_offset("billing", "orders") == expected
+
+
+def test_resume_thaws_a_topic_whose_copy_was_deleted_after_its_stage_had_failed(main, standby):
+    standby.follow(main)
+    standby.mirror("promote", "dr", *STAGE)
+    assert Writer(main, 2).started().write("logs", 0, "open") == OK
+    wait("logs is frozen", lambda: standby.run("mirror", "promote", "dr", "--topic", "logs", "--wait", "1s", code=1)
+         and main.write("logs", "probe") == FROZEN)
+    standby.follow(main, "--topic", "idle")
+    standby.run("topic", "delete", "logs", "--yes")
+    standby.run("mirror", "resume", "dr")
+    assert (main.write("logs", "thawed"), main.write("orders", "late")) == (OK, FROZEN)
+
+
+def test_a_new_mirror_of_the_same_name_leaves_the_moved_topics_frozen(main, standby):
+    standby.follow(main)
+    standby.mirror("promote", "dr", *STAGE)
+    standby.run("mirror", "delete", "dr", "--with-topics", "--yes")
+    standby.follow(main, "--topic", "logs")
+    assert ends(standby.mirror("promote", "dr")) == {"logs": [10]}
+    assert [main.write(topic, "late") for topic in ("orders", "logs", "idle")] == [FROZEN, FROZEN, OK]

@@ -99,6 +99,10 @@ pub struct Link {
     /// The stages that have been promoted. Each makes this another link, so a change that was decided before it fails.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub stages: u32,
+    /// Of a frozen mirror: the version of the other cluster's metadata in which its latest freeze or thaw was decided.
+    /// From feature level 17 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer_version: Option<u64>,
 }
 
 fn is_zero(number: &u32) -> bool {
@@ -146,6 +150,7 @@ impl Link {
             source_keep_ms: None,
             may_have_frozen: false,
             stages: 0,
+            peer_version: None,
         }
     }
 

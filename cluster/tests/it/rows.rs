@@ -6,6 +6,7 @@ use millrace_cluster::{
     cores::pins::{self, Reserved},
     metadata::{
         ConfigResource, Image, MetadataRecord, NodeId, PINS_LEVEL, PartitionImage,
+        link::{Link, Phase, Spec},
         points::{Loan, PointId, StoredPoint, Tail},
         restore::Access,
         rows::{self, Owned, True},
@@ -106,6 +107,17 @@ fn rows_keep_the_text_of_the_releases() {
                 switch_offsets: vec![5, 0],
             }),
             r#"mirrors/moved/dr orders {"id":7,"source_id":340282366920938463463374607431768211455,"switch_offsets":[5,0]}"#,
+        ),
+        (
+            rows::LINK.at("dr").set(Link {
+                peer_version: Some(9),
+                ..Link::new(Spec::default(), text("c1"), Phase::Frozen)
+            }),
+            concat!(
+                r#"mirrors/links dr {"spec":{"brokers":"","client_file":null,"topics":[],"patterns":[],"is_all":false,"#,
+                r#""excluded":[],"groups":[],"skips_acls":false,"since_ms":null,"keep_ms":null,"bytes_per_second":null},"#,
+                r#""cluster_id":"c1","phase":"frozen","may_have_frozen":false,"peer_version":9}"#
+            ),
         ),
         (rows::CLAIM.set(text("c1")), "tiering/store claim c1"),
         (

@@ -66,24 +66,28 @@ pub enum Action {
         brokers: String,
         client_file: Option<String>,
     },
-    /// From the cluster `cluster_id` to its source: the final log ends, as a list of [`TopicEnds`].
+    /// From the cluster `cluster_id` to its source: the final log ends, as a list of [`TopicEnds`]. Other topics are
+    /// thawed, unless they are `kept`.
     Freeze {
         cluster_id: String,
         topics: Vec<String>,
+        #[serde(default)]
+        kept: BTreeSet<String>,
+        /// The version of the sender's metadata in which it was decided. Release 0.2 neither sends nor reads it.
+        version: Option<u64>,
     },
-    /// From the cluster `cluster_id` to its source.
+    /// From the cluster `cluster_id` to its source, with the fields of `Freeze`.
     Thaw {
         cluster_id: String,
+        #[serde(default)]
+        kept: BTreeSet<String>,
+        version: Option<u64>,
     },
-    /// As `Freeze`, but topics that are frozen stay so.
+    /// As `Freeze`, but all topics that are frozen stay so. Without topics it changes nothing.
     FreezeStage {
         cluster_id: String,
         topics: Vec<String>,
-    },
-    /// As `Thaw`, for only these topics.
-    ThawStage {
-        cluster_id: String,
-        topics: Vec<String>,
+        version: Option<u64>,
     },
     /// From an old source to the promoted mirror: [`History`].
     History,

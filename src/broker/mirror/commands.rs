@@ -1,10 +1,10 @@
 //! Runs the commands of mirrors on the first shard, and has the short ones.
 
-use std::rc::Rc;
+use std::{collections::BTreeSet, rc::Rc};
 
 use millrace_cluster::{
     controller::topics,
-    metadata::{MIRROR_LEVEL, rows},
+    metadata::{MIRROR_LEVEL, STAGES_LEVEL, rows},
 };
 use millrace_engine::host::Host;
 use serde::Serialize;
@@ -15,13 +15,11 @@ use super::{
     api::{Action, Command, Refusal},
     create,
     error::MirrorError,
-    failover,
-    freeze::{self, Others},
-    promote, reverse,
+    failover, freeze, promote, reverse,
     selection::Selection,
     state::Mirrors,
     status, steward,
-    stored::{Copied, Link, Part, Phase, Spec},
+    stored::{self, Copied, Link, Phase, Spec},
     switch,
     topics::Survey,
     verify,
@@ -64,38 +62,54 @@ async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, command: Command) -> Res
         Action::Reverse { brokers, client_file } => {
             reverse::reverse(mirrors, name, brokers, client_file).await.map(json)
         }
-        Action::Freeze { cluster_id, topics } => freeze::freeze(mirrors, (name, &cluster_id), topics, Others::Thawed)
-            .await
-            .map(json),
-        Action::FreezeStage { cluster_id, topics } => {
-            freeze::freeze(mirrors, (name, &cluster_id), topics, Others::Kept)
-                .await
-                .map(json)
+        Action::Freeze {
+            cluster_id,
+            topics,
+            kept,
+            version,
+        } => {
+            let frozen = freeze::freeze(mirrors, (name, &cluster_id, version), topics, Some(&kept));
+            frozen.await.map(json)
         }
-        Action::Thaw { cluster_id } => end_freeze(mirrors, (name, &cluster_id), None).await.map(json),
-        Action::ThawStage { cluster_id, topics } => {
-            let topics = topics.into_iter().collect();
-            end_freeze(mirrors, (name, &cluster_id), Some(&topics)).await.map(json)
+        Action::FreezeStage {
+            cluster_id,
+            topics,
+            version,
+        } => {
+            MirrorError::check_level(level, STAGES_LEVEL, "stages")?;
+            match topics.is_empty() {
+                true => Ok(json(topics)),
+                false => (freeze::freeze(mirrors, (name, &cluster_id, version), topics, None).await).map(json),
+            }
         }
+        Action::Thaw {
+            cluster_id,
+            kept,
+            version,
+        } => end_freeze(mirrors, (name, &cluster_id, version), &kept).await.map(json),
         Action::History => reverse::history(mirrors, name).map(json),
     }
 }
 
-/// Makes topics writable that were frozen for the cluster `cluster_id`. The frozen mirror ends with its last topic.
+/// Makes the topics writable that were frozen for the cluster `cluster_id`, except those that are `kept`. The frozen
+/// mirror ends with its last topic.
 async fn end_freeze<P: NodePlatform>(
     mirrors: &Mirrors<P>,
-    (name, cluster_id): (&str, &str),
-    part: Part<'_>,
+    (name, cluster_id, version): (&str, &str, Option<u64>),
+    kept: &BTreeSet<String>,
 ) -> Result<(), MirrorError> {
     let is_frozen = |link: &Rc<Link>| link.phase == Phase::Frozen && link.cluster_id == cluster_id;
     let (Some(link), view) = (mirrors.link(name).ok().filter(is_frozen), mirrors.context.view()) else {
         return Ok(());
     };
-    let topics = Copied::of_part(&view.image, name, part);
-    match topics.len() == view.image.mirrored().topics_of(name).count() {
-        true => remove(mirrors, name, &link).await,
-        false => freeze::release(mirrors, (name, &link), &topics).await,
+    let next = freeze::admit(&view.image, (name, cluster_id, version))?;
+    let (staying, thawed): (Vec<_>, Vec<_>) =
+        (Copied::all(&view.image, name).into_iter()).partition(|topic| kept.contains(topic.name()));
+    if staying.is_empty() {
+        return remove(mirrors, name, &link).await;
     }
+    mirrors.replace(name, Some(&link), Some(&next)).await?;
+    freeze::release(mirrors, (name, &next), &thawed).await
 }
 
 async fn pause<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<Link, MirrorError> {
@@ -112,14 +126,16 @@ async fn pause<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<Link
 /// on the freeze.
 async fn thaw<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, paused: &Link) -> Result<(), MirrorError> {
     let view = mirrors.context.view();
-    let copies = Copied::all(&view.image, name);
-    let part = (paused.stages > 0).then(|| copies.iter().map(|copy| copy.name().to_owned()).collect());
+    stored::check_for(name, paused)(&view.image)?;
     let thawed = async {
-        mirrors
-            .source(name)
-            .await?
-            .thaw(name, &view.image.cluster_id, part)
-            .await
+        let source = mirrors.source(name).await?;
+        let action = Action::Thaw {
+            cluster_id: view.image.cluster_id.clone(),
+            kept: freeze::kept(&source, &view.image, name).await?,
+            version: Some(view.image.version),
+        };
+        let name = name.to_owned();
+        source.command::<()>(&Command { name, action }).await
     };
     let next = format!("The source may still be frozen: repeat this, or run `millrace mirror delete {name}` there");
     thawed.await.map_err(|error| error.unless_connected().with_note(&next))

@@ -1,50 +1,83 @@
 //! What a Millrace source does for a promotion: it refuses writes to the topics that move.
+//!
+//! Invariant: a topic that has moved stays frozen. A thaw that was decided after the move names the topic as kept. One
+//! that was decided before is refused, because the promotion's last freeze has a later version.
 
 use std::collections::BTreeSet;
 
+use millrace_cluster::metadata::{Image, STAGES_LEVEL, mirror::WriteGuard, rows};
 use uuid::Uuid;
 
 use super::{
     api::TopicEnds,
     error::MirrorError,
     readiness::{check_closed, ends_of},
+    source::{self, Source},
     state::Mirrors,
-    stored::{Copied, Link, Phase, Spec},
+    stored::{self, Copied, Link, Phase, Spec},
     switch::{forget_moved, wait_for},
 };
 use crate::node::services::NodePlatform;
 
-/// What a freeze does to topics that earlier ones have frozen, and that it does not name.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Others {
-    Thawed,
-    /// They may have moved in a stage.
-    Kept,
+/// Who asks: the name of the mirror, the id of its cluster, and the version of that cluster's metadata in which it has
+/// decided to.
+pub(super) type Sender<'a> = (&'a str, &'a str, Option<u64>);
+
+/// The frozen mirror that takes a freeze or a thaw. It fails if a later one has arrived already.
+pub(super) fn admit(image: &Image, (name, cluster_id, version): Sender<'_>) -> Result<Link, MirrorError> {
+    let latest = image.row(&rows::LINK.at(name)).and_then(|link| link.peer_version);
+    if version.is_some() && version < latest {
+        return Err(MirrorError::Overtaken { name: name.into() });
+    }
+    Ok(Link {
+        peer_version: version.or(latest).filter(|_| image.feature_level >= STAGES_LEVEL),
+        ..Link::new(Spec::default(), cluster_id.into(), Phase::Frozen)
+    })
 }
 
-/// Stops the writes to these topics for the cluster `cluster_id`, and returns their final ends.
+/// The topics that a mirror's source must not thaw: those that have moved in stages, and any other that is no copy
+/// here, since an earlier mirror of this name may have promoted it.
+pub(super) async fn kept(source: &Source, image: &Image, mirror: &str) -> Result<BTreeSet<String>, MirrorError> {
+    let (mut kept, there) = (stored::moved_names(image, mirror), source.metadata(None, None).await?);
+    let is_own = |name: &&str| {
+        (image.topic(name)).is_some_and(|topic| image.mirrored().guard_of(&topic.id) != Some(WriteGuard::Copy))
+    };
+    kept.extend(
+        there
+            .topics
+            .iter()
+            .map(source::name_of)
+            .filter(is_own)
+            .map(str::to_owned),
+    );
+    Ok(kept)
+}
+
+/// Stops the writes to these topics, and returns their final ends. Of the topics that are frozen already, those stay so
+/// that are `kept`; all of them if that is `None`.
 pub(super) async fn freeze<P: NodePlatform>(
     mirrors: &Mirrors<P>,
-    (name, cluster_id): (&str, &str),
+    sender @ (name, cluster_id, _): Sender<'_>,
     topics: Vec<String>,
-    others: Others,
+    kept: Option<&BTreeSet<String>>,
 ) -> Result<Vec<TopicEnds>, MirrorError> {
     let wanted: BTreeSet<String> = topics.iter().cloned().collect();
-    let frozen = Link::new(Spec::default(), cluster_id.into(), Phase::Frozen);
-    let before = mirrors.link(name).ok();
+    let (before, view) = (mirrors.link(name).ok(), mirrors.context.view());
+    if let Some(link) = &before
+        && (link.phase.has_copies() || link.cluster_id != cluster_id)
+    {
+        return Err(MirrorError::in_phase(
+            name,
+            link,
+            "its name is needed for the topics that move, so delete it first",
+        ));
+    }
+    let frozen = admit(&view.image, sender)?;
     if let Some(link) = &before {
-        if link.phase.has_copies() || link.cluster_id != cluster_id {
-            return Err(MirrorError::in_phase(
-                name,
-                link,
-                "its name is needed for the topics that move, so delete it first",
-            ));
-        }
-        if others == Others::Thawed || link.phase != Phase::Frozen {
-            let mut others = Copied::all(&mirrors.context.view().image, name);
-            others.retain(|topic| !wanted.contains(topic.name()));
-            release(mirrors, (name, link), &others).await?;
-        }
+        let stays = |topic: &str| link.phase == Phase::Frozen && kept.is_none_or(|kept| kept.contains(topic));
+        let mut others = Copied::all(&view.image, name);
+        others.retain(|topic| !wanted.contains(topic.name()) && !stays(topic.name()));
+        release(mirrors, (name, link), &others).await?;
         forget_moved(mirrors, (name, link)).await?;
     }
     mirrors.replace(name, before.as_deref(), Some(&frozen)).await?;

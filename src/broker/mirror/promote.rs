@@ -14,6 +14,7 @@ use super::{
     api::{Action, Bundle, Command, Stage, Switch, TopicEnds},
     descriptions,
     error::{MirrorError, abridged},
+    freeze,
     groups::{self, Ends},
     lockouts,
     readiness::{FREEZE_LAG_MS, check_none, check_sound, check_whole, each},
@@ -24,7 +25,7 @@ use super::{
     stages::{self, Readers},
     state::Mirrors,
     steward,
-    stored::{Copied, Link, Part, Phase},
+    stored::{self, Copied, Link, Part, Phase},
     switch::{store_switch_offsets, switch_of, wait_for},
 };
 use crate::node::services::NodePlatform;
@@ -256,6 +257,7 @@ async fn final_ends<P: NodePlatform>(
     part: Part<'_>,
 ) -> Result<Vec<TopicEnds>, MirrorError> {
     let view = mirrors.context.view();
+    stored::check_for(name, link)(&view.image)?;
     let copies = Copied::of_part(&view.image, name, part);
     let metadata = source
         .metadata(Some(&link.cluster_id), Some(copies.iter().map(Copied::name).collect()))
@@ -265,11 +267,21 @@ async fn final_ends<P: NodePlatform>(
     let originals = copies.iter().map(same).collect::<Result<Vec<_>, _>>()?;
     if link.may_have_frozen {
         let topics = copies.iter().map(|copy| copy.name().into()).collect();
-        let (name, cluster_id) = (name.into(), view.image.cluster_id.clone());
-        let action = match part.is_some() || link.stages > 0 {
-            true => Action::FreezeStage { cluster_id, topics },
-            false => Action::Freeze { cluster_id, topics },
+        let (cluster_id, version) = (view.image.cluster_id.clone(), Some(view.image.version));
+        let action = match part {
+            Some(_) => Action::FreezeStage {
+                cluster_id,
+                topics,
+                version,
+            },
+            None => Action::Freeze {
+                cluster_id,
+                topics,
+                kept: freeze::kept(source, &view.image, name).await?,
+                version,
+            },
         };
+        let name = name.to_owned();
         return source.command(&Command { name, action }).await;
     }
     // The lowest first: if all are equal, they were so at the time of the first.

@@ -9,7 +9,7 @@ use super::{
     api::{Action, Command, Cursor, History, Switch, TopicEnds},
     create,
     error::{MirrorError, abridged},
-    freeze::{Others, freeze},
+    freeze::{admit, freeze},
     keep::{self, Keeps},
     reports,
     rights,
@@ -213,7 +213,8 @@ async fn turn<P: NodePlatform>(
             .is_some_and(|topic| topic.id.to_string() == *id)
     });
     let names = promoted.iter().map(|(ends, ..)| ends.name.clone()).collect();
-    let ours = match freeze(mirrors, (name, &link.cluster_id), names, Others::Thawed).await {
+    let sender = (name, &*link.cluster_id, None);
+    let ours = match freeze(mirrors, sender, names, Some(&[].into())).await {
         Err(error) if error.is_passing() && has_open_transaction(mirrors, name).await => {
             return Err(error.with_note(
                 "The topics are frozen, and the other cluster will never commit it. `millrace txn list --state \
@@ -223,7 +224,7 @@ async fn turn<P: NodePlatform>(
         outcome => outcome?,
     };
     let ours: BTreeMap<String, Vec<i64>> = ours.into_iter().map(|ends| (ends.name, ends.end_offsets)).collect();
-    let frozen = Link::new(Spec::default(), link.cluster_id.clone(), Phase::Frozen);
+    let frozen = admit(&mirrors.context.view().image, sender)?;
     let (mirror, now_ms) = (name.to_owned(), mirrors.context.monotonic_ms());
     let wall_ms = mirrors.context.wall_ms();
     let joined = mirrors.change_each(name, &frozen, promoted, move |_, image, (switch, id, new_id)| {

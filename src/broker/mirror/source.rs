@@ -373,21 +373,6 @@ impl Source {
         Ok(features.iter().any(|feature| feature.name == "millrace.version"))
     }
 
-    /// Ends the freeze that the cluster `cluster_id` has asked for, if there is one: of these topics, or of all.
-    pub(super) async fn thaw(
-        &self,
-        mirror: &str,
-        cluster_id: &str,
-        topics: Option<Vec<String>>,
-    ) -> Result<(), MirrorError> {
-        let (name, cluster_id) = (mirror.into(), cluster_id.into());
-        let action = match topics {
-            Some(topics) => Action::ThawStage { cluster_id, topics },
-            None => Action::Thaw { cluster_id },
-        };
-        self.command(&Command { name, action }).await
-    }
-
     /// Fails unless this Millrace cluster would accept a freeze from the mirror's user.
     pub(super) async fn check_freezes(&self, mirror: &str, in_stages: bool) -> Result<(), MirrorError> {
         let what = match in_stages {
@@ -395,8 +380,21 @@ impl Source {
             false => "a promotion must freeze the source",
         };
         // No cluster has the empty id, so nothing changes.
-        let thawed = self.thaw(mirror, "", in_stages.then(Vec::new)).await;
-        thawed.map_err(|error| error.about(what))
+        let (name, cluster_id, version) = (mirror.into(), String::new(), None);
+        let action = match in_stages {
+            true => Action::FreezeStage {
+                cluster_id,
+                topics: Vec::new(),
+                version,
+            },
+            false => Action::Thaw {
+                cluster_id,
+                kept: [].into(),
+                version,
+            },
+        };
+        let tried = self.command::<serde::de::IgnoredAny>(&Command { name, action }).await;
+        tried.map(drop).map_err(|error| error.about(what))
     }
 
     /// Runs a command in the source, which must be a Millrace cluster.

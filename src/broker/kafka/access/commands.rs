@@ -34,7 +34,6 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
             | Mirror::Bundles { .. }
             | Mirror::Failover
             | Mirror::FreezeStage { .. }
-            | Mirror::ThawStage { .. }
             | Mirror::Verify { .. }
             | Mirror::Uncopied
             | Mirror::Resync { .. }

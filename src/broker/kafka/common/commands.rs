@@ -65,7 +65,6 @@ impl AdminCommand {
                 mirror::Action::PromoteStage { .. } => "mirror.promote_stage",
                 mirror::Action::Bundles { .. } => "mirror.bundles",
                 mirror::Action::FreezeStage { .. } => "mirror.freeze_stage",
-                mirror::Action::ThawStage { .. } => "mirror.thaw_stage",
                 mirror::Action::Failover => "mirror.failover",
                 mirror::Action::Verify { .. } => "mirror.verify",
                 mirror::Action::Uncopied => "mirror.uncopied",
