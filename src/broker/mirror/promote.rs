@@ -6,8 +6,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
+    time::Duration,
 };
 
+use futures_lite::future;
 use millrace_engine::host::Host;
 
 use super::{
@@ -29,6 +31,9 @@ use super::{
     switch::{store_switch_offsets, switch_of, wait_for},
 };
 use crate::node::services::NodePlatform;
+
+/// Time that another attempt gets to finish under its seal. After that it counts as cut off.
+const SEAL_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The groups that have offsets in a mirror's copies, and the names of those copies.
 async fn readers<P: NodePlatform>(
@@ -69,6 +74,10 @@ pub(super) async fn promote<P: NodePlatform>(
     stage: Option<&Stage>,
     quiet_ms: u64,
 ) -> Result<Switch, MirrorError> {
+    if let sealed @ Some(Phase::Sealed { .. }) = mirrors.phase(name) {
+        let lifted = mirrors.views.wait(|| (mirrors.phase(name) != sealed).then_some(()));
+        future::or(lifted, mirrors.context.sleep(SEAL_PATIENCE)).await;
+    }
     let link = mirrors.link(name)?;
     let topics = stage.map(|stage| stages::unmoved(&mirrors.context.view().image, name, stage));
     let topics = topics.transpose()?;
