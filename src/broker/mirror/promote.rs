@@ -234,6 +234,9 @@ async fn finish<P: NodePlatform>(
         ));
     }
     if let Some(stage) = stage {
+        if reports.len() != stage.topics.len() {
+            return Err(MirrorError::not_yet("a topic of the stage was deleted here"));
+        }
         let ids = Vec::from_iter(reports.iter().map(|(topic, _)| topic.image.id));
         let (mirror, link) = (name.to_owned(), sealed.clone());
         let promoted = mirrors.change_each(
