@@ -131,3 +131,17 @@ def test_a_new_mirror_of_the_same_name_leaves_the_moved_topics_frozen(main, stan
     standby.follow(main, "--topic", "logs")
     assert ends(standby.mirror("promote", "dr")) == {"logs": [10]}
     assert [main.write(topic, "late") for topic in ("orders", "logs", "idle")] == [FROZEN, FROZEN, OK]
+
+
+def test_a_member_that_was_left_behind_does_not_make_its_group_skip_a_rewind(main, standby):
+    standby.follow(main)
+    consumer = Consumer({"bootstrap.servers": main.bootstrap, "group.id": "audit", "enable.auto.commit": False})
+    consumer.subscribe(["logs"])
+    assert consumer.poll(60).offset() == 3
+    standby.mirror("promote", "dr")
+    assert standby.commit("audit", "logs", 1) == OK
+    main.mirror("reverse", "dr", "--from", standby.bootstrap)
+    main.held_up_by("group audit has members here")
+    consumer.close()
+    main.mirror("promote", "dr")
+    assert main.group_offset("audit", "logs") == 1

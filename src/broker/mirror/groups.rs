@@ -346,7 +346,7 @@ fn refusal(error: GroupError) -> MirrorError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     Copied,
-    /// A client committed it while the topic was this cluster's own, so the source's is newer.
+    /// A client may have committed it while the topic was this cluster's own, so the source's counts as newer.
     BeforeReversal,
     /// A client that reads the copy.
     Client,
@@ -357,7 +357,8 @@ fn decide(own: Option<(Origin, i64)>, has_members: bool, source: &GroupOffset) -
     let outcome = match own {
         Some((Origin::Client, own)) if own > source.offset && source.is_idle => Outcome::Moved,
         _ if !has_members => Outcome::Committed,
-        Some((Origin::Client | Origin::BeforeReversal, _)) => Outcome::Moved,
+        Some((Origin::Client, _)) => Outcome::Moved,
+        Some((Origin::BeforeReversal, own)) if own <= source.offset => Outcome::Moved,
         Some((Origin::Copied, own)) if own == source.offset => Outcome::Moved,
         _ => Outcome::Blocked,
     };
@@ -385,9 +386,19 @@ async fn commit_group<P: NodePlatform>(
         let topic = view.image.topic_by_id(&key.topic);
         let own = (here.zip(topic)).and_then(|(here, topic)| here.offsets.get(&topic.name, key.partition as i32));
         let reversed_ms = view.image.row(&rows::REVERSED_MS.of(key.topic));
+        // The two times come from different nodes' clocks. Only an offset beyond the switch shows that it is newer.
+        let is_old = |commit_ms, own| {
+            let switch = || {
+                view.image
+                    .row(&rows::SWITCH_OFFSETS.of(key.topic))?
+                    .get(key.partition as usize)
+                    .copied()
+            };
+            reversed_ms.is_some_and(|reversed_ms| commit_ms <= reversed_ms || Some(own) <= switch())
+        };
         let own = own.map(|own| match own.leader_epoch {
             COPY_EPOCH => (Origin::Copied, own.offset.0),
-            _ if Some(own.commit_ms) <= reversed_ms => (Origin::BeforeReversal, own.offset.0),
+            _ if is_old(own.commit_ms, own.offset.0) => (Origin::BeforeReversal, own.offset.0),
             _ => (Origin::Client, own.offset.0),
         });
         decide(own, here.is_some_and(|here| here.member_count() > 0), offset)
