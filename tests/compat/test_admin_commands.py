@@ -4,6 +4,7 @@ and commands and brokers of different releases."""
 import contextlib
 import functools
 import json
+import re
 import subprocess
 
 import pytest
@@ -176,7 +177,9 @@ def test_the_released_form_gets_the_responses_of_the_release(make_broker, tmp_pa
         commands = [command for label, command in RELEASED.items() if label not in ("limits", "mirror.create")]
         commands += [("tier_status", {"topic": "none"}), ("mirror", {"name": "dr", "action": "rewind"})]
         with connect(secured.broker, ("alice", "a")) as alice, connect(secured.broker, secured.admin.login) as admin:
-            return [send_released(client, *command) for client in (alice, admin) for command in commands]
+            told = [str(send_released(client, *command)) for client in (alice, admin) for command in commands]
+        # The refusal of an unknown action lists the known ones, and later releases add some.
+        return [re.sub(r", `(\w+)`", lambda found: found[0] * (f"mirror.{found[1]}" in RELEASED), text) for text in told]
 
     assert responses(BINARY, tmp_path / "new") == responses(PREVIOUS, tmp_path / "old")
 
