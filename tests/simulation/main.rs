@@ -94,6 +94,8 @@ const MIXED_SEEDS: u64 = 30;
 const SHAPE_SEEDS: u64 = 4;
 /// The same for histories of two clusters and a mirror: one for each ending.
 const MIRROR_SEEDS: u64 = 3;
+/// The same for histories of a move in stages: one for each kind of source.
+const TEAM_SEEDS: u64 = 2;
 /// The same for each kind of history with an object store.
 const TIERING_SEEDS: u64 = 2;
 /// The same for histories of a lost cluster, which is restored by default or to a time.
@@ -398,6 +400,20 @@ fn a_mirror_copies_every_batch_to_its_offset_and_a_switch_loses_none() {
         stalls <= 1 + tallies.len() / 25,
         "{stalls} histories have needed an unclean election"
     );
+}
+
+#[test]
+fn teams_move_in_stages_and_switch_back_and_forth_without_a_loss() {
+    let Some(tallies) = histories(TEAM_SEEDS, mirrors::teams::run) else {
+        return;
+    };
+    let in_ten_histories = [
+        ("records compared", 1_000),
+        ("offsets checked", 1_000),
+        ("offsets left behind", 100),
+        ("stages", 29),
+    ];
+    assert_happened(&tallies, &in_ten_histories);
 }
 
 #[test]

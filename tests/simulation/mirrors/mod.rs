@@ -20,13 +20,14 @@
 //!    were. The source can then mirror it in turn.
 //! 6. After a promotion or a failover the topics are writable, and no transaction is open.
 //!
-//! `scenarios.rs` has scripts of what these histories rarely meet.
+//! `scenarios.rs` has scripts of what these histories rarely meet, and `teams/` has histories of a move in stages.
 
 mod clients;
 mod contents;
 mod missing;
 mod scenarios;
 mod sites;
+pub(crate) mod teams;
 
 use std::rc::Rc;
 

@@ -29,7 +29,7 @@ use crate::{
 const LOST: usize = 5;
 
 #[track_caller]
-fn pass(result: Result<(), String>) {
+pub(super) fn pass(result: Result<(), String>) {
     result.unwrap_or_else(|found| panic!("{found}"));
 }
 
@@ -40,7 +40,7 @@ fn assert_found(result: Result<(), String>, finding: &str) {
 }
 
 /// The source seems to be Kafka, which cannot be frozen.
-const FOREIGN: Proxy = Proxy {
+pub(super) const FOREIGN: Proxy = Proxy {
     requests: None,
     responses: Some(|bytes| {
         while let Some(at) = memchr::memmem::find(bytes, b"millrace.version") {
@@ -65,7 +65,7 @@ const FORGETFUL: Proxy = Proxy {
     responses: None,
 };
 
-fn offsets_topic() -> Vec<MetadataRecord> {
+pub(super) fn offsets_topic() -> Vec<MetadataRecord> {
     node::topic(Uuid::from_u128(9), OFFSETS_TOPIC, 2, &[])
 }
 

@@ -46,7 +46,8 @@ pub(super) struct Pending {
     pub(super) outcome: RefCell<Option<Outcome>>,
     /// The reason of the last passing refusal.
     pub(super) progress: RefCell<String>,
-    is_given_up: Cell<bool>,
+    /// No further attempt begins.
+    pub(super) is_given_up: Cell<bool>,
 }
 
 impl Pending {
@@ -128,6 +129,8 @@ pub(super) struct Sites {
     way_back: Rc<Surroundings>,
     /// Each step injects the faults of `world.rs` into both clusters, and cuts the link now and then.
     has_faults: bool,
+    /// The faults end by themselves then.
+    faults_until: Option<i64>,
     /// The faults of the source, and those of the copy, pause.
     is_spared: [bool; 2],
     /// A fault has cut the link until then.
@@ -150,6 +153,7 @@ impl Sites {
             source,
             copy,
             has_faults: false,
+            faults_until: None,
             is_spared: [false; 2],
             cut_until: None,
         };
@@ -166,7 +170,7 @@ impl Sites {
     }
 
     pub(super) fn set_faults(&mut self, are_on: bool) {
-        self.has_faults = are_on;
+        (self.has_faults, self.faults_until) = (are_on, None);
         self.link.has_faults.set(are_on);
         for stage in [&mut self.source, &mut self.copy] {
             stage.wire.cluster.call_faults.is_on.set(are_on);
@@ -174,6 +178,12 @@ impl Sites {
                 stage.world.heal();
             }
         }
+    }
+
+    /// Has faults for so long.
+    pub(super) fn set_faults_for(&mut self, ms: i64) {
+        self.set_faults(true);
+        self.faults_until = Some(self.now() + ms);
     }
 
     /// Cuts or restores the link, until the next call.
@@ -198,6 +208,9 @@ impl Sites {
 
     /// A millisecond.
     pub(super) fn step(&mut self) -> Result<(), String> {
+        if self.faults_until.is_some_and(|until| until <= self.now()) {
+            self.set_faults(false);
+        }
         if self.cut_until.is_some_and(|until| until <= self.now()) {
             self.set_cut(false);
         }
