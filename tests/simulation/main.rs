@@ -412,6 +412,8 @@ fn teams_move_in_stages_and_switch_back_and_forth_without_a_loss() {
         ("offsets checked", 1_000),
         ("offsets left behind", 100),
         ("stages", 29),
+        ("rights checked", 100),
+        ("settings checked", 100),
     ];
     assert_happened(&tallies, &in_ten_histories);
 }

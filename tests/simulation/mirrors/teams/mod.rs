@@ -16,10 +16,13 @@
 //!    the last cluster has them all. Nothing of the source reaches a topic that has moved.
 //! 2. A group goes on where it was, also if it was rewound before or after a reversal.
 //! 3. A team whose stage is called off can write again.
+//! 4. After each switch the rights and settings are as the teams' cluster had them ([`policies`]). What the source
+//!    denies, revokes or changes holds for the remaining copies, and for no team that has moved.
 //!
 //! `scenarios.rs` has scripts of what these histories rarely meet.
 
 mod late;
+mod policies;
 mod scenarios;
 mod team;
 
@@ -30,7 +33,10 @@ use millrace_engine::disk::sim::SimRng;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use self::team::{Client, Team};
+use self::{
+    policies::Policies,
+    team::{Client, Team},
+};
 use super::{
     scenarios::{FOREIGN, offsets_topic},
     sites::{self, Named, Sites},
@@ -78,6 +84,10 @@ struct Company {
     kind: Kind,
     has_faults: bool,
     crews: Vec<Crew>,
+    policies: Policies,
+    /// The mirror has a `keep_ms`.
+    keeps: bool,
+    switches: usize,
 }
 
 /// The founding records of the first source.
@@ -115,10 +125,13 @@ pub(crate) fn run(seed: u64) -> Result<Tally, String> {
 impl Company {
     /// The teams at work in `source`, and a mirror of all their topics in a cluster with the sizes of `copy`.
     fn new(source: Plan, copy: Plan, kind: Kind) -> Result<Self, String> {
-        let (site, copy) = (source.cluster_id, sites::standby(copy, &source));
+        let teams = TEAMS.map(|(name, partitions)| Team::new(name, partitions, source.cluster_id));
+        let (mut policies, keeps) = (Policies::default(), source.seed % 2 == 1);
+        let source = policies::secured(source).with(teams.iter().flat_map(|team| policies.found(team)).collect());
+        let copy = sites::standby(policies::secured(copy), &source);
         let (mut sites, mut crews) = (Sites::new(source, copy)?, Vec::new());
         let (old, new) = (Rc::clone(&sites.source.wire), Rc::clone(&sites.copy.wire));
-        for team in TEAMS.map(|(name, partitions)| Team::new(name, partitions, site)) {
+        for team in teams {
             let own = Rc::clone(&team);
             sites.finish("a group has offsets", &old, async move |wire| own.rewind(wire).await)?;
             crews.push(Crew {
@@ -134,12 +147,17 @@ impl Company {
             Kind::Foreign => FOREIGN,
         });
         let topics = Vec::from_iter(crews.iter().flat_map(|crew| crew.team.topics()));
-        sites.run(sites::create(&topics))?;
+        let mut creation = sites::create(&topics);
+        creation["spec"]["keep_ms"] = json!(keeps.then_some(policies::KEEP_MS));
+        sites.run(creation)?;
         Ok(Self {
             sites,
             kind,
             has_faults: false,
             crews,
+            policies,
+            keeps,
+            switches: 0,
         })
     }
 
@@ -153,7 +171,12 @@ impl Company {
                 self.switch(self.one_in(3))?;
             }
         }
-        self.check()
+        let findings = std::mem::take(&mut self.policies.findings);
+        self.check()?;
+        match findings.is_empty() {
+            true => Ok(()),
+            false => Err(format!("rights or settings have changed:\n{}", findings.join("\n"))),
+        }
     }
 
     fn below(&self, n: usize) -> usize {
@@ -223,9 +246,32 @@ impl Company {
             let count = waiting.len().min(1 + usize::from(self.one_in(3)));
             let teams = Vec::from_iter((0..count).map(|_| waiting.swap_remove(self.below(waiting.len()))));
             self.promote_stages(&teams)?;
+            if self.switches == 0 {
+                self.close_behind(&teams, &waiting)?;
+            }
         }
         self.work()?;
-        self.promote_rest()
+        self.promote_rest()?;
+        self.switches += 1;
+        self.policies.check(&self.sites, self.keeps && self.switches % 2 == 1);
+        Ok(())
+    }
+
+    /// The first source locks out the teams that have just `moved`. After the first stage it also changes what
+    /// concerns the others.
+    fn close_behind(&mut self, moved: &[usize], waiting: &[usize]) -> Result<(), String> {
+        for index in moved {
+            self.policies.lock_out(&mut self.sites, &self.crews[*index].team)?;
+        }
+        if moved.len() + waiting.len() < REST {
+            return Ok(());
+        }
+        let teams = |has_consumer: bool| {
+            let crews = (self.crews.iter()).filter(|crew| !crew.has_moved && crew.consumer.is_some() == has_consumer);
+            Vec::from_iter(crews.map(|crew| &*crew.team))
+        };
+        (self.policies).deny_reporter(&mut self.sites, &teams(true), &teams(false))?;
+        self.policies.tighten(&mut self.sites, &self.crews[REST].team)
     }
 
     /// Stops what the guide tells a team to stop.
@@ -337,6 +383,7 @@ impl Company {
         self.calm()?;
         let forgotten = Vec::from_iter(self.crews.iter_mut().flat_map(|crew| crew.forgotten.drain(..)));
         Client::stop_all(&mut self.sites, forgotten)?;
+        self.policies.lift_lock_outs(&mut self.sites)?;
         self.sites.swap();
         self.sites.link.proxy.set(late::recorder());
         for crew in &mut self.crews {
@@ -347,17 +394,25 @@ impl Company {
         Ok(())
     }
 
-    /// Makes the old source a mirror. One group is rewound before that, and one afterwards.
+    /// Makes the old source a mirror. One group is rewound before that, and one afterwards. At either time
+    /// the teams' cluster revokes a right and changes a setting.
     fn turn(&mut self) -> Result<(), String> {
         let active = Rc::clone(&self.sites.copy.wire);
         self.work()?;
         self.rewind(self.below(TEAMS.len()), &active)?;
         self.swap()?;
+        let (tightened, is_early) = (Rc::clone(&self.crews[self.below(REST)].team), self.one_in(2));
+        if is_early {
+            self.policies.tighten(&mut self.sites, &tightened)?;
+        }
         let notes = self.insist(&[reverse()])?[0]["notes"].to_string();
         if notes.contains("resync") {
             return Err(format!("a planned switch has left records behind: {notes}"));
         }
         self.work()?;
+        if !is_early {
+            self.policies.tighten(&mut self.sites, &tightened)?;
+        }
         self.rewind(self.below(TEAMS.len()), &active)
     }
 
