@@ -1,7 +1,7 @@
 """The rights of clients across the switches of mirrors, and the notes on what would lock them out."""
 
 import pytest
-from test_mirrors import SMALL, WITH_ACLS, Site, add_user, allow, has_all, with_logins
+from mirror_sites import SMALL, WITH_ACLS, Site, add_user, allow, has_all, with_logins
 from transaction_requests import OK
 
 OPEN = "allow.everyone.if.no.acl.found"

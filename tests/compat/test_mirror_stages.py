@@ -2,7 +2,7 @@
 
 import pytest
 from confluent_kafka import Consumer
-from test_mirrors import FROZEN, READ_ONLY, SMALL, Site, ends, has_all
+from mirror_sites import FROZEN, READ_ONLY, SMALL, Site, ends, has_all
 from transaction_requests import COMMIT, OK, Writer, wait
 
 STAGE = ["--topic", "orders", "--topic", "payments"]

@@ -7,7 +7,7 @@ import monitoring
 import pytest
 from commands import start
 from conftest import free_port
-from test_mirrors import HOUR_MS, SMALL, Site, has_all
+from mirror_sites import HOUR_MS, SMALL, Site, has_all
 from transaction_requests import ABORT, COMMIT, OK, Writer, wait
 
 
