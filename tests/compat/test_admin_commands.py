@@ -38,7 +38,15 @@ CORE_CHANGES = {
     f"cores.{action}": ("change_cores", {"topic": "none", "action": action, **more})
     for action, more in {"pin": {"cores": 1}, "unpin": {}, "release": {}}.items()
 }
-COMMANDS = CHANGES | CORE_CHANGES | {
+STAGE_STEPS = {
+    f"mirror.{action}": ("mirror", {"name": "dr", "action": action, **more})
+    for action, more in {
+        "promote_stage": {"stage": {"topics": ["t"], "split_groups": []}, "quiet_ms": 1},
+        "bundles": {"stage": None},
+        "freeze_stage": {"cluster_id": "other", "topics": []},
+    }.items()
+}
+COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
     "cores": ("cores", {"has_load": False}),
     "mirror.status": ("mirror", {"name": "", "action": "status"}),
     "limits": ("limits", {}),
@@ -52,7 +60,7 @@ RELEASED = {label: COMMANDS[label] for label in [*CHANGES, "mirror.status", "lim
 GRANTS = {
     "describe-configs --cluster": {"mirror.status", "limits", "set_aside"},
     "describe --cluster": {"store", "cores"},
-    "alter --cluster": {*CHANGES, *CORE_CHANGES, "store", "cores"},
+    "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, "store", "cores"},
     "describe --topic t": {"topic t"},
 }
 MIXED = pytest.mark.parametrize(("ours", "theirs"), [(BINARY, PREVIOUS), (PREVIOUS, BINARY)], ids=["new-to-old", "old-to-new"])
