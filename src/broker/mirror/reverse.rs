@@ -11,8 +11,7 @@ use super::{
     error::{MirrorError, abridged},
     freeze::{admit, freeze},
     keep::{self, Keeps},
-    reports,
-    rights,
+    reports, rights,
     source::Source,
     state::Mirrors,
     stored::{Copied, Link, Phase, Spec},
@@ -87,6 +86,7 @@ pub(super) async fn reverse<P: NodePlatform>(
         .map_err(MirrorError::unless_connected)?;
     let cluster_id = metadata.cluster_id.as_deref().unwrap_or_default();
     create::check_other_cluster(&view.image, cluster_id)?;
+    let phase = mirrors.phase(name);
     let history: History = source
         .command(&Command {
             name: name.into(),
@@ -104,6 +104,10 @@ pub(super) async fn reverse<P: NodePlatform>(
         .is_ok_and(|link| link.phase.has_copies() && link.cluster_id == cluster_id);
     if !is_reversed {
         MirrorError::all(&create::check_nodes(mirrors, name, &reach, cluster_id).await)?;
+        // After another reversal and a switch back, the history would make the live topics read-only.
+        if mirrors.phase(name) != phase {
+            return Err(MirrorError::Overtaken { name: name.into() });
+        }
         let Spec {
             brokers, client_file, ..
         } = reach;
