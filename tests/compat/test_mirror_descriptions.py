@@ -45,7 +45,7 @@ def described(site):
 
 
 def test_only_true_descriptions_follow_a_named_topic(make_broker, make_cluster):
-    main, standby = make_broker(settings=SMALL), make_cluster(settings=SMALL | {"cores": 2})
+    main, standby = make_broker(settings=SMALL), make_cluster(settings=SMALL | {"cores": 2, "group.min.session.timeout.ms": 1000})
     fill(main)
     producer = Producer({"bootstrap.servers": main.bootstrap, "compression.type": "gzip", "linger.ms": 10_000})
     for key, text in [(LAYOUT_ID, b"forged" * 100), (LAYOUT_ID, None), (None, b"no key"), (LATE, TEXTS[LATE])]:
