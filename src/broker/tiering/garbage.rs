@@ -15,7 +15,7 @@ use millrace_cluster::metadata::{
 use millrace_engine::{Offset, PartitionKey};
 use uuid::Uuid;
 
-use super::points::format::Marks;
+use super::marks::Marks;
 use crate::remote::names;
 
 /// A restore point, or a cut that may become one.
@@ -219,9 +219,9 @@ mod tests {
     use millrace_cluster::metadata::{MetadataRecord, PROOF_LEVEL};
 
     use super::*;
-    use crate::tiering::points::{
-        format::Mark,
-        tests::{KEY, catalog, image},
+    use crate::tiering::{
+        marks::Mark,
+        points::tests::{KEY, catalog, image},
     };
 
     fn holder(image: &Image, is_kept: bool, needed_from: Option<i64>) -> Rc<Holder> {

@@ -24,6 +24,7 @@ mod commits;
 mod error;
 mod garbage;
 mod history;
+mod marks;
 mod offsets;
 mod pages;
 mod points;
@@ -32,6 +33,7 @@ mod retention;
 mod scrub;
 mod state;
 mod steward;
+mod survey;
 mod sweep;
 mod upkeep;
 mod upload;
@@ -49,7 +51,7 @@ use crate::node::services::NodePlatform;
 pub(crate) fn start<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
     (tiering.started).set((tiering.context.view().image.version, tiering.context.host.uptime()));
     if tiering.context.shard == 0 {
-        points::survey::serve(tiering);
+        survey::serve(tiering);
     }
     let (weak, has_started) = (Rc::downgrade(tiering), Cell::new(false));
     let start_if_due = move |image: &Image| {

@@ -15,7 +15,7 @@ use millrace_engine::{
     sync::{Budget, Usage},
 };
 
-use super::{backup::Stamp, commits::Queue, error::TierError, points::survey::Session, scrub::Scrub};
+use super::{backup::Stamp, commits::Queue, error::TierError, scrub::Scrub, survey::Session};
 use crate::{
     config::AddedSettings,
     node::{Node, services::NodePlatform},

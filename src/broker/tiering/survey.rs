@@ -79,7 +79,7 @@ pub(super) struct Survey {
 
 /// What a node's first shard remembers between the calls of a cut.
 #[derive(Default)]
-pub(in crate::tiering) struct Session {
+pub(super) struct Session {
     cut: u64,
     /// For each shard, the number of commits that had begun at the pause.
     begun: Vec<u64>,
@@ -88,7 +88,7 @@ pub(in crate::tiering) struct Session {
 }
 
 /// Whether restore points wait for a topic that has this role. They do not if its settings hold uploads back.
-pub(in crate::tiering) fn is_covered(context: &Context<impl Host>, topic: &TopicImage, role: Role) -> bool {
+pub(super) fn is_covered(context: &Context<impl Host>, topic: &TopicImage, role: Role) -> bool {
     let settings = context.all_topic_settings(topic).tiering();
     let is_prompt = settings.copy_lag == Some(Duration::ZERO) || settings.copy_lag_bytes == Some(0);
     role == Role::Backup || role == Role::Tier && is_prompt && !settings.is_copy_disabled
@@ -109,7 +109,7 @@ pub(super) async fn call<P: NodePlatform>(
 }
 
 /// Serves the calls. Call it once, on the first shard.
-pub(in crate::tiering) fn serve<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
+pub(super) fn serve<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
     let weak = Rc::downgrade(tiering);
     (tiering.node.replication.calls).serve_node(Channel::Points, move |request: Bytes| {
         let tiering = weak.upgrade();

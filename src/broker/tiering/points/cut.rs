@@ -14,15 +14,16 @@ use millrace_cluster::metadata::{
 };
 use millrace_engine::{Offset, PartitionKey};
 
-use super::{
-    format::{Mark, Marks, Point},
-    survey::Survey,
-};
+use super::format::Point;
 use crate::{
     remote::names,
     shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal},
-    tiering::error::CutError,
-    tiering::offsets::Groups,
+    tiering::{
+        error::CutError,
+        marks::{Mark, Marks},
+        offsets::Groups,
+        survey::Survey,
+    },
 };
 
 /// The role in which a restore point has a topic; [`Role::Off`] if it does not wait for the topic.
@@ -250,7 +251,7 @@ pub(in crate::tiering) mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::tiering::{offsets::Position, points::survey::End};
+    use crate::tiering::{offsets::Position, survey::End};
 
     pub(in crate::tiering) const KEY: PartitionKey = PartitionKey {
         topic: Uuid::from_u128(7),

@@ -4,7 +4,7 @@
 //! CLUSTER-ID/points/VERSION-TIME    the metadata with the catalogs and tails of the point, and the offsets of groups
 //! ```
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_cluster::{
@@ -15,7 +15,7 @@ use millrace_cluster::{
     },
     replica::message::Key,
 };
-use millrace_engine::{Offset, PartitionKey, host::Host};
+use millrace_engine::host::Host;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
@@ -28,22 +28,12 @@ use crate::{
         Tiering,
         backup::{self, Backup, Stamp},
         error::TierError,
+        marks::{Mark, Marks},
         offsets::Groups,
     },
 };
 
 const MAGIC: [u8; 4] = *b"MRBP";
-
-/// What a point knows of a partition that it has waited for.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::tiering) struct Mark {
-    /// The last stable offset.
-    pub stable: Offset,
-    /// The first offset that a group has yet to read.
-    pub needed_from: Option<Offset>,
-}
-
-pub(in crate::tiering) type Marks = BTreeMap<PartitionKey, Mark>;
 
 #[derive(PartialEq, Debug)]
 pub(in crate::tiering) struct Point {

@@ -1,6 +1,6 @@
 //! Restore points: states of the whole cluster in which offsets, records and transactions agree.
 //!
-//! The steward pauses commits on all nodes, and has each make a [`survey`]: first the offsets of its groups, then the
+//! The steward pauses commits on all nodes, and has each make a [survey](super::survey): first the offsets of its groups, then the
 //! ends of its logs. That is a [`cut`]. Once the catalogs cover it, [`taking`] writes it in the [`format`] of a point,
 //! and commits its row. [`expiry`] decides which points stay, and [`select`] what a restore takes from one.
 //!
@@ -13,7 +13,6 @@ mod cut;
 pub(super) mod expiry;
 pub(super) mod format;
 pub(super) mod select;
-pub(super) mod survey;
 pub(super) mod taking;
 
 pub(super) use self::cut::tail_of;

@@ -15,7 +15,6 @@ use millrace_engine::{host::Host, sync::concurrently};
 use super::{
     cut::{self, Cut},
     expiry, format,
-    survey::{self, Call, Survey},
 };
 use crate::{
     config::BACKUP_RETENTION,
@@ -25,6 +24,7 @@ use crate::{
         Tiering, backup,
         error::{CutError, Refusal, TierError},
         garbage::Holder,
+        survey::{self, Call, Survey},
         upkeep,
     },
 };
