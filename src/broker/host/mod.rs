@@ -12,6 +12,7 @@ pub mod container;
 pub mod cpu_plan;
 pub mod cpus;
 pub mod doctor;
+pub(crate) mod https;
 pub(crate) mod leftovers;
 pub mod memory;
 pub mod placement;

@@ -9,11 +9,9 @@ use std::{
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use millrace_cluster::access::token::KeySet;
-use rustls::crypto::ring;
-use ureq::{
-    Agent,
-    tls::{Certificate, RootCerts, TlsConfig},
-};
+use ureq::Agent;
+
+pub use crate::host::https::tls_config;
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::provider_keys";
@@ -81,26 +79,6 @@ pub(super) fn log_left_out(keys: &KeySet) {
     for reason in keys.left_out() {
         tracing::info!(target: LOG_TARGET, "OAUTHBEARER: {reason}");
     }
-}
-
-/// TLS for requests to servers whose CAs the host trusts.
-///
-/// # Errors
-/// It trusts none.
-pub fn tls_config() -> Result<TlsConfig, String> {
-    let found = rustls_native_certs::load_native_certs();
-    if found.certs.is_empty() {
-        let errors: String = found.errors.iter().map(|e| format!(": {e}")).collect();
-        return Err(format!(
-            "the host has no CA certificates by which the server could be known{errors}. Install ca-certificates, or \
-             name a file in SSL_CERT_FILE"
-        ));
-    }
-    let roots = found.certs.iter().map(|c| Certificate::from_der(c).to_owned());
-    Ok(TlsConfig::builder()
-        .root_certs(RootCerts::from(roots))
-        .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()))
-        .build())
 }
 
 fn agent() -> Result<Agent, String> {
