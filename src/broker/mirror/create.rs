@@ -111,6 +111,7 @@ async fn plan<P: NodePlatform>(
     let selection = selection.without_descriptions(&view.image);
     let survey = Survey::take(source, (name, known_id), &selection, &Copied::all(&view.image, name)).await?;
     check_other_cluster(&view.image, &survey.cluster_id)?;
+    source.check_apis().await?;
     let mut plan = Plan {
         cluster_id: survey.cluster_id.clone(),
         topics: survey.topics.iter().map(|topic| topic.name.clone()).collect(),

@@ -1,12 +1,13 @@
 //! Why a mirror's command or work fails. Each message names the cause and the next step.
 
-use std::fmt::Display;
+use std::{fmt::Display, ops::RangeInclusive};
 
 use millrace_client::ResponseError;
 use millrace_cluster::{
     controller::ControllerError,
     metadata::{NodeId, link::Link},
 };
+use millrace_net::kafka::{apis::Api, messages::ApiVersionsResponse};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -38,6 +39,17 @@ pub(super) enum MirrorError {
     Overtaken { name: String },
     #[error("the source: {}", explain(.0))]
     Source(#[from] millrace_client::Error),
+    #[error(
+        "the source offers {} of the API {api:?}, and a mirror needs {}: {}",
+        offered.as_ref().map_or("no version".into(), versions),
+        versions(needed),
+        instead_of(*api)
+    )]
+    Lacks {
+        api: Api,
+        needed: RangeInclusive<i16>,
+        offered: Option<RangeInclusive<i16>>,
+    },
     #[error(
         "the source's address now leads to cluster {found}, and not to {expected}: correct it with `millrace mirror \
          create`, or make the copies writable with `millrace mirror failover`"
@@ -73,6 +85,20 @@ pub struct Refusal {
     pub is_passing: bool,
 }
 
+fn versions(range: &RangeInclusive<i16>) -> String {
+    match (range.start(), range.end()) {
+        (first, last) if first == last => format!("version {first}"),
+        (first, last) => format!("versions {first} to {last}"),
+    }
+}
+
+fn instead_of(api: Api) -> &'static str {
+    match api {
+        Api::DescribeAcls => "pass --no-acls, and add the ACLs here with `millrace acl`",
+        _ => "upgrade the source to the protocol of Kafka 2.8, or copy with MirrorMaker, which does not keep offsets",
+    }
+}
+
 fn explain(error: &millrace_client::Error) -> String {
     use ResponseError::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
     let last = match error {
@@ -85,6 +111,7 @@ fn explain(error: &millrace_client::Error) -> String {
             "if the source requires a login, the client file must have its security.protocol and SASL settings"
         }
         (millrace_client::Error::Authentication { .. }, _) => "check the user and the password in the client file",
+        (millrace_client::Error::Token { .. }, _) => "check the settings of OAUTHBEARER in the client file",
         (millrace_client::Error::UnsupportedVersion { .. }, _) => "a source must be Kafka 2.8 or later",
         (millrace_client::Error::TimedOut { .. }, _) => {
             "check that it runs, and that every node here reaches the addresses that it advertises"
@@ -156,6 +183,15 @@ impl MirrorError {
         match code {
             0 => Ok(()),
             _ => Err(millrace_client::Error::broker(code, about(), None).into()),
+        }
+    }
+
+    /// Fails unless a broker of the source offers one of the `needed` versions of an API.
+    pub(super) fn check_offered(all: &ApiVersionsResponse, api: Api, needed: RangeInclusive<i16>) -> Result<(), Self> {
+        let found = all.api_keys.iter().find(|served| served.api_key == api as i16);
+        match found.map(|served| served.min_version..=served.max_version) {
+            Some(offered) if offered.start() <= needed.end() && needed.start() <= offered.end() => Ok(()),
+            offered => Err(Self::Lacks { api, needed, offered }),
         }
     }
 

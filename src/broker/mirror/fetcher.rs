@@ -1,10 +1,12 @@
 //! Fills the copies that a shard leads. One task follows the metadata of both clusters, and starts a
 //! [`Lane`] for each broker of the source.
 //!
-//! A lane has one fetch in flight while the previous response is being committed. It appends to a
-//! partition only once all before is committed, so followers stay in sync however fast the source is.
+//! A lane writes one response while the next fetch is in flight. That fetch begins where the response's headers say
+//! that the copy will end, and its records count only if the copy has got there. A lane appends to a partition only
+//! once all before is committed, so followers stay in sync however fast the source is.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
     sync::Arc,
@@ -12,12 +14,13 @@ use std::{
 };
 
 use futures_lite::future;
-use millrace_client::ResponseError;
+use millrace_client::{ResponseError, Route};
 use millrace_cluster::{controller::leadership, metadata::rows};
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, host::Host, pacer::Pacer, shard::FetchedBatch, sync::concurrently,
 };
 use millrace_net::kafka::messages::{
+    FetchRequest,
     fetch::{FetchPartition, PartitionData},
     metadata::MetadataResponseTopic,
 };
@@ -25,14 +28,18 @@ use uuid::Uuid;
 
 use super::{
     aborts,
+    continuity::{Claim, Evidence, LastBatch, Prover},
     error::MirrorError,
     missing::{self, Finding},
+    pieces::{self, Piece},
     position::{Fault, Fingerprint, Position, Step},
     reports,
+    session::{self, Entry, Session},
     source::{self, Source, Wanted},
     state::{Mirror, Mirrors},
     stored::{Copied, Link, Phase},
     track::Track,
+    window::{self, Window},
 };
 use crate::{
     error::BrokerError,
@@ -47,32 +54,38 @@ use crate::{
 
 /// Time between two looks for work.
 const TICK: Duration = Duration::from_millis(100);
-/// Time between two reads of the source's metadata: always, and while a partition has no leader.
-const REFRESH: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(500));
+/// Time between two reads of the source's metadata: of all topics, and of those with a partition without a leader.
+/// Fetches report most changes themselves.
+const REFRESH: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(500));
 /// The source responds after this time if it has no records.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// Longest wait of a lane for a commit. A partition that takes longer is left out.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(1);
 /// The fetches of a node have this fraction of `memory`.
 const MEMORY_SHARE: u64 = 16;
-/// Bounds of one response. A larger batch comes alone. Appends to other topics wait for its write.
-const RESPONSE_BYTES: (u64, u64) = (64 << 10, 1 << 20);
+/// Bytes that a lane appends before it waits for their commit: beside producers on its shard, whose appends wait for
+/// that write, and without any. A larger batch is written alone.
+const PIECE_BYTES: (usize, usize) = (256 << 10, 1 << 20);
+/// Time for which a shard has producers after an append of one, or of the metadata.
+const PRODUCERS_MS: i64 = 1_000;
+/// Bytes of a partition with three replicas in a response of Metadata.
+const METADATA_BYTES: usize = 42;
 
 /// Runs until the mirror is deleted.
 pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Rc<Mirror>) {
     let context = &mirrors.context;
-    let (mut followed, mut refreshed) = (Arc::<View>::default(), None);
+    let (mut followed, mut refreshed) = (Arc::<View>::default(), (None, None));
     while let Some(link) = mirrors.link_of(mirror) {
         if !Arc::ptr_eq(&followed, &context.view()) {
             followed = context.view();
             follow_view(mirrors, mirror, &followed, link.phase);
         }
-        let lacks_leader = (mirror.tracks.borrow().values()).any(|track| track.leader.is_none() && !track.is_failed);
-        let pause = if lacks_leader { REFRESH.1 } else { REFRESH.0 };
         let is_copying = link.phase == Phase::Copying && !mirror.tracks.borrow().is_empty();
-        if is_copying && refreshed.is_none_or(|at| context.now() >= at + pause) {
-            find_leaders(mirrors, mirror, &link).await;
-            refreshed = Some(context.now());
+        let is_all = refreshed.0.is_none_or(|at| context.now() >= at + REFRESH.0);
+        let is_due = is_copying && (is_all || refreshed.1.is_none_or(|at| context.now() >= at + REFRESH.1));
+        if is_due && find_leaders(mirrors, mirror, &link, is_all).await {
+            let now = Some(context.now());
+            refreshed = (if is_all { now } else { refreshed.0 }, now);
         }
         let leaders: BTreeSet<i32> = mirror
             .tracks
@@ -88,6 +101,7 @@ pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Rc<M
                         mirrors,
                         mirror,
                         broker,
+                        produced: Cell::new((0, i64::MIN)),
                     }
                     .run(),
                 );
@@ -126,7 +140,9 @@ fn follow_view<P: NodePlatform>(mirrors: &Mirrors<P>, mirror: &Mirror, view: &Vi
             let mut track = (known.filter(|track| track.epoch == led.leader_epoch))
                 .unwrap_or_else(|| Track::new(Arc::clone(&name), copied.source_id, led.leader_epoch));
             track.current_ms = current_ms.max(copied.current_ms);
-            if let Some(reason) = copied.failed.get(&led.key.partition) {
+            // Without ids, a failed partition may be the only sign that the whole topic is another one.
+            let sibling = || copied.failed.values().next().filter(|_| copied.source_id.is_nil());
+            if let Some(reason) = copied.failed.get(&led.key.partition).or_else(sibling) {
                 track.is_failed = true;
                 track.note_error(MirrorError::failed(&mirror.name, &name, reason), now_ms);
             }
@@ -135,20 +151,33 @@ fn follow_view<P: NodePlatform>(mirrors: &Mirrors<P>, mirror: &Mirror, view: &Vi
     }
 }
 
-/// Reads from the source's metadata which broker leads each partition.
-async fn find_leaders<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirror, link: &Link) {
-    let names: BTreeSet<Arc<str>> = (mirror.tracks.borrow().values().map(|track| Arc::clone(&track.topic))).collect();
+/// Reads from the source's metadata which broker leads each partition: of all topics, or of those that lack a
+/// leader. Returns whether there are any.
+async fn find_leaders<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirror, link: &Link, is_all: bool) -> bool {
+    let is_wanted = |track: &&Track| !track.is_failed && (is_all || track.leader.is_none());
+    let names: BTreeSet<Arc<str>> = (mirror
+        .tracks
+        .borrow()
+        .values()
+        .filter(is_wanted)
+        .map(|track| Arc::clone(&track.topic)))
+    .collect();
+    if names.is_empty() {
+        return false;
+    }
     let ask = async {
         let (source, names) = (mirrors.source(&mirror.name).await?, names.iter().map(|name| &**name));
         source.metadata(Some(&link.cluster_id), Some(names.collect())).await
     };
     let (metadata, now_ms) = (ask.await, mirrors.context.monotonic_ms());
     let topics = metadata.as_ref().map(|metadata| source::by_name(&metadata.topics));
+    // A broker that has just started knows neither brokers nor topics.
+    let is_informed = metadata.as_ref().is_ok_and(|metadata| !metadata.brokers.is_empty());
     for (key, track) in mirror
         .tracks
         .borrow_mut()
         .iter_mut()
-        .filter(|(_, track)| !track.is_failed)
+        .filter(|(_, track)| !track.is_failed && names.contains(&track.topic))
     {
         let found = topics.as_ref().map_err(|error| (*error).clone()).and_then(|topics| {
             let topic: Option<&MetadataResponseTopic> = topics.get(&*track.topic).copied();
@@ -157,20 +186,33 @@ async fn find_leaders<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirror
         });
         match found {
             Ok((leader, epoch)) if epoch >= track.source_epoch => {
+                // An election may have truncated the source, which not every source reports.
+                track.is_doubted |= epoch > track.source_epoch;
                 (track.leader, track.source_epoch) = (Some(leader), epoch);
             }
             // That broker's metadata is older than what is known.
             Ok(_) if track.leader.is_some() => {}
-            Ok(_) => track.note_error(MirrorError::not_yet("the source tells an earlier leader epoch"), now_ms),
+            Ok(_) => {
+                let (mirror, topic) = (&mirror.name, &track.topic);
+                let reason = format!(
+                    "the source tells an earlier leader epoch. If the topic was created again or restored there, run \
+                     `millrace mirror resync {mirror} --topic {topic}`"
+                );
+                track.note_error(MirrorError::not_yet(reason), now_ms);
+            }
             Err(error) => {
+                let is_missing = is_informed && matches!(error, MirrorError::Orphan { .. });
+                track.was_missing |= is_missing && track.source_id.is_nil();
                 track.lose_leader();
                 track.note_error(error, now_ms);
             }
         }
     }
+    true
 }
 
 /// A partition in one fetch.
+#[derive(Clone)]
 struct Asked {
     key: PartitionKey,
     epoch: LeaderEpoch,
@@ -180,6 +222,55 @@ struct Asked {
     position: Position,
     /// The position has just been moved up to the source's log start.
     is_placed: bool,
+    /// The position is where the copy will be once the previous response is written.
+    is_ahead: bool,
+}
+
+impl Asked {
+    fn entry(&self, partition_max_bytes: i32) -> Entry {
+        Entry {
+            topic: Arc::clone(&self.topic),
+            topic_id: self.source_id,
+            partition: FetchPartition {
+                partition: self.key.partition as i32,
+                current_leader_epoch: self.source_epoch,
+                fetch_offset: self.position.fetch_offset().0,
+                last_fetched_epoch: self.position.last_epoch,
+                partition_max_bytes,
+                ..Default::default()
+            },
+        }
+    }
+}
+
+/// A partition's part of a response, which waits to be written.
+struct Fetched {
+    asked: Asked,
+    asked_ms: i64,
+    /// Of the request.
+    version: i16,
+    data: PartitionData,
+    pieces: Vec<Piece>,
+    /// The next fetch has the partition too, so it stays busy.
+    is_continued: bool,
+}
+
+/// What a lane keeps from one round to the next.
+#[derive(Default)]
+struct Pipeline {
+    session: Session,
+    window: Window,
+    fetched: Vec<Fetched>,
+    /// When the last response came, by the host's uptime, and for how long the source wants no fetch from then on.
+    responded: Duration,
+    throttle: Duration,
+}
+
+/// A lane's appends since it last waited for a commit.
+#[derive(Default)]
+struct Uncommitted {
+    appends: Vec<Appended>,
+    bytes: usize,
 }
 
 /// Fetches from one broker of the source.
@@ -187,6 +278,8 @@ struct Lane<P: NodePlatform> {
     mirrors: Rc<Mirrors<P>>,
     mirror: Rc<Mirror>,
     broker: i32,
+    /// The bytes that producers have appended on this shard, and when that number was seen to change.
+    produced: Cell<(u64, i64)>,
 }
 
 impl<P: NodePlatform> Lane<P> {
@@ -194,11 +287,12 @@ impl<P: NodePlatform> Lane<P> {
     async fn run(self) {
         let (context, name) = (&self.mirrors.context, &self.mirror.name);
         let has_tracks = || (self.mirror.tracks.borrow().values()).any(|track| track.leader == Some(self.broker));
-        if let Ok(source) = self.mirrors.source(name).await {
+        let (source, mut pipeline) = (self.mirrors.source(name).await, Pipeline::default());
+        if let Ok(source) = &source {
             for track in self.mirror.tracks.borrow_mut().values_mut() {
                 track.is_doubted |= track.leader == Some(self.broker);
             }
-            let (pacer, mut uncommitted) = (Pacer::new(&source.rate, &context.host, TICK), Vec::new());
+            let pacer = Pacer::new(&source.rate, &context.host, TICK);
             while let Some(link) = self.mirrors.link_of(&self.mirror)
                 && link.phase == Phase::Copying
                 && source.serves(&link.spec)
@@ -206,19 +300,38 @@ impl<P: NodePlatform> Lane<P> {
                 && has_tracks()
                 && !context.is_stop_wanted()
             {
-                let rate = link.spec.bytes_per_second;
-                if let Some(wait) = rate.and_then(|rate| pacer.wait(context.host.uptime(), rate)) {
-                    context.sleep(wait.min(FETCH_WAIT)).await;
+                let (rate, now) = (link.spec.bytes_per_second, context.host.uptime());
+                let throttle =
+                    Some((pipeline.responded + pipeline.throttle).saturating_sub(now)).filter(|time| !time.is_zero());
+                if let Some(wait) = throttle.or_else(|| pacer.wait(now, rate?)) {
+                    match std::mem::take(&mut pipeline.fetched) {
+                        fetched if fetched.is_empty() => context.sleep(wait.min(FETCH_WAIT)).await,
+                        fetched => _ = self.write(&link, source, fetched).await,
+                    }
                     continue;
                 }
-                let bytes = self.round(&link, &source, &mut uncommitted).await;
+                let bytes = self.round(&link, source, &mut pipeline).await;
                 self.mirror.fetched_bytes.set(self.mirror.fetched_bytes.get() + bytes);
                 if let Some(rate) = rate {
                     pacer.charge(context.host.uptime(), bytes, rate);
                 }
             }
         }
+        for unwritten in pipeline.fetched {
+            self.finish(&unwritten.asked, Ok(()));
+        }
         self.mirror.lanes.borrow_mut().remove(&self.broker);
+        if let Some((source, request)) = source.ok().zip(pipeline.session.close()) {
+            // Otherwise the source evicts the session when it needs the room.
+            let route = (self.route(millrace_client::Lane::Fetch), pipeline.throttle);
+            _ = source.send_fetch(route, false, request).await;
+        }
+    }
+
+    /// A connection that no other shard uses.
+    fn route(&self, lane: millrace_client::Lane) -> Route {
+        let (broker, core) = (self.broker, self.mirrors.context.shard as u16);
+        Route { broker, core, lane }
     }
 
     fn is_copying(&self, key: &PartitionKey) -> bool {
@@ -237,8 +350,12 @@ impl<P: NodePlatform> Lane<P> {
 
     /// Ends a partition's part in a round.
     fn finish(&self, asked: &Asked, outcome: Result<(), MirrorError>) {
+        self.update(asked, |track| track.is_busy = false);
+        self.note(asked, outcome);
+    }
+
+    fn note(&self, asked: &Asked, outcome: Result<(), MirrorError>) {
         self.update(asked, |track| {
-            track.is_busy = false;
             let Some(error) = outcome.err().filter(|_| !track.is_failed) else {
                 return;
             };
@@ -256,56 +373,248 @@ impl<P: NodePlatform> Lane<P> {
     }
 
     /// The most that a response may have: an equal part of the node's share, for two responses.
-    fn response_bytes(&self, link: &Link) -> i32 {
+    fn response_bytes_max(&self, link: &Link) -> u64 {
         let (context, running) = (&self.mirrors.context, self.mirrors.running.borrow());
         let lanes: usize = running.values().map(|mirror| mirror.lanes.borrow().len()).sum();
         let share = context.settings().memory.0 / MEMORY_SHARE / (2 * context.shared.shards * lanes.max(1)) as u64;
         let paced = link.spec.bytes_per_second.map_or(share, |rate| share.min(rate / 4));
-        paced.clamp(RESPONSE_BYTES.0, RESPONSE_BYTES.1) as i32
+        paced.clamp(window::LIMIT_BYTES.0, window::LIMIT_BYTES.1)
     }
 
-    /// Fetches once and appends. Returns the bytes of the response's records.
-    async fn round(&self, link: &Link, source: &Source, uncommitted: &mut Vec<Appended>) -> u64 {
-        let (context, asked) = (&self.mirrors.context, self.prepare(link, source).await);
-        if asked.is_empty() {
-            context.sleep(TICK).await;
-            return 0;
-        }
-        let (asked_ms, max_bytes) = (self.now_ms(), self.response_bytes(link));
-        let partitions = asked.iter().map(|asked| {
-            let partition = FetchPartition {
-                partition: asked.key.partition as i32,
-                current_leader_epoch: asked.source_epoch,
-                fetch_offset: asked.position.fetch_offset().0,
-                last_fetched_epoch: asked.position.last_epoch,
-                partition_max_bytes: max_bytes,
-                ..Default::default()
-            };
-            (&*asked.topic, asked.source_id, partition)
-        });
-        let fetch = source.fetch(
-            (self.broker, Some(context.shard)),
-            partitions.collect(),
-            max_bytes,
-            FETCH_WAIT,
+    fn piece_bytes(&self) -> usize {
+        let (bytes, now_ms) = (
+            self.mirrors.context.engine.counters().produced_bytes.get(),
+            self.now_ms(),
         );
-        let earlier = std::mem::take(uncommitted);
-        let commit = concurrently(earlier.len().max(1), earlier.iter().map(Appended::committed));
-        let commit = future::or(async { drop(commit.await) }, context.sleep(COMMIT_PATIENCE));
-        let (responses, ()) = future::zip(fetch, commit).await;
+        if self.produced.get().0 != bytes {
+            self.produced.set((bytes, now_ms));
+        }
+        match self.produced.get().1 > now_ms - PRODUCERS_MS {
+            true => PIECE_BYTES.0,
+            false => PIECE_BYTES.1,
+        }
+    }
+
+    /// Writes the previous response, and fetches meanwhile. Returns the bytes of the new response's records.
+    async fn round(&self, link: &Link, source: &Source, pipeline: &mut Pipeline) -> u64 {
+        let (context, limit) = (&self.mirrors.context, self.response_bytes_max(link));
+        let mut earlier = std::mem::take(&mut pipeline.fetched);
+        let ahead = Vec::from_iter(earlier.iter_mut().filter_map(|fetched| self.go_ahead(fetched)));
+        let fetch = async {
+            let mut asked = self.prepare(link, source).await;
+            asked.extend(ahead);
+            if asked.is_empty() {
+                context.sleep(TICK).await;
+                return None;
+            }
+            // The limit seldom changes, and so the session's idle partitions do not.
+            let entries = Vec::from_iter(asked.iter().map(|asked| asked.entry(limit as i32)));
+            let request = FetchRequest {
+                max_wait_ms: FETCH_WAIT.as_millis() as i32,
+                min_bytes: 1,
+                max_bytes: pipeline.window.bytes(limit) as i32,
+                ..pipeline.session.request(&entries)
+            };
+            let (asked_ms, began) = (self.now_ms(), context.host.uptime());
+            let route = (self.route(millrace_client::Lane::Fetch), pipeline.throttle);
+            let response = source.send_fetch(route, session::have_ids(&entries), request).await;
+            Some((asked, entries, response, asked_ms, began..context.host.uptime()))
+        };
+        let (fetch, (proving, writing)) = future::zip(fetch, self.write(link, source, earlier)).await;
+        let Some((asked, entries, response, asked_ms, wait)) = fetch else {
+            return 0;
+        };
+        let (version, response) = match response {
+            Ok(response) => response,
+            Err(error) => {
+                pipeline.session.restart();
+                pipeline.window = Window::default();
+                asked.iter().for_each(|asked| self.finish(asked, Err(error.clone())));
+                return 0;
+            }
+        };
+        (pipeline.responded, pipeline.throttle) = (wait.end, session::throttle_of(&response));
         let mut bytes = 0;
-        for (asked, response) in asked.iter().zip(responses) {
-            let records = response.as_ref().ok().and_then(|data| data.records.as_ref());
-            let len = records.map_or(0, |records| records.len() as u64);
-            let taken = async { self.take(link, asked, &response?, asked_ms).await };
-            self.finish(asked, taken.await.map(|appended| uncommitted.extend(appended)));
-            if len > 0 {
-                bytes += len;
-                self.update(asked, |track| track.served_ms = asked_ms);
-                context.host.yield_now().await;
+        for (asked, part) in asked.into_iter().zip(pipeline.session.take(&entries, response)) {
+            match part {
+                Some(Ok(data)) => {
+                    bytes += data.records.as_ref().map_or(0, |records| records.len() as u64);
+                    let fetched = self.receive(link, asked, data, (asked_ms, version)).await;
+                    pipeline.fetched.extend(fetched);
+                }
+                Some(Err(error)) => self.finish(&asked, Err(error)),
+                None => self.finish(&asked, Ok(())),
             }
         }
+        pipeline.window.note(bytes, wait.end - wait.start + proving, writing);
         bytes
+    }
+
+    /// The partition in the fetch that runs while its records are written, unless it needs [`Self::prepare`].
+    fn go_ahead(&self, fetched: &mut Fetched) -> Option<Asked> {
+        let end = fetched.pieces.last()?.end?;
+        let source_epoch = self.update(&fetched.asked, |track| {
+            let goes_on = track.leader == Some(self.broker) && !track.is_doubted && !track.is_failed;
+            goes_on.then_some(track.source_epoch)
+        })??;
+        let mut position = Position::new(end.offset, None);
+        (position.last_epoch, fetched.is_continued) = (end.epoch, true);
+        Some(Asked {
+            source_epoch,
+            position,
+            is_placed: false,
+            is_ahead: true,
+            ..fetched.asked.clone()
+        })
+    }
+
+    /// Takes a partition's part of a response at once, or returns it if it must be written or proven.
+    async fn receive(
+        &self,
+        link: &Link,
+        mut asked: Asked,
+        data: PartitionData,
+        (asked_ms, version): (i64, i16),
+    ) -> Option<Fetched> {
+        if asked.is_ahead {
+            let place = |position: &Position| (position.is_checked(), position.fetch_offset(), position.last_epoch);
+            let reached = self.update(&asked, |track| track.position).flatten();
+            let Some(reached) = reached.filter(|reached| place(reached) == place(&asked.position)) else {
+                self.finish(&asked, Ok(()));
+                return None;
+            };
+            asked.position = reached;
+        }
+        let records = data.records.clone().filter(|records| !records.is_empty());
+        let needs_proof = version < source::FETCH_BY_ID && (records.is_some() || asked.position.skips());
+        let pieces = (data.error_code == 0 && (needs_proof || records.is_some()))
+            .then(|| pieces::cut(records.unwrap_or_default(), self.piece_bytes()));
+        let Some(pieces) = pieces.filter(|pieces| needs_proof || pieces.iter().any(|piece| piece.end.is_some())) else {
+            let taken = self.take(link, &asked, &data, asked_ms).await;
+            self.finish(&asked, taken.map(drop));
+            return None;
+        };
+        self.update(&asked, |track| track.served_ms = asked_ms);
+        Some(Fetched {
+            asked,
+            asked_ms,
+            version,
+            data,
+            pieces,
+            is_continued: false,
+        })
+    }
+
+    /// Appends a response's records, and waits for their commit. Returns the times of the proof and of the write.
+    async fn write(&self, link: &Link, source: &Source, fetched: Vec<Fetched>) -> (Duration, Duration) {
+        let host = &self.mirrors.context.host;
+        let began = host.uptime();
+        let proofs = self.prove(link, source, &fetched).await;
+        let (proven, mut uncommitted) = (host.uptime(), Uncommitted::default());
+        for (mut one, proof) in fetched.into_iter().zip(proofs) {
+            let outcome = match proof {
+                Ok(()) => self.write_pieces(link, &mut one, &mut uncommitted).await,
+                Err(error) => Err(error),
+            };
+            match one.is_continued {
+                true => self.note(&one.asked, outcome),
+                false => self.finish(&one.asked, outcome),
+            }
+        }
+        self.commit(&mut uncommitted).await;
+        (proven - began, host.uptime() - proven)
+    }
+
+    async fn write_pieces(
+        &self,
+        link: &Link,
+        Fetched {
+            asked,
+            asked_ms,
+            data,
+            pieces,
+            ..
+        }: &mut Fetched,
+        uncommitted: &mut Uncommitted,
+    ) -> Result<(), MirrorError> {
+        for (index, Piece { records, end }) in pieces.drain(..).enumerate() {
+            if index > 0 || uncommitted.bytes + records.len() > self.piece_bytes() {
+                self.commit(uncommitted).await;
+            }
+            uncommitted.bytes += records.len();
+            data.records = Some(records);
+            (uncommitted.appends).extend(self.take(link, asked, data, *asked_ms).await?);
+            self.mirrors.context.host.yield_now().await;
+            let reached = self.update(asked, |track| track.position).flatten();
+            match reached.filter(|reached| end.is_some_and(|end| reached.fetch_offset() >= end.offset)) {
+                Some(reached) => asked.position = reached,
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, uncommitted: &mut Uncommitted) {
+        let appends = std::mem::take(uncommitted).appends;
+        let commit = concurrently(appends.len().max(1), appends.iter().map(Appended::committed));
+        future::or(
+            async { drop(commit.await) },
+            self.mirrors.context.sleep(COMMIT_PATIENCE),
+        )
+        .await;
+    }
+
+    /// For each part of one response, whether it continues its copy. A response by topic ids does.
+    async fn prove(&self, link: &Link, source: &Source, fetched: &[Fetched]) -> Vec<Result<(), MirrorError>> {
+        if fetched.iter().all(|one| one.version >= source::FETCH_BY_ID) {
+            return vec![Ok(()); fetched.len()];
+        }
+        let (context, mut claims) = (&self.mirrors.context, Vec::new());
+        for Fetched {
+            asked, version, data, ..
+        } in fetched
+        {
+            // If the source has ids and reports divergences, the topic's id is as good a proof, and may be shorter.
+            let has_choice = !asked.source_id.is_nil() && *version >= source::FETCH_WITH_DIVERGENCE;
+            let partitions = (context.view().image.topic_by_id(&asked.key.topic)).map_or(0, |t| t.partitions.len());
+            let last = self.update(asked, |track| track.last_batch).flatten();
+            let last = last.filter(|last| !has_choice || last.bytes < partitions * METADATA_BYTES);
+            let entry = asked.entry(0);
+            claims.push(Claim { entry, data, last });
+        }
+        let prover = Prover {
+            host: &context.host,
+            source,
+            route: self.route(millrace_client::Lane::Probe),
+            mirror: &self.mirror.name,
+            cluster_id: &link.cluster_id,
+            max_bytes: Window::default().bytes(self.response_bytes_max(link)) as i32,
+        };
+        let mut proofs = Vec::new();
+        for (Fetched { asked, .. }, evidence) in fetched.iter().zip(prover.prove(&claims).await) {
+            let was_missing = self.update(asked, |track| {
+                track.was_missing &= !matches!(evidence, Ok(Evidence::Same));
+                track.was_missing
+            });
+            let failure = match evidence {
+                Ok(Evidence::Different) => format!(
+                    "the source has lost records, or the topic was created again: it differs from the copy before \
+                     offset {}",
+                    asked.position.end
+                ),
+                Ok(Evidence::Missing) if was_missing == Some(true) => {
+                    "the topic was missing at the source, which has neither topic ids nor a batch of the copy to show \
+                     that it is still the same"
+                        .into()
+                }
+                other => {
+                    proofs.push(other.map(drop));
+                    continue;
+                }
+            };
+            proofs.push(Err(self.fail(link, asked, failure).await));
+        }
+        proofs
     }
 
     /// The partitions of the next fetch, with their positions.
@@ -322,6 +631,7 @@ impl<P: NodePlatform> Lane<P> {
                     source_epoch: track.source_epoch,
                     position: track.position.unwrap_or(Position::new(Offset(0), None)),
                     is_placed: false,
+                    is_ahead: false,
                 };
                 let is_out_of_range = std::mem::take(&mut track.is_out_of_range);
                 due.push((
@@ -384,6 +694,7 @@ impl<P: NodePlatform> Lane<P> {
         // The lane's other partitions do not wait for a download. The next attempt finds it done.
         let mut bytes = reports::read(&self.mirrors, (&slot, asked.epoch), (end - 1, 1), Duration::ZERO).await?;
         let last = FetchedBatch::take(&mut bytes).map_err(BrokerError::from)?;
+        self.update(asked, |track| track.last_batch = last.as_ref().and_then(LastBatch::of));
         let last = last.and_then(|last| Fingerprint::of(last.base_offset(), last.payload()));
         let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
         Ok(Position::new(end, last.map(|last| last.among(&own_aborts))))
@@ -494,9 +805,11 @@ impl<P: NodePlatform> Lane<P> {
                 "the source has deleted offsets that the copy lacks, which may have ended its open transactions";
             return Err(self.fail(link, asked, reason.into()).await);
         }
+        let last_batch = step.batches.iter().rev().find_map(LastBatch::of);
         let appended = self.append(asked, step).await;
         let appended = appended.inspect_err(|_| _ = self.update(asked, |track| track.position = None))?;
         self.update(asked, |track| track.reached(next, asked_ms));
+        self.update(asked, |track| track.last_batch = last_batch.or(track.last_batch));
         if next.is_checked() {
             self.follow_start(link, (&slot, asked.epoch), Offset(data.log_start_offset))
                 .await?;

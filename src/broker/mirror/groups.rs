@@ -81,7 +81,7 @@ pub(super) async fn list(
     let (before, mut groups) = (coordinators().await?, Vec::new());
     for broker in &before.0 {
         let route = Some(Route::new(*broker, Lane::Coordinator));
-        let response = source.ask(route, 4..=5, ListGroupsRequest::default()).await?;
+        let response = source.ask(route, 0..=5, ListGroupsRequest::default()).await?;
         MirrorError::check(response.error_code, || "its groups".into())?;
         let chosen = response
             .groups
@@ -133,7 +133,7 @@ pub(super) async fn read(
         require_stable: is_last,
         ..Default::default()
     };
-    let found = source.ask(route, 7..=7, request).await?;
+    let found = source.ask(route, super::source::OFFSET_FETCH, request).await?;
     check(found.error_code)?;
     let wanted = found.topics.iter().filter(|topic| is_wanted(&topic.name));
     for (topic, p) in wanted.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p))) {
@@ -207,6 +207,10 @@ async fn assigned(source: &Source, (broker, group): &(i32, ListedGroup)) -> Opti
             ..Default::default()
         };
         let found = source.ask(route, 0..=5, request).await.ok()?.groups.pop();
+        // Before version 4, ListGroups does not tell the state.
+        if found.as_ref().is_some_and(|found| found.group_state == "Empty") {
+            return Some(topics);
+        }
         for member in
             (found.filter(|found| found.group_state == "Stable" && found.protocol_type == "consumer"))?.members
         {

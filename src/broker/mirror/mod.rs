@@ -7,6 +7,9 @@
 //! through the node's [`relay`]. [`keep`] decides the retention of copies, and [`aborts`] has the markers
 //! that differ after a failover.
 //!
+//! A fetch belongs to a [`session`], and has the size of a [`window`]. Its records are written in
+//! [`pieces`], and if it had no topic ids, after a proof of their [`continuity`].
+//!
 //! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`], [`promote`],
 //! [`failover`] and [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, and may [`freeze`]
 //! the source. Commands learn the state of partitions from [`reports`], which are [`calls`] to the
@@ -31,6 +34,7 @@ mod acls;
 pub mod api;
 mod calls;
 mod commands;
+mod continuity;
 mod create;
 mod descriptions;
 mod error;
@@ -42,6 +46,7 @@ mod keep;
 mod lockouts;
 mod missing;
 mod moved_rights;
+mod pieces;
 mod position;
 mod promote;
 mod readiness;
@@ -51,6 +56,7 @@ mod reverse;
 mod rights;
 mod selection;
 mod service;
+mod session;
 mod source;
 mod stages;
 mod state;
@@ -61,6 +67,7 @@ mod switch;
 mod topics;
 mod track;
 mod verify;
+mod window;
 
 pub(crate) use self::{service::start, state::AccessControl};
 pub use self::{state::Mirrors, status::Stats};

@@ -11,11 +11,13 @@ use millrace_client::{
     network::{Machine, Network, RequestId, Response, Route},
 };
 
+use super::error::MirrorError;
+
 /// Longest wait for a connection. It is below the timeout of a call between nodes.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
 
-type Sending = dyn FnOnce(&mut Network, Route) -> Result<RequestId, Error> + Send;
-type Reply = flume::Sender<Result<Response, Error>>;
+type Sending = dyn FnOnce(&mut Network, Route) -> Result<RequestId, MirrorError> + Send;
+type Reply = flume::Sender<Result<Response, MirrorError>>;
 
 /// A request of a shard.
 pub(super) struct Job {
@@ -78,7 +80,7 @@ impl Machine for Relay {
     fn advance(&mut self, now: Instant) {
         while let Some((id, response)) = self.network.next_response() {
             if let Some(reply) = self.in_flight.remove(&id) {
-                _ = reply.send(response);
+                _ = reply.send(response.map_err(Into::into));
             }
         }
         let mut jobs = std::mem::take(&mut self.waiting);
@@ -88,7 +90,7 @@ impl Machine for Relay {
                 self.waiting.push((deadline, job));
                 continue;
             };
-            match route.and_then(|route| (job.send)(&mut self.network, route)) {
+            match (route.map_err(MirrorError::from)).and_then(|route| (job.send)(&mut self.network, route)) {
                 Ok(id) => _ = self.in_flight.insert(id, job.reply),
                 Err(error) => _ = job.reply.send(Err(error)),
             }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::RangeInclusive,
     path::PathBuf,
     sync::{
         Arc,
@@ -11,11 +12,15 @@ use std::{
     time::Duration,
 };
 
-use millrace_client::{Config, Error, Lane, ResponseError, Route, Transport, network::Network};
+use millrace_client::{
+    Config, Error, Lane, ResponseError, Route, Transport,
+    network::{Expect, Network},
+};
 use millrace_engine::{pacer::SharedRate, sync::concurrently};
 use millrace_net::kafka::messages::{
-    ApiRequest, ApiVersionsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse,
-    fetch::{FetchPartition, FetchTopic, PartitionData},
+    ApiRequest, ApiVersionsRequest, ApiVersionsResponse, FetchRequest, FetchResponse, ListOffsetsRequest,
+    MetadataRequest, MetadataResponse, OffsetFetchRequest,
+    fetch::{FetchPartition, PartitionData},
     list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
     metadata::{MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic},
 };
@@ -26,6 +31,7 @@ use super::{
     api::{Action, Command, Refusal, Spec},
     error::MirrorError,
     relay::{Job, Relay},
+    session::{self, Entry},
 };
 use crate::{
     commands::{self, Arguments, CommandFailure, released},
@@ -35,6 +41,17 @@ use crate::{
 /// Largest batch that is copied, with the rest of its response.
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Version 7 has leader epochs, version 8 the user's rights, and version 10 topic ids.
+const METADATA: RangeInclusive<i16> = 7..=12;
+const METADATA_WITH_RIGHTS: i16 = 8;
+const FETCH: RangeInclusive<i16> = 11..=FETCH_BY_ID;
+/// The first version of Fetch that reports a divergence, and the first that names topics by their ids.
+pub(super) const FETCH_WITH_DIVERGENCE: i16 = 12;
+pub(super) const FETCH_BY_ID: i16 = 13;
+/// Version 4 has leader epochs.
+const LIST_OFFSETS: RangeInclusive<i16> = 4..=7;
+/// Version 7 waits for open transactions.
+pub(super) const OFFSET_FETCH: RangeInclusive<i16> = 7..=7;
 
 /// A topic's name and a partition's index.
 pub(super) type Named = (String, i32);
@@ -89,6 +106,11 @@ pub(super) fn check_exists<'a>(
     MirrorError::check(topic.error_code, || name.into()).map(|()| topic)
 }
 
+/// Whether two ids may be those of one topic. A source without ids tells nil, and may get them in an upgrade.
+pub(super) fn may_be_same(one: Uuid, other: Uuid) -> bool {
+    one == other || one.is_nil() || other.is_nil()
+}
+
 /// As [`check_exists`], for the original of a copy, which has the id `id`.
 pub(super) fn check_same<'a>(
     mirror: &str,
@@ -98,7 +120,9 @@ pub(super) fn check_same<'a>(
 ) -> Result<&'a MetadataResponseTopic, MirrorError> {
     let (fate, next) = match check_exists(name, topic) {
         Err(_) if is_missing(topic) => ("deleted", "delete it here and leave it out of the mirror"),
-        Ok(found) if found.topic_id != id => ("deleted and created again", "replace it with `millrace mirror resync`"),
+        Ok(found) if !may_be_same(found.topic_id, id) => {
+            ("deleted and created again", "replace it with `millrace mirror resync`")
+        }
         same => return same,
     };
     let (mirror, topic) = (mirror.into(), name.into());
@@ -163,24 +187,41 @@ impl Source {
     pub(super) async fn ask<Q: ApiRequest + Send + 'static>(
         &self,
         route: Option<Route>,
-        versions: std::ops::RangeInclusive<i16>,
+        versions: RangeInclusive<i16>,
         request: Q,
     ) -> Result<Q::Response, MirrorError> {
-        let send =
-            Box::new(
-                move |network: &mut Network, route| match network.version::<Q>(route, *versions.end())? {
-                    version if versions.contains(&version) => network.send(route, version, &request),
-                    _ => Err(Error::unsupported(Q::KEY)),
-                },
-            );
+        Ok(self
+            .ask_in_version(route, versions, Expect::Response, move |_| request)
+            .await?
+            .1)
+    }
+
+    /// As [`ask`](Self::ask), with a request that is made for the version, which is returned too.
+    async fn ask_in_version<Q: ApiRequest>(
+        &self,
+        route: Option<Route>,
+        versions: RangeInclusive<i16>,
+        expect: Expect,
+        request: impl FnOnce(i16) -> Q + Send + 'static,
+    ) -> Result<(i16, Q::Response), MirrorError> {
+        let send = Box::new(move |network: &mut Network, route| {
+            if let Some(offered) = network.api_versions(route) {
+                MirrorError::check_offered(offered, Q::KEY, versions.clone())?;
+            }
+            let version = network.version::<Q>(route, *versions.end())?;
+            Ok(network.send_as(route, version, &request(version), expect)?)
+        });
         let (reply, response) = flume::bounded(1);
         self.jobs.send(Job { route, send, reply }).map_err(|_| Error::Closed)?;
         self.step.wake_by_ref();
         let response = response.recv_async().await.map_err(|_| Error::Closed)?;
-        if let Err(Error::Authentication { .. } | Error::Tls { .. }) = response {
+        if let Err(MirrorError::Source(Error::Authentication { .. } | Error::Tls { .. } | Error::Token { .. })) =
+            response
+        {
             self.is_rejected.store(true, Ordering::Relaxed);
         }
-        Ok(response?.decode::<Q>()?)
+        let response = response?;
+        Ok((response.version(), response.decode::<Q>()?))
     }
 
     /// The metadata of these topics, or of all. It fails unless the source is `cluster_id`, if that is known.
@@ -189,36 +230,48 @@ impl Source {
         cluster_id: Option<&str>,
         topics: Option<Vec<&str>>,
     ) -> Result<MetadataResponse, MirrorError> {
-        self.ask_metadata(cluster_id, topics, false).await
+        self.ask_metadata(None, cluster_id, topics, false).await
     }
 
-    /// As [`metadata`](Self::metadata), with what the mirror's user may do to each topic.
+    /// As [`metadata`](Self::metadata), with what the mirror's user may do to each topic, if the source tells.
     pub(super) async fn metadata_with_rights(
         &self,
         cluster_id: Option<&str>,
         topics: Option<Vec<&str>>,
     ) -> Result<MetadataResponse, MirrorError> {
-        self.ask_metadata(cluster_id, topics, true).await
+        self.ask_metadata(None, cluster_id, topics, true).await
+    }
+
+    /// As [`metadata`](Self::metadata), from one broker.
+    pub(super) async fn metadata_at(
+        &self,
+        route: Route,
+        cluster_id: &str,
+        topics: Vec<&str>,
+    ) -> Result<MetadataResponse, MirrorError> {
+        self.ask_metadata(Some(route), Some(cluster_id), Some(topics), false)
+            .await
     }
 
     async fn ask_metadata(
         &self,
+        route: Option<Route>,
         cluster_id: Option<&str>,
         topics: Option<Vec<&str>>,
-        include_topic_authorized_operations: bool,
+        has_rights: bool,
     ) -> Result<MetadataResponse, MirrorError> {
         let by_name = |name: &str| MetadataRequestTopic {
             name: Some(name.into()),
             ..Default::default()
         };
-        let request = MetadataRequest {
-            topics: topics.map(|topics| topics.into_iter().map(by_name).collect()),
+        let topics = topics.map(|topics| topics.into_iter().map(by_name).collect());
+        let request = move |version| MetadataRequest {
+            topics,
             allow_auto_topic_creation: false,
-            include_topic_authorized_operations,
+            include_topic_authorized_operations: has_rights && version >= METADATA_WITH_RIGHTS,
             ..Default::default()
         };
-        // Version 10 has topic ids.
-        let response = self.ask(None, 10..=12, request).await?;
+        let (_, response) = self.ask_in_version(route, METADATA, Expect::Response, request).await?;
         match (cluster_id, response.cluster_id.as_deref().unwrap_or_default()) {
             (Some(expected), found) if expected != found => Err(MirrorError::OtherCluster {
                 expected: expected.into(),
@@ -272,7 +325,7 @@ impl Source {
                 topics: topics.into_iter().map(topic).collect(),
                 ..Default::default()
             };
-            self.ask(Some(Route::new(leader, Lane::Main)), 5..=7, request)
+            self.ask(Some(Route::new(leader, Lane::Main)), LIST_OFFSETS, request)
         };
         let mut offsets = BTreeMap::new();
         for response in concurrently(by_leader.len().max(1), by_leader.into_iter().map(ask)).await {
@@ -304,8 +357,30 @@ impl Source {
         self.offsets(partitions, wanted).await
     }
 
-    /// Fetches partitions, each given with the name and id of its topic, and returns their parts of the
-    /// response in that order. A fetch that waits has the connection of its `shard`.
+    /// Sends a fetch, which names its topics by their ids if it `has_ids` and the source can. `throttle` is that of the
+    /// route's last response. Returns the version with the response.
+    pub(super) async fn send_fetch(
+        &self,
+        (route, throttle): (Route, Duration),
+        has_ids: bool,
+        mut request: FetchRequest,
+    ) -> Result<(i16, FetchResponse), MirrorError> {
+        let highest = if has_ids { FETCH_BY_ID } else { FETCH_BY_ID - 1 };
+        let in_version = move |version| {
+            if version < FETCH_WITH_DIVERGENCE {
+                let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+                partitions.for_each(|partition| partition.last_fetched_epoch = -1);
+            }
+            request
+        };
+        // Millrace may leave a connection unread for twice the time that it has told.
+        let expect = Expect::ResponseAfter(2 * throttle);
+        self.ask_in_version(Some(route), *FETCH.start()..=highest, expect, in_version)
+            .await
+    }
+
+    /// Fetches partitions without a session, each given with the name and id of its topic, and returns their parts of
+    /// the response in that order. A fetch that waits has the connection of its `shard`.
     pub(super) async fn fetch(
         &self,
         (broker, shard): (i32, Option<usize>),
@@ -313,63 +388,55 @@ impl Source {
         max_bytes: i32,
         max_wait: Duration,
     ) -> Vec<Result<PartitionData, MirrorError>> {
-        let topics = partitions.chunk_by(|a, b| a.1 == b.1).map(|run| FetchTopic {
-            topic: run[0].0.into(),
-            topic_id: run[0].1,
-            partitions: run.iter().map(|(.., partition)| partition.clone()).collect(),
-        });
+        let entry = |(topic, topic_id, partition): (&str, _, _)| Entry {
+            topic: topic.into(),
+            topic_id,
+            partition,
+        };
+        let entries = Vec::from_iter(partitions.into_iter().map(entry));
         let request = FetchRequest {
             max_wait_ms: max_wait.as_millis() as i32,
             min_bytes: 1,
             max_bytes,
-            topics: topics.collect(),
-            ..Default::default()
+            ..session::request_for(&entries)
         };
         let mut route = Route::new(broker, shard.map_or(Lane::Main, |_| Lane::Fetch));
         route.core = shard.unwrap_or(0) as u16;
-        // Version 12 reports a divergence, and version 13 names topics by their ids.
-        let response = self.ask(Some(route), 12..=13, request).await;
-        let mut found = response.and_then(|response| {
+        let parts = async {
+            let (_, response) = self
+                .send_fetch((route, Duration::ZERO), session::have_ids(&entries), request)
+                .await?;
             MirrorError::check(response.error_code, || "a fetch".into())?;
-            let mut found = BTreeMap::new();
-            for topic in response.responses {
-                let named = || {
-                    partitions
-                        .iter()
-                        .find(|(name, ..)| topic.topic == *name)
-                        .map(|(_, id, _)| *id)
-                };
-                let id = Some(topic.topic_id).filter(|id| !id.is_nil()).or_else(named);
-                found.extend(
-                    topic
-                        .partitions
-                        .into_iter()
-                        .map(|data| ((id, data.partition_index), data)),
-                );
-            }
-            Ok(found)
-        });
-        let part = |(_, id, asked): &(&str, Uuid, FetchPartition)| {
-            let data = found
-                .as_mut()
-                .map_err(|error| error.clone())?
-                .remove(&(Some(*id), asked.partition));
-            // A broker that throttles a client responds without any partition.
-            data.ok_or_else(|| {
-                MirrorError::not_yet("the source holds fetches back: raise the quota of the mirror's user")
-            })
+            Ok::<_, MirrorError>(session::parts_of(&entries, response))
         };
-        partitions.iter().map(part).collect()
+        // A broker that throttles a client responds without any partition.
+        let held_back = || MirrorError::not_yet("the source holds fetches back: raise the quota of the mirror's user");
+        match parts.await {
+            Ok(parts) => parts.into_iter().map(|part| part.ok_or_else(held_back)).collect(),
+            Err(error) => vec![Err(error); entries.len()],
+        }
     }
 
-    /// Whether the source is a Millrace cluster.
-    pub(super) async fn is_millrace(&self) -> Result<bool, MirrorError> {
+    async fn versions(&self) -> Result<ApiVersionsResponse, MirrorError> {
         let request = ApiVersionsRequest {
             client_software_name: "millrace".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };
-        let features = self.ask(None, 3..=3, request).await?.finalized_features;
+        self.ask(None, 0..=3, request).await
+    }
+
+    /// Fails if the source lacks an API that a mirror may need only after it is created.
+    pub(super) async fn check_apis(&self) -> Result<(), MirrorError> {
+        let offered = self.versions().await?;
+        MirrorError::check_offered(&offered, FetchRequest::KEY, FETCH)?;
+        MirrorError::check_offered(&offered, ListOffsetsRequest::KEY, LIST_OFFSETS)?;
+        MirrorError::check_offered(&offered, OffsetFetchRequest::KEY, OFFSET_FETCH)
+    }
+
+    /// Whether the source is a Millrace cluster.
+    pub(super) async fn is_millrace(&self) -> Result<bool, MirrorError> {
+        let features = self.versions().await?.finalized_features;
         Ok(features.iter().any(|feature| feature.name == "millrace.version"))
     }
 
@@ -405,7 +472,7 @@ impl Source {
         let request = command.request();
         let outcome = match self.ask(None, 0..=0, request.clone()).await {
             // Nothing was sent.
-            Err(MirrorError::Source(Error::ApiUnsupported { .. })) => {
+            Err(MirrorError::Lacks { .. }) => {
                 let old = released::request(&request, None).map_err(refused)?;
                 released::outcome(
                     &request,

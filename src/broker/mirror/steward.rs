@@ -189,7 +189,7 @@ async fn watch<P: NodePlatform>(
     let same = |copy: &Copied| {
         found
             .get(copy.name())
-            .filter(|topic| topic.topic_id == copy.source_id)
+            .filter(|topic| source::may_be_same(topic.topic_id, copy.source_id))
             .copied()
     };
     let ends = source

@@ -72,7 +72,7 @@ pub(super) fn records(name: &str, link: Option<&Link>) -> Vec<MetadataRecord> {
 #[derive(Clone, Debug)]
 pub(super) struct Copied {
     pub image: Arc<TopicImage>,
-    /// Its id in the other cluster; nil in a frozen topic.
+    /// Its id in the other cluster; nil in a frozen topic, and if that cluster has no ids.
     pub source_id: Uuid,
     /// A time at which the copy had all of the source or was empty, ms since 1970.
     pub current_ms: i64,

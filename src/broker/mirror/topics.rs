@@ -9,7 +9,7 @@ use millrace_cluster::{
         size,
         topics::{self, Defaults, NewTopic},
     },
-    metadata::{ConfigResource, Image, MetadataRecord},
+    metadata::{ConfigResource, Image, MetadataRecord, STAGES_LEVEL},
 };
 use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{
@@ -91,8 +91,6 @@ fn check_usable(topic: &MetadataResponseTopic) -> Result<(), MirrorError> {
     let (name, rights) = (source::name_of(topic), topic.topic_authorized_operations);
     let reason = if topic.is_internal || is_internal(name) {
         "is internal: leave it out. The offsets of groups are copied without it"
-    } else if topic.topic_id.is_nil() {
-        "has no id at the source: set inter.broker.protocol.version to 2.8 or later there"
     } else if rights != i32::MIN && rights & (1 << Right::Read.code()) == 0 {
         "cannot be read: allow the mirror's user Read and DescribeConfigs on it at the source"
     } else {
@@ -170,7 +168,7 @@ impl Survey {
             resources: topics.iter().map(resource).collect(),
             ..Default::default()
         };
-        let results = source.ask(None, 2..=4, request).await?.results;
+        let results = source.ask(None, 1..=4, request).await?.results;
         for topic in topics {
             let name = source::name_of(topic);
             let result = results.iter().find(|result| result.resource_name == name);
@@ -259,6 +257,10 @@ impl Original {
         mirror: &str,
         (id, now_ms): (Uuid, i64),
     ) -> Result<Vec<MetadataRecord>, MirrorError> {
+        if self.id.is_nil() {
+            // An older leader would append without a proof of continuity.
+            MirrorError::check_level(image.feature_level, STAGES_LEVEL, "sources without topic ids")?;
+        }
         let brokers = defaults.brokers.len() + awaited_founders(image).count();
         let replicas = i16::try_from(self.replicas.min(brokers)).unwrap_or(1);
         let topic = NewTopic {
@@ -305,7 +307,7 @@ impl Original {
             size::check_room_for_rows(image).map_err(|e| about(e.into()))?;
             return self.create((defaults, image), mirror, new).map_err(about);
         };
-        if Copied::of(image, copy).source_id != self.id {
+        if !source::may_be_same(Copied::of(image, copy).source_id, self.id) {
             return Err(MirrorError::Overtaken { name: mirror.into() });
         }
         let resource = ConfigResource::Topic(name.clone());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_engine::{LeaderEpoch, Offset};
 use uuid::Uuid;
 
-use super::{error::MirrorError, position::Position};
+use super::{continuity::LastBatch, error::MirrorError, position::Position};
 
 /// Time from a partition's error to its next fetch.
 const RETRY_MS: i64 = 250;
@@ -22,6 +22,10 @@ pub(super) struct Track {
     pub epoch: LeaderEpoch,
     /// `None` until it is read from the log.
     pub position: Option<Position>,
+    /// `None` until it is read from the log, and if the log has none.
+    pub last_batch: Option<LastBatch>,
+    /// A source without topic ids has lacked the topic since the last batch was compared.
+    pub was_missing: bool,
     /// The source's leader; `None` until its metadata is read again.
     pub leader: Option<i32>,
     /// The highest leader epoch that the source has told.
@@ -31,7 +35,7 @@ pub(super) struct Track {
     /// The source has been out of sight, so the last batch must be compared again. A source that was
     /// restored from a backup repeats its leader epochs with other records.
     pub is_doubted: bool,
-    /// A fetch of it is in flight.
+    /// A fetch of it is in flight, or its response is being written.
     pub is_busy: bool,
     /// Only a resync mends it.
     pub is_failed: bool,
@@ -54,6 +58,8 @@ impl Track {
             source_id,
             epoch,
             position: None,
+            last_batch: None,
+            was_missing: false,
             leader: None,
             source_epoch: -1,
             is_out_of_range: false,

@@ -27,6 +27,7 @@ mod contents;
 mod missing;
 mod scenarios;
 mod sites;
+mod sources;
 pub(crate) mod teams;
 
 use std::rc::Rc;

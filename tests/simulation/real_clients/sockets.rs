@@ -6,7 +6,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     io::{self, ErrorKind, IoSlice},
     rc::Rc,
     time::{Duration, Instant},
@@ -37,6 +37,10 @@ pub(crate) struct Surroundings {
     /// No connection can be made, and those that are open break.
     pub(crate) is_unreachable: Cell<bool>,
     pub(crate) proxy: Cell<Proxy>,
+    /// Added to the time of every response.
+    pub(crate) round_trip: Cell<Duration>,
+    /// Bytes that clients and brokers have sent.
+    pub(crate) traffic: Cell<usize>,
     rng: RefCell<SimRng>,
 }
 
@@ -62,6 +66,8 @@ impl Surroundings {
             cuts: Cell::new(0),
             is_unreachable: Cell::new(false),
             proxy: Cell::default(),
+            round_trip: Cell::default(),
+            traffic: Cell::new(0),
             rng: RefCell::new(SimRng::new(seed)),
         })
     }
@@ -96,6 +102,8 @@ impl Surroundings {
 
 struct Socket {
     connection: Connection,
+    /// Sent by the broker, each with the end of its round trip.
+    delayed: VecDeque<(Instant, BytesMut)>,
     /// Sent by the broker, and not yet at the client.
     inbound: BytesMut,
     /// The start of a request, whose rest the proxy waits for.
@@ -157,6 +165,7 @@ impl<M: Machine> Driven<M> {
         };
         let socket = Socket {
             connection,
+            delayed: VecDeque::new(),
             inbound: BytesMut::new(),
             outbound: BytesMut::new(),
         };
@@ -189,7 +198,14 @@ impl Socket {
         }
         let mut arrived = self.connection.read();
         around.proxy.get().responses.inspect(|change| change(&mut arrived));
-        self.inbound.unsplit(arrived);
+        around.traffic.update(|bytes| bytes + arrived.len());
+        if !arrived.is_empty() {
+            self.delayed
+                .push_back((around.now.get() + around.round_trip.get(), arrived));
+        }
+        while let Some((_, bytes)) = self.delayed.pop_front_if(|(due, _)| *due <= around.now.get()) {
+            self.inbound.unsplit(bytes);
+        }
         // A response that is lost is what makes a client send a request twice.
         let is_busy = has_unsent || !self.inbound.is_empty();
         if around.strikes(if is_busy { 150 } else { 3_000 }) {
@@ -209,10 +225,14 @@ impl Socket {
             let taken = some(unsent.len());
             self.write(around.proxy.get(), &unsent[..taken]);
             network.sent(id, taken);
+            around.traffic.update(|bytes| bytes + taken);
         }
         if !self.inbound.is_empty() {
             network.receive(id, &self.inbound.split_to(some(self.inbound.len())));
-        } else if self.connection.is_closed() && !matches!(around.cluster.life(self.connection.node), Life::Off) {
+        } else if self.delayed.is_empty()
+            && self.connection.is_closed()
+            && !matches!(around.cluster.life(self.connection.node), Life::Off)
+        {
             return Err(ErrorKind::UnexpectedEof);
         }
         Ok(())
