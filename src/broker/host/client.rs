@@ -9,12 +9,12 @@ use std::{
 };
 
 use millrace_client::{
-    Blocking, Config, Error, Security,
+    Blocking, Config, Error,
     driver::Driver,
     network::{Machine, Network},
 };
 
-use super::priority;
+use super::{client_file::ClientFile, priority};
 
 /// The thread's nice value above the shards': it gets a third of a core that a shard wants, too.
 const NICE: i32 = 3;
@@ -39,7 +39,7 @@ pub(crate) fn start<M: Machine>(
     build: impl FnOnce(Network) -> M + Send + 'static,
 ) -> Result<Waker, Error> {
     let config = match file {
-        Some(file) => config.security(Security::from_file(file)?),
+        Some(file) => config.security(ClientFile::read(&file)?.security()?),
         None => config,
     };
     // The driver's thread inherits the priority of the thread that starts it.

@@ -73,7 +73,8 @@ pub(super) async fn create<P: NodePlatform>(
     let known_id = before.as_ref().map(|link| &*link.cluster_id);
     let mut plan = plan(mirrors, (name, known_id), &spec, &source)
         .await
-        .map_err(MirrorError::unless_connected)?;
+        .map_err(|error| source.explain(error))?;
+    plan.notes.extend(source.warnings.iter().cloned());
     if is_dry_run || !plan.problems.is_empty() {
         return Ok(plan);
     }
@@ -276,7 +277,7 @@ pub(super) async fn reach<P: NodePlatform>(
     };
     let source = Source::start::<P>(&mirrors.node.peers, &spec).await?;
     let reached = source.metadata(Some(&cluster_id), Some(Vec::new())).await;
-    reached.map(drop).map_err(MirrorError::unless_connected)
+    reached.map(drop).map_err(|error| source.explain(error))
 }
 
 /// A note if the source may have quotas.

@@ -77,6 +77,8 @@ pub(super) struct Source {
     is_rejected: Arc<AtomicBool>,
     /// The addresses and the client file that it was started with.
     reach: Arc<(String, Option<String>)>,
+    /// The lines of the client file that may not do what they should.
+    pub warnings: Arc<[String]>,
     /// The bytes that the node's shards have fetched.
     pub rate: SharedRate,
 }
@@ -164,12 +166,17 @@ impl Source {
             .request_timeout(REQUEST_TIMEOUT)
             .response_bytes_max(RESPONSE_BYTES_MAX);
         let ((jobs, inbox), file) = (flume::unbounded(), spec.client_file.as_ref().map(PathBuf::from));
-        let step = (peers.run_client(config, file, |network| Relay::new(network, inbox))).await?;
+        let step = (peers.run_client(config, file.clone(), |network| Relay::new(network, inbox))).await?;
+        let warnings = match file {
+            Some(file) => peers.client_file_warnings(file).await,
+            None => Vec::new(),
+        };
         Ok(Self {
             jobs,
             step,
             is_rejected: Arc::default(),
             reach: Arc::new((spec.brokers.clone(), spec.client_file.clone())),
+            warnings: warnings.into(),
             rate: SharedRate::default(),
         })
     }
@@ -181,6 +188,14 @@ impl Source {
 
     pub(super) fn is_rejected(&self) -> bool {
         self.is_rejected.load(Ordering::Relaxed)
+    }
+
+    /// Makes a failure to connect final, for a command that was just given the address, and adds what may be wrong
+    /// with the client file.
+    pub(super) fn explain(&self, error: MirrorError) -> MirrorError {
+        let is_unconnected = matches!(&error, MirrorError::Source(error) if error.code().is_none());
+        let causes = self.warnings.iter().filter(|_| is_unconnected);
+        causes.fold(error.unless_connected(), |error, cause| error.with_note(cause))
     }
 
     /// Sends a request once, in the highest common version of `versions`. No route means any broker.

@@ -13,7 +13,7 @@ use millrace_net::quic::LinkError;
 
 use super::{quorum::QuorumLink, state::Node};
 use crate::{
-    host::client,
+    host::{client, client_file::ClientFile},
     peers::Members,
     replication::{
         Replication,
@@ -72,6 +72,13 @@ pub trait Surroundings<P: NodePlatform>: 'static {
         build: impl FnOnce(Network) -> M + Send + 'static,
     ) -> impl Future<Output = Result<Waker, Error>> {
         (self.replication().context.host).spawn_blocking(move || client::start(config, file, build))
+    }
+
+    /// The lines of such a `file` that may not do what they should, each as a sentence.
+    #[doc(hidden)]
+    fn client_file_warnings(&self, file: PathBuf) -> impl Future<Output = Vec<String>> {
+        let read = move || ClientFile::read(&file).map_or(Vec::new(), |file| file.warnings());
+        (self.replication().context.host).spawn_blocking(read)
     }
 
     /// The object store, if the node has one. The default is the one that `remote.storage.url` names.
