@@ -170,6 +170,8 @@ java_clients() {
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
     java_programs java/flink tests/compat/java/flink/FlinkCopy.java
     apicurio
+    jars java/broker-2.8
+    jars java/broker-3.9
   fi
 }
 
