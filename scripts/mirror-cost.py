@@ -7,10 +7,18 @@
 - the broker's largest resident memory during a catch-up, also with ten times the partitions;
 - the time of `mirror promote --quiet-for 0s` for those partitions.
 
+With `--short` the source is a Millrace broker, and `--baseline` names a build to compare with. In about two
+minutes that measures:
+
+- the bytes on the wire for 100 small records a second, beside 500 idle partitions and without them;
+- the rate of a catch-up through a proxy, with round trips of 70 ms and without a delay;
+- the p99 of Produce to another topic, during a catch-up and alone.
+
 Everything runs on this machine, so it should be quiet. Use the Python and the jars that
 `scripts/test.sh clients` installs:
 
     target/test-tools/venv/bin/python scripts/mirror-cost.py target/release/millrace
+    target/test-tools/venv/bin/python scripts/mirror-cost.py target/release/millrace --short --baseline OLD
 """
 
 import argparse
@@ -31,6 +39,7 @@ from typing import Any
 import measuring  # First: it finds the modules of tests/compat.
 from measuring import ROOT, Sample, cpu_seconds, memory_mib, spread
 import conftest
+import delay_proxy
 import kafka_cluster
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
@@ -46,6 +55,12 @@ RECORDS_PER_BATCH = 100
 BULK_RECORDS = 500
 PATIENCE_S = 120
 POLL_S = 0.1
+IDLE_PARTITIONS = 500
+ROUND_TRIP_S = 0.07
+# A whole round of the copying of topics, settings and groups.
+TRICKLE_S, TRICKLE_PER_S = 5, 100
+# Of each catch-up with `--short`, and the partitions and records of its backlog.
+SHORT_S, SHORT_PARTITIONS, SHORT_RECORDS = 2.5, 10, 1_000_000
 
 
 @dataclasses.dataclass(frozen=True)
@@ -266,6 +281,10 @@ def measure_memory_and_promotion(source: Any, backlog: Backlog, options: argpars
     ]
 
 
+def p99_during(samples: list[Sample], part: Cost) -> float:
+    return statistics.quantiles([took for due, took in samples if 0 <= due - part.began < part.seconds], n=100)[98]
+
+
 def measure_other_topic(source: Any, backlog: Backlog, options: argparse.Namespace) -> list[str]:
     measuring.lower_priority(source.node(1).process.pid)
     rounds: dict[tuple[str, ...], list[list[float]]] = {(): [], ("--rate", options.rate): []}
@@ -282,8 +301,7 @@ def measure_other_topic(source: Any, backlog: Backlog, options: argparse.Namespa
                     run(broker, "mirror", "pause", "move")
                     time.sleep(1)
                     plain = produce_like(broker, frame, cost)
-            p99s = [statistics.quantiles([took for due, took in samples if 0 <= due - part.began < part.seconds], n=100)[98]
-                    for part in (idle, cost, plain)]  # fmt: skip
+            p99s = [p99_during(samples, part) for part in (idle, cost, plain)]
             of_limit.append(p99s)
             print(f"p99 {1e3 * p99s[0]:.2f} ms alone, {1e3 * p99s[1]:.2f} ms beside a mirror at {cost.megabytes_per_s:.0f} MB/s, "
                   f"{1e3 * p99s[2]:.2f} ms beside a producer at {plain.megabytes_per_s:.0f} MB/s", flush=True)  # fmt: skip
@@ -292,9 +310,96 @@ def measure_other_topic(source: Any, backlog: Backlog, options: argparse.Namespa
             for limit, each in rounds.items() for place, other in [(0, "none"), (2, "a producer")]]  # fmt: skip
 
 
+@contextlib.contextmanager
+def millrace_source(options: argparse.Namespace, settings: dict[str, Any]) -> Iterator[tuple[Any, Backlog]]:
+    """A broker of the build under test, with a backlog."""
+    conftest.BINARY = options.binary
+    with measuring.one_node(1_024, settings) as source:
+        # The broker's first line has the port that it advertises.
+        source.port = int(source.process.args[source.process.args.index("--kafka-listen") + 1].rpartition(":")[2])
+        yield source, Backlog("backlog", SHORT_PARTITIONS, SHORT_RECORDS, SHORT_RECORDS * RECORD_BYTES)
+
+
+def fill_with_frames(source: Any, backlog: Backlog) -> None:
+    with contextlib.closing(Client(source.bootstrap)) as client:
+        client.create(backlog.partitions, name=backlog.name)
+    records = batch(["x" * RECORD_BYTES] * RECORDS_PER_BATCH)
+    frame = measuring.produce_request(backlog.name, backlog.partitions, records, "backlog", 30_000)
+    with measuring.connect(source.port) as connection:
+        for _ in range(backlog.records // backlog.partitions // RECORDS_PER_BATCH):
+            connection.sendall(frame)
+            answer(connection)
+    wait_for_records(source, backlog.name, backlog.partitions, backlog.records)
+
+
+def trickle_bytes(source: Any, proxy: delay_proxy.Proxy, partitions: int, options: argparse.Namespace) -> int:
+    with contextlib.closing(Client(source.bootstrap)) as client:
+        topic = client.create(partitions)
+    frame = measuring.produce_request(topic, 1, batch(["x" * 100]), "trickle", 30_000)
+    with destination(options) as broker, measuring.connect(source.port) as connection:
+
+        def produce(count: int) -> None:
+            began = time.monotonic()
+            for number in range(count):
+                time.sleep(max(0, began + number / TRICKLE_PER_S - time.monotonic()))
+                connection.sendall(frame)
+                answer(connection)
+
+        run(broker, "mirror", "create", "move", "--from", f"127.0.0.1:{proxy.port}", "--topic", topic)
+        produce(TRICKLE_PER_S)
+        wait_for_records(broker, topic, 1, TRICKLE_PER_S)
+        before = proxy.bytes
+        produce(TRICKLE_S * TRICKLE_PER_S)
+        wait_for_records(broker, topic, 1, (1 + TRICKLE_S) * TRICKLE_PER_S)
+        return proxy.bytes - before
+
+
+def measure_wire_and_distance(builds: dict[str, pathlib.Path], options: argparse.Namespace) -> list[str]:
+    port, results = conftest.free_port(), []
+    ratios: dict[str, list[float]] = {name: [] for name in builds}
+    settings = {"advertised.listeners": f"PLAINTEXT://127.0.0.1:{port}", "fetch.max.bytes": 32 << 20}
+    with millrace_source(options, settings) as (source, backlog), delay_proxy.running(port, source.port) as proxy:
+        for name, conftest.BINARY in builds.items():
+            alone, wide = (trickle_bytes(source, proxy, count, options) for count in (1, 1 + IDLE_PARTITIONS))
+            print(f"{name}: {alone} bytes with one partition, {wide} beside idle ones", flush=True)
+            results.append(f"{name}: bytes on the wire, beside {IDLE_PARTITIONS} idle partitions / none: {wide / alone:.2f}")
+        fill_with_frames(source, backlog)
+        for _ in range(options.rounds):
+            for name, conftest.BINARY in builds.items():
+                rates = []
+                for proxy.delay_s in (0, ROUND_TRIP_S):
+                    with destination(options) as broker:
+                        rates.append(mirror(broker, source, backlog, SHORT_S).megabytes_per_s)
+                        print(f"{name}: {rates[-1]:.0f} MB/s with {1e3 * proxy.delay_s:.0f} ms, "
+                              f"at most {memory_mib(broker.pid):.0f} MiB resident", flush=True)  # fmt: skip
+                ratios[name].append(rates[1] / rates[0])
+    return results + [f"{name}: rate, {1e3 * ROUND_TRIP_S:.0f} ms / no delay: {spread(each)}" for name, each in ratios.items()]
+
+
+def measure_p99(builds: dict[str, pathlib.Path], options: argparse.Namespace) -> list[str]:
+    ratios: dict[str, list[float]] = {name: [] for name in builds}
+    with millrace_source(options, {}) as (source, backlog):
+        fill_with_frames(source, backlog)
+        measuring.lower_priority(source.pid)
+        for _ in range(options.rounds):
+            for name, conftest.BINARY in builds.items():
+                with destination(options) as broker, probe(broker) as samples:
+                    time.sleep(0.3)
+                    idle = Cost(time.monotonic(), SHORT_S, 0, 0)
+                    time.sleep(SHORT_S)
+                    cost = mirror(broker, source, backlog, SHORT_S)
+                alone, beside = p99_during(samples, idle), p99_during(samples, cost)
+                ratios[name].append(beside / alone)
+                print(f"{name}: p99 {1e3 * alone:.2f} ms alone, {1e3 * beside:.2f} ms beside a mirror at "
+                      f"{cost.megabytes_per_s:.0f} MB/s", flush=True)  # fmt: skip
+    return [f"{name}: p99 of another topic, catch-up / none: {spread(each)}" for name, each in ratios.items()]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=pathlib.Path, help="the broker, such as target/release/millrace")
+    parser.add_argument("--short", action="store_true", help="traffic, distance and p99, from a Millrace source")
+    parser.add_argument("--baseline", type=pathlib.Path, help="another build, which takes turns; implies --short")
     parser.add_argument("--jars", default=ROOT / "target/test-tools/java", help="default: those of scripts/test.sh")
     parser.add_argument("--records", type=int, default=2_000_000, help="of 1 KB, in each topic; default: %(default)s")
     parser.add_argument("--partitions", type=int, default=100, help="and ten times as many; default: %(default)s")
@@ -306,9 +411,15 @@ def main() -> None:
     parser.add_argument("--cores", type=int, default=1, help="of the broker; default: %(default)s")
     parser.add_argument("--dir", help="for the data, on a disk; default: that for temporary files")
     options = parser.parse_args()
+    tempfile.tempdir = options.dir
+    if options.short or options.baseline:
+        builds = {"baseline": options.baseline, "this build": options.binary}
+        builds = {name: path for name, path in builds.items() if path}
+        results = measure_wire_and_distance(builds, options) + measure_p99(builds, options)
+        print("\nmedian and range of the rounds", *results, sep="\n")
+        return
     if not pathlib.Path(options.jars, "broker").is_dir():
         parser.error(f"{options.jars} has no Kafka: run `scripts/test.sh clients` once, or pass --jars")
-    tempfile.tempdir = options.dir
     conftest.BINARY = options.binary
     kafka_cluster.JAVA = [*JVM, "-cp", f"{options.jars}/broker/*"]
     with kafka_cluster.KafkaCluster() as source:
