@@ -172,7 +172,8 @@ impl ClientFile {
             return Err(format!("{JAAS}: {NO_EXTENSIONS}"));
         } else if has_option("ssl.") {
             return Err(format!(
-                "{JAAS}: its ssl options are not supported: name a PEM file with the provider's CAs in https.ca.location"
+                "{JAAS}: its ssl options are not supported: name a PEM file with the provider's CAs in \
+                 https.ca.location"
             ));
         }
         let url = self.get(&[ENDPOINT]).ok_or_else(|| {
@@ -284,7 +285,8 @@ impl ClientFile {
                 && (self.text.lines().nth(number - 1)).is_some_and(|raw| raw.replace(r"\\", "").contains('\\'))
             {
                 doubts.push(format!(
-                    "line {number}: in {name}, a backslash begins an escape as in Java, and unlike in kcat: write it twice"
+                    "line {number}: in {name}, a backslash begins an escape as in Java, and unlike in kcat: write it \
+                     twice"
                 ));
             }
         }
