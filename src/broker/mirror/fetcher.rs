@@ -596,6 +596,7 @@ impl<P: NodePlatform> Lane<P> {
                 track.was_missing &= !matches!(evidence, Ok(Evidence::Same));
                 track.was_missing
             });
+            let has_records = self.update(asked, |track| track.last_batch).flatten().is_some();
             let failure = match evidence {
                 Ok(Evidence::Different) => format!(
                     "the source has lost records, or the topic was created again: it differs from the copy before \
@@ -607,6 +608,12 @@ impl<P: NodePlatform> Lane<P> {
                      that it is still the same"
                         .into()
                 }
+                // The copy would follow the log start of what may be another topic, and delete all that it has.
+                Ok(Evidence::Missing) if asked.source_id.is_nil() && asked.position.skips() && has_records => format!(
+                    "the source's log begins beyond offset {}, where the copy ends. It has no topic ids to show whether \
+                     it has deleted records, or the topic was created again",
+                    asked.position.end
+                ),
                 other => {
                     proofs.push(other.map(drop));
                     continue;

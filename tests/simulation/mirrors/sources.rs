@@ -323,6 +323,28 @@ fn without_ids_an_empty_copy_stays_empty_once_its_topic_was_missing() -> Checked
 }
 
 #[test]
+fn without_ids_a_copy_keeps_its_records_if_the_source_begins_beyond_them() -> Checked {
+    let mut sites = single_nodes(1)?;
+    sites.link.proxy.set(WITHOUT_IDS);
+    fill(&mut sites, ORDERS, 2, vec![1; 10])?;
+    sites.run(create(None))?;
+    await_copy(&mut sites, 2)?;
+    sites.run(json!({"action": "pause"}))?;
+    sites.step_for(1_000)?;
+    delete_orders(&mut sites)?;
+    add_orders(&mut sites, FIRST_ID + 1, 1)?;
+    fill(&mut sites, ORDERS, 9, vec![2; 10])?;
+    let wire = Rc::clone(&sites.source.wire);
+    let trim = async |wire: &_| requests::delete_records(wire, To::Node(0), ORDERS, Offset(5)).await;
+    assert_eq!(sites.finish("the new topic is trimmed", &wire, trim)?, Some(Offset(5)));
+    sites.run(sites::resume())?;
+    sites.step_for(5_000)?;
+    assert_eq!(ends(&sites.copy.world), (2, 2));
+    assert!(sites.has_failed(ORDERS)?);
+    Ok(())
+}
+
+#[test]
 fn three_nodes_move_from_a_source_without_ids_under_faults() -> Checked {
     let offsets = || {
         node::topic(
