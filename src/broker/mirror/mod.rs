@@ -43,6 +43,7 @@ mod fetcher;
 mod freeze;
 mod groups;
 mod keep;
+mod lane;
 mod lockouts;
 mod missing;
 mod moved_rights;
