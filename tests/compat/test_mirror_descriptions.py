@@ -107,3 +107,15 @@ def test_a_user_without_a_right_to_the_descriptions_moves_its_topics(make_broker
     run(main, "acl", "add", "--user", "ANONYMOUS", "--topic", LAYOUTS, "--operation", "read")
     mirror(standby, "promote", "dr")
     assert described(standby) == {LAYOUT_ID}
+
+
+def test_a_team_that_has_moved_keeps_its_right_to_the_descriptions(make_broker):
+    main, standby = make_broker(settings=WITH_ACLS), make_broker(settings=WITH_ACLS)
+    fill(main)
+    rights = ["--user", "app", "--topic", "orders", "--topic", LAYOUTS, "--operation", "write"]
+    run(main, "acl", "add", *rights)
+    mirror(standby, "create", "dr", "--from", main.bootstrap, "--all")
+    mirror(standby, "promote", "dr", "--topic", "orders")
+    run(main, "acl", "delete", *rights)
+    mirror(standby, "promote", "dr")
+    assert {acl["name"] for acl in json.loads(run(standby, "acl", "list", "--output", "json"))} == {"orders", LAYOUTS}

@@ -72,6 +72,23 @@ def test_a_right_that_was_revoked_between_two_switches_stays_revoked(make_site):
     assert main.acls() == {"User:kept ALLOW READ TOPIC or*", "User:kept ALLOW READ GROUP kept", "User:gone ALLOW READ TOPIC organs"}
 
 
+def test_a_stage_keeps_its_groups_without_offsets_and_its_revocations_outlast_a_switch_back(make_site):
+    main, standby = make_site(), make_site()
+    main.fill("a.in", "b.in", "outside", count=1)
+    assert main.commit("workers", "outside", 1) == OK
+    allow(main, "connect", "--topic", "a.in", "--group", "workers", "read")
+    allow(main, "gone", "--topic", "a.in", "read")
+    standby.follow(main, "--pattern", ".*in")
+    standby.mirror("promote", "dr", "--topic", "a.in")
+    revoke(standby, "gone", "--topic", "a.in", operation="read")
+    standby.mirror("promote", "dr")
+    expected = {"User:connect ALLOW READ TOPIC a.in", "User:connect ALLOW READ GROUP workers"}
+    assert standby.acls() == expected
+    main.mirror("reverse", "dr", "--from", standby.bootstrap)
+    main.mirror("promote", "dr")
+    assert main.acls() == expected
+
+
 def test_the_dry_run_and_the_promotion_name_what_would_lock_clients_out(make_site):
     old = make_site(WITH_ACLS | {OPEN: "true", "transaction.max.timeout.ms": 3_600_000, "super.users": "User:ANONYMOUS;User:root"})
     new = make_site()

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use millrace_cluster::{
-    access::acl::{Acl, Operation, Permission, ResourceType},
+    access::acl::{ANYONE, Acl, Operation, Permission, ResourceType},
     metadata::{Image, rows},
 };
 
@@ -153,18 +153,37 @@ impl Site<'_> {
         adopted
     }
 
+    /// The copied permissions for groups that the source still has, of the users of topics that have moved in stages. A
+    /// group without offsets in those topics, such as that of Connect's workers, is no moved right.
+    fn groups_of_moved_users(self, listed: &Listed, owned: &BTreeSet<Acl>) -> Vec<Acl> {
+        let (moved, allows) = (stored::moved_names(self.image, self.mirror), |acl: &&Acl| {
+            acl.permission == Permission::Allow
+        });
+        let users = (self.image.acls().iter().filter(allows)).filter(|acl| covered(acl, &moved).next().is_some());
+        let users = BTreeSet::from_iter(users.map(|acl| &*acl.principal));
+        let is_of_user = |acl: &Acl| users.contains(&*acl.principal) || users.contains(ANYONE);
+        let groups = (listed.acls.iter().filter(allows)).filter(|acl| acl.resource == ResourceType::Group);
+        (groups.filter(|acl| owned.contains(acl) && is_of_user(acl)).cloned()).collect()
+    }
+
+    /// Whether this cluster has no topics but the mirror's copies, and those that all clients share.
+    pub(super) fn is_alone(self) -> bool {
+        let is_shared = |topic: &str| is_internal(topic) || topic == millrace_layout::TOPIC;
+        let is_copy = |id| self.image.mirrored().mirror_of(id) == Some(self.mirror);
+        (self.image.topics()).all(|topic| is_shared(&topic.name) || is_copy(&topic.id))
+    }
+
     pub(super) fn plan(self, found: &Found) -> Plan {
         let (image, mirror, copies) = (self.image, self.mirror, self.copies());
         let (topics, orphans) = (&copies | &found.topics, &copies - &found.topics);
-        let is_shared = |topic: &str| is_internal(topic) || topic == millrace_layout::TOPIC;
-        let is_alone = (image.topics()).all(|topic| is_shared(&topic.name) || copies.contains(&topic.name));
-        let scope = match (found.is_all, is_alone) {
+        let scope = match (found.is_all, self.is_alone()) {
             (true, true) => Scope::Whole,
             (true, false) => Scope::AllAmongOthers,
             (false, _) => Scope::Some,
         };
         let owned = acls::owned(image, mirror);
         let mut wanted = found.listed.wanted(&topics, &owned, scope);
+        wanted.acls.extend(self.groups_of_moved_users(&found.listed, &owned));
         let confirmed = self.confirmed(&found.listed, &found.topics);
         let divided = Index::of(confirmed.iter().filter(|(_, is_whole)| !is_whole).map(|(acl, _)| acl));
         (wanted.acls).retain(|acl| image.acls().contains(acl) || !divided.implies(acl));
@@ -226,7 +245,10 @@ impl Site<'_> {
                 divided.extend((parts.len() > count).then_some(acl));
             }
         }
-        let [taking, giving] = acls::changes(owned, &wanted, orphans);
+        // A moved ACL that was deleted here stays owned, so that a reversal revokes it at the old source, too.
+        let is_revoked_here = |acl: &Acl| !self.image.acls().contains(acl) && border.has_moved(acl);
+        let owned = owned.iter().filter(|acl| !is_revoked_here(acl)).cloned().collect();
+        let [taking, giving] = acls::changes(&owned, &wanted, orphans);
         let (later, first): (Vec<_>, _) = taking.into_iter().partition(|change| divided.contains(change.acl()));
         [[first, parts].concat(), later, giving]
     }

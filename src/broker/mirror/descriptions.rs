@@ -42,6 +42,7 @@ use super::{
     selection::Selection,
     source::{self, Source, Wanted},
     state::Mirrors,
+    steward,
     stored::{Link, Spec},
 };
 use crate::{
@@ -218,8 +219,9 @@ pub(super) async fn note<P: NodePlatform>(
     spec: &Spec,
     source: &Source,
 ) -> Option<String> {
+    let copies_all_acls = spec.is_all && steward::site(mirrors, &mirrors.context.view().image, names.0).is_alone();
     match original(mirrors, names, spec, source).await {
-        Ok(Found::Topic { has_acls: true, .. }) if !spec.is_all => Some(format!(
+        Ok(Found::Topic { has_acls: true, .. }) if !copies_all_acls => Some(format!(
             "the descriptions of rkyv types are added to this cluster's {TOPIC}, whose ACLs are not copied: allow \
              producers Write and readers Read on it with `millrace acl add`"
         )),

@@ -127,6 +127,15 @@ impl Moving {
             };
             hold(holders, Some(all_rights(acl, principal)));
         }
+        // A team's programs read and write the descriptions of their rkyv types.
+        let descriptions =
+            rights_to(ResourceType::Topic, millrace_layout::TOPIC).filter(|all| image.topic(&all.name).is_some());
+        for user in (users.0.keys()).filter(|user| **user != ANYONE && staying.topics(user).is_empty()) {
+            hold(
+                users.topics(user),
+                descriptions.as_ref().map(|all| all_rights(all, user)),
+            );
+        }
         rights
     }
 
