@@ -2,7 +2,10 @@
 
 import pytest
 from confluent_kafka import Consumer
+from conftest import free_port
+from logins import AUTHORIZER
 from mirror_sites import FROZEN, READ_ONLY, SMALL, Site, ends, has_all
+from monitoring import get
 from transaction_requests import COMMIT, OK, Writer, wait
 
 STAGE = ["--topic", "orders", "--topic", "payments"]
@@ -78,7 +81,10 @@ def test_a_stage_that_splits_a_group_is_refused_until_the_group_is_named(main, s
     assert (main.write("orders", "late"), main.write("payments", "here")) == (FROZEN, OK)
 
 
-def test_records_that_reach_a_moved_topic_at_the_source_are_reported_and_not_copied(main, standby):
+def test_records_that_reach_a_moved_topic_at_the_source_are_reported_and_not_copied(main, make_broker):
+    port = free_port()
+    settings = {"admin.listen": f"127.0.0.1:{port}", "authorizer.class.name": AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
+    standby = Site(make_broker(settings=SMALL | settings))
     standby.follow(main)
     standby.mirror("promote", "dr", "--topic", "idle")
     main.run("mirror", "delete", "dr", "--yes")
@@ -86,6 +92,10 @@ def test_records_that_reach_a_moved_topic_at_the_source_are_reported_and_not_cop
     assert "offset 10" in standby.problem("idle-0 has grown")
     standby.wait_for(main, "logs")
     assert standby.end_of("idle") == 10
+
+    wait("the console names the topic", lambda: "idle-0" in get(port, "/console/mirrors")[1])
+    standby.run("acl", "add", "--user", "other", "--topic", "idle", "--operation", "read")
+    wait("the viewer may not describe the topic", lambda: "idle" not in get(port, "/console/mirrors")[1])
 
 
 def test_two_mirrors_cannot_claim_one_group(main, standby):

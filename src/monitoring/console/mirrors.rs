@@ -69,7 +69,7 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
             source: &status.source,
             cluster_id: &status.cluster_id,
             // Their texts name topics.
-            problems: match visible.len() == status.topics.len() || status.problems.is_empty() {
+            problems: match sees_all || status.problems.is_empty() {
                 true => status.problems.iter().map(String::as_str).collect(),
                 false => vec![HIDDEN],
             },
