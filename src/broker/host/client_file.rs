@@ -163,6 +163,10 @@ impl ClientFile {
     }
 
     fn tokens(&self) -> Result<Tokens, String> {
+        // The records of a segment could name any secret file of the broker as a token, and any URL as a provider.
+        if self.text.contains('\0') {
+            return Err("it is no text file: save it as plain text".into());
+        }
         self.check_grant()?;
         let modules = jaas::read(self.get(&[JAAS]).unwrap_or_default()).map_err(|error| format!("{JAAS}: {error}"))?;
         let has_option = |prefix| modules.iter().any(|module| module.has_option_with_prefix(prefix));
