@@ -5,6 +5,7 @@ import json
 import logins
 from commands import millrace
 from confluent_kafka import Producer
+from frozen_folders import PREVIOUS, needs_previous
 from schemas import DESCRIPTION, LAYOUT_ID, LAYOUTS, RKYV_JSON, rkyv_record, write
 from share_offsets import SETTINGS
 from transaction_requests import wait
@@ -119,3 +120,13 @@ def test_a_team_that_has_moved_keeps_its_right_to_the_descriptions(make_broker):
     run(main, "acl", "delete", *rights)
     mirror(standby, "promote", "dr")
     assert {acl["name"] for acl in json.loads(run(standby, "acl", "list", "--output", "json"))} == {"orders", LAYOUTS}
+
+
+@needs_previous
+def test_an_old_source_of_the_last_release_switches_back_without_the_descriptions(make_broker):
+    main, standby = make_broker(settings=SMALL, executable=PREVIOUS), make_broker(settings=SMALL)
+    fill(main)
+    mirror(standby, "create", "dr", "--from", main.bootstrap, "--all")
+    mirror(standby, "promote", "dr")
+    mirror(main, "reverse", "dr", "--from", standby.bootstrap)
+    assert [topic["name"] for topic in mirror(main, "promote", "dr")["topics"]] == ["logs", "orders"]

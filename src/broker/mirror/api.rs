@@ -175,6 +175,9 @@ pub(super) struct History {
     pub source_cluster_id: String,
     /// Each with its id at the source, and its id in the responding cluster.
     pub topics: Vec<(TopicEnds, String, String)>,
+    /// The last of the spec's exclusions is the topic of descriptions, for a cluster that would take it for a copy.
+    #[serde(default)]
+    pub adds_descriptions: bool,
     /// The ACLs that the mirror has copied, in their stored form.
     #[serde(default)]
     pub acls: Vec<String>,

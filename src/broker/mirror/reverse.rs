@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
 use millrace_cluster::metadata::{MetadataRecord, STAGES_LEVEL, rows};
+use millrace_layout::TOPIC as DESCRIPTIONS;
 
 use super::{
     aborts,
@@ -51,8 +52,18 @@ pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Resu
             .filter_map(|(key, switch)| Some((key.partition, aborts::end_after(image, key, *switch)?)));
         Some((topic.name().to_owned(), BTreeMap::from_iter(ends))).filter(|(_, ends)| !ends.is_empty())
     };
+    let is_own = |topic: &_| {
+        image
+            .topic(topic)
+            .is_some_and(|topic| image.mirrored().mirror_of(&topic.id).is_none())
+    };
+    let adds_descriptions = image.feature_level >= STAGES_LEVEL && is_own(DESCRIPTIONS);
     Ok(History {
+        adds_descriptions,
         spec: Spec {
+            excluded: (link.spec.excluded.iter().cloned())
+                .chain(adds_descriptions.then(|| DESCRIPTIONS.into()))
+                .collect(),
             keep_ms: link.spec.keep_ms.max(keeps.and_then(|keeps| keeps.source)),
             ..link.spec.clone()
         },
@@ -111,12 +122,19 @@ pub(super) async fn reverse<P: NodePlatform>(
         let Spec {
             brokers, client_file, ..
         } = reach;
-        let spec = Spec {
+        let mut spec = Spec {
             brokers,
             client_file,
             since_ms: None,
             ..history.spec
         };
+        let level = view.image.feature_level;
+        if !spec.excluded_groups.is_empty() {
+            MirrorError::check_level(level, STAGES_LEVEL, "excluded groups")?;
+        }
+        if history.adds_descriptions && level >= STAGES_LEVEL {
+            spec.excluded.pop();
+        }
         let mut link = Link::new(spec, cluster_id.into(), Phase::Copying);
         if let Some(theirs) = history.keeps {
             let (own, source) = (theirs.source, theirs.own);
