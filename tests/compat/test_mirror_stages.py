@@ -1,5 +1,6 @@
 """A mirror that is promoted team by team, and the offsets of groups across switches."""
 
+import compacted
 import pytest
 from confluent_kafka import Consumer
 from conftest import free_port
@@ -96,6 +97,22 @@ def test_records_that_reach_a_moved_topic_at_the_source_are_reported_and_not_cop
     wait("the console names the topic", lambda: "idle-0" in get(port, "/console/mirrors")[1])
     standby.run("acl", "add", "--user", "other", "--topic", "idle", "--operation", "read")
     wait("the viewer may not describe the topic", lambda: "idle" not in get(port, "/console/mirrors")[1])
+
+
+@pytest.mark.parametrize("stage", [["--topic", "state"], []], ids=["stage", "whole"])
+def test_a_late_reversal_does_not_bring_deleted_keys_back(make_broker, stage):
+    main, standby = (Site(make_broker(settings=SMALL | compacted.PROMPT)) for _ in range(2))
+    settings = {"cleanup.policy": "compact", "delete.retention.ms": 3000, **compacted.WHOLE_LOG}
+    main.run("topic", "create", "state", "--partitions", 1, *(f"--config={name}={value}" for name, value in settings.items()))
+    written = compacted.write(main, "state", [(b"gone", b"old")])
+    standby.follow(main)
+    standby.mirror("promote", "dr", *stage)
+    for record in [(b"gone", None), (b"kept", b"new")]:
+        written += compacted.write(standby, "state", [record])
+    compacted.wait_for(standby, "state", compacted.latest(written, tombstones=False))
+    standby.mirror("promote", "dr")
+    main.mirror("reverse", "dr", "--from", standby.bootstrap)
+    assert "resync" in main.problem("tombstones may be missing")
 
 
 def test_two_mirrors_cannot_claim_one_group(main, standby):

@@ -117,6 +117,8 @@ pub struct Moved {
     pub source_id: u128,
     /// For each partition, the offset after the last record that came from the source.
     pub switch_offsets: Vec<i64>,
+    /// When it was promoted, ms since 1970.
+    pub moved_ms: i64,
 }
 
 /// The offsets of its source that a copy never got, by partition.

@@ -105,8 +105,9 @@ fn rows_keep_the_text_of_the_releases() {
                 id: 7,
                 source_id: u128::MAX,
                 switch_offsets: vec![5, 0],
+                moved_ms: 9,
             }),
-            r#"mirrors/moved/dr orders {"id":7,"source_id":340282366920938463463374607431768211455,"switch_offsets":[5,0]}"#,
+            r#"mirrors/moved/dr orders {"id":7,"source_id":340282366920938463463374607431768211455,"switch_offsets":[5,0],"moved_ms":9}"#,
         ),
         (
             rows::LINK.at("dr").set(Link {

@@ -175,6 +175,9 @@ pub(super) struct History {
     pub source_cluster_id: String,
     /// Each with its id at the source, and its id in the responding cluster.
     pub topics: Vec<(TopicEnds, String, String)>,
+    /// By topic, a time at which the old source had all its records, ms since 1970.
+    #[serde(default)]
+    pub current_ms: BTreeMap<String, i64>,
     /// The last of the spec's exclusions is the topic of descriptions, for a cluster that would take it for a copy.
     #[serde(default)]
     pub adds_descriptions: bool,

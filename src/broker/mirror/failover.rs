@@ -43,6 +43,7 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
                 mirrors,
                 (name, &link),
                 &settled.map_err(|error| error.with_note(&next))?,
+                None,
             )
             .await?;
             link = mirrors

@@ -233,6 +233,7 @@ async fn finish<P: NodePlatform>(
             "the source has grown during the promotion: stop its producers",
         ));
     }
+    let now_ms = mirrors.context.monotonic_ms();
     if let Some(stage) = stage {
         if reports.len() != stage.topics.len() {
             return Err(MirrorError::not_yet("a topic of the stage was deleted here"));
@@ -243,13 +244,13 @@ async fn finish<P: NodePlatform>(
             name,
             sealed,
             vec![(ids, ends.to_vec())],
-            move |_, image, (ids, ends)| stages::records(image, (&mirror, &link), ids.iter().zip(ends)),
+            move |_, image, (ids, ends)| stages::records(image, (&mirror, &link), ids.iter().zip(ends), now_ms),
         );
         MirrorError::all(&promoted.await)?;
         let (topics, groups) = (stage.topics.len(), stage.groups.len());
         tracing::info!(mirror = name, topics, groups, "a stage of a mirror is promoted");
     } else {
-        store_switch_offsets(mirrors, (name, sealed), &reports).await?;
+        store_switch_offsets(mirrors, (name, sealed), &reports, Some(now_ms)).await?;
         mirrors.enter(name, sealed, Phase::Promoted).await?;
     }
     let lockouts = lockouts::notes(mirrors, (name, &sealed.spec), source, &moving).await;

@@ -21,6 +21,9 @@ use super::{
 };
 use crate::node::services::NodePlatform;
 
+/// As in [`History`].
+type AbortEnds = BTreeMap<String, BTreeMap<u32, i64>>;
+
 /// What the old source needs to know of a promoted mirror.
 pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<History, MirrorError> {
     let link = mirrors.link(name)?;
@@ -60,6 +63,10 @@ pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Resu
     let adds_descriptions = image.feature_level >= STAGES_LEVEL && is_own(DESCRIPTIONS);
     Ok(History {
         adds_descriptions,
+        current_ms: topics
+            .iter()
+            .map(|topic| (topic.name().to_owned(), topic.current_ms))
+            .collect(),
         spec: Spec {
             excluded: (link.spec.excluded.iter().cloned())
                 .chain(adds_descriptions.then(|| DESCRIPTIONS.into()))
@@ -140,7 +147,15 @@ pub(super) async fn reverse<P: NodePlatform>(
             let (own, source) = (theirs.source, theirs.own);
             link = Keeps { own, source }.store(&view.image, link);
         }
-        turn(mirrors, name, &link, history.topics, history.abort_ends, &history.acls).await?;
+        turn(
+            mirrors,
+            name,
+            &link,
+            history.topics,
+            (history.abort_ends, history.current_ms),
+            &history.acls,
+        )
+        .await?;
     }
     accept_aborts(mirrors, name).await?;
     let (link, image) = (mirrors.link(name)?, &mirrors.context.view().image);
@@ -225,7 +240,7 @@ async fn turn<P: NodePlatform>(
     name: &str,
     link: &Link,
     mut promoted: Vec<(TopicEnds, String, String)>,
-    abort_ends: BTreeMap<String, BTreeMap<u32, i64>>,
+    (abort_ends, current_ms): (AbortEnds, BTreeMap<String, i64>),
     acls: &[String],
 ) -> Result<(), MirrorError> {
     let view = mirrors.context.view();
@@ -260,7 +275,8 @@ async fn turn<P: NodePlatform>(
             &topic.id,
             &mirror,
             new_id.parse().map_err(MirrorError::refused)?,
-            now_ms,
+            // The other cluster may have dropped tombstones since the switch.
+            current_ms.get(&switch.name).map_or(now_ms, |ms| now_ms.min(*ms)),
         );
         records.push(rows::SWITCH_OFFSETS.of(topic.id).set(&switch.end_offsets));
         records.extend((image.feature_level >= STAGES_LEVEL).then(|| rows::REVERSED_MS.of(topic.id).set(wall_ms)));

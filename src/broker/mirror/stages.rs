@@ -84,6 +84,7 @@ pub(super) fn records<'a>(
     image: &Image,
     (mirror, sealed): (&str, &Link),
     topics: impl Iterator<Item = (&'a Uuid, &'a TopicEnds)>,
+    moved_ms: i64,
 ) -> Result<Vec<MetadataRecord>, MirrorError> {
     assert!(
         matches!(sealed.phase, Phase::Sealed { .. }),
@@ -101,6 +102,7 @@ pub(super) fn records<'a>(
             id: id.as_u128(),
             source_id: copy.source_id.as_u128(),
             switch_offsets: ends.end_offsets.clone(),
+            moved_ms,
         }));
     }
     Ok(records)

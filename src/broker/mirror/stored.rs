@@ -115,6 +115,7 @@ impl Copied {
             image.mirrored().mirror_of(&topic.id).is_none().then(|| Self {
                 source_id: Uuid::from_u128(moved.source_id),
                 switch_offsets: moved.switch_offsets,
+                current_ms: moved.moved_ms,
                 ..Self::of(image, topic)
             })
         };

@@ -57,19 +57,23 @@ pub(super) fn switch_of<P: NodePlatform>(
     Switch { topics, notes }
 }
 
+/// `current_ms` is a time at which the copies had all of the source.
 pub(super) async fn store_switch_offsets<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     reports: &Reports,
+    current_ms: Option<i64>,
 ) -> Result<(), MirrorError> {
     let ends = (reports.iter().map(|(topic, _)| topic.image.id))
         .zip(ends_of(reports))
         .collect();
-    let stored = mirrors.change_each(name, link, ends, |_, image, (id, ends): &(Uuid, TopicEnds)| {
+    let stored = mirrors.change_each(name, link, ends, move |_, image, (id, ends): &(Uuid, TopicEnds)| {
         let topic = image
             .topic_by_id(id)
             .ok_or_else(|| MirrorError::not_yet(format!("{} was deleted", ends.name)))?;
-        Ok(vec![rows::SWITCH_OFFSETS.of(topic.id).set(&ends.end_offsets)])
+        let mut records = vec![rows::SWITCH_OFFSETS.of(topic.id).set(&ends.end_offsets)];
+        records.extend(current_ms.map(|ms| rows::CURRENT_MS.of(topic.id).set(ms)));
+        Ok(records)
     });
     MirrorError::all(&stored.await)
 }

@@ -381,7 +381,18 @@ impl History {
         sites.run(json!({"action": "reverse", "brokers": sockets::addresses()}))?;
         for &named in &self.partitions {
             let source = sites.read(|sites| &sites.source, named)?.remove(0);
-            let what = format!("the old source has all of {named:?}");
+            let (what, until) = (
+                format!("the old source has all of {named:?}"),
+                sites.now() + RECOVERY_MS,
+            );
+            // The reversal may come later than the table keeps its tombstones.
+            while named == TABLE && sites.now() < until && settled_end(&sites.copy.world, named) < Some(source.end) {
+                if sites.problems()?.join("; ").contains("tombstones may be missing") {
+                    sites.count("tombstones at risk");
+                    sites.run(sites::resync(named.0))?;
+                }
+                sites.step_for(100)?;
+            }
             sites.step_until(&what, |sites| settled_end(&sites.copy.world, named) >= Some(source.end))?;
             for copy in sites.read(|sites| &sites.copy, named)? {
                 let checked = copy.check_whole(&source, copy.end, named == TABLE);
