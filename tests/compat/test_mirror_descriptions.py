@@ -116,6 +116,7 @@ def test_a_team_that_has_moved_keeps_its_right_to_the_descriptions(make_broker):
     rights = ["--user", "app", "--topic", "orders", "--topic", LAYOUTS, "--operation", "write"]
     run(main, "acl", "add", *rights)
     mirror(standby, "create", "dr", "--from", main.bootstrap, "--all")
+    assert mirror(standby, "verify", "dr")["topics"] == 2
     mirror(standby, "promote", "dr", "--topic", "orders")
     run(main, "acl", "delete", *rights)
     mirror(standby, "promote", "dr")

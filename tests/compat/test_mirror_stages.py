@@ -46,6 +46,8 @@ def test_teams_move_one_by_one_and_all_move_back(main, make_cluster):
     status = standby.status()
     assert (status["state"], status["moved"], len(status["topics"])) == ("copying", ["orders", "payments"], 2)
 
+    assert standby.mirror("verify", "dr")["moved"] == ["orders", "payments"]
+
     # A stage that is called off thaws only its own topics.
     assert "open transaction" in standby.run("mirror", "promote", "dr", "--topic", "logs", "--wait", "3s", code=1)[1]
     standby.run("mirror", "resume", "dr")

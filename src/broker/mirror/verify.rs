@@ -127,6 +127,7 @@ pub(super) async fn uncopied<P: NodePlatform>(
     let metadata = source.metadata(Some(&link.cluster_id), None).await?;
     let view = mirrors.context.view();
     let selection = Selection::of(&link.spec)?.without(stored::moved_names(&view.image, name));
+    let selection = selection.without_descriptions(&view.image);
     let mut all = Vec::new();
     for (topic, original) in source::by_name(&metadata.topics) {
         let copied = Copied::named(&view.image, name, topic).map_or(0, |copy| copy.image.partitions.len());

@@ -33,6 +33,9 @@ struct Verified {
     /// What the mirror's topics never got. The source may no longer have it, so it is no difference.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     missing: Vec<String>,
+    /// The topics that are not compared, because they have moved in a stage.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    moved: Vec<String>,
 }
 
 #[derive(Serialize, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +77,7 @@ pub(super) fn run(mirror: &Named, wanted: &[String], wait: Duration) -> Result<S
     let last = status(&mut session)?;
     drop(session);
     verified.missing = last.missing.unwrap_or_default();
+    verified.moved = last.moved.into_iter().filter(|_| wanted.is_empty()).collect();
     verified.differences.sort();
     let failure = verified.differences.first().map(|first| {
         let next = match first.is_short || last.state == "promoted" {
@@ -179,12 +183,13 @@ impl Verified {
     fn to_text(&self) -> String {
         let differences: Vec<String> = self.differences.iter().map(Difference::to_string).collect();
         format!(
-            "compared {} of {}: {}\nequal batches: {}\nbatches that compaction has changed or removed: {}\n{}{}",
+            "compared {} of {}: {}\nequal batches: {}\nbatches that compaction has changed or removed: {}\n{}{}{}",
             count(self.partitions, "partition"),
             count(self.topics, "topic"),
             count(self.differences.len(), "difference"),
             self.equal_batches,
             self.compacted_batches,
+            labelled("not compared, as it has moved", &self.moved),
             labelled("missing", &self.missing),
             labelled("difference", &differences)
         )
