@@ -21,6 +21,9 @@ use super::{
 /// Room for the header that a source may count with a batch.
 const MARGIN_BYTES: usize = 128;
 
+/// Throttled responses in a row without any batch, after which the lane goes on with its other work.
+const THROTTLED_TURNS_MAX: u32 = 4;
+
 /// The last batch with records of a copy.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastBatch {
@@ -116,7 +119,7 @@ impl<H: Host> Prover<'_, H> {
                 }
             });
         }
-        let mut throttle = Duration::ZERO;
+        let (mut throttle, mut idle_turns) = (Duration::ZERO, 0);
         while !open.is_empty() {
             let (entries, count) = (Vec::from_iter(open.iter().map(|(.., entry)| entry.clone())), open.len());
             let (parts, told) = self.fetch(&entries, throttle).await;
@@ -127,9 +130,11 @@ impl<H: Host> Prover<'_, H> {
                 let result = part.and_then(|part| part.map(|data| last.compare(&data)).transpose());
                 result.map(|result| results[*index] = result).is_none()
             });
+            idle_turns = if open.len() == count { idle_turns + 1 } else { 0 };
             if !throttle.is_zero() {
                 self.host.sleep(throttle).await;
-            } else if open.len() == count {
+            }
+            if idle_turns > if throttle.is_zero() { 0 } else { THROTTLED_TURNS_MAX } {
                 break;
             }
         }

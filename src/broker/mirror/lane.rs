@@ -67,6 +67,7 @@ pub(super) async fn run<P: NodePlatform>(mirrors: Rc<Mirrors<P>>, mirror: Rc<Mir
         mirror,
         broker,
         produced,
+        has_dropped: Cell::new(false),
     };
     lane.run().await;
 }
@@ -140,6 +141,8 @@ struct Lane<P: NodePlatform> {
     broker: i32,
     /// The bytes that producers have appended on this shard, and when that number was seen to change.
     produced: Cell<(u64, i64)>,
+    /// Fetched records could not be written. Each retry fetches them again, so the window begins anew.
+    has_dropped: Cell<bool>,
 }
 
 impl<P: NodePlatform> Lane<P> {
@@ -305,7 +308,10 @@ impl<P: NodePlatform> Lane<P> {
                 None => self.finish(&asked, Ok(())),
             }
         }
-        pipeline.window.note(bytes, wait.end - wait.start + proving, writing);
+        match self.has_dropped.take() {
+            true => pipeline.window = Window::default(),
+            false => pipeline.window.note(bytes, wait.end - wait.start + proving, writing),
+        }
         bytes
     }
 
@@ -350,6 +356,9 @@ impl<P: NodePlatform> Lane<P> {
             .then(|| pieces::cut(records.unwrap_or_default(), self.piece_bytes()));
         let Some(pieces) = pieces.filter(|pieces| needs_proof || pieces.iter().any(|piece| piece.end.is_some())) else {
             let taken = self.take(link, &asked, &data, asked_ms).await;
+            let has_records = data.records.is_some_and(|records| !records.is_empty());
+            self.has_dropped
+                .set(self.has_dropped.get() || has_records && taken.is_err());
             self.finish(&asked, taken.map(drop));
             return None;
         };
@@ -375,6 +384,7 @@ impl<P: NodePlatform> Lane<P> {
                 Ok(()) => self.write_pieces(link, &mut one, &mut uncommitted).await,
                 Err(error) => Err(error),
             };
+            self.has_dropped.set(self.has_dropped.get() || outcome.is_err());
             match one.is_continued {
                 true => self.note(&one.asked, outcome),
                 false => self.finish(&one.asked, outcome),
