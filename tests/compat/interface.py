@@ -315,6 +315,8 @@ def of_tiered_storage():
             topic.wait_released()
             topic.client.close()
             millrace("group", "seek", "g", "--topic", "t", "--to", "end", *server)
+            # The restore has a note about a topic without records.
+            millrace("topic", "create", "without-records", "--partitions", 1, *server)
             for _ in range(2):
                 known = set(store.files("*/metadata/*"))
                 wait("there is another backup", lambda known=known: set(store.files("*/metadata/*")) - known)
