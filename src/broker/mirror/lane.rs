@@ -53,7 +53,7 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(1);
 const MEMORY_SHARE: u64 = 16;
 /// Bytes that a lane appends before it waits for their commit: beside producers on its shard, whose appends wait for
 /// that write, and without any. A larger batch is written alone.
-const PIECE_BYTES: (usize, usize) = (256 << 10, 1 << 20);
+const PIECE_BYTES: (usize, usize) = (256 << 10, 8 << 20);
 /// Time for which a shard has producers after an append of one, or of the metadata.
 const PRODUCERS_MS: i64 = 1_000;
 /// Bytes of a partition with three replicas in a response of Metadata.
@@ -310,7 +310,11 @@ impl<P: NodePlatform> Lane<P> {
         }
         match self.has_dropped.take() {
             true => pipeline.window = Window::default(),
-            false => pipeline.window.note(bytes, wait.end - wait.start + proving, writing),
+            false => (pipeline.window).note(
+                bytes,
+                wait.end - wait.start + proving,
+                (writing, self.piece_bytes() as u64),
+            ),
         }
         bytes
     }
