@@ -2,6 +2,7 @@
 //! accepting. The bytes go over TCP, or on one host over a Unix socket or a ring.
 
 use std::{
+    cell::RefCell,
     collections::VecDeque,
     future::poll_fn,
     io::{self, IoSlice},
@@ -10,17 +11,12 @@ use std::{
     os::fd::{AsFd, AsRawFd},
     pin::Pin,
     rc::Rc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use futures_lite::{
-    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt,
-    io::{ReadHalf, WriteHalf},
-};
+use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use millrace_runtime::net::{TcpListener, TcpStream};
-
-use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::{
@@ -276,11 +272,14 @@ impl<R: futures_lite::AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
+/// A socket that the two tasks of its connection share.
+type SharedSocket = Rc<RefCell<TcpStream>>;
+
 /// What comes from a client, decrypted.
 pub struct Incoming(Source);
 
 enum Source {
-    Socket(ReadHalf<TcpStream>, Option<Decrypting>),
+    Socket(SharedSocket, Option<Decrypting>),
     Ring(Box<RingHalf>),
     Other(Box<dyn AsyncRead + Unpin>),
 }
@@ -288,8 +287,8 @@ enum Source {
 impl AsyncRead for Incoming {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
-            Source::Socket(half, None) => Pin::new(half).poll_read(context, out),
-            Source::Socket(half, Some(tls)) => tls.poll_read(half, context, out),
+            Source::Socket(socket, None) => Pin::new(&mut *socket.borrow_mut()).poll_read(context, out),
+            Source::Socket(socket, Some(tls)) => tls.poll_read(&mut *socket.borrow_mut(), context, out),
             Source::Ring(half) => half.poll_read(context, out),
             Source::Other(half) => Pin::new(half).poll_read(context, out),
         }
@@ -297,18 +296,29 @@ impl AsyncRead for Incoming {
 }
 
 enum Sink {
-    Socket(WriteHalf<TcpStream>),
+    Socket(SharedSocket),
     Ring(Box<RingHalf>),
     Other(Box<dyn AsyncWrite + Unpin>),
 }
 
 impl Sink {
-    async fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Socket(half) => half.write(bytes).await,
-            Self::Ring(half) => poll_fn(|cx| half.poll_write(cx, &[IoSlice::new(bytes)])).await,
-            Self::Other(half) => half.write(bytes).await,
+    /// Sends at least one byte, and counts what it has sent.
+    fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+        traffic: &Traffic,
+    ) -> Poll<io::Result<usize>> {
+        let sent = ready!(match self {
+            Self::Socket(socket) => Pin::new(&mut *socket.borrow_mut()).poll_write_vectored(cx, slices),
+            Self::Ring(half) => half.poll_write(cx, slices),
+            Self::Other(half) => Pin::new(half).poll_write_vectored(cx, slices),
+        })?;
+        if sent == 0 {
+            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
+        traffic.passed(sent);
+        Poll::Ready(Ok(sent))
     }
 }
 
@@ -329,54 +339,13 @@ impl Writer {
     /// The connection's errors.
     pub async fn send(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.traffic.set_sends(true);
-        if self.tls.is_some() {
-            self.send_encrypted([bytes].into_iter()).await?;
-            bytes = &[];
-        }
         while !bytes.is_empty() {
-            let sent = self.half.write(bytes).await?;
-            bytes = &bytes[self.sent(sent)?..];
+            let taken = poll_fn(|cx| self.poll_write(cx, &[IoSlice::new(bytes)])).await?;
+            bytes = &bytes[taken..];
         }
+        poll_fn(|cx| self.poll_flush(cx)).await?;
         self.traffic.set_sends(false);
         Ok(())
-    }
-
-    /// Encrypts pieces and sends them, in runs of several TLS records.
-    async fn send_encrypted(&mut self, pieces: impl Iterator<Item = &[u8]>) -> io::Result<()> {
-        for run in pieces.flat_map(|piece| piece.chunks(Encrypting::RUN)) {
-            let tls = self.tls.as_mut().expect("the connection is encrypted");
-            tls.encrypt(run)?;
-            if tls.out.len() >= Encrypting::RUN {
-                self.send_ciphertext().await?;
-            }
-        }
-        self.send_ciphertext().await
-    }
-
-    async fn send_ciphertext(&mut self) -> io::Result<()> {
-        let tls = self.tls.as_mut().expect("the connection is encrypted");
-        let mut out = std::mem::take(&mut tls.out);
-        let mut at = 0;
-        while at < out.len() {
-            let sent = self.half.write(&out[at..]).await?;
-            at += self.sent(sent)?;
-        }
-        // Its memory is used again, unless an idle connection would keep much.
-        out.clear();
-        out.shrink_to(READ_BYTES_MIN);
-        if let Some(tls) = &mut self.tls {
-            tls.out = out;
-        }
-        Ok(())
-    }
-
-    /// Notes what the connection took, which is something.
-    fn sent(&self, sent: usize) -> io::Result<usize> {
-        if sent == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
-        }
-        self.traffic.passed(sent);
-        Ok(sent)
     }
 
     /// Sends pieces one after the other, without putting them together first.
@@ -385,60 +354,55 @@ impl Writer {
     /// The connection's errors.
     pub async fn send_pieces(&mut self, mut pieces: VecDeque<Bytes>) -> io::Result<()> {
         self.traffic.set_sends(true);
-        if self.tls.is_some() {
-            self.send_encrypted(pieces.iter().map(|piece| &piece[..])).await?;
-            pieces.clear();
+        advance(&mut pieces, 0);
+        while !pieces.is_empty() {
+            let taken = poll_fn(|cx| {
+                let mut slices = [IoSlice::new(&[]); PIECES_AT_ONCE];
+                for (slice, piece) in slices.iter_mut().zip(&pieces) {
+                    *slice = IoSlice::new(piece);
+                }
+                self.poll_write(cx, &slices[..pieces.len().min(PIECES_AT_ONCE)])
+            });
+            let taken = taken.await?;
+            advance(&mut pieces, taken);
         }
-        while let Some(first) = pieces.front() {
-            let sent = match self.send_some(&pieces) {
-                // The executor waits until there is room, and sends something.
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.half.write(first).await?,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-                sent => sent?,
-            };
-            advance(&mut pieces, self.sent(sent)?);
-        }
+        poll_fn(|cx| self.poll_flush(cx)).await?;
         self.traffic.set_sends(false);
         Ok(())
     }
 
-    fn send_some(&mut self, pieces: &VecDeque<Bytes>) -> io::Result<usize> {
-        let mut slices = [IoSlice::new(&[]); PIECES_AT_ONCE];
-        let count = pieces.len().min(PIECES_AT_ONCE);
-        for (slice, piece) in slices.iter_mut().zip(pieces) {
-            *slice = IoSlice::new(piece);
+    /// Sends or encrypts at least one byte. Ciphertext is sent by the next call, or by a flush.
+    fn poll_write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        ready!(self.poll_flush(cx))?;
+        match &self.tls {
+            Some(tls) => Poll::Ready(tls.encrypt(slices)),
+            None => self.half.poll_write(cx, slices, &self.traffic),
         }
-        match &mut self.half {
-            Sink::Socket(_) => {}
-            Sink::Ring(half) => return half.try_write(&slices[..count]),
-            // The caller then writes one piece.
-            Sink::Other(_) => return Err(io::ErrorKind::WouldBlock.into()),
+    }
+
+    /// Sends all ciphertext.
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &self.tls {
+            Some(tls) => tls.poll_flush(|records| self.half.poll_write(cx, records, &self.traffic)),
+            None => Poll::Ready(Ok(())),
         }
-        let socket = self.traffic.socket().ok_or(io::ErrorKind::NotConnected)?;
-        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        Ok(sendmsg(
-            socket,
-            &slices[..count],
-            &mut SendAncillaryBuffer::default(),
-            flags,
-        )?)
     }
 
     /// Closes the sending side; the peer may have gone first.
     pub async fn close(&mut self) {
-        if let Some(tls) = &mut self.tls {
+        if let Some(tls) = &self.tls {
             tls.end();
-            let _ = self.send_ciphertext().await;
+            let _ = poll_fn(|cx| self.poll_flush(cx)).await;
         }
         match &mut self.half {
-            Sink::Socket(half) => _ = half.close().await,
+            Sink::Socket(socket) => _ = poll_fn(|cx| Pin::new(&mut *socket.borrow_mut()).poll_close(cx)).await,
             Sink::Ring(half) => half.close(),
             Sink::Other(half) => _ = half.close().await,
         }
     }
 }
 
-/// Takes away what was sent.
+/// Takes away what was sent, and empty pieces after it.
 fn advance(pieces: &mut VecDeque<Bytes>, mut sent: usize) {
     while let Some(first) = pieces.front_mut() {
         if sent < first.len() {
@@ -453,7 +417,8 @@ fn advance(pieces: &mut VecDeque<Bytes>, mut sent: usize) {
 /// Splits a connection, with its TLS session if it has one.
 pub fn split(stream: TcpStream, tls: Option<TlsSession>, limit: usize) -> (FrameReader<Incoming>, Writer) {
     let traffic = Traffic::of(stream.as_raw_fd());
-    let (read, write) = futures_lite::io::split(stream);
+    let write = Rc::new(RefCell::new(stream));
+    let read = Rc::clone(&write);
     let (decrypting, encrypting) = tls.map(tls::halves).unzip();
     let (reader, mut writer) = halves(Source::Socket(read, decrypting), Sink::Socket(write), traffic, limit);
     writer.tls = encrypting;

@@ -6,7 +6,7 @@
 
 use std::{
     cell::RefCell,
-    io,
+    io::{self, IoSlice, Write},
     ops::Range,
     path::{Path, PathBuf},
     pin::Pin,
@@ -35,8 +35,8 @@ const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 /// Small reads after which a grown buffer is given back.
 const SMALL_READS: u32 = 64;
-/// Plaintext of one TLS record.
-const RECORD_BYTES: usize = 16 << 10;
+/// Plaintext that is encrypted before it is sent: four records. A client that does not read keeps as much.
+const UNSENT_BYTES_MAX: usize = 64 << 10;
 
 /// Whether clients show certificates (Kafka's `ssl.client.auth`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -325,7 +325,8 @@ where
 type Shared = Rc<RefCell<ServerConnection>>;
 
 /// Makes the parts of a session for the two halves of its connection.
-pub(crate) fn halves(session: TlsSession) -> (Decrypting, Encrypting) {
+pub(crate) fn halves(mut session: TlsSession) -> (Decrypting, Encrypting) {
+    session.0.set_buffer_limit(Some(UNSENT_BYTES_MAX));
     let shared = Rc::new(RefCell::new(session.0));
     let decrypting = Decrypting {
         session: Rc::clone(&shared),
@@ -333,11 +334,7 @@ pub(crate) fn halves(session: TlsSession) -> (Decrypting, Encrypting) {
         filled: 0..0,
         small_reads: 0,
     };
-    let encrypting = Encrypting {
-        session: shared,
-        out: Vec::new(),
-    };
-    (decrypting, encrypting)
+    (decrypting, Encrypting { session: shared })
 }
 
 /// Decrypts what a client sends.
@@ -395,35 +392,63 @@ impl Decrypting {
     }
 }
 
-/// Encrypts what a client is sent.
+/// Encrypts what a client is sent. rustls copies the plaintext once, into records that go to the
+/// socket as they are.
 pub(crate) struct Encrypting {
     session: Shared,
-    /// Ciphertext that was not sent yet.
-    pub(crate) out: Vec<u8>,
 }
 
 impl Encrypting {
-    /// Plaintext that is encrypted before it is sent.
-    pub(crate) const RUN: usize = 4 * RECORD_BYTES;
-
-    /// Encrypts at most [`Self::RUN`] bytes.
+    /// Encrypts up to [`UNSENT_BYTES_MAX`] of the slices, and returns their number of bytes. Slices share
+    /// records. To be called after a [flush](Self::poll_flush).
     ///
     /// # Errors
     /// The session has ended.
-    pub(crate) fn encrypt(&mut self, plain: &[u8]) -> io::Result<()> {
-        let mut session = self.session.borrow_mut();
-        for record in plain.chunks(RECORD_BYTES) {
-            io::Write::write_all(&mut session.writer(), record)?;
-            take_out(&mut session, &mut self.out);
+    pub(crate) fn encrypt(&self, plain: &[IoSlice<'_>]) -> io::Result<usize> {
+        match self.session.borrow_mut().writer().write_vectored(plain)? {
+            0 => Err(io::ErrorKind::WriteZero.into()),
+            taken => Ok(taken),
         }
-        Ok(())
+    }
+
+    /// Gives the records to `send` until it has taken all of them.
+    pub(crate) fn poll_flush(
+        &self,
+        send: impl FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<()>> {
+        let (mut session, mut out) = (self.session.borrow_mut(), Polled(send));
+        while session.wants_write() {
+            match session.write_tls(&mut out) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Poll::Pending,
+                sent => _ = sent?,
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Tells the client that nothing follows.
-    pub(crate) fn end(&mut self) {
-        let mut session = self.session.borrow_mut();
-        session.send_close_notify();
-        take_out(&mut session, &mut self.out);
+    pub(crate) fn end(&self) {
+        self.session.borrow_mut().send_close_notify();
+    }
+}
+
+/// A polled writer as rustls takes it: `WouldBlock` stands for `Pending`.
+struct Polled<F>(F);
+
+impl<F: FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>> Write for Polled<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        match self.0(slices) {
+            Poll::Ready(sent) => sent,
+            Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

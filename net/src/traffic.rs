@@ -75,8 +75,8 @@ impl Traffic {
         self.unread.set(bytes);
     }
 
-    /// The socket, for what cannot be done with a stream whose halves are borrowed: to send
-    /// several slices, to shut it down.
+    /// The socket, for what cannot be done with a stream whose halves are borrowed: to watch
+    /// it, to shut it down.
     #[must_use]
     pub fn socket(&self) -> Option<BorrowedFd<'_>> {
         // SAFETY: the descriptor is open: the half that reads forgets it before it is dropped.

@@ -2,7 +2,7 @@
 
 use std::{
     future::{Future, poll_fn},
-    io,
+    io::{self, IoSlice},
     net::SocketAddr,
     os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd},
     pin::Pin,
@@ -12,7 +12,7 @@ use std::{
 
 use futures_lite::{AsyncRead, AsyncWrite};
 use io_uring::{opcode, types};
-use rustix::net::{RecvFlags, SendFlags, SocketFlags, accept_with, recv, send, sockopt};
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, accept_with, recv, send, sendmsg, sockopt};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
 use crate::{
@@ -206,13 +206,25 @@ impl AsyncRead for TcpStream {
 
 impl AsyncWrite for TcpStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let (this, flags) = (self.get_mut(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
         loop {
             if this.is_full {
                 ready!(this.writing.poll(this.socket.as_raw_fd(), libc::POLLOUT, cx))?;
                 this.is_full = false;
             }
-            match send(&this.socket, buf, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
+            let sent = match bufs {
+                [buf] => send(&this.socket, buf, flags),
+                _ => sendmsg(&this.socket, bufs, &mut SendAncillaryBuffer::default(), flags),
+            };
+            match sent {
                 Err(rustix::io::Errno::WOULDBLOCK) => this.is_full = true,
                 Err(rustix::io::Errno::INTR) => {}
                 sent => return Poll::Ready(sent.map_err(io::Error::from)),

@@ -129,11 +129,6 @@ impl RingHalf {
         self.poll(cx, |shared| shared.write(pieces))
     }
 
-    /// Writes what fits now.
-    pub(crate) fn try_write(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.shared.write(pieces)
-    }
-
     /// Tells the client that nothing more will be written.
     pub(crate) fn close(&self) {
         self.shared.shut_down(Shutdown::Write);

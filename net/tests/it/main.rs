@@ -5,3 +5,4 @@ mod codec;
 mod kafka_messages;
 mod pieces;
 mod quic;
+mod tls;
