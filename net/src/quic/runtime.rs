@@ -46,7 +46,7 @@ impl Runtime for ShardRuntime {
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         let state = UdpSocketState::new((&socket).into())?;
         Ok(Arc::new(Socket(SendWrapper::new(Rc::new(Inner {
-            segments_max: (GSO_BYTES_MAX / usize::from(self.mtu_max)).max(1),
+            segment_bytes: Cell::new(usize::from(self.mtu_max)),
             readable: RefCell::default(),
             is_drained: Cell::new(false),
             blocked: Cell::new(false),
@@ -103,10 +103,31 @@ struct Inner {
     readable: RefCell<Readiness>,
     /// The last receive left nothing behind.
     is_drained: Cell<bool>,
-    /// Datagrams of one send that stay below [`GSO_BYTES_MAX`].
-    segments_max: usize,
+    /// Size of the datagrams of the last send that had several, which is likely the MTU of the next one.
+    segment_bytes: Cell<usize>,
     /// The last send found the socket's buffer full.
     blocked: Cell<bool>,
+}
+
+impl Inner {
+    /// Sends datagrams with one call, or with several if their path has a larger MTU than the last one.
+    fn send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let Some(segment_bytes) = transmit.segment_size else {
+            return self.state.try_send((&self.socket).into(), transmit);
+        };
+        self.segment_bytes.set(segment_bytes);
+        // If a later part finds no room, quinn repeats all of them, and the peer drops the duplicates.
+        let mut parts = transmit.contents.chunks(self.segments_max() * segment_bytes);
+        parts.try_for_each(|contents| {
+            self.state
+                .try_send((&self.socket).into(), &Transmit { contents, ..*transmit })
+        })
+    }
+
+    /// Datagrams of one send that stay below [`GSO_BYTES_MAX`].
+    fn segments_max(&self) -> usize {
+        (GSO_BYTES_MAX / self.segment_bytes.get()).max(1)
+    }
 }
 
 struct Socket(SendWrapper<Rc<Inner>>);
@@ -124,7 +145,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let result = self.0.state.try_send((&self.0.socket).into(), transmit);
+        let result = self.0.send(transmit);
         let blocked = matches!(&result, Err(e) if e.kind() == io::ErrorKind::WouldBlock);
         self.0.blocked.set(blocked);
         match result {
@@ -166,7 +187,7 @@ impl AsyncUdpSocket for Socket {
 
     fn max_transmit_segments(&self) -> usize {
         // Falls to 1 when a send with segmentation offload has failed.
-        self.0.segments_max.min(self.0.state.max_gso_segments())
+        self.0.segments_max().min(self.0.state.max_gso_segments())
     }
 
     fn max_receive_segments(&self) -> usize {
@@ -204,6 +225,33 @@ impl UdpPoller for Writable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_send_has_as_many_datagrams_as_fit_at_the_mtu_of_its_path() {
+        let peer = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+        peer.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+        let runtime = ShardRuntime { mtu_max: 8_952 };
+        let socket = runtime.wrap_udp_socket(UdpSocket::bind("127.0.0.1:0").expect("a free port"));
+        let socket = socket.expect("a UDP socket");
+        // Ten of the larger datagrams are too many for one send.
+        for (mtu, segments) in [(1_452, 44), (8_952, 7)] {
+            let contents: Vec<u8> = (0..10).flat_map(|n| vec![n; mtu]).collect();
+            let transmit = Transmit {
+                destination: peer.local_addr().expect("bound"),
+                ecn: None,
+                contents: &contents,
+                segment_size: Some(mtu),
+                src_ip: None,
+            };
+            socket.try_send(&transmit).expect("the buffer has room");
+            assert_eq!(socket.max_transmit_segments(), segments);
+            for datagram in contents.chunks(mtu) {
+                let mut received = [0; 9_000];
+                let len = peer.recv(&mut received).expect("each datagram arrives");
+                assert!(&received[..len] == datagram);
+            }
+        }
+    }
 
     #[test]
     fn what_the_kernel_refuses_to_send_is_lost_and_ends_segmentation_offload() {
