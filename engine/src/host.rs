@@ -143,7 +143,7 @@ pub trait Host: Clone + 'static {
     fn write_unflushed(&self, _path: &Path, _content: Vec<u8>) -> impl Future<Output = io::Result<()>> {
         async { Err(io::ErrorKind::Unsupported.into()) }
     }
-    /// Wall clock, ms since 1970.
+    /// Wall clock, ms since 1970. It may stand still while a task runs.
     fn now_ms(&self) -> i64;
     /// Monotonic time since some moment before the start of the host: to measure how long something
     /// takes.
@@ -152,6 +152,15 @@ pub trait Host: Clone + 'static {
     #[expect(clippy::disallowed_methods, reason = "only a simulated host has another clock")]
     fn now(&self) -> Instant {
         Instant::now()
+    }
+    /// As [`now`](Self::now), but it may stand still while a task runs, and then costs no reading of
+    /// the clock. It is for what every request notes, and never for a lease.
+    fn turn_time(&self) -> Instant {
+        self.now()
+    }
+    /// The [`uptime`](Self::uptime) at the [`turn_time`](Self::turn_time).
+    fn turn_uptime(&self) -> Duration {
+        self.uptime()
     }
     /// Monotonic time that also counts while the machine is suspended: for leases.
     fn time_since_boot(&self) -> Duration {

@@ -202,12 +202,12 @@ impl Driver {
         }
     }
 
-    /// Submits what was begun, and sleeps until something has completed or `until` has come.
-    pub(crate) fn sleep(&self, until: Option<Instant>) {
+    /// Submits what was begun, and sleeps until something has completed or `time` is over.
+    pub(crate) fn sleep(&self, time: Option<Duration>) {
         if !self.refill() {
             return self.turn();
         }
-        let left = until.map(|until| until.saturating_duration_since(Instant::now()).into());
+        let left = time.map(types::Timespec::from);
         let args = match &left {
             Some(left) => types::SubmitArgs::new().timespec(left),
             None => types::SubmitArgs::new(),

@@ -83,6 +83,8 @@ pub(crate) struct Executor {
     busy: Cell<Duration>,
     /// When the thread last woke, or stopped spinning.
     woke: Cell<Instant>,
+    /// The last reading of the clock; see [`turn_time`].
+    now: Cell<Instant>,
 }
 
 thread_local! {
@@ -244,7 +246,18 @@ impl Executor {
             disk_helpers: Helpers::start(&format!("{}-disk", settings.name), &settings.helper_cores)?,
             busy: Cell::default(),
             woke: Cell::new(Instant::now()),
+            now: Cell::new(Instant::now()),
         })
+    }
+
+    pub(crate) fn read_clock(&self) -> Instant {
+        self.now.set(Instant::now());
+        self.now.get()
+    }
+
+    /// Wakes the tasks whose timers were due at the last reading of the clock.
+    pub(crate) fn fire_timers(&self) {
+        self.timers.fire(self.now.get());
     }
 
     fn queue(&self, priority: Priority) -> &Queue {
@@ -273,11 +286,13 @@ impl Executor {
             }
             if self.has_tasks() {
                 self.driver.turn();
-                self.watches.check(Instant::now);
+                let now = self.read_clock();
+                self.watches.check(|| now);
             } else if !self.watches.spins() {
                 self.begin_sleep();
                 if !self.has_tasks() {
-                    self.driver.sleep(self.timers.next());
+                    let left = |due: Instant| due.saturating_duration_since(self.now.get());
+                    self.driver.sleep(self.timers.next().map(left));
                 }
                 self.end_sleep();
                 self.watches.set_spin(spin);
@@ -285,7 +300,7 @@ impl Executor {
                 // Tasks with a watch run once more before the sleep, to ask for a wake-up.
                 self.watches.set_spin(Duration::ZERO);
             }
-            self.timers.fire();
+            self.fire_timers();
         }
     }
 
@@ -307,6 +322,7 @@ impl Executor {
         };
         self.busy.set(self.busy.get() + (began - self.woke.replace(now)));
         self.driver.turn();
+        self.read_clock();
         has_work
     }
 
@@ -319,12 +335,12 @@ impl Executor {
     /// tasks once more.
     pub(crate) fn begin_sleep(&self) {
         self.remote.set_sleeps(true);
-        self.busy.set(self.busy.get() + self.woke.get().elapsed());
+        self.busy.set(self.busy.get() + (self.now.get() - self.woke.get()));
     }
 
     /// To be called when it has slept.
     pub(crate) fn end_sleep(&self) {
-        self.woke.set(Instant::now());
+        self.woke.set(self.read_clock());
         self.remote.set_sleeps(false);
     }
 
@@ -342,10 +358,10 @@ impl Executor {
         };
         let queue = self.queue(priority);
         self.current.set(priority);
-        let began = Instant::now();
+        let began = self.now.get();
         let took = loop {
             let is_empty = self.run_some(queue);
-            let took = began.elapsed();
+            let took = self.read_clock() - began;
             if is_empty || self.has_yielded.take() || took > SLICE || self.driver.has_news() {
                 break took;
             }
@@ -446,4 +462,15 @@ pub async fn yield_now() {
 #[must_use]
 pub fn busy() -> Duration {
     with_current(|executor| executor.busy.get() + executor.woke.get().elapsed())
+}
+
+/// When this thread's executor last read the clock, which it does when it wakes and after every few
+/// tasks. It stands still while a task runs. On other threads it is the present time.
+#[must_use]
+pub fn turn_time() -> Instant {
+    CURRENT.with_borrow(|current| {
+        current
+            .as_ref()
+            .map_or_else(Instant::now, |executor| executor.now.get())
+    })
 }

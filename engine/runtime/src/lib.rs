@@ -18,7 +18,8 @@ pub mod writers;
 
 pub use buffer::AlignedBuffer;
 pub use executor::{
-    Builder, Reactor, Task, block_on, busy, set_of, spawn, spawn_background, spawn_blocking, spawn_disk_call, yield_now,
+    Builder, Reactor, Task, block_on, busy, set_of, spawn, spawn_background, spawn_blocking, spawn_disk_call,
+    turn_time, yield_now,
 };
 pub use timers::{Sleep, sleep};
 pub use watch::Watch;

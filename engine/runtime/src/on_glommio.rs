@@ -40,6 +40,7 @@ pub(crate) fn run<T>(executor: &Executor, settings: &Builder, result: &Cell<Opti
                 return Ok(result);
             }
             executor.driver.turn();
+            executor.read_clock();
             if !executor.has_tasks() && !executor.driver.has_news() {
                 executor.begin_sleep();
                 if !executor.has_tasks() {
@@ -59,7 +60,7 @@ pub(crate) fn run<T>(executor: &Executor, settings: &Builder, result: &Cell<Opti
                 }
                 executor.end_sleep();
             }
-            executor.timers.fire();
+            executor.fire_timers();
         }
     })
 }

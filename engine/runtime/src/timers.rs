@@ -25,11 +25,7 @@ impl Timers {
     }
 
     /// Wakes whoever waits for a time that has come.
-    pub(crate) fn fire(&self) {
-        if self.waiting.borrow().is_empty() {
-            return;
-        }
-        let now = Instant::now();
+    pub(crate) fn fire(&self, now: Instant) {
         loop {
             let due = {
                 let mut waiting = self.waiting.borrow_mut();

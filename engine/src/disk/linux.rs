@@ -162,6 +162,8 @@ pub struct LinuxHost {
     /// descriptor, and to none that was opened later.
     dir: Arc<std::fs::File>,
     started: Instant,
+    /// The last reading of the wall clock, ms, and the turn in which it was taken.
+    wall: Rc<Cell<Option<(i64, Instant)>>>,
     counts: Rc<Cell<DiskCounts>>,
 }
 
@@ -188,6 +190,7 @@ impl LinuxHost {
     pub fn new(dir: &Path) -> io::Result<Self> {
         Ok(Self {
             started: Instant::now(),
+            wall: Rc::default(),
             dir: Arc::new(std::fs::File::open(dir)?),
             counts: Rc::default(),
         })
@@ -320,9 +323,21 @@ impl Host for LinuxHost {
     }
 
     fn now_ms(&self) -> i64 {
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |d| d.as_millis() as i64)
+        let turn = self.turn_time();
+        if let Some((ms, _)) = self.wall.get().filter(|(_, taken)| *taken == turn) {
+            return ms;
+        }
+        let ms = (SystemTime::now().duration_since(UNIX_EPOCH)).map_or(0, |d| d.as_millis() as i64);
+        self.wall.set(Some((ms, turn)));
+        ms
+    }
+
+    fn turn_time(&self) -> Instant {
+        millrace_runtime::turn_time()
+    }
+
+    fn turn_uptime(&self) -> Duration {
+        self.turn_time().saturating_duration_since(self.started)
     }
 
     fn uptime(&self) -> Duration {

@@ -200,6 +200,11 @@ impl<H: Host> Context<H> {
         self.started_ms + (self.host.uptime() - self.started).as_millis() as i64
     }
 
+    /// As [`monotonic_ms`](Self::monotonic_ms), at the [`Host::turn_time`].
+    pub(crate) fn turn_ms(&self) -> i64 {
+        self.started_ms + self.host.turn_uptime().saturating_sub(self.started).as_millis() as i64
+    }
+
     /// Monotonic clock, which all shards of the node share.
     pub(crate) fn now(&self) -> Instant {
         self.host.now()

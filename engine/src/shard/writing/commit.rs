@@ -82,7 +82,7 @@ impl<H: Host> Shard<H> {
             let shard = self.clone();
             let mut write = Write {
                 mode,
-                submitted: shard.0.host.uptime(),
+                submitted: shard.0.host.turn_uptime(),
                 turn,
                 state: State::InFlight(Box::pin(async move {
                     let written = shard.0.journal.write(&group).await;
@@ -159,7 +159,7 @@ impl<H: Host> Shard<H> {
         inner.oldest_write.set(next.map(|next| next.submitted));
         match written {
             Ok(written) => {
-                let now = inner.host.uptime();
+                let now = inner.host.turn_uptime();
                 let took = now.saturating_sub(oldest.submitted);
                 inner.disk.end_write(&inner.host, oldest.turn, took, group.bytes());
                 inner.counters.journal_writes.note(took);

@@ -459,7 +459,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             return Ok(());
         }
         login.check_length(length)?;
-        let mut stages = Stages::begin_at(context.now());
+        let mut stages = Stages::begin_at(context.host.turn_time());
         let mut held = service.requests.begin(length);
         let is_trusted = !login.is_awaited();
         let frame = reader
@@ -509,7 +509,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 continue;
             }
         }
-        stages.receive_at(context.now());
+        stages.receive_at(context.host.turn_time());
         workarounds.note(&request.body, peer);
         let below = match request.api {
             Api::Produce => in_flight_max,
@@ -541,7 +541,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             responses.fill(&slot, Reply::Close);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
         }
-        stages.admit_at(context.now());
+        stages.admit_at(context.host.turn_time());
         let learns_leaders = matches!(request.api, Api::Produce | Api::Metadata);
         let (version, id, frame_len) = (request.version, request.correlation_id, request.frame_len);
         match request {
@@ -552,7 +552,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 // Batches are checked one request at a time, so that their order is kept.
                 let preparing = pin!(produce::prepare(service, version, peer, frame_len, body));
                 let prepared = peer.quotas.timed(service, preparing).await;
-                stages.check_at(context.now());
+                stages.check_at(context.host.turn_time());
                 was_handled_here = false;
                 responses.in_flight.set(responses.in_flight.get() + 1);
                 service.in_flight.set(service.in_flight.get() + 1);

@@ -316,7 +316,7 @@ fn as_leader<P: Platform>(
         slot.check_not_deposed(replication)?;
     }
     check()?;
-    let now = replication.context.monotonic_ms();
+    let now = replication.context.turn_ms();
     slot.check_in_sync(now, min_insync)?;
     let done = write(&slot, now).inspect_err(|error| {
         if let BrokerError::Append(
@@ -365,11 +365,13 @@ pub async fn append_each<P: Platform, F: Future<Output = Result<Appended, Broker
         Err(appends) => concurrently(appends.len(), appends.into_iter().map(append_one)).await,
     };
     appended();
-    let began = replication.context.host.uptime();
+    let began = replication.context.host.turn_uptime();
     let mut acked = Vec::with_capacity(results.len());
     for result in results {
         let wait = match wait {
-            Wait::InSync(patience) => Wait::InSync(patience.saturating_sub(replication.context.host.uptime() - began)),
+            Wait::InSync(patience) => {
+                Wait::InSync(patience.saturating_sub(replication.context.host.turn_uptime() - began))
+            }
             other => other,
         };
         acked.push(match result {
