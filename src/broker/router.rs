@@ -216,6 +216,16 @@ impl<S: 'static> Router<S> {
         W: Fn(Rc<S>, Vec<T>) -> F + Clone + Send + 'static,
     {
         let count = items.len();
+        if let Some(&(shard, _)) = items.first()
+            && items.iter().all(|(other, _)| *other == shard)
+        {
+            // Most Produce requests concern one shard, and are spared the lists below.
+            let items = items.into_iter().map(|(_, item)| item).collect();
+            let answers = self.call(from, shard, move |state| work(state, items)).await;
+            let mut results: Vec<_> = answers.unwrap_or_default().into_iter().map(Ok).collect();
+            results.resize_with(count, || Err(Stopping));
+            return results;
+        }
         let items = items.into_iter().enumerate();
         let by_shard = by_shard(items.map(|(place, (shard, item))| (place, shard, item)));
         let mut results: Vec<Result<R, Stopping>> = (0..count).map(|_| Err(Stopping)).collect();

@@ -72,9 +72,8 @@ pub struct Prepared {
     version: i16,
     acks: i16,
     wait: Wait,
+    /// One for each partition of `responses` that has no error, in their order.
     appends: Vec<(usize, Append)>,
-    /// Position of each append's result: topic and partition in the response.
-    places: Vec<(usize, usize)>,
     responses: Vec<TopicProduceResponse>,
     /// Other nodes have replicas, and may be slow.
     is_replicated: bool,
@@ -111,9 +110,8 @@ pub async fn prepare(
     };
     let refused = (!(-1..=1).contains(&acks)).then(|| Failure::from(ResponseError::InvalidRequiredAcks));
     let mut is_replicated = false;
-    let mut appends = Vec::new();
+    let mut appends = Vec::with_capacity(request.topic_data.iter().map(|t| t.partition_data.len()).sum());
     let mut responses = Vec::with_capacity(request.topic_data.len());
-    let mut places = Vec::new();
     let mut named_left = check::NAMED_MAX;
     for topic in request.topic_data {
         let found = find(&view, &topic.name, topic.topic_id, version >= 13);
@@ -142,7 +140,6 @@ pub async fn prepare(
                             response.log_append_time_ms = now;
                         }
                     }
-                    places.push((responses.len(), partitions.len()));
                     appends.push((shard, append));
                 }
                 Err(refused) => {
@@ -201,7 +198,6 @@ pub async fn prepare(
         acks,
         wait,
         appends,
-        places,
         responses,
         is_replicated: is_replicated && matches!(wait, Wait::InSync(_)),
         throttle_ms: peer.quotas.produced(service, frame_len),
@@ -248,7 +244,6 @@ pub async fn append(service: &Rc<Service<impl NodePlatform>>, prepared: Prepared
         acks,
         wait,
         appends,
-        places,
         mut responses,
         is_replicated,
         throttle_ms,
@@ -281,8 +276,8 @@ pub async fn append(service: &Rc<Service<impl NodePlatform>>, prepared: Prepared
     };
     let results = future::or(appending, giving_back).await;
     let mut failed = false;
-    for ((topic, partition), result) in places.into_iter().zip(results) {
-        let response = &mut responses[topic].partition_responses[partition];
+    let all = responses.iter_mut().flat_map(|topic| &mut topic.partition_responses);
+    for (response, result) in all.filter(|response| response.error_code == 0).zip(results) {
         match of_partition(result.map(|result| result.map_err(|error| of_produce(error, version)))) {
             Ok(acked) => {
                 response.base_offset = acked.base_offset.0;
@@ -354,12 +349,13 @@ async fn prepare_one(
     if (PLACED_MAX + 1..asked.frame_len / 4).contains(&batch.len()) {
         batch = Bytes::copy_from_slice(&batch);
     }
+    batches.push((info, batch));
     Ok((
         resolved.shard,
         Append {
             key: resolved.key,
             epoch: resolved.leader_epoch,
-            batches: vec![(info, batch)],
+            batches,
             min_insync: leadership::cap_min_insync(settings.min_insync_replicas, image),
         },
     ))
