@@ -427,8 +427,16 @@ impl<H: Host, C> Journal<H, C> {
     /// half of the ring is in use.
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        let ring = self.ring.borrow();
-        ring.needed_bytes() > (2 * WRITE_BACK_BYTES).min(ring.capacity_bytes() / 2)
+        self.needed_bytes() > self.behind_bytes()
+    }
+
+    /// Whether write-back may take its time: a quarter is left before it [is behind](Self::is_behind).
+    pub(crate) fn has_slack(&self) -> bool {
+        self.needed_bytes() <= self.behind_bytes() / 4 * 3
+    }
+
+    fn behind_bytes(&self) -> u64 {
+        (2 * WRITE_BACK_BYTES).min(self.ring.borrow().capacity_bytes() / 2)
     }
 
     /// Whether a group was written in the last 50 ms: others are likely to follow.

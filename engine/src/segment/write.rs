@@ -17,7 +17,7 @@ use crate::{
     },
     host::{Host, HostFile},
     stream,
-    sync::{Budget, Permit},
+    sync::{Budget, Permit, WaitList},
     types::align_up,
 };
 
@@ -40,6 +40,9 @@ pub struct Pace {
     in_flight: Rc<Budget>,
     is_behind: Cell<bool>,
     is_hurried: Cell<bool>,
+    /// Bytes that may be written before the next [`Self::allow`]; `None` for any number. The last piece overdraws them.
+    allowed: Cell<Option<i64>>,
+    allowed_changed: WaitList,
     device: Device,
 }
 
@@ -55,6 +58,8 @@ impl Pace {
             in_flight: Budget::new(PACED_PIECES * PACED_PIECE_BEHIND),
             is_behind: Cell::new(false),
             is_hurried: Cell::new(false),
+            allowed: Cell::new(None),
+            allowed_changed: WaitList::default(),
             device,
         }
     }
@@ -73,6 +78,19 @@ impl Pace {
     /// Says whether write-back is slower than appends.
     pub fn set_behind(&self, is_behind: bool) {
         self.is_behind.set(is_behind);
+    }
+
+    /// Allows write-back so many bytes until the next call, or any number. Unused bytes are not saved up.
+    pub(crate) fn allow(&self, bytes: Option<i64>) {
+        let overdrawn = self.allowed.get().map_or(0, |left| left.min(0));
+        self.allowed.set(bytes.map(|bytes| bytes + overdrawn));
+        self.allowed_changed.wake_all();
+    }
+
+    async fn wait_allowed(&self, bytes: u64) {
+        let may_write = || self.allowed.get().is_none_or(|left| left > 0).then_some(());
+        self.allowed_changed.wait(may_write).await;
+        self.allowed.update(|left| left.map(|left| left - bytes.cast_signed()));
     }
 
     fn piece(&self) -> u64 {
@@ -145,7 +163,10 @@ async fn write_pieces<H: Host>(
     while at < end {
         let piece_end = (at + pace.map_or(PIECE, Pace::piece)).min(end);
         let _permit = match pace {
-            Some(pace) => Some(pace.enter(piece_end - at).await),
+            Some(pace) => {
+                pace.wait_allowed(piece_end - at).await;
+                Some(pace.enter(piece_end - at).await)
+            }
             None => None,
         };
         let _turn = Pace::turn(pace, host).await;

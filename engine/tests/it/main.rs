@@ -26,3 +26,4 @@ mod segment_files;
 mod shared_disk;
 mod transactions;
 mod truncation;
+mod write_back;

@@ -116,6 +116,11 @@ impl WriteBack {
         work.await
     }
 
+    /// Whether a task waits for the end of a pass.
+    pub(in crate::shard) fn is_waited_for(&self) -> bool {
+        self.turn.is_waited_for()
+    }
+
     /// Waits until a pass that may be running has ended.
     pub(in crate::shard) async fn wait_pass(&self) {
         self.turn.acquire(1).await;

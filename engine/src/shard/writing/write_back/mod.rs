@@ -6,6 +6,7 @@
 //! waits for room in the journal, which may be waiting for the pass.
 
 mod carry_forward;
+mod spread;
 
 use std::{hint, mem::MaybeUninit, rc::Rc, sync::Arc, time::Duration};
 
@@ -57,12 +58,15 @@ impl<H: Host> Shard<H> {
     /// Runs passes as they are wanted, until the shard closes or is offline.
     pub(in crate::shard) async fn write_back_loop(&self) {
         let inner = &self.0;
+        let mut last_began = inner.host.uptime();
         loop {
             inner.write_back.wait_wanted(|| inner.is_closing.get()).await;
             if inner.is_closing.get() || self.check_healthy().is_err() {
                 return;
             }
-            let result = self.run_pass(inner.journal.is_tight()).await;
+            let now = inner.host.uptime();
+            let since_last = now - std::mem::replace(&mut last_began, now);
+            let result = self.spread(self.run_pass(inner.journal.is_tight()), since_last).await;
             // What was appended meanwhile may have filled the journal; then no append will come
             // that would ask again.
             let is_wanted = inner.journal.wants_write_back(inner.write_back.len()) || inner.small_segments.wants_pass();
