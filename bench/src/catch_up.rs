@@ -3,7 +3,7 @@
 //! runs as root; caches of the broker stay.
 
 use std::{
-    io::Write,
+    io::{self, Write},
     net::TcpStream,
     process::Command,
     sync::atomic::{AtomicBool, Ordering},
@@ -19,6 +19,8 @@ use millrace_records::fetched;
 use crate::{
     Outcome,
     payload::{self, Codec, now_ns},
+    target::Endpoint,
+    tls,
 };
 
 /// Bytes of a batch of the backlog, and of its records.
@@ -84,14 +86,28 @@ pub(crate) struct Read {
 /// # Errors
 /// The broker refuses.
 pub(crate) fn read(
-    address: &str,
+    from: &Endpoint,
     topic: &ByteString,
     partitions: &[i32],
     records: i64,
     begin: u64,
     stop: &AtomicBool,
 ) -> Outcome<Read> {
-    let mut stream = wire::connect(address)?;
+    let stream = wire::connect(&from.address)?;
+    match &from.trusted {
+        Some(trusted) => read_from(tls::encrypt(stream, trusted)?, topic, partitions, records, begin, stop),
+        None => read_from(stream, topic, partitions, records, begin, stop),
+    }
+}
+
+fn read_from(
+    mut stream: impl io::Read + Write,
+    topic: &ByteString,
+    partitions: &[i32],
+    records: i64,
+    begin: u64,
+    stop: &AtomicBool,
+) -> Outcome<Read> {
     let mut offsets: Vec<(i32, i64)> = partitions.iter().map(|p| (*p, 0)).collect();
     std::thread::sleep(Duration::from_nanos(begin.saturating_sub(now_ns())));
     let began = now_ns();

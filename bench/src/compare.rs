@@ -26,6 +26,7 @@ use crate::{
     process, report,
     result::{self, Circumstances, RunResult},
     target::{Broker, Running, Target},
+    tls,
     workload::{self, Client, Workload},
 };
 
@@ -158,10 +159,15 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         w.seconds = options.seconds.unwrap_or(w.seconds);
         w.replicas = options.choice.replicas().unwrap_or(w.replicas);
         workload::check(w)?;
+        if w.client == Client::Java {
+            w.jars = Some(options.choice.jars()?);
+        }
     }
     let entrants = entrants::select(entrants::all(&options.choice)?, &options.variants)?;
     let is_run = |name: &String| entrants.iter().flat_map(|e| &e.variants).any(|v| v.name == *name);
     fs::create_dir_all(&options.dir)?;
+    let needs_tls = workloads.iter().any(|w| w.tls);
+    let keystore = needs_tls.then(|| tls::create_keystore(&options.dir)).transpose()?;
     let runs = options.dir.join("runs");
     if runs.exists() {
         fs::remove_dir_all(&runs)?;
@@ -223,6 +229,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         options,
         entrants: &entrants,
         runs: &runs,
+        keystore: keystore.as_deref(),
         bar: &bar,
         stop: &stop,
     };
@@ -282,6 +289,8 @@ struct Comparison<'a> {
     entrants: &'a [Entrant],
     /// Folder of the results.
     runs: &'a Path,
+    /// Key and certificate of the targets, if a workload uses TLS.
+    keystore: Option<&'a Path>,
     bar: &'a ProgressBar,
     /// The user has had enough.
     stop: &'a AtomicBool,
@@ -296,7 +305,7 @@ impl Comparison<'_> {
     /// Starts a target on an empty folder, and warms it up.
     fn start(&self, entrant: &Entrant, round: usize) -> Outcome<Running> {
         self.bar.set_message(format!("round {round}: {} starts", entrant.name));
-        let running = entrant.target.start(&self.folder(entrant))?;
+        let running = entrant.target.start_with(&self.folder(entrant), self.keystore)?;
         // Only a JVM and Millrace's memory have to warm up.
         let warms_up = matches!(entrant.target, Target::Millrace { .. } | Target::Kafka { .. });
         if self.options.warm_up > 0 && warms_up {

@@ -56,6 +56,11 @@ impl Choice {
         self.nodes
     }
 
+    /// The folder of Kafka's jars, which are fetched once.
+    pub(crate) fn jars(&self) -> Outcome<PathBuf> {
+        kafka::fetch(&self.cache, &self.kafka_version)
+    }
+
     fn is_cluster(&self) -> bool {
         self.nodes > 1
     }
@@ -184,7 +189,7 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
     }
     if !choice.no_kafka {
         let target = Target::Kafka {
-            lib: kafka::fetch(&choice.cache, &choice.kafka_version)?,
+            lib: choice.jars()?,
             version: choice.kafka_version.clone(),
             heap: choice.memory.heap(),
             nodes,

@@ -28,6 +28,7 @@ mod result;
 #[cfg(feature = "rdkafka")]
 mod scale;
 mod target;
+mod tls;
 mod tune;
 mod workload;
 
@@ -145,6 +146,7 @@ fn run(options: &Run) -> Outcome<()> {
         .collect::<Outcome<Vec<_>>>()?;
     let broker = Broker {
         address: options.target.clone(),
+        encrypted: None,
         protocol: Protocol::Kafka,
         pids: options.pid.clone(),
         start_ms: 0.0,

@@ -161,6 +161,11 @@ const METRICS: &[Metric] = &[
         of: |r| busy(r, r.broker.cpu_s).map(RunResult::cpu_per_gb),
     },
     Metric {
+        name: "broker CPU s/GB read",
+        more: false,
+        of: |r| busy(r, r.broker.cpu_s).and_then(|r| ratio(r.broker.cpu_s, r.read_bytes as f64 / 1e9)),
+    },
+    Metric {
         name: "broker CPU s/million records",
         more: false,
         of: |r| busy(r, r.broker.cpu_s).map(RunResult::cpu_per_million),
@@ -394,6 +399,7 @@ const SHOWN: &[&str] = &[
     "MB/s",
     "catch-up MB/s",
     "broker CPU s/GB",
+    "broker CPU s/GB read",
     "machine CPU s/GB, generator apart",
     "resident MiB",
 ];
@@ -632,6 +638,7 @@ mod tests {
             records_per_s: 1000.0,
             mb_per_s: 1.0,
             catch_up_mb_per_s: None,
+            read_bytes: 0,
             broker: Usage {
                 machine_cpu_s,
                 resident: 1,

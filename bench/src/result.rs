@@ -96,6 +96,9 @@ pub(crate) struct RunResult {
     /// Megabytes (10^6) per second that readers of the backlog got together, each until it had
     /// everything.
     pub catch_up_mb_per_s: Option<f64>,
+    /// Bytes that those readers got together.
+    #[serde(default)]
+    pub read_bytes: u64,
     /// What the broker's process used in the measured time.
     pub broker: Usage,
     /// CPU seconds of the generator in the measured time.
@@ -168,6 +171,7 @@ pub(crate) fn assemble(
         records_per_s,
         mb_per_s: records_per_s * workload.record_bytes as f64 / 1e6,
         catch_up_mb_per_s: measured.catch_up_mb_per_s,
+        read_bytes: measured.read_bytes,
         broker,
         generator_cpu_s: generator.cpu_s,
         generator_lag_us: measured.lag_p99 as f64 / 1000.0,

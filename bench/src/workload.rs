@@ -20,6 +20,8 @@ pub(crate) enum Client {
     Librdkafka,
     /// The crate millrace-client, likewise. Its consumers take pushes and local sockets where offered.
     Millrace,
+    /// Kafka's Java client, likewise. It only produces, at a fixed rate, and only in `compare`.
+    Java,
 }
 
 /// One workload.
@@ -30,8 +32,13 @@ pub(crate) struct Workload {
     pub name: String,
     /// Description for reports.
     pub title: String,
-    /// Who produces and consumes: own, librdkafka or millrace.
+    /// Who produces and consumes: own, librdkafka, millrace or java.
     pub client: Client,
+    /// Folder of Kafka's jars, for the Java client.
+    #[serde(skip)]
+    pub jars: Option<PathBuf>,
+    /// Whether clients use TLS. It needs the client millrace or java, and `compare`.
+    pub tls: bool,
     /// Records per second of all producers together. 0: as fast as `in_flight` allows, to measure
     /// throughput.
     pub rate: u64,
@@ -84,6 +91,8 @@ impl Default for Workload {
             name: "default".into(),
             title: String::new(),
             client: Client::Own,
+            jars: None,
+            tls: false,
             rate: 5000,
             rates: Vec::new(),
             burst: 1,
@@ -116,6 +125,7 @@ impl Workload {
             Client::Own => return other,
             Client::Librdkafka => "librdkafka",
             Client::Millrace => "millrace-client",
+            Client::Java => "java",
         };
         other.name = format!("{}-{library}", self.name);
         other.title = format!("{}, {library}", self.title);
@@ -252,6 +262,12 @@ pub(crate) fn check(w: &Workload) -> Outcome<()> {
     let refuse = |what: &str| Err(format!("workload {}: {what}", w.name).into());
     if w.client == Client::Librdkafka && !cfg!(feature = "rdkafka") {
         return refuse("librdkafka is not in this program: build it with --features rdkafka");
+    }
+    if w.client == Client::Java && (w.rate == 0 || w.consumers > 0 || w.hot_share > 0.0 || w.burst > 1) {
+        return refuse("the Java client needs a rate above 0, and no consumers, hot_share or burst");
+    }
+    if w.tls && !matches!(w.client, Client::Millrace | Client::Java) {
+        return refuse("tls needs the client millrace or java");
     }
     if w.record_bytes < 8 {
         return refuse("record_bytes must be at least 8: a record carries its time of sending");

@@ -12,7 +12,7 @@ use std::{
 use bytestring::ByteString;
 use hdrhistogram::Histogram;
 use millrace_client::{
-    Config, Consumer, ConsumerConfig, Delivery, Producer, ProducerConfig, Transport,
+    Config, Consumer, ConsumerConfig, Delivery, Producer, ProducerConfig, Security, Transport,
     consumer::{Seek, TopicPartition},
     producer::{Acks, Compression, Record},
 };
@@ -24,19 +24,21 @@ use super::{
 use crate::{
     Outcome,
     payload::{Codec, time_in},
+    target::Endpoint,
+    tls,
     workload::Workload,
 };
 
 /// Produces a share through a client of its own ([`Produce`](super::Produce)).
 pub(super) fn produce(
-    address: &str,
+    to: &Endpoint,
     topic: &ByteString,
     w: &Workload,
     share: &Share,
     times: Times,
     produced: &AtomicU64,
 ) -> Outcome<Produced> {
-    let producer: Producer = Producer::new(&Config::new(address), settings(w))?;
+    let producer: Producer = Producer::new(&config(to)?, settings(w))?;
     producer.partitions(topic)?;
     // The producer's memory limits how many records wait here.
     let (sent, deliveries) = mpsc::channel::<(Delivery, u64)>();
@@ -65,6 +67,14 @@ pub(super) fn produce(
     })
 }
 
+fn config(to: &Endpoint) -> Outcome<Config> {
+    let config = Config::new(&to.address);
+    Ok(match &to.trusted {
+        Some(trusted) => config.security(Security::default().with_tls(tls::client_config(trusted)?)),
+        None => config,
+    })
+}
+
 fn settings(w: &Workload) -> ProducerConfig {
     let acks = match w.acks {
         0 => Acks::None,
@@ -87,26 +97,26 @@ fn settings(w: &Workload) -> ProducerConfig {
 
 /// Consumes partitions by the fastest way that the broker offers ([`Consume`](super::Consume)).
 pub(super) fn consume(
-    address: &str,
+    to: &Endpoint,
     topic: &ByteString,
     partitions: &[i32],
     times: Times,
     done: &AtomicBool,
 ) -> Outcome<(Histogram<u64>, u64)> {
-    let consumer = Consumer::new(&Config::new(address), ConsumerConfig::new())?;
+    let consumer = Consumer::new(&config(to)?, ConsumerConfig::new())?;
     read(consumer, topic, partitions, times, done)
 }
 
 /// Consumes partitions with Fetch over TCP, so that every broker gets the same requests
 /// ([`Consume`](super::Consume)).
 pub(super) fn fetch(
-    address: &str,
+    to: &Endpoint,
     topic: &ByteString,
     partitions: &[i32],
     times: Times,
     done: &AtomicBool,
 ) -> Outcome<(Histogram<u64>, u64)> {
-    let config = Config::new(address).transport(Transport::Tcp);
+    let config = config(to)?.transport(Transport::Tcp);
     let consumer = Consumer::new(&config, ConsumerConfig::new().push(false))?;
     read(consumer, topic, partitions, times, done)
 }

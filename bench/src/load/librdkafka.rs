@@ -23,6 +23,7 @@ use super::{
 use crate::{
     Outcome,
     payload::{Codec, time_in},
+    target::Endpoint,
     workload::Workload,
 };
 
@@ -75,7 +76,7 @@ pub(crate) fn consumer(
 
 /// Produces a share through a client of its own ([`Produce`](super::Produce)).
 pub(super) fn produce(
-    address: &str,
+    to: &Endpoint,
     topic: &ByteString,
     w: &Workload,
     share: &Share,
@@ -91,7 +92,7 @@ pub(super) fn produce(
         Codec::Lz4 => "lz4",
         Codec::Zstd => "zstd",
     };
-    let producer: ThreadedProducer<Acknowledgements> = config(address)
+    let producer: ThreadedProducer<Acknowledgements> = config(&to.address)
         .set("acks", w.acks.to_string())
         .set("linger.ms", (w.linger_us as f64 / 1000.0).to_string())
         .set("batch.size", w.batch_bytes.to_string())
@@ -118,13 +119,13 @@ pub(super) fn produce(
 
 /// Consumes partitions through a client of its own ([`Consume`](super::Consume)).
 pub(super) fn consume(
-    address: &str,
+    to: &Endpoint,
     topic: &ByteString,
     partitions: &[i32],
     times: Times,
     done: &AtomicBool,
 ) -> Outcome<(Histogram<u64>, u64)> {
-    let consumer = consumer(config(address), topic, partitions, Offset::Beginning)?;
+    let consumer = consumer(config(&to.address), topic, partitions, Offset::Beginning)?;
     receive_all(times, done, || {
         consumer.poll(POLL).map(|record| time_in(record?.payload())).transpose()
     })

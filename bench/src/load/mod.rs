@@ -5,6 +5,7 @@
 //! With `rate = 0` it is a closed loop.
 
 mod client;
+mod java;
 #[cfg(feature = "rdkafka")]
 pub(crate) mod librdkafka;
 mod own;
@@ -27,7 +28,7 @@ use crate::{
     Outcome, catch_up,
     payload::{Codec, now_ns},
     protocol::{Kafka, Nats, Protocol, Redis},
-    target::Broker,
+    target::{Broker, Endpoint},
     workload::{Client, Workload},
 };
 
@@ -50,6 +51,8 @@ pub(crate) struct Measured {
     pub seconds: f64,
     /// Megabytes per second that readers of the backlog got together.
     pub catch_up_mb_per_s: Option<f64>,
+    /// Bytes that they got together.
+    pub read_bytes: u64,
     /// Why the run is invalid, if it is.
     pub invalid: Option<String>,
     /// The generator's own lateness, 99th percentile, in nanoseconds.
@@ -70,10 +73,10 @@ pub(crate) fn histogram() -> Outcome<Histogram<u64>> {
 }
 
 /// Produces one connection's or client's share until the end.
-type Produce = fn(&str, &ByteString, &Workload, &Share, Times, &AtomicU64) -> Outcome<Produced>;
+type Produce = fn(&Endpoint, &ByteString, &Workload, &Share, Times, &AtomicU64) -> Outcome<Produced>;
 /// Reads everything of some partitions until told that there is no more. Returns latency and the
 /// records received.
-type Consume = fn(&str, &ByteString, &[i32], Times, &AtomicBool) -> Outcome<(Histogram<u64>, u64)>;
+type Consume = fn(&Endpoint, &ByteString, &[i32], Times, &AtomicBool) -> Outcome<(Histogram<u64>, u64)>;
 
 /// The functions of a client. [`Target::takes`](crate::target::Target::takes) has nothing consumed
 /// from targets that do not speak Kafka's protocol.
@@ -82,6 +85,7 @@ fn driver(protocol: Protocol, client: Client) -> (Produce, Consume) {
         #[cfg(feature = "rdkafka")]
         (Client::Librdkafka, _) => (librdkafka::produce, librdkafka::consume),
         (Client::Millrace, _) => (client::produce, client::consume),
+        (Client::Java, _) => (java::produce, client::fetch),
         (_, Protocol::Kafka) => (own::produce::<Kafka>, client::fetch),
         (_, Protocol::Nats) => (own::produce::<Nats>, client::fetch),
         (_, Protocol::Redis) => (own::produce::<Redis>, client::fetch),
@@ -101,19 +105,28 @@ pub(crate) fn run(broker: &Broker, topic: &str, w: &Workload, mut on_measure: im
     }
     let topic = ByteString::from(topic);
     let (produce, consume) = driver(broker.protocol, w.client);
-    let leaders = match (w.client, broker.protocol) {
+    let mut leaders = match (w.client, broker.protocol) {
         // Each producer and consumer has a connection to each broker that leads partitions.
-        (Client::Own, Protocol::Kafka) => wire::leaders(address, &topic)?,
+        (Client::Own, Protocol::Kafka) => (wire::leaders(address, &topic)?.into_iter())
+            .map(|(address, led)| (Endpoint::plain(address), led))
+            .collect(),
         // A client library finds the leaders itself.
-        _ => vec![(address.to_owned(), (0..w.partitions).collect())],
+        _ => vec![(
+            Endpoint::plain(address.to_owned()),
+            (0..w.partitions).collect::<Vec<_>>(),
+        )],
     };
     let mut backlog = 0;
     if w.backlog_mb > 0 {
-        for (address, led) in &leaders {
+        for (leader, led) in &leaders {
             let bytes = w.backlog_mb * 1_000_000 * led.len() as u64 / w.partitions as u64;
-            backlog = catch_up::fill(address, &topic, led, bytes)?;
+            backlog = catch_up::fill(&leader.address, &topic, led, bytes)?;
         }
         catch_up::drop_caches();
+    }
+    if w.tls {
+        leaders[0].0 =
+            (broker.encrypted.clone()).ok_or("a workload with tls needs `compare`, which starts the listener")?;
     }
     let begin = now_ns() + 100_000_000;
     let measure_from = begin + w.warm_up * 1_000_000_000;
@@ -175,6 +188,7 @@ pub(crate) fn run(broker: &Broker, topic: &str, w: &Workload, mut on_measure: im
         records: 0,
         seconds: w.seconds as f64,
         catch_up_mb_per_s: together(&read),
+        read_bytes: read.iter().map(|r| r.bytes).sum(),
         invalid: None,
         lag_p99: 0,
     };

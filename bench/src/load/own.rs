@@ -22,7 +22,7 @@ use bytestring::ByteString;
 use hdrhistogram::Histogram;
 
 use super::{BEHIND_MAX, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until};
-use crate::{Outcome, payload::now_ns, protocol::Producing, workload::Workload};
+use crate::{Outcome, payload::now_ns, protocol::Producing, target::Endpoint, workload::Workload};
 
 /// A request on its way: the intended times of its records (or when it was sent, and how many).
 enum Flight {
@@ -39,14 +39,14 @@ struct InFlight {
 
 /// Produces a share over one connection ([`Produce`](super::Produce)).
 pub(super) fn produce<P: Producing>(
-    address: &str,
+    to: &Endpoint,
     topic: &ByteString,
     w: &Workload,
     share: &Share,
     times: Times,
     produced: &AtomicU64,
 ) -> Outcome<Produced> {
-    let (protocol, stream) = P::connect(address)?;
+    let (protocol, stream) = P::connect(&to.address)?;
     let receiver = stream.try_clone()?;
     let flights = Arc::new(InFlight::default());
     let waits_for_answers = w.acks != 0;

@@ -21,8 +21,8 @@ pub(super) const POLL: Duration = Duration::from_millis(100);
 
 /// What [`send_all`] found.
 pub(super) struct Sent {
-    lag: Histogram<u64>,
-    due: u64,
+    pub lag: Histogram<u64>,
+    pub due: u64,
 }
 
 /// Sends a share's records until the end, or until the target is too far behind. `try_send` gets a
@@ -95,7 +95,10 @@ impl Acknowledged {
 
     /// Notes that a record that was due then is acknowledged now.
     pub(super) fn note(&mut self, due: u64) {
-        let now = now_ns();
+        self.note_at(due, now_ns());
+    }
+
+    pub(super) fn note_at(&mut self, due: u64, now: u64) {
         self.all += 1;
         let counts_at = if self.is_scheduled { due } else { now };
         if counts_at >= self.times.measure_from && counts_at < self.times.end {

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Running, end_of_log, free_port, wait_ready};
+use super::{Endpoint, Running, end_of_log, free_port, wait_ready};
 use crate::Outcome;
 
 /// JVM options as Kafka's own start script has them.
@@ -134,7 +134,7 @@ pub(crate) fn node(
 }
 
 /// Starts as many nodes, each on a folder of its own in `dir`.
-pub(super) fn start(lib: &Path, heap: &str, nodes: usize, dir: &Path) -> Outcome<Running> {
+pub(super) fn start(lib: &Path, heap: &str, nodes: usize, dir: &Path, keystore: Option<&Path>) -> Outcome<Running> {
     let ports = (0..nodes)
         .map(|_| {
             Ok(Ports {
@@ -145,12 +145,17 @@ pub(super) fn start(lib: &Path, heap: &str, nodes: usize, dir: &Path) -> Outcome
         })
         .collect::<Outcome<Vec<_>>>()?;
     let mut commands = Vec::with_capacity(nodes);
-    for number in 0..nodes {
+    let mut encrypted = None;
+    for (number, own) in ports.iter().enumerate() {
         let dir = dir.join((number + 1).to_string());
         commands.push(node(lib, heap, number, &ports, &dir, &dir.join("data"))?);
+        if let Some(keystore) = keystore {
+            encrypted = Some(add_tls_listener(&dir.join("server.properties"), own, keystore)?);
+        }
     }
     let mut running = Running {
         address: format!("127.0.0.1:{}", ports[0].clients),
+        encrypted,
         start: Duration::ZERO,
         nodes: Vec::new(),
     };
@@ -165,6 +170,30 @@ pub(super) fn start(lib: &Path, heap: &str, nodes: usize, dir: &Path) -> Outcome
     }
     running.start = began.elapsed();
     Ok(running)
+}
+
+/// Adds a listener with TLS to a node's settings, in which a later line replaces an earlier one.
+fn add_tls_listener(properties: &Path, own: &Ports, keystore: &Path) -> Outcome<Endpoint> {
+    let (host, mut text) = (own.host, fs::read_to_string(properties)?);
+    let address = format!("{host}:{}", free_port()?);
+    let both = format!("PLAINTEXT://{host}:{},SSL://{address}", own.clients);
+    writeln!(
+        text,
+        "listeners={both},CONTROLLER://{host}:{}\nadvertised.listeners={both}",
+        own.controller
+    )?;
+    writeln!(
+        text,
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"
+    )?;
+    writeln!(
+        text,
+        "ssl.keystore.type=PEM\nssl.keystore.location={}",
+        keystore.display()
+    )?;
+    fs::write(properties, text)?;
+    let trusted = Some(keystore.into());
+    Ok(Endpoint { address, trusted })
 }
 
 /// Lets a second broker register with the lone node that was started in `dir`, kills it, and returns its

@@ -80,10 +80,27 @@ pub(crate) enum Target {
     },
 }
 
+/// A listener of a target.
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    /// HOST:PORT.
+    pub address: String,
+    /// If it uses TLS, a PEM file with the certificate to trust.
+    pub trusted: Option<PathBuf>,
+}
+
+impl Endpoint {
+    pub(crate) fn plain(address: String) -> Self {
+        Self { address, trusted: None }
+    }
+}
+
 /// A running target as a load sees it.
 pub(crate) struct Broker {
     /// HOST:PORT; in a cluster that of the first node.
     pub address: String,
+    /// Its second listener, with TLS.
+    pub encrypted: Option<Endpoint>,
     /// What it speaks.
     pub protocol: Protocol,
     /// Its processes, if they can be measured.
@@ -95,6 +112,7 @@ pub(crate) struct Broker {
 /// The processes of a broker or cluster.
 pub(crate) struct Running {
     address: String,
+    encrypted: Option<Endpoint>,
     start: Duration,
     nodes: Vec<Child>,
 }
@@ -104,6 +122,7 @@ impl Running {
     pub(crate) fn broker(&self, protocol: Protocol) -> Broker {
         Broker {
             address: self.address.clone(),
+            encrypted: self.encrypted.clone(),
             protocol,
             // None for a broker that was running already.
             pids: self.nodes.iter().map(Child::id).collect(),
@@ -189,11 +208,16 @@ impl Target {
     /// # Errors
     /// It does not start. The error names its `broker.log` below `dir`, and quotes the end.
     pub(crate) fn start(&self, dir: &Path) -> Outcome<Running> {
+        self.start_with(dir, None)
+    }
+
+    /// As [`start`](Self::start). With a `keystore`, Millrace and Kafka also get a listener with TLS.
+    pub(crate) fn start_with(&self, dir: &Path, keystore: Option<&Path>) -> Outcome<Running> {
         if dir.exists() {
             fs::remove_dir_all(dir)?;
         }
         fs::create_dir_all(dir)?;
-        self.start_again(dir)
+        self.launch(dir, keystore)
     }
 
     /// Starts it on what the folder holds. A lone Millrace broker then serves its earlier data.
@@ -201,9 +225,14 @@ impl Target {
     /// # Errors
     /// As [`start`](Self::start).
     pub(crate) fn start_again(&self, dir: &Path) -> Outcome<Running> {
+        self.launch(dir, None)
+    }
+
+    fn launch(&self, dir: &Path, keystore: Option<&Path>) -> Outcome<Running> {
         match self {
             Self::External { address } => Ok(Running {
                 address: address.clone(),
+                encrypted: None,
                 start: Duration::ZERO,
                 nodes: Vec::new(),
             }),
@@ -213,25 +242,25 @@ impl Target {
                     "--dir".into(),
                     dir.join("data").display().to_string(),
                 ];
-                start_and_listen(&[Program::new(&std::env::current_exe()?, &args, dir)])
+                start_and_listen(&[Program::new(&std::env::current_exe()?, &args, dir)], None)
             }
             Self::Relay { is_unix, spin_on } => {
                 let mut args = vec!["relay-server".to_owned()];
                 args.extend(is_unix.then(|| "--unix".to_owned()));
                 args.extend(spin_on.map(|core| format!("--spin-on={core}")));
-                start_and_listen(&[Program::new(&std::env::current_exe()?, &args, dir)])
+                start_and_listen(&[Program::new(&std::env::current_exe()?, &args, dir)], None)
             }
             Self::Millrace { binary, nodes, .. } => {
                 let ports = free_ports(*nodes)?;
                 let programs: Vec<Program> = (0..*nodes)
                     .map(|number| {
                         let dir = dir.join((number + 1).to_string());
-                        Program::new(binary, &self.millrace_args(number, &ports, &dir), &dir)
+                        Program::new(binary, &self.millrace_args(number, &ports, &dir, keystore), &dir)
                     })
                     .collect();
-                start_and_listen(&programs)
+                start_and_listen(&programs, keystore)
             }
-            Self::Kafka { lib, heap, nodes, .. } => kafka::start(lib, heap, *nodes, dir),
+            Self::Kafka { lib, heap, nodes, .. } => kafka::start(lib, heap, *nodes, dir, keystore),
             Self::Nats { binary, is_flushing } => peers::start_nats(binary, *is_flushing, dir),
             Self::Redis { binary, is_flushing } => peers::start_redis(binary, *is_flushing, dir),
         }
@@ -247,32 +276,35 @@ impl Target {
     }
 
     /// Whether a workload can be run against it: the floor stores nothing that could be read, and
-    /// from others than Kafka's protocol nothing is read.
+    /// from others than Kafka's protocol nothing is read. Only Millrace and Kafka are started with TLS.
     pub(crate) fn takes(&self, w: &Workload) -> bool {
         let only_produces = w.consumers + w.backlog_readers == 0;
-        match self.protocol() {
-            Protocol::Kafka => only_produces || !matches!(self, Self::Floor),
+        match (self, self.protocol()) {
+            (Self::Millrace { .. } | Self::Kafka { .. }, _) => true,
+            _ if w.tls => false,
+            (Self::Floor, _) => only_produces && w.client != Client::Java,
+            (_, Protocol::Kafka) => true,
             _ => only_produces && w.client == Client::Own && w.compression == Codec::None,
         }
     }
 
     /// The command of a Millrace broker, the `number`th of those whose nodes hear each other on
     /// `ports`.
-    fn millrace_args(&self, number: usize, ports: &[u16], dir: &Path) -> Vec<String> {
+    fn millrace_args(&self, number: usize, ports: &[u16], dir: &Path, keystore: Option<&Path>) -> Vec<String> {
         let Self::Millrace { memory, settings, .. } = self else {
             return Vec::new();
         };
         let data = dir.join("data").display().to_string();
-        let args = [
-            "serve",
-            "--kafka-listen",
-            "127.0.0.1:0",
-            "--memory",
-            memory,
-            "--data-dir",
-            &data,
-        ];
-        let mut args: Vec<String> = args.into_iter().map(str::to_owned).collect();
+        let mut args = ["serve", "--memory", memory, "--data-dir", &data]
+            .map(str::to_owned)
+            .to_vec();
+        match keystore {
+            None => args.push("--kafka-listen=127.0.0.1:0".into()),
+            Some(keystore) => args.extend([
+                "--set=listeners=SSL://127.0.0.1:0,PLAINTEXT://127.0.0.1:0".into(),
+                format!("--set=ssl.keystore.location={}", keystore.display()),
+            ]),
+        }
         args.extend(settings.iter().flat_map(|s| ["--set".to_owned(), s.clone()]));
         if ports.len() > 1 {
             let at: Vec<String> = ports.iter().map(|p| format!("127.0.0.1:{p}")).collect();
@@ -297,7 +329,7 @@ impl Target {
                 let ports: Vec<u16> = (9192..).step_by(PORTS_OF_NODE.into()).take(*nodes).collect();
                 format!(
                     "{version}{count}: `millrace {}`",
-                    self.millrace_args(0, &ports, Path::new("DIR")).join(" ")
+                    self.millrace_args(0, &ports, Path::new("DIR"), None).join(" ")
                 )
             }
             Self::Kafka {
@@ -390,6 +422,7 @@ fn start_and_connect(command: &mut Command, address: String, dir: &Path) -> Outc
     let node = command.stdout(log.try_clone()?).stderr(log).spawn();
     let mut running = Running {
         address,
+        encrypted: None,
         start: Duration::ZERO,
         nodes: vec![node.map_err(|e| format!("{name}: {e}"))?],
     };
@@ -413,11 +446,13 @@ fn wait_ready(node: &mut Child, name: &str, log: &Path, ready: impl Fn() -> bool
     Ok(())
 }
 
-/// Starts programs together, and waits until all listen.
-fn start_and_listen(programs: &[Program]) -> Outcome<Running> {
+/// Starts programs together, and waits until all listen. With a `keystore`, each names its address
+/// with TLS before the other one.
+fn start_and_listen(programs: &[Program], keystore: Option<&Path>) -> Outcome<Running> {
     let began = Instant::now();
     let mut running = Running {
         address: String::new(),
+        encrypted: None,
         start: Duration::ZERO,
         nodes: Vec::new(),
     };
@@ -433,7 +468,15 @@ fn start_and_listen(programs: &[Program]) -> Outcome<Running> {
             return Err(format!("{binary} did not start; {}", end_of_log(&log)).into());
         }
         if running.address.is_empty() {
-            running.address = line.trim().rsplit(' ').next().unwrap_or("").to_owned();
+            let mut words = line
+                .split_whitespace()
+                .rev()
+                .map(|word| word.trim_end_matches(',').to_owned());
+            running.address = words.next().unwrap_or_default();
+            running.encrypted = words.next().zip(keystore).map(|(address, keystore)| Endpoint {
+                address,
+                trusted: Some(keystore.into()),
+            });
         }
     }
     running.start = began.elapsed();
