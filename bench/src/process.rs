@@ -51,16 +51,20 @@ pub(crate) fn number_after(text: &str, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
+/// A field of `/proc/PID/stat`, by its number in proc(5), or 0.
+fn stat_field(stat: &str, number: usize) -> u64 {
+    // The second field is the name in parentheses, which may hold spaces.
+    let mut fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
+    fields.nth(number - 3).and_then(|field| field.parse().ok()).unwrap_or(0)
+}
+
 fn cpu_seconds(stat: &str) -> f64 {
-    // The name in parentheses may hold spaces; user and system time are the 12th and 13th field
-    // behind it.
-    let fields: Vec<&str> = stat
-        .rsplit_once(')')
-        .map_or("", |(_, rest)| rest)
-        .split_whitespace()
-        .collect();
-    let ticks = |n: usize| fields.get(n).and_then(|f| f.parse::<f64>().ok()).unwrap_or(0.0);
-    (ticks(11) + ticks(12)) / TICKS
+    (stat_field(stat, 14) + stat_field(stat, 15)) as f64 / TICKS
+}
+
+/// Minor and major page faults.
+pub(crate) fn page_faults(stat: &str) -> u64 {
+    stat_field(stat, 10) + stat_field(stat, 12)
 }
 
 /// Reads a process; all zero but the machine's part if there is none of that number.

@@ -41,8 +41,15 @@ pub(crate) fn line(r: &RunResult) -> String {
     let catch_up = r
         .catch_up_mb_per_s
         .map_or(String::new(), |mb| format!("  catch-up {mb:.0} MB/s"));
+    let tail = r.tail.as_ref().map_or(String::new(), |t| {
+        format!(
+            "  host paused {:.1} %; slowest 1 %: {:.0} % in pauses, {:.0} % in writes, {:.0} % in page faults; \
+             p99 outside pauses {:.0} us",
+            t.paused, t.in_pauses, t.in_writes, t.in_faults, t.unpaused_p99
+        )
+    });
     format!(
-        "{} | {} | round {}:  {:.0} records/s, {:.1} MB/s{}{}{catch_up}{broker}{invalid}",
+        "{} | {} | round {}:  {:.0} records/s, {:.1} MB/s{}{}{catch_up}{broker}{tail}{invalid}",
         r.workload.name,
         r.variant,
         r.round,
@@ -53,8 +60,6 @@ pub(crate) fn line(r: &RunResult) -> String {
     )
 }
 
-/// Name of the metric that no target can help.
-const STEAL: &str = "steal %";
 /// Percentage of stolen CPU time above which the host counts as busy.
 const BUSY_STEAL: f64 = 3.0;
 
@@ -131,6 +136,31 @@ const METRICS: &[Metric] = &[
         of: |r| open_loop(r).map(|l| l.p999),
     },
     Metric {
+        name: "p99 outside pauses µs",
+        more: false,
+        of: |r| r.tail.as_ref().map(|t| t.unpaused_p99),
+    },
+    Metric {
+        name: "host paused %",
+        more: false,
+        of: |r| r.tail.as_ref().map(|t| t.paused),
+    },
+    Metric {
+        name: "slowest in pauses %",
+        more: false,
+        of: |r| r.tail.as_ref().map(|t| t.in_pauses),
+    },
+    Metric {
+        name: "slowest in writes %",
+        more: false,
+        of: |r| r.tail.as_ref().map(|t| t.in_writes),
+    },
+    Metric {
+        name: "slowest in page faults %",
+        more: false,
+        of: |r| r.tail.as_ref().map(|t| t.in_faults),
+    },
+    Metric {
         name: "end-to-end p50 µs",
         more: false,
         of: |r| r.end_to_end.as_ref().map(|l| l.p50),
@@ -191,7 +221,7 @@ const METRICS: &[Metric] = &[
         of: |r| own(r).map(|r| r.broker.switches as f64 / r.workload.seconds as f64),
     },
     Metric {
-        name: STEAL,
+        name: "steal %",
         more: false,
         of: |r| own(r).map(RunResult::steal),
     },
@@ -394,6 +424,7 @@ const SHOWN: &[&str] = &[
     "produce p50 µs",
     "produce p99 µs",
     "produce p99.9 µs",
+    "p99 outside pauses µs",
     "end-to-end p50 µs",
     "end-to-end p99 µs",
     "MB/s",
@@ -503,7 +534,8 @@ fn where_they_win(results: &Results) -> Vec<String> {
         .filter(|(_, theirs, _)| !is_ours(theirs));
     for (ours, theirs, _) in others {
         for (workload, _) in results.workloads() {
-            for metric in METRICS.iter().filter(|m| m.name != STEAL) {
+            // Percentages explain a run, and are no results.
+            for metric in METRICS.iter().filter(|m| !m.name.ends_with('%')) {
                 if let Some(ratio) = results.ratio(&workload, ours, theirs, metric)
                     && (ratio.median > 1.0) != metric.more
                     && (ratio.median - 1.0).abs() > 0.005
@@ -635,6 +667,7 @@ mod tests {
             invalid: None,
             produce: None,
             end_to_end: None,
+            tail: None,
             records_per_s: 1000.0,
             mb_per_s: 1.0,
             catch_up_mb_per_s: None,

@@ -5,7 +5,12 @@ use std::{fmt::Write, fs, path::Path};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use crate::{Outcome, load::Measured, process::Usage, workload::Workload};
+use crate::{
+    Outcome,
+    load::{Measured, Tail},
+    process::Usage,
+    workload::Workload,
+};
 
 /// How and where the results were measured.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -89,6 +94,8 @@ pub(crate) struct RunResult {
     pub produce: Option<Latency>,
     /// From the time at which a record was due to its receipt by a consumer.
     pub end_to_end: Option<Latency>,
+    /// Causes of the slowest acknowledgements.
+    pub tail: Option<Tail>,
     /// Acknowledged records per second.
     pub records_per_s: f64,
     /// Acknowledged megabytes (10^6) of values per second.
@@ -168,6 +175,7 @@ pub(crate) fn assemble(
         invalid: measured.invalid.clone(),
         produce: Latency::of(&measured.produce),
         end_to_end: Latency::of(&measured.end_to_end),
+        tail: measured.tail.clone(),
         records_per_s,
         mb_per_s: records_per_s * workload.record_bytes as f64 / 1e6,
         catch_up_mb_per_s: measured.catch_up_mb_per_s,

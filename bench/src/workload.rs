@@ -79,6 +79,8 @@ pub(crate) struct Workload {
     /// Requests in flight per connection. Records that become due meanwhile are sent together in
     /// the next one.
     pub in_flight: usize,
+    /// Whether the slowest 1 % are accounted for by cause. It needs a rate, and its threads add wake-ups.
+    pub explain_tail: bool,
     /// Seconds of load before the measured time.
     pub warm_up: u64,
     /// Seconds measured.
@@ -111,6 +113,7 @@ impl Default for Workload {
             idle_connections: 0,
             acks: -1,
             in_flight: 5,
+            explain_tail: false,
             warm_up: 2,
             seconds: 8,
         }
@@ -193,6 +196,9 @@ pub(crate) struct Options {
     /// Requests in flight per connection.
     #[arg(long)]
     in_flight: Option<usize>,
+    /// Account for the slowest 1 % by cause: pauses of the host, bursts of writes, page faults.
+    #[arg(long)]
+    explain_tail: bool,
     /// Seconds of load before the measured time.
     #[arg(long)]
     warm_up: Option<u64>,
@@ -219,6 +225,7 @@ impl Options {
         }
         take!(client rate burst record_bytes batch_bytes linger_us partitions replicas producers consumers
             acks in_flight warm_up seconds);
+        w.explain_tail |= self.explain_tail;
         check(&w)?;
         Ok(w)
     }
@@ -265,6 +272,9 @@ pub(crate) fn check(w: &Workload) -> Outcome<()> {
     }
     if w.client == Client::Java && (w.rate == 0 || w.consumers > 0 || w.hot_share > 0.0 || w.burst > 1) {
         return refuse("the Java client needs a rate above 0, and no consumers, hot_share or burst");
+    }
+    if w.explain_tail && w.rate == 0 {
+        return refuse("explain_tail needs a rate above 0");
     }
     if w.tls && !matches!(w.client, Client::Millrace | Client::Java) {
         return refuse("tls needs the client millrace or java");

@@ -10,6 +10,7 @@ mod java;
 pub(crate) mod librdkafka;
 mod own;
 mod records;
+mod tail;
 
 use std::{
     sync::{
@@ -24,6 +25,8 @@ use bytestring::ByteString;
 use hdrhistogram::Histogram;
 use millrace_client::requests::wire;
 
+pub(crate) use self::tail::Tail;
+use self::tail::{Span, Watch};
 use crate::{
     Outcome, catch_up,
     payload::{Codec, now_ns},
@@ -57,6 +60,8 @@ pub(crate) struct Measured {
     pub invalid: Option<String>,
     /// The generator's own lateness, 99th percentile, in nanoseconds.
     pub lag_p99: u64,
+    /// Causes of the slowest acknowledgements, if the workload asks for them.
+    pub tail: Option<Tail>,
 }
 
 /// Times of a run, on the clock of [`now_ns`].
@@ -173,6 +178,7 @@ pub(crate) fn run(broker: &Broker, topic: &str, w: &Workload, mut on_measure: im
             catch_up::read(&address, &topic, &led, backlog, times.measure_from, &over)
         }));
     }
+    let watch = w.explain_tail.then(|| Watch::start(&broker.pids, times)).transpose()?;
     sleep_until(times.measure_from);
     on_measure();
     sleep_until(times.end);
@@ -191,17 +197,20 @@ pub(crate) fn run(broker: &Broker, topic: &str, w: &Workload, mut on_measure: im
         read_bytes: read.iter().map(|r| r.bytes).sum(),
         invalid: None,
         lag_p99: 0,
+        tail: None,
     };
-    let (mut due, mut sent) = (0, 0);
+    let (mut due, mut sent, mut waits) = (0, 0, Vec::new());
     for thread in producers {
         let p = thread.join().map_err(|_| "a producer's thread panicked")?;
         let p = p?;
-        measured.produce.add(p.latency)?;
+        measured.produce.add(p.latencies.histogram)?;
+        waits.extend(p.latencies.waits.into_iter().flatten());
         measured.records += p.acknowledged;
         measured.lag_p99 = measured.lag_p99.max(p.lag.value_at_quantile(0.99));
         due += p.due;
         sent += p.sent;
     }
+    measured.tail = watch.and_then(|watch| watch.explain(waits));
     let wanted = produced.load(Ordering::Acquire) * if w.fan_out { w.consumers as u64 } else { 1 };
     // The consumers' last fetches.
     thread::sleep(Duration::from_millis(if w.consumers > 0 { 700 } else { 0 }));
@@ -255,8 +264,34 @@ struct Share {
     partitions: Vec<i32>,
 }
 
+/// The acknowledgements of one producer in the measured time.
+#[derive(Clone)]
+struct Latencies {
+    histogram: Histogram<u64>,
+    /// Each of them, if the tail is to be explained.
+    waits: Option<Vec<Span>>,
+}
+
+impl Latencies {
+    fn new(w: &Workload) -> Outcome<Self> {
+        // A list that grows would pause its thread.
+        let expected = (w.rate * w.seconds) as usize / w.producers + 1;
+        Ok(Self {
+            histogram: histogram()?,
+            waits: w.explain_tail.then(|| Vec::with_capacity(expected)),
+        })
+    }
+
+    fn note(&mut self, due: u64, acknowledged: u64) {
+        self.histogram.saturating_record(acknowledged.saturating_sub(due));
+        if let Some(waits) = &mut self.waits {
+            waits.push(due..acknowledged.max(due));
+        }
+    }
+}
+
 struct Produced {
-    latency: Histogram<u64>,
+    latencies: Latencies,
     lag: Histogram<u64>,
     acknowledged: u64,
     due: u64,

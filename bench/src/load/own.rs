@@ -21,7 +21,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use hdrhistogram::Histogram;
 
-use super::{BEHIND_MAX, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until};
+use super::{BEHIND_MAX, Latencies, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until};
 use crate::{Outcome, payload::now_ns, protocol::Producing, target::Endpoint, workload::Workload};
 
 /// A request on its way: the intended times of its records (or when it was sent, and how many).
@@ -51,12 +51,12 @@ pub(super) fn produce<P: Producing>(
     let flights = Arc::new(InFlight::default());
     let waits_for_answers = w.acks != 0;
     let receive = {
-        let flights = Arc::clone(&flights);
-        thread::spawn(move || -> Outcome<(Histogram<u64>, u64)> {
+        let (flights, latencies) = (Arc::clone(&flights), Latencies::new(w)?);
+        thread::spawn(move || -> Outcome<(Latencies, u64)> {
             if !waits_for_answers {
-                return Ok((histogram()?, 0));
+                return Ok((latencies, 0));
             }
-            let result = receive::<P>(receiver, &flights, times);
+            let result = receive::<P>(receiver, &flights, times, latencies);
             if result.is_err() {
                 flights.failed.store(true, Ordering::Release);
                 flights.changed.notify_all();
@@ -90,11 +90,11 @@ pub(super) fn produce<P: Producing>(
     flights.changed.notify_all();
     let received = receive.join().map_err(|_| "a receiver's thread panicked")?;
     // The broker's error says more than that sending ended.
-    let (latency, acknowledged) = received?;
+    let (latencies, acknowledged) = received?;
     let (sent, due) = sent?;
     produced.fetch_add(sent, Ordering::AcqRel);
     Ok(Produced {
-        latency,
+        latencies,
         lag,
         acknowledged,
         due,
@@ -284,8 +284,12 @@ impl<P: Producing> Sender<'_, P> {
 }
 
 /// Times answers until an empty flight comes. A flight stays in the queue until it is answered.
-fn receive<P: Producing>(stream: TcpStream, flights: &InFlight, times: Times) -> Outcome<(Histogram<u64>, u64)> {
-    let mut latency = histogram()?;
+fn receive<P: Producing>(
+    stream: TcpStream,
+    flights: &InFlight,
+    times: Times,
+    mut latencies: Latencies,
+) -> Outcome<(Latencies, u64)> {
     let mut acknowledged = 0;
     let mut answers = BufReader::new(stream);
     loop {
@@ -300,7 +304,7 @@ fn receive<P: Producing>(stream: TcpStream, flights: &InFlight, times: Times) ->
             }
         };
         if records == 0 {
-            return Ok((latency, acknowledged));
+            return Ok((latencies, acknowledged));
         }
         P::acknowledged(&mut answers, records)?;
         let now = now_ns();
@@ -309,13 +313,13 @@ fn receive<P: Producing>(stream: TcpStream, flights: &InFlight, times: Times) ->
         match flight {
             Some(Flight::Scheduled(intended)) => {
                 for time in intended.iter().filter(|t| **t >= times.measure_from && **t < times.end) {
-                    latency.saturating_record(now.saturating_sub(*time));
+                    latencies.note(*time, now);
                     acknowledged += 1;
                 }
             }
             Some(Flight::Counted { sent, records }) => {
                 if now >= times.measure_from && now < times.end {
-                    latency.saturating_record(now - sent);
+                    latencies.note(sent, now);
                     acknowledged += records;
                 }
             }

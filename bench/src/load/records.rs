@@ -10,7 +10,8 @@ use std::{
 use hdrhistogram::Histogram;
 
 use super::{
-    BEHIND_MAX, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until, wake_punctually,
+    BEHIND_MAX, Latencies, Produced, Schedule, Share, Times, filler, histogram, partition_of, sleep_until,
+    wake_punctually,
 };
 use crate::{Outcome, payload::now_ns, workload::Workload};
 
@@ -78,8 +79,7 @@ pub(super) struct Acknowledged {
     times: Times,
     /// Whether the load has a schedule.
     is_scheduled: bool,
-    /// Of the records of the measured time.
-    latency: Histogram<u64>,
+    latencies: Latencies,
     all: u64,
 }
 
@@ -88,7 +88,7 @@ impl Acknowledged {
         Ok(Self {
             times,
             is_scheduled: w.rate > 0,
-            latency: histogram()?,
+            latencies: Latencies::new(w)?,
             all: 0,
         })
     }
@@ -102,7 +102,7 @@ impl Acknowledged {
         self.all += 1;
         let counts_at = if self.is_scheduled { due } else { now };
         if counts_at >= self.times.measure_from && counts_at < self.times.end {
-            self.latency.saturating_record(now.saturating_sub(due));
+            self.latencies.note(due, now);
         }
     }
 
@@ -110,9 +110,9 @@ impl Acknowledged {
     pub(super) fn produced(&self, sent: Sent, produced: &AtomicU64) -> Produced {
         produced.fetch_add(self.all, Ordering::AcqRel);
         Produced {
-            latency: self.latency.clone(),
+            latencies: self.latencies.clone(),
             lag: sent.lag,
-            acknowledged: self.latency.len(),
+            acknowledged: self.latencies.histogram.len(),
             due: sent.due,
             sent: self.all,
         }
