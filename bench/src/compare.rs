@@ -20,6 +20,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::{
     Outcome,
+    caches::Ballast,
     entrants::{self, Entrant, Variant},
     floor,
     load::{self, Measured},
@@ -60,6 +61,9 @@ pub(crate) struct Options {
     /// Seconds of load after each start, so that a JVM has compiled the code that it runs.
     #[arg(long, default_value_t = 15)]
     warm_up: u64,
+    /// Measure with empty caches, instead of writing half of --memory to another topic before each run.
+    #[arg(long)]
+    cold: bool,
     /// Seconds measured for each workload [default: as the workload says]
     #[arg(long)]
     seconds: Option<u64>,
@@ -87,12 +91,14 @@ static TOPICS: AtomicU64 = AtomicU64::new(0);
 /// # Errors
 /// The broker refuses or fails.
 pub(crate) fn one(broker: &Broker, w: &Workload, variant: &Variant, round: usize) -> Outcome<(RunResult, Measured)> {
-    let Broker {
-        address,
-        protocol,
-        pids,
-        ..
-    } = broker;
+    let topic = create_topic(broker, w, variant)?;
+    let measured = on_topic(broker, &topic, w, variant, round)?;
+    broker.protocol.delete_topic(&broker.address, &topic, w)?;
+    Ok(measured)
+}
+
+/// Returns the name of the topic.
+pub(crate) fn create_topic(broker: &Broker, w: &Workload, variant: &Variant) -> Outcome<String> {
     // A unique name, also on a broker that outlives this process.
     let topic = format!(
         "bench-{}-{}-{}",
@@ -100,12 +106,22 @@ pub(crate) fn one(broker: &Broker, w: &Workload, variant: &Variant, round: usize
         std::process::id(),
         TOPICS.fetch_add(1, Ordering::Relaxed)
     );
-    protocol.create_topic(address, &topic, w, &variant.configs)?;
+    (broker.protocol).create_topic(&broker.address, &topic, w, &variant.configs)?;
+    Ok(topic)
+}
+
+/// As [`one`], on a topic that is there.
+pub(crate) fn on_topic(
+    broker: &Broker,
+    topic: &str,
+    w: &Workload,
+    variant: &Variant,
+    round: usize,
+) -> Outcome<(RunResult, Measured)> {
     let mut readings = Vec::with_capacity(2);
-    let measured = load::run(broker, &topic, w, || {
-        readings.push((process::usage_of_all(pids), process::usage(std::process::id())));
+    let measured = load::run(broker, topic, w, || {
+        readings.push((process::usage_of_all(&broker.pids), process::usage(std::process::id())));
     })?;
-    protocol.delete_topic(address, &topic, w)?;
     let used = match readings.as_slice() {
         [(broker, generator), (broker_end, generator_end)] => {
             (broker_end.since(broker), generator_end.since(generator))
@@ -250,6 +266,11 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     result.and(reported)
 }
 
+/// Only a JVM and Millrace's memory have to warm up.
+fn warms_up(entrant: &Entrant) -> bool {
+    matches!(entrant.target, Target::Millrace { .. } | Target::Kafka { .. })
+}
+
 fn seconds_of_a_round(workloads: &[Workload], entrants: &[Entrant], options: &Options) -> u64 {
     let loads: u64 = workloads.iter().map(|w| w.warm_up + w.seconds + 1).sum();
     let starts = entrants
@@ -306,9 +327,7 @@ impl Comparison<'_> {
     fn start(&self, entrant: &Entrant, round: usize) -> Outcome<Running> {
         self.bar.set_message(format!("round {round}: {} starts", entrant.name));
         let running = entrant.target.start_with(&self.folder(entrant), self.keystore)?;
-        // Only a JVM and Millrace's memory have to warm up.
-        let warms_up = matches!(entrant.target, Target::Millrace { .. } | Target::Kafka { .. });
-        if self.options.warm_up > 0 && warms_up {
+        if self.options.warm_up > 0 && warms_up(entrant) {
             let warm = Workload {
                 name: "warm-up".into(),
                 rate: 10_000,
@@ -367,6 +386,30 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// As [`one`], with full caches. The first filling of a round is stored as the workload `cold`.
+    fn one_warm(
+        &self,
+        broker: &Broker,
+        entrant: &Entrant,
+        w: &Workload,
+        variant: &Variant,
+        round: usize,
+    ) -> Outcome<(RunResult, Measured)> {
+        if self.options.cold || !warms_up(entrant) {
+            return one(broker, w, variant, round);
+        }
+        let choice = &self.options.choice;
+        let size = (choice.cached_bytes(), choice.replicas().unwrap_or(1));
+        let (ballast, (cold, of_cold)) = Ballast::write(broker, &entrant.variants[0], size, round)?;
+        if !result::is_stored(self.runs, &cold) {
+            self.bar.suspend(|| println!("{}", report::line(&cold)));
+            result::store(self.runs, &cold, &of_cold)?;
+        }
+        let measured = one(broker, w, variant, round);
+        let deleted = ballast.delete(broker);
+        measured.and_then(|measured| deleted.map(|()| measured))
+    }
+
     /// Runs a workload against each variant of a target.
     fn measure(&self, running: &Running, entrant: &Entrant, w: &Workload, round: usize) -> Outcome<()> {
         if !entrant.target.takes(w) {
@@ -378,7 +421,7 @@ impl Comparison<'_> {
                 return Ok(());
             }
             bar.set_message(format!("round {round}: {}, {}", variant.name, w.name));
-            match one(&broker, w, variant, round) {
+            match self.one_warm(&broker, entrant, w, variant, round) {
                 Ok((result, measured)) => {
                     // Printed also where no progress bar can be shown.
                     bar.suspend(|| println!("{}", report::line(&result)));

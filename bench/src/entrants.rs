@@ -56,6 +56,11 @@ impl Choice {
         self.nodes
     }
 
+    /// Bytes of records that fill the caches of all nodes. Millrace keeps up to 3/8 of `memory`.
+    pub(crate) fn cached_bytes(&self) -> u64 {
+        self.memory.0 / 2 * u64::from(self.nodes) / u64::from(self.nodes.min(3))
+    }
+
     /// The folder of Kafka's jars, which are fetched once.
     pub(crate) fn jars(&self) -> Outcome<PathBuf> {
         kafka::fetch(&self.cache, &self.kafka_version)
@@ -74,6 +79,8 @@ const MEMORY: &str = "Millrace, memory";
 const MAJORITY: &str = "Millrace, majority";
 /// Name in reports of the binary that `--baseline` gives.
 const BASELINE: &str = "Millrace, baseline";
+/// The same with `durability=memory`.
+const BASELINE_MEMORY: &str = "Millrace, baseline, memory";
 /// Name of NATS in reports.
 const NATS: &str = "NATS";
 /// Name of Redis in reports.
@@ -148,15 +155,18 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         settings: settings.to_vec(),
         nodes,
     };
-    let mut in_memory = variant(MEMORY, None);
-    in_memory.configs.push(("durability".to_owned(), "memory".to_owned()));
+    let in_memory = |name| {
+        let mut variant = variant(name, None);
+        variant.configs.push(("durability".to_owned(), "memory".to_owned()));
+        variant
+    };
     let mut all = vec![entrant(
         "millrace",
         millrace(&binary, &[]),
         vec![
             variant("Millrace", None),
             variant("Millrace, relaxed flush", Some(&never)),
-            in_memory,
+            in_memory(MEMORY),
         ],
     )];
     if choice.is_cluster() {
@@ -170,7 +180,7 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         all.push(entrant(
             "baseline",
             millrace(binary, &[]),
-            vec![variant(BASELINE, None)],
+            vec![variant(BASELINE, None), in_memory(BASELINE_MEMORY)],
         ));
     }
     if !choice.is_cluster() {
@@ -306,6 +316,7 @@ pub(crate) fn pairs(choice: &Choice) -> Vec<(String, String, String)> {
     }
     if choice.baseline.is_some() {
         pairs.push(pair("Millrace", BASELINE, "two builds, each with its defaults"));
+        pairs.push(pair(MEMORY, BASELINE_MEMORY, "two builds, each with durability=memory"));
     }
     for given in &choice.targets {
         if let Some((name, _)) = given.split_once('=') {

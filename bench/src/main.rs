@@ -7,6 +7,7 @@
 //! `clients` compares `millrace-client` with rdkafka. `faults` measures producers while a node, a
 //! disk or the network fails. `scale` counts what more shards cost.
 
+mod caches;
 mod catch_up;
 mod compare;
 mod entrants;

@@ -227,6 +227,12 @@ pub(crate) fn store_failure(dir: &Path, workload: &str, variant: &str, round: us
     Ok(())
 }
 
+/// Whether there is a result of the same workload, variant and round.
+pub(crate) fn is_stored(dir: &Path, result: &RunResult) -> bool {
+    let name = name(&result.workload.name, &result.variant, result.round);
+    dir.join(format!("{name}.json")).exists()
+}
+
 /// Writes the files of one run.
 ///
 /// # Errors

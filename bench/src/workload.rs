@@ -308,6 +308,9 @@ mod tests {
     fn the_standard_workloads_can_be_run() {
         let workloads = load(None).expect("they parse");
         assert!(workloads.len() > 5);
+        let of_one_node = toml::from_str::<File>(include_str!("../workloads/one-node.toml")).expect("they parse");
+        let mut built_in = of_one_node.workload.iter().filter(|w| w.client != Client::Librdkafka);
+        built_in.try_for_each(check).expect("they can be run");
     }
 
     #[test]

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from conftest import BINARY, free_port
-from kafka_tools import LIB
+from kafka_tools import LIB, needs_java
 from programs import BENCH
 
 pytestmark = pytest.mark.runs("millrace-bench")
@@ -29,6 +29,28 @@ def test_librdkafka_receives_all_that_it_produced(broker, tmp_path):
     done = subprocess.run(command, capture_output=True, text=True, timeout=100)
     result = json.loads((tmp_path / "end-to-end-target-1.json").read_text())
     assert result["produce"]["count"] == result["end_to_end"]["count"] == 1000, done.stdout + done.stderr
+
+
+@needs_java
+def test_a_comparison_fills_the_caches_and_measures_tls_java_and_the_tail(disk_path, tmp_path):
+    jars = tmp_path / "kafka-tested"
+    shutil.copytree(LIB, jars, copy_function=os.symlink)
+    (jars / ".complete").touch()
+    (tmp_path / "workloads.toml").write_text("""workload = [
+        {name = "tail", rate = 200, explain_tail = true, warm_up = 0},
+        {name = "java", client = "java", tls = true, rate = 200, warm_up = 0},
+        {name = "read", client = "millrace", tls = true, rate = 10, backlog_mb = 1, backlog_readers = 2, warm_up = 1},
+    ]""")
+    done = bench("compare", "--no-kafka", "--brief-floor", "--dir", disk_path, "--memory", "64MiB", "--variant", "Millrace",
+                 "--file", tmp_path / "workloads.toml", "--cache", tmp_path, "--kafka-version", "tested",
+                 "--rounds", 1, "--warm-up", 0, "--seconds", 3)
+    assert done.returncode == 0 and "FAILED" not in done.stdout, done.stdout + done.stderr
+    cold, tail, java, read = (json.loads((disk_path / "runs" / f"{name}-Millrace-1.json").read_text())
+                              for name in ("cold", "tail", "java", "read"))
+    assert cold["mb_per_s"] > 0 and cold["tail"] is None
+    assert 0 < tail["tail"]["unpaused_p99"] <= 1.01 * tail["produce"]["max"]
+    assert java["produce"]["count"] == 600
+    assert 2e6 <= read["read_bytes"] < 3e6
 
 
 def test_a_failed_start_quotes_the_log_and_keeps_it(disk_path):
