@@ -61,7 +61,7 @@ pub(crate) struct Workload {
     pub replicas: i16,
     /// Share of the records that go to partition 0, from 0 to 1.
     pub hot_share: f64,
-    /// Connections that produce, each with a schedule of its own.
+    /// Connections that produce, each with a schedule of its own. Readers of a backlog need none.
     pub producers: usize,
     /// Connections that consume. Each reads all partitions with `fan_out`, otherwise its share of
     /// them.
@@ -282,8 +282,10 @@ pub(crate) fn check(w: &Workload) -> Outcome<()> {
     if w.record_bytes < 8 {
         return refuse("record_bytes must be at least 8: a record carries its time of sending");
     }
-    if w.partitions < 1 || w.producers < 1 || w.in_flight < 1 || w.seconds < 1 || w.burst < 1 {
-        return refuse("partitions, producers, in_flight, burst and seconds must be at least 1");
+    if w.partitions < 1 || w.producers + w.backlog_readers < 1 || w.in_flight < 1 || w.seconds < 1 || w.burst < 1 {
+        return refuse(
+            "partitions, producers, in_flight, burst and seconds must be at least 1; only backlog_readers need no producer",
+        );
     }
     if w.compression != Codec::None && w.consumers > 0 {
         return refuse("consumers cannot decompress: use compression without consumers");

@@ -39,7 +39,7 @@ def test_a_comparison_fills_the_caches_and_measures_tls_java_and_the_tail(disk_p
     (tmp_path / "workloads.toml").write_text("""workload = [
         {name = "tail", rate = 200, explain_tail = true, warm_up = 0},
         {name = "java", client = "java", tls = true, rate = 200, warm_up = 0},
-        {name = "read", client = "millrace", tls = true, rate = 10, backlog_mb = 1, backlog_readers = 2, warm_up = 1},
+        {name = "read", client = "millrace", tls = true, rate = 0, producers = 0, backlog_mb = 1, backlog_readers = 2, warm_up = 1},
     ]""")
     done = bench("compare", "--no-kafka", "--brief-floor", "--dir", disk_path, "--memory", "64MiB", "--variant", "Millrace",
                  "--file", tmp_path / "workloads.toml", "--cache", tmp_path, "--kafka-version", "tested",
