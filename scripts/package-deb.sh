@@ -6,7 +6,8 @@ if [ "${1:-}" = -h ] || [ "${1:-}" = --help ] || [ $# -gt 2 ]; then
 usage: scripts/package-deb.sh [FOLDER [PROGRAM]]
 
 Writes millrace_VERSION_ARCHITECTURE.deb into FOLDER, by default target/. Without PROGRAM it builds
-target/release/millrace first. Needs dpkg-deb, which the Debian package dpkg has.
+target/release/millrace first. millrace-bench goes along if it is in the folder of PROGRAM. Needs
+dpkg-deb, which the Debian package dpkg has.
 HELP
   exit
 fi
@@ -23,7 +24,13 @@ trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"
 
 install -D -m 755 "$program" "$work/usr/bin/millrace"
-strip --strip-debug "$work/usr/bin/millrace"
+bench="$(dirname "$program")/millrace-bench"
+if [ -x "$bench" ] && [ "$("$bench" --version)" = "millrace-bench $version" ]; then
+  install -m 755 "$bench" "$work/usr/bin"
+else
+  echo "package-deb.sh: the package lacks millrace-bench, because $bench is missing or not of version $version" >&2
+fi
+strip --strip-debug "$work"/usr/bin/*
 install -d "$work/lib/systemd/system" "$work/etc/millrace" "$work/DEBIAN"
 for unit in scripts/systemd/millrace.service scripts/tune/millrace-tune.service; do
   sed -e '/^# /d' -e 's,/usr/local/bin/,/usr/bin/,' "$unit" >"$work/lib/systemd/system/${unit##*/}"

@@ -5,17 +5,19 @@ usage() {
   cat <<'HELP'
 usage: scripts/release.sh [--program FILE] [--to FOLDER]
 
-Builds the broker, and writes these files into FOLDER, by default target/dist:
+Builds the broker with scripts/pgo-build.sh, runs the client tests against it, and writes these
+files into FOLDER, by default target/dist. That takes about an hour on two cores.
 
-  millrace-VERSION-linux-MACHINE.tar.gz   the program, manual pages and completions, for /usr/local
+  millrace-VERSION-linux-MACHINE.tar.gz   the programs, manual pages and completions, for /usr/local
   millrace_VERSION_ARCHITECTURE.deb       the Debian package of scripts/package-deb.sh
   SHA256SUMS                              their checksums, for sha256sum --check
 
 It first unpacks both in a temporary folder, and has each program take and return records. If that
 fails, nothing is written. Nothing is installed or published. Needs dpkg-deb and strip.
 
---program packages a program that is built already, such as "$(scripts/pgo-build.sh)". Its version
-must be that of Cargo.toml. The program needs at least the glibc of the host that built it.
+--program packages a program that is built already, without the client tests. millrace-bench goes
+along if it is in the same folder. The version must be that of Cargo.toml. The programs need at
+least the glibc of the host that built them.
 HELP
 }
 
@@ -50,8 +52,8 @@ for tool in dpkg-deb strip; do
   command -v "$tool" >/dev/null || fail "$tool is missing: install the packages dpkg and binutils"
 done
 if [ -z "$program" ]; then
-  (cd "$checkout" && cargo build --release --locked --bin millrace --target-dir "$target")
-  program=$target/release/millrace
+  program=$("$checkout/scripts/pgo-build.sh")
+  MILLRACE_TEST_BINARY=$program "$checkout/scripts/test.sh" clients || fail "the client tests fail with $program"
 fi
 check_version "$program"
 

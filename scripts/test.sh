@@ -16,7 +16,8 @@ usage: scripts/test.sh [all | quick | lint | rust [TARGET [FILTER…]] | clients
             or `doc`. `engine:it` runs only that of millrace-engine, and `broker:lib` the broker's
             unit tests. Further arguments go to the program, such as a filter or --nocapture
   clients   real clients and tools against brokers of this checkout. It builds the broker, and
-            the other programs that the selected tests run
+            the other programs that the selected tests run. MILLRACE_TEST_BINARY names another
+            build of the broker, with millrace-bench beside it
 
 The packages that the tests need are installed into target/test-tools, or by apt-get. Programs that
 are missing and cannot be installed so are named before anything is built. The last lines list the
@@ -323,7 +324,7 @@ clients() { # PYTEST ARGUMENTS…
   [ ! -d "$WORK/go" ] || export MILLRACE_TEST_GO="$WORK/go"
   [ ! -d "$WORK/js/node_modules" ] || export MILLRACE_TEST_JS="$WORK/js"
   export PATH="$PATH:$WORK/promtool"
-  export MILLRACE_TEST_RUST="$TARGET/debug/millrace-compat" MILLRACE_TEST_BINARY="$TARGET/debug/millrace"
+  export MILLRACE_TEST_RUST="$TARGET/debug/millrace-compat" MILLRACE_TEST_BINARY="${MILLRACE_TEST_BINARY:-$TARGET/debug/millrace}"
   export MILLRACE_TEST_KAFKA_PYTHON="$WORK/suite"
   # Most tests do not need a disk, and would only wait for each other's flushes.
   memory_gib=$(df --output=avail -B 1G /dev/shm 2>/dev/null | tail -n 1) || true

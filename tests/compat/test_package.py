@@ -39,6 +39,7 @@ def release(program, folder):
 
 
 @needs_dpkg
+@pytest.mark.runs("millrace-bench")
 def test_a_release_has_all_that_a_host_needs(tmp_path):
     made = release(BINARY, tmp_path)
     assert made.returncode == 0 and made.stdout.count("took and returned") == 2, made
@@ -48,13 +49,13 @@ def test_a_release_has_all_that_a_host_needs(tmp_path):
     assert set((tmp_path / "SHA256SUMS").read_text().splitlines()) == sums
     with tarfile.open(archive) as opened:
         names = {name.partition("/")[2] for name in opened.getnames()}
-    assert names >= {"bin/millrace", "share/man/man1/millrace.1.gz", "share/doc/millrace/millrace.service"}
+    assert names >= {"bin/millrace", "bin/millrace-bench", "share/man/man1/millrace.1.gz", "share/doc/millrace/millrace.service"}
     assert names >= {"share/man/man1/millrace-tune.1.gz", "share/doc/millrace/millrace-tune.service"}
 
     files = tmp_path / "files"
     subprocess.run(["dpkg-deb", "--extract", package, files], check=True)
     for file in ["usr/share/man/man1/millrace-topic-create.1.gz", "usr/share/bash-completion/completions/millrace",
-                 "usr/share/zsh/vendor-completions/_millrace", "usr/share/doc/millrace/copyright"]:
+                 "usr/share/zsh/vendor-completions/_millrace", "usr/share/doc/millrace/copyright", "usr/bin/millrace-bench"]:
         assert (files / file).stat().st_size > 0
     unit = (files / "lib/systemd/system/millrace.service").read_text()
     assert "ExecStart=/usr/bin/millrace serve --config /etc/millrace/millrace.toml" in unit
