@@ -4,8 +4,9 @@ import random
 import subprocess
 import time
 
-from conftest import BINARY, SOAK
+from conftest import SOAK
 from cores import CORES, Cores
+from programs import EXAMPLES
 from transaction_requests import Client
 
 ROUNDS = max(SOAK, 1)
@@ -133,4 +134,4 @@ class Program:
 
 def example(cluster, name, *arguments):
     """Starts a program of examples/, for a test with the marker `runs("examples")`."""
-    return Program(cluster, name, "env", f"BOOTSTRAP={cluster.bootstrap}", BINARY.parent / name, *arguments)
+    return Program(cluster, name, "env", f"BOOTSTRAP={cluster.bootstrap}", EXAMPLES / name, *arguments)

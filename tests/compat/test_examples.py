@@ -8,8 +8,9 @@ import struct
 import kafka_tools
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from conftest import BINARY, ROOT
+from conftest import ROOT
 from faults import ROUNDS, Faults, example, sizes, start_cluster
+from programs import EXAMPLES
 from shell import run
 
 pytestmark = pytest.mark.runs("examples")
@@ -41,7 +42,7 @@ def fed(count, times):
 def test_the_readme_shows_the_example_that_runs(tmp_path):
     (shown,) = re.findall(r"```rust\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
     assert shown == (ROOT / "examples/src/bin/hello.rs").read_text()
-    printed = run(tmp_path, f"millrace serve --cores 1 > log 2>&1 &\nlistens 127.0.0.1:9092\n{BINARY.parent / 'hello'}\n")
+    printed = run(tmp_path, f"millrace serve --cores 1 > log 2>&1 &\nlistens 127.0.0.1:9092\n{EXAMPLES / 'hello'}\n")
     assert printed == "ACME costs 1250 cents\n"
 
 
@@ -49,7 +50,7 @@ def test_the_readmes_lines_read_a_value_at_any_address_without_a_copy(tmp_path):
     """`hello` asserts that. Each byte of a key moves the value in the receive buffer."""
     (shown,) = re.findall(r"^rkyv = .*", (ROOT / "README.md").read_text(), re.MULTILINE)
     assert shown in (ROOT / "examples/Cargo.toml").read_text().splitlines()
-    hello = BINARY.parent / "hello"
+    hello = EXAMPLES / "hello"
     printed = run(tmp_path, f"""
         millrace serve --cores 1 > log 2>&1 &
         listens 127.0.0.1:9092
