@@ -54,6 +54,8 @@ const MEMORY_SHARE: u64 = 16;
 /// Bytes that a lane appends before it waits for their commit: beside producers on its shard, whose appends wait for
 /// that write, and without any. A larger batch is written alone.
 const PIECE_BYTES: (usize, usize) = (256 << 10, 8 << 20);
+/// Most bytes of a partition whose last records could not be written. Each retry fetches them again.
+const RETRY_BYTES: i32 = 1 << 20;
 /// Time for which a shard has producers after an append of one, or of the metadata.
 const PRODUCERS_MS: i64 = 1_000;
 /// Bytes of a partition with three replicas in a response of Metadata.
@@ -67,7 +69,6 @@ pub(super) async fn run<P: NodePlatform>(mirrors: Rc<Mirrors<P>>, mirror: Rc<Mir
         mirror,
         broker,
         produced,
-        has_dropped: Cell::new(false),
     };
     lane.run().await;
 }
@@ -85,6 +86,8 @@ struct Asked {
     is_placed: bool,
     /// The position is where the copy will be once the previous response is written.
     is_ahead: bool,
+    /// Its last fetch or write has failed.
+    is_retry: bool,
 }
 
 impl Asked {
@@ -97,7 +100,7 @@ impl Asked {
                 current_leader_epoch: self.source_epoch,
                 fetch_offset: self.position.fetch_offset().0,
                 last_fetched_epoch: self.position.last_epoch,
-                partition_max_bytes,
+                partition_max_bytes: partition_max_bytes.min(if self.is_retry { RETRY_BYTES } else { i32::MAX }),
                 ..Default::default()
             },
         }
@@ -141,8 +144,6 @@ struct Lane<P: NodePlatform> {
     broker: i32,
     /// The bytes that producers have appended on this shard, and when that number was seen to change.
     produced: Cell<(u64, i64)>,
-    /// Fetched records could not be written. Each retry fetches them again, so the window begins anew.
-    has_dropped: Cell<bool>,
 }
 
 impl<P: NodePlatform> Lane<P> {
@@ -308,14 +309,8 @@ impl<P: NodePlatform> Lane<P> {
                 None => self.finish(&asked, Ok(())),
             }
         }
-        match self.has_dropped.take() {
-            true => pipeline.window = Window::default(),
-            false => (pipeline.window).note(
-                bytes,
-                wait.end - wait.start + proving,
-                (writing, self.piece_bytes() as u64),
-            ),
-        }
+        let waited = wait.end - wait.start + proving;
+        (pipeline.window).note(bytes, waited, (writing, self.piece_bytes() as u64));
         bytes
     }
 
@@ -333,6 +328,7 @@ impl<P: NodePlatform> Lane<P> {
             position,
             is_placed: false,
             is_ahead: true,
+            is_retry: false,
             ..fetched.asked.clone()
         })
     }
@@ -360,9 +356,6 @@ impl<P: NodePlatform> Lane<P> {
             .then(|| pieces::cut(records.unwrap_or_default(), self.piece_bytes()));
         let Some(pieces) = pieces.filter(|pieces| needs_proof || pieces.iter().any(|piece| piece.end.is_some())) else {
             let taken = self.take(link, &asked, &data, asked_ms).await;
-            let has_records = data.records.is_some_and(|records| !records.is_empty());
-            self.has_dropped
-                .set(self.has_dropped.get() || has_records && taken.is_err());
             self.finish(&asked, taken.map(drop));
             return None;
         };
@@ -388,7 +381,6 @@ impl<P: NodePlatform> Lane<P> {
                 Ok(()) => self.write_pieces(link, &mut one, &mut uncommitted).await,
                 Err(error) => Err(error),
             };
-            self.has_dropped.set(self.has_dropped.get() || outcome.is_err());
             match one.is_continued {
                 true => self.note(&one.asked, outcome),
                 false => self.finish(&one.asked, outcome),
@@ -512,6 +504,7 @@ impl<P: NodePlatform> Lane<P> {
                     position: track.position.unwrap_or(Position::new(Offset(0), None)),
                     is_placed: false,
                     is_ahead: false,
+                    is_retry: track.has_failed_last(),
                 };
                 let is_out_of_range = std::mem::take(&mut track.is_out_of_range);
                 due.push((

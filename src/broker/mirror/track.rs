@@ -80,6 +80,10 @@ impl Track {
         self.leader == Some(broker) && !self.is_busy && !self.is_failed && has_rested
     }
 
+    pub(super) fn has_failed_last(&self) -> bool {
+        self.trouble.is_some()
+    }
+
     pub(super) fn lose_leader(&mut self) {
         (self.leader, self.is_doubted) = (None, true);
     }
