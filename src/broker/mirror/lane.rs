@@ -245,10 +245,8 @@ impl<P: NodePlatform> Lane<P> {
     }
 
     fn piece_bytes(&self) -> usize {
-        let (bytes, now_ms) = (
-            self.mirrors.context.engine.counters().produced_bytes.get(),
-            self.now_ms(),
-        );
+        let led = self.mirrors.context.engine.counters().produced_bytes.get();
+        let (bytes, now_ms) = (led + self.mirrors.node.replication.followed_bytes.get(), self.now_ms());
         if self.produced.get().0 != bytes {
             self.produced.set((bytes, now_ms));
         }
@@ -402,7 +400,9 @@ impl<P: NodePlatform> Lane<P> {
         }: &mut Fetched,
         uncommitted: &mut Uncommitted,
     ) -> Result<(), MirrorError> {
-        for (index, Piece { records, end }) in pieces.drain(..).enumerate() {
+        // A producer may have begun since the pieces were cut.
+        let recut = (pieces.drain(..)).flat_map(|piece| pieces::cut(piece.records, self.piece_bytes()));
+        for (index, Piece { records, end }) in recut.enumerate() {
             if index > 0 || uncommitted.bytes + records.len() > self.piece_bytes() {
                 self.commit(uncommitted).await;
             }

@@ -453,6 +453,9 @@ async fn append<P: Platform>(
         .context
         .engine
         .append_replicated(slot.key, batches, permit)?;
+    if replication.context.write_guard(&slot.key.topic).is_none() {
+        replication.followed_bytes.update(|sum| sum + bytes as u64);
+    }
     answer_when_durable(replication, outbox, slot, request, end);
     Ok(None)
 }

@@ -77,6 +77,8 @@ pub struct Replication<P: Platform = LinuxQuic> {
     pub calls: Calls,
     /// The records that are in the object store.
     pub(crate) remote: Rc<Remote<P::Host>>,
+    /// Bytes that this shard has appended as a follower, except to the copies of mirrors.
+    pub(crate) followed_bytes: Cell<u64>,
     connector: OnceCell<Box<dyn Connector<P>>>,
     controller: OnceCell<Box<dyn Controller>>,
     slots: RefCell<PartitionMap<Rc<Slot>>>,
@@ -121,6 +123,7 @@ impl<P: Platform> Replication<P> {
             remote: Remote::new(&context),
             context,
             calls: Calls::default(),
+            followed_bytes: Cell::new(0),
             connector: OnceCell::new(),
             controller: OnceCell::new(),
             slots: RefCell::default(),
