@@ -118,6 +118,7 @@ pub struct Moved {
     /// For each partition, the offset after the last record that came from the source.
     pub switch_offsets: Vec<i64>,
     /// When it was promoted, ms since 1970.
+    #[serde(default)]
     pub moved_ms: i64,
 }
 
