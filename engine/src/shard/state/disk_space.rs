@@ -143,4 +143,8 @@ impl DiskSpace {
         self.is_blocked.set(is_blocked);
         self.is_full.set(self.is_full.get() || is_blocked);
     }
+
+    pub(in crate::shard) fn is_blocked(&self) -> bool {
+        self.is_blocked.get()
+    }
 }

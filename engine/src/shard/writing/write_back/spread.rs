@@ -43,6 +43,7 @@ impl<H: Host> Shard<H> {
         let inner = &self.0;
         inner.journal.has_slack()
             && inner.recent.bytes() <= inner.config.recent_bytes
+            && !inner.disk_space.is_blocked()
             && !inner.small_segments.wants_pass()
             && !inner.write_back.is_waited_for()
     }
