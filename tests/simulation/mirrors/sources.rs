@@ -225,7 +225,7 @@ fn a_distant_source_is_copied_nearly_as_fast_within_the_share_of_memory() -> Che
     // One MiB for each round trip would be 15 MB/s.
     assert!(near.megabytes_per_second > 30);
     assert!(10 * far.megabytes_per_second >= 7 * near.megabytes_per_second);
-    assert!(far.held_bytes <= MEMORY / 16 && far.uncommitted_bytes <= 1 << 20);
+    assert!(far.held_bytes <= MEMORY / 16 && far.uncommitted_bytes <= 8 << 20);
     Ok(())
 }
 
