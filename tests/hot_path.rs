@@ -107,6 +107,6 @@ fn a_lone_produce_request_allocates_and_reads_the_clock_seldom() {
     let lower_quartile = |mut counts: Vec<usize>| *counts.select_nth_unstable(50).1;
     let (allocations, clock_reads) = (lower_quartile(allocations), lower_quartile(clock_reads));
     println!("{allocations} allocations, {clock_reads} clock reads");
-    assert!((1..=27).contains(&allocations), "{allocations} allocations");
+    assert!((1..=21).contains(&allocations), "{allocations} allocations");
     assert!((1..=6).contains(&clock_reads), "{clock_reads} clock reads");
 }
