@@ -6,7 +6,7 @@ if [ $# -gt 0 ]; then
 usage: scripts/pgo-build.sh
 
 Compiles the broker, and runs bench/workloads/training.toml with one shard, with four, and on three
-nodes. Then compiles it again as a whole, optimised by what it did. That takes half an hour on two
+nodes. Then compiles it again as a whole, optimised by what it did. That takes 35 minutes on two
 cores. Prints the path of the program; millrace-bench is beside it.
 
 Needs make and c++, and the Rust component llvm-tools, which it installs with rustup.
