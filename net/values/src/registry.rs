@@ -47,8 +47,8 @@ pub fn load(id: SchemaId, mut get: impl FnMut(&str) -> Result<Vec<u8>, String>) 
     load_in(None, id, |path| get(path).map(Some))
 }
 
-/// As [`load`], from the context in which `subject` has this id. `get` returns `None` for the status
-/// 404.
+/// As [`load`], from the context in which `subject` has this id. `get` returns `None` if the
+/// registry responds with HTTP status 404.
 ///
 /// # Errors
 /// [`SchemaError`] if a request fails, or the schema is invalid or exceeds a limit.

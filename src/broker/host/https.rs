@@ -8,7 +8,7 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 /// TLS for requests to servers whose CAs the host trusts.
 ///
 /// # Errors
-/// It trusts none.
+/// The host has no CA certificate that can be read.
 pub fn tls_config() -> Result<TlsConfig, String> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {

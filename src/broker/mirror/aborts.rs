@@ -12,7 +12,7 @@ use millrace_engine::PartitionKey;
 /// Failovers of a partition whose markers are remembered. `verify` reports those of earlier ones as a difference.
 const RANGES_MAX: usize = 16;
 
-/// Oldest first.
+/// The offsets of the markers that each failover has appended to a partition, oldest first.
 pub(super) fn ranges(image: &Image, key: PartitionKey) -> Vec<Range<i64>> {
     let stored = image.row(&rows::OWN_ABORTS.of(key.topic).at(key.partition));
     (stored

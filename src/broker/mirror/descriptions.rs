@@ -69,8 +69,8 @@ const SETTINGS: [(&str, &str); 3] = [
     ("segment.bytes", "1048576"),
 ];
 
-/// How far a shard has read the source's topic. Another shard or node begins anew, and compaction
-/// removes what it repeats.
+/// How far a shard has read the source's topic. Another shard or node starts from the beginning, and
+/// compaction removes what it repeats.
 #[derive(Default)]
 pub(super) struct Progress {
     /// The topic's ids at the source and here.

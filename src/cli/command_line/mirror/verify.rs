@@ -83,7 +83,7 @@ pub(super) fn run(mirror: &Named, wanted: &[String], wait: Duration) -> Result<S
         let next = match first.is_short || last.state == "promoted" {
             true => format!("`millrace mirror status {name}` shows its state, lag and problems"),
             false => format!(
-                "`millrace mirror resync {name} --topic {}` copies the topic anew",
+                "`millrace mirror resync {name} --topic {}` copies the topic again",
                 first.topic
             ),
         };
