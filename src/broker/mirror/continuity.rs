@@ -36,7 +36,7 @@ pub(super) struct LastBatch {
 pub(super) enum Evidence {
     Same,
     Different,
-    /// The copy has no such batch, or retention or compaction has removed it at the source.
+    /// The copy has no such batch, or retention or compaction has removed or changed it.
     Missing,
 }
 
@@ -54,11 +54,14 @@ impl LastBatch {
         let (mut records, end) = (data.records.clone()?, self.fingerprint.end_offset());
         let mut batches = std::iter::from_fn(|| FetchedBatch::take(&mut records).ok().flatten());
         let batch = batches.find(|batch| batch.end_offset() >= end)?;
-        Some(match Self::of(&batch).filter(|_| batch.base_offset() < end) {
-            None => Evidence::Missing,
-            Some(theirs) if self.fingerprint.compare(&theirs.fingerprint) == Likeness::Different => Evidence::Different,
-            Some(_) => Evidence::Same,
-        })
+        let theirs = Self::of(&batch).filter(|_| batch.base_offset() < end);
+        Some(
+            match theirs.map(|theirs| self.fingerprint.compare(&theirs.fingerprint)) {
+                None | Some(Likeness::Compacted) => Evidence::Missing,
+                Some(Likeness::Different) => Evidence::Different,
+                Some(Likeness::Equal | Likeness::Aborts) => Evidence::Same,
+            },
+        )
     }
 }
 

@@ -32,6 +32,7 @@ use super::{
     stored::{Link, Phase},
     track::Track,
     window::{self, Window},
+    witness::{self, Overlap},
 };
 use crate::{
     error::BrokerError,
@@ -349,7 +350,8 @@ impl<P: NodePlatform> Lane<P> {
             asked.position = reached;
         }
         let records = data.records.clone().filter(|records| !records.is_empty());
-        let needs_proof = version < source::FETCH_BY_ID && (records.is_some() || asked.position.skips());
+        let has_moved_up = asked.position.skips() || asked.is_placed && asked.position.end > Offset(0);
+        let needs_proof = version < source::FETCH_BY_ID && (records.is_some() || has_moved_up);
         let pieces = (data.error_code == 0 && (needs_proof || records.is_some()))
             .then(|| pieces::cut(records.unwrap_or_default(), self.piece_bytes()));
         let Some(pieces) = pieces.filter(|pieces| needs_proof || pieces.iter().any(|piece| piece.end.is_some())) else {
@@ -455,38 +457,55 @@ impl<P: NodePlatform> Lane<P> {
             cluster_id: &link.cluster_id,
             max_bytes: Window::default().bytes(self.response_bytes_max(link)) as i32,
         };
-        let mut proofs = Vec::new();
+        let (mut proofs, mut overlaps) = (Vec::new(), BTreeMap::new());
         for (Fetched { asked, .. }, evidence) in fetched.iter().zip(prover.prove(&claims).await) {
-            let was_missing = self.update(asked, |track| {
-                track.was_missing &= !matches!(evidence, Ok(Evidence::Same));
-                track.was_missing
-            });
-            let has_records = self.update(asked, |track| track.last_batch).flatten().is_some();
-            let failure = match evidence {
-                Ok(Evidence::Different) => format!(
+            let doubt = match evidence {
+                Ok(Evidence::Different) => Ok(Some(format!(
                     "the source has lost records, or the topic was created again: it differs from the copy before \
                      offset {}",
                     asked.position.end
-                ),
-                Ok(Evidence::Missing) if was_missing == Some(true) => {
-                    "the topic was missing at the source, which has neither topic ids nor a batch of the copy to show \
-                     that it is still the same"
-                        .into()
+                ))),
+                Ok(Evidence::Missing) if asked.source_id.is_nil() => {
+                    if !overlaps.contains_key(&asked.topic) {
+                        let found = witness::find(&self.mirrors, &self.mirror.name, &asked.topic).await;
+                        overlaps.insert(&asked.topic, found);
+                    }
+                    (overlaps[&asked.topic].clone()).map(|overlap| self.doubt(asked, overlap))
                 }
-                // The copy would follow the log start of what may be another topic, and delete all that it has.
-                Ok(Evidence::Missing) if asked.source_id.is_nil() && asked.position.skips() && has_records => format!(
-                    "the source's log begins beyond offset {}, where the copy ends. It has no topic ids to show whether \
-                     it has deleted records, or the topic was created again",
-                    asked.position.end
-                ),
-                other => {
-                    proofs.push(other.map(drop));
-                    continue;
-                }
+                other => other.map(|_| None),
             };
-            proofs.push(Err(self.fail(link, asked, failure).await));
+            proofs.push(match doubt {
+                Ok(Some(reason)) => Err(self.fail(link, asked, reason).await),
+                Ok(None) => {
+                    self.update(asked, |track| track.was_missing = false);
+                    Ok(())
+                }
+                Err(error) => Err(error),
+            });
         }
         proofs
+    }
+
+    /// Why a topic without an id may not be the copy's original.
+    fn doubt(&self, asked: &Asked, overlap: Overlap) -> Option<String> {
+        let (was_missing, has_records) = self.update(asked, |track| (track.was_missing, track.last_batch.is_some()))?;
+        let finding = match overlap {
+            Overlap::EqualBatch => return None,
+            Overlap::OnlyOffsets => "compaction has left no batch that is equal in both clusters".into(),
+            Overlap::Nothing if was_missing => "the topic was missing at the source".into(),
+            // The copy would follow the log start, and delete all that it has.
+            Overlap::Nothing if has_records && (asked.is_placed || asked.position.skips()) => {
+                format!(
+                    "the source's log has nothing below offset {}, where the copy ends",
+                    asked.position.end
+                )
+            }
+            // The copy is empty, or fetches without a pause have seen the log start reach its end.
+            Overlap::Nothing => return None,
+        };
+        Some(format!(
+            "{finding}. The source has no topic ids to show whether the topic was created again"
+        ))
     }
 
     /// The partitions of the next fetch, with their positions.
@@ -562,6 +581,7 @@ impl<P: NodePlatform> Lane<P> {
         let slot = self.committed_slot(asked)?;
         let end = slot.partition.status().log_end;
         if slot.log_start() == end {
+            self.update(asked, |track| track.last_batch = None);
             return Ok(Position::new(end, None));
         }
         // The lane's other partitions do not wait for a download. The next attempt finds it done.

@@ -8,7 +8,7 @@
 //! that differ after a failover.
 //!
 //! A fetch belongs to a [`session`], and has the size of a [`window`]. Its records are written in
-//! [`pieces`], and if it had no topic ids, after a proof of their [`continuity`].
+//! [`pieces`], and if it had no topic ids, after a proof of their [`continuity`] or a [`witness`].
 //!
 //! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`], [`promote`],
 //! [`failover`] and [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, and may [`freeze`]
@@ -69,6 +69,7 @@ mod topics;
 mod track;
 mod verify;
 mod window;
+mod witness;
 
 pub(crate) use self::{service::start, state::AccessControl};
 pub use self::{state::Mirrors, status::Stats};

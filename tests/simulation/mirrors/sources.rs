@@ -5,7 +5,7 @@ use std::{rc::Rc, time::Duration};
 
 use millrace_cluster::{
     controller::topics,
-    metadata::{MetadataRecord, NodeId, PartitionImage},
+    metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage},
 };
 use millrace_engine::{
     Offset,
@@ -129,7 +129,7 @@ fn fill(sites: &mut Sites, named: Named, count: usize, value: Vec<u8>) -> Checke
     let wire = Rc::clone(&sites.source.wire);
     let key = key_in(&wire.cluster, named).ok_or("the topic exists")?;
     let record = NewRecord {
-        key: None,
+        key: Some("key".into()),
         value: Some(value.into()),
         timestamp: wire.now(),
     };
@@ -322,26 +322,126 @@ fn without_ids_an_empty_copy_stays_empty_once_its_topic_was_missing() -> Checked
     Ok(())
 }
 
-#[test]
-fn without_ids_a_copy_keeps_its_records_if_the_source_begins_beyond_them() -> Checked {
-    let mut sites = single_nodes(1)?;
+fn trim(sites: &mut Sites, to: i64) -> Checked {
+    let wire = Rc::clone(&sites.source.wire);
+    let trim = async move |wire: &_| requests::delete_records(wire, To::Node(0), ORDERS, Offset(to)).await;
+    assert_eq!(sites.finish("the topic is trimmed", &wire, trim)?, Some(Offset(to)));
+    Ok(())
+}
+
+/// A mirror without ids that has two records of [`ORDERS`], and is paused.
+fn paused_without_ids(mut sites: Sites) -> Checked<Sites> {
     sites.link.proxy.set(WITHOUT_IDS);
     fill(&mut sites, ORDERS, 2, vec![1; 10])?;
     sites.run(create(None))?;
     await_copy(&mut sites, 2)?;
+    sites.step_for(1_000)?;
     sites.run(json!({"action": "pause"}))?;
     sites.step_for(1_000)?;
+    Ok(sites)
+}
+
+fn log_start(world: &World) -> Option<Offset> {
+    let key = key_in(&world.cluster, ORDERS)?;
+    Some(world.cluster.leader(key)?.replication.slot(&key)?.log_start())
+}
+
+#[test]
+fn without_ids_a_copy_keeps_its_records_if_a_new_topic_begins_at_their_end_or_beyond() -> Checked {
+    for (count, start) in [(9, 5), (9, 2), (2, 2)] {
+        let mut sites = paused_without_ids(single_nodes(1)?)?;
+        delete_orders(&mut sites)?;
+        add_orders(&mut sites, FIRST_ID + 1, 1)?;
+        fill(&mut sites, ORDERS, count, vec![2; 10])?;
+        trim(&mut sites, start)?;
+        sites.run(sites::resume())?;
+        sites.step_for(5_000)?;
+        let copy = &sites.copy.world;
+        assert_eq!(
+            (log_start(copy), ends(copy)),
+            (Some(Offset(0)), (2, 2)),
+            "{count} from {start}"
+        );
+        assert!(sites.has_failed(ORDERS)?);
+    }
+    Ok(())
+}
+
+#[test]
+fn without_ids_an_empty_partition_takes_no_record_of_a_new_topic() -> Checked {
+    let mut sites = paused_without_ids(single_nodes(2)?)?;
+    delete_orders(&mut sites)?;
+    add_orders(&mut sites, FIRST_ID + 1, 2)?;
+    fill(&mut sites, (ORDERS.0, 1), 1, vec![2; 10])?;
+    sites.run(sites::resume())?;
+    sites.step_for(5_000)?;
+    assert_eq!(settled_end(&sites.copy.world, (ORDERS.0, 1)), Some(Offset(0)));
+    let problems = sites.problems()?;
+    assert!(
+        problems.iter().any(|text| text.contains("created again")),
+        "{problems:?}"
+    );
+    Ok(())
+}
+
+#[test]
+fn without_ids_a_compacted_copy_takes_no_record_of_a_new_topic() -> Checked {
+    let compact = |sites: &mut Sites| {
+        let settings = [
+            ("cleanup.policy", "compact"),
+            ("segment.ms", "100"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ];
+        let records = settings.map(|(name, value)| MetadataRecord::Config {
+            resource: ConfigResource::Topic(ORDERS.0.into()),
+            name: name.into(),
+            value: Some(value.into()),
+        });
+        sites.source.apply(0, records.into())
+    };
+    let mut sites = single_nodes(1)?;
+    compact(&mut sites)?;
+    let mut sites = paused_without_ids(sites)?;
     delete_orders(&mut sites)?;
     add_orders(&mut sites, FIRST_ID + 1, 1)?;
-    fill(&mut sites, ORDERS, 9, vec![2; 10])?;
-    let wire = Rc::clone(&sites.source.wire);
-    let trim = async |wire: &_| requests::delete_records(wire, To::Node(0), ORDERS, Offset(5)).await;
-    assert_eq!(sites.finish("the new topic is trimmed", &wire, trim)?, Some(Offset(5)));
+    compact(&mut sites)?;
+    for _ in 0..8 {
+        fill(&mut sites, ORDERS, 1, vec![2; 10])?;
+        sites.step_for(2_000)?;
+    }
     sites.run(sites::resume())?;
     sites.step_for(5_000)?;
     assert_eq!(ends(&sites.copy.world), (2, 2));
-    assert!(sites.has_failed(ORDERS)?);
+    let problems = sites.problems()?;
+    assert!(
+        problems.iter().any(|text| text.contains("compaction has left")),
+        "{problems:?}"
+    );
     Ok(())
+}
+
+#[test]
+fn without_ids_a_trimmed_partition_goes_on_if_another_one_shows_the_same_topic() -> Checked {
+    let mut sites = single_nodes(2)?;
+    fill(&mut sites, (ORDERS.0, 1), 1, vec![1; 10])?;
+    let mut sites = paused_without_ids(sites)?;
+    fill(&mut sites, ORDERS, 7, vec![1; 10])?;
+    trim(&mut sites, 5)?;
+    sites.run(sites::resume())?;
+    await_copy(&mut sites, 9)
+}
+
+#[test]
+fn without_ids_a_running_mirror_follows_a_log_start_to_its_end() -> Checked {
+    let mut sites = paused_without_ids(single_nodes(1)?)?;
+    sites.run(sites::resume())?;
+    sites.step_for(2_000)?;
+    trim(&mut sites, 2)?;
+    sites.step_until("the copy is trimmed", |sites| {
+        log_start(&sites.copy.world) == Some(Offset(2))
+    })?;
+    fill(&mut sites, ORDERS, 1, vec![1; 10])?;
+    await_copy(&mut sites, 3)
 }
 
 #[test]
