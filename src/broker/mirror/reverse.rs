@@ -1,9 +1,14 @@
 //! `mirror reverse`: turns an old source into a mirror of the cluster that was promoted.
 
-use std::{collections::BTreeMap, ops::Range, rc::Rc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    rc::Rc,
+};
 
-use millrace_cluster::metadata::{MetadataRecord, STAGES_LEVEL, rows};
+use millrace_cluster::metadata::{Image, MetadataRecord, STAGES_LEVEL, rows};
 use millrace_layout::TOPIC as DESCRIPTIONS;
+use uuid::Uuid;
 
 use super::{
     aborts,
@@ -13,13 +18,17 @@ use super::{
     freeze::{admit, freeze},
     keep::{self, Keeps},
     reports, rights,
-    source::Source,
+    selection::Selection,
+    source::{self, Source},
     state::Mirrors,
     stored::{Copied, Link, Phase, Spec},
     switch::switch_of,
     verify,
 };
-use crate::node::services::NodePlatform;
+use crate::{node::services::NodePlatform, shard::topics::is_internal};
+
+/// The source's id in a copy whose original is gone. No topic has this id, so the copy is kept as it is.
+const DELETED: Uuid = Uuid::max();
 
 /// As in [`History`].
 type AbortEnds = BTreeMap<String, BTreeMap<u32, i64>>;
@@ -117,6 +126,8 @@ pub(super) async fn reverse<P: NodePlatform>(
             history.source_cluster_id
         )));
     }
+    let promoted = BTreeSet::from_iter(history.topics.iter().map(|(ends, ..)| ends.name.clone()));
+    let selection = Selection::of(&history.spec)?.without_descriptions(&view.image);
     let is_reversed = mirrors
         .link(name)
         .is_ok_and(|link| link.phase.has_copies() && link.cluster_id == cluster_id);
@@ -142,6 +153,12 @@ pub(super) async fn reverse<P: NodePlatform>(
         if history.adds_descriptions && level >= STAGES_LEVEL {
             spec.excluded.pop();
         }
+        // A name that the other cluster has deleted would hold up the switch back.
+        let named = source
+            .metadata(None, Some(spec.topics.iter().map(|name| &**name).collect()))
+            .await?;
+        let found = source::by_name(&named.topics);
+        (spec.topics).retain(|name| promoted.contains(name) || !source::is_missing(found.get(&**name).copied()));
         let mut link = Link::new(spec, cluster_id.into(), Phase::Copying);
         if let Some(theirs) = history.keeps {
             let (own, source) = (theirs.source, theirs.own);
@@ -171,15 +188,33 @@ pub(super) async fn reverse<P: NodePlatform>(
     };
     let mut notes = Vec::from_iter(Copied::all(image, name).into_iter().flat_map(failed));
     notes.extend(keep::note(image, &link));
-    let is_released = |topic: &Copied| {
-        image.topic_by_id(&topic.image.id).is_some() && image.mirrored().mirror_of(&topic.image.id).is_none()
-    };
-    let released = Copied::all(&view.image, name).into_iter().filter(is_released);
-    let released = abridged(released.map(|topic| topic.name().to_owned()).collect()).join(", ");
-    notes.extend((!released.is_empty()).then(|| {
-        format!("these topics are no longer in the other cluster's mirror, and are writable here again: {released}")
-    }));
+    notes.extend(left_behind(image, name, &selection));
     Ok(switch_of(mirrors, (name, None), notes))
+}
+
+/// Names the chosen topics that only this cluster has.
+fn left_behind(image: &Image, name: &str, selection: &Selection) -> Vec<String> {
+    let deleted = Copied::all(image, name)
+        .into_iter()
+        .filter(|topic| topic.source_id == DELETED);
+    let writable = image.topics().filter(|topic| {
+        image.mirrored().mirror_of(&topic.id).is_none() && !is_internal(&topic.name) && selection.has_topic(&topic.name)
+    });
+    let note = |text: &str, topics: Vec<String>| {
+        (!topics.is_empty()).then(|| format!("{text}: {}", abridged(topics).join(", ")))
+    };
+    let notes = [
+        note(
+            "the other cluster has deleted these topics. They stay read-only and hold up the switch back, until you \
+             delete them here too, or resync those that were created again",
+            deleted.map(|topic| topic.name().into()).collect(),
+        ),
+        note(
+            "the other cluster has deleted these topics, or has never copied them. They stay writable here",
+            writable.map(|topic| topic.name.clone()).collect(),
+        ),
+    ];
+    notes.into_iter().flatten().collect()
 }
 
 /// Why a partition with offsets beyond its switch offset is no copy.
@@ -234,7 +269,8 @@ async fn accept_aborts<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str) ->
     Ok(())
 }
 
-/// Freezes the topics that `promoted` came from, and makes them the copies of `link`.
+/// Freezes the topics that `promoted` came from, and makes them the copies of `link`. Other frozen topics have
+/// lost their successors, and become copies of deleted topics.
 async fn turn<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     name: &str,
@@ -251,7 +287,7 @@ async fn turn<P: NodePlatform>(
     });
     let names = promoted.iter().map(|(ends, ..)| ends.name.clone()).collect();
     let sender = (name, &*link.cluster_id, None);
-    let ours = match freeze(mirrors, sender, names, Some(&[].into())).await {
+    let ours = match freeze(mirrors, sender, names, None).await {
         Err(error) if error.is_passing() && has_open_transaction(mirrors, name).await => {
             return Err(error.with_note(
                 "The topics are frozen, and the other cluster will never commit it. `millrace txn list --state \
@@ -261,6 +297,7 @@ async fn turn<P: NodePlatform>(
         outcome => outcome?,
     };
     let ours: BTreeMap<String, Vec<i64>> = ours.into_iter().map(|ends| (ends.name, ends.end_offsets)).collect();
+    let turned = BTreeSet::from_iter(ours.keys().cloned());
     let frozen = admit(&mirrors.context.view().image, sender)?;
     let (mirror, now_ms) = (name.to_owned(), mirrors.context.monotonic_ms());
     let wall_ms = mirrors.context.wall_ms();
@@ -292,6 +329,18 @@ async fn turn<P: NodePlatform>(
         Ok(records)
     });
     MirrorError::all(&joined.await)?;
+    let others = Copied::all(&mirrors.context.view().image, name).into_iter();
+    let others = Vec::from_iter(
+        others
+            .filter(|topic| !turned.contains(topic.name()))
+            .map(|topic| topic.image.id),
+    );
+    let marked = mirrors.change_each(name, &frozen, others, |_, image, id| {
+        Ok(Vec::from_iter(
+            image.topic_by_id(id).map(|_| rows::SOURCE_ID.of(*id).set(DELETED)),
+        ))
+    });
+    MirrorError::all(&marked.await)?;
     rights::adopt(mirrors, (name, &frozen), acls).await?;
     mirrors.replace(name, Some(&frozen), Some(link)).await
 }

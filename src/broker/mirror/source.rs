@@ -91,7 +91,7 @@ pub(super) fn by_name(topics: &[MetadataResponseTopic]) -> BTreeMap<&str, &Metad
     topics.iter().map(|topic| (name_of(topic), topic)).collect()
 }
 
-fn is_missing(topic: Option<&MetadataResponseTopic>) -> bool {
+pub(super) fn is_missing(topic: Option<&MetadataResponseTopic>) -> bool {
     topic.is_none_or(|topic| topic.error_code == ResponseError::UnknownTopicOrPartition.code())
 }
 
