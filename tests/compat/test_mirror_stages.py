@@ -62,10 +62,42 @@ def test_teams_move_one_by_one_and_all_move_back(main, make_cluster):
     assert ("payments" in standby.topics(), main.write("orders", "late")) == (False, FROZEN)
 
     (note,) = main.mirror("reverse", "dr", "--from", standby.bootstrap)["notes"]
-    assert note.endswith("are writable here again: payments")
+    assert has_all(note, "has deleted these topics", ": payments")
+    assert main.write("payments", "late") == READ_ONLY
+    main.held_up_by("topic payments was deleted at the source")
+    main.run("topic", "delete", "payments", "--yes")
     assert ends(main.mirror("promote", "dr")) == {"idle": [11], "logs": [13], "orders": [12]}
     assert (main.log("orders"), main.group_offset("billing", "orders")) == (standby.log("orders"), 2)
     assert (standby.write("orders", "late"), standby.status()["moved"]) == (FROZEN, [])
+
+
+def test_groups_that_are_deleted_on_the_promoted_site_do_not_return(main, make_cluster):
+    standby = Site(make_cluster(settings=SMALL | {"cores": 16}))
+    assert main.commit("early", "logs", 4) == OK
+    standby.follow(main)
+    standby.mirror("promote", "dr")
+    assert (standby.commit("audit", "logs", 7), standby.commit("billing", "orders", 8)) == (OK, OK)
+    standby.run("group", "delete", "early")
+    main.mirror("reverse", "dr", "--from", standby.bootstrap)
+    wait("the offsets follow", lambda: main.group_offset("audit", "logs") == 7)
+    standby.run("group", "delete", "audit")
+
+    # Nothing shows that the standby has ever had the group early, so its offset may be the only one.
+    (note,) = main.mirror("promote", "dr")["notes"]
+    assert note.startswith("group early has offsets in logs only in this cluster")
+    assert {row["group"] for row in main.shown("group", "list")} == {"billing", "early"}
+    assert (main.group_offset("billing", "orders"), main.group_offset("billing", "payments")) == (8, 3)
+
+
+def test_a_reversal_drops_the_name_of_a_deleted_topic_and_a_failover_names_what_is_left(main, standby):
+    standby.mirror("create", "dr", "--from", main.bootstrap, "--topic", "orders", "--topic", "logs", "--pattern", "i.*")
+    standby.wait_for(main, "orders", "logs", "idle")
+    standby.mirror("failover", "dr")
+    for topic in ("logs", "idle"):
+        standby.run("topic", "delete", topic, "--yes")
+    (note,) = main.mirror("reverse", "dr", "--from", standby.bootstrap)["notes"]
+    assert note.endswith("They stay writable here: idle, logs")
+    assert ends(main.mirror("promote", "dr")) == {"orders": [10]}
 
 
 def test_a_stage_that_splits_a_group_is_refused_until_the_group_is_named(main, standby):

@@ -641,6 +641,23 @@ def test_a_promotion_needs_the_right_to_freeze_the_source(make_broker, standby, 
     assert ends(standby.mirror("promote", "dr")) == {"orders": [11]}
 
 
+def test_a_group_that_the_source_hides_from_the_mirror_keeps_its_offsets(make_broker, standby, tmp_path):
+    main = with_logins(make_broker, tmp_path / "main")
+    main.fill("orders")
+    assert main.commit("billing", "orders", 3) == OK
+    file = add_user(main, "mirror", tmp_path)
+    allow(main, "mirror", "--topic", "*", "read describe-configs")
+    allow(main, "mirror", "--cluster", "describe alter")
+    allow(main, "mirror", "--group", "*", "describe")
+    standby.follow(main, "--topic", "orders", "--client-file", file, "--no-acls")
+    wait("the offset follows", lambda: standby.group_offset("billing", "orders") == 3)
+    main.run("group", "delete", "billing")
+    main.run("acl", "delete", "--user", "mirror", "--group", "*", "--operation", "describe")
+    notes = standby.mirror("promote", "dr")["notes"]
+    assert any(has_all(note, "group billing keeps offsets here", "Describe on the group") for note in notes), notes
+    assert standby.group_offset("billing", "orders") == 3
+
+
 def test_only_those_who_may_alter_the_cluster_manage_mirrors(main, make_broker, tmp_path):
     main.fill("orders")
     standby = with_logins(make_broker, tmp_path / "standby")

@@ -32,6 +32,8 @@ pub(super) enum Kind {
     Problems = 4,
     Reach = 5,
     Describe = 6,
+    Held = 7,
+    Forget = 8,
 }
 
 impl Kind {
@@ -44,6 +46,8 @@ impl Kind {
             Self::Problems,
             Self::Reach,
             Self::Describe,
+            Self::Held,
+            Self::Forget,
         ];
         all.into_iter().find(|kind| call.first() == Some(&(*kind as u8)))
     }

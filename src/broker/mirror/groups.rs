@@ -7,8 +7,8 @@ use std::{
 
 use millrace_client::{Lane, ResponseError, Route, assignors::read_assignment};
 use millrace_cluster::{
-    group::{GroupError, classic::Group, coordinator::Caller},
-    metadata::rows,
+    group::{GroupError, classic::Group, coordinator::Caller, offsets::Committed},
+    metadata::{Image, rows},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, sync::concurrently};
 use millrace_net::kafka::messages::{
@@ -35,7 +35,7 @@ use crate::{
 /// Marks a stored offset as a copy. The source's leader epochs mean nothing here, so clients get -1.
 const COPY_EPOCH: LeaderEpoch = LeaderEpoch(-2);
 /// Groups that are read or committed at the same time.
-const AT_ONCE: usize = 32;
+pub(super) const AT_ONCE: usize = 32;
 
 /// A group's offset in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -229,6 +229,8 @@ async fn assigned(source: &Source, (broker, group): &(i32, ListedGroup)) -> Opti
 pub(super) struct Round {
     /// The offsets that the groups here have from the source.
     pub copied: BTreeSet<GroupOffset>,
+    /// The groups of the source that have offsets in these copies.
+    pub readers: Readers,
     pub notes: BTreeSet<String>,
     pub errors: Vec<MirrorError>,
 }
@@ -261,6 +263,7 @@ pub(super) async fn copy<P: NodePlatform>(
             let Some((key, end)) = ends.get(&named).filter(|_| offset >= 0) else {
                 continue;
             };
+            (round.readers.entry(group.group_id.to_string()).or_default()).insert(named.0.clone());
             let offset = GroupOffset {
                 group: group.group_id.to_string(),
                 is_share: group.group_type.eq_ignore_ascii_case("share"),
@@ -348,12 +351,36 @@ fn refusal(error: GroupError) -> MirrorError {
 
 /// Where a group's offset in this cluster comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Origin {
+pub(super) enum Origin {
     Copied,
     /// A client may have committed it while the topic was this cluster's own, so the source's counts as newer.
     BeforeReversal,
     /// A client that reads the copy.
     Client,
+}
+
+pub(super) fn origin(image: &Image, key: PartitionKey, own: &Committed) -> Origin {
+    let switch = || {
+        (image
+            .row(&rows::SWITCH_OFFSETS.of(key.topic))?
+            .get(key.partition as usize))
+        .copied()
+    };
+    // The two times come from different nodes' clocks. Only an offset beyond the switch shows that it is newer.
+    let is_old = |reversed_ms| own.commit_ms <= reversed_ms || Some(own.offset.0) <= switch();
+    match own.leader_epoch {
+        COPY_EPOCH => Origin::Copied,
+        _ if image.row(&rows::REVERSED_MS.of(key.topic)).is_some_and(is_old) => Origin::BeforeReversal,
+        _ => Origin::Client,
+    }
+}
+
+/// Whether an offset was copied from the topic's current source. Before a reversal it may have had another one.
+pub(super) fn is_from_source(image: &Image, key: PartitionKey, own: &Committed) -> bool {
+    own.leader_epoch == COPY_EPOCH
+        && image
+            .row(&rows::REVERSED_MS.of(key.topic))
+            .is_none_or(|ms| own.commit_ms > ms)
 }
 
 /// What becomes of the source's offset, given the group's `own` one.
@@ -389,22 +416,7 @@ async fn commit_group<P: NodePlatform>(
         let key = PartitionKey::from(offset.key);
         let topic = view.image.topic_by_id(&key.topic);
         let own = (here.zip(topic)).and_then(|(here, topic)| here.offsets.get(&topic.name, key.partition as i32));
-        let reversed_ms = view.image.row(&rows::REVERSED_MS.of(key.topic));
-        // The two times come from different nodes' clocks. Only an offset beyond the switch shows that it is newer.
-        let is_old = |commit_ms, own| {
-            let switch = || {
-                view.image
-                    .row(&rows::SWITCH_OFFSETS.of(key.topic))?
-                    .get(key.partition as usize)
-                    .copied()
-            };
-            reversed_ms.is_some_and(|reversed_ms| commit_ms <= reversed_ms || Some(own) <= switch())
-        };
-        let own = own.map(|own| match own.leader_epoch {
-            COPY_EPOCH => (Origin::Copied, own.offset.0),
-            _ if is_old(own.commit_ms, own.offset.0) => (Origin::BeforeReversal, own.offset.0),
-            _ => (Origin::Client, own.offset.0),
-        });
+        let own = own.map(|own| (origin(&view.image, key, own), own.offset.0));
         decide(own, here.is_some_and(|here| here.member_count() > 0), offset)
     };
     let look = |here: Option<&Group>| offsets.iter().map(|offset| outcome(here, offset)).collect();

@@ -16,7 +16,7 @@
 //! leaders, and what a copy never got from [`missing`]. [`service`] starts the tasks and serves those calls.
 //!
 //! The [`acl_plan`] changes no [`moved_rights`], which a switch stores as its [`rights`]. The dry run
-//! and a promotion name the [`lockouts`] that copying cannot prevent.
+//! and a promotion name the [`lockouts`] that copying cannot prevent. A promotion deletes [`stale_offsets`].
 //!
 //! Invariants:
 //! - A copy holds one history of its source. Nothing that happens at the source truncates it.
@@ -60,6 +60,7 @@ mod service;
 mod session;
 mod source;
 mod stages;
+mod stale_offsets;
 mod state;
 mod status;
 mod steward;

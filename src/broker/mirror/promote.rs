@@ -25,6 +25,7 @@ use super::{
     selection::Selection,
     source::{self, Source, Wanted},
     stages::{self, Readers},
+    stale_offsets,
     state::Mirrors,
     steward,
     stored::{self, Copied, Link, Part, Phase},
@@ -227,6 +228,7 @@ async fn finish<P: NodePlatform>(
     }
     let round = groups::copy(mirrors, (name, sealed), source, &by_name, &BTreeSet::new()).await?;
     MirrorError::all(&round.errors)?;
+    let stale = stale_offsets::remove(mirrors, (name, sealed), source, (part, &round.readers)).await?;
     let moving = rights::settle(mirrors, (name, sealed), Some(source), part).await?;
     if final_ends(mirrors, (name, sealed), source, part).await? != ends {
         return Err(MirrorError::not_yet(
@@ -256,6 +258,7 @@ async fn finish<P: NodePlatform>(
     let lockouts = lockouts::notes(mirrors, (name, &sealed.spec), source, &moving).await;
     Ok([
         abridged(round.notes.into_iter().collect()),
+        stale,
         abridged(followed.notes),
         lockouts,
     ]

@@ -9,7 +9,7 @@ use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
     calls::{self, Kind, Subject},
-    create, descriptions, fetcher, groups, reports,
+    create, descriptions, fetcher, groups, reports, stale_offsets,
     state::{Mirror, Mirrors},
     steward, stored, verify,
 };
@@ -72,6 +72,14 @@ async fn serve<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, call: &[u8]) -> Bytes 
         Some(Kind::Commit) => {
             let commit = async |subject, offsets| groups::commit(mirrors, subject, offsets).await;
             calls::respond(mirrors, call, commit).await
+        }
+        Some(Kind::Held) => {
+            let list = async |subject, partitions| stale_offsets::held(mirrors, subject, partitions).await;
+            calls::respond(mirrors, call, list).await
+        }
+        Some(Kind::Forget) => {
+            let forget = async |subject, groups| stale_offsets::forget(mirrors, subject, groups).await;
+            calls::respond(mirrors, call, forget).await
         }
         Some(Kind::Problems) => {
             let problems = async |subject: Subject, _: Vec<()>| {

@@ -422,6 +422,16 @@ impl<P: Platform> GroupsDriver<P> {
         Ok(listed)
     }
 
+    /// Reads the groups of one partition, which this node must coordinate.
+    pub(crate) async fn look_at_partition<T>(
+        &self,
+        replication: &Rc<Replication<P>>,
+        partition: u32,
+        look: impl FnOnce(&Coordinator) -> T,
+    ) -> Result<T, GroupError> {
+        Ok(self.runtime.get(replication, partition).await?.look(look))
+    }
+
     /// Reads a copy of all groups in one state. [`for_each`](Self::for_each) copies nothing.
     pub fn look<T>(&self, look: impl FnOnce(&Coordinator) -> T) -> T {
         let mut all = Vec::new();

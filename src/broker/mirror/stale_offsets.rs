@@ -1,0 +1,203 @@
+//! Takes the deletion of groups and offsets at the source along in a promotion.
+//!
+//! Invariant: only offsets that were copied from this source are deleted, and only after the source's coordinator has
+//! told that it has none. Any other offset may be the only one, so the promotion just names it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+use millrace_cluster::{
+    group::{classic::Group, coordinator::Coordinator},
+    metadata::{Image, STAGES_LEVEL},
+};
+use millrace_engine::sync::concurrently;
+use millrace_net::kafka::messages::{FindCoordinatorRequest, list_groups::ListedGroup};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    calls::{self, Kind, Results, Subject},
+    error::{MirrorError, abridged},
+    groups::{self, AT_ONCE, Origin},
+    selection::Selection,
+    source::Source,
+    stages::Readers,
+    state::Mirrors,
+    stored::{Link, Part},
+};
+use crate::{coordinator::groups::partition_of, node::services::NodePlatform, shard::topics::OFFSETS_TOPIC};
+
+/// The copies in which a group has offsets that no client of those copies has committed.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Held {
+    copied: BTreeSet<String>,
+    /// The offsets are older than a reversal, or are a share group's, whose origin is not stored.
+    other: BTreeSet<String>,
+}
+
+impl Held {
+    fn of(image: &Image, mirror: &str, group: &Group) -> Self {
+        let copy = |name| (image.topic(name)).filter(|topic| image.mirrored().mirror_of(&topic.id) == Some(mirror));
+        let mut held = Self::default();
+        for (name, partition, offset) in group.offsets.iter() {
+            let Some(key) = copy(name).map(|topic| topic.key(partition as u32)) else {
+                continue;
+            };
+            match groups::origin(image, key, offset) {
+                _ if groups::is_from_source(image, key, offset) => _ = held.copied.insert(name.into()),
+                Origin::Client => {}
+                _ => _ = held.other.insert(name.into()),
+            }
+        }
+        let shared = group.modern().into_iter().flat_map(|share| share.initialized_topics());
+        (held.other).extend(shared.filter_map(|(_, name, _)| Some(copy(name)?.name.clone())));
+        held
+    }
+
+    fn retain(&mut self, is_kept: impl Fn(&String) -> bool) -> bool {
+        self.copied.retain(&is_kept);
+        self.other.retain(&is_kept);
+        !(self.copied.is_empty() && self.other.is_empty())
+    }
+}
+
+/// Deletes the copied offsets of groups that no longer have any in that topic at the source. `readers` is what the
+/// source has listed. Returns the notes of the promotion.
+pub(super) async fn remove<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    (name, link): (&str, &Link),
+    source: &Source,
+    (part, readers): (Part<'_>, &Readers),
+) -> Result<Vec<String>, MirrorError> {
+    let (view, selection) = (mirrors.context.view(), Selection::of(&link.spec)?);
+    let Some(offsets) = (view.image.topic(OFFSETS_TOPIC)).filter(|_| view.image.feature_level >= STAGES_LEVEL) else {
+        return Ok(Vec::new());
+    };
+    let (subject, count) = ((name, Some(link.phase)), offsets.partitions.len());
+    // Each partition has a call of its own, so that a response stays below its limit.
+    let list = async |index: usize| {
+        let item = [(offsets.partitions[index].leader, index as u32)];
+        let listed: Results<BTreeMap<String, Held>> = calls::scatter(mirrors, subject, Kind::Held, &item).await;
+        let mut groups = listed.into_iter().next().expect("one item has one result")?;
+        groups.retain(|group, held| {
+            let is_listed = |topic: &String| readers.get(group).is_some_and(|topics| topics.contains(topic));
+            selection.has_group(group)
+                && held.retain(|topic| part.is_none_or(|names| names.contains(topic)) && !is_listed(topic))
+        });
+        Ok::<_, MirrorError>(groups)
+    };
+    let listed = concurrently(AT_ONCE, (0..count).map(list)).await.into_iter();
+    let unlisted = Vec::from_iter(listed.collect::<Result<Vec<_>, _>>()?.into_iter().flatten());
+    let found = concurrently(AT_ONCE, unlisted.iter().map(|(group, _)| topics_at(source, group))).await;
+    let (mut notes, mut due) = (Vec::new(), Vec::new());
+    for ((group, mut held), there) in unlisted.into_iter().zip(found) {
+        match there {
+            Ok(there) => _ = held.retain(|topic| !there.contains(topic)),
+            Err(error) if error.is_passing() => return Err(error),
+            Err(error) => {
+                notes.push(format!("group {group} keeps offsets here that may be old: {error}"));
+                continue;
+            }
+        }
+        notes.extend((!held.other.is_empty()).then(|| kept(&group, &held.other)));
+        let coordinator = offsets.partitions[partition_of(&group, count) as usize].leader;
+        due.extend((!held.copied.is_empty()).then_some((coordinator, (group, held.copied))));
+    }
+    let outcomes: Results<bool> = calls::scatter(mirrors, subject, Kind::Forget, &due).await;
+    for ((_, (group, topics)), is_deleted) in due.iter().zip(outcomes) {
+        match is_deleted.map_err(|error| error.about(format!("group {group}")))? {
+            true => tracing::info!(
+                mirror = name,
+                group,
+                ?topics,
+                "offsets that the source has deleted are deleted"
+            ),
+            false => notes.push(kept(group, topics)),
+        }
+    }
+    Ok(abridged(notes))
+}
+
+fn kept(group: &str, topics: &BTreeSet<String>) -> String {
+    format!(
+        "group {group} has offsets in {} only in this cluster: if it was deleted at the source, run `millrace group \
+         delete` here too",
+        abridged(topics.iter().cloned().collect()).join(", ")
+    )
+}
+
+/// The topics in which a group has offsets at the source. A list of groups leaves out those that the mirror's user may
+/// not describe, and this request is refused for them.
+async fn topics_at(source: &Source, group: &str) -> Result<BTreeSet<String>, MirrorError> {
+    let request = FindCoordinatorRequest {
+        key: group.into(),
+        ..Default::default()
+    };
+    let coordinator = source.ask(None, 0..=3, request).await?;
+    MirrorError::check(coordinator.error_code, || format!("group {group}"))?;
+    let listed = ListedGroup {
+        group_id: group.into(),
+        ..Default::default()
+    };
+    let offsets = groups::read(source, &(coordinator.node_id, listed), &|_| true, false).await?;
+    let committed = offsets.into_iter().filter(|(_, offset, _)| *offset >= 0);
+    Ok(committed.map(|((topic, _), ..)| topic).collect())
+}
+
+/// Serves a call with partitions of the groups' topic that this node leads.
+pub(super) async fn held<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    subject: Subject,
+    partitions: Vec<u32>,
+) -> Results<BTreeMap<String, Held>> {
+    let (groups, view) = (&mirrors.node.coordinator().groups, mirrors.context.view());
+    let one = async |partition| {
+        let look = |state: &Coordinator| {
+            let all = (state.groups()).map(|group| (group.id.clone(), Held::of(&view.image, &subject.name, group)));
+            all.filter(|(_, held)| !held.copied.is_empty() || !held.other.is_empty())
+                .collect()
+        };
+        (groups
+            .look_at_partition(&mirrors.node.replication, partition, look)
+            .await)
+            .map_err(MirrorError::not_yet)
+    };
+    concurrently(1, partitions.into_iter().map(one)).await
+}
+
+/// Serves a call with groups that this node coordinates, each with the topics whose copied offsets it loses. The
+/// result is false for a group with members, which own its offsets.
+pub(super) async fn forget<P: NodePlatform>(
+    mirrors: &Rc<Mirrors<P>>,
+    subject: Subject,
+    items: Vec<(String, BTreeSet<String>)>,
+) -> Results<bool> {
+    let (_turn, groups) = (mirrors.committing.acquire(1).await, &mirrors.node.coordinator().groups);
+    let one = async |(id, topics): &(String, BTreeSet<String>)| {
+        let delete = |state: &mut Coordinator| {
+            let view = mirrors.context.view();
+            let group = match state.group(id) {
+                _ if mirrors.phase(&subject.name) != subject.phase => return Ok(None),
+                None => return Ok(Some(true)),
+                Some(group) if group.member_count() > 0 => return Ok(Some(false)),
+                Some(group) => group,
+            };
+            let stale = group.offsets.iter().filter(|(name, partition, offset)| {
+                let topic = view.image.topic(name).filter(|_| topics.contains(*name));
+                topic.is_some_and(|topic| groups::is_from_source(&view.image, topic.key(*partition as u32), offset))
+            });
+            let stale = Vec::from_iter(stale.map(|(name, partition, _)| (name.to_owned(), partition)));
+            match stale.len() == group.offsets.iter().count() && group.pending_offsets.partitions().next().is_none() {
+                true => state.delete(id)?,
+                false => _ = state.delete_offsets(id, &stale)?,
+            }
+            Ok(Some(true))
+        };
+        let outcome = groups.remove(&mirrors.node.replication, id, delete).await;
+        (outcome.map_err(MirrorError::not_yet)?).ok_or_else(|| MirrorError::Overtaken {
+            name: subject.name.clone(),
+        })
+    };
+    concurrently(AT_ONCE, items.iter().map(one)).await
+}
