@@ -478,8 +478,13 @@ impl Batch {
     /// Appends the payload to a Fetch response. Base offset and leader epoch of a Kafka batch are
     /// outside its CRC, and are set here.
     pub fn write_served(&self, out: &mut Vec<u8>) {
+        self.write_served_part(self.payload.len(), out);
+    }
+
+    /// As [`write_served`](Self::write_served), for the first `len` bytes, which include the leader epoch.
+    pub(crate) fn write_served_part(&self, len: usize, out: &mut Vec<u8>) {
         let start = out.len();
-        out.extend_from_slice(&self.payload);
+        out.extend_from_slice(&self.payload[..len]);
         if self.header.is_kafka() {
             out[start..start + 8].copy_from_slice(&self.header.base_offset.0.to_be_bytes());
             out[start + 12..start + 16].copy_from_slice(&self.header.leader_epoch.0.to_be_bytes());

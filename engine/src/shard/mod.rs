@@ -32,6 +32,7 @@ pub use self::{
     partition::{BytesBehind, Partition, PartitionStatus, Traffic, Waits},
     reading::{
         read::Records,
+        served::Served,
         time_lookup::{FoundTime, RecordTimes},
     },
     state::{Counters, Shard},

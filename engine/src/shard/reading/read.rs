@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use super::window::Window;
+use super::{served::Uncopied, window::Window};
 use crate::{
     error::ReadError,
     format::{
@@ -90,20 +90,27 @@ impl<H: Host> Shard<H> {
         at_least_one: bool,
     ) -> Result<Records, ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
-        let records = (self.read_below(&partition, offset, LogState::high_watermark, max_bytes, at_least_one)).await?;
+        let records = (self.read_below(
+            &partition,
+            offset,
+            LogState::high_watermark,
+            (max_bytes, at_least_one),
+            None,
+        ))
+        .await?;
         partition.note_read(records.bytes.len());
         Ok(records)
     }
 
     /// As [`read`](Self::read), below the offset that `limit` gives when the call begins. It counts
-    /// no traffic.
+    /// no traffic. Long batches that are in memory go to `uncopied`, if there is one.
     pub(super) async fn read_below(
         &self,
         partition: &Partition,
         offset: Offset,
         limit: impl FnOnce(&LogState) -> Offset,
-        max_bytes: usize,
-        at_least_one: bool,
+        (max_bytes, at_least_one): (usize, bool),
+        mut uncopied: Option<&mut Uncopied>,
     ) -> Result<Records, ReadError> {
         let (key, limit) = (partition.key, partition.with_state(limit));
         let mut out = Records::default();
@@ -112,18 +119,25 @@ impl<H: Host> Shard<H> {
         let nothing_fits = max_bytes == 0 && !at_least_one;
         let limit = |_: &LogState| if nothing_fits { offset } else { limit };
         let room = Room::new(max_bytes, at_least_one);
-        let mut last_gap = None;
+        let (mut last_gap, mut has_reserved) = (None, false);
         let mut take = |batch: &Batch| {
             if batch.header.is_gap() {
                 last_gap = Some(batch.header);
                 return true;
             }
-            if out.bytes.is_empty() {
-                // Growing step by step would copy a large response several times.
-                out.bytes.reserve(expected.min(max_bytes));
+            // The read cache is too small to lend its chunks.
+            let is_shared = (uncopied.as_deref_mut()).is_some_and(|uncopied| {
+                partition.is_in_memory(batch.header.base_offset) && uncopied.take(batch, &mut out.bytes)
+            });
+            if !is_shared {
+                if !std::mem::replace(&mut has_reserved, true) {
+                    // Growing step by step would copy a large response several times.
+                    out.bytes
+                        .reserve(expected.min(max_bytes).saturating_sub(room.taken.get()));
+                }
+                batch.write_served(&mut out.bytes);
             }
-            batch.write_served(&mut out.bytes);
-            room.taken.set(out.bytes.len());
+            room.taken.update(|taken| taken + batch.payload.len());
             next = batch.header.last_offset + 1;
             true
         };
@@ -148,7 +162,8 @@ impl<H: Host> Shard<H> {
         if out.bytes.len() < out.bytes.capacity() / 2 {
             out.bytes.shrink_to_fit();
         }
-        self.counters().read_bytes.update(|sum| sum + out.bytes.len() as u64);
+        let bytes = out.bytes.len() + uncopied.map_or(0, |uncopied| uncopied.bytes());
+        self.counters().read_bytes.update(|sum| sum + bytes as u64);
         let state = partition.state.borrow();
         out.log_start = state.log_start();
         out.high_watermark = state.high_watermark();

@@ -12,7 +12,10 @@ use crate::{
     segment::index::SegmentIndex,
     shard::{
         Partition, Shard,
-        reading::read::{Records, out_of_range},
+        reading::{
+            read::{Records, out_of_range},
+            served::{Served, Uncopied},
+        },
     },
     types::{Offset, PartitionKey, ProducerEpoch, ProducerId},
 };
@@ -31,9 +34,36 @@ impl<H: Host> Shard<H> {
         at_least_one: bool,
     ) -> Result<(Records, Vec<Aborted>), ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
-        let (records, aborted) = self.read_stable(&partition, offset, max_bytes, at_least_one).await?;
+        let (records, aborted) = self
+            .read_stable(&partition, offset, (max_bytes, at_least_one), None)
+            .await?;
         partition.note_read(records.bytes.len());
         Ok((records, aborted))
+    }
+
+    /// As [`read`](Self::read) or [`read_committed`](Self::read_committed), without a copy of the long
+    /// batches that are in memory. Also returns the offset at which the next read begins.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub async fn serve(
+        &self,
+        key: PartitionKey,
+        offset: Offset,
+        (max_bytes, at_least_one): (usize, bool),
+        is_committed: bool,
+    ) -> Result<(Served, Offset, Vec<Aborted>), ReadError> {
+        let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
+        let (room, mut uncopied) = ((max_bytes, at_least_one), Uncopied::default());
+        let (records, aborted) = if is_committed {
+            self.read_stable(&partition, offset, room, Some(&mut uncopied)).await?
+        } else {
+            let read = self.read_below(&partition, offset, LogState::high_watermark, room, Some(&mut uncopied));
+            (read.await?, Vec::new())
+        };
+        let served = uncopied.with_copied(records.bytes, records.next_offset);
+        partition.note_read(served.len());
+        Ok((served, records.next_offset, aborted))
     }
 
     /// As [`read`](Self::read) or [`read_committed`](Self::read_committed) of at least one batch, for
@@ -50,10 +80,10 @@ impl<H: Host> Shard<H> {
     ) -> Result<(Records, Vec<Aborted>), ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
         if is_committed {
-            let read = self.read_stable(&partition, offset, max_bytes, true);
+            let read = self.read_stable(&partition, offset, (max_bytes, true), None);
             return partition.read_untracked(read).await;
         }
-        let read = self.read_below(&partition, offset, LogState::high_watermark, max_bytes, true);
+        let read = self.read_below(&partition, offset, LogState::high_watermark, (max_bytes, true), None);
         Ok((partition.read_untracked(read).await?, Vec::new()))
     }
 
@@ -61,17 +91,18 @@ impl<H: Host> Shard<H> {
         &self,
         partition: &Rc<Partition>,
         offset: Offset,
-        max_bytes: usize,
-        at_least_one: bool,
+        room: (usize, bool),
+        mut uncopied: Option<&mut Uncopied>,
     ) -> Result<(Records, Vec<Aborted>), ReadError> {
         loop {
             let truncations = partition.truncations();
             let limit = LogState::last_stable_offset;
-            let records = (self.read_below(partition, offset, limit, max_bytes, at_least_one)).await?;
+            let records = (self.read_below(partition, offset, limit, room, uncopied.as_deref_mut())).await?;
             let aborted = self.aborted(partition, offset, records.next_offset).await;
             if partition.truncations() == truncations {
                 return Ok((records, aborted?));
             }
+            uncopied.as_deref_mut().map(std::mem::take);
         }
     }
 
