@@ -330,7 +330,7 @@ pub struct Writer {
 }
 
 /// Pieces named to the kernel at once; more are sent by further calls.
-const PIECES_AT_ONCE: usize = 32;
+const PIECES_AT_ONCE: usize = 128;
 
 impl Writer {
     /// Sends bytes.
@@ -353,22 +353,25 @@ impl Writer {
     /// # Errors
     /// The connection's errors.
     pub async fn send_pieces(&mut self, mut pieces: VecDeque<Bytes>) -> io::Result<()> {
+        poll_fn(|cx| self.poll_send(cx, &mut pieces)).await
+    }
+
+    /// As [`send_pieces`](Self::send_pieces). It removes what is sent, so the caller may replace the other pieces by
+    /// equal ones between two polls.
+    pub fn poll_send(&mut self, cx: &mut Context<'_>, pieces: &mut VecDeque<Bytes>) -> Poll<io::Result<()>> {
         self.traffic.set_sends(true);
-        advance(&mut pieces, 0);
+        advance(pieces, 0);
         while !pieces.is_empty() {
-            let taken = poll_fn(|cx| {
-                let mut slices = [IoSlice::new(&[]); PIECES_AT_ONCE];
-                for (slice, piece) in slices.iter_mut().zip(&pieces) {
-                    *slice = IoSlice::new(piece);
-                }
-                self.poll_write(cx, &slices[..pieces.len().min(PIECES_AT_ONCE)])
-            });
-            let taken = taken.await?;
-            advance(&mut pieces, taken);
+            let mut slices = [IoSlice::new(&[]); PIECES_AT_ONCE];
+            for (slice, piece) in slices.iter_mut().zip(&*pieces) {
+                *slice = IoSlice::new(piece);
+            }
+            let taken = ready!(self.poll_write(cx, &slices[..pieces.len().min(PIECES_AT_ONCE)]))?;
+            advance(pieces, taken);
         }
-        poll_fn(|cx| self.poll_flush(cx)).await?;
+        ready!(self.poll_flush(cx))?;
         self.traffic.set_sends(false);
-        Ok(())
+        Poll::Ready(Ok(()))
     }
 
     /// Sends or encrypts at least one byte. Ciphertext is sent by the next call, or by a flush.

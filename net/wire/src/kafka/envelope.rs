@@ -1,6 +1,6 @@
 //! Frames of the Kafka protocol: a header, and a message of [`messages`](super::messages).
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::{Buf, Bytes, BytesMut};
 use bytestring::ByteString;
@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::{
     apis::{self, Api, Served},
     messages::{ApiRequest, Body},
-    wire::{ReadError, Reader, Wire, WriteError, Writer},
+    wire::{Continuations, ReadError, Reader, Wire, WriteError, Writer},
 };
 
 /// Shortest bytes of a response that [`encode_pieces`] does not copy: to name them to the kernel
@@ -182,7 +182,13 @@ pub fn encode<Q: ApiRequest>(
     version: i16,
     correlation_id: i32,
 ) -> Result<Encoded<BytesMut>, EncodeError> {
-    let encoded = encode_response(served(Q::KEY), version, correlation_id, response, usize::MAX)?;
+    let encoded = encode_response(
+        served(Q::KEY),
+        version,
+        correlation_id,
+        response,
+        Sharing::from(usize::MAX),
+    )?;
     Ok(Encoded {
         bytes: encoded.bytes.1,
         errors: encoded.errors,
@@ -198,7 +204,27 @@ pub fn encode_pieces<Q: ApiRequest>(
     version: i16,
     correlation_id: i32,
 ) -> Result<Encoded<Vec<Bytes>>, EncodeError> {
-    let encoded = encode_response(served(Q::KEY), version, correlation_id, response, PIECE_MIN)?;
+    encode_continued::<Q>(response, Continuations::default(), version, correlation_id)
+}
+
+/// As [`encode_pieces`], for a response whose records are in pieces already.
+///
+/// # Errors
+/// As [`encode`].
+///
+/// # Panics
+/// The response does not have each field of `continuations` once.
+pub fn encode_continued<Q: ApiRequest>(
+    response: &Q::Response,
+    continuations: Continuations,
+    version: i16,
+    correlation_id: i32,
+) -> Result<Encoded<Vec<Bytes>>, EncodeError> {
+    let sharing = Sharing {
+        piece_min: PIECE_MIN,
+        continuations: continuations.unless_empty(),
+    };
+    let encoded = encode_response(served(Q::KEY), version, correlation_id, response, sharing)?;
     let (mut pieces, last) = encoded.bytes;
     if !last.is_empty() {
         pieces.push(last.freeze());
@@ -238,7 +264,7 @@ pub fn append_request<Q: ApiRequest>(
     let api = served(Q::KEY);
     let write_header = request_header(api, version, correlation_id, Some(client_id));
     let before = tail.len();
-    let (new, last) = encode_frame(api, version, write_header, request, PIECE_MIN, tail)?.bytes;
+    let (new, last) = encode_frame(api, version, write_header, request, PIECE_MIN.into(), tail)?.bytes;
     let len = new.iter().map(Bytes::len).sum::<usize>() + last.len() - before;
     pieces.extend(new);
     *tail = last;
@@ -271,7 +297,14 @@ pub(super) fn write_request(
 ) -> Result<BytesMut, EncodeError> {
     let api = served(api);
     let write_header = request_header(api, version, correlation_id, client_id);
-    let encoded = encode_frame(api, version, write_header, body, usize::MAX, &mut BytesMut::new())?;
+    let encoded = encode_frame(
+        api,
+        version,
+        write_header,
+        body,
+        usize::MAX.into(),
+        &mut BytesMut::new(),
+    )?;
     Ok(encoded.bytes.1)
 }
 
@@ -341,12 +374,28 @@ fn has_tags_in_response_header(api: Api) -> bool {
     api != Api::ApiVersions
 }
 
+/// Which bytes of a message are not copied.
+struct Sharing {
+    piece_min: usize,
+    continuations: Option<Arc<Continuations>>,
+}
+
+impl From<usize> for Sharing {
+    fn from(piece_min: usize) -> Self {
+        let continuations = None;
+        Self {
+            piece_min,
+            continuations,
+        }
+    }
+}
+
 fn encode_response(
     api: &Served,
     version: i16,
     correlation_id: i32,
     body: &dyn Wire,
-    piece_min: usize,
+    sharing: Sharing,
 ) -> Result<Encoded<(Vec<Bytes>, BytesMut)>, EncodeError> {
     let write_header = |w: &mut Writer| {
         correlation_id.write(w)?;
@@ -356,7 +405,7 @@ fn encode_response(
             Ok(())
         }
     };
-    encode_frame(api, version, write_header, body, piece_min, &mut BytesMut::new())
+    encode_frame(api, version, write_header, body, sharing, &mut BytesMut::new())
 }
 
 /// All pieces but the last, and that. They begin with `start`, which is taken unless encoding fails.
@@ -365,7 +414,7 @@ fn encode_frame(
     version: i16,
     write_header: impl Fn(&mut Writer) -> Result<(), WriteError>,
     body: &dyn Wire,
-    piece_min: usize,
+    sharing: Sharing,
     start: &mut BytesMut,
 ) -> Result<Encoded<(Vec<Bytes>, BytesMut)>, EncodeError> {
     let write = |w: &mut Writer, length: i32| {
@@ -373,12 +422,14 @@ fn encode_frame(
         write_header(w)?;
         body.write(w)
     };
-    let mut encode = || {
+    let encode = || {
         if !(api.min..=api.max).contains(&version) {
             return Err(WriteError::Version);
         }
-        let mut measured = Writer::measure(version, version >= api.flexible_from, piece_min);
+        let mut measured =
+            Writer::measure(version, version >= api.flexible_from, sharing.piece_min).continuing(sharing.continuations);
         write(&mut measured, 0)?;
+        assert!(measured.has_continued_all(), "records would be cut off");
         let len = measured.len() - size_of::<i32>();
         let length = i32::try_from(len).map_err(|_| WriteError::TooLong(len))?;
         let mut writer = measured.write_measured(std::mem::take(start));

@@ -4,6 +4,8 @@
 //! No count or length that is read is trusted. A message is read twice: first only its form is
 //! checked, and nothing is allocated; then it is kept. Strings and bytes are slices of the frame.
 
+use std::{collections::BTreeMap, sync::Arc};
+
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 use thiserror::Error;
@@ -303,6 +305,28 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Fields of bytes that consist of several pieces. Such a field holds only its first piece, and is recognised by
+/// that piece's address, which no other field may have.
+#[derive(Debug, Default)]
+pub struct Continuations(BTreeMap<usize, Vec<Bytes>>);
+
+impl Continuations {
+    /// Notes that the field with `first` goes on with `rest`.
+    ///
+    /// # Panics
+    /// Only `first` is empty.
+    pub fn push(&mut self, first: &Bytes, rest: Vec<Bytes>) {
+        if !rest.is_empty() {
+            assert!(!first.is_empty(), "an empty piece has no address of its own");
+            self.0.insert(first.as_ptr().addr(), rest);
+        }
+    }
+
+    pub(super) fn unless_empty(self) -> Option<Arc<Self>> {
+        (!self.0.is_empty()).then(|| Arc::new(self))
+    }
+}
+
 /// Writes a message in one version, or finds out how long it will be.
 pub struct Writer {
     /// `None` if only lengths are wanted.
@@ -314,6 +338,9 @@ pub struct Writer {
     copied: usize,
     /// Bytes of fields that are pieces.
     shared: usize,
+    continuations: Option<Arc<Continuations>>,
+    /// How many of those are written.
+    continued: usize,
     /// Codes of the errors that were measured, and how often each is there.
     errors: Vec<(i16, u32)>,
     version: i16,
@@ -329,6 +356,8 @@ impl Writer {
             piece_min,
             copied: 0,
             shared: 0,
+            continuations: None,
+            continued: 0,
             errors: Vec::new(),
             version,
             flexible,
@@ -340,8 +369,17 @@ impl Writer {
         out.reserve(self.copied);
         Self {
             out: Some(out),
+            continuations: self.continuations.clone(),
             ..Self::measure(self.version, self.flexible, self.piece_min)
         }
+    }
+
+    pub(super) fn continuing(self, continuations: Option<Arc<Continuations>>) -> Self {
+        Self { continuations, ..self }
+    }
+
+    pub(super) fn has_continued_all(&self) -> bool {
+        self.continued == self.continuations.as_ref().map_or(0, |all| all.0.len())
     }
 
     /// All bytes so far.
@@ -382,10 +420,22 @@ impl Writer {
         }
     }
 
-    fn put_shared(&mut self, bytes: &Bytes) {
-        if bytes.len() < self.piece_min {
-            return self.put(bytes);
+    /// Writes a field of bytes with its length.
+    fn put_field(&mut self, first: &Bytes) -> Result<(), WriteError> {
+        let all = self.continuations.clone().filter(|_| !first.is_empty());
+        let rest = all.as_ref().and_then(|all| all.0.get(&first.as_ptr().addr()));
+        self.continued += usize::from(rest.is_some());
+        let rest = rest.map_or(&[][..], Vec::as_slice);
+        self.length::<i32>(Some(first.len() + rest.iter().map(Bytes::len).sum::<usize>()))?;
+        match first.len() < self.piece_min {
+            true => self.put(first),
+            false => self.put_piece(first),
         }
+        rest.iter().for_each(|piece| self.put_piece(piece));
+        Ok(())
+    }
+
+    fn put_piece(&mut self, bytes: &Bytes) {
         self.shared += bytes.len();
         if let Some(out) = &mut self.out {
             if !out.is_empty() {
@@ -518,11 +568,10 @@ impl Wire for Bytes {
     }
 
     fn write_nullable(it: Option<&Self>, w: &mut Writer) -> Result<(), WriteError> {
-        w.length::<i32>(it.map(Self::len))?;
-        if let Some(it) = it {
-            w.put_shared(it);
+        match it {
+            Some(it) => w.put_field(it),
+            None => w.length::<i32>(None),
         }
-        Ok(())
     }
 }
 
