@@ -7,7 +7,7 @@
 //! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler
 //! of every other request, and [`slow_requests`] logs where their time went. `local` begins a
 //! connection over a local socket, `watches` outlive fetches, and `workarounds` avoids two bugs of
-//! librdkafka.
+//! librdkafka. `slow_readers` get copies of their records.
 //!
 //! Invariant: a response is never sent partly encoded. If its API version cannot express it, the
 //! broker logs that and closes the connection.
@@ -16,6 +16,7 @@ pub mod dispatch;
 pub(crate) mod local;
 pub mod login;
 mod pushes;
+mod slow_readers;
 pub mod slow_requests;
 mod watches;
 mod workarounds;
@@ -108,6 +109,8 @@ struct Responses {
     closed: Cell<bool>,
     /// The sending direction closes after the reserved responses, while requests are still read.
     is_half_closed: Cell<bool>,
+    /// The current write takes long, so responses that wait for it get copies of their records.
+    is_slow: Cell<bool>,
     pushes: Pushes,
 }
 
@@ -121,6 +124,7 @@ impl Responses {
             unread,
             closed: Cell::new(false),
             is_half_closed: Cell::new(false),
+            is_slow: Cell::new(false),
             pushes: Pushes::default(),
         }
     }
@@ -137,7 +141,10 @@ impl Responses {
         (self.closed.get() || self.is_half_closed.get()) && self.slots.borrow().is_empty()
     }
 
-    fn fill(&self, slot: &ReplySlot, reply: Reply) {
+    fn fill(&self, slot: &ReplySlot, mut reply: Reply) {
+        if self.is_slow.get() {
+            slow_readers::copy_reply(&mut reply);
+        }
         if matches!(reply, Reply::Close) {
             self.closed.set(true);
         }
@@ -228,12 +235,29 @@ impl Gathered {
         }
     }
 
-    async fn send(mut self, writer: &mut Writer) -> io::Result<()> {
-        if self.pieces.is_empty() {
-            return writer.send(&self.last).await;
+    async fn send(mut self, writer: &mut Writer, responses: &Responses, host: &impl Host) -> io::Result<()> {
+        if !self.pieces.is_empty() {
+            self.end_piece();
         }
-        self.end_piece();
-        writer.send_pieces(self.pieces).await
+        let pieces = RefCell::new(self.pieces);
+        let sending = async {
+            match self.last.is_empty() {
+                true => poll_fn(|cx| writer.poll_send(cx, &mut pieces.borrow_mut())).await,
+                false => writer.send(&self.last).await,
+            }
+        };
+        let copying = async {
+            host.sleep(slow_readers::PATIENCE).await;
+            responses.is_slow.set(true);
+            for slot in &*responses.slots.borrow() {
+                slot.borrow_mut().iter_mut().for_each(slow_readers::copy_reply);
+            }
+            slow_readers::copy_unsent(&pieces, host).await;
+            std::future::pending().await
+        };
+        let sent = futures_lite::future::or(sending, copying).await;
+        responses.is_slow.set(false);
+        sent
     }
 }
 
@@ -389,7 +413,10 @@ async fn converse(
     }
     let unread = ConnectionUnread::new(&service.unread, reader.traffic());
     let responses = Rc::new(Responses::new(unread));
-    let ((has_sent, sent), sending) = (flume::bounded(1), send_responses(Rc::clone(&responses), writer));
+    let ((has_sent, sent), sending) = (
+        flume::bounded(1),
+        send_responses(Rc::clone(service), Rc::clone(&responses), writer),
+    );
     service
         .context
         .host
@@ -585,9 +612,13 @@ async fn read_requests<R: AsyncRead + Unpin>(
 
 /// The connection's sending task. It runs the subscription, too, and does so first: a push is
 /// written in the poll that reads its records.
-async fn send_responses(responses: Rc<Responses>, mut writer: Writer) -> io::Result<()> {
+async fn send_responses(
+    service: Rc<Service<impl NodePlatform>>,
+    responses: Rc<Responses>,
+    mut writer: Writer,
+) -> io::Result<()> {
     let mut sending = pin!(async {
-        let sent = send_in_order(&responses, &mut writer).await;
+        let sent = send_in_order(&responses, &mut writer, &service.context.host).await;
         responses.end_subscription().await;
         sent
     });
@@ -598,7 +629,7 @@ async fn send_responses(responses: Rc<Responses>, mut writer: Writer) -> io::Res
     .await
 }
 
-async fn send_in_order(responses: &Responses, writer: &mut Writer) -> io::Result<()> {
+async fn send_in_order(responses: &Responses, writer: &mut Writer, host: &impl Host) -> io::Result<()> {
     loop {
         let next = responses
             .changed
@@ -615,7 +646,7 @@ async fn send_in_order(responses: &Responses, writer: &mut Writer) -> io::Result
             bytes: gathered.len(),
             unread: gathered.unread,
         };
-        let result = gathered.send(writer).await;
+        let result = gathered.send(writer, responses, host).await;
         // Their memory is free in any case, though a request may keep the connection for longer.
         responses.sent(sent);
         if let Err(error) = result {

@@ -268,7 +268,12 @@ impl<P: NodePlatform> Pusher<P> {
                 responses: push.topics,
                 ..Default::default()
             };
-            let pieces = envelope::encode_pieces::<SubscribeRequest>(&response, self.version, self.correlation_id);
+            let pieces = envelope::encode_continued::<SubscribeRequest>(
+                &response,
+                push.continuations,
+                self.version,
+                self.correlation_id,
+            );
             let reply = Reply::encoded(service, Api::Subscribe, pieces, |pieces| Reply::Pieces(pieces, permit));
             self.responses.queue_push(reply);
         }

@@ -12,13 +12,12 @@ use std::{
 };
 
 use futures_lite::future;
-use millrace_engine::{LeaderEpoch, Offset};
-use millrace_net::kafka::{errors::ResponseError, messages::fetch::FetchableTopicResponse};
-use millrace_records::fetched;
+use millrace_engine::{LeaderEpoch, Offset, shard::Served};
+use millrace_net::kafka::{errors::ResponseError, messages::fetch::FetchableTopicResponse, wire::Continuations};
 use uuid::Uuid;
 
 use super::{
-    reads::{MOVING_LOOKS, MOVING_PAUSE, Outcomes},
+    reads::{MOVING_LOOKS, MOVING_PAUSE, Results},
     response,
 };
 use crate::{
@@ -44,6 +43,7 @@ pub(crate) enum Due {
 pub(crate) struct Push {
     /// Partitions with records, other offsets or an error.
     pub topics: Vec<FetchableTopicResponse>,
+    pub continuations: Continuations,
     /// Bytes of records, which use up credit.
     pub record_bytes: usize,
     /// Bytes of records and of aborted transactions.
@@ -200,7 +200,7 @@ impl Feed {
             .ok_or(BrokerError::NotLeader)
     }
 
-    async fn ask(&self, service: &Rc<Service<impl NodePlatform>>, places: &[usize], room: usize) -> Outcomes {
+    async fn ask(&self, service: &Rc<Service<impl NodePlatform>>, places: &[usize], room: usize) -> Results {
         let reads: Vec<Read> = places.iter().map(|place| self.reads[*place].clone()).collect();
         let (isolation, reader) = (self.isolation, self.presence.reader());
         let read_there = move |service: Rc<Service<_>>| async move {
@@ -213,14 +213,14 @@ impl Feed {
     }
 
     /// Adds a partition's read to the push, unless it has nothing new for the client.
-    fn take(&mut self, place: usize, given: Given, push: &mut Push) {
+    fn take(&mut self, place: usize, given: Given<Served>, push: &mut Push) {
         let progress = &mut self.progress[place];
         let offsets = Some((given.high_watermark, given.log_start));
         let is_known = std::mem::replace(&mut progress.told, offsets) == offsets;
         progress.has_ended = given.diverging.is_some() || given.preferred.is_some();
-        if let Some(next_offset) = fetched::next_offset(&given.bytes) {
+        if let Some(next_offset) = given.bytes.next_offset() {
             let read = &mut Arc::make_mut(&mut self.reads)[place];
-            read.offset = Offset(next_offset);
+            read.offset = next_offset;
             // The client's log was found to be a prefix of this one, and now grows with it.
             read.last_fetched_epoch = LeaderEpoch::NONE;
             self.next = place + 1;
@@ -228,9 +228,9 @@ impl Feed {
             return;
         }
         push.record_bytes += given.bytes.len();
-        push.memory_bytes += given.memory();
+        push.memory_bytes += given.size();
         let key = self.reads[place].key;
-        let data = response::of_read(key.partition.cast_signed(), given);
+        let data = response::of_served(key.partition.cast_signed(), given, &mut push.continuations);
         response::append(&mut push.topics, key.topic, data);
     }
 

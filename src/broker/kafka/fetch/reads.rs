@@ -4,6 +4,7 @@
 use std::{future::poll_fn, pin::Pin, rc::Rc, sync::Arc, task::Poll, time::Duration};
 
 use millrace_engine::{
+    shard::Served,
     sync::{Permit, concurrently},
     watch::Mark,
 };
@@ -52,6 +53,9 @@ impl Asked {
 
 /// Results in the order of the request.
 pub type Outcomes = Vec<Result<Given, BrokerError>>;
+
+/// The same, with batches in pieces.
+pub(super) type Results = Vec<Result<Given<Served>, BrokerError>>;
 
 /// Reads on one shard, with the positions of their partitions in the request.
 struct Part {
@@ -117,7 +121,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
 
     /// Reads at most `room` bytes, and leaves a mark at each partition that the metadata has here.
     /// `is_first` if the response has no records yet.
-    pub(super) async fn read_and_mark(self, marks: Arc<[Mark]>, room: usize, is_first: bool) -> Outcomes {
+    pub(super) async fn read_and_mark(self, marks: Arc<[Mark]>, room: usize, is_first: bool) -> Results {
         Self {
             marks,
             is_first,
@@ -192,14 +196,17 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
         })
         .await;
         let outcomes = self.read(permit.bytes() as usize).await;
-        permit.resize(outcomes.iter().flatten().map(|g| g.memory() as u64).sum());
-        (outcomes, permit)
+        permit.resize(outcomes.iter().flatten().map(|g| g.size() as u64).sum());
+        (
+            outcomes.into_iter().map(|given| given.map(Given::joined)).collect(),
+            permit,
+        )
     }
 
     /// Reads all partitions. Repeats that if this node leads a partition that its shard did not
     /// have: it is being transferred, or its leadership begins. Both take less time than a client's
     /// retry.
-    async fn read(&mut self, max_bytes: usize) -> Outcomes {
+    async fn read(&mut self, max_bytes: usize) -> Results {
         self.renew();
         let mut outcomes = self.pass(max_bytes).await;
         for _ in 0..MOVING_LOOKS {
@@ -217,12 +224,12 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
 
     /// Reads all partitions once. The shards read at the same time, each an equal share of the
     /// bytes. What some leave goes to others that have more, one after the other.
-    async fn pass(&self, max_bytes: usize) -> Outcomes {
+    async fn pass(&self, max_bytes: usize) -> Results {
         let given = match &*self.parts {
             [part] => vec![self.ask(part, max_bytes, self.is_first).await],
             parts => self.ask_all(parts, max_bytes).await,
         };
-        let mut outcomes: Vec<Option<Result<Given, BrokerError>>> = Vec::new();
+        let mut outcomes: Vec<Option<Result<Given<Served>, BrokerError>>> = Vec::new();
         outcomes.resize_with(self.partitions.len(), || None);
         for (part, given) in self.parts.iter().zip(given) {
             for (place, given) in part.places.iter().zip(given) {
@@ -242,7 +249,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
         self.resolve(place).err().unwrap_or(BrokerError::UnknownPartition)
     }
 
-    async fn ask_all(&self, parts: &[Part], max_bytes: usize) -> Vec<Outcomes> {
+    async fn ask_all(&self, parts: &[Part], max_bytes: usize) -> Vec<Results> {
         let share = max_bytes / parts.len().max(1);
         let asked = parts
             .iter()
@@ -267,7 +274,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
     }
 
     /// Reads at most `room` bytes on one shard.
-    async fn ask(&self, part: &Part, room: usize, at_least_one: bool) -> Outcomes {
+    async fn ask(&self, part: &Part, room: usize, at_least_one: bool) -> Results {
         let (reads, isolation, reader) = (Arc::clone(&part.reads), self.isolation, self.reader.clone());
         let (places, marks) = (Arc::clone(&part.places), Arc::clone(&self.marks));
         let read_there = move |service: Rc<Service<P>>| async move {
@@ -323,7 +330,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
 /// Removes batches until the response is within `max_bytes`, or has only those of one partition.
 /// The first batch may be larger than its shard's share, and then there may be no room for what
 /// other shards have read meanwhile: only the first batch may exceed the limit (KIP-74).
-fn keep_within(given: &mut [Outcomes], max_bytes: usize) {
+fn keep_within(given: &mut [Results], max_bytes: usize) {
     let mut total: usize = given.iter().map(bytes_of).sum();
     let with_batches = given.iter_mut().flatten().flatten().filter(|g| !g.bytes.is_empty());
     for removed in with_batches.skip(1) {
@@ -336,7 +343,7 @@ fn keep_within(given: &mut [Outcomes], max_bytes: usize) {
     }
 }
 
-fn bytes_of(outcomes: &Outcomes) -> usize {
+fn bytes_of(outcomes: &Results) -> usize {
     outcomes.iter().flatten().map(|g| g.bytes.len()).sum()
 }
 
@@ -351,7 +358,7 @@ mod tests {
     fn only_the_first_batch_exceeds_the_limit_of_a_response() {
         let read = |len| {
             Ok(Given {
-                bytes: Bytes::from(vec![0; len]),
+                bytes: Bytes::from(vec![0; len]).into(),
                 more: More::None,
                 high_watermark: Offset(1),
                 last_stable: Offset(1),

@@ -1,7 +1,9 @@
 //! A partition's part of a Fetch response, or of a push.
 
 use bytes::Bytes;
+use millrace_engine::shard::Served;
 use millrace_net::kafka::messages::fetch::{AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData};
+use millrace_net::kafka::wire::Continuations;
 use uuid::Uuid;
 
 use crate::replication::partition_operations::Given;
@@ -28,6 +30,13 @@ pub fn of_read(partition_index: i32, given: Given) -> PartitionData {
         records: Some(given.bytes),
         ..Default::default()
     }
+}
+
+/// As [`of_read`]. Further pieces of the records go to `continuations`.
+pub(crate) fn of_served(index: i32, given: Given<Served>, continuations: &mut Continuations) -> PartitionData {
+    let (given, rest) = given.split();
+    continuations.push(&given.bytes, rest);
+    of_read(index, given)
 }
 
 /// A partition that cannot be read.

@@ -7,9 +7,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use bytes::Bytes;
-use millrace_engine::Offset;
-use millrace_records::fetched;
+use millrace_engine::{Offset, shard::Served};
 
 use crate::{
     error::BrokerError,
@@ -21,7 +19,7 @@ use crate::{
 const ENTRY_BYTES: usize = 320;
 
 /// The result of a partition's read.
-pub(crate) type Outcome = Result<Given, BrokerError>;
+pub(crate) type Outcome = Result<Given<Served>, BrokerError>;
 
 /// What is known of a partition at the offset that the client wants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,9 +58,9 @@ impl Entry {
     }
 
     /// The result of a read that gives no records.
-    fn known(&self) -> Given {
+    fn known(&self) -> Given<Served> {
         Given {
-            bytes: Bytes::new(),
+            bytes: Served::default(),
             more: More::None,
             high_watermark: self.high_watermark,
             last_stable: self.last_stable,
@@ -245,7 +243,7 @@ impl Table {
         let offsets = (given.high_watermark, given.last_stable, given.log_start);
         entry.is_told &= offsets == (entry.high_watermark, entry.last_stable, entry.log_start);
         (entry.high_watermark, entry.last_stable, entry.log_start) = offsets;
-        entry.next = fetched::next_offset(&given.bytes).map_or(entry.next, Offset);
+        entry.next = given.bytes.next_offset().unwrap_or(entry.next);
         entry.state = match given.more {
             _ if given.diverging.is_some() || given.preferred.is_some() => State::Unknown,
             More::None if entry.next >= given.high_watermark => State::Idle,

@@ -202,7 +202,7 @@ impl<P: NodePlatform> Fetching<'_, P> {
             if self.watch.table.note_read(one.place, &outcome) != State::Idle {
                 self.watch.marks.disarm(one.place);
             }
-            used += outcome.as_ref().map_or(0, |given| given.memory());
+            used += outcome.as_ref().map_or(0, |given| given.size());
             outcomes.push((one.rank, outcome));
         }
         used

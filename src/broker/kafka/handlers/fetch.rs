@@ -17,6 +17,7 @@ use millrace_net::kafka::{
     envelope,
     errors::ResponseError,
     messages::{FetchRequest, FetchResponse, fetch::FetchableTopicResponse},
+    wire::Continuations,
 };
 use uuid::Uuid;
 
@@ -75,10 +76,11 @@ pub(crate) async fn handle_next(
 ) -> Reply {
     let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
     let owner = Owner::of(service, peer);
-    let encode = |response: &FetchResponse, permit: Permit| {
-        let pieces = envelope::encode_pieces::<FetchRequest>(response, version, correlation_id);
+    let encode_with = |response: &FetchResponse, continuations: Continuations, permit: Permit| {
+        let pieces = envelope::encode_continued::<FetchRequest>(response, continuations, version, correlation_id);
         Reply::encoded(service, Api::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))
     };
+    let encode = |response: &FetchResponse, permit| encode_with(response, Continuations::default(), permit);
     let by_id = version >= 13;
     let settings = service.context.settings();
     let asked = Asked {
@@ -197,16 +199,17 @@ pub(crate) async fn handle_next(
             return encode(&response, service.answers.nothing());
         }
     };
+    let (responses, continuations) = topics_of(watch, by_id, outcomes);
     let mut response = FetchResponse {
         session_id,
-        responses: topics_of(watch, by_id, outcomes),
+        responses,
         ..Default::default()
     };
     if let Some(correct) = correct {
         correct(&mut response);
     }
     response.throttle_time_ms = peer.quotas.fetched(service, permit.bytes() as usize);
-    encode(&response, permit)
+    encode_with(&response, continuations, permit)
 }
 
 /// Whether a response of `bytes` need not wait for more. A full one may have less than `min_bytes`, because it has
@@ -253,10 +256,10 @@ fn named(request: &FetchRequest) -> impl Iterator<Item = (SessionPartition, Want
 }
 
 /// The topics of a response, each once.
-fn topics_of(watch: &mut FetchWatch, by_id: bool, outcomes: Outcomes) -> Vec<FetchableTopicResponse> {
+fn topics_of(watch: &mut FetchWatch, by_id: bool, outcomes: Outcomes) -> (Vec<FetchableTopicResponse>, Continuations) {
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
     let mut places: HashMap<(Rc<str>, Uuid), usize> = HashMap::new();
-    let mut place = 0;
+    let (mut place, mut continuations) = (0, Continuations::default());
     watch.tell(outcomes, |partition, outcome| {
         let is_same = |last: &FetchableTopicResponse| match by_id {
             true => last.topic_id == partition.topic_id,
@@ -275,9 +278,9 @@ fn topics_of(watch: &mut FetchWatch, by_id: bool, outcomes: Outcomes) -> Vec<Fet
             });
         }
         topics[place].partitions.push(match outcome {
-            Ok(given) => response::of_read(partition.partition, given),
+            Ok(given) => response::of_served(partition.partition, given, &mut continuations),
             Err(failure) => response::of_error(partition.partition, Failure::from(failure).code()),
         });
     });
-    topics
+    (topics, continuations)
 }

@@ -9,6 +9,7 @@ use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ReadError,
     host::Host,
     log::{Aborted, LogState},
+    shard::Served,
 };
 
 use crate::{
@@ -90,9 +91,9 @@ impl More {
 
 /// Result of a read.
 #[derive(Debug)]
-pub struct Given {
+pub struct Given<B = Bytes> {
     /// Whole batches.
-    pub bytes: Bytes,
+    pub bytes: B,
     /// What follows these batches.
     pub more: More,
     /// High watermark.
@@ -111,11 +112,11 @@ pub struct Given {
     pub diverging: Option<(LeaderEpoch, Offset)>,
 }
 
-impl Given {
+impl Given<Served> {
     /// No records, and the offsets that a partition has now.
     fn nothing(slot: &Slot) -> Self {
         slot.partition.with_state(|log| Self {
-            bytes: Bytes::new(),
+            bytes: Served::default(),
             more: More::None,
             high_watermark: log.high_watermark(),
             last_stable: log.last_stable_offset(),
@@ -126,6 +127,42 @@ impl Given {
         })
     }
 
+    /// As [`Given::memory`].
+    pub(crate) fn size(&self) -> usize {
+        self.bytes.len() + size_of_val(&self.aborted[..])
+    }
+
+    /// The result with its batches in one buffer.
+    pub(crate) fn joined(self) -> Given {
+        self.map(Bytes::from)
+    }
+
+    /// The result with only the first piece of its batches, and the other pieces.
+    pub(crate) fn split(self) -> (Given, Vec<Bytes>) {
+        let mut others = Vec::new();
+        let given = self.map(|served| {
+            let first;
+            (first, others) = served.into_pieces();
+            first
+        });
+        (given, others)
+    }
+
+    fn map(self, convert: impl FnOnce(Served) -> Bytes) -> Given {
+        Given {
+            bytes: convert(self.bytes),
+            more: self.more,
+            high_watermark: self.high_watermark,
+            last_stable: self.last_stable,
+            aborted: self.aborted,
+            log_start: self.log_start,
+            preferred: self.preferred,
+            diverging: self.diverging,
+        }
+    }
+}
+
+impl Given {
     /// Bytes of memory that the batches and the aborted transactions take.
     #[must_use]
     pub fn memory(&self) -> usize {
@@ -152,7 +189,8 @@ pub async fn read_isolated<P: Platform>(
     room: usize,
     at_least_one: bool,
 ) -> Vec<Result<Given, BrokerError>> {
-    read_for(replication, &Reader::Broker, reads, isolation, room, at_least_one).await
+    let given = read_for(replication, &Reader::Broker, reads, isolation, room, at_least_one).await;
+    given.into_iter().map(|given| given.map(Given::joined)).collect()
 }
 
 /// As [`read_isolated`], with the share of the object store that `reader` has.
@@ -163,13 +201,13 @@ pub(crate) async fn read_for<P: Platform>(
     isolation: Isolation,
     mut room: usize,
     mut at_least_one: bool,
-) -> Vec<Result<Given, BrokerError>> {
+) -> Vec<Result<Given<Served>, BrokerError>> {
     let (mut given, mut pass) = (Vec::with_capacity(reads.len()), Pass::new(reader, room));
     for read in reads {
         let most = room.min(read.max_bytes);
         let result = read_one(replication, read, isolation, most, at_least_one, &mut pass).await;
         if let Ok(g) = &result {
-            room = room.saturating_sub(g.memory());
+            room = room.saturating_sub(g.size());
             at_least_one &= g.bytes.is_empty();
         }
         given.push(result);
@@ -185,7 +223,7 @@ async fn read_one<P: Platform>(
     max_bytes: usize,
     at_least_one: bool,
     pass: &mut Pass<'_>,
-) -> Result<Given, BrokerError> {
+) -> Result<Given<Served>, BrokerError> {
     let slot = replication.slot(&read.key).ok_or(BrokerError::NotLeader)?;
     let partition = Rc::clone(&slot.partition);
     slot.check_readable(read.epoch, read.followers)?;
@@ -259,11 +297,14 @@ async fn read_one<P: Platform>(
         max_bytes
     };
     let engine = &replication.context.engine;
-    let result = match isolation {
-        Isolation::Uncommitted => (engine.read(read.key, offset, most, at_least_one).await).map(|r| (r, Vec::new())),
-        Isolation::Committed => engine.read_committed(read.key, offset, most, at_least_one).await,
-    };
-    let (records, mut aborted) = match result {
+    let result = (engine.serve(
+        read.key,
+        offset,
+        (most, at_least_one),
+        isolation == Isolation::Committed,
+    ))
+    .await;
+    let (bytes, next_offset, mut aborted) = match result {
         // The leader has more, and this replica will have it soon.
         Err(ReadError::OffsetOutOfRange { offset, log_end, .. }) if offset > log_end && !leads => {
             return Err(BrokerError::NotReplicated);
@@ -280,10 +321,10 @@ async fn read_one<P: Platform>(
     };
     // Some clients rely on this order.
     aborted.sort_unstable_by_key(|a| a.first_offset);
-    let has_more = records.next_offset < partition.with_state(|log| isolation.limit(log));
+    let has_more = next_offset < partition.with_state(|log| isolation.limit(log));
     let more = More::of(has_more, read, max_bytes);
     Ok(Given {
-        bytes: records.bytes.into(),
+        bytes,
         more,
         aborted,
         ..Given::nothing(&slot)
@@ -299,7 +340,7 @@ fn read_uploaded<P: Platform>(
     max_bytes: usize,
     at_least_one: bool,
     pass: &mut Pass<'_>,
-) -> Result<Given, BrokerError> {
+) -> Result<Given<Served>, BrokerError> {
     let more = More::of(true, read, max_bytes);
     let mut given = Given::nothing(slot);
     if max_bytes == 0 && !at_least_one {
@@ -308,7 +349,7 @@ fn read_uploaded<P: Platform>(
     let offsets = read.offset..slot.partition.status().log_start;
     let of = (&slot.partition, catalog);
     if let Some(found) = replication.remote.read(of, offsets, max_bytes, at_least_one, pass)? {
-        (given.bytes, given.more) = (found.bytes, more);
+        (given.bytes, given.more) = (found.bytes.into(), more);
         if isolation == Isolation::Committed {
             given.aborted = found.aborted;
             given.aborted.sort_unstable_by_key(|a| a.first_offset);
@@ -357,7 +398,8 @@ pub(crate) async fn read_waiting_for<P: Platform>(
             true,
             &mut Pass::new(reader, 0),
         )
-        .await?;
+        .await?
+        .joined();
         let is_missed = given.bytes.is_empty() && given.diverging.is_none() && given.preferred.is_none();
         let Some(slot) = is_missed
             .then(|| {
