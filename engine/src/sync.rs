@@ -409,30 +409,37 @@ impl Budget {
 pub async fn concurrently<T, F: Future<Output = T>>(limit: usize, futures: impl IntoIterator<Item = F>) -> Vec<T> {
     let mut waiting = futures.into_iter().enumerate();
     let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
-    let mut done: Vec<Option<T>> = Vec::new();
+    let mut done: Vec<Option<T>> = Vec::with_capacity(waiting.size_hint().0);
     poll_fn(|cx| {
-        loop {
-            while running.len() < limit.max(1)
-                && let Some((index, future)) = waiting.next()
-            {
-                done.push(None);
-                running.push((index, Box::pin(future)));
-            }
-            let before = running.len();
-            running.retain_mut(|(index, future)| match future.as_mut().poll(cx) {
-                Poll::Ready(value) => {
-                    done[*index] = Some(value);
-                    false
+        running.retain_mut(|(index, future)| {
+            (future.as_mut().poll(cx).map(|value| done[*index] = Some(value))).is_pending()
+        });
+        // Futures that end at once share one allocation.
+        let mut spare: Option<Pin<Box<F>>> = None;
+        while running.len() < limit.max(1)
+            && let Some((index, future)) = waiting.next()
+        {
+            let mut future = match spare.take() {
+                Some(mut spare) => {
+                    spare.set(future);
+                    spare
                 }
-                Poll::Pending => true,
-            });
-            if running.is_empty() && before == 0 {
-                return Poll::Ready(());
+                None => Box::pin(future),
+            };
+            match future.as_mut().poll(cx) {
+                Poll::Ready(value) => {
+                    done.push(Some(value));
+                    spare = Some(future);
+                }
+                Poll::Pending => {
+                    done.push(None);
+                    running.push((index, future));
+                }
             }
-            // The next futures are started and polled before this waits.
-            if running.len() == before {
-                return Poll::Pending;
-            }
+        }
+        match running.is_empty() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
         }
     })
     .await;
