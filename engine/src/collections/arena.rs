@@ -6,7 +6,7 @@
 //! order they came, so that whole chunks become free and are filled again. New chunks are
 //! [`touched`] by a helper thread before they are needed.
 
-use std::{cell::RefCell, collections::VecDeque};
+use std::{cell::RefCell, collections::VecDeque, mem::MaybeUninit};
 
 use bytes::{Bytes, BytesMut};
 
@@ -27,12 +27,35 @@ const SPARE: usize = 16;
 /// Chunks given back to the allocator in one call.
 const GIVEN_BACK_AT_ONCE: usize = 256;
 
-/// Writes to all of a buffer's capacity, so that it is resident; returns it empty.
+/// Makes a buffer's capacity resident; returns it empty.
 #[must_use]
 pub fn touched(mut memory: BytesMut) -> BytesMut {
-    memory.resize(memory.capacity(), 0);
     memory.clear();
+    if !populate(memory.spare_capacity_mut()) {
+        memory.resize(memory.capacity(), 0);
+        memory.clear();
+    }
     memory
+}
+
+/// Has the kernel map the whole pages of a buffer with one call, instead of a fault for each. Linux 5.14 and later can.
+#[cfg(feature = "runtime")]
+fn populate(memory: &mut [MaybeUninit<u8>]) -> bool {
+    let page = rustix::param::page_size();
+    let pages = memory.get_mut(memory.as_ptr().align_offset(page)..).unwrap_or_default();
+    // SAFETY: the pages lie within `memory`, and the call does not change their content.
+    unsafe {
+        libc::madvise(
+            pages.as_mut_ptr().cast(),
+            pages.len() / page * page,
+            libc::MADV_POPULATE_WRITE,
+        ) == 0
+    }
+}
+
+#[cfg(not(feature = "runtime"))]
+fn populate(_: &mut [MaybeUninit<u8>]) -> bool {
+    false
 }
 
 /// The chunks of one shard.
