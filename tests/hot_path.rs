@@ -1,4 +1,4 @@
-//! Counts the allocations and clock reads of a lone Produce request, in a broker that runs in this process.
+//! Counts the allocations and clock reads of Produce requests, in a broker that runs in this process.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -81,7 +81,7 @@ fn start_broker(dir: &Path) -> &'static str {
 }
 
 #[test]
-fn a_lone_produce_request_allocates_and_reads_the_clock_seldom() {
+fn produce_requests_allocate_and_read_the_clock_seldom() {
     IS_CLIENT.set(true);
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("hot-path");
     let _ = fs::remove_dir_all(&dir);
@@ -92,21 +92,28 @@ fn a_lone_produce_request_allocates_and_reads_the_clock_seldom() {
     batch.push(now_ms, None, Some([&[7; 1_000][..]]), &[]);
     let request = wire::produce(&"t".into(), -1, vec![(0, batch.finish(NO_PRODUCER))]).expect("a request");
     let (mut stream, mut frame) = (wire::connect(address).expect("it listens"), Vec::new());
-    let (mut allocations, mut clock_reads) = (Vec::new(), Vec::new());
-    for offset in 0..200 {
-        stream.write_all(&request).expect("it is open");
-        wire::answer(&mut stream, &mut frame).expect("a response");
-        let response = wire::response::<ProduceRequest>(frame.clone().into(), wire::PRODUCE).expect("it decodes");
-        assert_eq!(response.responses[0].partition_responses[0].base_offset, offset);
-        // The shard goes back to sleep.
-        thread::sleep(Duration::from_millis(5));
-        allocations.push(ALLOCATIONS.swap(0, Relaxed));
-        clock_reads.push(CLOCK_READS.swap(0, Relaxed));
-    }
-    // The broker's timers add to some requests.
-    let lower_quartile = |mut counts: Vec<usize>| *counts.select_nth_unstable(50).1;
-    let (allocations, clock_reads) = (lower_quartile(allocations), lower_quartile(clock_reads));
-    println!("{allocations} allocations, {clock_reads} clock reads");
-    assert!((1..=21).contains(&allocations), "{allocations} allocations");
-    assert!((1..=6).contains(&clock_reads), "{clock_reads} clock reads");
+    let mut offsets = 0..;
+    let mut count = |burst: usize| {
+        let (mut allocations, mut clock_reads) = (Vec::new(), Vec::new());
+        for _ in 0..200 {
+            stream.write_all(&request.repeat(burst)).expect("it is open");
+            for offset in offsets.by_ref().take(burst) {
+                wire::answer(&mut stream, &mut frame).expect("a response");
+                let response =
+                    wire::response::<ProduceRequest>(frame.clone().into(), wire::PRODUCE).expect("it decodes");
+                assert_eq!(response.responses[0].partition_responses[0].base_offset, offset);
+            }
+            // The shard goes back to sleep.
+            thread::sleep(Duration::from_millis(5));
+            allocations.push(ALLOCATIONS.swap(0, Relaxed));
+            clock_reads.push(CLOCK_READS.swap(0, Relaxed));
+        }
+        // The broker's timers add to some requests.
+        let lower_quartile = |mut counts: Vec<usize>| *counts.select_nth_unstable(50).1;
+        (lower_quartile(allocations), lower_quartile(clock_reads))
+    };
+    let (lone, burst) = (count(1), count(32));
+    println!("allocations and clock reads: {lone:?} of one request, {burst:?} of 32");
+    assert!((1..=21).contains(&lone.0) && (1..=6).contains(&lone.1), "{lone:?}");
+    assert!(burst.0 <= 32 * 14 && burst.1 <= 6, "{burst:?}");
 }

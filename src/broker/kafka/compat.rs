@@ -70,7 +70,7 @@ impl slow_requests::Stages {
 
     /// The response is ready: notes its latency, and writes a line if the request was slow.
     pub fn end(self, service: &Service<impl NodePlatform>, api: ApiKey, peer: SocketAddr) {
-        self.finish(service, api.into(), peer);
+        self.finish_at(service.context.now(), service, api.into(), peer);
     }
 }
 

@@ -32,8 +32,7 @@ pub fn unsupported_api_versions(service: &Service<impl NodePlatform>, correlatio
     Reply::encoded(service, Api::ApiVersions, encoded, Reply::Bytes)
 }
 
-/// Handles a Produce request whose batches were checked. Of all APIs only this one runs in a task
-/// of its own, which is therefore small.
+/// Handles a Produce request whose batches were checked.
 pub async fn produce(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
@@ -41,7 +40,16 @@ pub async fn produce(
     prepared: Prepared,
     held: RequestPermit,
 ) -> Reply {
-    match h::produce::append(service, prepared, held).await {
+    produced(service, version, id, h::produce::append(service, prepared, held).await)
+}
+
+pub(super) fn produced(
+    service: &Service<impl NodePlatform>,
+    version: i16,
+    id: i32,
+    outcome: h::produce::Outcome,
+) -> Reply {
+    match outcome {
         h::produce::Outcome::Answer(response) => {
             let encoded = envelope::encode::<ProduceRequest>(&response, version, id);
             Reply::encoded(service, Api::Produce, encoded, Reply::Bytes)

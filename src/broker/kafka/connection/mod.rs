@@ -1,7 +1,7 @@
 //! A client's connection. Responses are sent in the order of the requests.
 //!
 //! Produce requests of a connection are handled concurrently: they are appended in order, and wait
-//! for the disk together. Any other request waits until those before it have their responses, as in
+//! for the disk together, in `bursts`. Any other request waits until those before it have their responses, as in
 //! a Kafka broker.
 //!
 //! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler
@@ -12,6 +12,7 @@
 //! Invariant: a response is never sent partly encoded. If its API version cannot express it, the
 //! broker logs that and closes the connection.
 
+mod bursts;
 pub mod dispatch;
 pub(crate) mod local;
 pub mod login;
@@ -99,6 +100,8 @@ type ReplySlot = RefCell<Option<Reply>>;
 struct Responses {
     slots: RefCell<VecDeque<Rc<ReplySlot>>>,
     changed: WaitList,
+    /// Produce requests that are checked, and that no task has taken yet.
+    checked: RefCell<Vec<bursts::Checked>>,
     /// Produce requests in progress.
     in_flight: Cell<usize>,
     /// Bytes of responses that wait to be sent.
@@ -119,6 +122,7 @@ impl Responses {
         Self {
             slots: RefCell::default(),
             changed: WaitList::default(),
+            checked: RefCell::default(),
             in_flight: Cell::new(0),
             unsent: Cell::new(0),
             unread,
@@ -581,16 +585,14 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 let prepared = peer.quotas.timed(service, preparing).await;
                 stages.check_at(context.host.turn_time());
                 was_handled_here = false;
-                responses.in_flight.set(responses.in_flight.get() + 1);
-                service.in_flight.set(service.in_flight.get() + 1);
-                let (service, responses, address) = (Rc::clone(service), Rc::clone(responses), peer.address);
-                context.host.spawn(async move {
-                    let reply = dispatch::produce(&service, version, id, prepared, held).await;
-                    responses.in_flight.set(responses.in_flight.get() - 1);
-                    service.in_flight.set(service.in_flight.get() - 1);
-                    stages.finish(&service, api, address);
-                    responses.fill(&slot, reply);
-                });
+                let checked = bursts::Checked {
+                    prepared,
+                    id,
+                    held: Some(held),
+                    stages,
+                    slot,
+                };
+                bursts::submit(service, responses, peer.address, checked);
             }
             other => {
                 peer.is_first_contact = first_metadata.is_none_or(|first| context.now() - first < FIRST_CONTACT);
@@ -599,7 +601,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
                     _ => dispatch::start(service, other, held, peer, &mut watches),
                 };
                 let reply = peer.quotas.timed(service, handling).await;
-                stages.finish(service, api, peer.address);
+                stages.finish_at(context.now(), service, api, peer.address);
                 responses.fill(&slot, reply);
             }
         }

@@ -57,8 +57,7 @@ impl Stages {
 
     /// The response is ready: notes its latency, and writes a line if the request was slow.
     /// Requests that wait for records or for members of a group are as slow as their clients want.
-    pub(crate) fn finish(self, service: &Service<impl NodePlatform>, api: Api, peer: SocketAddr) {
-        let now = service.context.now();
+    pub(crate) fn finish_at(self, now: Instant, service: &Service<impl NodePlatform>, api: Api, peer: SocketAddr) {
         service.stats.count(api, now - self.admitted);
         let limit = service.context.settings().slow_request_log;
         let waits = matches!(api, Api::Fetch | Api::ShareFetch | Api::JoinGroup | Api::SyncGroup);

@@ -5,7 +5,7 @@
 //! Batches are checked ([`check`]) on the shard that has the connection, and appended on the shards
 //! that own the partitions, with one message for each shard.
 
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -26,6 +26,7 @@ use millrace_net::kafka::{
 use crate::shard::view::check_unguarded;
 use crate::{
     config::{TimestampType, TopicSettings},
+    error::BrokerError,
     kafka::{
         access,
         common::{
@@ -39,9 +40,10 @@ use crate::{
     },
     node::services::NodePlatform,
     replication::partition_operations::{
-        Append, Wait,
+        Acked, Append, Wait,
         append::{AppendRequest, Client, Origin, append_each},
     },
+    router::Stopping,
     shard::{topics::is_internal, view::View},
 };
 
@@ -79,7 +81,8 @@ pub struct Prepared {
     is_replicated: bool,
     /// Pause that the client is told, ms.
     throttle_ms: i32,
-    progress: Arc<Progress>,
+    /// The first request of a burst gives its own to the burst.
+    progress: Option<Progress>,
 }
 
 /// Checks the batches of a request, which came in a frame of `frame_len` bytes. Requests of a
@@ -191,9 +194,8 @@ pub async fn prepare(
         held_back: Arc::clone(&peer.held_back),
         unappended: Unappended::default(),
     };
-    progress.unappended.add(appends.len());
     Prepared {
-        progress: Arc::new(progress),
+        progress: Some(progress),
         version,
         acks,
         wait,
@@ -204,7 +206,7 @@ pub async fn prepare(
     }
 }
 
-/// What the shards that append the batches of a request share with its connection.
+/// What the shards that append the batches of a burst share with its connection.
 struct Progress {
     user: Arc<str>,
     transactional_id: Option<Box<str>>,
@@ -238,69 +240,159 @@ const FEW_PARTITIONS: usize = 128;
 
 /// Appends the batches, and waits until they are acknowledged. A slow replica must not keep the
 /// memory of the request, `held`, from the requests of others.
-pub async fn append(service: &Rc<Service<impl NodePlatform>>, prepared: Prepared, held: RequestPermit) -> Outcome {
-    let Prepared {
-        version,
-        acks,
-        wait,
-        appends,
-        mut responses,
-        is_replicated,
-        throttle_ms,
-        progress,
-    } = prepared;
-    let shared = Arc::clone(&progress);
-    let appending = service.router.scatter(service, appends, move |service, list| {
-        let (progress, count) = (Arc::clone(&shared), list.len());
-        async move {
-            let (replication, client) = (&service.replication, &*progress);
-            let appended = || progress.unappended.note_appended(count);
-            let Some(id) = &progress.transactional_id else {
-                let request = |append| AppendRequest::batches(append, Origin::Client).client(client);
-                let one = |append| request(append).submit(replication);
-                return append_each(replication, list, wait, appended, one).await;
-            };
-            let one = |append| (service.node.transactions).append(client, (id, version >= 12), append);
-            // In a box, so that the task of a plain request stays small.
-            Box::pin(append_each(replication, list, wait, appended, one)).await
+pub async fn append(service: &Rc<Service<impl NodePlatform>>, mut prepared: Prepared, held: RequestPermit) -> Outcome {
+    let mut held = Some(held);
+    let results = Burst::of([&mut prepared]).append(service, || drop(held.take())).await;
+    prepared.finish(&mut results.into_iter())
+}
+
+/// What decides which requests of a connection are appended together.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Kind {
+    /// `None` unless one shard has all its partitions.
+    pub shard: Option<usize>,
+    pub wait: Wait,
+    pub is_transactional: bool,
+}
+
+impl Kind {
+    /// The responses of a burst are ready together, so requests for different shards stay apart. A transactional
+    /// request may wait for its coordinator.
+    pub(crate) fn shares_burst_with(&self, other: &Self) -> bool {
+        (self.shard, self.wait) == (other.shard, other.wait) && !self.is_transactional && !other.is_transactional
+    }
+
+    pub(crate) fn may_share_partitions_with(&self, other: &Self) -> bool {
+        self.shard.zip(other.shard).is_none_or(|(own, other)| own == other)
+    }
+}
+
+/// The result of one partition's append.
+type Appended = Result<Result<Acked, BrokerError>, Stopping>;
+
+/// The appends of requests that [share a burst](Kind::shares_burst_with). They have one user, since a login waits for
+/// all earlier responses.
+pub(crate) struct Burst {
+    appends: Vec<(usize, Append)>,
+    wait: Wait,
+    /// The partitions of a transactional batch are added to its transaction (KIP-890).
+    adds_partitions: bool,
+    /// Other nodes may be slow, and the responses take little memory.
+    gives_back: bool,
+    progress: Arc<Progress>,
+}
+
+impl Burst {
+    /// Takes the batches out of at least one request.
+    pub(crate) fn of<'a>(requests: impl IntoIterator<Item = &'a mut Prepared>) -> Self {
+        let mut requests = requests.into_iter();
+        let first = requests.next().expect("a burst has a request");
+        let (mut appends, mut is_replicated) = (std::mem::take(&mut first.appends), first.is_replicated);
+        let mut are_small = first.has_few_partitions();
+        appends.reserve(requests.size_hint().0);
+        for request in requests {
+            appends.append(&mut request.appends);
+            is_replicated |= request.is_replicated;
+            are_small &= request.has_few_partitions();
         }
-    });
-    let partitions: usize = responses.iter().map(|topic| topic.partition_responses.len()).sum();
-    let giving_back = async {
-        if is_replicated && partitions <= FEW_PARTITIONS {
-            service.context.sleep(MOSTLY_ANSWERED).await;
-            progress.unappended.wait_none().await;
-            drop(held);
+        let progress = first.progress.take().expect("a request is in one burst");
+        progress.unappended.add(appends.len());
+        Self {
+            appends,
+            wait: first.wait,
+            adds_partitions: first.version >= 12,
+            gives_back: is_replicated && are_small,
+            progress: Arc::new(progress),
         }
-        future::pending().await
-    };
-    let results = future::or(appending, giving_back).await;
-    let mut failed = false;
-    let all = responses.iter_mut().flat_map(|topic| &mut topic.partition_responses);
-    for (response, result) in all.filter(|response| response.error_code == 0).zip(results) {
-        match of_partition(result.map(|result| result.map_err(|error| of_produce(error, version)))) {
-            Ok(acked) => {
-                response.base_offset = acked.base_offset.0;
-                response.log_start_offset = acked.log_start.0;
-                if acked.duplicate {
-                    // The records have the time of their first attempt, which is not at hand.
-                    response.log_append_time_ms = -1;
+    }
+
+    /// Appends the batches, and waits until they are acknowledged. If that takes long, it calls `give_back` to free the
+    /// requests' memory.
+    pub(crate) async fn append(
+        self,
+        service: &Rc<Service<impl NodePlatform>>,
+        give_back: impl FnOnce(),
+    ) -> Vec<Appended> {
+        let (wait, adds_partitions, shared) = (self.wait, self.adds_partitions, Arc::clone(&self.progress));
+        let appending = pin!(service.router.scatter(service, self.appends, move |service, list| {
+            let (progress, count) = (Arc::clone(&shared), list.len());
+            async move {
+                let (replication, client) = (&service.replication, &*progress);
+                let appended = || progress.unappended.note_appended(count);
+                let Some(id) = &progress.transactional_id else {
+                    let request = |append| AppendRequest::batches(append, Origin::Client).client(client);
+                    let one = |append| request(append).submit(replication);
+                    return append_each(replication, list, wait, appended, one).await;
+                };
+                let one = |append| (service.node.transactions).append(client, (id, adds_partitions), append);
+                // In a box, so that the task of a plain request stays small.
+                Box::pin(append_each(replication, list, wait, appended, one)).await
+            }
+        }));
+        let giving_back = async {
+            if self.gives_back {
+                service.context.sleep(MOSTLY_ANSWERED).await;
+                self.progress.unappended.wait_none().await;
+                give_back();
+            }
+            future::pending().await
+        };
+        future::or(appending, giving_back).await
+    }
+}
+
+impl Prepared {
+    pub(crate) fn version(&self) -> i16 {
+        self.version
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        let first = self.appends.first().map(|(shard, _)| *shard);
+        Kind {
+            shard: first.filter(|first| self.appends.iter().all(|(shard, _)| shard == first)),
+            wait: self.wait,
+            is_transactional: (self.progress.as_ref()).is_some_and(|progress| progress.transactional_id.is_some()),
+        }
+    }
+
+    fn has_few_partitions(&self) -> bool {
+        let counts = self.responses.iter().map(|topic| topic.partition_responses.len());
+        counts.sum::<usize>() <= FEW_PARTITIONS
+    }
+
+    /// Takes the results of its appends from those of its burst.
+    pub(crate) fn finish(mut self, results: &mut impl Iterator<Item = Appended>) -> Outcome {
+        let mut failed = false;
+        for response in self
+            .responses
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partition_responses)
+        {
+            if response.error_code == 0 {
+                let result = results.next().expect("each append has a result");
+                match of_partition(result.map(|result| result.map_err(|error| of_produce(error, self.version)))) {
+                    Ok(acked) => {
+                        response.base_offset = acked.base_offset.0;
+                        response.log_start_offset = acked.log_start.0;
+                        if acked.duplicate {
+                            // The records have the time of their first attempt, which is not at hand.
+                            response.log_append_time_ms = -1;
+                        }
+                    }
+                    Err(failure) => fail(response, failure),
                 }
             }
-            Err(failure) => fail(response, failure),
+            failed |= response.error_code != 0;
         }
-    }
-    for topic in &responses {
-        failed |= topic.partition_responses.iter().any(|p| p.error_code != 0);
-    }
-    match (acks, failed) {
-        (0, false) => Outcome::Silent,
-        (0, true) => Outcome::Close,
-        _ => Outcome::Answer(ProduceResponse {
-            responses,
-            throttle_time_ms: throttle_ms,
-            ..Default::default()
-        }),
+        match (self.acks, failed) {
+            (0, false) => Outcome::Silent,
+            (0, true) => Outcome::Close,
+            _ => Outcome::Answer(ProduceResponse {
+                responses: self.responses,
+                throttle_time_ms: self.throttle_ms,
+                ..Default::default()
+            }),
+        }
     }
 }
 

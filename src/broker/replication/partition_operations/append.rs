@@ -360,14 +360,17 @@ pub async fn append_each<P: Platform, F: Future<Output = Result<Appended, Broker
     };
     // All take their places in the queue at once: the producer's next request, which may name the
     // partitions in another order, comes behind them.
-    let results = match <[Append; 1]>::try_from(appends) {
-        Ok([append]) => vec![append_one(append).await],
-        Err(appends) => concurrently(appends.len(), appends.into_iter().map(append_one)).await,
+    let mut acked = Vec::with_capacity(appends.len());
+    let (only, several) = match <[Append; 1]>::try_from(appends) {
+        Ok([append]) => (Some(append_one(append).await), Vec::new()),
+        Err(appends) => (
+            None,
+            concurrently(appends.len(), appends.into_iter().map(append_one)).await,
+        ),
     };
     appended();
     let began = replication.context.host.turn_uptime();
-    let mut acked = Vec::with_capacity(results.len());
-    for result in results {
+    for result in only.into_iter().chain(several) {
         let wait = match wait {
             Wait::InSync(patience) => {
                 Wait::InSync(patience.saturating_sub(replication.context.host.turn_uptime() - began))
