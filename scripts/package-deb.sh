@@ -7,7 +7,7 @@ usage: scripts/package-deb.sh [FOLDER [PROGRAM]]
 
 Writes millrace_VERSION_ARCHITECTURE.deb into FOLDER, by default target/. Without PROGRAM it builds
 target/release/millrace first. millrace-bench goes along if it is in the folder of PROGRAM. Needs
-dpkg-deb, which the Debian package dpkg has.
+dpkg-deb, which the Debian package dpkg has, and Cargo and Python for the libraries' licences.
 HELP
   exit
 fi
@@ -43,6 +43,7 @@ install -d "$work/usr/share/bash-completion/completions" "$work/usr/share/zsh/ve
 "$program" completions bash >"$work/usr/share/bash-completion/completions/millrace"
 "$program" completions zsh >"$work/usr/share/zsh/vendor-completions/_millrace"
 install -D -m 644 LICENSE "$work/usr/share/doc/millrace/copyright"
+scripts/licence-notices.py | gzip -9 -n >"$work/usr/share/doc/millrace/third-party-notices.gz"
 
 cat >"$work/DEBIAN/control" <<CONTROL
 Package: millrace

@@ -13,7 +13,8 @@ files into FOLDER, by default target/dist. That takes about an hour on two cores
   SHA256SUMS                              their checksums, for sha256sum --check
 
 It first unpacks both in a temporary folder, and has each program take and return records. If that
-fails, nothing is written. Nothing is installed or published. Needs dpkg-deb and strip.
+fails, nothing is written. Nothing is installed or published. Needs dpkg-deb, strip, Cargo and
+Python.
 
 --program packages a program that is built already, without the client tests. millrace-bench goes
 along if it is in the same folder. The version must be that of Cargo.toml. The programs need at
@@ -48,8 +49,8 @@ check_version() { # PROGRAM
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$checkout/Cargo.toml")
 grep -qxF "## ${version%.0}" "$checkout/CHANGELOG.md" || fail "CHANGELOG.md has no section \"## ${version%.0}\""
-for tool in dpkg-deb strip; do
-  command -v "$tool" >/dev/null || fail "$tool is missing: install the packages dpkg and binutils"
+for tool in dpkg-deb strip python3 cargo; do
+  command -v "$tool" >/dev/null || fail "$tool is missing: install Rust, and the packages dpkg, binutils and python3"
 done
 if [ -z "$program" ]; then
   program=$("$checkout/scripts/pgo-build.sh")

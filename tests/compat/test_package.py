@@ -1,5 +1,6 @@
 """The files of a release, and those for containers."""
 
+import gzip
 import hashlib
 import pathlib
 import re
@@ -57,6 +58,9 @@ def test_a_release_has_all_that_a_host_needs(tmp_path):
     for file in ["usr/share/man/man1/millrace-topic-create.1.gz", "usr/share/bash-completion/completions/millrace",
                  "usr/share/zsh/vendor-completions/_millrace", "usr/share/doc/millrace/copyright", "usr/bin/millrace-bench"]:
         assert (files / file).stat().st_size > 0
+    notices = gzip.decompress((files / "usr/share/doc/millrace/third-party-notices.gz").read_bytes()).decode()
+    assert all(text in notices for text in ["\nrustls ", "\nglommio ", "librdkafka - Apache Kafka C driver"])
+    assert "\nproptest " not in notices and "share/doc/millrace/third-party-notices.gz" in names
     unit = (files / "lib/systemd/system/millrace.service").read_text()
     assert "ExecStart=/usr/bin/millrace serve --config /etc/millrace/millrace.toml" in unit
     tuning = (files / "lib/systemd/system/millrace-tune.service").read_text()
