@@ -314,7 +314,7 @@ impl Continuations {
     /// Notes that the field with `first` goes on with `rest`.
     ///
     /// # Panics
-    /// Only `first` is empty.
+    /// `first` is empty, and `rest` is not.
     pub fn push(&mut self, first: &Bytes, rest: Vec<Bytes>) {
         if !rest.is_empty() {
             assert!(!first.is_empty(), "an empty piece has no address of its own");

@@ -3,7 +3,7 @@
 //! Nothing waits for a burst to fill: a request joins those whose task has not started yet.
 //!
 //! Invariant: each partition gets its batches in the order of the requests. Bursts start in their order, and a request
-//! joins a burst only if no later burst concerns its shard.
+//! joins a burst only if no later burst may concern its partitions.
 
 use std::{net::SocketAddr, rc::Rc};
 
@@ -100,10 +100,11 @@ async fn run(
 
 #[cfg(test)]
 mod tests {
+    use millrace_engine::PartitionKey;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::replication::partition_operations::Wait;
+    use crate::{kafka::handlers::produce::Awaited, replication::partition_operations::Wait};
 
     fn bursts(kinds: &[Kind]) -> Vec<Vec<usize>> {
         let mut first = Vec::from_iter(0..kinds.len());
@@ -115,7 +116,7 @@ mod tests {
         Kind {
             shard,
             wait: Wait::Durable,
-            is_transactional: false,
+            awaited: Awaited::Disk,
         }
     }
 
@@ -125,22 +126,44 @@ mod tests {
         assert_eq!(bursts(&shards.map(plain)), [&[0, 2][..], &[1], &[3, 4], &[5, 7], &[6]]);
     }
 
+    /// Partition `n` is on shard `n % 3`.
+    fn replicated(partition: usize) -> Kind {
+        let (topic, shard, partition) = (uuid::Uuid::nil(), Some(partition % 3), partition as u32);
+        let awaited = Awaited::Followers(PartitionKey { topic, partition });
+        Kind {
+            awaited,
+            ..plain(shard)
+        }
+    }
+
+    #[test]
+    fn no_request_waits_for_the_followers_of_another_partition() {
+        assert_eq!(bursts(&[0, 3, 0, 3].map(replicated)), [[0, 2], [1, 3]]);
+    }
+
+    fn any_kind() -> impl Strategy<Value = Kind> {
+        let plain = || prop::option::of(0_usize..3).prop_map(plain);
+        prop_oneof![
+            3 => plain(),
+            3 => (0_usize..6).prop_map(replicated),
+            1 => plain().prop_map(|kind| Kind { wait: Wait::No, ..kind }),
+            1 => plain().prop_map(|kind| Kind { awaited: Awaited::Other, ..kind }),
+        ]
+    }
+
     proptest! {
         #[test]
-        fn no_request_passes_an_earlier_one_for_its_shard(
-            drawn in prop::collection::vec((prop::option::of(0_usize..3), 0..6, 0..6), 1..12),
-        ) {
-            let kinds = Vec::from_iter(drawn.iter().map(|(shard, wait, transaction)| Kind {
-                wait: if *wait == 0 { Wait::No } else { Wait::Durable },
-                is_transactional: *transaction == 0,
-                ..plain(*shard)
-            }));
+        fn no_request_passes_an_earlier_one_for_its_partition(kinds in prop::collection::vec(any_kind(), 1..12)) {
             let bursts = bursts(&kinds);
             for burst in bursts.iter().filter(|burst| burst.len() > 1) {
-                prop_assert!(burst.iter().all(|i| kinds[*i].wait == kinds[burst[0]].wait && !kinds[*i].is_transactional));
+                let first = kinds[burst[0]];
+                prop_assert!(first.awaited != Awaited::Other && burst.iter().all(|i| kinds[*i].wait == first.wait));
             }
-            for shard in 0..3 {
-                let concerns = |index: &usize| kinds[*index].shard.is_none_or(|own| own == shard);
+            for partition in 0..6 {
+                let concerns = |index: &usize| match kinds[*index] {
+                    Kind { awaited: Awaited::Followers(key), .. } => key.partition as usize == partition,
+                    Kind { shard, .. } => shard.is_none_or(|own| own == partition % 3),
+                };
                 let order = bursts.concat().into_iter().filter(concerns);
                 prop_assert!(order.eq((0..kinds.len()).filter(concerns)));
             }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use futures_lite::future;
 use millrace_cluster::{controller::leadership, metadata::TopicImage};
-use millrace_engine::{BatchError, collections::arena::PLACED_MAX, kafka_batch};
+use millrace_engine::{BatchError, PartitionKey, collections::arena::PLACED_MAX, kafka_batch};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -252,18 +252,32 @@ pub(crate) struct Kind {
     /// `None` unless one shard has all its partitions.
     pub shard: Option<usize>,
     pub wait: Wait,
-    pub is_transactional: bool,
+    pub awaited: Awaited,
+}
+
+/// What can delay the response to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// Only the disk.
+    Disk,
+    /// The followers of its only partition.
+    Followers(PartitionKey),
+    /// A transaction's coordinator, or the followers of several partitions.
+    Other,
 }
 
 impl Kind {
-    /// The responses of a burst are ready together, so requests for different shards stay apart. A transactional
-    /// request may wait for its coordinator.
+    /// The responses of a burst are ready together, so its requests must wait for the same things.
     pub(crate) fn shares_burst_with(&self, other: &Self) -> bool {
-        (self.shard, self.wait) == (other.shard, other.wait) && !self.is_transactional && !other.is_transactional
+        (self.shard, self.wait, self.awaited) == (other.shard, other.wait, other.awaited)
+            && self.awaited != Awaited::Other
     }
 
     pub(crate) fn may_share_partitions_with(&self, other: &Self) -> bool {
-        self.shard.zip(other.shard).is_none_or(|(own, other)| own == other)
+        match (self.awaited, other.awaited) {
+            (Awaited::Followers(own), Awaited::Followers(other)) => own == other,
+            _ => self.shard.zip(other.shard).is_none_or(|(own, other)| own == other),
+        }
     }
 }
 
@@ -351,7 +365,14 @@ impl Prepared {
         Kind {
             shard: first.filter(|first| self.appends.iter().all(|(shard, _)| shard == first)),
             wait: self.wait,
-            is_transactional: (self.progress.as_ref()).is_some_and(|progress| progress.transactional_id.is_some()),
+            awaited: match &self.appends[..] {
+                _ if (self.progress.as_ref()).is_some_and(|progress| progress.transactional_id.is_some()) => {
+                    Awaited::Other
+                }
+                _ if !self.is_replicated => Awaited::Disk,
+                [(_, only)] => Awaited::Followers(only.key),
+                _ => Awaited::Other,
+            },
         }
     }
 
