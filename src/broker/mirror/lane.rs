@@ -470,7 +470,7 @@ impl<P: NodePlatform> Lane<P> {
                         let found = witness::find(&self.mirrors, &self.mirror.name, &asked.topic).await;
                         overlaps.insert(&asked.topic, found);
                     }
-                    (overlaps[&asked.topic].clone()).map(|overlap| self.doubt(asked, overlap))
+                    (overlaps[&asked.topic].clone()).map(|overlap| self.doubt(link, asked, overlap))
                 }
                 other => other.map(|_| None),
             };
@@ -487,14 +487,16 @@ impl<P: NodePlatform> Lane<P> {
     }
 
     /// Why a topic without an id may not be the copy's original.
-    fn doubt(&self, asked: &Asked, overlap: Overlap) -> Option<String> {
+    fn doubt(&self, link: &Link, asked: &Asked, overlap: Overlap) -> Option<String> {
         let (was_missing, has_records) = self.update(asked, |track| (track.was_missing, track.last_batch.is_some()))?;
+        // With `--keep` a copy outlasts its source's records as a rule, and a resync would delete what it keeps.
+        let has_moved_up = asked.position.skips() || asked.is_placed && link.spec.keep_ms.is_none();
         let finding = match overlap {
             Overlap::EqualBatch => return None,
             Overlap::OnlyOffsets => "compaction has left no batch that is equal in both clusters".into(),
             Overlap::Nothing if was_missing => "the topic was missing at the source".into(),
             // The copy would follow the log start, and delete all that it has.
-            Overlap::Nothing if has_records && (asked.is_placed || asked.position.skips()) => {
+            Overlap::Nothing if has_records && has_moved_up => {
                 format!(
                     "the source's log has nothing below offset {}, where the copy ends",
                     asked.position.end

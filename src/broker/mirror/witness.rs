@@ -24,41 +24,48 @@ pub(super) enum Overlap {
     Nothing,
 }
 
-/// Compares the first batches of each partition, until one is equal.
+/// Compares the last batch of each partition, which compaction seldom has changed, and then the first batches. It ends
+/// when one is equal.
 pub(super) async fn find<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     mirror: &str,
     topic: &str,
 ) -> Result<Overlap, MirrorError> {
     let reports = reports::complete(mirrors, (mirror, Some(&BTreeSet::from([topic.into()])))).await?;
-    let begun = (0..).zip(reports.iter().flat_map(|(_, reports)| reports));
-    let cursors = Vec::from_iter(begun.filter(|(_, report)| report.end > 0).map(|(partition, _)| Cursor {
-        topic: topic.into(),
-        partition,
-        offset: 0,
-        until: None,
-        source_end: None,
-    }));
-    // The first partition usually decides.
-    let ((first, others), mut overlap) = (cursors.split_at(cursors.len().min(1)), Overlap::Nothing);
-    for cursors in first.chunks(1).chain(others.chunks(CURSORS_MAX)) {
-        for (cursor, step) in cursors
-            .iter()
-            .zip(verify::verify(mirrors, mirror, cursors.into()).await?)
-        {
-            if step.equal_batches > 0 {
-                return Ok(Overlap::EqualBatch);
-            }
-            // This is no lasting failure, since a source's high watermark may be too low after a restart.
-            if let Some(difference) = step.difference {
-                return Err(MirrorError::not_yet(format!(
-                    "{topic}-{} is not like its source: {difference}. If the topic was created again there, run \
-                     `millrace mirror resync {mirror} --topic {topic}`",
-                    cursor.partition
-                )));
-            }
-            if step.compacted_batches > 0 {
-                overlap = Overlap::OnlyOffsets;
+    // This is no lasting failure, since a source's high watermark may be too low after a restart.
+    let unlike = |reason: String| {
+        MirrorError::not_yet(format!(
+            "the topic's other records cannot be matched with the source: {reason}. If the topic was created again \
+             there, run `millrace mirror resync {mirror} --topic {topic}`"
+        ))
+    };
+    let mut overlap = Overlap::Nothing;
+    for is_last in [true, false] {
+        let all = (0..).zip(reports.iter().flat_map(|(_, reports)| reports));
+        let cursors = Vec::from_iter(
+            all.filter(|(_, report)| report.end > 0)
+                .map(|(partition, report)| Cursor {
+                    topic: topic.into(),
+                    partition,
+                    offset: if is_last { report.end - 1 } else { 0 },
+                    until: None,
+                    source_end: None,
+                }),
+        );
+        // The first partition usually decides.
+        let (first, others) = cursors.split_at(cursors.len().min(1));
+        for cursors in first.chunks(1).chain(others.chunks(CURSORS_MAX)) {
+            let steps = verify::verify(mirrors, mirror, cursors.into()).await;
+            for (cursor, step) in cursors.iter().zip(steps.map_err(|error| unlike(error.to_string()))?) {
+                if step.equal_batches > 0 {
+                    return Ok(Overlap::EqualBatch);
+                }
+                if let Some(difference) = step.difference {
+                    return Err(unlike(format!("{difference} in partition {}", cursor.partition)));
+                }
+                if step.compacted_batches > 0 {
+                    overlap = Overlap::OnlyOffsets;
+                }
             }
         }
     }

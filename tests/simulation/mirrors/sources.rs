@@ -445,6 +445,21 @@ fn without_ids_a_running_mirror_follows_a_log_start_to_its_end() -> Checked {
 }
 
 #[test]
+fn without_ids_kept_records_outlast_an_emptied_source_and_a_pause() -> Checked {
+    let mut sites = paused_without_ids(single_nodes(1)?)?;
+    let mut keeping = create(None);
+    keeping["spec"]["keep_ms"] = 3_600_000.into();
+    sites.run(keeping)?;
+    trim(&mut sites, 2)?;
+    sites.run(sites::resume())?;
+    sites.step_for(2_000)?;
+    fill(&mut sites, ORDERS, 1, vec![1; 10])?;
+    await_copy(&mut sites, 3)?;
+    assert_eq!(log_start(&sites.copy.world), Some(Offset(0)));
+    Ok(())
+}
+
+#[test]
 fn three_nodes_move_from_a_source_without_ids_under_faults() -> Checked {
     let offsets = || {
         node::topic(
