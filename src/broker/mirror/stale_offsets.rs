@@ -28,6 +28,12 @@ use super::{
 };
 use crate::{coordinator::groups::partition_of, node::services::NodePlatform, shard::topics::OFFSETS_TOPIC};
 
+/// Bytes of one response. It may have 1 MiB, and an escape in JSON takes up to six bytes.
+const PAGE_BYTES: usize = 128 << 10;
+
+/// Groups by name, and whether their partition has further ones.
+type Page = (BTreeMap<String, Held>, bool);
+
 /// The copies in which a group has offsets that no client of those copies has committed.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Held {
@@ -75,11 +81,18 @@ pub(super) async fn remove<P: NodePlatform>(
         return Ok(Vec::new());
     };
     let (subject, count) = ((name, Some(link.phase)), offsets.partitions.len());
-    // Each partition has a call of its own, so that a response stays below its limit.
     let list = async |index: usize| {
-        let item = [(offsets.partitions[index].leader, index as u32)];
-        let listed: Results<BTreeMap<String, Held>> = calls::scatter(mirrors, subject, Kind::Held, &item).await;
-        let mut groups = listed.into_iter().next().expect("one item has one result")?;
+        let (mut groups, mut has_more) = (BTreeMap::<String, Held>::new(), true);
+        while has_more {
+            let item = [(
+                offsets.partitions[index].leader,
+                (index as u32, groups.keys().next_back().cloned()),
+            )];
+            let pages: Results<Page> = calls::scatter(mirrors, subject, Kind::Held, &item).await;
+            let page;
+            (page, has_more) = pages.into_iter().next().expect("one item has one result")?;
+            groups.extend(page);
+        }
         groups.retain(|group, held| {
             let is_listed = |topic: &String| readers.get(group).is_some_and(|topics| topics.contains(topic));
             selection.has_group(group)
@@ -121,8 +134,7 @@ pub(super) async fn remove<P: NodePlatform>(
 
 fn kept(group: &str, topics: &BTreeSet<String>) -> String {
     format!(
-        "group {group} has offsets in {} only in this cluster: if it was deleted at the source, run `millrace group \
-         delete` here too",
+        "group {group} has offsets in {} only in this cluster: if the source has deleted them, delete them here too",
         abridged(topics.iter().cloned().collect()).join(", ")
     )
 }
@@ -145,18 +157,21 @@ async fn topics_at(source: &Source, group: &str) -> Result<BTreeSet<String>, Mir
     Ok(committed.map(|((topic, _), ..)| topic).collect())
 }
 
-/// Serves a call with partitions of the groups' topic that this node leads.
+/// Serves a call with partitions of the groups' topic that this node leads, each with the last group of the page before.
 pub(super) async fn held<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     subject: Subject,
-    partitions: Vec<u32>,
-) -> Results<BTreeMap<String, Held>> {
+    partitions: Vec<(u32, Option<String>)>,
+) -> Results<Page> {
     let (groups, view) = (&mirrors.node.coordinator().groups, mirrors.context.view());
-    let one = async |partition| {
+    let one = async |(partition, after): (u32, Option<String>)| {
         let look = |state: &Coordinator| {
-            let all = (state.groups()).map(|group| (group.id.clone(), Held::of(&view.image, &subject.name, group)));
-            all.filter(|(_, held)| !held.copied.is_empty() || !held.other.is_empty())
-                .collect()
+            let later = state.groups().filter(|group| Some(&group.id) > after.as_ref());
+            let all = later.map(|group| (group.id.clone(), Held::of(&view.image, &subject.name, group)));
+            first_page(
+                all.filter(|(_, held)| !held.copied.is_empty() || !held.other.is_empty())
+                    .collect(),
+            )
         };
         (groups
             .look_at_partition(&mirrors.node.replication, partition, look)
@@ -164,6 +179,22 @@ pub(super) async fn held<P: NodePlatform>(
             .map_err(MirrorError::not_yet)
     };
     concurrently(1, partitions.into_iter().map(one)).await
+}
+
+fn first_page(all: BTreeMap<String, Held>) -> Page {
+    let (count, mut bytes) = (all.len(), 0);
+    let page = BTreeMap::from_iter(all.into_iter().take_while(|(group, held)| {
+        let has_room = bytes < PAGE_BYTES;
+        // The quotes and keys of JSON count too.
+        bytes += 32
+            + group.len()
+            + (held.copied.iter().chain(&held.other))
+                .map(|topic| topic.len() + 3)
+                .sum::<usize>();
+        has_room
+    }));
+    let has_more = page.len() < count;
+    (page, has_more)
 }
 
 /// Serves a call with groups that this node coordinates, each with the topics whose copied offsets it loses. The
@@ -200,4 +231,23 @@ pub(super) async fn forget<P: NodePlatform>(
         })
     };
     concurrently(AT_ONCE, items.iter().map(one)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_of_many_groups_fits_into_a_call() {
+        let groups = |count| {
+            (0..count)
+                .map(|number| (format!("\u{1}{number:05}"), Held::default()))
+                .collect()
+        };
+        let page = first_page(groups(50_000));
+        assert!(
+            page.1 && page.0.contains_key("\u{1}00000") && serde_json::to_vec(&page).expect("JSON").len() < 1 << 20
+        );
+        assert!(matches!(first_page(groups(3)), (page, false) if page.len() == 3));
+    }
 }
