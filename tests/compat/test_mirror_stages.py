@@ -96,7 +96,7 @@ def test_a_reversal_drops_the_name_of_a_deleted_topic_and_a_failover_names_what_
     for topic in ("logs", "idle"):
         standby.run("topic", "delete", topic, "--yes")
     (note,) = main.mirror("reverse", "dr", "--from", standby.bootstrap)["notes"]
-    assert note.endswith("They stay writable here: idle, logs")
+    assert note.endswith("They are writable here: idle, logs")
     assert ends(main.mirror("promote", "dr")) == {"orders": [10]}
 
 

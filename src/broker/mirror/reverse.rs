@@ -153,12 +153,18 @@ pub(super) async fn reverse<P: NodePlatform>(
         if history.adds_descriptions && level >= STAGES_LEVEL {
             spec.excluded.pop();
         }
-        // A name that the other cluster has deleted would hold up the switch back.
-        let named = source
-            .metadata(None, Some(spec.topics.iter().map(|name| &**name).collect()))
-            .await?;
-        let found = source::by_name(&named.topics);
-        (spec.topics).retain(|name| promoted.contains(name) || !source::is_missing(found.get(&**name).copied()));
+        let mut frozen = BTreeSet::from_iter(
+            Copied::all(&view.image, name)
+                .iter()
+                .map(|topic| topic.name().to_owned()),
+        );
+        let names = BTreeSet::from_iter(spec.topics.iter().chain(&frozen).map(|name| &**name));
+        let there = source.metadata(None, Some(Vec::from_iter(names))).await?;
+        let there = source::by_name(&there.topics);
+        let is_deleted = |name: &str| !promoted.contains(name) && source::is_missing(there.get(name).copied());
+        // The name of a deleted topic would hold up the switch back.
+        spec.topics.retain(|name| !is_deleted(name));
+        frozen.retain(|name| is_deleted(name) || selection.has_topic(name));
         let mut link = Link::new(spec, cluster_id.into(), Phase::Copying);
         if let Some(theirs) = history.keeps {
             let (own, source) = (theirs.source, theirs.own);
@@ -168,7 +174,7 @@ pub(super) async fn reverse<P: NodePlatform>(
             mirrors,
             name,
             &link,
-            history.topics,
+            (history.topics, &frozen),
             (history.abort_ends, history.current_ms),
             &history.acls,
         )
@@ -188,29 +194,31 @@ pub(super) async fn reverse<P: NodePlatform>(
     };
     let mut notes = Vec::from_iter(Copied::all(image, name).into_iter().flat_map(failed));
     notes.extend(keep::note(image, &link));
-    notes.extend(left_behind(image, name, &selection));
+    notes.extend(left_behind((&view.image, image), name, &selection));
     Ok(switch_of(mirrors, (name, None), notes))
 }
 
-/// Names the chosen topics that only this cluster has.
-fn left_behind(image: &Image, name: &str, selection: &Selection) -> Vec<String> {
+/// Names the topics that are chosen or were in the mirror `before`, and that are not copied now.
+fn left_behind((before, image): (&Image, &Image), name: &str, selection: &Selection) -> Vec<String> {
     let deleted = Copied::all(image, name)
         .into_iter()
         .filter(|topic| topic.source_id == DELETED);
     let writable = image.topics().filter(|topic| {
-        image.mirrored().mirror_of(&topic.id).is_none() && !is_internal(&topic.name) && selection.has_topic(&topic.name)
+        image.mirrored().mirror_of(&topic.id).is_none()
+            && !is_internal(&topic.name)
+            && (selection.has_topic(&topic.name) || before.mirrored().mirror_of(&topic.id) == Some(name))
     });
     let note = |text: &str, topics: Vec<String>| {
         (!topics.is_empty()).then(|| format!("{text}: {}", abridged(topics).join(", ")))
     };
     let notes = [
         note(
-            "the other cluster has deleted these topics. They stay read-only and hold up the switch back, until you \
-             delete them here too, or resync those that were created again",
+            "the other cluster has deleted these topics, or has other ones of their names. They stay read-only and hold up the switch back, until you \
+             delete them here too, or resync them",
             deleted.map(|topic| topic.name().into()).collect(),
         ),
         note(
-            "the other cluster has deleted these topics, or has never copied them. They stay writable here",
+            "these topics are not in the other cluster's mirror, so it may have deleted them. They are writable here",
             writable.map(|topic| topic.name.clone()).collect(),
         ),
     ];
@@ -269,13 +277,13 @@ async fn accept_aborts<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str) ->
     Ok(())
 }
 
-/// Freezes the topics that `promoted` came from, and makes them the copies of `link`. Other frozen topics have
-/// lost their successors, and become copies of deleted topics.
+/// Freezes the topics that `promoted` came from, and makes them the copies of `link`. Other frozen topics that
+/// are `kept` become copies of deleted topics, and the rest become writable.
 async fn turn<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     name: &str,
     link: &Link,
-    mut promoted: Vec<(TopicEnds, String, String)>,
+    (mut promoted, kept): (Vec<(TopicEnds, String, String)>, &BTreeSet<String>),
     (abort_ends, current_ms): (AbortEnds, BTreeMap<String, i64>),
     acls: &[String],
 ) -> Result<(), MirrorError> {
@@ -287,7 +295,7 @@ async fn turn<P: NodePlatform>(
     });
     let names = promoted.iter().map(|(ends, ..)| ends.name.clone()).collect();
     let sender = (name, &*link.cluster_id, None);
-    let ours = match freeze(mirrors, sender, names, None).await {
+    let ours = match freeze(mirrors, sender, names, Some(kept)).await {
         Err(error) if error.is_passing() && has_open_transaction(mirrors, name).await => {
             return Err(error.with_note(
                 "The topics are frozen, and the other cluster will never commit it. `millrace txn list --state \
