@@ -19,6 +19,13 @@ def short_workloads(folder, warm_up):
     return path
 
 
+def runs_and_cold_variants(folder):
+    """Each broker's first second is a run of its own."""
+    runs = [json.loads(path.read_text()) for path in (folder / "runs").glob("*.json")]
+    cold = [run for run in runs if run["workload"]["name"] == "cold"]
+    return [run for run in runs if run not in cold], sorted(run["variant"] for run in cold)
+
+
 def test_compare_writes_results_and_a_report(disk_path):
     done = subprocess.run(
         [BENCH, "compare", "--no-kafka", "--millrace", BINARY, "--dir", disk_path, "--rounds", "1", "--seconds", "1",
@@ -27,7 +34,8 @@ def test_compare_writes_results_and_a_report(disk_path):
         capture_output=True, text=True, timeout=300, env={**os.environ, "NO_COLOR": "1"},
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    runs = [json.loads(path.read_text()) for path in (disk_path / "runs").glob("*.json")]
+    runs, cold = runs_and_cold_variants(disk_path)
+    assert cold == ["Millrace", "Millrace, core endpoints"]
     # Two workloads, each durable, relaxed, in memory and with core endpoints; one also on the
     # floor, with and without flushes.
     assert len(runs) == 10, done.stdout + done.stderr
@@ -57,7 +65,8 @@ def test_compare_with_three_nodes_counts_all_of_them(disk_path):
         capture_output=True, text=True, timeout=300, env={**os.environ, "NO_COLOR": "1"},
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    runs = [json.loads(path.read_text()) for path in (disk_path / "runs").glob("*.json")]
+    runs, cold = runs_and_cold_variants(disk_path)
+    assert cold == ["Millrace"]
     variants = ["Millrace", "Millrace, majority", "Millrace, memory", "Millrace, relaxed flush"]
     assert sorted(run["variant"] for run in runs) == variants, done.stdout + done.stderr
     for run in runs:
