@@ -1,8 +1,8 @@
 //! A client's connection. Responses are sent in the order of the requests.
 //!
 //! Produce requests of a connection are handled concurrently: they are appended in order, and wait
-//! for the disk together, in `bursts`. Any other request waits until those before it have their responses, as in
-//! a Kafka broker.
+//! for the disk together, in `bursts`. Any other request waits until those before it have their
+//! responses, as in a Kafka broker.
 //!
 //! [`login`] handles SASL, `pushes` the connection's subscription, [`dispatch`] calls the handler
 //! of every other request, and [`slow_requests`] logs where their time went. `local` begins a

@@ -6,7 +6,7 @@
 use std::{cell::RefCell, collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
-use millrace_engine::host::Host;
+use millrace_engine::{collections::arena::CHUNK, host::Host};
 
 use crate::kafka::service::Reply;
 
@@ -17,7 +17,10 @@ pub(super) const PATIENCE: Duration = Duration::from_millis(50);
 const TURN_BYTES: usize = 512 << 10;
 
 fn copy(piece: &mut Bytes) {
-    *piece = Bytes::copy_from_slice(piece);
+    // A long read from the disk has a buffer of its own, whose copy would only stall the shard.
+    if piece.len() <= CHUNK || !piece.is_unique() {
+        *piece = Bytes::copy_from_slice(piece);
+    }
 }
 
 pub(super) fn copy_reply(reply: &mut Reply) {
@@ -41,5 +44,24 @@ pub(super) async fn copy_unsent(pieces: &RefCell<VecDeque<Bytes>>, host: &impl H
             bytes = 0;
             host.yield_now().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_copied(mut piece: Bytes) -> bool {
+        let before = piece.as_ptr();
+        copy(&mut piece);
+        piece.as_ptr() != before
+    }
+
+    #[test]
+    fn only_a_long_piece_with_a_buffer_of_its_own_is_not_copied() {
+        let long = Bytes::from(vec![1; 2 * CHUNK]);
+        assert!(is_copied(long.clone()));
+        assert!(!is_copied(long));
+        assert!(is_copied(Bytes::from(vec![1; CHUNK]).slice(..4_096)));
     }
 }
