@@ -115,12 +115,12 @@ def test_each_site_has_its_settings_and_its_kept_records_after_two_switches_and_
         if is_first:
             standby.delete("dropped")
         notes = main.mirror("reverse", "dr", "--from", standby.bootstrap)["notes"]
-        assert "--keep" in notes[0] and [has_all(note, "writable", "dropped") for note in notes[1:]] == [True] * is_first
+        assert "--keep" in notes[0] and [has_all(note, "read-only", "dropped") for note in notes[1:]] == [True] * is_first
+        if is_first:
+            main.delete("dropped")
         if not is_first:
             main.run("mirror", "resync", "dr", "--topic", "clicks", "--yes")
         main.mirror("promote", "dr")
-        if is_first:
-            main.delete("dropped")
         standby.mirror("reverse", "dr", "--from", main.bootstrap)
         assert main.write("plain", "later") == OK
         standby.run("mirror", "verify", "dr", "--topic", "plain")
