@@ -13,7 +13,10 @@ use millrace_net::kafka::apis::Api;
 use super::{ReplySlot, Responses, dispatch, slow_requests::Stages};
 use crate::{
     kafka::{
-        handlers::produce::{Burst, Kind, Prepared},
+        handlers::produce::{
+            Prepared,
+            burst::{Burst, Kind},
+        },
         limits::request_memory::RequestPermit,
         service::Service,
     },
@@ -104,7 +107,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{kafka::handlers::produce::Awaited, replication::partition_operations::Wait};
+    use crate::{kafka::handlers::produce::burst::Awaited, replication::partition_operations::Wait};
 
     fn bursts(kinds: &[Kind]) -> Vec<Vec<usize>> {
         let mut first = Vec::from_iter(0..kinds.len());
