@@ -55,12 +55,8 @@ impl<H: Host> Shard<H> {
     ) -> Result<(Served, Offset, Vec<Aborted>), ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
         let (room, mut uncopied) = ((max_bytes, at_least_one), Uncopied::default());
-        let (records, aborted) = if is_committed {
-            self.read_stable(&partition, offset, room, Some(&mut uncopied)).await?
-        } else {
-            let read = self.read_below(&partition, offset, LogState::high_watermark, room, Some(&mut uncopied));
-            (read.await?, Vec::new())
-        };
+        let read = self.read_isolated(&partition, offset, room, is_committed, Some(&mut uncopied));
+        let (records, aborted) = read.await?;
         let served = uncopied.with_copied(records.bytes, records.next_offset);
         partition.note_read(served.len());
         Ok((served, records.next_offset, aborted))
@@ -79,12 +75,23 @@ impl<H: Host> Shard<H> {
         is_committed: bool,
     ) -> Result<(Records, Vec<Aborted>), ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
+        let read = self.read_isolated(&partition, offset, (max_bytes, true), is_committed, None);
+        partition.read_untracked(read).await
+    }
+
+    async fn read_isolated(
+        &self,
+        partition: &Rc<Partition>,
+        offset: Offset,
+        room: (usize, bool),
+        is_committed: bool,
+        uncopied: Option<&mut Uncopied>,
+    ) -> Result<(Records, Vec<Aborted>), ReadError> {
         if is_committed {
-            let read = self.read_stable(&partition, offset, (max_bytes, true), None);
-            return partition.read_untracked(read).await;
+            return self.read_stable(partition, offset, room, uncopied).await;
         }
-        let read = self.read_below(&partition, offset, LogState::high_watermark, (max_bytes, true), None);
-        Ok((partition.read_untracked(read).await?, Vec::new()))
+        let read = self.read_below(partition, offset, LogState::high_watermark, room, uncopied);
+        Ok((read.await?, Vec::new()))
     }
 
     async fn read_stable(

@@ -182,13 +182,7 @@ pub fn encode<Q: ApiRequest>(
     version: i16,
     correlation_id: i32,
 ) -> Result<Encoded<BytesMut>, EncodeError> {
-    let encoded = encode_response(
-        served(Q::KEY),
-        version,
-        correlation_id,
-        response,
-        Sharing::from(usize::MAX),
-    )?;
+    let encoded = encode_response(served(Q::KEY), version, correlation_id, response, Sharing::NOTHING)?;
     Ok(Encoded {
         bytes: encoded.bytes.1,
         errors: encoded.errors,
@@ -264,7 +258,7 @@ pub fn append_request<Q: ApiRequest>(
     let api = served(Q::KEY);
     let write_header = request_header(api, version, correlation_id, Some(client_id));
     let before = tail.len();
-    let (new, last) = encode_frame(api, version, write_header, request, PIECE_MIN.into(), tail)?.bytes;
+    let (new, last) = encode_frame(api, version, write_header, request, Sharing::LONG_FIELDS, tail)?.bytes;
     let len = new.iter().map(Bytes::len).sum::<usize>() + last.len() - before;
     pieces.extend(new);
     *tail = last;
@@ -297,14 +291,7 @@ pub(super) fn write_request(
 ) -> Result<BytesMut, EncodeError> {
     let api = served(api);
     let write_header = request_header(api, version, correlation_id, client_id);
-    let encoded = encode_frame(
-        api,
-        version,
-        write_header,
-        body,
-        usize::MAX.into(),
-        &mut BytesMut::new(),
-    )?;
+    let encoded = encode_frame(api, version, write_header, body, Sharing::NOTHING, &mut BytesMut::new())?;
     Ok(encoded.bytes.1)
 }
 
@@ -380,14 +367,15 @@ struct Sharing {
     continuations: Option<Arc<Continuations>>,
 }
 
-impl From<usize> for Sharing {
-    fn from(piece_min: usize) -> Self {
-        let continuations = None;
-        Self {
-            piece_min,
-            continuations,
-        }
-    }
+impl Sharing {
+    const NOTHING: Self = Self {
+        piece_min: usize::MAX,
+        continuations: None,
+    };
+    const LONG_FIELDS: Self = Self {
+        piece_min: PIECE_MIN,
+        continuations: None,
+    };
 }
 
 fn encode_response(
