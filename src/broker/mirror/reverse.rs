@@ -213,8 +213,8 @@ fn left_behind((before, image): (&Image, &Image), name: &str, selection: &Select
     };
     let notes = [
         note(
-            "the other cluster has deleted these topics, or has other ones of their names. They stay read-only and hold up the switch back, until you \
-             delete them here too, or resync them",
+            "the other cluster has deleted these topics, or has other ones of their names. They stay read-only and \
+             hold up the switch back, until you delete them here too, or resync them",
             deleted.map(|topic| topic.name().into()).collect(),
         ),
         note(

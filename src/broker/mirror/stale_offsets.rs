@@ -61,10 +61,13 @@ impl Held {
         held
     }
 
-    fn retain(&mut self, is_kept: impl Fn(&String) -> bool) -> bool {
+    fn retain(&mut self, is_kept: impl Fn(&String) -> bool) {
         self.copied.retain(&is_kept);
         self.other.retain(&is_kept);
-        !(self.copied.is_empty() && self.other.is_empty())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.copied.is_empty() && self.other.is_empty()
     }
 }
 
@@ -95,8 +98,8 @@ pub(super) async fn remove<P: NodePlatform>(
         }
         groups.retain(|group, held| {
             let is_listed = |topic: &String| readers.get(group).is_some_and(|topics| topics.contains(topic));
-            selection.has_group(group)
-                && held.retain(|topic| part.is_none_or(|names| names.contains(topic)) && !is_listed(topic))
+            held.retain(|topic| part.is_none_or(|names| names.contains(topic)) && !is_listed(topic));
+            selection.has_group(group) && !held.is_empty()
         });
         Ok::<_, MirrorError>(groups)
     };
@@ -106,7 +109,7 @@ pub(super) async fn remove<P: NodePlatform>(
     let (mut notes, mut due) = (Vec::new(), Vec::new());
     for ((group, mut held), there) in unlisted.into_iter().zip(found) {
         match there {
-            Ok(there) => _ = held.retain(|topic| !there.contains(topic)),
+            Ok(there) => held.retain(|topic| !there.contains(topic)),
             Err(error) if error.is_passing() => return Err(error),
             Err(error) => {
                 notes.push(format!("group {group} keeps offsets here that may be old: {error}"));
@@ -168,10 +171,7 @@ pub(super) async fn held<P: NodePlatform>(
         let look = |state: &Coordinator| {
             let later = state.groups().filter(|group| Some(&group.id) > after.as_ref());
             let all = later.map(|group| (group.id.clone(), Held::of(&view.image, &subject.name, group)));
-            first_page(
-                all.filter(|(_, held)| !held.copied.is_empty() || !held.other.is_empty())
-                    .collect(),
-            )
+            first_page(all.filter(|(_, held)| !held.is_empty()).collect())
         };
         (groups
             .look_at_partition(&mirrors.node.replication, partition, look)
