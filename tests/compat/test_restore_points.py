@@ -33,6 +33,16 @@ def take_point(site):
     return site.run("backup", "now")[0].splitlines()[0].split()[-1]
 
 
+def stop_unrequested_points(site):
+    """With `ON_REQUEST`, the broker takes a first point at once, and further ones whenever all is uploaded."""
+    idle = Topic.create(site.served, BACKED_UP, name="idle")
+    take_point(site)
+    # A point that has begun may still upload the first record.
+    idle.add(1)
+    site.wait_for_backup()
+    idle.add(1)
+
+
 def flip(path):
     content = bytearray(path.read_bytes())
     content[70] ^= 1
@@ -45,6 +55,7 @@ def test_a_restore_has_transactions_whole_or_absent_and_offsets_that_agree_with_
     prompt = Topic.create(old.served, REMOTE_ONLY, name="prompt")
     Topic.create(old.served, BACKED_UP, name="late")
     source.add(10)
+    stop_unrequested_points(old)
     job, other = Writer(old, 2).started(), Writer(old, 2).started()
 
     def process(value, offset):
@@ -135,7 +146,7 @@ def test_records_are_not_deleted_before_the_point_that_needs_them_has_them(make_
     # The leader looks at its partitions rarely, so that the deletion would come before the upload.
     old = make_site(ON_REQUEST | KEPT | {"remote.log.manager.task.interval.ms": 500})
     topic = Topic.create(old.served, {"retention.ms": -1}, name="app-repartition")
-    take_point(old)
+    stop_unrequested_points(old)
     topic.add(10)
     assert old.commit("app", topic.name, 4) == OK
     holder = Writer(old, 2).started()
