@@ -62,10 +62,10 @@ pub(crate) struct Log {
 
 /// Reads a partition from its log start offset to its high watermark.
 pub(crate) async fn read(wire: &Wire, key: PartitionKey) -> Log {
-    let mut log = Log::default();
+    let (mut log, mut max_bytes) = (Log::default(), 1 << 20);
     loop {
         let offset = log.end;
-        let mut fetch = requests::fetch(key, LeaderEpoch::NONE, offset, 1 << 20);
+        let mut fetch = requests::fetch(key, LeaderEpoch::NONE, offset, max_bytes);
         // Version 10 reads from no follower, which may lag.
         let name = wire
             .cluster
@@ -78,6 +78,8 @@ pub(crate) async fn read(wire: &Wire, key: PartitionKey) -> Log {
             .await
             .and_then(requests::fetched)
         else {
+            // A megabyte of tiny batches spans dozens of segments, which take a disk longer than `PATIENCE_MS`.
+            max_bytes = (max_bytes / 2).max(16 << 10);
             continue;
         };
         match requests::result(data.error_code) {
