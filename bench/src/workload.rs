@@ -253,7 +253,7 @@ pub(crate) fn load(file: Option<&Path>) -> Outcome<Vec<Workload>> {
         .into_iter()
         .flat_map(Workload::each_rate)
         .collect();
-    workloads.iter().try_for_each(check)?;
+    workloads.iter().try_for_each(check_settings)?;
     Ok(workloads)
 }
 
@@ -264,12 +264,17 @@ pub(crate) fn listed() -> String {
     format!("Standard workloads, for --only:{}", lines.collect::<String>())
 }
 
-/// Checks that a workload can be run.
+/// Checks that this build can run a workload.
 pub(crate) fn check(w: &Workload) -> Outcome<()> {
-    let refuse = |what: &str| Err(format!("workload {}: {what}", w.name).into());
     if w.client == Client::Librdkafka && !cfg!(feature = "rdkafka") {
-        return refuse("librdkafka is not in this program: build it with --features rdkafka");
+        let cause = "librdkafka is not in this program: build it with --features rdkafka";
+        return Err(format!("workload {}: {cause}", w.name).into());
     }
+    check_settings(w)
+}
+
+fn check_settings(w: &Workload) -> Outcome<()> {
+    let refuse = |what: &str| Err(format!("workload {}: {what}", w.name).into());
     if w.client == Client::Java && (w.rate == 0 || w.consumers > 0 || w.hot_share > 0.0 || w.burst > 1) {
         return refuse("the Java client needs a rate above 0, and no consumers, hot_share or burst");
     }
@@ -310,9 +315,15 @@ mod tests {
     fn the_standard_workloads_can_be_run() {
         let workloads = load(None).expect("they parse");
         assert!(workloads.len() > 5);
-        let of_one_node = toml::from_str::<File>(include_str!("../workloads/one-node.toml")).expect("they parse");
-        let mut built_in = of_one_node.workload.iter().filter(|w| w.client != Client::Librdkafka);
-        built_in.try_for_each(check).expect("they can be run");
+    }
+
+    #[test]
+    fn a_build_without_librdkafka_refuses_only_the_workloads_that_need_it() {
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("workloads/one-node.toml");
+        for w in load(Some(&file)).expect("they parse") {
+            let can_run = w.client != Client::Librdkafka || cfg!(feature = "rdkafka");
+            assert_eq!(check(&w).is_ok(), can_run, "{}", w.name);
+        }
     }
 
     #[test]

@@ -224,6 +224,7 @@ impl Target {
     ///
     /// # Errors
     /// As [`start`](Self::start).
+    #[cfg(feature = "rdkafka")]
     pub(crate) fn start_again(&self, dir: &Path) -> Outcome<Running> {
         self.launch(dir, None)
     }
