@@ -200,8 +200,11 @@ impl Sites {
         }
     }
 
-    /// The clusters change their roles.
+    /// The clusters change their roles. A timed cut ends, since its end would otherwise restore the other link.
     pub(super) fn swap(&mut self) {
+        if self.cut_until.is_some() {
+            self.set_cut(false);
+        }
         std::mem::swap(&mut self.source, &mut self.copy);
         std::mem::swap(&mut self.link, &mut self.way_back);
     }
