@@ -166,10 +166,7 @@ async fn respond<P: NodePlatform>(tiering: &Tiering<P>, Request { cut, call }: R
         }
         Call::Resume => {
             let Session { begun, survey, .. } = std::mem::take(&mut *session()?);
-            let resume = async |node: Rc<Node<P>>| {
-                node.transactions.pause.end();
-                node.transactions.pause.begun()
-            };
+            let resume = async |node: Rc<Node<P>>| node.transactions.pause.resume();
             if on_all_shards(node, resume).await? != begun {
                 return Err(Refusal::PauseEnded);
             }

@@ -89,13 +89,10 @@ impl<P: Platform> Transactions<P> {
         let partitions = transaction.partitions.keys().collect();
         let (this, ids, id) = (Rc::clone(self), Rc::clone(ids), id.to_owned());
         let commits = marker.outcome == Outcome::Commit;
-        if commits && is_resumed {
-            self.pause.count();
-        }
+        let held = commits.then(|| self.pause.admit(!is_resumed)).flatten();
         self.replication.context.host.spawn(async move {
-            if commits && !is_resumed {
-                this.pause.wait(&this.replication.context).await;
-                this.pause.count();
+            if let Some(held) = held {
+                this.pause.wait(&this.replication.context, held).await;
             }
             this.complete(&ids, &id, marker, partitions).await;
         });

@@ -300,32 +300,37 @@ fn a_partition_is_listed_at_most_once_for_twenty_uploaded_objects() {
     });
 }
 
+/// A cluster in which one node has all records. Also returns the other two: the steward, and one that may fall silent.
+fn with_one_busy_node() -> Outcome<(Site, usize, usize)> {
+    // The silent node stays registered, so the steward waits for it.
+    let mut plan = (plan().set("broker.session.timeout.ms", 20_000))
+        .set("broker.failover.timeout.ms", 20_000)
+        .set("transaction.state.log.min.isr", 1);
+    let mut founding = plan.founding.split_off(1);
+    let mut site = Site::new(plan)?;
+    let cluster = Rc::clone(&site.cluster);
+    let leads = |node: &usize| (cluster.serving(*node)).is_some_and(|n| n.coordinator().controller.quorum.is_leader());
+    let steward = (0..NODES).find(leads).expect("the quorum has a leader");
+    let (busy, silent) = ((steward + 1) % NODES, (steward + 2) % NODES);
+    // No append waits for the silent node.
+    for record in &mut founding {
+        if let MetadataRecord::Partition { state, .. } = record {
+            *state = PartitionImage::new(vec![NodeId(busy as i32)]);
+        }
+    }
+    founding.push(node::setting(ConfigResource::Broker(None), "min.insync.replicas", 1));
+    site.stage.apply(steward, founding)?;
+    site.clients.start_all();
+    site.until("points are taken", |site| {
+        site.count("points with open transactions") > 0
+    })?;
+    Ok((site, steward, silent))
+}
+
 #[test]
 fn a_silent_node_stalls_commits_for_one_pause_at_most() {
     expect(|| {
-        // The silent node stays registered, so the steward waits for it.
-        let mut plan = (plan().set("broker.session.timeout.ms", 20_000))
-            .set("broker.failover.timeout.ms", 20_000)
-            .set("transaction.state.log.min.isr", 1);
-        let mut founding = plan.founding.split_off(1);
-        let mut site = Site::new(plan)?;
-        let cluster = Rc::clone(&site.cluster);
-        let leads =
-            |node: &usize| (cluster.serving(*node)).is_some_and(|n| n.coordinator().controller.quorum.is_leader());
-        let steward = (0..NODES).find(leads).expect("the quorum has a leader");
-        let (busy, silent) = ((steward + 1) % NODES, (steward + 2) % NODES);
-        // No append waits for the silent node.
-        for record in &mut founding {
-            if let MetadataRecord::Partition { state, .. } = record {
-                *state = PartitionImage::new(vec![NodeId(busy as i32)]);
-            }
-        }
-        founding.push(node::setting(ConfigResource::Broker(None), "min.insync.replicas", 1));
-        site.stage.apply(steward, founding)?;
-        site.clients.start_all();
-        site.until("points are taken", |site| {
-            site.count("points with open transactions") > 0
-        })?;
+        let (mut site, _, silent) = with_one_busy_node()?;
         let began_ms = site.stage.wire.now();
         site.stage.world.pause(silent, 6_000);
         site.step_for(6_000)?;
@@ -338,6 +343,25 @@ fn a_silent_node_stalls_commits_for_one_pause_at_most() {
         let times = Vec::from_iter(BTreeSet::from_iter(times));
         let stalls = Vec::from_iter(times.windows(2).map(|pair| pair[1] - pair[0]).filter(|ms| *ms > 500));
         assert!(matches!(stalls[..], [ms] if ms < PAUSE_MS + 300), "{stalls:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_point_has_the_commits_that_a_failed_cut_has_paused() {
+    expect(|| {
+        for outage_ms in [40, 80, 160, 320, 640] {
+            let (mut site, steward, silent) = with_one_busy_node()?;
+            site.stage.world.pause(silent, 900);
+            site.step_for(600)?;
+            let taken = site.spawn(async |clients| operator::back_up(clients).await);
+            site.step_for(299)?;
+            // The end of the pause does not reach the busy node.
+            (site.cluster.network).cut_for(steward, (steward + 1) % NODES, outage_ms);
+            site.until("a point is taken", |_| taken.borrow().is_some())?;
+            taken.take().expect("it has ended")?;
+            site.lose()?.restore()?;
+        }
         Ok(())
     });
 }
