@@ -148,6 +148,8 @@ pub(super) fn damage(host: &SimHost, replica: u32, rng: &mut SimRng) {
     match rng.below(8) {
         0 => host.spoil_block(path, anywhere),
         1..4 => host.flip_bit(path, anywhere),
+        // Earlier damage may have hit the only header.
+        _ if headers.is_empty() => host.flip_bit(path, anywhere),
         _ => host.flip_bit(
             path,
             headers[rng.below(headers.len() as u64) as usize] as u64 + rng.below(160),
