@@ -89,6 +89,19 @@ def test_groups_that_are_deleted_on_the_promoted_site_do_not_return(main, make_c
     assert (main.group_offset("billing", "orders"), main.group_offset("billing", "payments")) == (8, 3)
 
 
+def test_deleted_groups_that_fill_several_calls_between_nodes_do_not_return(main, make_cluster):
+    standby = Site(make_cluster(settings=SMALL | {"offsets.topic.num.partitions": 1}))
+    # Together the names are longer than one response between nodes may be.
+    groups = [f"{number:02}".ljust(20_000, "g") for number in range(60)]
+    assert {main.commit(group, "logs", 4) for group in groups} == {OK}
+    standby.follow(main)
+    wait("the offsets follow", lambda: all(standby.group_offset(group, "logs") == 4 for group in groups))
+    for group in groups[1:]:
+        main.run("group", "delete", group)
+    standby.mirror("promote", "dr")
+    assert {row["group"] for row in standby.shown("group", "list")} == {"audit", "billing", groups[0]}
+
+
 def test_a_reversal_drops_the_name_of_a_deleted_topic_and_a_failover_names_what_is_left(main, standby):
     standby.mirror("create", "dr", "--from", main.bootstrap, "--topic", "orders", "--topic", "logs", "--pattern", "i.*")
     standby.wait_for(main, "orders", "logs", "idle")
