@@ -61,6 +61,9 @@ pub(crate) struct Options {
     /// Seconds of load after each start, so that a JVM has compiled the code that it runs.
     #[arg(long, default_value_t = 15)]
     warm_up: u64,
+    /// The same for Kafka, which needs about 120 to reach its full speed [default: as --warm-up]
+    #[arg(long)]
+    kafka_warm_up: Option<u64>,
     /// Measure with empty caches, instead of writing half of --memory to another topic before each run.
     #[arg(long)]
     cold: bool,
@@ -75,6 +78,17 @@ pub(crate) struct Options {
     /// Measure the bare disk and network for a moment only, which is too short for reliable figures.
     #[arg(long)]
     brief_floor: bool,
+}
+
+impl Options {
+    /// Seconds of load after the start of `target`.
+    fn warm_up_of(&self, target: &Target) -> u64 {
+        match target {
+            Target::Kafka { .. } => self.kafka_warm_up.unwrap_or(self.warm_up),
+            Target::Millrace { .. } => self.warm_up,
+            _ => 0,
+        }
+    }
 }
 
 /// Pause between two targets, after `sync`.
@@ -225,6 +239,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
             .collect(),
         floor: floor::run(&options.dir, 1024, extent)?.lines(),
         warm_up: options.warm_up,
+        kafka_warm_up: options.kafka_warm_up,
         rounds: options.rounds,
     };
     fs::write(
@@ -275,7 +290,7 @@ fn seconds_of_a_round(workloads: &[Workload], entrants: &[Entrant], options: &Op
     let loads: u64 = workloads.iter().map(|w| w.warm_up + w.seconds + 1).sum();
     let starts = entrants
         .iter()
-        .map(|e| options.warm_up + 4 + loads * e.variants.len() as u64);
+        .map(|e| options.warm_up_of(&e.target) + 4 + loads * e.variants.len() as u64);
     starts.sum()
 }
 
@@ -327,12 +342,13 @@ impl Comparison<'_> {
     fn start(&self, entrant: &Entrant, round: usize) -> Outcome<Running> {
         self.bar.set_message(format!("round {round}: {} starts", entrant.name));
         let running = entrant.target.start_with(&self.folder(entrant), self.keystore)?;
-        if self.options.warm_up > 0 && warms_up(entrant) {
+        let seconds = self.options.warm_up_of(&entrant.target);
+        if seconds > 0 {
             let warm = Workload {
                 name: "warm-up".into(),
                 rate: 10_000,
                 warm_up: 0,
-                seconds: self.options.warm_up,
+                seconds,
                 // Warms up replication as well.
                 replicas: self.options.choice.replicas().unwrap_or(1),
                 ..Workload::default()
@@ -343,7 +359,7 @@ impl Comparison<'_> {
                 &entrant.variants[0],
                 round,
             )?;
-            self.bar.inc(self.options.warm_up + 4);
+            self.bar.inc(seconds + 4);
         }
         Ok(running)
     }
@@ -458,6 +474,33 @@ mod tests {
                 assert_eq!(round, all);
             }
         }
+    }
+
+    #[test]
+    fn kafka_can_have_a_warm_up_of_its_own() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            options: Options,
+        }
+        let millrace = Target::Millrace {
+            binary: PathBuf::new(),
+            memory: String::new(),
+            settings: Vec::new(),
+            nodes: 1,
+        };
+        let kafka = Target::Kafka {
+            lib: PathBuf::new(),
+            version: String::new(),
+            heap: String::new(),
+            nodes: 1,
+        };
+        let seconds = |line: &str| {
+            let Line { options } = clap::Parser::parse_from(line.split(' '));
+            [&millrace, &kafka, &Target::Floor].map(|target| options.warm_up_of(target))
+        };
+        assert_eq!(seconds("compare --warm-up 7"), [7, 7, 0]);
+        assert_eq!(seconds("compare --warm-up 7 --kafka-warm-up 120"), [7, 120, 0]);
     }
 
     #[test]

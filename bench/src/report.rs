@@ -589,9 +589,11 @@ fn markdown(results: &Results, changes: Option<&Table>) -> Result<String, std::f
     writeln!(out, "\n## How it was measured\n")?;
     writeln!(
         out,
-        "`{}`: {} rounds, {} s of warm-up after each start. Values are medians over the rounds (lowest–highest); \
+        "`{}`: {} rounds, {}. Values are medians over the rounds (lowest–highest); \
          ratios are taken within a round.\n",
-        c.command, c.rounds, c.warm_up
+        c.command,
+        c.rounds,
+        c.warm_up_text()
     )?;
     for line in results.surroundings() {
         writeln!(out, "- {line}")?;

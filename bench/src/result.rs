@@ -31,8 +31,18 @@ pub(crate) struct Circumstances {
     pub floor: Vec<String>,
     /// Seconds of warm-up load after each start.
     pub warm_up: u64,
+    /// The same for Kafka, if it was given apart.
+    pub kafka_warm_up: Option<u64>,
     /// Rounds asked for.
     pub rounds: usize,
+}
+
+impl Circumstances {
+    /// The warm-up, as reports state it.
+    pub(crate) fn warm_up_text(&self) -> String {
+        let kafka = (self.kafka_warm_up).map_or_else(String::new, |seconds| format!(" ({seconds} s for Kafka)"));
+        format!("{} s of warm-up after each start{kafka}", self.warm_up)
+    }
 }
 
 /// Latencies in microseconds.

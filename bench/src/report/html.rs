@@ -173,12 +173,12 @@ pub(super) fn page(results: &Results, changes: Option<&Table>) -> Outcome<String
     writeln!(out, "<h2>How it was measured</h2>")?;
     writeln!(
         out,
-        "<p><code>{}</code>: {} rounds, {} s of warm-up after each start. Values are medians over the rounds \
+        "<p><code>{}</code>: {} rounds, {}. Values are medians over the rounds \
          (lowest–highest); ratios are taken within a round, and below 1 the first side needs less. Latency counts from \
          the time at which the record was due.</p>",
         escape(&c.command),
         c.rounds,
-        c.warm_up
+        c.warm_up_text()
     )?;
     list(&mut out, results.surroundings())?;
     let configured = c.variants.iter().filter(|(_, configs)| !configs.is_empty());
