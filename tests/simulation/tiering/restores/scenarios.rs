@@ -300,8 +300,8 @@ fn a_partition_is_listed_at_most_once_for_twenty_uploaded_objects() {
     });
 }
 
-/// A cluster in which one node has all records. Also returns the other two: the steward, and one that may fall silent.
-fn with_one_busy_node() -> Outcome<(Site, usize, usize)> {
+/// A cluster in which one node has all records. Also returns the steward, that node, and one that may fall silent.
+fn with_one_busy_node() -> Outcome<(Site, [usize; NODES])> {
     // The silent node stays registered, so the steward waits for it.
     let mut plan = (plan().set("broker.session.timeout.ms", 20_000))
         .set("broker.failover.timeout.ms", 20_000)
@@ -324,13 +324,13 @@ fn with_one_busy_node() -> Outcome<(Site, usize, usize)> {
     site.until("points are taken", |site| {
         site.count("points with open transactions") > 0
     })?;
-    Ok((site, steward, silent))
+    Ok((site, [steward, busy, silent]))
 }
 
 #[test]
 fn a_silent_node_stalls_commits_for_one_pause_at_most() {
     expect(|| {
-        let (mut site, _, silent) = with_one_busy_node()?;
+        let (mut site, [.., silent]) = with_one_busy_node()?;
         let began_ms = site.stage.wire.now();
         site.stage.world.pause(silent, 6_000);
         site.step_for(6_000)?;
@@ -351,13 +351,13 @@ fn a_silent_node_stalls_commits_for_one_pause_at_most() {
 fn a_point_has_the_commits_that_a_failed_cut_has_paused() {
     expect(|| {
         for outage_ms in [40, 80, 160, 320, 640] {
-            let (mut site, steward, silent) = with_one_busy_node()?;
+            let (mut site, [steward, busy, silent]) = with_one_busy_node()?;
             site.stage.world.pause(silent, 900);
             site.step_for(600)?;
             let taken = site.spawn(async |clients| operator::back_up(clients).await);
             site.step_for(299)?;
             // The end of the pause does not reach the busy node.
-            (site.cluster.network).cut_for(steward, (steward + 1) % NODES, outage_ms);
+            site.cluster.network.cut_for(steward, busy, outage_ms);
             site.until("a point is taken", |_| taken.borrow().is_some())?;
             taken.take().expect("it has ended")?;
             site.lose()?.restore()?;
