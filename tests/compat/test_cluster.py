@@ -225,8 +225,9 @@ def test_a_group_goes_on_with_its_offsets_when_its_coordinator_is_killed(make_cl
 
 
 @needs_previous
-def test_an_upgrade_rolls_from_the_previous_build_under_load(make_cluster):
-    cluster = make_cluster(start=False)
+@pytest.mark.parametrize("cores", [1, 16])
+def test_an_upgrade_rolls_from_the_previous_build_under_load(make_cluster, cores):
+    cluster = make_cluster(cores=cores, start=False)
     for node in cluster.nodes:
         node.binary = PREVIOUS
     cluster.start_all()
