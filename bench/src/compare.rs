@@ -84,9 +84,9 @@ impl Options {
     /// Seconds of load after the start of `target`.
     fn warm_up_of(&self, target: &Target) -> u64 {
         match target {
+            _ if !warms_up(target) => 0,
             Target::Kafka { .. } => self.kafka_warm_up.unwrap_or(self.warm_up),
-            Target::Millrace { .. } => self.warm_up,
-            _ => 0,
+            _ => self.warm_up,
         }
     }
 }
@@ -207,11 +207,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         false => floor::Extent::full(3000),
     };
     let circumstances = Circumstances {
-        command: std::env::args()
-            .enumerate()
-            .map(|(n, a)| if n == 0 { "millrace-bench".into() } else { a })
-            .collect::<Vec<_>>()
-            .join(" "),
+        command: command_line(std::env::args()),
         started: std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)?
             .as_secs(),
@@ -282,8 +278,8 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
 }
 
 /// Only a JVM and Millrace's memory have to warm up.
-fn warms_up(entrant: &Entrant) -> bool {
-    matches!(entrant.target, Target::Millrace { .. } | Target::Kafka { .. })
+fn warms_up(target: &Target) -> bool {
+    matches!(target, Target::Millrace { .. } | Target::Kafka { .. })
 }
 
 fn seconds_of_a_round(workloads: &[Workload], entrants: &[Entrant], options: &Options) -> u64 {
@@ -292,6 +288,13 @@ fn seconds_of_a_round(workloads: &[Workload], entrants: &[Entrant], options: &Op
         .iter()
         .map(|e| options.warm_up_of(&e.target) + 4 + loads * e.variants.len() as u64);
     starts.sum()
+}
+
+/// The command of this program's `arguments`, quoted so that it can be pasted into a shell.
+pub(crate) fn command_line(arguments: impl Iterator<Item = String>) -> String {
+    let arguments: Vec<String> = arguments.skip(1).collect();
+    let words = std::iter::once("millrace-bench").chain(arguments.iter().map(String::as_str));
+    shlex::try_join(words).expect("an argument has no NUL byte")
 }
 
 /// Deletes the target's data and waits until the disk is idle: a target that does not flush leaves
@@ -411,7 +414,7 @@ impl Comparison<'_> {
         variant: &Variant,
         round: usize,
     ) -> Outcome<(RunResult, Measured)> {
-        if self.options.cold || !warms_up(entrant) {
+        if self.options.cold || !warms_up(&entrant.target) {
             return one(broker, w, variant, round);
         }
         let choice = &self.options.choice;
@@ -474,6 +477,15 @@ mod tests {
                 assert_eq!(round, all);
             }
         }
+    }
+
+    #[test]
+    fn the_command_of_a_report_can_be_pasted() {
+        let arguments = ["/usr/bin/millrace-bench", "compare", "--variant", "Millrace, memory"];
+        assert_eq!(
+            command_line(arguments.map(String::from).into_iter()),
+            "millrace-bench compare --variant 'Millrace, memory'"
+        );
     }
 
     #[test]

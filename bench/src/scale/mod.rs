@@ -130,8 +130,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     let mut builds = vec![("Millrace", target::millrace(options.millrace.as_deref())?)];
     builds.extend(options.baseline.clone().map(|binary| ("baseline", binary)));
     let mut results = Results::default();
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    (results.circumstances).push(format!("`millrace-bench {}`", arguments.join(" ")));
+    (results.circumstances).push(format!("`{}`", compare::command_line(std::env::args())));
     results.circumstances.push(compare::machine(&options.dir).join("; "));
     for (name, binary) in &builds {
         let (version, binary) = (target::version(binary), binary.display());
