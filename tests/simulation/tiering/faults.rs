@@ -62,6 +62,9 @@ pub(super) struct Faults {
     ambush: Option<Ambush>,
     /// Objects that are lost or altered, and since when.
     damaged: Vec<(PartitionKey, Rc<Object>, i64)>,
+    /// Those that were replaced, and are still in the store. If the replacement and its page are lost too, the rebuilt
+    /// page names such an object again.
+    replaced: Vec<(PartitionKey, Rc<Object>, i64)>,
 }
 
 impl Faults {
@@ -198,6 +201,13 @@ impl World {
         self.store_watch.step(&self.cluster, self.now);
         self.spring_ambush();
         let (cluster, now) = (&self.cluster, self.now);
+        for entry in std::mem::take(&mut self.store_watch.faults.replaced) {
+            if self.store_watch.is_named(&entry.1.name) {
+                self.store_watch.faults.damaged.push(entry);
+            } else if cluster.bucket.contents.borrow().contains_key(&entry.1.name) {
+                self.store_watch.faults.replaced.push(entry);
+            }
+        }
         for (key, object, since) in std::mem::take(&mut self.store_watch.faults.damaged) {
             // A replica that began after the upload has never had the records.
             let start = cluster
@@ -213,6 +223,7 @@ impl World {
                 } else if (objects::named(cluster, key).iter()).any(|other| other.offsets.end == object.offsets.end) {
                     cluster.count("objects uploaded again");
                 }
+                self.store_watch.faults.replaced.push((key, object, since));
             } else if is_beyond_repair {
                 (cluster.bucket.contents.borrow_mut()).insert(object.name.clone(), object.bytes.clone());
                 cluster.count(if object.has_batches() {
