@@ -18,6 +18,7 @@ use millrace_engine::{Offset, PartitionKey};
 use super::{
     Replication,
     comparing::may_lose,
+    read_back::Verdict,
     services::Platform,
     setting_aside::{self, SetAsideError},
     slot::Slot,
@@ -172,6 +173,24 @@ pub(super) async fn before_refill<P: Platform>(
         true => set_aside(replication, slot, me, status.log_start..status.log_end, false).await,
         false => Ok(()),
     }
+}
+
+/// Prepares that a log is emptied whose objects were read back. `leader` lacks their records.
+///
+/// # Errors
+/// [`Kept`]: the log must stay as it is.
+pub(super) async fn after_read_back<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    leader: NodeId,
+    verdict: Verdict,
+) -> Result<(), Kept> {
+    let Verdict::Damaged { from, cause } = verdict else {
+        return Ok(());
+    };
+    set_aside(replication, slot, leader, from..slot.partition.status().log_end, true).await?;
+    tracing::error!(partition = %slot.key, %from, "{cause}, so the records that are set aside may be the only copy");
+    Ok(())
 }
 
 async fn set_aside<P: Platform>(

@@ -28,6 +28,7 @@ use super::{
     calls::Channel,
     cuts,
     node_calls::{NodeCallError, call_node},
+    read_back,
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
 };
@@ -206,6 +207,12 @@ async fn carry_out<P: Platform>(
     let first = batches.first().map(|b| (b.header.base_offset, b.header.last_offset));
     let log_ends = || slot.update(replication, |_, log| FollowerStatus::Log(log.ends()));
     let decision = slot.update(replication, |replica, log| replica.follow(request, from, first, log));
+    if let Decision::Restart { at } = decision {
+        let Some(verdict) = read_back::poll(replication, slot, request.epoch, at) else {
+            return Ok(Some(FollowerStatus::NotYet));
+        };
+        (cuts::after_read_back(replication, slot, from, verdict).await).map_err(|e| e.to_string())?;
+    }
     (cuts::before_order(replication, slot, (from, request), decision).await).map_err(|e| e.to_string())?;
     match decision {
         Decision::Answer(status) => Ok(Some(status)),

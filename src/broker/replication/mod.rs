@@ -7,7 +7,7 @@
 //! [`comparing`], [`cuts`] and [`setting_aside`] keep a leader whose disk has lost records from
 //! destroying the other copies.
 //! [`remote_log`] joins a log with its records in the object store, and [`deletions`] makes it start
-//! where the metadata says.
+//! where the metadata says. `read_back` checks the store before a log with uploaded records is emptied.
 
 pub mod calls;
 mod channel;
@@ -22,6 +22,7 @@ mod link;
 pub mod node_calls;
 mod outgoing_calls;
 pub mod partition_operations;
+pub(crate) mod read_back;
 mod remote_log;
 pub mod services;
 mod setting_aside;
@@ -89,6 +90,8 @@ pub struct Replication<P: Platform = LinuxQuic> {
     rebuilds: RefCell<Rebuilds>,
     /// Held while records are set aside.
     set_aside_turn: Rc<Budget>,
+    /// Held while an object is read back, so that only one of them is in memory.
+    read_back_turn: Rc<Budget>,
     stragglers: RefCell<Stragglers>,
     /// Leaderships for which something becomes due even if nothing else happens to them.
     unsettled: RefCell<Vec<Rc<Slot>>>,
@@ -133,6 +136,7 @@ impl<P: Platform> Replication<P> {
             checkpoints: Checkpoints::default(),
             rebuilds: RefCell::default(),
             set_aside_turn: Budget::new(1),
+            read_back_turn: Budget::new(1),
             stragglers: RefCell::new(Stragglers::new(straggler_min.as_millis() as i64)),
             unsettled: RefCell::default(),
             isr_news: WaitList::default(),

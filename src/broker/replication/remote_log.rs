@@ -23,7 +23,7 @@ use millrace_engine::{
     shard::FetchedBatch,
 };
 
-use super::{Replication, cuts, services::Platform, slot::Slot};
+use super::{Replication, cuts, read_back, services::Platform, slot::Slot};
 use crate::{
     error::BrokerError,
     remote::{
@@ -204,7 +204,7 @@ pub(super) async fn meet_catalog<P: Platform>(
                 }
                 refill(replication, slot, epoch, (&catalog, None)).await
             }
-            _ => give_way(replication, slot, &catalog).await,
+            _ => give_way(replication, slot, epoch, &catalog).await,
         };
         if let Some(error) = step.err().filter(|_| is_due()) {
             if std::mem::replace(&mut logged, error.to_string()) != logged {
@@ -223,6 +223,12 @@ async fn deposed(slot: &Slot, epoch: LeaderEpoch) {
     slot.partition.waits.events.wait(is_over).await;
 }
 
+fn offline(kept: cuts::Kept) -> StorageError {
+    StorageError::Offline {
+        cause: kept.to_string(),
+    }
+}
+
 /// Empties a log, after it has set aside the records that it has in place of the catalog's.
 async fn restart<P: Platform>(
     replication: &Replication<P>,
@@ -230,10 +236,7 @@ async fn restart<P: Platform>(
     catalog: &Catalog,
     at: Offset,
 ) -> Result<(), BrokerError> {
-    let saved = cuts::before_refill(replication, slot, catalog).await;
-    saved.map_err(|kept| StorageError::Offline {
-        cause: kept.to_string(),
-    })?;
+    cuts::before_refill(replication, slot, catalog).await.map_err(offline)?;
     Ok(replication.context.engine.restart_at(&slot.partition, at).await?)
 }
 
@@ -241,9 +244,18 @@ async fn restart<P: Platform>(
 async fn give_way<P: Platform>(
     replication: &Replication<P>,
     slot: &Slot,
+    epoch: LeaderEpoch,
     catalog: &Catalog,
 ) -> Result<(), BrokerError> {
     let (status, at) = (slot.partition.status(), catalog.next_offset());
+    let given_up = async {
+        deposed(slot, epoch).await;
+        None
+    };
+    let verify = read_back::verify(replication, slot, status.log_start..status.log_end);
+    let verdict = future::or(given_up, verify).await.ok_or(BrokerError::NotLeader)?;
+    let me = replication.context.shared.node_id;
+    (cuts::after_read_back(replication, slot, me, verdict).await).map_err(offline)?;
     if status.log_start < status.log_end {
         tracing::warn!(
             partition = %slot.key, log_end = %status.log_end, %at,

@@ -27,7 +27,7 @@ use millrace_engine::{
     sync::{Budget, Permit},
 };
 
-use super::{Replication, services::Platform};
+use super::{Replication, read_back::ReadBack, services::Platform};
 use crate::{error::BrokerError, shard::context::Context};
 
 /// A replica on this shard.
@@ -44,6 +44,7 @@ pub struct Slot {
     pub(crate) owed: Cell<Option<(Offset, Duration)>>,
     /// The missing or altered object that holds up the refill of this new leader.
     pub(crate) refill_damage: RefCell<Option<String>>,
+    pub(super) read_back: RefCell<ReadBack>,
     /// Held by whoever changes the log of a follower or makes it the leader's log.
     pub(super) turn: Rc<Budget>,
     /// The turn, while the partition is transferred to another core.
@@ -84,6 +85,7 @@ impl Slot {
             catalog: RefCell::default(),
             owed: Cell::new(None),
             refill_damage: RefCell::default(),
+            read_back: RefCell::default(),
             turn: Budget::new(1),
             transfer: RefCell::default(),
             failed: Cell::new(false),

@@ -336,13 +336,14 @@ impl Script {
 
     /// Elects a node that is not in sync, once it is the only replica that runs.
     pub(super) fn elect_unclean(&mut self, node: usize) -> Outcome {
+        let key = self.clients.key;
         self.until("no replica may lead", |script| {
             let (cluster, id) = (&script.cluster, NodeId(node as i32));
-            cluster.leader_of(STATE).is_none() && cluster.image().is_active(id) && cluster.serving(node).is_some()
+            cluster.leader_of(key).is_none() && cluster.image().is_active(id) && cluster.serving(node).is_some()
         })?;
         let member = self.cluster.serving(node).expect("it runs");
-        self.stage.world.admin.elect_unclean(&member, Some(STATE.topic));
-        self.until("it is elected", |script| script.cluster.leader_of(STATE) == Some(node))
+        self.stage.world.admin.elect_unclean(&member, Some(key.topic));
+        self.until("it is elected", |script| script.cluster.leader_of(key) == Some(node))
     }
 }
 

@@ -55,7 +55,7 @@ impl Script {
     }
 
     /// Removes an object, which no simulated operator puts back.
-    fn lose(&self, object: &Object) {
+    pub(super) fn lose(&self, object: &Object) {
         assert!(self.cluster.bucket.contents.borrow_mut().remove(&object.name).is_some());
     }
 
