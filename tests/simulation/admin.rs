@@ -148,6 +148,13 @@ impl Admin {
         });
     }
 
+    pub(crate) fn reassign(&self, member: &Member, key: PartitionKey, nodes: &[i32]) {
+        let replicas = Vec::from_iter(nodes.iter().copied().map(NodeId));
+        self.spawn(member, |member| async move {
+            change(&member, |image| assign(image, key, replicas.clone())).await;
+        });
+    }
+
     /// Gives a partition all its replicas back, in case [`replace_followers`](Self::replace_followers)
     /// was interrupted.
     pub(crate) fn restore_followers(&self, member: &Member, key: PartitionKey) {

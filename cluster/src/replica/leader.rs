@@ -186,6 +186,8 @@ pub struct Leader {
     removing: Vec<NodeId>,
     /// A reassignment has caught up, and the next proposal ends it.
     owes_confirmation: bool,
+    /// See [`hold_removal`](Self::hold_removal).
+    is_removal_held: bool,
     proposed: Option<Proposed>,
     followers: BTreeMap<NodeId, Follower>,
     /// Log end offset when this leadership began. Earlier leaders wrote what is below it and may
@@ -225,6 +227,7 @@ impl Leader {
             adding: Vec::new(),
             removing: Vec::new(),
             owes_confirmation: false,
+            is_removal_held: false,
             proposed: None,
             followers: BTreeMap::new(),
             epoch_start: log_end,
@@ -427,6 +430,12 @@ impl Leader {
     /// empty log need not copy them (KIP-1023). Call it before the leader learns where a follower's log ends.
     pub fn note_uploaded(&mut self, end: Offset) {
         self.uploaded_end = end.min(self.log_end);
+    }
+
+    /// Notes whether the replicas that a reassignment removes may have the last copy of uploaded records. While they
+    /// may, the leader proposes no ISR that ends the reassignment, not even a smaller one.
+    pub fn hold_removal(&mut self, is_held: bool) {
+        self.is_removal_held = is_held;
     }
 
     /// Notes whether the stream to a follower speaks a version in which it answers with its log

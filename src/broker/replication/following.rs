@@ -208,8 +208,9 @@ async fn carry_out<P: Platform>(
     let log_ends = || slot.update(replication, |_, log| FollowerStatus::Log(log.ends()));
     let decision = slot.update(replication, |replica, log| replica.follow(request, from, first, log));
     if let Decision::Restart { at } = decision {
-        let Some(verdict) = read_back::poll(replication, slot, request.epoch, at) else {
-            return Ok(Some(FollowerStatus::NotYet));
+        let Some(verdict) = read_back::poll(replication, slot, from, at) else {
+            // The leader then goes on without this replica, and asks again after a pause.
+            return Ok(Some(FollowerStatus::Failed));
         };
         (cuts::after_read_back(replication, slot, from, verdict).await).map_err(|e| e.to_string())?;
     }
@@ -363,8 +364,15 @@ pub(crate) async fn may_be_copied_again<P: Platform>(replication: &Rc<Replicatio
 
 /// Whether `leader` and the controller confirm that this replica is not needed. If not, logs the
 /// reason once.
-async fn may_be_emptied<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, leader: NodeId) -> bool {
-    if let Err(error) = cuts::before_rebuild(replication, slot, leader).await {
+async fn may_be_emptied<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>, leader: NodeId) -> bool {
+    let Some(verdict) = read_back::poll(replication, slot, leader, Offset::MAX) else {
+        return false;
+    };
+    let prepare = async {
+        cuts::after_read_back(replication, slot, leader, verdict).await?;
+        cuts::before_rebuild(replication, slot, leader).await
+    };
+    if let Err(error) = prepare.await {
         if !slot.failed.replace(true) {
             tracing::error!(partition = %slot.key, %error, %leader, "the log of a follower has failed, and is kept");
         }

@@ -12,7 +12,8 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 
 use super::{
-    Replication, after, comparing::Verdicts, deletions, link, remote_log, services::Platform, slot::Slot, stragglers,
+    Replication, after, comparing::Verdicts, deletions, link, remote_log, removals, services::Platform, slot::Slot,
+    stragglers,
 };
 use crate::{
     remote::names,
@@ -218,6 +219,7 @@ pub(super) fn handle_response<P: Platform>(
 ) {
     let now = replication.context.monotonic_ms();
     if let FollowerStatus::Log(_) = status {
+        removals::note_log(slot);
         let compacted_below = slot.partition.with_state(|log| log.cleaning.replaced_below());
         let cleaned = replication.context.view().image.facts(&slot.key).cleaned;
         slot.update(replication, |replica, _| {
@@ -361,7 +363,9 @@ fn look_at_leaderships<P: Platform>(
             slot.partition.waits.wake_all();
         }
         let unreachable = link::unreachable(&slot, &blocked);
+        let is_removal_held = removals::is_held(replication, &slot);
         let found = slot.update_leader(replication, |leader| {
+            leader.hold_removal(is_removal_held);
             // Others may lack room, too. With fewer than `min.insync.replicas` of them the next leader
             // could not even learn the high watermark.
             let lacks_room = takes_no_appends && !has_failed;

@@ -7,7 +7,8 @@
 //! [`comparing`], [`cuts`] and [`setting_aside`] keep a leader whose disk has lost records from
 //! destroying the other copies.
 //! [`remote_log`] joins a log with its records in the object store, and [`deletions`] makes it start
-//! where the metadata says. `read_back` checks the store before a log with uploaded records is emptied.
+//! where the metadata says. `read_back` checks the store before a log with uploaded records is emptied,
+//! and `removals` before a reassignment deletes one.
 
 pub mod calls;
 mod channel;
@@ -22,8 +23,9 @@ mod link;
 pub mod node_calls;
 mod outgoing_calls;
 pub mod partition_operations;
-pub(crate) mod read_back;
+mod read_back;
 mod remote_log;
+mod removals;
 pub mod services;
 mod setting_aside;
 pub mod slot;
@@ -257,6 +259,7 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
     );
     let (min_insync, rule) = replicas_needed(&replication.context, &slot, image);
     remote_log::follow(replication, &slot);
+    slot.removal.borrow_mut().take_if(|removal| !removal.is_of(image));
     let must_change_log = slot.replica().epoch() != image.leader_epoch && leading::is_unfit(replication, &slot);
     let assignment = slot.update(replication, |replica, _| {
         if !replication.trusts_logs.get() && replica.epoch() == LeaderEpoch::NONE {

@@ -1,12 +1,15 @@
 //! Calls to a node as a whole, which its first shard handles. They travel as those of
 //! [`calls`] do, with the same limits, and name no partition.
 
-use std::rc::Rc;
+use std::{ops::Range, rc::Rc};
 
 use bytes::Bytes;
 use futures_lite::future;
-use millrace_cluster::metadata::{CLUSTER_WIDE_LEVEL, NodeId};
-use millrace_engine::{LeaderEpoch, PartitionKey};
+use millrace_cluster::{
+    metadata::{CLUSTER_WIDE_LEVEL, NodeId, record},
+    replica::repair_call::{Assembly, RepairRequest},
+};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, scrub::SoundBatches};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -104,4 +107,27 @@ pub async fn call_node<P: Platform>(
         Err(NodeCallError::TimedOut)
     };
     future::or(replication.calls.views.wait(obstacle), future::or(response, late)).await
+}
+
+/// The batches at `offsets` that the replica on `node` can read without damage, or the first of them.
+pub(crate) async fn sound_batches<P: Platform>(
+    replication: &Rc<Replication<P>>,
+    node: NodeId,
+    key: PartitionKey,
+    offsets: Range<Offset>,
+) -> Result<SoundBatches, String> {
+    let mut assembly = Assembly::default();
+    loop {
+        let request = record::encode(&RepairRequest::Batches {
+            key: key.into(),
+            from: offsets.start,
+            until: offsets.end,
+            skip: assembly.received(),
+        });
+        let response = call_node(replication, Channel::Scrub, node, request.into()).await;
+        let response = response.map_err(|error| error.to_string())?;
+        if let Some(sound) = assembly.add(&response).map_err(|error| error.to_string())? {
+            return Ok(sound);
+        }
+    }
 }

@@ -172,7 +172,7 @@ pub(super) fn unmet_catalog<P: Platform>(replication: &Replication<P>, slot: &Sl
 /// Changes the log of a replica that is elected for `epoch` until it meets its catalog. The caller has the
 /// slot's turn. Returns early if `is_due` ends, or the log fails.
 pub(super) async fn meet_catalog<P: Platform>(
-    replication: &Replication<P>,
+    replication: &Rc<Replication<P>>,
     slot: &Rc<Slot>,
     epoch: LeaderEpoch,
     is_due: impl Fn() -> bool,
@@ -242,7 +242,7 @@ async fn restart<P: Platform>(
 
 /// Empties a log that ends before the uploaded records do, or that has others in their place.
 async fn give_way<P: Platform>(
-    replication: &Replication<P>,
+    replication: &Rc<Replication<P>>,
     slot: &Slot,
     epoch: LeaderEpoch,
     catalog: &Catalog,
@@ -252,9 +252,17 @@ async fn give_way<P: Platform>(
         deposed(slot, epoch).await;
         None
     };
-    let verify = read_back::verify(replication, slot, status.log_start..status.log_end);
-    let verdict = future::or(given_up, verify).await.ok_or(BrokerError::NotLeader)?;
+    // With commits at a majority, a clean election can choose a replica that lacks uploaded records.
     let me = replication.context.shared.node_id;
+    let partition = replication
+        .context
+        .view()
+        .image
+        .partition(&slot.key.topic, slot.key.partition)
+        .cloned();
+    let in_sync = Vec::from_iter(partition.into_iter().flat_map(|p| p.isr).filter(|node| *node != me));
+    let verify = read_back::verify(replication, slot, status.log_start..status.log_end, &in_sync);
+    let verdict = future::or(given_up, verify).await.ok_or(BrokerError::NotLeader)?;
     (cuts::after_read_back(replication, slot, me, verdict).await).map_err(offline)?;
     if status.log_start < status.log_end {
         tracing::warn!(

@@ -16,7 +16,10 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::{
     lease,
-    metadata::{NodeId, tier::Catalog},
+    metadata::{
+        NodeId,
+        tier::{Catalog, Part},
+    },
     replica::{Leader, Replica, ReplicaError, Timing, follower::Log, sequence_gap_grace},
 };
 use millrace_engine::{
@@ -27,7 +30,7 @@ use millrace_engine::{
     sync::{Budget, Permit},
 };
 
-use super::{Replication, read_back::ReadBack, services::Platform};
+use super::{Replication, read_back::ReadBack, removals::Removal, services::Platform};
 use crate::{error::BrokerError, shard::context::Context};
 
 /// A replica on this shard.
@@ -45,6 +48,10 @@ pub struct Slot {
     /// The missing or altered object that holds up the refill of this new leader.
     pub(crate) refill_damage: RefCell<Option<String>>,
     pub(super) read_back: RefCell<ReadBack>,
+    /// This leader's check of the reassignment that is in progress.
+    pub(super) removal: RefCell<Option<Rc<Removal>>>,
+    /// An object that could not be read back, until the leader's scrub takes it on.
+    pub(crate) damaged_object: Cell<Option<Part>>,
     /// Held by whoever changes the log of a follower or makes it the leader's log.
     pub(super) turn: Rc<Budget>,
     /// The turn, while the partition is transferred to another core.
@@ -86,6 +93,8 @@ impl Slot {
             owed: Cell::new(None),
             refill_damage: RefCell::default(),
             read_back: RefCell::default(),
+            removal: RefCell::default(),
+            damaged_object: Cell::new(None),
             turn: Budget::new(1),
             transfer: RefCell::default(),
             failed: Cell::new(false),

@@ -6,7 +6,7 @@ use std::{cell::RefCell, ops::Range, rc::Rc};
 use bytes::Bytes;
 use millrace_cluster::{
     metadata::{NodeId, record},
-    replica::repair_call::{self, Assembly, RepairRequest},
+    replica::repair_call::{self, RepairRequest},
 };
 use millrace_engine::{
     Offset, PartitionKey,
@@ -17,7 +17,7 @@ use millrace_engine::{
 use super::proofs::{self, Proofs, Scope};
 use crate::{
     node::{Node, services::NodePlatform},
-    replication::{Replication, calls::Channel, node_calls::call_node, services::Platform},
+    replication::{Replication, calls::Channel, node_calls, services::Platform},
 };
 
 /// Responds to other nodes, on the first shard.
@@ -113,23 +113,6 @@ impl<'a, P: Platform> OtherNodes<'a, P> {
             nodes,
         }
     }
-
-    async fn ask(&self, node: NodeId, offsets: Range<Offset>) -> Result<SoundBatches, String> {
-        let mut assembly = Assembly::default();
-        loop {
-            let request = record::encode(&RepairRequest::Batches {
-                key: self.key.into(),
-                from: offsets.start,
-                until: offsets.end,
-                skip: assembly.received(),
-            });
-            let response = call_node(self.replication, Channel::Scrub, node, request.into()).await;
-            let response = response.map_err(|error| error.to_string())?;
-            if let Some(sound) = assembly.add(&response).map_err(|error| error.to_string())? {
-                return Ok(sound);
-            }
-        }
-    }
 }
 
 impl<P: Platform> Replicas for OtherNodes<'_, P> {
@@ -145,7 +128,8 @@ impl<P: Platform> Replicas for OtherNodes<'_, P> {
 
     async fn read(&self, replica: usize, offsets: Range<Offset>) -> SoundBatches {
         let node = self.nodes[replica];
-        self.ask(node, offsets).await.unwrap_or_else(|error| {
+        let sound = node_calls::sound_batches(self.replication, node, self.key, offsets).await;
+        sound.unwrap_or_else(|error| {
             tracing::debug!(partition = %self.key, %node, error, "cannot get sound batches from a replica");
             SoundBatches::default()
         })

@@ -2,8 +2,7 @@
 //!
 //! The follower may have the only sound copy of records whose damage no pass has found yet. So the
 //! leader confirms that its log is sound only with a recent *proof*: it has read all of that log
-//! from the disk, and the objects of the records that it has skipped. The first shard keeps the
-//! proofs of its node.
+//! from the disk. The first shard keeps the proofs of its node.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -11,11 +10,6 @@ use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, scrub::Scru
 
 use crate::{
     node::{Node, services::NodePlatform},
-    replication::{
-        Replication,
-        read_back::{self, Verdict},
-        services::Platform,
-    },
     shard::context::Context,
 };
 
@@ -94,12 +88,8 @@ pub(super) fn request(
     let (node, proofs) = (Rc::clone(node), Rc::clone(proofs));
     host.spawn(async move {
         let verify = node.router.call(&node, shard, move |node| async move {
-            let ((respond, response), replication) = (flume::bounded(1), Rc::clone(&node.replication));
-            let task = async move {
-                let is_verified = verify_log(&replication.context, key, scope.until).await
-                    && verify_skipped(&replication, key, scope.until).await;
-                _ = respond.send(is_verified);
-            };
+            let ((respond, response), context) = (flume::bounded(1), Rc::clone(&node.context));
+            let task = async move { _ = respond.send(verify_log(&context, key, scope.until).await) };
             node.context.host.spawn_background(task);
             response.recv_async().await == Ok(true)
         });
@@ -138,32 +128,6 @@ async fn verify_log(context: &Context<impl Host>, key: PartitionKey, until: Offs
         }
     }
     true
-}
-
-/// Reads back the objects below `until` whose records this log has skipped, and waits until those that are damaged
-/// are back or trimmed. False as for [`verify_log`].
-async fn verify_skipped(replication: &Replication<impl Platform>, key: PartitionKey, until: Offset) -> bool {
-    let Some(slot) = replication.slot(&key) else {
-        return false;
-    };
-    let (mut offsets, mut logged) = (Offset(0)..until.min(slot.partition.status().log_start), None);
-    loop {
-        match read_back::verify(replication, &slot, offsets.clone()).await {
-            None => return false,
-            Some(Verdict::Sound) => return true,
-            Some(Verdict::Damaged { from, cause }) => {
-                if logged.replace(from) != Some(from) {
-                    tracing::error!(
-                        partition = %key, %from,
-                        "{cause}, and a failed follower is kept because it may have the only copy. Put the object \
-                         back, or save the records there with `millrace log export` and `millrace topic trim` past them"
-                    );
-                }
-                offsets.start = from;
-                replication.context.sleep(read_back::RETRY_PAUSE).await;
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -82,8 +82,12 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
                 if context.host.uptime() >= progress.retry_at.get() && !progress.is_running.replace(true) {
                     context.host.spawn(partition().run());
                 }
-                if let Some(page) = damaged_pages.remove(&slot.key) {
-                    progress.scrub.suspect(page);
+                for part in damaged_pages
+                    .remove(&slot.key)
+                    .into_iter()
+                    .chain(slot.damaged_object.take())
+                {
+                    progress.scrub.suspect(part);
                 }
                 partition().scrub_if_due(&view.image);
             }

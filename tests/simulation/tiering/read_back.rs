@@ -1,4 +1,4 @@
-//! Scripts in which a log is to be emptied while it has the only copy of uploaded records.
+//! Scripts in which a log is to be emptied or removed while it has the only copy of uploaded records.
 
 use std::{collections::BTreeMap, path::Path, rc::Rc};
 
@@ -7,12 +7,14 @@ use millrace_cluster::metadata::NodeId;
 use millrace_engine::{Offset, host::Host};
 
 use super::{
+    clients::Clients,
     history::FRAGILE,
     objects::{self, Object},
     scenarios::{Outcome, Script, expect},
     settings,
 };
 use crate::{
+    cluster::NODES,
     logs,
     plan::{DATA, Plan},
 };
@@ -60,6 +62,36 @@ impl Script {
         })
     }
 
+    fn add_leader(&mut self, node: usize) -> Outcome {
+        self.add_replica(node)?;
+        (self.stage.world.admin).elect_preferred(&self.cluster.serving(0).expect("it runs"));
+        self.until("it leads", |script| script.cluster.leader_of(FRAGILE) == Some(node))
+    }
+
+    /// A log fails when it is asked to drop committed records.
+    fn fail_log(&self, node: usize) {
+        let follower = self.cluster.replica(node, FRAGILE).expect("a replica");
+        let partition = follower.context.engine.partition(&FRAGILE).expect("a replica");
+        follower.context.host.clone().spawn(async move {
+            assert!(follower.context.engine.truncate(&partition, Offset(0)).await.is_err());
+        });
+        // The leader notices the failure with its next append.
+        self.stage
+            .wire
+            .spawn(Clients::new(&self.stage.wire, FRAGILE).keep_writing());
+    }
+
+    fn reassign(&self, nodes: &[i32]) {
+        let member = self.cluster.serving(0).expect("it runs");
+        self.stage.world.admin.reassign(&member, FRAGILE, nodes);
+    }
+
+    fn has_replicas(&self, nodes: &[i32]) -> bool {
+        let image = self.cluster.image();
+        let replicas = &image.partition(&FRAGILE.topic, 0).expect("it exists").replicas;
+        replicas.iter().map(|node| &node.0).eq(nodes)
+    }
+
     /// Checks that node 1 keeps its log while it cannot reach the store, and then sets aside the records of
     /// `object` if that `is_lost`.
     fn check_emptying(&mut self, object: &Object, is_lost: bool) -> Outcome {
@@ -74,7 +106,10 @@ impl Script {
         let files = host.files().into_iter().filter(|path| path.starts_with(&folder));
         let set_aside = BTreeMap::from_iter(files.flat_map(|path| values(host.contents(&path).into())));
         let lost = is_lost.then(|| values(object.batches.clone()));
-        assert_eq!(set_aside, lost.unwrap_or_default());
+        let uploaded = set_aside
+            .into_iter()
+            .filter(|(offset, _)| !is_lost || *offset < object.offsets.end);
+        assert_eq!(BTreeMap::from_iter(uploaded), lost.unwrap_or_default());
         Ok(())
     }
 }
@@ -113,23 +148,111 @@ fn a_follower_sets_aside_the_records_that_its_leader_has_skipped_and_the_store_h
 }
 
 #[test]
-fn a_failed_follower_is_kept_while_it_has_records_that_its_leader_and_the_store_lack() {
+fn a_failed_follower_sets_aside_the_records_that_its_leader_has_skipped_and_the_store_has_lost() {
+    for is_lost in [false, true] {
+        expect(|| {
+            let (mut script, object) = Script::unreleased()?;
+            script.add_leader(2)?;
+            script.cluster.bucket.shut_out(1, 3_600_000);
+            script.fail_log(1);
+            script.check_emptying(&object, is_lost)
+        });
+    }
+}
+
+#[test]
+fn a_failed_follower_needs_no_store_while_its_leader_has_all_records() {
+    expect(|| {
+        let (mut script, _) = Script::unreleased()?;
+        script.cluster.bucket.shut_out(1, 3_600_000);
+        script.fail_log(1);
+        script.until("the log is emptied", |script| script.is_emptied(1))
+    });
+}
+
+#[test]
+fn a_move_of_all_replicas_ends_only_after_a_lost_object_is_uploaded_again() {
     expect(|| {
         let (mut script, object) = Script::unreleased()?;
-        script.add_replica(2)?;
-        (script.stage.world.admin).elect_preferred(&script.cluster.serving(0).expect("it runs"));
-        script.until("the new replica leads", |s| s.cluster.leader_of(FRAGILE) == Some(2))?;
         script.lose(&object);
-        // A log fails when it is asked to drop committed records.
-        let follower = script.cluster.replica(1, FRAGILE).expect("a replica");
-        let partition = follower.context.engine.partition(&FRAGILE).expect("a replica");
-        follower.context.host.clone().spawn(async move {
-            assert!(follower.context.engine.truncate(&partition, Offset(0)).await.is_err());
+        script.reassign(&[2]);
+        script.until("it has moved", |script| script.has_replicas(&[2]))?;
+        let named = objects::named(&script.cluster, FRAGILE);
+        assert!(named.iter().all(|object| script.cluster.bucket.is_sound(object)));
+        assert!(named.iter().any(|other| other.batches == object.batches));
+        assert!(script.is_emptied(2), "it has skipped the uploaded records");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_last_replicas_with_the_records_of_a_lost_object_are_not_removed() {
+    for configs in [&[][..], &[("commit.quorum", "majority")]] {
+        expect(|| {
+            let (mut script, object) = Script::unreleased()?;
+            script.add_leader(2)?;
+            script.stage.apply(0, settings("fragile", configs))?;
+            script.until("its slack fits", |script| {
+                script.cluster.image().slack(&FRAGILE) == configs.len()
+            })?;
+            script.lose(&object);
+            script.reassign(&[2]);
+            script.stage.step_for(KEPT_MS)?;
+            assert!(script.has_replicas(&[2, 0, 1]));
+            // A smaller ISR must not end the reassignment either.
+            script.fail_log(1);
+            script.stage.step_for(KEPT_MS)?;
+            assert!(script.has_replicas(&[2, 0, 1]));
+            let problem = script.cluster.tiering_problem(FRAGILE);
+            assert!(problem.is_some_and(|problem| problem.contains(&object.name)));
+            (script.cluster.bucket.contents.borrow_mut()).insert(object.name.clone(), object.bytes.clone());
+            script.until("they are removed", |script| script.has_replicas(&[2]))
         });
-        script.write(5)?;
-        script.stage.step_for(KEPT_MS)?;
-        assert_eq!(script.cluster.local_start(1, FRAGILE), Some(Offset(0)));
-        (script.cluster.bucket.contents.borrow_mut()).insert(object.name.clone(), object.bytes.clone());
-        script.until("the follower is copied again", |script| script.is_emptied(1))
+    }
+}
+
+#[test]
+fn a_move_needs_no_store_while_a_replica_with_all_records_stays() {
+    for nodes in [[2, 1], [0, 2]] {
+        expect(|| {
+            let (mut script, _) = Script::unreleased()?;
+            (0..NODES).for_each(|node| script.cluster.bucket.shut_out(node, 3_600_000));
+            script.reassign(&nodes);
+            script.until("it has moved", |script| script.has_replicas(&nodes))
+        });
+    }
+}
+
+#[test]
+fn a_move_does_not_wait_for_an_object_whose_records_no_replica_has() {
+    expect(|| {
+        let (mut script, object) = Script::unreleased()?;
+        script.reassign(&[2]);
+        script.until("it has moved", |script| script.has_replicas(&[2]))?;
+        script.lose(&object);
+        script.reassign(&[0]);
+        script.until("it has moved back", |script| script.has_replicas(&[0]))
+    });
+}
+
+#[test]
+fn a_move_waits_again_if_the_replica_that_had_all_records_is_emptied() {
+    expect(|| {
+        let (mut script, object) = Script::unreleased()?;
+        // Node 1 has all records, and stays. The move cannot end while node 2 is down.
+        script.stage.world.kill(2);
+        script.reassign(&[2, 1]);
+        script.stage.step_for(500)?;
+        script.fail_log(1);
+        script.until("its log is emptied", |script| script.is_emptied(1))?;
+        script.lose(&object);
+        script.stage.world.start(2);
+        script.until("it has moved", |script| script.has_replicas(&[2, 1]))?;
+        assert!(
+            objects::named(&script.cluster, FRAGILE)
+                .iter()
+                .all(|o| script.cluster.bucket.is_sound(o))
+        );
+        Ok(())
     });
 }
