@@ -2,8 +2,8 @@
 //!
 //! A catalog never names an object again that it has dropped, and adds only objects of its own generation. So a
 //! catalog *holds* the objects that it names and all of its generation or later, and the oldest catalog that can be
-//! restored holds all that any later one needs. The exception is a damaged object: if its replacement and their page
-//! are both lost, the rebuilt page can name it again, and it may still be deleted.
+//! restored holds all that any later one needs. The exception is a page that is lost together with one of its objects.
+//! The rebuilt page can name a replaced or uncommitted object with those offsets, which may still be deleted.
 
 use std::{collections::BTreeMap, rc::Rc};
 

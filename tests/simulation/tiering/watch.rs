@@ -175,7 +175,8 @@ fn check_change(cluster: &Cluster, key: PartitionKey, before: &Entry, (catalog, 
         return Err(format!("the records below {} are deleted for no reason", catalog.start));
     }
     let is_needed = |old: &&Rc<Object>| old.offsets.end > catalog.start;
-    if let Some(old) = before.1.iter().filter(is_needed).find(|old| !is_among(old, named)) {
+    let is_changed = |old: &&Rc<Object>| !is_among(old, named) && !is_spread_over(old, named);
+    if let Some(old) = before.1.iter().filter(is_needed).find(is_changed) {
         return Err(format!("the uploaded records {:?} are cut or changed", old.offsets));
     }
     let mut ranges = Vec::from_iter(named.iter().filter(|o| o.has_batches()).map(|o| o.offsets.clone()));
@@ -204,6 +205,17 @@ fn check_change(cluster: &Cluster, key: PartitionKey, before: &Entry, (catalog, 
 fn is_among(object: &Rc<Object>, all: &[Rc<Object>]) -> bool {
     (all.iter())
         .any(|other| Rc::ptr_eq(other, object) || other.has_batches() && object.batches.ends_with(&other.batches))
+}
+
+/// Whether these objects have the same batches between other bounds. A page that is rebuilt without some of its
+/// objects may take an uncommitted upload for a part of their records, and the log for the rest.
+fn is_spread_over(object: &Object, all: &[Rc<Object>]) -> bool {
+    let overlaps =
+        |other: &&Rc<Object>| other.offsets.start < object.offsets.end && object.offsets.start < other.offsets.end;
+    let mut others = Vec::from_iter(all.iter().filter(overlaps));
+    others.sort_by_key(|other| other.offsets.start);
+    let joined = Vec::from_iter(others.iter().flat_map(|other| &other.batches).copied());
+    memchr::memmem::find(&joined, &object.batches).is_some()
 }
 
 impl World {
