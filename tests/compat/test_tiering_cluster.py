@@ -193,3 +193,14 @@ def test_nothing_is_lost_or_read_twice_while_leaders_are_killed(make_cluster, st
     assert load.finish() > 0
     topic.client.delete(topic.name)
     store.wait_until_gone(topic)
+
+
+def test_the_only_replica_moves_only_after_a_lost_object_is_uploaded_again(make_cluster, store):
+    cluster = make_cluster(settings=store.settings(SETTINGS), cores=2)
+    topic = Topic.create(cluster, TIERED, replicas=[1])
+    topic.add_objects(3)
+    store.objects(topic)[1].unlink()
+    cluster.reassign(topic.name, {0: [2]})
+    wait("it has moved", lambda: topic.described()[0].ReplicaNodes == [2])
+    assert topic.offset(EARLIEST_LOCAL) == 30
+    assert topic.read() == topic.values[0]
