@@ -226,8 +226,12 @@ pub(super) fn handle_response<P: Platform>(
             replica.note_cleaned_by_all(cleaned);
             replica.note_compacted(compacted_below);
         });
-        let can_read = |_: &_| names::shares_store(&replication.context.view().image, from);
-        let uploaded = slot.catalog().filter(can_read).map(|catalog| catalog.end);
+        // A follower that cannot read the store skips only what this log lacks. It needs those producers all the same.
+        let skipped_max = match names::shares_store(&replication.context.view().image, from) {
+            true => Offset::MAX,
+            false => slot.partition.status().log_start,
+        };
+        let uploaded = slot.catalog().map(|catalog| catalog.end.min(skipped_max));
         slot.update_leader(replication, |leader| leader.note_uploaded(uploaded.unwrap_or_default()));
     }
     let has_news = slot.update(replication, |replica, log| {

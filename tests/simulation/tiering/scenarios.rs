@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, rc::Rc, time::Duration};
 use bytes::Bytes;
 use millrace_cluster::{
     controller::topics,
-    metadata::{MetadataRecord, NodeId, PartitionImage, tier::Catalog},
+    metadata::{MetadataRecord, NodeId, PartitionImage, rows, tier::Catalog},
 };
 use millrace_engine::{Offset, PartitionKey, host::Host, kafka_batch};
 
@@ -27,6 +27,7 @@ use crate::{
     stage::Stage,
     tally::Tally,
     wire::To,
+    world::World,
 };
 
 pub(super) type Outcome = Result<(), String>;
@@ -496,6 +497,41 @@ fn a_reassigned_replica_copies_only_what_is_not_uploaded_and_stores_no_retry_twi
             (script.stage.world.admin).remove_replica(&member, KEPT, 2, Duration::from_millis(500));
             script.until("it is assigned again", |script| script.stage.world.admin.is_idle())
         })
+    });
+}
+
+#[test]
+fn a_follower_without_the_store_that_dies_while_it_is_emptied_stores_no_retry_twice() {
+    expect(|| {
+        let mut script = Script::new(KEPT)?;
+        let clients = Rc::clone(&script.clients);
+        let (batch, offset) =
+            (script.stage).finish("a batch is stored", async move { clients.append(2, &mut 0).await })?;
+        script.check()?;
+        script.cluster.bucket.shut_out(2, 3_600_000);
+        script.stage.apply(0, vec![rows::FOUND_CLAIM.at(NodeId(2)).remove()])?;
+        // It has emptied its log, but has not stored the leader's producers yet.
+        let (follower, end) = (
+            script.cluster.replica(2, KEPT).expect("a replica"),
+            script.clients.end(),
+        );
+        let (engine, host) = (follower.context.engine.clone(), follower.context.host.clone());
+        let partition = engine.partition(&KEPT).expect("a replica");
+        host.spawn(async move { engine.restart_at(&partition, end).await.expect("it is emptied") });
+        script.stage.step_for(200)?;
+        script.stage.world.kill(2);
+        script.stage.world.start(2);
+        script
+            .stage
+            .step_until("all replicas are in sync", World::is_restored)?;
+        let member = script.cluster.serving(0).expect("it runs");
+        script.stage.world.admin.prefer_leader(&member, KEPT, 2);
+        script.until("it leads", |script| script.cluster.leader_of(KEPT) == Some(2))?;
+        let clients = Rc::clone(&script.clients);
+        (script.stage).finish(
+            "a batch is retried",
+            async move { clients.deliver(&batch, offset).await },
+        )
     });
 }
 
