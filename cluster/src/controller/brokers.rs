@@ -236,7 +236,9 @@ pub fn alter_isr_and_slack<'a>(
             change.next.partition_epoch += 1;
         }
         let mut joined = change.next.clone();
-        change.end_reassignment();
+        if !change.needs_confirmation || p.removing.is_empty() || joined == *p {
+            change.end_reassignment();
+        }
         let mut last = p;
         // A replica that joins the ISR and leads in one record would count as elected uncleanly.
         if unclean::is_election(p, &change.next) {

@@ -13,8 +13,14 @@
 //! In a planned change the previous leader stays in the ISR, so its successor cannot acknowledge a
 //! record without it. A reassignment removes it only at its own proposal, after it has responded to
 //! its successor, or after it has left the ISR.
+//!
+//! New replicas skip uploaded records, so any replica that a reassignment removes may have their last local copy.
+//! Such a reassignment ends only with the leader's *confirmation*: a proposal that changes nothing else.
 
-use crate::metadata::{ConfigResource, Image, NodeId, PartitionImage, PartitionOf, RECOVERY_LEVEL, TopicImage};
+use crate::metadata::{
+    ConfigResource, Image, NodeId, PartitionImage, PartitionOf, RECOVERY_LEVEL, TopicImage,
+    tier::{Catalog, Role},
+};
 
 /// Kafka's name of the setting that says how small an ISR may be.
 pub const MIN_INSYNC: &str = "min.insync.replicas";
@@ -60,6 +66,8 @@ pub struct Change<'a, A: Fn(NodeId) -> bool> {
     may_lead: A,
     /// The partition's [`Image::slack`], as it becomes.
     pub(super) slack: usize,
+    /// The replicas still keep uploaded records, so only a confirmation may remove one.
+    pub(super) needs_confirmation: bool,
     /// As it becomes.
     pub next: PartitionImage,
 }
@@ -73,14 +81,18 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
             topic,
             may_lead,
             slack: 0,
+            needs_confirmation: false,
             next: partition.clone(),
         }
     }
 
     /// As [`new`](Self::new), for any partition of the image.
     pub(super) fn of(image: &'a Image, (topic, index, partition): PartitionOf<'a>, may_lead: A) -> Self {
+        let key = topic.key(index);
+        let has_unreleased = |c: &Catalog| c.role == Role::Tier && c.has_records() && c.released < c.end;
         Self {
-            slack: image.slack(&topic.key(index)),
+            slack: image.slack(&key),
+            needs_confirmation: image.catalogs().get(&key).is_some_and(|c| has_unreleased(c)),
             ..Self::new(image, topic, partition, may_lead)
         }
     }
@@ -187,6 +199,9 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
     /// that it follows.
     pub fn complete_reassignment(&mut self) {
         let p = &self.next;
+        if self.needs_confirmation && !p.removing.is_empty() {
+            return;
+        }
         // Leaders of older builds send no confirmation.
         if self.image.feature_level < RECOVERY_LEVEL || !p.removing.iter().any(|n| p.isr.contains(n)) {
             return self.end_reassignment();

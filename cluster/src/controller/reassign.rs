@@ -60,15 +60,15 @@ pub fn alter(image: &Image, reassignment: &Reassignment) -> Result<Option<Metada
         None if running => &before,
         None => return Err(ControllerError::NoReassignment),
     };
-    let next = &mut change.next;
+    let (next, needs_confirmation) = (&mut change.next, change.needs_confirmation);
     next.adding = wanted.iter().copied().filter(|n| !before.contains(n)).collect();
     next.removing = before.iter().copied().filter(|n| !wanted.contains(n)).collect();
     // One that was being taken on and is in sync already is counted on until others are, or may be the
     // only one that can lead. It stays among those that are added, too: it is none of the replicas from
-    // before.
-    let has_all = |n: &NodeId| partition.isr.contains(n) || partition.elr.contains(n);
+    // before. Any other may have the last local copy of uploaded records.
+    let is_needed = |n: &NodeId| partition.isr.contains(n) || partition.elr.contains(n) || needs_confirmation;
     let counted_on = partition.adding.iter().copied();
-    let counted_on = counted_on.filter(|n| has_all(n) && !wanted.contains(n));
+    let counted_on = counted_on.filter(|n| is_needed(n) && !wanted.contains(n));
     let counted_on: Vec<NodeId> = counted_on.collect();
     next.adding.extend(&counted_on);
     next.removing.extend(&counted_on);
@@ -133,7 +133,7 @@ fn check(image: &Image, wanted: &[NodeId]) -> Result<(), ControllerError> {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::LeaderEpoch;
+    use millrace_engine::{LeaderEpoch, Offset};
 
     use super::*;
     use crate::{
@@ -144,7 +144,10 @@ mod tests {
             },
             leadership,
         },
-        metadata::{ConfigResource, RECOVERY_LEVEL},
+        metadata::{
+            ConfigResource, RECOVERY_LEVEL,
+            tier::{Catalog, Part, Role},
+        },
     };
 
     fn reassignment(replicas: Option<&[i32]>) -> Reassignment {
@@ -263,6 +266,36 @@ mod tests {
         assert_eq!((&p.removing, &p.isr), (&nodes([4]), &nodes([1, 4])));
         assert_eq!(partition(&apply(&off, None)), p, "called off twice");
         assert_eq!(partition(&in_sync(&off, &[1, 2, 4])).replicas, nodes([1, 2, 3]));
+    }
+
+    /// The image with ten uploaded records, of which the replicas have deleted so many.
+    fn tiered(image: &Image, released: i64) -> Image {
+        let (mut catalog, end) = (Catalog::default().emptied(Role::Tier), Offset(10));
+        catalog.append(Part { end, ..Part::default() }, &[]);
+        catalog.released = Offset(released);
+        image.apply(&[catalog.record(&image.topic_by_id(&TOPIC).expect("there").key(0))])
+    }
+
+    #[test]
+    fn only_a_confirmation_removes_a_replica_that_may_have_uploaded_records() {
+        let before = tiered(&cluster_of(4, &[1, 2]), 9);
+        let moving = apply(&before, Some(&[1, 2, 4]));
+        let fewer = apply(&before, Some(&[1]));
+        for (image, isr, replicas) in [
+            (in_sync(&moving, &[1, 2, 4]), &[1, 2, 4][..], &[1, 2, 4][..]),
+            (apply(&moving, None), &[1, 2], &[1, 2, 3]),
+            (apply(&before, Some(&[1, 2])), &[1, 2], &[1, 2]),
+            (apply(&before, Some(&[2])), &[1, 2], &[2]),
+            (in_sync(&fewer, &[1]), &[1], &[1]),
+            (fewer.apply(&brokers::fence(&fewer, NodeId(2))), &[1], &[1]),
+        ] {
+            let (waiting, ended) = (partition(&image), partition(&in_sync(&image, isr)));
+            assert!(!waiting.removing.is_empty() && waiting.leader == Some(NodeId(1)));
+            assert!(waiting.isr.iter().map(|node| &node.0).eq(isr), "{waiting:?}");
+            assert!(ended.replicas.iter().map(|node| &node.0).eq(replicas), "{ended:?}");
+        }
+        let released = apply(&tiered(&before, 10), Some(&[1, 2]));
+        assert_eq!(partition(&released).replicas, nodes([1, 2]));
     }
 
     #[test]

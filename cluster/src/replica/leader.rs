@@ -433,7 +433,7 @@ impl Leader {
     }
 
     /// Notes whether the replicas that a reassignment removes may have the last copy of uploaded records. While they
-    /// may, the leader proposes no ISR that ends the reassignment, not even a smaller one.
+    /// may, the leader withholds the [confirmation](crate::controller::leadership) that ends the reassignment.
     pub fn hold_removal(&mut self, is_held: bool) {
         self.is_removal_held = is_held;
     }

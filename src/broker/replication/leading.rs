@@ -411,7 +411,7 @@ fn look_at_leaderships<P: Platform>(
 
 async fn propose<P: Platform>(replication: &Rc<Replication<P>>, proposals: Proposals) {
     let (slots, changes): (Vec<_>, Vec<_>) = proposals.into_iter().unzip();
-    // The last new replica that joins the ISR ends a reassignment.
+    // A proposal may end a reassignment.
     let view = replication.context.view();
     let is_removed = |slot: &&Rc<Slot>| {
         let partition = view.image.partition(&slot.key.topic, slot.key.partition);

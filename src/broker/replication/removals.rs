@@ -1,8 +1,7 @@
 //! Holds back the end of a reassignment that would delete the last local copy of uploaded records.
 //!
-//! The end comes with a proposal of the leader. That waits until each unreleased record is on a replica that stays,
-//! or its object has been [read back](read_back). Replicas outside the ISR are removed without this check, because
-//! they may never return.
+//! The end comes with the leader's confirmation. That waits until each unreleased record is on a replica that stays,
+//! or its object has been [read back](read_back). A removed replica that does not respond may have any record.
 
 use std::{cell::Cell, ops::Range, rc::Rc};
 
@@ -50,9 +49,8 @@ pub(super) fn note_log(slot: &Slot) {
 /// Whether the reassignment of a partition that this replica leads must not end yet. Starts the check if so.
 pub(super) fn is_held<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slot>) -> bool {
     let view = replication.context.view();
-    let removes_in_sync =
-        |p: &&PartitionImage| p.leader == Some(view.me) && p.removing.iter().any(|n| p.isr.contains(n));
-    let Some(partition) = (view.image.partition(&slot.key.topic, slot.key.partition)).filter(removes_in_sync) else {
+    let removes = |p: &&PartitionImage| p.leader == Some(view.me) && !p.removing.is_empty();
+    let Some(partition) = (view.image.partition(&slot.key.topic, slot.key.partition)).filter(removes) else {
         return false;
     };
     let removal = Rc::clone(slot.removal.borrow_mut().get_or_insert_with(|| {
@@ -122,16 +120,16 @@ async fn check<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, remov
     }
 }
 
-/// The followers that stay and will be in sync when the reassignment ends, and the in-sync replicas that it removes.
+/// The followers that stay and will be in sync when the reassignment ends, and the replicas that it removes.
 fn replicas<P: Platform>(replication: &Replication<P>, slot: &Slot) -> (Vec<NodeId>, Vec<NodeId>) {
     let view = replication.context.view();
     let Some(p) = view.image.partition(&slot.key.topic, slot.key.partition) else {
         return Default::default();
     };
-    let joining = (p.adding.iter()).filter(|node| !p.isr.contains(node) && !p.removing.contains(node));
-    let (mut staying, leaving): (Vec<_>, _) = p.isr.iter().chain(joining).partition(|node| !p.removing.contains(node));
-    staying.retain(|node| *node != view.me);
-    (staying, leaving)
+    let stays = |node: &NodeId| *node != view.me && !p.removing.contains(node);
+    let is_counted = |node: &NodeId| p.isr.contains(node) || p.adding.contains(node);
+    let staying = p.replicas.iter().copied().filter(stays).filter(is_counted);
+    (staying.collect(), p.removing.clone())
 }
 
 /// The first offset from `from` on that one of these replicas may have. They may have skipped earlier ones.

@@ -55,11 +55,13 @@ impl Script {
     fn add_replica(&mut self, node: usize) -> Outcome {
         let member = self.cluster.serving(0).expect("it runs");
         self.stage.world.admin.prefer_leader(&member, FRAGILE, node);
-        self.until("it is in sync", |script| {
-            let image = script.cluster.image();
-            let isr = &image.partition(&FRAGILE.topic, 0).expect("it exists").isr;
-            isr.contains(&NodeId(node as i32)) && script.stage.world.admin.is_idle()
-        })
+        self.until("it is in sync", |s| s.is_in_sync(node) && s.stage.world.admin.is_idle())
+    }
+
+    fn is_in_sync(&self, node: usize) -> bool {
+        let image = self.cluster.image();
+        let isr = &image.partition(&FRAGILE.topic, 0).expect("it exists").isr;
+        isr.contains(&NodeId(node as i32))
     }
 
     fn add_leader(&mut self, node: usize) -> Outcome {
@@ -200,7 +202,8 @@ fn the_last_replicas_with_the_records_of_a_lost_object_are_not_removed() {
             script.stage.step_for(KEPT_MS)?;
             assert!(script.has_replicas(&[2, 0, 1]));
             // A smaller ISR must not end the reassignment either.
-            script.fail_log(1);
+            script.stage.world.kill(1);
+            script.write(5)?;
             script.stage.step_for(KEPT_MS)?;
             assert!(script.has_replicas(&[2, 0, 1]));
             let problem = script.cluster.tiering_problem(FRAGILE);
@@ -209,6 +212,34 @@ fn the_last_replicas_with_the_records_of_a_lost_object_are_not_removed() {
             script.until("they are removed", |script| script.has_replicas(&[2]))
         });
     }
+}
+
+#[test]
+fn a_replica_that_is_down_is_not_removed_with_the_last_copy_of_a_lost_object() {
+    expect(|| {
+        let (mut script, object) = Script::unreleased()?;
+        script.add_leader(2)?;
+        script.reassign(&[2, 1]);
+        script.until("it has moved", |script| script.has_replicas(&[2, 1]))?;
+        script.stage.world.kill(1);
+        script.write(5)?;
+        script.lose(&object);
+        script.reassign(&[2, 0]);
+        script.until("the new replica is in sync", |script| script.is_in_sync(0))?;
+        script.stage.step_for(KEPT_MS)?;
+        assert!(script.has_replicas(&[2, 0, 1]));
+        // The operator's way out.
+        script.stage.world.start(1);
+        script.reassign(&[1, 2]);
+        script.until("the move is undone", |s| s.has_replicas(&[1, 2]) && s.is_in_sync(1))?;
+        (script.stage.world.admin).elect_preferred(&script.cluster.serving(0).expect("it runs"));
+        script.until("it leads", |script| script.cluster.leader_of(FRAGILE) == Some(1))?;
+        script.reassign(&[2, 0]);
+        script.until("it has moved", |script| script.has_replicas(&[2, 0]))?;
+        let named = objects::named(&script.cluster, FRAGILE);
+        assert!(named.iter().all(|object| script.cluster.bucket.is_sound(object)));
+        Ok(())
+    });
 }
 
 #[test]

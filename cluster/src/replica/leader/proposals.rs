@@ -91,17 +91,6 @@ impl Leader {
         self.proposed.as_ref()?.slack
     }
 
-    /// Whether a proposal of `isr` would end a reassignment that is [held](Self::hold_removal), and so delete an
-    /// in-sync replica.
-    fn ends_held_removal(&self, isr: &[NodeId]) -> bool {
-        let stays = |node: &&NodeId| !self.removing.contains(node);
-        let enough = || (self.min_insync).min(self.followers.keys().chain([&self.me]).filter(stays).count());
-        self.is_removal_held
-            && self.removing.iter().any(|node| isr.contains(node))
-            && isr.iter().filter(stays).count() >= enough()
-            && self.adding.iter().filter(stays).all(|node| isr.contains(node))
-    }
-
     /// An ISR to propose to the controller, if it or its slack should change or a reassignment can end.
     /// `incarnation` gives that of a node's broker if the controller would let it join. The proposal
     /// is given once, and the same one again after [`proposal_unanswered`](Self::proposal_unanswered).
@@ -169,9 +158,6 @@ impl Leader {
             .map(|(node, _)| *node)
             .collect();
         for node in joining {
-            if self.ends_held_removal(&[&isr[..], &[node]].concat()) {
-                continue;
-            }
             if let Some(follower) = self.followers.get_mut(&node) {
                 assert!(
                     follower.durable_end >= self.high_watermark.max(self.epoch_start),
@@ -184,10 +170,8 @@ impl Leader {
             }
             isr.push(node);
         }
-        if isr == self.isr && !(self.owes_confirmation && may_remove) && !self.owes_slack() {
-            return None;
-        }
-        if self.ends_held_removal(&isr) {
+        let confirms = self.owes_confirmation && may_remove && !self.is_removal_held;
+        if isr == self.isr && !confirms && !self.owes_slack() {
             return None;
         }
         debug_assert!(isr.contains(&self.me), "the ISR {isr:?} lacks the leader {self:?}");
