@@ -15,8 +15,8 @@ pub(super) struct Removal {
     of: (LeaderEpoch, Vec<NodeId>, Vec<NodeId>),
     /// The offsets that may be only on replicas that are removed, and whose objects are not read back.
     unchecked: Cell<(Offset, Offset)>,
-    /// A follower that stays has the unchecked records.
-    is_covered: Cell<bool>,
+    /// A follower that stays, and has the unchecked records.
+    covered_by: Cell<Option<NodeId>>,
     /// Counts the followers' reports of their logs. A follower can be emptied and skip records with each.
     reports: Cell<u64>,
     is_running: Cell<bool>,
@@ -41,7 +41,7 @@ impl Removal {
 /// Notes that a follower has reported its log, as it does after it is emptied.
 pub(super) fn note_log(slot: &Slot) {
     if let Some(removal) = &*slot.removal.borrow() {
-        removal.is_covered.set(false);
+        removal.covered_by.take();
         removal.reports.update(|count| count + 1);
     }
 }
@@ -65,12 +65,13 @@ pub(super) fn is_held<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<S
                 partition.removing.clone(),
             ),
             unchecked: Cell::new((Offset(0), until)),
-            is_covered: Cell::new(false),
+            covered_by: Cell::new(None),
             reports: Cell::new(0),
             is_running: Cell::new(false),
         })
     }));
-    let is_held = !removal.is_covered.get() && read_back::unreleased(replication, slot, removal.unchecked()).is_some();
+    let is_covered = (removal.covered_by.get()).is_some_and(|node| will_be_in_sync(partition, node));
+    let is_held = !is_covered && read_back::unreleased(replication, slot, removal.unchecked()).is_some();
     if is_held && !removal.is_running.replace(true) {
         let (host, replication, slot) = (&replication.context.host, Rc::clone(replication), Rc::clone(slot));
         host.spawn(async move {
@@ -97,7 +98,7 @@ async fn check<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, remov
         for node in staying {
             let first = read_back::first_on(replication, slot, node, from..from + 1).await;
             if first.is_some() && removal.reports.get() == reports {
-                return removal.is_covered.set(true);
+                return removal.covered_by.set(Some(node));
             }
         }
         if std::mem::take(&mut is_first) {
@@ -120,15 +121,18 @@ async fn check<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, remov
     }
 }
 
+/// Whether a replica stays, and must be in sync for the reassignment to end, or is in sync now.
+fn will_be_in_sync(p: &PartitionImage, node: NodeId) -> bool {
+    !p.removing.contains(&node) && (p.isr.contains(&node) || p.adding.contains(&node))
+}
+
 /// The followers that stay and will be in sync when the reassignment ends, and the replicas that it removes.
 fn replicas<P: Platform>(replication: &Replication<P>, slot: &Slot) -> (Vec<NodeId>, Vec<NodeId>) {
     let view = replication.context.view();
     let Some(p) = view.image.partition(&slot.key.topic, slot.key.partition) else {
         return Default::default();
     };
-    let stays = |node: &NodeId| *node != view.me && !p.removing.contains(node);
-    let is_counted = |node: &NodeId| p.isr.contains(node) || p.adding.contains(node);
-    let staying = p.replicas.iter().copied().filter(stays).filter(is_counted);
+    let staying = (p.replicas.iter().copied()).filter(|node| *node != view.me && will_be_in_sync(p, *node));
     (staying.collect(), p.removing.clone())
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path, rc::Rc};
 
 use bytes::Bytes;
-use millrace_cluster::metadata::NodeId;
+use millrace_cluster::metadata::{ConfigResource, NodeId};
 use millrace_engine::{Offset, host::Host};
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     cluster::NODES,
-    logs,
+    logs, node,
     plan::{DATA, Plan},
 };
 
@@ -269,21 +269,48 @@ fn a_move_does_not_wait_for_an_object_whose_records_no_replica_has() {
 #[test]
 fn a_move_waits_again_if_the_replica_that_had_all_records_is_emptied() {
     expect(|| {
-        let (mut script, object) = Script::unreleased()?;
+        let (mut script, _) = Script::unreleased()?;
         // Node 1 has all records, and stays. The move cannot end while node 2 is down.
         script.stage.world.kill(2);
-        script.reassign(&[2, 1]);
-        script.stage.step_for(500)?;
+        script.cluster.bucket.shut_out(0, 3_600_000);
+        script.reassign(&[1, 2]);
+        script.stage.step_for(KEPT_MS)?;
         script.fail_log(1);
         script.until("its log is emptied", |script| script.is_emptied(1))?;
-        script.lose(&object);
         script.stage.world.start(2);
-        script.until("it has moved", |script| script.has_replicas(&[2, 1]))?;
-        assert!(
-            objects::named(&script.cluster, FRAGILE)
-                .iter()
-                .all(|o| script.cluster.bucket.is_sound(o))
-        );
-        Ok(())
+        script.until("both are in sync", |s| s.is_in_sync(1) && s.is_in_sync(2))?;
+        script.stage.step_for(KEPT_MS)?;
+        assert!(script.has_replicas(&[1, 2, 0]));
+        script.cluster.bucket.heal();
+        script.until("it has moved", |script| script.has_replicas(&[1, 2]))
+    });
+}
+
+#[test]
+fn a_move_waits_again_if_the_replica_that_had_all_records_leaves_the_isr() {
+    let throttle = |rate| {
+        vec![node::setting(
+            ConfigResource::Broker(None),
+            "leader.replication.throttled.rate",
+            rate,
+        )]
+    };
+    expect(|| {
+        let (mut script, _) = Script::unreleased()?;
+        // The new replica must copy these records, and so the move lasts while it is throttled.
+        script.cluster.bucket.shut_out(0, 3_600_000);
+        script.write(200)?;
+        script.stage.apply(0, throttle("1"))?;
+        script.reassign(&[1, 2]);
+        script.stage.step_for(KEPT_MS)?;
+        script.stage.world.kill(1);
+        script.until("it has left the ISR", |script| !script.is_in_sync(1))?;
+        assert!(!script.is_in_sync(2));
+        script.stage.apply(0, throttle("100000000"))?;
+        script.until("the new replica is in sync", |script| script.is_in_sync(2))?;
+        script.stage.step_for(KEPT_MS)?;
+        assert!(script.has_replicas(&[1, 2, 0]));
+        script.cluster.bucket.heal();
+        script.until("it has moved", |script| script.has_replicas(&[1, 2]))
     });
 }
