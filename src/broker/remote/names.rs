@@ -65,6 +65,14 @@ pub(crate) fn object(image: &Image, key: &PartitionKey, id: ObjectId) -> String 
     format!("{folder}/{name}")
 }
 
+/// The partition whose folder has the object with this full name, and the object's id with the era 0.
+pub(crate) fn parse(name: &str) -> Option<(PartitionKey, ObjectId)> {
+    let mut parts = name.rsplit('/');
+    let id = id_of(0, parts.next()?)?;
+    let (partition, topic) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    Some((PartitionKey { topic, partition }, id))
+}
+
 /// The id of an object in a partition's folder; `None` for a name that no broker writes.
 pub(crate) fn id_of(era: u32, name: &str) -> Option<ObjectId> {
     let (generation, random) = name.split_once('-')?;

@@ -201,32 +201,56 @@ impl Sweeper {
         }
         self.dropped.retain(|dropped| exists(&dropped.key));
         let free = (self.dropped).extract_if(.., |d| horizon.is_free(d.key, &d.part, d.dropped_in));
-        let names = free.map(|d| names::object(&view.image, &d.key, d.part.id)).collect();
-        self.delete(tiering, names, Duration::ZERO).await
+        let is_expired = |d: &Dropped| (view.image.catalogs().get(&d.key)).is_some_and(|c| d.part.end <= c.start);
+        let (expired, replaced): (Vec<_>, _) = free.partition(|d| d.part.is_page() || is_expired(d));
+        let [expired, replaced] = [expired, replaced]
+            .map(|all| Vec::from_iter(all.iter().map(|d| names::object(&view.image, &d.key, d.part.id))));
+        let outcome = self.delete(tiering, expired, Duration::ZERO).await;
+        outcome.and(self.delete_unnamed(tiering, replaced, Duration::ZERO).await)
     }
 
-    /// Deletes objects. Those that the store refuses are tried again after twice the time that they have `waited`.
-    pub(super) async fn delete<P: NodePlatform>(
+    async fn delete<P: NodePlatform>(
         &mut self,
         tiering: &Tiering<P>,
         names: Vec<String>,
         waited: Duration,
     ) -> Result<(), TierError> {
-        let Err((mut left, error)) = tiering.remote.delete_each(names).await else {
-            return Ok(());
-        };
+        let deleted = tiering.remote.delete_each(names).await;
+        deleted.map_err(|(left, error)| self.postpone(tiering, (left, waited), error))
+    }
+
+    /// As [`delete`](Self::delete), but spares the objects that a [rebuilt page](garbage) has named meanwhile.
+    async fn delete_unnamed<P: NodePlatform>(
+        &mut self,
+        tiering: &Tiering<P>,
+        names: Vec<String>,
+        waited: Duration,
+    ) -> Result<(), TierError> {
+        match unnamed(tiering, &names).await {
+            Ok(unnamed) => self.delete(tiering, unnamed, waited).await,
+            Err(error) => Err(self.postpone(tiering, (names, waited), error)),
+        }
+    }
+
+    /// Has deletions tried again after twice the time that they have `waited`.
+    fn postpone<P: NodePlatform>(
+        &mut self,
+        tiering: &Tiering<P>,
+        (mut names, waited): (Vec<String>, Duration),
+        cause: RemoteError,
+    ) -> TierError {
         let wait = (2 * waited).min(RETRY_MAX).max(tiering.settings.backup_interval);
-        left.truncate(WAITING_MAX.saturating_sub(self.refused.values().map(Vec::len).sum()));
+        names.truncate(WAITING_MAX.saturating_sub(self.refused.values().map(Vec::len).sum()));
         let at = (tiering.context.host.uptime() + wait, wait);
-        self.refused.entry(at).or_default().extend(left);
-        Err(error.into())
+        self.refused.entry(at).or_default().extend(names);
+        cause.into()
     }
 
     async fn retry<P: NodePlatform>(&mut self, tiering: &Tiering<P>) -> Result<(), TierError> {
         let later = self.refused.split_off(&(tiering.context.host.uptime(), Duration::MAX));
         let mut outcome = Ok(());
         for ((_, waited), names) in std::mem::replace(&mut self.refused, later) {
-            outcome = outcome.and(self.delete(tiering, names, waited).await);
+            outcome = outcome.and(self.delete_unnamed(tiering, names, waited).await);
         }
         outcome
     }
@@ -425,6 +449,31 @@ async fn named<P: NodePlatform>(
         }
     }
     Ok(ids)
+}
+
+/// Those of these objects that their partitions' current catalogs do not name. A partition with a damaged page is
+/// left to the slow pass.
+async fn unnamed<P: NodePlatform>(tiering: &Tiering<P>, objects: &[String]) -> Result<Vec<String>, RemoteError> {
+    let (mut groups, mut unnamed) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    for name in objects {
+        let (key, id) = names::parse(name).expect("the sweep deletes only objects of partitions");
+        groups.entry(key).or_default().push((id, name));
+    }
+    for (key, group) in groups {
+        let catalog = tiering.context.view().image.catalogs().get(&key).cloned();
+        let ids = match named(tiering, key, &catalog.unwrap_or_default().parts).await {
+            Err(error) if error.is_damage() => continue,
+            ids => BTreeSet::from_iter(ids?.iter().map(|id| (id.generation, id.random))),
+        };
+        let is_named = |id: &ObjectId| ids.contains(&(id.generation, id.random));
+        unnamed.extend(
+            group
+                .into_iter()
+                .filter(|(id, _)| !is_named(id))
+                .map(|(_, name)| name.clone()),
+        );
+    }
+    Ok(unnamed)
 }
 
 /// One page of a listing.

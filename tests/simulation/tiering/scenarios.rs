@@ -194,7 +194,7 @@ impl Script {
         self.cluster.bucket.names("simulated/metadata/").pop()
     }
 
-    fn wait_for_backup(&mut self) -> Outcome {
+    pub(super) fn wait_for_backup(&mut self) -> Outcome {
         let before = self.newest_backup();
         self.until("a backup is written", |script| script.newest_backup() != before)
     }

@@ -24,7 +24,11 @@ fn plan(pass_ms: i64) -> Plan {
 impl Script {
     /// A partition with a page. The disks keep its records.
     fn paged(pass_ms: i64) -> Result<Self, String> {
-        let mut script = Self::with_plan(KEPT, plan(pass_ms))?;
+        Self::paged_with(plan(pass_ms))
+    }
+
+    fn paged_with(plan: Plan) -> Result<Self, String> {
+        let mut script = Self::with_plan(KEPT, plan)?;
         script.configure("local.retention.bytes", "-2")?;
         script.configure("local.retention.ms", "3600000")?;
         for _ in 0..12 {
@@ -215,6 +219,46 @@ fn a_rebuilt_page_names_a_copy_of_an_object_that_the_sweep_may_take_for_replaced
         assert!(![&first.name, &second.name].contains(&&script.objects()[2].name));
         script.check()
     });
+}
+
+#[test]
+fn the_sweep_spares_a_replaced_object_that_a_rebuilt_page_names_again() {
+    for is_refused in [false, true] {
+        expect(|| {
+            let mut script = Script::paged_with(plan(PASS_MS).set("remote.storage.backup.interval.ms", 3_000))?;
+            let first = Rc::clone(&script.objects()[2]);
+            script.wait_for_backup()?;
+            script.lose(&first);
+            script.until("it is uploaded again", Script::is_whole)?;
+            // The first sweep finds the replaced object, and a later one deletes it, unless the store refuses that.
+            (script.cluster.bucket.locked).replace(is_refused.then(|| first.name.clone()));
+            script.wait_for_backup()?;
+            while is_refused && script.cluster.bucket.requests("delete", &first.name) == 0 {
+                assert!(script.stage.world.now < 60_000, "no deletion is tried");
+                script.stage.step()?;
+            }
+            script.stage.step_for(300)?;
+            // The partition's leader and the quorum's have the page in their caches.
+            let member = |node| script.cluster.serving(node).expect("it runs");
+            let has_page = |node| {
+                script.cluster.leader_of(KEPT) == Some(node) || member(node).coordinator().controller.quorum.is_leader()
+            };
+            let next = (0..NODES).find(|node| !has_page(*node)).expect("a third node");
+            let member = member(next);
+            script.stage.world.admin.prefer_leader(&member, KEPT, next);
+            script.until("it is preferred", |script| script.stage.world.admin.is_idle())?;
+            script.lose(&script.objects()[2]);
+            script.lose_page();
+            (script.cluster.bucket.contents.borrow_mut()).insert(first.name.clone(), first.bytes.clone());
+            script.stage.world.admin.elect_preferred(&member);
+            script.until("the page is rebuilt", Script::is_whole)?;
+            assert_eq!(script.objects()[2].name, first.name);
+            script.cluster.bucket.locked.take();
+            script.stage.step_for(10_000)?;
+            assert!(script.cluster.bucket.is_sound(&first));
+            Ok(())
+        });
+    }
 }
 
 #[test]
