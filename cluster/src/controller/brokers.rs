@@ -267,7 +267,10 @@ pub fn elect_preferred<'a>(image: &'a Image, partitions: impl Iterator<Item = Pa
     let led_by_others = partitions.filter(|(_, _, p)| p.replicas.first().copied() != p.leader);
     change_each(image, led_by_others, may_lead, |change| {
         let p = &change.next;
+        // A leader that is being removed may be the only replica that can upload a lost object again.
+        let must_stay = change.needs_confirmation && p.leader.is_some_and(|leader| p.removing.contains(&leader));
         if let Some(preferred) = p.replicas.first().copied()
+            && !must_stay
             && p.isr.contains(&preferred)
             && slow_disks::is_healthy(image, preferred)
         {

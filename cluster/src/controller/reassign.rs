@@ -299,6 +299,13 @@ mod tests {
     }
 
     #[test]
+    fn a_leader_that_may_have_uploaded_records_leads_until_it_confirms_its_removal() {
+        let image = in_sync(&apply(&tiered(&cluster_of(4, &[1]), 9), Some(&[4])), &[1, 4]);
+        assert_eq!(brokers::elect_preferred(&image, image.partitions()), []);
+        assert_eq!(partition(&in_sync(&image, &[1, 4])).leader, Some(NodeId(4)));
+    }
+
+    #[test]
     fn a_replica_that_is_being_added_leads_last() {
         let image = apply(&cluster_of(4, &[1]), Some(&[4, 2]));
         let image = image.apply(&brokers::fence(&image, NodeId(1)));
