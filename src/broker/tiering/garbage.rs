@@ -2,9 +2,9 @@
 //!
 //! A catalog never names an object again that it has dropped, and adds only objects of its own generation. So a
 //! catalog *holds* the objects that it names and all of its generation or later, and the oldest catalog that can be
-//! restored holds all that any later one needs. The exception is a page that is lost together with one of its objects:
-//! the rebuilt page can name a replaced or uncommitted object with those offsets. So the latest catalog holds the
-//! objects that it names, too.
+//! restored holds all that any later one needs. The exception is a page that is lost together with one of its objects.
+//! The rebuilt page can name a replaced or uncommitted object with those offsets, so the sweep checks the current
+//! catalog before it deletes such an object.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -185,7 +185,7 @@ impl Horizon {
             return Some(needed);
         }
         let holders = self.holders(key).map(|(point, _)| (&point.image, point.is_alone()));
-        for (image, is_alone) in holders.chain([(&self.backup, false), (&self.latest, true)]) {
+        for (image, is_alone) in holders.chain([(&self.backup, false)]) {
             let (catalog, tail) = (image.catalogs().get(&key)?, image.row(&rows::TAIL.of(key)));
             if !is_alone {
                 needed.from_generation = needed.from_generation.min(catalog.generation);
@@ -310,12 +310,6 @@ mod tests {
         let (before, after) = expiring();
         let needed = horizon(&image(&after), &[holder(&image(&before), true, None)]).needed(KEY, false);
         let needed = needed.expect("all holders have the topic");
-        assert_eq!((needed.from_generation, &needed.parts), (3, &before.parts));
-        let named_again = Horizon::new(image(&after), image(&before), Vec::new()).expect("no restore runs");
-        assert!(
-            named_again
-                .needed(KEY, false)
-                .is_some_and(|needed| needed.parts.contains(&before.parts[0]))
-        );
+        assert_eq!((needed.from_generation, needed.parts), (3, before.parts));
     }
 }

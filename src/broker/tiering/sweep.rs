@@ -414,7 +414,7 @@ impl Sweeper {
                     Err(error) => outcome = outcome.and(Err(error.into())),
                 }
             }
-            outcome = outcome.and(self.delete(tiering, unused, Duration::ZERO).await);
+            outcome = outcome.and(self.delete_unnamed(tiering, unused, Duration::ZERO).await);
         }
         outcome
     }
