@@ -123,13 +123,23 @@ fn first_metadata(scene: &mut Scene, node: usize) -> MetadataResponse {
 
 /// Sends a record to node 0 with acks=1.
 fn produce_to_leader_only(scene: &mut Scene, key: PartitionKey) -> Result<Offset, ResponseError> {
+    produce_as(scene, key, (-1, -1, -1), 1)
+}
+
+/// Sends a record to node 0 with this producer id, epoch and sequence number.
+fn produce_as(
+    scene: &mut Scene,
+    key: PartitionKey,
+    producer: (i64, i16, i32),
+    acks: i16,
+) -> Result<Offset, ResponseError> {
     let record = NewRecord {
         key: None,
         value: Some("x".into()),
         timestamp: scene.wire.now(),
     };
-    let mut request = requests::produce([(key, kafka_batch::build(&[record], (-1, -1, -1)))], 1_000);
-    request.acks = 1;
+    let mut request = requests::produce([(key, kafka_batch::build(&[record], producer))], 1_000);
+    request.acks = acks;
     requests::produced(&scene.request(0, PRODUCE, request), key)
 }
 
@@ -147,6 +157,19 @@ fn a_paused_leader_is_fenced_and_refuses_records_when_it_resumes() {
         .map(|(_, record)| record.value)
         .collect();
     assert_eq!(values, [Some("before".into())]);
+}
+
+#[test]
+fn a_leader_that_may_be_deposed_reports_no_gap_in_a_sequence() {
+    let scene = &mut led_by_node_0(1);
+    assert_eq!(produce_as(scene, key(0), (7, 0, 0), -1), Ok(Offset(RECORDS)));
+    let gap = |scene: &mut Scene| produce_as(scene, key(0), (7, 0, 5), -1);
+    poll(scene, "the gap is reported", |scene| {
+        gap(scene) == Err(ResponseError::OutOfOrderSequenceNumber)
+    });
+    freeze(scene, &[1, 2]);
+    scene.wait(BEYOND_THE_LEASE_MS);
+    assert_eq!(gap(scene), Err(NotLeaderOrFollower));
 }
 
 #[test]

@@ -326,8 +326,9 @@ fn as_leader<P: Platform>(
             slot.refused(now);
         }
     });
-    // A leader that was deposed may just lack the marker, and this error is final for producers.
-    if let Err(BrokerError::Append(AppendError::TransactionOpen { .. })) = done {
+    // A leader that was deposed may just lack the marker or the earlier batches, and producers do not retry these errors.
+    if let Err(BrokerError::Append(AppendError::TransactionOpen { .. } | AppendError::OutOfOrderSequence { .. })) = done
+    {
         slot.check_not_deposed(replication)?;
     }
     let done = done?;
