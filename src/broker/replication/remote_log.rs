@@ -420,10 +420,11 @@ async fn refill<P: Platform>(
     if runs.is_empty() {
         runs.push((latest.filter(|_| keeps_epochs).unwrap_or(epoch), Vec::new()));
     }
-    // The log of a tiered partition begins where its catalog ends, so missing records become a gap.
-    let is_placed = tail.is_some() && (catalog.start..=first).contains(&status.log_end);
-    if status.log_start == status.log_end && status.log_end != first && !is_placed {
-        engine.restart_at(&slot.partition, first).await?;
+    // Missing records become a gap. The log of a tiered partition must begin where its catalog ends, and a group
+    // whose offset is before the log start would be reset.
+    let start = status.log_end.max(catalog.start).min(first);
+    if status.log_start == status.log_end && status.log_end != start {
+        engine.restart_at(&slot.partition, start).await?;
     }
     for ((epoch, batches), end) in runs.into_iter().zip(ends.into_iter().chain([end])) {
         let permit = engine

@@ -375,6 +375,33 @@ fn an_unclean_leader_of_a_compacted_partition_refills_its_log_from_the_backup() 
 }
 
 #[test]
+fn a_refilled_log_keeps_its_start_although_its_first_records_are_gone() {
+    expect(|| {
+        let configs = [
+            ("cleanup.policy", "compact"),
+            ("max.compaction.lag.ms", "100"),
+            ("remote.storage.backup", "false"),
+        ];
+        let mut script = Script::with_state(Plan::new(1).tiered(), &configs)?;
+        script.stage.world.kill(1);
+        for _ in 0..3 {
+            script.set(0..5)?;
+            script.stage.step_for(1_000)?;
+        }
+        (script.stage).apply(0, settings("state", &[("remote.storage.backup", "true")]))?;
+        script.check_keys(0..5)?;
+        assert!(objects::uploaded(&script.cluster, STATE, Offset(0)..Offset(5)).is_empty());
+        script.stage.world.kill(0);
+        script.stage.world.start(1);
+        script.elect_unclean(1)?;
+        script.check_keys(0..5)?;
+        // A consumer at an earlier offset would otherwise be reset, by default to the end.
+        assert_eq!(script.cluster.log_start(STATE), Some(Offset(0)));
+        Ok(())
+    });
+}
+
+#[test]
 fn a_compacted_log_with_uncommitted_records_gives_way_only_to_a_backup_that_can_be_read() {
     expect(|| {
         let mut script = Script::compacted()?;
