@@ -326,7 +326,7 @@ fn as_leader<P: Platform>(
             slot.refused(now);
         }
     });
-    // A leader that was deposed may just lack the marker or the earlier batches, and producers do not retry these errors.
+    // A deposed leader may just lack the marker or the earlier batches, and these errors can end a producer.
     if let Err(BrokerError::Append(AppendError::TransactionOpen { .. } | AppendError::OutOfOrderSequence { .. })) = done
     {
         slot.check_not_deposed(replication)?;
