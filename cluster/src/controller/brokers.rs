@@ -236,7 +236,7 @@ pub fn alter_isr_and_slack<'a>(
             change.next.partition_epoch += 1;
         }
         let mut joined = change.next.clone();
-        if !change.needs_confirmation || p.removing.is_empty() || joined == *p {
+        if !change.awaits_confirmation() || joined == *p {
             change.end_reassignment();
         }
         let mut last = p;

@@ -193,15 +193,20 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
         self.prune_elr();
     }
 
+    /// Whether a reassignment removes a replica that may go only with the leader's confirmation.
+    pub(super) fn awaits_confirmation(&self) -> bool {
+        self.needs_confirmation && !self.next.removing.is_empty()
+    }
+
     /// Advances a reassignment whose remaining replicas are in sync: all that are new, and as many as
     /// the ISR needs. A replica to be removed may still serve as the leader while it is in the ISR.
     /// So it first loses the leadership, and stays until it leaves the ISR or the new leader confirms
     /// that it follows.
     pub fn complete_reassignment(&mut self) {
-        let p = &self.next;
-        if self.needs_confirmation && !p.removing.is_empty() {
+        if self.awaits_confirmation() {
             return;
         }
+        let p = &self.next;
         // Leaders of older builds send no confirmation.
         if self.image.feature_level < RECOVERY_LEVEL || !p.removing.iter().any(|n| p.isr.contains(n)) {
             return self.end_reassignment();
