@@ -189,6 +189,12 @@ impl Cluster {
         self.replica(self.leader_of(key)?, key)
     }
 
+    /// The first serving node that takes itself for the quorum's leader.
+    pub(crate) fn quorum_leader(&self) -> usize {
+        let leads = |node: &usize| (self.serving(*node)).is_some_and(|n| n.coordinator().controller.quorum.is_leader());
+        (0..NODES).find(leads).expect("the quorum has a leader")
+    }
+
     /// The problem that a partition's leader reports with its objects.
     pub(crate) fn tiering_problem(&self, key: PartitionKey) -> Option<String> {
         let (leader, nodes) = (self.leader_of(key)?, self.nodes.borrow());

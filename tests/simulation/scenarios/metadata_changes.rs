@@ -6,12 +6,7 @@ use millrace_cluster::metadata::{ConfigResource, Image, NodeId};
 use millrace_engine::{disk::sim::Fault, host::Host};
 use millrace_net::kafka::messages::incremental_alter_configs::*;
 
-use super::{
-    Scene,
-    load::Load,
-    slow_nodes::{quorum_leader, with_default_timeouts},
-    steps::recover,
-};
+use super::{Scene, load::Load, slow_nodes::with_default_timeouts, steps::recover};
 use crate::{
     cluster::NODES,
     node::{self, PARTITIONS, TOPIC_NAME, key},
@@ -63,7 +58,7 @@ fn flood(scene: &Scene, node: usize) -> Rc<Cell<u64>> {
 fn failover_ms(victim: usize, flooded: &[usize]) -> [i64; 2] {
     let scene = &mut Scene::new(Plan::new(1));
     let (leader, load) = (
-        quorum_leader(scene),
+        scene.cluster.quorum_leader(),
         Load::start(scene, &Vec::from_iter((0..PARTITIONS).map(key))),
     );
     (flooded.iter()).for_each(|node| _ = flood(scene, (leader + node) % NODES));
@@ -99,7 +94,7 @@ fn a_flood_of_changes_delays_neither_a_failover_nor_a_return() {
 #[test]
 fn nodes_that_flood_the_metadata_take_turns_however_far_they_are() {
     let scene = &mut with_default_timeouts(1);
-    let leader = quorum_leader(scene);
+    let leader = scene.cluster.quorum_leader();
     let [near, far] = [1, 2].map(|node| (leader + node) % NODES);
     scene.cluster.network.delay(far, 150);
     let counts = [leader, near, far].map(|node| flood(scene, node));
@@ -142,7 +137,7 @@ fn a_voter_with_a_full_disk_outlasts_a_change_of_the_members() {
     // A snapshot this large is written straight to its segment.
     let filling = node::setting(ConfigResource::Topic("filling".into()), "x", "x".repeat(30_000));
     let scene = &mut Scene::new(Plan::new(1).with(vec![filling]));
-    let full = (quorum_leader(scene) + 1) % NODES;
+    let full = (scene.cluster.quorum_leader() + 1) % NODES;
     let replaced = (full + 1) % NODES;
     scene.host(full).inject(Fault::Full(scene.host(full).used()));
     scene.wait(1_500);

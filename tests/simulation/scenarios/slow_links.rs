@@ -5,7 +5,7 @@ use millrace_cluster::metadata::NodeId;
 use super::{
     Scene,
     load::Load,
-    slow_nodes::{quorum_leader, with_default_timeouts},
+    slow_nodes::with_default_timeouts,
     steps::{freeze, latest_offset, leader, poll, recover},
 };
 use crate::{cluster::NODES, node::key};
@@ -41,7 +41,7 @@ fn a_cluster_serves_and_fails_over_with_round_trips_of_300_ms() {
         assert!(scene.cluster.is_healthy());
         load.progress(scene);
 
-        let victim = quorum_leader(scene);
+        let victim = scene.cluster.quorum_leader();
         scene.kill(victim);
         load.progress(scene);
         scene.wait(SETTLING_MS);
@@ -55,7 +55,7 @@ fn a_cluster_serves_and_fails_over_with_round_trips_of_300_ms() {
 #[test]
 fn only_a_distant_broker_takes_long_leases_and_it_is_fenced_after_they_end() {
     let scene = &mut with_default_timeouts(1);
-    let far = (quorum_leader(scene) + 1) % NODES;
+    let far = (scene.cluster.quorum_leader() + 1) % NODES;
     scene.cluster.network.delay(far, 400);
     scene.wait(SETTLING_MS);
     assert_leases(scene, &[0, 1, 2]);
@@ -75,7 +75,7 @@ fn only_a_distant_broker_takes_long_leases_and_it_is_fenced_after_they_end() {
 #[test]
 fn a_broker_that_is_too_far_for_any_lease_hands_over_until_it_gets_one() {
     let scene = &mut with_default_timeouts(1);
-    let far = (quorum_leader(scene) + 1) % NODES;
+    let far = (scene.cluster.quorum_leader() + 1) % NODES;
     // Its messages still come often enough for the quorum's leader.
     for ms in (100..=1_500).step_by(100) {
         scene.cluster.network.delay(far, ms);

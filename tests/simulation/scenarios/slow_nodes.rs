@@ -36,14 +36,6 @@ pub(super) fn with_default_timeouts(seed: u64) -> Scene {
     Scene::new(plan)
 }
 
-pub(super) fn quorum_leader(scene: &Scene) -> usize {
-    let leads = |node: &usize| {
-        let member = scene.cluster.member(*node).expect("it runs");
-        member.coordinator().controller.quorum.is_leader()
-    };
-    (0..NODES).find(leads).expect("a leader")
-}
-
 /// Node `n` leads partition `n` at first.
 fn led_by(node: usize) -> PartitionKey {
     key((node % NODES) as u32)
@@ -69,7 +61,7 @@ fn count_logged(scene: &Scene, text: &str) -> usize {
 /// Runs a load, and returns its longest wait after a fault of a node. No record may be lost.
 fn longest_wait(seed: u64, fault: fn(&mut Scene, usize), leads_quorum: bool, leads_partition: bool) -> i64 {
     let scene = &mut with_default_timeouts(seed);
-    let victim = (quorum_leader(scene) + usize::from(!leads_quorum)) % NODES;
+    let victim = (scene.cluster.quorum_leader() + usize::from(!leads_quorum)) % NODES;
     let load = Load::start(scene, &[led_by(victim + usize::from(!leads_partition))]);
     // The time of the first connections raises the stragglers' threshold for 2 s.
     scene.wait(2_300);
@@ -114,7 +106,7 @@ fn a_leader_that_is_silent_or_whose_disk_hangs_is_replaced_in_about_a_second() {
 #[test]
 fn a_node_with_a_hung_disk_ends_its_requests_and_returns_after_a_quiet_period() {
     let scene = &mut with_default_timeouts(1);
-    let (sick, key) = (quorum_leader(scene), led_by(quorum_leader(scene)));
+    let (sick, key) = (scene.cluster.quorum_leader(), led_by(scene.cluster.quorum_leader()));
     hang(scene, sick, 8_000);
     // The first two fill the queue of appends, so the others wait for room.
     let connections = [1, -1, 1, -1].map(|acks| {
@@ -141,7 +133,7 @@ fn a_node_with_a_hung_disk_ends_its_requests_and_returns_after_a_quiet_period() 
     assert!(scene.now - began < 1_500 && is_slow(scene, sick));
 
     scene.wait(7_000);
-    assert_ne!(quorum_leader(scene), sick);
+    assert_ne!(scene.cluster.quorum_leader(), sick);
     assert_eq!(count_logged(scene, "fencing a broker"), 0);
     scene.wait(8_000);
     let image = scene.cluster.image();
@@ -157,7 +149,7 @@ fn a_node_with_a_hung_disk_ends_its_requests_and_returns_after_a_quiet_period() 
 #[test]
 fn a_leader_that_misses_the_result_of_its_handover_reports_no_outdated_end() {
     let scene = &mut with_default_timeouts(1);
-    let sick = (quorum_leader(scene) + 1) % NODES;
+    let sick = (scene.cluster.quorum_leader() + 1) % NODES;
     let (key, member) = (led_by(sick), scene.cluster.serving(sick).expect("it runs"));
     assert!(scene.produce(sick, key, "x").is_ok());
     hang(scene, sick, 60_000);
@@ -253,7 +245,7 @@ fn a_node_that_stutters_for_long_costs_one_wait_per_quiet_period() {
     // scripts/soak.sh makes it an hour.
     let seconds = crate::number_in("MILLRACE_STUTTER_SECONDS").unwrap_or(40);
     let scene = &mut with_default_timeouts(1);
-    let stuttering = (quorum_leader(scene) + 1) % NODES;
+    let stuttering = (scene.cluster.quorum_leader() + 1) % NODES;
     let load = Load::start(scene, &[led_by(stuttering + 1)]);
     scene.wait(2_300);
     let elections = scene.cluster.elections();
@@ -299,7 +291,10 @@ fn wall_clocks_that_jump_move_nothing_and_lengthen_no_lease() {
 #[test]
 fn a_broker_gets_the_whole_session_timeout_after_a_large_change() {
     let scene = &mut with_default_timeouts(1);
-    let (coordinating, paused) = (quorum_leader(scene), (quorum_leader(scene) + 1) % NODES);
+    let (coordinating, paused) = (
+        scene.cluster.quorum_leader(),
+        (scene.cluster.quorum_leader() + 1) % NODES,
+    );
     let setting = |n| {
         node::setting(
             ConfigResource::Group(format!("{n}")),

@@ -644,9 +644,7 @@ fn constant_uploads_of_the_quorums_leader_let_other_nodes_change_the_metadata() 
         let mut stage = Stage::new(plan.set("remote.log.manager.task.interval.ms", 5));
         stage.heal()?;
         let wire = Rc::clone(&stage.wire);
-        let leads =
-            |node: &usize| (wire.cluster.serving(*node)).is_some_and(|n| n.coordinator().controller.quorum.is_leader());
-        let busy = (0..NODES).find(leads).expect("the quorum has a leader");
+        let busy = wire.cluster.quorum_leader();
         for key in (30..38).map(first_partition) {
             let (name, alone) = (format!("busy-{}", key.topic.as_u128()), [("min.insync.replicas", "1")]);
             stage.apply(busy, tiered_topic(key, &name, &[busy as i32], &alone))?;

@@ -19,7 +19,6 @@ use crate::{
     cluster::NODES,
     node,
     plan::{DATA, Plan},
-    scenarios::slow_nodes::quorum_leader,
 };
 
 const OLD: Topic = Topic::new(0, "old", ALL);
@@ -96,7 +95,7 @@ fn a_snapshot_hides_no_lost_change() {
 fn the_records_of_a_forgotten_election_are_set_aside() {
     const ORDERS: Topic = Topic::new(0, "orders", ALL);
     let scene = &mut Scene::new(plan(1, &[ORDERS]));
-    let [bad, deposed, late] = [0, 1, 2].map(|n| (quorum_leader(scene) + n) % NODES);
+    let [bad, deposed, late] = [0, 1, 2].map(|n| (scene.cluster.quorum_leader() + n) % NODES);
     let pair = |a: usize, b: usize| [a.min(b), a.max(b)];
     ORDERS.lead(scene, deposed);
     ORDERS.write(scene, 0..10);

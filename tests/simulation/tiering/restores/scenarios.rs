@@ -309,8 +309,7 @@ fn with_one_busy_node() -> Outcome<(Site, [usize; NODES])> {
     let mut founding = plan.founding.split_off(1);
     let mut site = Site::new(plan)?;
     let cluster = Rc::clone(&site.cluster);
-    let leads = |node: &usize| (cluster.serving(*node)).is_some_and(|n| n.coordinator().controller.quorum.is_leader());
-    let steward = (0..NODES).find(leads).expect("the quorum has a leader");
+    let steward = cluster.quorum_leader();
     let (busy, silent) = ((steward + 1) % NODES, (steward + 2) % NODES);
     // No append waits for the silent node.
     for record in &mut founding {
