@@ -7,6 +7,8 @@
 //! - Only a repair uploads offsets again that a catalog has. So of two objects that overlap, the earlier one was never
 //!   committed, or has the same records as the later one.
 //!
+//! They cannot expose an upload whose committed rival is lost. The caller leaves that out by its leader epoch.
+//!
 //! Invariant: a chain is contiguous, ends where the page does, and has each of its records that is not deleted.
 
 use std::{collections::BTreeMap, ops::Range};

@@ -104,7 +104,8 @@ impl<P: NodePlatform> Led<P> {
         Ok(named)
     }
 
-    /// Reads the index of an object that has so many bytes. `None` if it has no sound one, or no offset of `page`.
+    /// Reads the index of an object that has so many bytes. `None` if it has no sound one, no offset of `page`, or
+    /// records of another history.
     async fn candidate(&self, page: &Part, id: ObjectId, bytes: u64) -> Result<Option<Candidate>, RemoteError> {
         let (tiering, key, mut found) = (&self.tiering, self.slot.key, None);
         for most in INDEX_BYTES {
@@ -118,6 +119,9 @@ impl<P: NodePlatform> Led<P> {
         else {
             return Ok(None);
         };
+        if self.has_other_history(&object, &chunks).await? {
+            return Ok(None);
+        }
         let mut is_trimmed = false;
         if object.base == page.base && object.base < self.catalog().start {
             let _memory = tiering.memory.acquire(chunks[0].bytes).await;
@@ -130,6 +134,20 @@ impl<P: NodePlatform> Led<P> {
             crc: crc_of(&chunks),
             is_trimmed,
         }))
+    }
+
+    /// Whether an object ends in another leader epoch than the partition has at that offset. An upload from before an
+    /// unclean election can equal the committed object in offsets and size, and would take its place if that is lost.
+    async fn has_other_history(&self, object: &Part, chunks: &[Chunk]) -> Result<bool, RemoteError> {
+        let Some((epoch, last)) = self.slot.epoch_of(object.end - 1).zip(chunks.last()) else {
+            return Ok(false);
+        };
+        let _memory = self.tiering.memory.acquire(last.bytes).await;
+        match self.tiering.remote.batches(self.slot.key, object, last).await {
+            // A page with one damaged object keeps the others readable.
+            Err(error) if error.is_damage() => Ok(false),
+            batches => Ok((format::batches(&batches?).flatten().last()).is_some_and(|batch| batch.epoch != epoch)),
+        }
     }
 
     /// Writes a page with these contents, and commits it in place of `page`. The caller has the partition's turn.

@@ -65,6 +65,28 @@ impl Object {
         !self.batches.is_empty()
     }
 
+    /// The name and content of a sound upload with the same offsets and size, whose last batch has another leader
+    /// epoch. The object must have one chunk.
+    pub(super) fn rival(&self) -> (String, Bytes) {
+        let (mut batches, mut index) = (self.batches.to_vec(), self.bytes[self.batches.len()..].to_vec());
+        let starts = std::iter::successors(Some(0), |at| Some(at + first_batch(&batches[*at..])?.0));
+        let last = starts.filter(|at| *at < batches.len()).last().expect("a batch");
+        // The low byte of the leader epoch, which Kafka's checksum leaves out.
+        batches[last + 15] ^= 1;
+        let (stem, random) = self.name.rsplit_once('-').expect("a random number");
+        let random = u64::from_str_radix(random, 16).expect("hexadecimal digits");
+        let mut replace = |old: &[u8], new: &[u8]| {
+            let at = memchr::memmem::find(&index, old).expect("a field of the index");
+            index[at..at + new.len()].copy_from_slice(new);
+        };
+        let crc = |bytes: &[u8]| crc32c::crc32c(bytes).to_le_bytes();
+        replace(&random.to_le_bytes(), &(!random).to_le_bytes());
+        replace(&crc(&self.batches), &crc(&batches));
+        let sealed = &index[..index.len() - 4];
+        let content = [&batches, sealed, &crc(sealed)].concat();
+        (format!("{stem}-{:016x}", !random), content.into())
+    }
+
     /// The other objects of these folders whose random number this page has.
     fn listed(&self, sent: &BTreeMap<String, Rc<Self>>, folders: &[String]) -> &[String] {
         let has = |name: &&String| {

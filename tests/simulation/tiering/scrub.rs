@@ -202,6 +202,23 @@ fn a_page_that_is_lost_with_one_of_its_objects_is_rebuilt_from_the_log_or_after_
 }
 
 #[test]
+fn a_rebuilt_page_names_no_upload_of_a_history_that_an_unclean_election_has_ended() {
+    expect(|| {
+        let mut script = Script::paged(PASS_MS)?;
+        let batches = |script: &Script| Vec::from_iter(script.objects().iter().map(|object| object.batches.clone()));
+        let (before, object) = (batches(&script), Rc::clone(&script.objects()[2]));
+        (0..NODES).for_each(|node| script.stage.world.kill(node));
+        script.lose(&object);
+        script.lose_page();
+        script.cluster.bucket.contents.borrow_mut().extend([object.rival()]);
+        script.stage.heal()?;
+        script.until("the page is rebuilt", Script::is_whole)?;
+        assert!(batches(&script) == before, "the page names the rival");
+        script.release()
+    });
+}
+
+#[test]
 fn a_rebuilt_page_names_a_copy_of_an_object_that_the_sweep_may_take_for_replaced() {
     expect(|| {
         let mut script = Script::paged(PASS_MS)?;
@@ -239,12 +256,10 @@ fn the_sweep_spares_a_replaced_object_that_a_rebuilt_page_names_again() {
             }
             script.stage.step_for(300)?;
             // The partition's leader and the quorum's have the page in their caches.
-            let member = |node| script.cluster.serving(node).expect("it runs");
-            let has_page = |node| {
-                script.cluster.leader_of(KEPT) == Some(node) || member(node).coordinator().controller.quorum.is_leader()
-            };
-            let next = (0..NODES).find(|node| !has_page(*node)).expect("a third node");
-            let member = member(next);
+            let with_page = [script.cluster.leader_of(KEPT), Some(script.cluster.quorum_leader())];
+            let next = (0..NODES).find(|node| !with_page.contains(&Some(*node)));
+            let next = next.expect("a third node");
+            let member = script.cluster.serving(next).expect("it runs");
             script.stage.world.admin.prefer_leader(&member, KEPT, next);
             script.until("it is preferred", |script| script.stage.world.admin.is_idle())?;
             script.lose(&script.objects()[2]);
