@@ -5,7 +5,10 @@
 //! CLUSTER-ID/topics/TOPIC-ID/PARTITION/GENERATION-RANDOM    batches, or a page
 //! ```
 
-use millrace_cluster::metadata::{Image, NodeId, rows, tier::ObjectId};
+use millrace_cluster::metadata::{
+    Image, NodeId, rows,
+    tier::{Catalog, ObjectId, Role},
+};
 use millrace_engine::PartitionKey;
 
 /// Whether a node has found the cluster's claim, and so can read what other nodes upload.
@@ -23,6 +26,16 @@ pub(crate) fn lineage(image: &Image) -> Vec<String> {
 /// The era of the objects that this cluster writes.
 pub(crate) fn own_era(image: &Image) -> u32 {
     image.row(&rows::ANCESTORS).map_or(0, |ids| ids.len() as u32)
+}
+
+/// Whether a catalog is a backup that an ancestor has written. The restored log has its records in other leader
+/// epochs, and the ancestor may delete its objects at any time, so this cluster replaces the whole backup.
+pub(crate) fn is_inherited_backup(image: &Image, catalog: &Catalog) -> bool {
+    let last = catalog
+        .parts
+        .last()
+        .filter(|_| catalog.role == Role::Backup && catalog.has_records());
+    last.is_some_and(|last| last.id.era != own_era(image))
 }
 
 pub fn claims(cluster: &str) -> String {

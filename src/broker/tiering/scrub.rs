@@ -21,7 +21,10 @@ use super::{
     pages,
     upkeep::{DOUBLINGS_MAX, Led, RETRY_INTERVALS},
 };
-use crate::{node::services::NodePlatform, remote::RemoteError};
+use crate::{
+    node::services::NodePlatform,
+    remote::{RemoteError, names},
+};
 
 /// Damaged objects that a leader remembers of a partition, beside its pages. Further ones are only logged.
 const FINDINGS_MAX: usize = 64;
@@ -174,6 +177,10 @@ impl<P: NodePlatform> Led<P> {
         let (context, scrub, key) = (&self.tiering.context, &self.progress.scrub, self.slot.key);
         let catalog =
             (image.catalogs().get(&key)).filter(|catalog| matches!(catalog.role, Role::Tier | Role::Backup))?;
+        // With a new last page, such a backup would pass for this cluster's own, and never be replaced.
+        if names::is_inherited_backup(image, catalog) {
+            return None;
+        }
         let mut findings = scrub.findings.borrow_mut();
         findings.retain(|_, Finding { part, .. }| {
             part.end > catalog.start && (!part.is_page() || catalog.parts.iter().any(|named| named.id == part.id))

@@ -102,16 +102,13 @@ impl<P: NodePlatform> Led<P> {
             return Err(TierError::BehindBackup { log_end, end });
         }
         let is_continued = partition.with_state(|log| catalog.is_continued_by(log));
-        // After a restore the same records have other leader epochs.
-        let era = names::own_era(&self.tiering.context.view().image);
-        let is_inherited = catalog.has_records() && catalog.parts.last().is_some_and(|last| last.id.era != era);
+        let is_inherited = names::is_inherited_backup(&self.tiering.context.view().image, &catalog);
         if !is_continued && catalog.has_records() && !is_inherited {
             return Err(TierError::BesideBackup { end });
         }
         // A restore point must not wait for a whole new backup.
         let is_awaited = (self.slot.owed.get()).is_some_and(|(owed, _)| owed > catalog.next_offset());
         let is_bloated = catalog.bytes() > 2 * partition.size_bytes() + 2 * self.tiering.object_bytes;
-        // An ancestor that still runs deletes its objects when it replaces its own backup.
         let is_void = is_inherited || is_bloated && !is_awaited || self.progress.scrub.problem().is_some();
         if self.due(&catalog, Offset::MAX, (None, None)).is_none() && !is_void {
             return Ok(());

@@ -76,6 +76,8 @@ pub(crate) struct Bucket {
     log: RefCell<Vec<(&'static str, String)>>,
     /// It refuses to delete the objects whose names begin with this.
     pub(super) locked: RefCell<Option<String>>,
+    /// The PUTs of objects with batches fail.
+    pub(super) refuses_batches: Cell<bool>,
     pub(super) events: RefCell<Vec<Event>>,
     requests: RefCell<Vec<Request>>,
     pub(super) latency_ms: Cell<u64>,
@@ -99,6 +101,7 @@ impl Bucket {
             deleted: shared.map(|other| Rc::clone(&other.deleted)).unwrap_or_default(),
             log: RefCell::default(),
             locked: RefCell::default(),
+            refuses_batches: Cell::default(),
             events: RefCell::default(),
             requests: RefCell::default(),
             latency_ms: Cell::new(LATENCY_MS),
@@ -286,12 +289,16 @@ impl Access {
         self.host.sleep(Duration::from_millis(ms)).await;
         result.unwrap_or_else(|| {
             bucket.tally.borrow_mut().add("failed requests to the store", 1);
-            Err(StoreError::Failed {
-                operation,
-                name,
-                reason: "a simulated fault".into(),
-            })
+            Err(failure(operation, name))
         })
+    }
+}
+
+fn failure(operation: &'static str, name: String) -> StoreError {
+    StoreError::Failed {
+        operation,
+        name,
+        reason: "a simulated fault".into(),
     }
 }
 
@@ -301,6 +308,9 @@ impl ObjectStore for Access {
         Box::pin(async move {
             let (bucket, node, stored) = (Rc::clone(&access.bucket), access.node, name.clone());
             let object = Rc::new(Object::new(name.clone(), bytes.clone()));
+            if bucket.refuses_batches.get() && object.has_batches() {
+                return Err(failure("write", name));
+            }
             bucket.sent.borrow_mut().insert(name.clone(), object);
             (bucket.events.borrow_mut()).push(Event::Begun {
                 node,

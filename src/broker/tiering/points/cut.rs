@@ -148,7 +148,7 @@ impl Cut {
 
     /// Notes the catalogs of later metadata. Fails with [`CutError::Pending`] until they have covered all partitions.
     pub(super) fn observe(&mut self, image: &Image, role_of: RoleOf<'_>) -> Result<(), CutError> {
-        let (mut pending, mut left_out, era) = (Ok(()), Vec::new(), names::own_era(image));
+        let (mut pending, mut left_out) = (Ok(()), Vec::new());
         for (key, p) in self.partitions.iter_mut().filter(|(_, p)| p.covering.is_none()) {
             let found = image.find(&key.topic, key.partition);
             let Some((topic, state)) = found.filter(|(topic, _)| role_of(topic) == p.role) else {
@@ -159,11 +159,8 @@ impl Cut {
                 let partition = name(topic, key);
                 return Err(CutError::NoLeader { partition });
             }
-            // A restored cluster replaces the backups of its ancestors, which may delete them at any time.
-            let is_inherited = |c: &Catalog| {
-                c.role == Role::Backup && c.has_records() && c.parts.last().is_some_and(|last| last.id.era != era)
-            };
-            let catalog = (image.catalogs().get(key)).filter(|c| c.role == p.role && !is_inherited(c));
+            let is_own = |c: &Catalog| c.role == p.role && !names::is_inherited_backup(image, c);
+            let catalog = image.catalogs().get(key).filter(|c| is_own(c));
             if let Some(catalog) = catalog.filter(|catalog| catalog.end <= p.mark.stable) {
                 p.base = Arc::clone(catalog);
             }

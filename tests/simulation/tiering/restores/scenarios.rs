@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, rc::Rc};
 use millrace_broker::tiering::restore::api::Choice;
 use millrace_cluster::{
     controller::topics,
-    metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage},
+    metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, tier::Part},
 };
 use millrace_engine::Offset;
 
@@ -144,6 +144,33 @@ fn a_rehearsal_outlives_the_pages_of_the_original_and_deletes_only_unused_object
         );
         assert!(!bucket.names(TOPICS).is_empty());
         Ok(())
+    });
+}
+
+#[test]
+fn an_inherited_backup_that_ends_in_a_page_is_replaced_although_the_first_uploads_fail() {
+    expect(|| {
+        let backed_up = [("remote.storage.enable", "false"), ("remote.storage.backup", "true")];
+        let mut old = Site::new(plan().with(settings(EVENTS.0, &backed_up)))?;
+        let key = old.clients.key(EVENTS).expect("it exists");
+        let ends_in_page = |image: &Image| {
+            let last = image.catalogs().get(&key).and_then(|catalog| catalog.parts.last());
+            last.is_some_and(Part::is_page)
+        };
+        old.stage.wire.spawn(Rc::clone(&old.clients).write_events());
+        old.until("the newest point ends in a page", |site| {
+            (site.audits[0].points.values().next_back()).is_some_and(|point| ends_in_page(&point.image))
+        })?;
+        let mut new = old.lose()?;
+        new.cluster.bucket.refuses_batches.set(true);
+        new.restore()?;
+        new.step_for(1_000)?;
+        assert!(ends_in_page(&new.cluster.image()));
+        new.cluster.bucket.refuses_batches.set(false);
+        new.until("the backup is replaced", |site| {
+            (objects::named(&site.cluster, key).iter()).all(|object| !object.name.starts_with(TOPICS))
+        })?;
+        new.back_up()
     });
 }
 
