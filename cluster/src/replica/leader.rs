@@ -342,6 +342,14 @@ impl Leader {
         others.all(|follower| follower.durable_end >= Offset(0))
     }
 
+    /// Whether every follower's log, in sync or not, has been found to be a prefix of the leader's in this epoch.
+    #[must_use]
+    pub fn has_matched_all(&self) -> bool {
+        self.followers
+            .values()
+            .all(|follower| follower.durable_end >= Offset(0))
+    }
+
     fn maximal_isr(&self) -> impl Iterator<Item = &NodeId> + Clone {
         let proposed = self.proposed.iter().flat_map(|p| &p.proposal.isr);
         self.isr.iter().chain(proposed.map(|(node, _)| node))

@@ -207,6 +207,15 @@ impl Slot {
         self.replica().leader().is_none_or(Leader::is_followed)
     }
 
+    /// Whether no election can bring back records that an earlier leader has left beyond the end of this log, which
+    /// is committed. Either no replica has such records, or a record of this `epoch` outranks them.
+    pub(super) fn is_end_final(&self, epoch: LeaderEpoch) -> bool {
+        let status = self.partition.status();
+        let has_own_record = || self.partition.with_state(|log| log.epochs.epoch_of(status.log_end - 1)) == Some(epoch);
+        status.high_watermark == status.log_end
+            && (self.replica().leader().is_none_or(Leader::has_matched_all) || has_own_record())
+    }
+
     /// Fails unless consumers may read from this replica under `epoch`; `followers`: also if it
     /// follows (KIP-392) and its log has not failed. A failed one gets no more records, and its
     /// consumers have to go back to the leader.

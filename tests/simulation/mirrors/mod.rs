@@ -24,6 +24,7 @@
 
 mod clients;
 mod contents;
+mod frozen;
 mod missing;
 mod scenarios;
 mod sites;

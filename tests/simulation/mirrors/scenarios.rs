@@ -70,7 +70,7 @@ pub(super) fn offsets_topic() -> Vec<MetadataRecord> {
 }
 
 /// A mirror that has copied some records of [`FOLLOWED`] and [`FRAGILE`].
-fn mirrored(seed: u64) -> Result<Sites, String> {
+pub(super) fn mirrored(seed: u64) -> Result<Sites, String> {
     let source = Plan::new(seed).with(fragile()).with(offsets_topic());
     let copy = sites::standby(Plan::new(seed + 1_000), &source).with(offsets_topic());
     let mut sites = Sites::new(source, copy)?;
@@ -84,7 +84,7 @@ fn mirrored(seed: u64) -> Result<Sites, String> {
 
 impl Sites {
     /// Writes until so many records are acknowledged. Returns the offset after the last.
-    fn write(&mut self, site: fn(&Self) -> &Stage, named: Named, count: usize) -> Result<Offset, String> {
+    pub(super) fn write(&mut self, site: fn(&Self) -> &Stage, named: Named, count: usize) -> Result<Offset, String> {
         let wire = Rc::clone(&site(self).wire);
         let key = key_in(&wire.cluster, named).ok_or("the topic exists")?;
         self.finish("records are acknowledged", &wire, async move |wire| {
@@ -150,7 +150,7 @@ impl Sites {
         self.step_until("all replicas are in sync", Self::is_restored)
     }
 
-    fn kill_leader(stage: &mut Stage, named: Named) {
+    pub(super) fn kill_leader(stage: &mut Stage, named: Named) {
         let cluster = &stage.world.cluster;
         if let Some(leader) = key_in(cluster, named).and_then(|key| cluster.leader_of(key)) {
             stage.world.kill(leader);

@@ -190,9 +190,9 @@ pub(crate) fn is_marker_needless<P: Platform>(
             let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
             slot.check_leads(epoch)?;
             slot.check_not_deposed(replication)?;
-            // The marker of an earlier attempt counts only once it is committed.
-            let status = slot.partition.status();
-            Ok(status.high_watermark == status.log_end && !has_transaction(&slot, marker))
+            // The marker of an earlier attempt counts only once it is committed. And the transaction's records may be
+            // on a former leader alone, where no marker would follow them if it led again.
+            Ok(slot.is_end_final(epoch) && !has_transaction(&slot, marker))
         }
         Some(_) => Ok(true),
     }
