@@ -207,13 +207,12 @@ impl Slot {
         self.replica().leader().is_none_or(Leader::is_followed)
     }
 
-    /// Whether no election can bring back records that an earlier leader has left beyond the end of this log, which
-    /// is committed. Either no replica has such records, or a record of this `epoch` outranks them.
+    /// Whether no election can bring back records that an earlier leader has left beyond the end of this log.
+    /// Either no replica has such records, or a committed record of this `epoch` outranks them.
     pub(super) fn is_end_final(&self, epoch: LeaderEpoch) -> bool {
-        let status = self.partition.status();
-        let has_own_record = || self.partition.with_state(|log| log.epochs.epoch_of(status.log_end - 1)) == Some(epoch);
-        status.high_watermark == status.log_end
-            && (self.replica().leader().is_none_or(Leader::has_matched_all) || has_own_record())
+        let last = self.partition.status().high_watermark - 1;
+        self.replica().leader().is_none_or(Leader::has_matched_all)
+            || self.partition.with_state(|log| log.epochs.epoch_of(last)) == Some(epoch)
     }
 
     /// Fails unless consumers may read from this replica under `epoch`; `followers`: also if it

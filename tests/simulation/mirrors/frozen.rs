@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use millrace_engine::kafka_batch::Outcome;
 use millrace_net::kafka::messages::write_txn_markers::*;
 
 use super::{
@@ -13,8 +14,8 @@ use super::{
 };
 use crate::wire::To;
 
-/// Whether the source confirms the abort of a transaction without records in [`FOLLOWED`], within a few seconds.
-fn is_abort_confirmed(sites: &mut Sites) -> Result<bool, String> {
+/// Whether the source confirms the marker of a transaction without records in [`FOLLOWED`], within a few seconds.
+fn is_confirmed(sites: &mut Sites, outcome: Outcome) -> Result<bool, String> {
     let wire = Rc::clone(&sites.source.wire);
     let key = key_in(&wire.cluster, FOLLOWED).ok_or("the topic exists")?;
     let topics = vec![WritableTxnMarkerTopic {
@@ -23,6 +24,7 @@ fn is_abort_confirmed(sites: &mut Sites) -> Result<bool, String> {
     }];
     let markers = vec![WritableTxnMarker {
         producer_id: 7,
+        transaction_result: outcome == Outcome::Commit,
         topics,
         ..Default::default()
     }];
@@ -53,10 +55,11 @@ fn a_marker_is_left_out_only_if_no_former_leader_can_bring_the_transaction_back(
             Sites::kill_leader(&mut sites.source, FOLLOWED);
             end
         };
-        assert_eq!(is_abort_confirmed(&mut sites)?, has_own_record);
+        assert!(is_confirmed(&mut sites, Outcome::Commit)?);
+        assert_eq!(is_confirmed(&mut sites, Outcome::Abort)?, has_own_record);
         sites.source.world.heal();
         sites.step_until("all replicas are in sync", Sites::is_restored)?;
-        assert!(is_abort_confirmed(&mut sites)?);
+        assert!(is_confirmed(&mut sites, Outcome::Abort)?);
         assert_eq!(settled_end(&sites.source.world, FOLLOWED), Some(end));
         Ok(())
     };

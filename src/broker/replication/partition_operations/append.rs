@@ -13,7 +13,7 @@ use millrace_cluster::metadata::mirror::WriteGuard;
 use millrace_engine::{
     AppendError, LeaderEpoch, Offset, PartitionKey,
     host::Host,
-    kafka_batch::{BatchInfo, Marker},
+    kafka_batch::{BatchInfo, Marker, Outcome},
     shard::{self, FetchedBatch},
     sync::concurrently,
 };
@@ -190,9 +190,12 @@ pub(crate) fn is_marker_needless<P: Platform>(
             let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
             slot.check_leads(epoch)?;
             slot.check_not_deposed(replication)?;
-            // The marker of an earlier attempt counts only once it is committed. And the transaction's records may be
-            // on a former leader alone, where no marker would follow them if it led again.
-            Ok(slot.is_end_final(epoch) && !has_transaction(&slot, marker))
+            // The marker of an earlier attempt counts only once it is committed.
+            let status = slot.partition.status();
+            // A former leader may alone have records of an aborted transaction, and no marker would follow them if
+            // it led again. A producer commits only once its records are acknowledged.
+            let may_come_back = marker.outcome == Outcome::Abort && !slot.is_end_final(epoch);
+            Ok(status.high_watermark == status.log_end && !has_transaction(&slot, marker) && !may_come_back)
         }
         Some(_) => Ok(true),
     }
