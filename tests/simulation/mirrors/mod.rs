@@ -277,6 +277,10 @@ impl History {
             sites.step_for(500)?;
         }
         sites.set_faults(false);
+        // A copy cannot pass a damaged batch of its source's leader.
+        if !pending.has_ended() {
+            sites.await_repairs()?;
+        }
         let switch = sites.result(&pending)?;
         let is_written = |named: &Named| self.ledger.written.borrow().keys().any(|(of, _)| of == named);
         sites.step_until("all topics are writable", |sites| {
