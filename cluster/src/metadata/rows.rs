@@ -110,6 +110,9 @@ kinds! {
     pub FAILED: <Uuid, u32, String> = "mirrored/", "failed/";
     /// When a topic of this cluster became a copy, ms since 1970. It is written from feature level 17 on.
     pub REVERSED_MS: <Uuid, (), i64> = "mirrored/", "reversed.ms";
+    /// Each partition's leader epoch when its topic became a copy, and the higher of its log end and its switch offset.
+    /// It is written from feature level 17 on.
+    pub REVERSED_ENDS: <Uuid, (), Vec<(i32, i64)>> = "mirrored/", "reversed.ends";
     /// A topic that has left a mirror in a stage, by its name. It may have been deleted since. From level 17 on.
     pub MOVED: <String, String, Moved> = "mirrors/moved/", "";
 

@@ -101,6 +101,10 @@ fn rows_keep_the_text_of_the_releases() {
         ),
         (rows::REVERSED_MS.of(ID).set(5), "mirrored/ID reversed.ms 5"),
         (
+            rows::REVERSED_ENDS.of(ID).set(vec![(3, 5), (1, 0)]),
+            "mirrored/ID reversed.ends [[3,5],[1,0]]",
+        ),
+        (
             (rows::MOVED.of("dr").at("orders")).set(millrace_cluster::metadata::link::Moved {
                 id: 7,
                 source_id: u128::MAX,

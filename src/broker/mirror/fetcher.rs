@@ -12,6 +12,7 @@ use super::{
     source,
     state::{Mirror, Mirrors},
     stored::{Copied, Link, Phase},
+    surplus::Reversal,
     track::Track,
 };
 use crate::{node::services::NodePlatform, shard::view::View};
@@ -67,6 +68,7 @@ fn follow_view<P: NodePlatform>(mirrors: &Mirrors<P>, mirror: &Mirror, view: &Vi
         .filter(|_| phase.has_copies())
     {
         let name: Arc<str> = copied.name().into();
+        let reversals = Reversal::all(&view.image, &copied.image);
         for index in 0..copied.image.partitions.len() as i32 {
             let led = view.resolve_leader(&copied.image, index).ok();
             let Some(led) = led.filter(|led| led.shard == mirrors.context.shard) else {
@@ -80,6 +82,7 @@ fn follow_view<P: NodePlatform>(mirrors: &Mirrors<P>, mirror: &Mirror, view: &Vi
             let mut track = (known.filter(|track| track.epoch == led.leader_epoch))
                 .unwrap_or_else(|| Track::new(Arc::clone(&name), copied.source_id, led.leader_epoch));
             track.current_ms = current_ms.max(copied.current_ms);
+            track.reversal = reversals.get(index as usize).copied();
             // Without ids, a failed partition may be the only sign that the whole topic is another one.
             let sibling = || copied.failed.values().next().filter(|_| copied.source_id.is_nil());
             if let Some(reason) = copied.failed.get(&led.key.partition).or_else(sibling) {

@@ -30,6 +30,7 @@ use super::{
     source::{self, Source, Wanted},
     state::{Mirror, Mirrors},
     stored::{Link, Phase},
+    surplus,
     track::Track,
     window::{self, Window},
     witness::{self, Overlap},
@@ -540,7 +541,7 @@ impl<P: NodePlatform> Lane<P> {
         let (mut ready, mut unplaced) = (Vec::new(), Vec::new());
         for (_, is_loaded, is_out_of_range, mut asked) in due {
             if !is_loaded {
-                match self.load(&asked).await {
+                match self.load(link, &asked).await {
                     Ok(position) => {
                         asked.position = position.with_epoch_of(&asked.position);
                         let loaded = Some(asked.position).filter(|position| position.end > Offset(0));
@@ -579,9 +580,14 @@ impl<P: NodePlatform> Lane<P> {
     }
 
     /// Reads the position from the end of the log.
-    async fn load(&self, asked: &Asked) -> Result<Position, MirrorError> {
+    async fn load(&self, link: &Link, asked: &Asked) -> Result<Position, MirrorError> {
         let slot = self.committed_slot(asked)?;
         let end = slot.partition.status().log_end;
+        if let Some(reversal) = self.update(asked, |track| track.reversal).flatten()
+            && let Some(offsets) = (slot.partition).with_state(|log| reversal.surplus(&slot.epochs(&log.epochs), end.0))
+        {
+            return Err(self.fail(link, asked, surplus::reason(&offsets)).await);
+        }
         if slot.log_start() == end {
             self.update(asked, |track| track.last_batch = None);
             return Ok(Position::new(end, None));

@@ -5,7 +5,7 @@
 //! its [`position`] decides what to append. On the quorum's leader the [`steward`] copies [`acls`],
 //! [`topics`], the offsets of [`groups`] and the [`descriptions`] of rkyv types. All reach the [`source`]
 //! through the node's [`relay`]. [`keep`] decides the retention of copies, and [`aborts`] has the markers
-//! that differ after a failover.
+//! that differ after a failover. An old source with a [`surplus`] of records is no copy.
 //!
 //! A fetch belongs to a [`session`], and has the size of a [`window`]. Its records are written in
 //! [`pieces`], and if it had no topic ids, after a proof of their [`continuity`] or a [`witness`].
@@ -65,6 +65,7 @@ mod state;
 mod status;
 mod steward;
 mod stored;
+mod surplus;
 mod switch;
 mod topics;
 mod track;

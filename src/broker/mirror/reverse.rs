@@ -22,6 +22,7 @@ use super::{
     source::{self, Source},
     state::Mirrors,
     stored::{Copied, Link, Phase, Spec},
+    surplus::{self, Reversal},
     switch::switch_of,
     verify,
 };
@@ -225,15 +226,6 @@ fn left_behind((before, image): (&Image, &Image), name: &str, selection: &Select
     notes.into_iter().flatten().collect()
 }
 
-/// Why a partition with offsets beyond its switch offset is no copy.
-fn surplus(offsets: &Range<i64>) -> String {
-    format!(
-        "only this cluster has its offsets from {} to {}",
-        offsets.start,
-        offsets.end - 1
-    )
-}
-
 async fn has_open_transaction<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> bool {
     let mut reports = (reports::gather(mirrors, name).await.into_iter()).flat_map(|(_, reports)| reports);
     reports.any(|report| report.is_ok_and(|report| report.has_open_transaction))
@@ -247,7 +239,7 @@ async fn accept_aborts<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str) ->
         for (key, switch) in topic.keys().zip(&topic.switch_offsets) {
             let reason = topic.failed.get(&key.partition);
             let markers = reason.and_then(|_| Some(*switch..aborts::end_after(&view.image, key, *switch)?));
-            let markers = markers.filter(|markers| reason == Some(&surplus(markers)));
+            let markers = markers.filter(|markers| reason == Some(&surplus::reason(markers)));
             candidates.extend(markers.map(|markers| (key, topic.name().to_owned(), markers)));
         }
     }
@@ -324,13 +316,19 @@ async fn turn<P: NodePlatform>(
             current_ms.get(&switch.name).map_or(now_ms, |ms| now_ms.min(*ms)),
         );
         records.push(rows::SWITCH_OFFSETS.of(topic.id).set(&switch.end_offsets));
-        records.extend((image.feature_level >= STAGES_LEVEL).then(|| rows::REVERSED_MS.of(topic.id).set(wall_ms)));
-        for (index, end) in (0_u32..).zip(ours.get(&switch.name).ok_or_else(deleted)?) {
-            let shared = switch.end_offsets.get(index as usize).unwrap_or(&0);
+        let own_ends = ours.get(&switch.name).ok_or_else(deleted)?.iter();
+        let ends = own_ends.zip(switch.end_offsets.iter().chain(std::iter::repeat(&0)));
+        if image.feature_level >= STAGES_LEVEL {
+            let checked_ends = ends.clone().map(|(end, shared)| *end.max(shared));
+            records.push(Reversal::record(topic, checked_ends));
+            records.push(rows::REVERSED_MS.of(topic.id).set(wall_ms));
+        }
+        for (index, (end, shared)) in (0_u32..).zip(ends) {
             if end > shared {
-                records.push(rows::FAILED.of(topic.id).at(index).set(surplus(&(*shared..*end))));
+                let extra = *shared..*end;
+                records.push(rows::FAILED.of(topic.id).at(index).set(surplus::reason(&extra)));
                 if abort_ends.get(&switch.name).and_then(|ends| ends.get(&index)) == Some(end) {
-                    records.extend(aborts::add(image, topic.key(index), *shared..*end));
+                    records.extend(aborts::add(image, topic.key(index), extra));
                 }
             }
         }

@@ -156,6 +156,7 @@ impl Copied {
             image.removals(&rows::CURRENT_MS.of(*topic)),
             image.removals(&rows::FAILED.of(*topic)),
             image.removals(&rows::MIRROR.of(*topic)),
+            image.removals(&rows::REVERSED_ENDS.of(*topic)),
             image.removals(&rows::REVERSED_MS.of(*topic)),
             image.removals(&rows::SOURCE_ID.of(*topic)),
             image.removals(&rows::SWITCH_OFFSETS.of(*topic)),

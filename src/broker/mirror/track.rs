@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_engine::{LeaderEpoch, Offset};
 use uuid::Uuid;
 
-use super::{continuity::LastBatch, error::MirrorError, position::Position};
+use super::{continuity::LastBatch, error::MirrorError, position::Position, surplus::Reversal};
 
 /// Time from a partition's error to its next fetch.
 const RETRY_MS: i64 = 250;
@@ -20,6 +20,7 @@ pub(super) struct Track {
     pub source_id: Uuid,
     /// This node's leader epoch.
     pub epoch: LeaderEpoch,
+    pub reversal: Option<Reversal>,
     /// `None` until it is read from the log.
     pub position: Option<Position>,
     /// `None` until it is read from the log, and if the log has none.
@@ -57,6 +58,7 @@ impl Track {
             topic,
             source_id,
             epoch,
+            reversal: None,
             position: None,
             last_batch: None,
             was_missing: false,

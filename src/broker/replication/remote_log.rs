@@ -65,7 +65,7 @@ impl Slot {
     }
 
     /// The leader epochs of both tiers, given those of the `local` log.
-    pub(super) fn epochs<'a>(&self, local: &'a EpochCache) -> Cow<'a, EpochCache> {
+    pub(crate) fn epochs<'a>(&self, local: &'a EpochCache) -> Cow<'a, EpochCache> {
         let Some(catalog) = self.catalog() else {
             return Cow::Borrowed(local);
         };

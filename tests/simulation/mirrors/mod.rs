@@ -26,6 +26,7 @@ mod clients;
 mod contents;
 mod frozen;
 mod missing;
+mod reversed;
 mod scenarios;
 mod sites;
 mod sources;
@@ -35,7 +36,7 @@ use std::rc::Rc;
 
 use millrace_cluster::metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage};
 use millrace_engine::{Offset, PartitionKey, disk::sim::SimRng};
-use serde_json::{Value, json};
+use serde_json::Value;
 use uuid::Uuid;
 
 use self::{
@@ -50,7 +51,6 @@ use crate::{
     groups::GROUPS,
     node::{self, PARTITIONS, SESSION_MS, TABLE_NAME, TOPIC_NAME},
     plan::Plan,
-    real_clients::sockets,
     tally::Tally,
     world::RECOVERY_MS,
 };
@@ -383,7 +383,7 @@ impl History {
     fn reverse(&mut self) -> Result<(), String> {
         let sites = &mut self.sites;
         sites.swap();
-        sites.run(json!({"action": "reverse", "brokers": sockets::addresses()}))?;
+        sites.run(sites::reverse())?;
         for &named in &self.partitions {
             let source = sites.read(|sites| &sites.source, named)?.remove(0);
             let (what, until) = (

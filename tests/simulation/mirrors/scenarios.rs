@@ -97,7 +97,7 @@ impl Sites {
     }
 
     /// Waits until the copy is as long as its source, and compares them.
-    fn check_copied(&mut self, named: Named) -> Result<(), String> {
+    pub(super) fn check_copied(&mut self, named: Named) -> Result<(), String> {
         let source = self.read(|sites| &sites.source, named)?.remove(0);
         self.step_until("the copy catches up", |sites| {
             settled_end(&sites.copy.world, named) >= Some(source.end)
@@ -107,7 +107,7 @@ impl Sites {
     }
 
     /// Waits until the status has a problem with this text.
-    fn await_problem(&mut self, text: &str) -> Result<(), String> {
+    pub(super) fn await_problem(&mut self, text: &str) -> Result<(), String> {
         for _ in 0..150 {
             if self.problems()?.iter().any(|problem| problem.contains(text)) {
                 return Ok(());

@@ -94,6 +94,10 @@ pub(super) fn failover() -> Value {
     json!({"action": "failover"})
 }
 
+pub(super) fn reverse() -> Value {
+    json!({"action": "reverse", "brokers": sockets::addresses()})
+}
+
 pub(super) fn resume() -> Value {
     json!({"action": "resume"})
 }

@@ -44,7 +44,6 @@ use super::{
 use crate::{
     node::{self, TOPIC_NAME},
     plan::Plan,
-    real_clients::sockets,
     tally::Tally,
     wire::Wire,
 };
@@ -98,10 +97,6 @@ fn founding() -> Vec<MetadataRecord> {
         records.extend(node::topic(Uuid::from_u128(id), topic, 1, &[]));
     }
     records
-}
-
-fn reverse() -> Value {
-    json!({"action": "reverse", "brokers": sockets::addresses()})
 }
 
 /// Runs the history of a seed.
@@ -405,7 +400,7 @@ impl Company {
         if is_early {
             self.policies.tighten(&mut self.sites, &tightened)?;
         }
-        let notes = self.insist(&[reverse()])?[0]["notes"].to_string();
+        let notes = self.insist(&[sites::reverse()])?[0]["notes"].to_string();
         if notes.contains("resync") {
             return Err(format!("a planned switch has left records behind: {notes}"));
         }

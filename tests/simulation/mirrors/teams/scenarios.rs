@@ -7,7 +7,7 @@ use millrace_cluster::{
     metadata::{link::Phase, rows},
 };
 
-use super::{Company, Kind, founding, late, reverse};
+use super::{Company, Kind, founding, late};
 use crate::{
     mirrors::{
         scenarios::pass,
@@ -129,7 +129,7 @@ fn a_rewind_outlasts_a_switch_back_though_the_coordinators_clock_is_ahead() {
         }
         // `Company::swap` would set the clocks right.
         company.sites.swap();
-        let mut command = reverse();
+        let mut command = sites::reverse();
         command["name"] = "move".into();
         let on_third_node = async move |wire: &_| while late::send(wire, 2, &command).await != Some(true) {};
         company.sites.finish("the mirror is reversed", &old, on_third_node)?;
