@@ -63,6 +63,13 @@ impl Queue {
     fn is_empty(&self) -> bool {
         self.ready.borrow().is_empty()
     }
+
+    /// Adds the time of a turn, and returns the new [`used`](Self::used).
+    fn charge(&self, took: Duration) -> u64 {
+        self.used
+            .update(|used| used + took.as_nanos() as u64 * 1000 / self.shares);
+        self.used.get()
+    }
 }
 
 pub(crate) struct Executor {
@@ -366,8 +373,7 @@ impl Executor {
                 break took;
             }
         };
-        let used = queue.used.get() + took.as_nanos() as u64 * 1000 / queue.shares;
-        queue.used.set(used);
+        let used = queue.charge(took);
         // Who had nothing to do gets no more for it later.
         for other in [normal, background] {
             if other.is_empty() {
@@ -473,4 +479,17 @@ pub fn turn_time() -> Instant {
             .as_ref()
             .map_or_else(Instant::now, |executor| executor.now.get())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shortest_turns_are_charged_by_their_shares() {
+        for nanos in [1, 30, 999, 50_001] {
+            let charged = [1000, 200].map(|shares| Queue::new(shares).charge(Duration::from_nanos(nanos)));
+            assert_eq!(charged, [nanos, 5 * nanos]);
+        }
+    }
 }

@@ -130,36 +130,35 @@ fn a_busy_task_that_yields_holds_up_neither_timers_nor_sockets() {
 
 #[test]
 fn background_tasks_get_a_small_part_of_a_busy_thread() {
-    // However short the tasks' turns are.
-    for turn in [Duration::ZERO, Duration::from_micros(50)] {
-        let shares = on_each(|| async move {
-            let used: [Rc<Cell<Duration>>; 2] = Default::default();
-            let work = |used: &Rc<Cell<Duration>>| {
-                let used = Rc::clone(used);
-                async move {
-                    loop {
-                        let began = Instant::now();
-                        while began.elapsed() < turn {}
-                        used.set(used.get() + began.elapsed());
-                        yield_now().await;
-                    }
+    // A task can time only turns that are much longer than a switch. The executor's unit test has shorter ones.
+    let turn = Duration::from_micros(50);
+    let shares = on_each(|| async move {
+        let used: [Rc<Cell<Duration>>; 2] = Default::default();
+        let work = |used: &Rc<Cell<Duration>>| {
+            let used = Rc::clone(used);
+            async move {
+                loop {
+                    let began = Instant::now();
+                    while began.elapsed() < turn {}
+                    used.set(used.get() + began.elapsed());
+                    yield_now().await;
                 }
-            };
-            spawn(work(&used[0])).detach();
-            spawn_background(work(&used[1])).detach();
-            let mut shares = Vec::new();
-            for _ in 0..7 {
-                sleep(Duration::from_millis(100)).await;
-                let [normal, background] = used.each_ref().map(|time| time.take().as_secs_f64());
-                shares.push(background / (normal + background));
             }
-            // Other programs take their time from some of these parts.
-            shares.sort_by(f64::total_cmp);
-            shares[3]
-        });
-        for share in shares {
-            assert!((0.1..0.25).contains(&share), "{share}");
+        };
+        spawn(work(&used[0])).detach();
+        spawn_background(work(&used[1])).detach();
+        let mut shares = Vec::new();
+        for _ in 0..7 {
+            sleep(Duration::from_millis(100)).await;
+            let [normal, background] = used.each_ref().map(|time| time.take().as_secs_f64());
+            shares.push(background / (normal + background));
         }
+        // Other programs take their time from some of these parts.
+        shares.sort_by(f64::total_cmp);
+        shares[3]
+    });
+    for share in shares {
+        assert!((0.1..0.25).contains(&share), "{share}");
     }
 }
 
