@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeSet, ops::ControlFlow, time::Duration};
 
+use bytes::Bytes;
 use millrace_client::Route;
 use millrace_engine::{host::Host, shard::FetchedBatch};
 use millrace_net::kafka::messages::{FetchRequest, fetch::PartitionData};
@@ -168,6 +169,24 @@ impl<H: Host> Prover<'_, H> {
             }
         }
         results
+    }
+
+    /// The records of one entry. They are empty if the source keeps throttling.
+    pub(super) async fn records(&self, entry: Entry) -> Result<Bytes, MirrorError> {
+        let (entries, mut throttle) = ([entry], Duration::ZERO);
+        for _ in 0..=THROTTLED_TURNS_MAX {
+            let (mut parts, told) = self.fetch(&entries, throttle).await;
+            let data = parts.pop().flatten().transpose()?;
+            let records = data.and_then(|data| data.records).unwrap_or_default();
+            throttle = told;
+            if !throttle.is_zero() {
+                self.host.sleep(throttle).await;
+            }
+            if throttle.is_zero() || !records.is_empty() {
+                return Ok(records);
+            }
+        }
+        Ok(Bytes::new())
     }
 
     /// The part of each entry, and the new throttle time.

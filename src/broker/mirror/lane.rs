@@ -22,6 +22,7 @@ use super::{
     aborts,
     continuity::{Claim, Evidence, LastBatch, Prover},
     error::MirrorError,
+    lookback::{self, Verdict},
     missing::{self, Finding},
     pieces::{self, Piece},
     position::{Fault, Fingerprint, Position, Step},
@@ -432,6 +433,17 @@ impl<P: NodePlatform> Lane<P> {
         .await;
     }
 
+    fn prover<'a>(&'a self, link: &'a Link, source: &'a Source) -> Prover<'a, impl Host> {
+        Prover {
+            host: &self.mirrors.context.host,
+            source,
+            route: self.route(millrace_client::Lane::Probe),
+            mirror: &self.mirror.name,
+            cluster_id: &link.cluster_id,
+            max_bytes: Window::default().bytes(self.response_bytes_max(link)) as i32,
+        }
+    }
+
     /// For each part of one response, whether it continues its copy. A response by topic ids does.
     async fn prove(&self, link: &Link, source: &Source, fetched: &[Fetched]) -> Vec<Result<(), MirrorError>> {
         if fetched.iter().all(|one| one.version >= source::FETCH_BY_ID) {
@@ -450,14 +462,7 @@ impl<P: NodePlatform> Lane<P> {
             let entry = asked.entry(0);
             claims.push(Claim { entry, data, last });
         }
-        let prover = Prover {
-            host: &context.host,
-            source,
-            route: self.route(millrace_client::Lane::Probe),
-            mirror: &self.mirror.name,
-            cluster_id: &link.cluster_id,
-            max_bytes: Window::default().bytes(self.response_bytes_max(link)) as i32,
-        };
+        let prover = self.prover(link, source);
         let (mut proofs, mut overlaps) = (Vec::new(), BTreeMap::new());
         for (Fetched { asked, .. }, evidence) in fetched.iter().zip(prover.prove(&claims).await) {
             let doubt = match evidence {
@@ -598,7 +603,12 @@ impl<P: NodePlatform> Lane<P> {
         self.update(asked, |track| track.last_batch = last.as_ref().and_then(LastBatch::of));
         let last = last.and_then(|last| Fingerprint::of(last.base_offset(), last.payload()));
         let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
-        Ok(Position::new(end, last.map(|last| last.among(&own_aborts))))
+        let (context, view) = (&self.mirrors.context, self.mirrors.context.view());
+        let is_compact = (view.image.topic_by_id(&asked.key.topic)).is_some_and(|topic| context.is_compact(topic));
+        Ok(match last {
+            None if is_compact => Position::after_gap(end),
+            _ => Position::new(end, last.map(|last| last.among(&own_aborts))),
+        })
     }
 
     /// Moves positions up to the source's log start, and those of new copies to `since_ms`. Records what that skips.
@@ -692,6 +702,9 @@ impl<P: NodePlatform> Lane<P> {
         self.update(asked, |track| {
             track.saw(Offset(data.high_watermark), asked_ms, self.now_ms())
         });
+        if step.needs_lookback {
+            Box::pin(self.look_back(link, asked, Offset(data.log_start_offset))).await?;
+        }
         let (slot, next) = (self.committed_slot(asked)?, step.next);
         if slot.log_start() == slot.partition.status().log_end {
             self.update(asked, |track| track.current_ms = asked_ms);
@@ -716,6 +729,35 @@ impl<P: NodePlatform> Lane<P> {
                 .await?;
         }
         Ok(appended)
+    }
+
+    /// Fails unless the copy has the last batch that the source has kept below the copy's end.
+    async fn look_back(&self, link: &Link, asked: &Asked, source_start: Offset) -> Result<(), MirrorError> {
+        let (mirror, topic) = (&self.mirror.name, &asked.topic);
+        let (slot, source) = (self.committed_slot(asked)?, self.mirrors.source(mirror).await?);
+        let ours = async |offset| {
+            let part = (offset, lookback::READ_BYTES);
+            reports::read(&self.mirrors, (&slot, asked.epoch), part, Duration::ZERO).await
+        };
+        let theirs = async |offset: Offset| {
+            if !self.is_copying(&asked.key) || self.mirrors.context.is_stop_wanted() {
+                return Err(BrokerError::NotLeader.into());
+            }
+            let mut entry = asked.entry(lookback::READ_BYTES as i32);
+            (entry.partition.fetch_offset, entry.partition.last_fetched_epoch) = (offset.0, -1);
+            self.prover(link, &source).records(entry).await
+        };
+        let offsets = source_start.max(slot.log_start())..asked.position.end;
+        let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
+        match lookback::compare(offsets, &own_aborts, ours, theirs).await? {
+            Verdict::Agrees => Ok(()),
+            Verdict::Differs(at) => Err(self.fail(link, asked, Fault::Diverged { at }.to_string()).await),
+            Verdict::Lacks(at) => Err(MirrorError::not_yet(format!(
+                "the copy has compacted offset {at}, and the source has compacted the offsets after it, so nothing \
+                 shows whether the source has lost records. Wait for the source's next compaction, or run \
+                 `millrace mirror resync {mirror} --topic {topic}`"
+            ))),
+        }
     }
 
     fn may_miss_tombstones(&self, asked: &Asked) -> bool {

@@ -8,7 +8,8 @@
 //! that differ after a failover. An old source with a [`surplus`] of records is no copy.
 //!
 //! A fetch belongs to a [`session`], and has the size of a [`window`]. Its records are written in
-//! [`pieces`], and if it had no topic ids, after a proof of their [`continuity`] or a [`witness`].
+//! [`pieces`], and if it had no topic ids, after a proof of their [`continuity`] or a [`witness`]. If the source
+//! has compacted the batch at the copy's end, a [`lookback`] compares an earlier one.
 //!
 //! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`], [`promote`],
 //! [`failover`] and [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, and may [`freeze`]
@@ -45,6 +46,7 @@ mod groups;
 mod keep;
 mod lane;
 mod lockouts;
+mod lookback;
 mod missing;
 mod moved_rights;
 mod pieces;

@@ -70,6 +70,11 @@ impl Fingerprint {
         self.base_offset + i64::from(self.info.last_offset_delta) + 1
     }
 
+    pub(super) fn is_marker(&self) -> bool {
+        self.info.is_control()
+    }
+
+    /// Compares a batch of the copy with one of the source.
     pub(super) fn compare(&self, other: &Self) -> Likeness {
         let identity = |f: &Self| {
             let info = &f.info;
@@ -79,16 +84,20 @@ impl Fingerprint {
                 info.producer_id,
                 info.producer_epoch,
                 info.base_sequence,
+                f.is_abort,
             )
         };
         // Our cleaner also clears the transactional attribute of batches that keep all their records.
         let is_rewritten = is_cleaned(&self.info)
             || is_cleaned(&other.info)
             || self.info.is_transactional() != other.info.is_transactional();
+        // Compaction adds no later record to a batch. That tells batches apart even if they have no producer id.
+        let is_later = self.info.record_count > self.info.last_offset_delta
+            && (0..other.info.max_timestamp).contains(&self.info.max_timestamp);
         match identity(self) == identity(other) {
             true if self.crc == other.crc => Likeness::Equal,
             _ if self.is_own_abort && other.is_abort && self.base_offset == other.base_offset => Likeness::Aborts,
-            true if is_rewritten => Likeness::Compacted,
+            true if is_rewritten && !is_later => Likeness::Compacted,
             _ => Likeness::Different,
         }
     }
@@ -120,6 +129,8 @@ pub(super) struct Step {
     pub batches: Vec<FetchedBatch>,
     /// The source has compacted some of these offsets.
     pub is_compacted: bool,
+    /// Compaction has left no batch to compare at the copy's end, so a [`lookback`](super::lookback) must come first.
+    pub needs_lookback: bool,
     /// The position after the append.
     pub next: Position,
 }
@@ -137,6 +148,8 @@ pub(super) struct Position {
     unchecked: Option<Fingerprint>,
     /// The source's leader epoch of that batch, or -1.
     pub last_epoch: i32,
+    /// The copy ends in a gap, and has yet to be compared with its source.
+    is_after_gap: bool,
 }
 
 impl Position {
@@ -148,6 +161,15 @@ impl Position {
             is_source_end: false,
             unchecked: last,
             last_epoch: -1,
+            is_after_gap: false,
+        }
+    }
+
+    /// The position of a compacted log that has no record at its last offset.
+    pub(super) fn after_gap(end: Offset) -> Self {
+        Self {
+            is_after_gap: true,
+            ..Self::new(end, None)
         }
     }
 
@@ -162,7 +184,7 @@ impl Position {
     }
 
     pub(super) fn is_checked(&self) -> bool {
-        self.unchecked.is_none()
+        self.unchecked.is_none() && !self.is_after_gap
     }
 
     /// Whether offsets behind the copy's end are left out.
@@ -171,7 +193,11 @@ impl Position {
     }
 
     pub(super) fn fetch_offset(&self) -> Offset {
-        if self.is_checked() { self.from } else { self.end - 1 }
+        if self.unchecked.is_none() {
+            self.from
+        } else {
+            self.end - 1
+        }
     }
 
     /// The position if nothing below `start` is to be copied, or can be compared, and the source's log ends at
@@ -197,6 +223,7 @@ impl Position {
             _ => return Ok(None),
         }
         let (mut next, mut batches, mut is_compacted) = (*self, Vec::new(), false);
+        let mut needs_lookback = std::mem::take(&mut next.is_after_gap);
         let mut records: Bytes = response.records.clone().unwrap_or_default();
         loop {
             let batch = match FetchedBatch::take(&mut records) {
@@ -214,7 +241,9 @@ impl Position {
             let fingerprint = Fingerprint::of(base, batch.payload());
             // An empty batch may stand for any run of removed ones, and have the epoch of any of them.
             let last_epoch = fingerprint.map_or(-1, |_| field(batch.payload(), EPOCH));
-            if let Some(theirs) = fingerprint.filter(|_| base < next.end)
+            let overlap = fingerprint.filter(|_| base < next.end);
+            needs_lookback |= overlap.is_none() && next.unchecked.is_some();
+            if let Some(theirs) = overlap
                 && (next.unchecked).is_none_or(|ours| ours.compare(&theirs) == Likeness::Different)
             {
                 return Err(Fault::Diverged { at: next.end - 1 });
@@ -236,6 +265,7 @@ impl Position {
             offsets: self.end..next.end,
             batches,
             is_compacted,
+            needs_lookback,
             next,
         }))
     }
@@ -332,6 +362,36 @@ mod tests {
         let taken = step(after_old(), &[placed(&rewrite::filler(19), 0)]);
         assert_eq!((taken.offsets, taken.next.last_epoch), (Offset(12)..Offset(20), -1));
         assert!(taken.is_compacted && step(after_old(), &[batch(40, "new")]).is_compacted);
+    }
+
+    #[test]
+    fn an_end_without_a_batch_on_both_sides_needs_one_lookback() {
+        let (later, gap) = ([batch(40, "new")], Position::after_gap(Offset(12)));
+        assert!(!gap.is_checked());
+        let filler = [placed(&rewrite::filler(19), 0)];
+        for taken in [step(after_old(), &later), step(after_old(), &filler), step(gap, &[])] {
+            assert!(taken.needs_lookback && taken.next.is_checked());
+            assert!(!step(taken.next, &[batch(50, "new")]).needs_lookback);
+        }
+        assert!(!step(after_old(), &[batch(10, "old"), batch(40, "new")]).needs_lookback);
+    }
+
+    #[test]
+    fn a_cleaned_batch_with_a_later_record_is_another_batch() {
+        let with = |record_count, max_timestamp| {
+            let mut batch = Fingerprint::of(Offset(10), &batch(10, "old")).expect("it has records");
+            (batch.info.record_count, batch.info.max_timestamp, batch.crc) =
+                (record_count, max_timestamp, record_count);
+            batch
+        };
+        assert_eq!(with(2, 50).compare(&with(1, 51)), Likeness::Different);
+        for (ours, theirs) in [
+            (with(2, 50), with(1, 50)),
+            (with(1, 50), with(2, 51)),
+            (with(2, -1), with(1, 51)),
+        ] {
+            assert_eq!(ours.compare(&theirs), Likeness::Compacted);
+        }
     }
 
     #[test]

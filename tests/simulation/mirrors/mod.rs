@@ -23,6 +23,7 @@
 //! `scenarios.rs` has scripts of what these histories rarely meet, and `teams/` has histories of a move in stages.
 
 mod clients;
+mod compacted;
 mod contents;
 mod frozen;
 mod missing;

@@ -2,28 +2,17 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use millrace_cluster::metadata::ConfigResource;
-use millrace_engine::{
-    Offset,
-    kafka_batch::{self, NewRecord},
-};
+use millrace_engine::Offset;
 use millrace_net::kafka::messages::Body;
 
 use super::{
     TABLE, clients,
     contents::settled_end,
     scenarios::{offsets_topic, pass},
-    sites::{self, Sites, key_in},
+    sites::{self, Sites},
 };
-use crate::{
-    cluster::NODES,
-    node,
-    plan::Plan,
-    real_clients::sockets::Proxy,
-    requests::{self, PRODUCE},
-    wire::To,
-};
+use crate::{cluster::NODES, node, plan::Plan, real_clients::sockets::Proxy};
 
 /// The switch offset, and the end of the records that one replica of the old source has beyond it.
 const SWITCH: Offset = Offset(10);
@@ -62,21 +51,7 @@ fn crash_with_tail(sites: &mut Sites) -> Result<(), String> {
 
 /// Writes one key to the source's table until compaction has removed the record at the tail's last offset.
 fn compact_tail_end(sites: &mut Sites) -> Result<(), String> {
-    let wire = Rc::clone(&sites.source.wire);
-    let key = key_in(&wire.cluster, TABLE).ok_or("the table exists")?;
-    sites.finish("a key is overwritten", &wire, async move |wire| {
-        for _ in 0..10 {
-            let number = Some(Bytes::from_static(&[0; 8]));
-            let record = NewRecord {
-                key: number.clone(),
-                value: number,
-                timestamp: wire.now(),
-            };
-            let request = requests::produce([(key, kafka_batch::build(&[record], (-1, -1, -1)))], 400);
-            wire.request(To::Leader(key), PRODUCE, &request).await;
-            wire.sleep(300).await;
-        }
-    })?;
+    sites.overwrite(TABLE, 10)?;
     for replica in sites.read(|sites| &sites.source, TABLE)? {
         assert!(replica.records.contains_key(&SWITCH) && !replica.records.contains_key(&(TAIL_END - 1)));
     }

@@ -25,6 +25,8 @@ use crate::{
     stage::Stage,
 };
 
+/// Records of each partition in [`mirrored`].
+const COPIED: usize = 10;
 /// Records that the source loses.
 const LOST: usize = 5;
 
@@ -49,7 +51,7 @@ pub(super) const FOREIGN: Proxy = Proxy {
     }),
 };
 
-/// Fetches of the fragile partition name no leader epoch, and skip the batch that the mirror wants to compare.
+/// Fetches of the fragile partition name no leader epoch, and skip the batches that the mirror wants to compare.
 const FORGETFUL: Proxy = Proxy {
     requests: Some(|request| {
         let Body::Fetch(fetch) = request else { return };
@@ -59,7 +61,7 @@ const FORGETFUL: Proxy = Proxy {
             .filter(|topic| topic.topic_id == FRAGILE_KEY.topic);
         for partition in fragile.flat_map(|topic| &mut topic.partitions) {
             partition.last_fetched_epoch = -1;
-            partition.fetch_offset += 1;
+            partition.fetch_offset = partition.fetch_offset.max((COPIED + LOST) as i64);
         }
     }),
     responses: None,
@@ -76,7 +78,7 @@ pub(super) fn mirrored(seed: u64) -> Result<Sites, String> {
     let mut sites = Sites::new(source, copy)?;
     sites.run(sites::create(&[TOPIC_NAME, FRAGILE.0]))?;
     for named in [FOLLOWED, FRAGILE] {
-        sites.write(|sites| &sites.source, named, 10)?;
+        sites.write(|sites| &sites.source, named, COPIED)?;
         sites.check_copied(named)?;
     }
     Ok(sites)
@@ -132,7 +134,10 @@ impl Sites {
 
     /// Runs `meanwhile` when only the fragile partition's leader has some records, and then makes the source
     /// lose those.
-    fn truncate_source(&mut self, meanwhile: impl FnOnce(&mut Self) -> Result<(), String>) -> Result<(), String> {
+    pub(super) fn truncate_source(
+        &mut self,
+        meanwhile: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
         let cluster = Rc::clone(&self.source.world.cluster);
         let leader = cluster.leader_of(FRAGILE_KEY).ok_or("it has a leader")?;
         self.source.world.kill(1 - leader);
