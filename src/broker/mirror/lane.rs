@@ -588,9 +588,13 @@ impl<P: NodePlatform> Lane<P> {
     async fn load(&self, link: &Link, asked: &Asked) -> Result<Position, MirrorError> {
         let slot = self.committed_slot(asked)?;
         let end = slot.partition.status().log_end;
-        if let Some(reversal) = self.update(asked, |track| track.reversal).flatten()
-            && let Some(offsets) = (slot.partition).with_state(|log| reversal.surplus(&slot.epochs(&log.epochs), end.0))
-        {
+        let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
+        let reversal = self.update(asked, |track| track.reversal).flatten();
+        let surplus = slot.partition.with_state(|log| {
+            let unmet_aborts = own_aborts.last().filter(|_| log.transactions.open().len() > 0);
+            reversal?.surplus(&slot.epochs(&log.epochs), end.0, unmet_aborts)
+        });
+        if let Some(offsets) = surplus {
             return Err(self.fail(link, asked, surplus::reason(&offsets)).await);
         }
         if slot.log_start() == end {
@@ -602,7 +606,6 @@ impl<P: NodePlatform> Lane<P> {
         let last = FetchedBatch::take(&mut bytes).map_err(BrokerError::from)?;
         self.update(asked, |track| track.last_batch = last.as_ref().and_then(LastBatch::of));
         let last = last.and_then(|last| Fingerprint::of(last.base_offset(), last.payload()));
-        let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
         let (context, view) = (&self.mirrors.context, self.mirrors.context.view());
         let is_compact = (view.image.topic_by_id(&asked.key.topic)).is_some_and(|topic| context.is_compact(topic));
         Ok(match last {

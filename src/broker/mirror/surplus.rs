@@ -47,10 +47,21 @@ impl Reversal {
     }
 
     /// The offsets of the surplus in a log with these epochs, if it has any.
-    pub(super) fn surplus(self, epochs: &EpochCache, log_end: i64) -> Option<Range<i64>> {
+    ///
+    /// `unmet_aborts` are the offsets of the last failover's [`aborts`](super::aborts), if the log has an open
+    /// transaction. Those markers end all transactions, so a log whose own records end among them has other records
+    /// there, or only some of the markers. An unclean election can bring such a log back.
+    pub(super) fn surplus(
+        self,
+        epochs: &EpochCache,
+        log_end: i64,
+        unmet_aborts: Option<&Range<i64>>,
+    ) -> Option<Range<i64>> {
         let first_copied = epochs.iter().find(|entry| entry.epoch >= self.epoch);
         let own_end = first_copied.map_or(log_end, |entry| entry.start.0);
-        Some(self.checked_end.max(epochs.first()?.start.0)..own_end).filter(|offsets| !offsets.is_empty())
+        let accepted = unmet_aborts.filter(|aborts| aborts.end == self.checked_end && own_end == log_end);
+        let shared_end = accepted.map_or(self.checked_end, |aborts| aborts.start);
+        Some(shared_end.max(epochs.first()?.start.0)..own_end).filter(|offsets| !offsets.is_empty())
     }
 }
 
@@ -60,12 +71,30 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_records_of_earlier_epochs_beyond_the_switch_are_a_surplus() {
+    /// The surplus after a reversal in epoch 5 at offset 10, in a log whose epochs begin at these offsets.
+    fn surplus(starts: &[(i32, i64)], log_end: i64, unmet_aborts: Option<Range<i64>>) -> Option<Range<i64>> {
         let reversal = Reversal {
             epoch: LeaderEpoch(5),
             checked_end: 10,
         };
+        let mut epochs = EpochCache::default();
+        for &(epoch, start) in starts {
+            epochs.note(LeaderEpoch(epoch), Offset(start));
+        }
+        reversal.surplus(&epochs, log_end, unmet_aborts.as_ref())
+    }
+
+    #[test]
+    fn own_records_that_leave_a_transaction_open_are_not_the_accepted_aborts() {
+        assert_eq!(surplus(&[(4, 0)], 10, Some(8..10)), Some(8..10));
+        assert_eq!(surplus(&[(4, 0)], 9, Some(8..10)), Some(8..9));
+        assert_eq!(surplus(&[(4, 0)], 8, Some(8..10)), None);
+        assert_eq!(surplus(&[(4, 0), (5, 10)], 11, Some(8..10)), None);
+        assert_eq!(surplus(&[(4, 0)], 9, Some(2..4)), None);
+    }
+
+    #[test]
+    fn only_records_of_earlier_epochs_beyond_the_switch_are_a_surplus() {
         for (starts, log_end, expected) in [
             (&[(4, 0)][..], 10, None),
             (&[(4, 0), (5, 10)], 20, None),
@@ -75,11 +104,7 @@ mod tests {
             (&[(4, 0)], 12, Some(10..12)),
             (&[(3, 0), (4, 11), (6, 12)], 13, Some(10..12)),
         ] {
-            let mut epochs = EpochCache::default();
-            for &(epoch, start) in starts {
-                epochs.note(LeaderEpoch(epoch), Offset(start));
-            }
-            assert_eq!(reversal.surplus(&epochs, log_end), expected, "{starts:?}");
+            assert_eq!(surplus(starts, log_end, None), expected, "{starts:?}");
         }
     }
 }
