@@ -103,8 +103,8 @@ fn produce_requests_allocate_and_read_the_clock_seldom() {
                     wire::response::<ProduceRequest>(frame.clone().into(), wire::PRODUCE).expect("it decodes");
                 assert_eq!(response.responses[0].partition_responses[0].base_offset, offset);
             }
-            // The shard goes back to sleep.
-            thread::sleep(Duration::from_millis(5));
+            // The shard goes back to sleep. With a longer pause, too few rounds would fit between the broker's timers.
+            thread::sleep(Duration::from_micros(500));
             allocations.push(ALLOCATIONS.swap(0, Relaxed));
             clock_reads.push(CLOCK_READS.swap(0, Relaxed));
         }
