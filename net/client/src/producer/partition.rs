@@ -3,6 +3,8 @@
 //! - Batches end in order. After a failed attempt nothing is sent until all attempts in flight have
 //!   ended; then the first batch alone decides what happens.
 //! - Only the first five batches are sent, since a broker recognizes no more retries than that.
+//! - A split can push a sent batch out of those five, and its late attempt could make the broker forget
+//!   the first. So only one is in flight meanwhile: the log takes nothing behind a half that is not sent.
 //! - A broker takes any sequence number from a producer that it does not know, so a second batch
 //!   could overtake a first one that is refused. Until one is acknowledged, only one is in flight.
 //! - A batch gets a new stamp only if the log cannot have it, and then under a new epoch, which
@@ -99,7 +101,8 @@ impl Partition {
             return None;
         }
         let is_known = self.confirmed.is_some_and(|at| now < at + REMEMBERED_FOR);
-        let window = if is_known && config.is_idempotent() {
+        let has_displaced = (self.queue.get(config.in_flight_max)).is_some_and(|batch| batch.stamp.is_some());
+        let window = if is_known && config.is_idempotent() && !has_displaced {
             config.in_flight_max
         } else {
             1

@@ -109,6 +109,14 @@ fn every_record_is_written_once_and_in_order_whatever_is_lost_or_late() {
 }
 
 #[test]
+fn a_late_batch_behind_a_split_one_does_not_make_the_broker_forget_a_retry() {
+    let config = ProducerConfig::new().linger(Duration::ZERO);
+    // With this seed, a request of a closed connection has the fifth batch after an unacknowledged half.
+    let (failed, _) = run_with_faults(1_798_706_930, config.delivery_timeout(900 * SECOND), 0.0);
+    assert_eq!(failed, 0);
+}
+
+#[test]
 fn records_that_fail_say_truly_whether_they_may_be_written() {
     let mut failed = 0;
     for seed in seeds(200) {
