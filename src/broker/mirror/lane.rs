@@ -22,11 +22,12 @@ use super::{
     aborts,
     continuity::{Claim, Evidence, LastBatch, Prover},
     error::MirrorError,
-    lookback::{self, Verdict},
+    lookback,
     missing::{self, Finding},
     pieces::{self, Piece},
     position::{Fault, Fingerprint, Position, Step},
     reports,
+    rewritten::{self, Verdict},
     session::{self, Entry, Session},
     source::{self, Source, Wanted},
     state::{Mirror, Mirrors},
@@ -752,12 +753,13 @@ impl<P: NodePlatform> Lane<P> {
         };
         let offsets = source_start.max(slot.log_start())..asked.position.end;
         let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
-        match lookback::compare(offsets, &own_aborts, ours, theirs).await? {
+        let by_records = async |pair| Ok(rewritten::compare(&self.mirrors.context, vec![pair]).await?[0]);
+        match lookback::compare(offsets, &own_aborts, ours, theirs, by_records).await? {
             Verdict::Agrees => Ok(()),
             Verdict::Differs(at) => Err(self.fail(link, asked, Fault::Diverged { at }.to_string()).await),
             Verdict::Lacks(at) => Err(MirrorError::not_yet(format!(
                 "the copy has compacted offset {at}, and the source has compacted the offsets after it, so nothing \
-                 shows whether the source has lost records. Wait for the source's next compaction, or run \
+                 shows whether the source has lost records. Wait until the source compacts that offset, or run \
                  `millrace mirror resync {mirror} --topic {topic}`"
             ))),
         }

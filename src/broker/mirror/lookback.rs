@@ -1,4 +1,4 @@
-//! Compares a copy with its source when compaction has removed the batch at the copy's end.
+//! Compares a copy with its source when compaction has removed or changed the batch at the copy's end.
 //!
 //! A source that has lost records writes others at their offsets. If its cleaner then removes the one at the copy's
 //! end, a fetch from there shows no difference, and the copy would skip the records before it. So the copy must have
@@ -7,11 +7,12 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use millrace_engine::{Offset, shard::FetchedBatch};
+use millrace_engine::Offset;
 
 use super::{
     error::MirrorError,
-    position::{Fingerprint, Likeness},
+    position::{self, Batch, Likeness},
+    rewritten::{Pair, Verdict},
 };
 
 /// Bytes of one read of either log.
@@ -19,34 +20,27 @@ pub(super) const READ_BYTES: usize = 64 << 10;
 /// Offsets that a search goes back at first, and the factor by which that distance grows.
 const STRIDE: i64 = 16;
 
-/// What the copy has in the place of the last batch that its source has kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// The same batch, or the source has kept none.
-    Agrees,
-    Differs(Offset),
-    /// The copy has compacted that offset. Either the logs differ, or the source's cleaner has yet to get there.
-    Lacks(Offset),
-}
-
 /// Compares two logs that both span `offsets`. A reader returns batches from an offset on, as a fetch does.
+/// They agree if the source has kept no batch there.
 pub(super) async fn compare(
     offsets: Range<Offset>,
     own_aborts: &[Range<i64>],
     copy: impl AsyncFn(Offset) -> Result<Bytes, MirrorError>,
     source: impl AsyncFn(Offset) -> Result<Bytes, MirrorError>,
+    by_records: impl AsyncFnOnce(Pair) -> Result<Verdict, MirrorError>,
 ) -> Result<Verdict, MirrorError> {
     for skips_markers in [false, true] {
         let Some(theirs) = last_batch(&source, offsets.clone(), skips_markers).await? else {
             break;
         };
-        let at = theirs.base_offset.max(offsets.start);
+        let at = theirs.fingerprint.base_offset.max(offsets.start);
         let ours = last_batch(&copy, at..at + 1, false).await?;
-        match ours.map(|ours| ours.among(own_aborts).compare(&theirs)) {
-            Some(Likeness::Different) => return Ok(Verdict::Differs(at)),
-            Some(Likeness::Equal | Likeness::Compacted) => break,
+        match ours.map(|ours| (ours.fingerprint.among(own_aborts).compare(&theirs.fingerprint), ours)) {
+            Some((Likeness::Different, _)) => return Ok(Verdict::Differs(at)),
+            Some((Likeness::Equal, _)) => break,
+            Some((Likeness::Compacted, ours)) => return by_records(Pair::of(&ours, &theirs)).await,
             // Each cluster removes markers by its own clock, and writes its own after a failover.
-            _ if theirs.is_marker() => {}
+            _ if theirs.fingerprint.is_marker() => {}
             _ => return Ok(Verdict::Lacks(at)),
         }
     }
@@ -58,28 +52,24 @@ async fn last_batch(
     read: impl AsyncFn(Offset) -> Result<Bytes, MirrorError>,
     mut offsets: Range<Offset>,
     skips_markers: bool,
-) -> Result<Option<Fingerprint>, MirrorError> {
+) -> Result<Option<Batch>, MirrorError> {
     let (mut last, mut stride) = (None, STRIDE);
     while !offsets.is_empty() {
         let probe = offsets.end - stride.min((offsets.end.0 - offsets.start.0 + 1) / 2);
         stride = stride.saturating_mul(STRIDE);
         let (mut reached, mut found) = (probe, None);
         while found.is_none() && reached < offsets.end {
-            let (from, mut records) = (reached, read(reached).await?);
-            while let Some(batch) = FetchedBatch::take(&mut records).map_err(MirrorError::refused)? {
-                if batch.end_offset() > from && batch.base_offset() < offsets.end {
-                    let fingerprint = Fingerprint::of(batch.base_offset(), batch.payload());
-                    found = fingerprint
-                        .filter(|batch| !(skips_markers && batch.is_marker()))
-                        .or(found);
-                }
-                reached = reached.max(batch.end_offset());
-            }
-            if reached == from {
+            let (batches, end) = position::batches(read(reached).await?).map_err(MirrorError::refused)?;
+            if end <= reached {
                 return Err(MirrorError::not_yet(format!(
-                    "the batch at offset {from} has not arrived, to compare the copy with its source"
+                    "the batch at offset {reached} has not arrived, to compare the copy with its source"
                 )));
             }
+            found = batches.into_values().rfind(|Batch { fingerprint, .. }| {
+                let overlaps = fingerprint.end_offset() > reached && fingerprint.base_offset < offsets.end;
+                overlaps && !(skips_markers && fingerprint.is_marker())
+            });
+            reached = end;
         }
         match found {
             Some(_) => (last, offsets.start) = (found, reached),
@@ -91,7 +81,7 @@ async fn last_batch(
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::Cell, collections::BTreeMap};
+    use std::{cell::Cell, collections::BTreeMap, future::Ready};
 
     use futures_lite::future::block_on;
     use millrace_engine::kafka_batch::{self, Marker, NewRecord, Outcome};
@@ -100,6 +90,10 @@ mod tests {
     use super::*;
 
     const MARKER: &str = "a marker";
+
+    fn no_pair(_: Pair) -> Ready<Result<Verdict, MirrorError>> {
+        panic!("no batch of these tests is rewritten")
+    }
 
     /// A log with batches of one record. A read returns two batches.
     fn reader(
@@ -145,14 +139,23 @@ mod tests {
         ] {
             let copy = reader([(2, "a"), (4, "b"), (7, "c"), (10, "beyond")]);
             let source = reader(kept.iter().copied().chain([(20, "beyond")]));
-            let verdict = block_on(compare(Offset(1)..Offset(10), &[], copy, source));
+            let verdict = block_on(compare(Offset(1)..Offset(10), &[], copy, source, no_pair));
             assert_eq!(verdict.expect("both are read"), expected, "{kept:?}");
         }
     }
 
     #[test]
     fn a_source_that_sends_nothing_proves_nothing() {
-        assert!(block_on(compare(Offset(0)..Offset(1), &[], reader([(0, "a")]), reader([]))).is_err());
+        assert!(
+            block_on(compare(
+                Offset(0)..Offset(1),
+                &[],
+                reader([(0, "a")]),
+                reader([]),
+                no_pair
+            ))
+            .is_err()
+        );
     }
 
     proptest! {
@@ -169,7 +172,7 @@ mod tests {
             };
             let found = block_on(last_batch(read, Offset(start)..Offset(end), false)).expect("it is read");
             let expected = bases.iter().copied().rfind(|base| (start..end).contains(base));
-            prop_assert_eq!(found.map(|batch| batch.base_offset.0), expected);
+            prop_assert_eq!(found.map(|batch| batch.fingerprint.base_offset.0), expected);
             prop_assert!(reads.get() <= 50, "{} reads", reads.get());
         }
     }

@@ -4,7 +4,7 @@
 //! an election or a lost connection, the leader proves that by fetching its last batch again. Each
 //! fetch also names the source's leader epoch of that batch, and the source reports any divergence (KIP-595).
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
 use bytes::Bytes;
 use millrace_engine::{
@@ -38,7 +38,8 @@ pub(super) struct Fingerprint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Likeness {
     Equal,
-    /// They have the same offsets and producer, and compaction has changed one of them.
+    /// They have the same offsets and producer, and compaction has changed one of them. Only their
+    /// [records](super::rewritten) can tell whether they are one batch.
     Compacted,
     /// Each is its cluster's own abort marker after a failover.
     Aborts,
@@ -103,6 +104,23 @@ impl Fingerprint {
     }
 }
 
+/// A batch with records.
+pub(super) struct Batch {
+    pub fingerprint: Fingerprint,
+    pub payload: Bytes,
+}
+
+/// The batches with records by their first offsets, and the offset after the last batch of any kind.
+pub(super) fn batches(mut records: Bytes) -> Result<(BTreeMap<Offset, Batch>, Offset), BatchError> {
+    let (mut all, mut end) = (BTreeMap::new(), Offset(-1));
+    while let Some(batch) = FetchedBatch::take(&mut records)? {
+        let (base, payload) = (batch.base_offset(), batch.payload().clone());
+        all.extend(Fingerprint::of(base, &payload).map(|fingerprint| (base, Batch { fingerprint, payload })));
+        end = end.max(batch.end_offset());
+    }
+    Ok((all, end))
+}
+
 fn is_cleaned(info: &BatchInfo) -> bool {
     info.record_count <= info.last_offset_delta || rewrite::delete_horizon(info).is_some()
 }
@@ -129,7 +147,7 @@ pub(super) struct Step {
     pub batches: Vec<FetchedBatch>,
     /// The source has compacted some of these offsets.
     pub is_compacted: bool,
-    /// Compaction has left no batch to compare at the copy's end, so a [`lookback`](super::lookback) must come first.
+    /// Compaction has removed or changed the batch at the copy's end, so a [`lookback`](super::lookback) comes first.
     pub needs_lookback: bool,
     /// The position after the append.
     pub next: Position,
@@ -242,11 +260,10 @@ impl Position {
             // An empty batch may stand for any run of removed ones, and have the epoch of any of them.
             let last_epoch = fingerprint.map_or(-1, |_| field(batch.payload(), EPOCH));
             let overlap = fingerprint.filter(|_| base < next.end);
-            needs_lookback |= overlap.is_none() && next.unchecked.is_some();
-            if let Some(theirs) = overlap
-                && (next.unchecked).is_none_or(|ours| ours.compare(&theirs) == Likeness::Different)
-            {
-                return Err(Fault::Diverged { at: next.end - 1 });
+            match overlap.map(|theirs| next.unchecked.map_or(Likeness::Different, |ours| ours.compare(&theirs))) {
+                Some(Likeness::Different) => return Err(Fault::Diverged { at: next.end - 1 }),
+                Some(Likeness::Equal | Likeness::Aborts) => {}
+                Some(Likeness::Compacted) | None => needs_lookback |= next.unchecked.is_some(),
             }
             if end > next.end {
                 is_compacted |= base > next.from || is_cleaned(batch.info());

@@ -1,14 +1,9 @@
-//! `mirror verify`: each partition's leader compares its batches with the source's, by offsets and CRC.
+//! `mirror verify`: each partition's leader compares its batches with the source's, by offsets and CRC, or by records.
 //! A comparison is complete only once it has reached the end that the source had at its first step.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
-use bytes::Bytes;
-use millrace_engine::{Offset, PartitionKey, shard::FetchedBatch};
+use millrace_engine::{Offset, PartitionKey};
 use millrace_net::kafka::messages::fetch::FetchPartition;
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +13,9 @@ use super::{
     calls::{self, Kind},
     error::MirrorError,
     missing,
-    position::{Fingerprint, Likeness},
+    position::{self, Likeness},
     reports,
+    rewritten::{self, Pair, Verdict},
     selection::Selection,
     source::{self, Wanted},
     state::Mirrors,
@@ -140,16 +136,6 @@ pub(super) async fn uncopied<P: NodePlatform>(
     Ok(all)
 }
 
-/// The batches with records by their first offsets, and the offset after the last batch.
-fn fingerprints(mut records: Bytes) -> Result<(BTreeMap<Offset, Fingerprint>, Offset), MirrorError> {
-    let (mut all, mut end) = (BTreeMap::new(), Offset(-1));
-    while let Some(batch) = FetchedBatch::take(&mut records).map_err(MirrorError::refused)? {
-        all.extend(Fingerprint::of(batch.base_offset(), batch.payload()).map(|found| (found.base_offset, found)));
-        end = batch.end_offset();
-    }
-    Ok((all, end))
-}
-
 /// Serves a call of [`verify`].
 pub(super) async fn compare<P: NodePlatform>(
     mirrors: Rc<Mirrors<P>>,
@@ -179,8 +165,8 @@ pub(super) async fn compare<P: NodePlatform>(
         compared.rest = rest;
         return Ok(compared);
     }
-    let (ours, our_end) =
-        fingerprints(reports::read(&mirrors, (&slot, epoch), (from, STEP_BYTES), STORE_PATIENCE).await?)?;
+    let records = reports::read(&mirrors, (&slot, epoch), (from, STEP_BYTES), STORE_PATIENCE).await?;
+    let (ours, our_end) = position::batches(records).map_err(MirrorError::refused)?;
     // A copy that began at a time has nothing to compare before its first batch.
     let is_late = link.spec.since_ms.is_some() && cursor.until.is_none_or(|_| from == log_start);
     let from = if is_late {
@@ -215,7 +201,7 @@ pub(super) async fn compare<P: NodePlatform>(
         None => fetch(STORE_PATIENCE).await?,
     };
     let records = records.ok_or_else(|| MirrorError::not_yet(format!("the source has not sent {} yet", place())))?;
-    let (theirs, their_end) = fingerprints(records)?;
+    let (theirs, their_end) = position::batches(records).map_err(MirrorError::refused)?;
     let end = our_end.min(their_end).min(until);
     if end <= from {
         compared.difference = Some(format!("only one side has offset {from}"));
@@ -223,21 +209,30 @@ pub(super) async fn compare<P: NodePlatform>(
     }
     let bases: BTreeSet<&Offset> = ours.keys().chain(theirs.keys()).filter(|base| **base < end).collect();
     let own_aborts = aborts::ranges(&view.image, key);
+    let (mut rewritten, mut differs_at) = (Vec::new(), None);
     for base in bases {
-        let likeness = ours
-            .get(base)
-            .zip(theirs.get(base))
-            .map(|(ours, theirs)| ours.among(&own_aborts).compare(theirs));
-        match likeness {
+        let both = ours.get(base).zip(theirs.get(base));
+        match both.map(|(ours, theirs)| ours.fingerprint.among(&own_aborts).compare(&theirs.fingerprint)) {
             Some(Likeness::Equal | Likeness::Aborts) => compared.equal_batches += 1,
-            Some(Likeness::Compacted) => compared.compacted_batches += 1,
+            Some(Likeness::Compacted) => rewritten.push(Pair::of(&ours[base], &theirs[base])),
             None if is_late && ours.is_empty() => {}
             None if context.is_compact(&copy.image) => compared.compacted_batches += 1,
             _ => {
-                compared.difference = Some(format!("the batches at offset {base} differ"));
-                return Ok(compared);
+                differs_at = Some(*base);
+                break;
             }
         }
+    }
+    for verdict in rewritten::compare(context, rewritten).await? {
+        if let Verdict::Differs(at) = verdict {
+            differs_at = Some(at);
+            break;
+        }
+        compared.compacted_batches += 1;
+    }
+    if let Some(at) = differs_at {
+        compared.difference = Some(format!("the batches at offset {at} differ"));
+        return Ok(compared);
     }
     compared.rest = rest.filter(|_| end == until);
     compared.next = (end < until).then_some(Cursor {

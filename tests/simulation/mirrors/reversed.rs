@@ -86,10 +86,7 @@ fn a_tail_that_returns_after_a_reversal_is_not_taken_for_copied_records() {
         sites.await_problem("only this cluster has its offsets from 10 to 11")?;
 
         sites.run(sites::resync(TABLE.0))?;
-        let source = sites.read(|sites| &sites.source, TABLE)?.remove(0);
-        sites.step_until("the table is copied again", copy_ends_at(source.end))?;
-        let copies = sites.read(|sites| &sites.copy, TABLE)?;
-        (copies.iter()).try_for_each(|copy| copy.check_whole(&source, source.end, true))
+        sites.check_table(TABLE)
     };
     pass(script());
 }
