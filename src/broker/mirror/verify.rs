@@ -209,6 +209,13 @@ pub(super) async fn compare<P: NodePlatform>(
     }
     let bases: BTreeSet<&Offset> = ours.keys().chain(theirs.keys()).filter(|base| **base < end).collect();
     let own_aborts = aborts::ranges(&view.image, key);
+    let is_inside_batch = |offset| {
+        let before = [&ours, &theirs].map(|side| side.range(..offset).next_back());
+        before
+            .into_iter()
+            .flatten()
+            .any(|(_, batch)| batch.fingerprint.end_offset() > offset)
+    };
     let (mut rewritten, mut differs_at) = (Vec::new(), None);
     for base in bases {
         let both = ours.get(base).zip(theirs.get(base));
@@ -216,7 +223,8 @@ pub(super) async fn compare<P: NodePlatform>(
             Some(Likeness::Equal | Likeness::Aborts) => compared.equal_batches += 1,
             Some(Likeness::Compacted) => rewritten.push(Pair::of(&ours[base], &theirs[base])),
             None if is_late && ours.is_empty() => {}
-            None if context.is_compact(&copy.image) => compared.compacted_batches += 1,
+            // No cleaner moves the boundaries of a batch with records.
+            None if context.is_compact(&copy.image) && !is_inside_batch(*base) => compared.compacted_batches += 1,
             _ => {
                 differs_at = Some(*base);
                 break;

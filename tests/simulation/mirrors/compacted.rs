@@ -192,3 +192,22 @@ fn a_compacted_batch_does_not_pass_for_another_with_the_same_header() {
     };
     pass(script());
 }
+
+#[test]
+fn verify_does_not_take_overlapping_batches_for_compacted_ones() {
+    let script = || {
+        let (mut sites, mut end) = (mirrored_table()?, Offset(0));
+        let timestamp = sites.source.wire.now();
+        sites.truncate_source(|sites| {
+            write_pair(sites, 1, timestamp)?;
+            cut_off(sites).map(|copied| end = copied)
+        })?;
+        assert_eq!(sites.write(|sites| &sites.source, FRAGILE, 4)?, end - 3);
+        write_pair(&mut sites, 2, timestamp)?;
+        compact_and_reconnect(&mut sites, end)?;
+        let verified = verify_from(&mut sites, end - 2)?;
+        assert_eq!(verified["difference"], "the batches at offset 15 differ");
+        Ok(())
+    };
+    pass(script());
+}
