@@ -56,10 +56,22 @@ struct Dropped {
 struct Listing {
     /// It waits until all holders have this generation of the catalog.
     generation: u64,
+    /// The highest generation that has asked for a listing. If that is a later one, another listing follows.
+    latest: u64,
     /// The topic is [gone](Horizon::is_gone).
     is_gone: bool,
     /// The last name that was looked at.
     after: String,
+}
+
+impl Listing {
+    fn at(generation: u64) -> Self {
+        Self {
+            generation,
+            latest: generation,
+            ..Self::default()
+        }
+    }
 }
 
 /// The differences between catalogs, which the steward notes while a sweep runs.
@@ -166,10 +178,16 @@ impl Sweeper {
     fn plan_listing(&mut self, horizon: &Horizon, key: PartitionKey, generation: u64) {
         for era in own_eras(horizon.latest()) {
             // An earlier generation stays, or a partition that changes all the time would never be listed.
-            self.listings.entry((era, key)).or_insert_with(|| Listing {
-                generation,
-                ..Listing::default()
-            });
+            let listing = self.listings.entry((era, key)).or_insert(Listing::at(generation));
+            listing.latest = listing.latest.max(generation);
+        }
+    }
+
+    fn finish_listing(&mut self, folder: Folder) {
+        if let Some(done) = self.listings.remove(&folder)
+            && done.latest > done.generation
+        {
+            self.listings.insert(folder, Listing::at(done.latest));
         }
     }
 
@@ -406,11 +424,11 @@ impl Sweeper {
                                 self.listings.entry(folder).or_default().after = after;
                                 due.push_back((folder, Some(named)));
                             }
-                            None => _ = self.listings.remove(&folder),
+                            None => self.finish_listing(folder),
                         }
                     }
                     // Without its page nothing of a partition is known to be unused. Its leader reports that.
-                    Err(error) if error.is_damage() => _ = self.listings.remove(&folder),
+                    Err(error) if error.is_damage() => self.finish_listing(folder),
                     Err(error) => outcome = outcome.and(Err(error.into())),
                 }
             }

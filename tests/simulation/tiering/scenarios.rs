@@ -152,6 +152,36 @@ fn a_leader_that_dies_at_any_step_of_an_upload_loses_and_leaks_nothing() {
 }
 
 #[test]
+fn the_objects_of_failed_uploads_in_a_row_are_deleted_without_the_slow_pass() {
+    expect(|| {
+        let plan = Plan::new(1).tiered().set("remote.storage.sweep.interval.ms", 3_600_000);
+        let mut script = Script::with_plan(KEPT, plan.set("remote.storage.backup.interval.ms", 500))?;
+        script.write(5)?;
+        script.check()?;
+        let (bucket, first) = (
+            Rc::clone(&script.cluster.bucket),
+            objects::named(&script.cluster, KEPT).remove(0),
+        );
+        let (folder, _) = first.name.rsplit_once('/').expect("a folder");
+        let before = bucket.names(folder);
+        // A listing waits for several backups, and further failures are noted meanwhile.
+        for failures in 2..=5 {
+            for _ in 0..failures {
+                script.wait_for_backup()?;
+                script.stage.step_for(50)?;
+                let mut catalog = script.catalog();
+                let stray = format!("{folder}/{:012}-{:016x}", catalog.generation, 1);
+                bucket.contents.borrow_mut().insert(stray, first.bytes.clone());
+                catalog.generation += 1;
+                script.stage.apply(0, vec![catalog.record(&KEPT)])?;
+            }
+            script.until("their objects are deleted", |_| bucket.names(folder) == before)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn records_stay_on_the_disks_while_the_store_is_down() {
     expect(|| {
         let mut script = Script::new(KEPT)?;
