@@ -9,9 +9,7 @@ use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use futures_lite::future;
 use millrace_client::{ResponseError, Route};
 use millrace_cluster::{controller::leadership, metadata::rows};
-use millrace_engine::{
-    LeaderEpoch, Offset, PartitionKey, host::Host, pacer::Pacer, shard::FetchedBatch, sync::concurrently,
-};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, pacer::Pacer, sync::concurrently};
 use millrace_net::kafka::messages::{
     FetchRequest,
     fetch::{FetchPartition, PartitionData},
@@ -19,23 +17,17 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use super::{
-    aborts,
-    continuity::{Claim, Evidence, LastBatch, Prover},
+    continuity::LastBatch,
     error::MirrorError,
-    lookback,
     missing::{self, Finding},
     pieces::{self, Piece},
-    position::{Fault, Fingerprint, Position, Step},
-    reports,
-    rewritten::{self, Verdict},
+    position::{Fault, Position, Step},
     session::{self, Entry, Session},
     source::{self, Source, Wanted},
     state::{Mirror, Mirrors},
     stored::{Link, Phase},
-    surplus,
     track::Track,
     window::{self, Window},
-    witness::{self, Overlap},
 };
 use crate::{
     error::BrokerError,
@@ -62,8 +54,6 @@ const PIECE_BYTES: (usize, usize) = (256 << 10, 8 << 20);
 const RETRY_BYTES: i32 = 1 << 20;
 /// Time for which a shard has producers after an append of one, or of the metadata.
 const PRODUCERS_MS: i64 = 1_000;
-/// Bytes of a partition with three replicas in a response of Metadata.
-const METADATA_BYTES: usize = 42;
 
 /// Runs while the mirror copies, and the broker leads any of its partitions.
 pub(super) async fn run<P: NodePlatform>(mirrors: Rc<Mirrors<P>>, mirror: Rc<Mirror>, broker: i32) {
@@ -79,15 +69,15 @@ pub(super) async fn run<P: NodePlatform>(mirrors: Rc<Mirrors<P>>, mirror: Rc<Mir
 
 /// A partition in one fetch.
 #[derive(Clone)]
-struct Asked {
-    key: PartitionKey,
-    epoch: LeaderEpoch,
-    topic: Arc<str>,
-    source_id: Uuid,
+pub(super) struct Asked {
+    pub key: PartitionKey,
+    pub epoch: LeaderEpoch,
+    pub topic: Arc<str>,
+    pub source_id: Uuid,
     source_epoch: i32,
-    position: Position,
+    pub position: Position,
     /// The position has just been moved up to the source's log start.
-    is_placed: bool,
+    pub is_placed: bool,
     /// The position is where the copy will be once the previous response is written.
     is_ahead: bool,
     /// Its last fetch or write has failed.
@@ -95,7 +85,7 @@ struct Asked {
 }
 
 impl Asked {
-    fn entry(&self, partition_max_bytes: i32) -> Entry {
+    pub(super) fn entry(&self, partition_max_bytes: i32) -> Entry {
         Entry {
             topic: Arc::clone(&self.topic),
             topic_id: self.source_id,
@@ -112,12 +102,12 @@ impl Asked {
 }
 
 /// A partition's part of a response, which waits to be written.
-struct Fetched {
-    asked: Asked,
+pub(super) struct Fetched {
+    pub asked: Asked,
     asked_ms: i64,
     /// Of the request.
-    version: i16,
-    data: PartitionData,
+    pub version: i16,
+    pub data: PartitionData,
     pieces: Vec<Piece>,
     /// The next fetch has the partition too, so it stays busy.
     is_continued: bool,
@@ -142,9 +132,9 @@ struct Uncommitted {
 }
 
 /// Fetches from one broker of the source.
-struct Lane<P: NodePlatform> {
-    mirrors: Rc<Mirrors<P>>,
-    mirror: Rc<Mirror>,
+pub(super) struct Lane<P: NodePlatform> {
+    pub mirrors: Rc<Mirrors<P>>,
+    pub mirror: Rc<Mirror>,
     broker: i32,
     /// The bytes that producers have appended on this shard, and when that number was seen to change.
     produced: Cell<(u64, i64)>,
@@ -196,21 +186,21 @@ impl<P: NodePlatform> Lane<P> {
     }
 
     /// A connection that no other shard uses.
-    fn route(&self, lane: millrace_client::Lane) -> Route {
+    pub(super) fn route(&self, lane: millrace_client::Lane) -> Route {
         let (broker, core) = (self.broker, self.mirrors.context.shard as u16);
         Route { broker, core, lane }
     }
 
-    fn is_copying(&self, key: &PartitionKey) -> bool {
+    pub(super) fn is_copying(&self, key: &PartitionKey) -> bool {
         self.mirrors.phase(&self.mirror.name) == Some(Phase::Copying) && self.mirrors.is_copy(key)
     }
 
-    fn now_ms(&self) -> i64 {
+    pub(super) fn now_ms(&self) -> i64 {
         self.mirrors.context.monotonic_ms()
     }
 
     /// Changes a partition's track, unless another leader epoch has begun.
-    fn update<T>(&self, asked: &Asked, change: impl FnOnce(&mut Track) -> T) -> Option<T> {
+    pub(super) fn update<T>(&self, asked: &Asked, change: impl FnOnce(&mut Track) -> T) -> Option<T> {
         let mut tracks = self.mirror.tracks.borrow_mut();
         (tracks.get_mut(&asked.key).filter(|track| track.epoch == asked.epoch)).map(change)
     }
@@ -240,7 +230,7 @@ impl<P: NodePlatform> Lane<P> {
     }
 
     /// The most that a response may have: an equal part of the node's share, for two responses.
-    fn response_bytes_max(&self, link: &Link) -> u64 {
+    pub(super) fn response_bytes_max(&self, link: &Link) -> u64 {
         let (context, running) = (&self.mirrors.context, self.mirrors.running.borrow());
         let lanes: usize = running.values().map(|mirror| mirror.lanes.borrow().len()).sum();
         let share = context.settings().memory.0 / MEMORY_SHARE / (2 * context.shared.shards * lanes.max(1)) as u64;
@@ -434,89 +424,6 @@ impl<P: NodePlatform> Lane<P> {
         .await;
     }
 
-    fn prover<'a>(&'a self, link: &'a Link, source: &'a Source) -> Prover<'a, impl Host> {
-        Prover {
-            host: &self.mirrors.context.host,
-            source,
-            route: self.route(millrace_client::Lane::Probe),
-            mirror: &self.mirror.name,
-            cluster_id: &link.cluster_id,
-            max_bytes: Window::default().bytes(self.response_bytes_max(link)) as i32,
-        }
-    }
-
-    /// For each part of one response, whether it continues its copy. A response by topic ids does.
-    async fn prove(&self, link: &Link, source: &Source, fetched: &[Fetched]) -> Vec<Result<(), MirrorError>> {
-        if fetched.iter().all(|one| one.version >= source::FETCH_BY_ID) {
-            return vec![Ok(()); fetched.len()];
-        }
-        let (context, mut claims) = (&self.mirrors.context, Vec::new());
-        for Fetched {
-            asked, version, data, ..
-        } in fetched
-        {
-            // If the source has ids and reports divergences, the topic's id is as good a proof, and may be shorter.
-            let has_choice = !asked.source_id.is_nil() && *version >= source::FETCH_WITH_DIVERGENCE;
-            let partitions = (context.view().image.topic_by_id(&asked.key.topic)).map_or(0, |t| t.partitions.len());
-            let last = self.update(asked, |track| track.last_batch).flatten();
-            let last = last.filter(|last| !has_choice || last.bytes < partitions * METADATA_BYTES);
-            let entry = asked.entry(0);
-            claims.push(Claim { entry, data, last });
-        }
-        let prover = self.prover(link, source);
-        let (mut proofs, mut overlaps) = (Vec::new(), BTreeMap::new());
-        for (Fetched { asked, .. }, evidence) in fetched.iter().zip(prover.prove(&claims).await) {
-            let doubt = match evidence {
-                Ok(Evidence::Different) => Ok(Some(format!(
-                    "the source has lost records, or the topic was created again: it differs from the copy before \
-                     offset {}",
-                    asked.position.end
-                ))),
-                Ok(Evidence::Missing) if asked.source_id.is_nil() => {
-                    if !overlaps.contains_key(&asked.topic) {
-                        let found = witness::find(&self.mirrors, &self.mirror.name, &asked.topic).await;
-                        overlaps.insert(&asked.topic, found);
-                    }
-                    (overlaps[&asked.topic].clone()).map(|overlap| self.doubt(link, asked, overlap))
-                }
-                other => other.map(|_| None),
-            };
-            proofs.push(match doubt {
-                Ok(Some(reason)) => Err(self.fail(link, asked, reason).await),
-                Ok(None) => {
-                    self.update(asked, |track| track.was_missing = false);
-                    Ok(())
-                }
-                Err(error) => Err(error),
-            });
-        }
-        proofs
-    }
-
-    /// Why a topic without an id may not be the copy's original.
-    fn doubt(&self, link: &Link, asked: &Asked, overlap: Overlap) -> Option<String> {
-        let (was_missing, has_records) = self.update(asked, |track| (track.was_missing, track.last_batch.is_some()))?;
-        // With `--keep` a copy outlasts its source's records as a rule, and a resync would delete what it keeps.
-        let has_moved_up = asked.position.skips() || asked.is_placed && link.spec.keep_ms.is_none();
-        let finding = match overlap {
-            Overlap::EqualBatch => return None,
-            Overlap::OnlyOffsets => "compaction has left no batch that is equal in both clusters".into(),
-            Overlap::Nothing if was_missing => "the topic was missing at the source".into(),
-            // The copy would follow the log start, and delete all that it has.
-            Overlap::Nothing if has_records && has_moved_up => {
-                format!(
-                    "the source's log has nothing below offset {}, where the copy ends",
-                    asked.position.end
-                )
-            }
-            // The copy is empty, or fetches without a pause have seen the log start reach its end.
-            Overlap::Nothing => return None,
-        };
-        Some(format!(
-            "{finding}. The source has no topic ids to show whether the topic was created again"
-        ))
-    }
-
     /// The partitions of the next fetch, with their positions.
     async fn prepare(&self, link: &Link, source: &Source) -> Vec<Asked> {
         let (now_ms, mut due) = (self.now_ms(), Vec::new());
@@ -573,7 +480,7 @@ impl<P: NodePlatform> Lane<P> {
     }
 
     /// A partition's replica, if this shard leads it and all of its log is committed.
-    fn committed_slot(&self, asked: &Asked) -> Result<Rc<Slot>, MirrorError> {
+    pub(super) fn committed_slot(&self, asked: &Asked) -> Result<Rc<Slot>, MirrorError> {
         let slot = (self.mirrors.node.replication.slot(&asked.key)).ok_or(BrokerError::NotLeader)?;
         slot.check_leads(asked.epoch).map_err(BrokerError::from)?;
         let status = slot.partition.status();
@@ -583,36 +490,6 @@ impl<P: NodePlatform> Lane<P> {
                 "the copy's replicas have not committed its last records",
             )),
         }
-    }
-
-    /// Reads the position from the end of the log.
-    async fn load(&self, link: &Link, asked: &Asked) -> Result<Position, MirrorError> {
-        let slot = self.committed_slot(asked)?;
-        let end = slot.partition.status().log_end;
-        let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
-        let reversal = self.update(asked, |track| track.reversal).flatten();
-        let surplus = slot.partition.with_state(|log| {
-            let unmet_aborts = own_aborts.last().filter(|_| log.transactions.open().len() > 0);
-            reversal?.surplus(&slot.epochs(&log.epochs), end.0, unmet_aborts)
-        });
-        if let Some(offsets) = surplus {
-            return Err(self.fail(link, asked, surplus::reason(&offsets)).await);
-        }
-        if slot.log_start() == end {
-            self.update(asked, |track| track.last_batch = None);
-            return Ok(Position::new(end, None));
-        }
-        // The lane's other partitions do not wait for a download. The next attempt finds it done.
-        let mut bytes = reports::read(&self.mirrors, (&slot, asked.epoch), (end - 1, 1), Duration::ZERO).await?;
-        let last = FetchedBatch::take(&mut bytes).map_err(BrokerError::from)?;
-        self.update(asked, |track| track.last_batch = last.as_ref().and_then(LastBatch::of));
-        let last = last.and_then(|last| Fingerprint::of(last.base_offset(), last.payload()));
-        let (context, view) = (&self.mirrors.context, self.mirrors.context.view());
-        let is_compact = (view.image.topic_by_id(&asked.key.topic)).is_some_and(|topic| context.is_compact(topic));
-        Ok(match last {
-            None if is_compact => Position::after_gap(end),
-            _ => Position::new(end, last.map(|last| last.among(&own_aborts))),
-        })
     }
 
     /// Moves positions up to the source's log start, and those of new copies to `since_ms`. Records what that skips.
@@ -735,47 +612,6 @@ impl<P: NodePlatform> Lane<P> {
         Ok(appended)
     }
 
-    /// Fails unless the copy has the last batch that the source has kept below the copy's end.
-    async fn look_back(&self, link: &Link, asked: &Asked, source_start: Offset) -> Result<(), MirrorError> {
-        let (mirror, topic) = (&self.mirror.name, &asked.topic);
-        let (slot, source) = (self.committed_slot(asked)?, self.mirrors.source(mirror).await?);
-        let ours = async |offset| {
-            let part = (offset, lookback::READ_BYTES);
-            reports::read(&self.mirrors, (&slot, asked.epoch), part, Duration::ZERO).await
-        };
-        let theirs = async |offset: Offset| {
-            if !self.is_copying(&asked.key) || self.mirrors.context.is_stop_wanted() {
-                return Err(BrokerError::NotLeader.into());
-            }
-            let mut entry = asked.entry(lookback::READ_BYTES as i32);
-            (entry.partition.fetch_offset, entry.partition.last_fetched_epoch) = (offset.0, -1);
-            self.prover(link, &source).records(entry).await
-        };
-        let offsets = source_start.max(slot.log_start())..asked.position.end;
-        let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
-        let by_records = async |pair| Ok(rewritten::compare(&self.mirrors.context, vec![pair]).await?[0]);
-        match lookback::compare(offsets, &own_aborts, ours, theirs, by_records).await? {
-            Verdict::Agrees => Ok(()),
-            Verdict::Differs(at) => Err(self.fail(link, asked, Fault::Diverged { at }.to_string()).await),
-            Verdict::Lacks(at) => Err(MirrorError::not_yet(format!(
-                "the copy has compacted offset {at}, and the source has compacted the offsets after it, so nothing \
-                 shows whether the source has lost records. Wait until the source compacts that offset, or run \
-                 `millrace mirror resync {mirror} --topic {topic}`"
-            ))),
-        }
-    }
-
-    fn may_miss_tombstones(&self, asked: &Asked) -> bool {
-        let (context, view) = (&self.mirrors.context, self.mirrors.context.view());
-        let behind_ms = self
-            .update(asked, |track| self.now_ms() - track.current_ms)
-            .unwrap_or(0);
-        view.image.topic_by_id(&asked.key.topic).is_some_and(|topic| {
-            let kept = context.topic_settings(topic).delete_retention;
-            context.is_compact(topic) && Duration::from_millis(behind_ms.max(0).unsigned_abs()) > kept
-        })
-    }
-
     async fn append(&self, asked: &Asked, step: Step) -> Result<Option<Appended>, MirrorError> {
         if step.offsets.is_empty() {
             return Ok(None);
@@ -816,7 +652,7 @@ impl<P: NodePlatform> Lane<P> {
     }
 
     /// Stops a partition until a resync, also under its next leaders.
-    async fn fail(&self, link: &Link, asked: &Asked, reason: String) -> MirrorError {
+    pub(super) async fn fail(&self, link: &Link, asked: &Asked, reason: String) -> MirrorError {
         let (key, name) = (asked.key, &self.mirror.name);
         let error = MirrorError::failed(name, &asked.topic, &reason);
         let noted = self

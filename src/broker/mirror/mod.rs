@@ -10,7 +10,7 @@
 //! A fetch belongs to a [`session`], and has the size of a [`window`]. Its records are written in
 //! [`pieces`], and if it had no topic ids, after a proof of their [`continuity`] or a [`witness`]. If the source
 //! has compacted the batch at the copy's end, a [`lookback`] compares an earlier one. A batch that compaction has
-//! [`rewritten`] is compared by its records.
+//! [`rewritten`] is compared by its records. [`proofs`] runs these checks.
 //!
 //! Any node runs the [`commands`] of the [`api`]: [`create`], [`status`], [`verify`], [`promote`],
 //! [`failover`] and [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, and may [`freeze`]
@@ -53,6 +53,7 @@ mod moved_rights;
 mod pieces;
 mod position;
 mod promote;
+mod proofs;
 mod readiness;
 mod relay;
 mod reports;
