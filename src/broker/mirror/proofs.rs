@@ -162,7 +162,11 @@ impl<P: NodePlatform> Lane<P> {
         let offsets = source_start.max(slot.log_start())..asked.position.end;
         let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
         let by_records = async |pair| Ok(rewritten::compare(&self.mirrors.context, vec![pair]).await?[0]);
-        match lookback::compare(offsets, &own_aborts, ours, theirs, by_records).await? {
+        let verdict = lookback::compare(offsets, &own_aborts, ours, theirs, by_records).await;
+        if matches!(verdict, Ok(Verdict::Lacks(_))) || verdict.as_ref().is_err_and(|error| !error.is_passing()) {
+            self.update(asked, |track| track.note_undecided(self.now_ms()));
+        }
+        match verdict? {
             Verdict::Agrees => Ok(()),
             Verdict::Differs(at) => Err(self.fail(link, asked, Fault::Diverged { at }.to_string()).await),
             Verdict::Lacks(at) => Err(MirrorError::not_yet(format!(

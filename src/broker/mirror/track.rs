@@ -10,6 +10,8 @@ use super::{continuity::LastBatch, error::MirrorError, position::Position, surpl
 
 /// Time from a partition's error to its next fetch.
 const RETRY_MS: i64 = 250;
+/// The same after a comparison that has decided nothing. Each takes several reads, and may decompress batches.
+const UNDECIDED_MS: i64 = 5_000;
 /// An error that may pass is shown once fetches have failed for this long.
 const PASSING_MS: i64 = 2_000;
 /// A copy that had everything this recently has no lag. Idle fetches take a quarter of it.
@@ -50,6 +52,8 @@ pub(super) struct Track {
     goal: Option<(Offset, i64)>,
     /// The last error, with the times of the first and the last one in a row.
     trouble: Option<(MirrorError, i64, i64)>,
+    /// No fetch lists it before this time.
+    paused_until_ms: i64,
 }
 
 impl Track {
@@ -73,13 +77,19 @@ impl Track {
             seen: None,
             goal: None,
             trouble: None,
+            paused_until_ms: i64::MIN,
         }
     }
 
     /// Whether the next fetch from that broker should list it.
     pub(super) fn is_due(&self, broker: i32, now_ms: i64) -> bool {
         let has_rested = (self.trouble.as_ref()).is_none_or(|(.., last_ms)| now_ms >= last_ms + RETRY_MS);
-        self.leader == Some(broker) && !self.is_busy && !self.is_failed && has_rested
+        self.leader == Some(broker) && !self.is_busy && !self.is_failed && has_rested && now_ms >= self.paused_until_ms
+    }
+
+    /// Delays the next comparison of a copy that could not be compared with its source.
+    pub(super) fn note_undecided(&mut self, now_ms: i64) {
+        self.paused_until_ms = now_ms + UNDECIDED_MS;
     }
 
     pub(super) fn has_failed_last(&self) -> bool {
@@ -169,6 +179,16 @@ mod tests {
         assert_eq!((track.lag_ms(16_500), track.still_ms()), (0, 5_000));
         // The source has not been heard since.
         assert_eq!((track.lag_ms(26_000), track.still_ms()), (10_000, 5_000));
+    }
+
+    #[test]
+    fn an_undecided_comparison_is_repeated_later_than_a_failed_fetch() {
+        let mut track = track();
+        track.leader = Some(1);
+        track.note_error(MirrorError::not_yet("no common batch"), 0);
+        assert!(track.is_due(1, RETRY_MS));
+        track.note_undecided(0);
+        assert!(!track.is_due(1, UNDECIDED_MS - 1) && track.is_due(1, UNDECIDED_MS));
     }
 
     #[test]
