@@ -51,7 +51,7 @@ WORKERS=4
 # Lines in the list of the slowest tests.
 SLOWEST=25
 
-passed=0 failed=0 skipped=0 remarks=() durations=() in_memory='' spare_what='' spare_pid=''
+passed=0 failed=0 skipped=0 remarks=() durations=() in_memory='' spare_what='' spare_pid='' simulation_pid=''
 test_files=(tests/compat) wrapper=clippy-driver rust_skips=()
 
 step() { # WHAT BEGINS
@@ -150,10 +150,12 @@ count() { # WHAT, COMMAND…
 
 # The last lines and the exit code, however the script ends.
 report() {
-  local status=$?
+  local status=$? pid
   [ "$status" = 0 ] || fail "the run ended early, with exit code $status"
   [ $((passed + failed + skipped)) != 0 ] || [ "$what" = lint ] || fail "no test was selected"
-  [ -z "$spare_pid" ] || { pkill -P "$spare_pid"; kill "$spare_pid"; } 2>/dev/null || true
+  for pid in $spare_pid $simulation_pid; do
+    { pkill -P "$pid"; kill "$pid"; } 2>/dev/null || true
+  done
   [ -z "$in_memory" ] || rm -rf "$in_memory" || true
   step "done"
   if [ ${#durations[@]} != 0 ]; then
@@ -231,8 +233,9 @@ lint() {
   fi
 }
 
-rust_programs() { # ARGUMENTS OF CARGO…
-  local test=(linted test "${PACKAGES[@]}" --no-fail-fast "$@")
+# All test programs except the simulation.
+rust_programs() {
+  local test=(linted test "${PACKAGES[@]}" --no-fail-fast --config "$(runner_for '!=' millrace-simulation)")
   count "Rust tests" "${test[@]}" --tests -- --exact "${RUST_ALONE[@]/#/--skip=}" "${rust_skips[@]}"
   count "Rust tests of times" "${test[@]}" --tests --quiet -- --exact --test-threads=1 "${RUST_ALONE[@]}"
 }
@@ -249,19 +252,28 @@ runner_for() { # = | != , PACKAGE
 }
 
 # The broker's simulation needs only CPU time, and gets what the other tests leave while they wait.
-rust_with_one_seed() {
-  local -x MILLRACE_SEED=1 MILLRACE_LOGGING_LEVEL=error
-  local status=0
+start_simulation() {
   step "the simulation, in the background"
   {
     ! has chrt || chrt --idle --pid 0 "$BASHPID"
-    linted test "${PACKAGES[@]}" --test simulation
-  } >"$WORK/spare.log" 2>&1 &
-  spare_pid=$!
-  rust_programs --config "$(runner_for '!=' millrace-simulation)"
-  wait "$spare_pid" || status=$?
-  spare_pid=
-  count "the simulation" awk "1; END { exit $status }" "$WORK/spare.log"
+    RUSTC_WORKSPACE_WRAPPER=$wrapper exec cargo test "${PACKAGES[@]}" --test simulation
+  } >"$WORK/simulation.out" 2>&1 &
+  simulation_pid=$!
+}
+
+finish_simulation() {
+  local status=0
+  step "waiting for the simulation"
+  wait "$simulation_pid" || status=$?
+  simulation_pid=
+  count "the simulation" awk "1; END { exit $status }" "$WORK/simulation.out"
+}
+
+rust_with_one_seed() {
+  local -x MILLRACE_SEED=1 MILLRACE_LOGGING_LEVEL=error
+  start_simulation
+  rust_programs
+  finish_simulation
 }
 
 # One target, with the features of the whole workspace. `--package` would change those, so cargo builds
@@ -381,13 +393,13 @@ trap 'exit 143' TERM
 case "$what" in
   all)
     in_spare_time "building the last release" scripts/test-tools.sh "$WORK" release
-    build "lint clients" compile_everything; lint; rust; clients "$@"
+    build "lint clients" compile_everything; start_simulation; lint; rust; clients "$@"; finish_simulation
     ;;
   quick) quick ;;
   lint) scripts/test-tools.sh "$WORK" lint; lint ;;
   rust)
     if [ $# = 0 ]; then
-      build "" compile_everything; rust; documentation; finish_spare
+      build "" compile_everything; start_simulation; rust; documentation; finish_spare; finish_simulation
     else
       rust_target "$@"
     fi
