@@ -162,6 +162,28 @@ def test_a_compacted_log_keeps_its_holes(kafka, target):
     assert read(target, "state") == copied + added
 
 
+def test_a_copy_goes_on_after_kafka_has_compacted_its_last_batch(kafka, target):
+    compact = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0}
+    topics = {f"thinned-{codec}": {"compression.type": codec} for codec in ["uncompressed", *CODECS[1:]]}
+    topics["thinned-stamped"] = {"message.timestamp.type": "LogAppendTime"}
+    for topic, settings in topics.items():
+        kafka.create(topic, **compact, **settings)
+        write(kafka, topic, [*versions(8, keys=8), (b"deleted", None), (b"last", b"old")],
+              **{"enable.idempotence": False, "linger.ms": 1_000})
+    create(kafka, target, *topics)
+    target.kill()
+
+    def is_thinned(topic):
+        write(kafka, topic, [(b"last", b"new")], **{"enable.idempotence": False})
+        return (9, b"last", b"old") not in read(kafka, topic)
+
+    for topic in topics:
+        wait(f"Kafka has compacted {topic}", lambda topic=topic: is_thinned(topic))
+    target.start()
+    wait_for_copy(kafka, target, *topics)
+    assert mirror(target, "verify")[0]["compacted_batches"] >= len(topics)
+
+
 def test_the_start_of_the_log_follows(kafka, target):
     def trim(offset):
         admin = kafka.admin()
