@@ -4,9 +4,9 @@
 //!
 //! [`Plan::tiered`] gives the workloads of other histories such a store, so their checks hold for both tiers.
 //! `history.rs` adds unclean elections, new replicas, retention, tiering that is turned off, and the backup of
-//! a compacted topic. `scenarios.rs` has scripts of single faults, and planted bugs. `scrub.rs` has those of
-//! lost pages, old objects and the setting for backups, and `read_back.rs` those of logs that are emptied. In
-//! `restores/` a second cluster is restored from the store.
+//! a compacted topic. `scenarios.rs` has scripts of single faults. `scrub.rs` has those of lost pages, old objects
+//! and the setting for backups, and `read_back.rs` those of logs that are emptied. `planted.rs` has bugs that the
+//! checks must find. In `restores/` a second cluster is restored from the store.
 //!
 //! Checked all the time (`watch.rs`):
 //!
@@ -23,6 +23,7 @@ mod clients;
 mod faults;
 pub(crate) mod history;
 mod objects;
+mod planted;
 mod rates;
 mod read_back;
 mod readers;

@@ -1,16 +1,12 @@
-//! Scripts of single faults of tiered storage, and planted bugs that the checks must find.
+//! Scripts of single faults of tiered storage.
 
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use millrace_cluster::{
-    controller::topics,
-    metadata::{MetadataRecord, NodeId, PartitionImage, rows, tier::Catalog},
-};
+use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage, rows, tier::Catalog};
 use millrace_engine::{Offset, PartitionKey, host::Host, kafka_batch};
 
 use super::{
-    bucket::Bug,
     clients::{self, Clients},
     faults::{Damage, STEPS},
     history::{FRAGILE, KEPT, first_partition, fragile, last_values, tiered_topic},
@@ -21,7 +17,7 @@ use crate::{
     admin,
     cluster::{Cluster, NODES},
     logs,
-    node::{self, TOPIC, TOPIC_NAME},
+    node::{self, TOPIC_NAME},
     plan::Plan,
     requests,
     stage::Stage,
@@ -45,7 +41,7 @@ pub(super) struct Script {
 }
 
 impl Script {
-    fn new(key: PartitionKey) -> Result<Self, String> {
+    pub(super) fn new(key: PartitionKey) -> Result<Self, String> {
         Self::with_plan(key, Plan::new(1).tiered())
     }
 
@@ -699,68 +695,6 @@ fn constant_uploads_of_the_quorums_leader_let_other_nodes_change_the_metadata() 
     });
 }
 
-/// Uploads records, plants a bug, and deletes the first records and then the topic.
-fn find(plant: impl FnOnce(&mut Script) -> Outcome) -> String {
-    let run = || {
-        let mut script = Script::new(KEPT)?;
-        script.write(10)?;
-        script.wait_for_upload()?;
-        let first = script.clients.end();
-        plant(&mut script)?;
-        script.write(10)?;
-        script.wait_for_upload()?;
-        let wire = Rc::clone(&script.stage.wire);
-        let trim = async move { requests::delete_records(&wire, To::Node(0), (TOPIC_NAME, 0), first).await };
-        assert_eq!(script.stage.finish("records are deleted", trim)?, Some(first));
-        script.stage.world.settle_store(SETTLE_MS)?;
-        script.read(0..NODES)?;
-        script.stage.apply(0, topics::delete(TOPIC))?;
-        script.stage.world.settle_store(SETTLE_MS)
-    };
-    run().err().unwrap_or_default()
-}
-
-#[test]
-fn bugs_of_the_store_are_found() {
-    assert_eq!(find(|_| Ok(())), "");
-    for (bug, finding) in [
-        (Bug::LiesAboutPuts, "which the store does not have"),
-        (Bug::DeletesTooMuch, "is deleted, and a catalog names it"),
-        (Bug::HidesObjects, "leaks"),
-    ] {
-        let found = find(|script| {
-            script.cluster.bucket.bug.set(bug);
-            Ok(())
-        });
-        assert!(found.contains(finding), "{bug:?}: {found}");
-    }
-}
-
-#[test]
-fn bugs_of_a_leader_are_found() {
-    let cuts: fn(&mut Catalog) = |catalog| *catalog = catalog.emptied(catalog.role);
-    let trims: fn(&mut Catalog) = |catalog| catalog.delete_below(Offset(1));
-    let releases_damage: fn(&mut Catalog) = |catalog| catalog.released = catalog.end;
-    for (change, finding) in [
-        (cuts, "are cut or changed"),
-        (trims, "deleted for no reason"),
-        (releases_damage, "is lost or altered"),
-    ] {
-        let found = find(|script| {
-            script.configure("local.retention.ms", "3600000")?;
-            script.configure("local.retention.bytes", "-2")?;
-            script.write(10)?;
-            script.wait_for_upload()?;
-            assert_eq!(script.stage.world.damage_object(KEPT, Damage::Lost), Some(()));
-            let mut catalog = script.catalog();
-            change(&mut catalog);
-            catalog.generation += 1;
-            script.stage.apply(0, vec![catalog.record(&KEPT)])
-        });
-        assert!(found.contains(finding), "{finding}: {found}");
-    }
-}
-
 #[test]
 fn records_that_were_uploaded_with_a_time_in_the_future_leave_the_disks() {
     expect(|| {
@@ -777,36 +711,4 @@ fn records_that_were_uploaded_with_a_time_in_the_future_leave_the_disks() {
         assert!(script.catalog().parts.iter().all(|part| part.uploaded_ms > now_ms));
         script.check()
     });
-}
-
-#[test]
-fn a_local_deletion_before_the_upload_is_found() {
-    let found = find(|script| {
-        script.configure("remote.log.copy.disable", "true")?;
-        script.write(5)?;
-        let (leader, end) = (script.cluster.leader(KEPT).expect("a leader"), script.clients.end());
-        let slot = leader.replication.slot(&KEPT).expect("a replica");
-        let host = leader.context.host.clone();
-        host.spawn(async move { _ = leader.context.engine.delete_records(&slot.partition, end).await });
-        script.stage.step_for(100)
-    });
-    assert!(found.contains("and is uploaded only up to"), "{found}");
-}
-
-#[test]
-fn a_sweep_that_forgets_the_backup_is_found() {
-    let found = find(|script| {
-        let (version, name) = (
-            script.cluster.version(),
-            objects::named(&script.cluster, KEPT)[0].name.clone(),
-        );
-        script.until("the metadata is backed up", |script| {
-            objects::newest_backup(&script.cluster.bucket) >= Some(version)
-        })?;
-        script.stage.apply(0, topics::delete(TOPIC))?;
-        script.stage.step()?;
-        script.cluster.bucket.remove(name);
-        script.stage.step()
-    });
-    assert!(found.contains("and the backup of version"), "{found}");
 }
