@@ -116,6 +116,21 @@ fn write_pair(sites: &mut Sites, lasting_key: u64, timestamp: i64) -> Result<(),
     })
 }
 
+/// The source loses a copied pair and the five records before it. It gets another pair, `shift` offsets earlier, and
+/// compacts that. Returns the copy's end.
+fn replace_copied_pair(sites: &mut Sites, shift: u8) -> Result<Offset, String> {
+    let (timestamp, mut end) = (sites.source.wire.now(), Offset(0));
+    sites.truncate_source(|sites| {
+        write_pair(sites, 1, timestamp)?;
+        cut_off(sites).map(|copied| end = copied)
+    })?;
+    let start = sites.write(|sites| &sites.source, FRAGILE, (5 - shift).into())?;
+    assert_eq!(start, end - i64::from(2 + shift));
+    write_pair(sites, 2, timestamp)?;
+    compact_and_reconnect(sites, end)?;
+    Ok(end)
+}
+
 /// The result of `mirror verify` from this offset on.
 fn verify_from(sites: &mut Sites, offset: Offset) -> Result<Value, String> {
     let cursor = json!({"topic": FRAGILE.0, "partition": FRAGILE.1, "offset": offset.0});
@@ -174,15 +189,8 @@ fn a_copy_goes_on_if_its_source_has_only_removed_a_record_of_the_last_batch() {
 #[test]
 fn a_compacted_batch_does_not_pass_for_another_with_the_same_header() {
     let script = || {
-        let (mut sites, mut end) = (mirrored_table()?, Offset(0));
-        let timestamp = sites.source.wire.now();
-        sites.truncate_source(|sites| {
-            write_pair(sites, 1, timestamp)?;
-            cut_off(sites).map(|copied| end = copied)
-        })?;
-        assert_eq!(sites.write(|sites| &sites.source, FRAGILE, 5)?, end - 2);
-        write_pair(&mut sites, 2, timestamp)?;
-        compact_and_reconnect(&mut sites, end)?;
+        let mut sites = mirrored_table()?;
+        let end = replace_copied_pair(&mut sites, 0)?;
         assert_eq!(settled_end(&sites.copy.world, FRAGILE), Some(end));
         sites.await_problem("differs from the copy at offset 15")?;
         let verified = verify_from(&mut sites, end - 2)?;
@@ -196,15 +204,8 @@ fn a_compacted_batch_does_not_pass_for_another_with_the_same_header() {
 #[test]
 fn verify_does_not_take_overlapping_batches_for_compacted_ones() {
     let script = || {
-        let (mut sites, mut end) = (mirrored_table()?, Offset(0));
-        let timestamp = sites.source.wire.now();
-        sites.truncate_source(|sites| {
-            write_pair(sites, 1, timestamp)?;
-            cut_off(sites).map(|copied| end = copied)
-        })?;
-        assert_eq!(sites.write(|sites| &sites.source, FRAGILE, 4)?, end - 3);
-        write_pair(&mut sites, 2, timestamp)?;
-        compact_and_reconnect(&mut sites, end)?;
+        let mut sites = mirrored_table()?;
+        let end = replace_copied_pair(&mut sites, 1)?;
         let verified = verify_from(&mut sites, end - 2)?;
         assert_eq!(verified["difference"], "the batches at offset 15 differ");
         Ok(())
