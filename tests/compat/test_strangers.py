@@ -43,6 +43,8 @@ def test_other_users_cannot_read_what_is_stored(make_broker):
     producer = Producer({"bootstrap.servers": broker.bootstrap})
     producer.produce("t", b"private")
     assert producer.flush(20) == 0
+    # A running broker renames files between the listing and `stat`.
+    broker.kill()
     stored = list(pathlib.Path(broker.data_dir).rglob("*"))
     assert stored
     assert not [p for p in stored if p.stat().st_mode & 0o007]
