@@ -28,7 +28,7 @@ def issue(folder, name, subject, extension):
 def certificates(tmp_path_factory):
     folder = tmp_path_factory.mktemp("certificates")
     openssl("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "ca.key", "-out", "ca.pem", "-days", "30",
-            "-subj", "/CN=CA of a test", cwd=folder)
+            "-subj", "/CN=CA of a test", "-addext", "keyUsage=critical,keyCertSign,cRLSign", cwd=folder)
     issue(folder, "broker", "/CN=broker", "subjectAltName=IP:127.0.0.1,DNS:localhost")
     issue(folder, "alice", "/C=DE/O=Acme/CN=alice", "extendedKeyUsage=clientAuth")
     return folder
