@@ -182,6 +182,13 @@ mod tests {
 
     #[test]
     fn what_is_committed_is_what_the_table_makes() {
+        let rustfmt = Command::new("rustfmt").arg("--version").output();
+        if !rustfmt.is_ok_and(|output| output.status.success()) {
+            // The test harness would capture `eprintln!`.
+            let line = b"SKIPPED what_is_committed_is_what_the_table_makes: needs rustfmt\n";
+            std::io::stderr().write_all(line).expect("it is open");
+            return;
+        }
         let made = make(&root()).expect("the table is sound");
         let outdated = outdated(&root(), &made).expect("files can be read");
         assert!(
