@@ -6,8 +6,8 @@
 set -euo pipefail
 tools=$(realpath "$1")
 cd "$(dirname "$0")/.."
-mapfile -d '' all < <(git ls-files -z --cached --others --exclude-standard '*.js' '*.mjs')
-mapfile -d '' typed < <(git ls-files -z --cached --others --exclude-standard 'src/*.js')
+mapfile -t all < <(scripts/list-files.sh | grep -E '\.m?js$')
+mapfile -t typed < <(scripts/list-files.sh | grep '^src/.*\.js$')
 
 # The configuration imports packages, so it must lie beside them.
 cp scripts/javascript/eslint.config.mjs "$tools/"

@@ -4,7 +4,7 @@
 # Files in scripts/lint-exempt.txt are left out. `scripts/test.sh lint` installs the three tools.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-files=$(git -c core.quotePath=false ls-files --cached --others --exclude-standard | grep -vxFf scripts/lint-exempt.txt)
+files=$(scripts/list-files.sh | grep -vxFf scripts/lint-exempt.txt)
 python=() typed=() shell=()
 while read -r file; do
   [ -f "$file" ] || continue
@@ -19,7 +19,8 @@ done <<<"$files"
 
 status=0
 # Exempt files count here, too.
-if git grep --untracked -nE '^\s*(from|import) test_' -- '*.py'; then
+mapfile -t all_python < <(scripts/list-files.sh | grep '\.py$')
+if grep -snE '^\s*(from|import) test_' "${all_python[@]}"; then
   echo "lint-scripts.sh: these lines import a test file; move what they need to a helper module" >&2
   status=1
 fi
