@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Installs what scripts/test.sh needs into a folder, or by apt-get. What is there already stays.
+# Installs what scripts/test.sh needs into a folder, and for root by apt-get. What is there already
+# stays. What this machine cannot have is left out, and its tests are skipped.
 #
-# usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [release] [api] [model] [s3]
+# usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [api] [model] [s3]
 #        scripts/test-tools.sh FOLDER has:PROGRAM | check:PART_OF_TEST_SH
 set -euo pipefail
 WORK=$(realpath -m "$1")
@@ -13,22 +14,34 @@ SEAWEEDFS=4.18
 # Each version reads the rustdoc JSON of only a few versions of Rust. This one reads that of 1.95.
 CARGO_SEMVER_CHECKS=0.51.0
 # Programs and files that the part `clients` installs by apt-get.
-FOR_CLIENTS=(kcat /usr/share/dictd/gcide.dict.dz curl jq faketime openssl /usr/sbin/ip /usr/sbin/nft chromium)
+FOR_CLIENTS=(kcat /usr/share/dictd/gcide.dict.dz curl jq kill faketime openssl /usr/sbin/ip /usr/sbin/nft chromium)
 # Debian's packages, where they are not named like the program.
 declare -A PACKAGE_OF=(
   [/usr/share/dictd/gcide.dict.dz]=dict-gcide [/usr/sbin/ip]=iproute2 [/usr/sbin/nft]=nftables
-  [cc]="gcc libc6-dev" [c++]=g++ [chrt]=util-linux [go]=golang [javac]=default-jdk-headless [mvn]=maven
+  [cc]="gcc libc6-dev" [c++]=g++ [kill]=procps [mvn]=maven
   [promtool]=prometheus [systemd-analyze]=systemd [dpkg-deb]=dpkg
 )
 
+# Whether the first number that a command prints is at least this one.
+is_at_least() { # MAJOR VERSION, COMMAND…
+  [[ $("${@:2}") =~ [0-9]+ ]] && [ "${BASH_REMATCH[0]}" -ge "$1" ]
+}
+
+# A program that is too old counts as missing.
 has() { # PROGRAM OR FILE
   case "$1" in
     # rustup has programs of these names even without their components.
     cargo | clippy-driver | rustfmt) "$1" --version ;;
     # Debian packages ensurepip apart. The version is that which tests/compat/requirements.txt needs.
     python3) python3 -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))' ;;
+    # It fails unless it is, or can fetch, the version that go.mod asks for.
+    go) go list -C tests/compat/go -m ;;
+    java | javac) is_at_least 17 "$1" --version ;;
+    keytool) type -P keytool && has java ;;
+    node) is_at_least 20 node --version ;;
+    openssl) is_at_least 3 openssl version ;;
     /*) [ -e "$1" ] ;;
-    *) command -v "$1" ;;
+    *) type -P "$1" ;;
   esac >/dev/null 2>&1
 }
 
@@ -40,48 +53,59 @@ missing() { # PROGRAMS OR FILES…
       cargo | rustup) echo "  $program: install Rust from https://rustup.rs" ;;
       clippy-driver | rustfmt) echo "  $program: rustup component add ${program%-driver}" ;;
       python3) echo "  python3, 3.11 or later, with venv and pip: apt-get install python3-venv" ;;
+      go) echo "  go, $(sed -n 's/^go //p' tests/compat/go/go.mod) or later: install it from https://go.dev/dl" ;;
+      javac) echo "  javac, 17 or later: apt-get install default-jdk-headless" ;;
+      node) echo "  node, 20 or later: install it from https://nodejs.org" ;;
+      openssl) echo "  openssl, 3 or later: apt-get install openssl" ;;
       *) echo "  $program: apt-get install ${PACKAGE_OF[$program]:-$program}" ;;
     esac
   done | sort -u
 }
 
+can_install() {
+  [ "$(id -u)" = 0 ] && has apt-get
+}
+
 # Names all that a part of test.sh lacks and this script cannot install. Fails if the part cannot run.
-check() { # all | quick | lint | rust | clients
-  local needed=(cargo cc) optional=() can_install=false lines
-  if [ "$(id -u)" = 0 ] && has apt-get; then can_install=true; fi
-  # The build of glommio runs git, and that of librdkafka make and a C++ compiler.
-  [ "$1" = quick ] || needed+=(clippy-driver git)
-  [[ $1 =~ quick|lint ]] || needed+=(make c++)
-  [[ ! $1 =~ all|rust ]] || needed+=(rustfmt chrt)
-  if [[ $1 =~ all|lint ]]; then
-    needed+=(rustfmt rustup python3) optional+=(npm)
-    $can_install || needed+=(shellcheck) optional+=(spin)
+check() { # PART OF test.sh
+  local needed=(cargo cc) optional=() lines
+  # The build of librdkafka runs these.
+  [ "$1" = lint ] || optional+=(make c++)
+  case "$1" in
+    clients) needed+=(python3) ;;
+    rust) optional+=(rustfmt clippy-driver) ;;
+    tests) optional+=(rustfmt python3) ;;
+    *) optional+=(rustfmt clippy-driver python3) ;;
+  esac
+  if [[ $1 =~ all|checks|lint ]]; then
+    optional+=(rustup node npm)
+    can_install || optional+=(shellcheck spin)
   fi
-  if [[ $1 =~ all|clients ]]; then
-    needed+=(python3) optional+=(mvn go npm systemd-analyze dpkg-deb)
-    $can_install || needed+=("${FOR_CLIENTS[@]}") optional+=(promtool)
-    if has mvn; then needed+=(javac); else optional+=(javac); fi
+  if [[ $1 =~ all|tests|clients ]]; then
+    optional+=(mvn javac go node npm systemd-analyze dpkg-deb)
+    can_install || optional+=("${FOR_CLIENTS[@]}" promtool)
   fi
   lines=$(missing "${optional[@]}")
-  [ -z "$lines" ] || printf 'test-tools.sh: some checks are left out without these:\n%s\n' "$lines" >&2
+  [ -z "$lines" ] || printf 'test-tools.sh: some tests are skipped without these:\n%s\n' "$lines" >&2
   lines=$(missing "${needed[@]}")
   [ -z "$lines" ] || { printf 'test-tools.sh: install these first:\n%s\n' "$lines" >&2; return 1; }
 }
 
 has_package_lists=false
 need_package_lists() {
-  $has_package_lists || apt-get update -q >/dev/null
+  $has_package_lists || apt-get update -q >/dev/null || echo "test-tools.sh: apt-get update failed" >&2
   has_package_lists=true
 }
 
-need_package() { # PROGRAM OR FILE
-  if has "$1"; then
+install_package() { # PROGRAM OR FILE
+  if has "$1" || ! can_install; then
     return
   fi
   local package=${PACKAGE_OF[$1]:-$1}
   echo "test-tools.sh: installing $package" >&2
   need_package_lists
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$package" >/dev/null
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$package" >/dev/null ||
+    echo "test-tools.sh: $package could not be installed" >&2
 }
 
 python_packages() { # FOLDER, REQUIREMENTS
@@ -100,11 +124,10 @@ npm_packages() { # FOLDER WITH A package.json, FOLDER TO MAKE
 }
 
 lint() {
-  need_package shellcheck
-  # Without it the check of the model is skipped.
-  need_package spin || echo "test-tools.sh: spin could not be installed" >&2
-  if command -v npm >/dev/null; then npm_packages scripts/javascript "$WORK/js-lint"; fi
-  if ! cmp -s scripts/lint-requirements.txt "$WORK/lint-requirements.txt"; then
+  install_package shellcheck
+  install_package spin
+  if has node && has npm; then npm_packages scripts/javascript "$WORK/js-lint"; fi
+  if has python3 && ! cmp -s scripts/lint-requirements.txt "$WORK/lint-requirements.txt"; then
     python_packages "$WORK/lint" scripts/lint-requirements.txt
     cp scripts/lint-requirements.txt "$WORK/"
   fi
@@ -126,16 +149,20 @@ semver_checks() {
 }
 
 python_clients() {
-  if cmp -s tests/compat/requirements.txt "$WORK/requirements.txt"; then
+  if ! has python3 || cmp -s tests/compat/requirements.txt "$WORK/requirements.txt"; then
     return
   fi
   python_packages "$WORK/venv" tests/compat/requirements.txt
-  # kafka-python's own tests are only in its source package.
   rm -rf "$WORK/suite"
+  cp tests/compat/requirements.txt "$WORK/"
+}
+
+# kafka-python's own tests are only in its source package.
+kafka_python_suite() {
+  [ ! -d "$WORK/suite/test" ] || return 0
   "$WORK/venv/bin/pip" download -q --disable-pip-version-check --no-deps --no-binary :all: -d "$WORK/suite" \
     "$(grep '^kafka-python==' tests/compat/requirements.txt)"
   tar -xzf "$WORK"/suite/*.tar.gz -C "$WORK/suite" --strip-components=1
-  cp tests/compat/requirements.txt "$WORK/"
 }
 
 # Fetches the jars of a folder's pom.xml.
@@ -177,38 +204,17 @@ java_clients() {
 
 go_clients() {
   mkdir -p "$WORK/go"
-  go build -C tests/compat/go -o "$WORK/go/" ./franz ./sarama ./franz-transactions ./sarama-transactions
-  go build -C tests/compat/go-old-sarama -o "$WORK/go/old-sarama" .
+  go build -C tests/compat/go -buildvcs=false -o "$WORK/go/" ./franz ./sarama ./franz-transactions ./sarama-transactions
+  go build -C tests/compat/go-old-sarama -buildvcs=false -o "$WORK/go/old-sarama" .
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
     go test -C tests/compat/go -c -vet=off -o "$WORK/go/franz-tests" github.com/twmb/franz-go/pkg/kgo
   fi
 }
 
-# Builds the release from which the tests of upgrades start, if the history has it.
-previous_release() {
-  local commit sources="$WORK/previous"
-  commit=$(cat tests/compat/upgrade-from)
-  if [ -e "$WORK/millrace-$commit" ]; then
-    return
-  fi
-  if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
-    echo "test-tools.sh: commit $commit is not in this clone; to test upgrades run git fetch --unshallow" >&2
-    return
-  fi
-  rm -rf "$sources"
-  mkdir "$sources"
-  git archive "$commit" | tar -x -C "$sources"
-  # Not optimised: it runs for some seconds only.
-  (cd "$sources" && CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=none CARGO_INCREMENTAL=0 \
-    HOST_CFLAGS="-O0 -g0" cargo build --quiet --locked --target-dir target --bin millrace)
-  mv "$sources/target/debug/millrace" "$WORK/millrace-$commit"
-  rm -rf "$sources"
-}
-
 # The package is only unpacked, because installing it would start a Prometheus server.
 unpack_promtool() {
   local folder="$WORK/promtool" package=prometheus
-  if has promtool || [ -x "$folder/promtool" ] || [ "$(id -u)" != 0 ] || ! has apt-get || ! has dpkg-deb; then
+  if has promtool || [ -x "$folder/promtool" ] || ! can_install || ! has dpkg-deb; then
     return
   fi
   need_package_lists
@@ -216,20 +222,25 @@ unpack_promtool() {
   if [[ $(apt-cache policy promtool) =~ Candidate:\ [0-9] ]]; then package=promtool; fi
   rm -rf "$folder"
   mkdir -p "$folder/package"
-  (cd "$folder/package" && apt-get download -q "$package" >/dev/null && dpkg-deb -x ./*.deb .)
-  mv "$folder/package/usr/bin/promtool" "$folder/"
+  (cd "$folder/package" && apt-get download -q "$package" >/dev/null && dpkg-deb -x ./*.deb . && mv usr/bin/promtool ..) ||
+    echo "test-tools.sh: promtool could not be installed" >&2
   rm -r "$folder/package"
 }
 
 clients() {
   local program
-  for program in "${FOR_CLIENTS[@]}"; do need_package "$program"; done
+  # pytest runs them all.
+  has python3 || return 0
+  for program in "${FOR_CLIENTS[@]}"; do install_package "$program"; done
   unpack_promtool
   python_clients
+  [ -z "${MILLRACE_TEST_SOAK:-}" ] || kafka_python_suite
+  # The test of the package has no network, and its list of licences reads crates that no build needs.
+  cargo fetch --quiet --locked --target host-tuple
   # Without one of these the tests of its clients are skipped.
-  if command -v mvn >/dev/null; then java_clients; fi
-  if command -v go >/dev/null; then go_clients; fi
-  if command -v npm >/dev/null; then npm_packages tests/compat/js "$WORK/js"; fi
+  if has mvn && has javac && has java; then java_clients; fi
+  if has go; then go_clients; fi
+  if has node && has npm; then npm_packages tests/compat/js "$WORK/js"; fi
 }
 
 seaweedfs() {
@@ -249,12 +260,11 @@ for part in "$@"; do
     lint) lint ;;
     python) python_clients ;;
     clients) clients ;;
-    release) previous_release ;;
     api) semver_checks ;;
-    model) need_package spin ;;
+    model) install_package spin ;;
     s3) seaweedfs ;;
     has:*) has "${part#*:}" ;;
     check:*) check "${part#*:}" ;;
-    *) echo "test-tools.sh: there are lint, python, clients, release, api, model and s3, and no $part" >&2; exit 2 ;;
+    *) echo "test-tools.sh: there are lint, python, clients, api, model and s3, and no $part" >&2; exit 2 ;;
   esac
 done

@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import expect, sync_playwright
 
 CHROMIUM = shutil.which("chromium")
-needs_chromium = pytest.mark.skipif(not CHROMIUM, reason="scripts/test.sh installs chromium")
+needs_chromium = pytest.mark.skipif(not CHROMIUM, reason="needs chromium")
 # Without them Chromium calls its maker's servers.
 QUIET = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
          "--disable-component-update", "--disable-sync"]

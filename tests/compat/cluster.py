@@ -19,6 +19,7 @@ from conftest import BINARY, clean_environment, free_port
 from kafka import KafkaAdminClient
 from kafka import TopicPartition as KafkaPythonPartition
 from kafka_tools import TOOLS, run
+from needs import has, need_runtime_of
 from timing import wait
 
 PARTITIONS = 6
@@ -52,6 +53,7 @@ class Node:
         self.log = open(folder.with_suffix(".log"), "a+")
 
     def launch(self, *extra):
+        need_runtime_of(self.settings)
         command = [str(self.binary), "serve", "--data-dir", str(self.folder), "--node-id", str(self.number)]
         command += ["--kafka-listen", f"127.0.0.1:{self.port}", "--cores", str(self.cores), "--memory", "256MiB"]
         command += ["--cluster-listen", f"{self.cluster_host}:{self.cluster_port}", "--peers", self.peers]
@@ -318,7 +320,9 @@ class Load:
 
 
 def told_by_each(cluster, topic):
-    """Each running node's metadata of a topic."""
+    """Each running node's metadata of a topic, for the message of a failure, which must not become a skip."""
+    if not has("kcat"):
+        return "kcat would show each node's metadata"
     asked = [["kcat", "-b", address, "-L", "-t", topic] for address in cluster.bootstrap.split(",")]
     return "\n".join(subprocess.run(a, capture_output=True, text=True, timeout=20).stdout for a in asked)
 

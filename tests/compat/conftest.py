@@ -15,13 +15,14 @@ import tempfile
 import time
 
 import pytest
+from needs import has, need, need_runtime_of
 
 # A failed assertion in a helper module shows its values, as one in a test does.
 pytest.register_assert_rewrite(
     *(path.stem for path in pathlib.Path(__file__).parent.glob("*.py") if not path.stem.startswith(("test_", "conftest")))
 )
-# Helper modules that have fixtures.
-pytest_plugins = ["console_cluster", "disks", "logins"]
+# Helper modules that have fixtures or hooks.
+pytest_plugins = ["console_cluster", "costs", "disks", "logins", "needs"]
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = pathlib.Path(os.environ.get("MILLRACE_TEST_BINARY", ROOT / "target" / "debug" / "millrace"))
@@ -53,7 +54,7 @@ PORTS_OF_NODE = 4
 
 
 def pytest_addoption(parser):
-    parser.addoption("--part", choices=["alone", "together"], help="only tests with the marker `alone`, or only the others")
+    parser.addoption("--part", choices=["release", "alone", "together"], help="only tests with the last release, with the marker `alone`, or the others")
     parser.addoption("--apache-kafka", action="store_true", help="test Apache Kafka instead, where a file says so")
     parser.addoption("--selection-to", type=pathlib.Path, help="lists the files of the selected tests, and the programs that they run")
 
@@ -62,10 +63,13 @@ def pytest_collection_modifyitems(config, items):
     if not SOAK:
         items[:] = [item for item in items if not any(mark.kwargs.get("only") for mark in item.iter_markers("soak"))]
     if part := config.getoption("part"):
-        items[:] = [item for item in items if bool(item.get_closest_marker("alone")) == (part == "alone")]
-    for item in items:
-        if "release" in programs_of(item) and "MILLRACE_TEST_PREVIOUS" not in os.environ:
-            item.add_marker(pytest.mark.skip(reason="needs the build of tests/compat/upgrade-from"))
+        items[:] = [item for item in items if part_of(item) == part]
+
+
+def part_of(item):
+    if "release" in programs_of(item):
+        return "release"
+    return "alone" if item.get_closest_marker("alone") else "together"
 
 
 def programs_of(item):
@@ -91,7 +95,7 @@ def pytest_configure(config):
 def enter_own_network():
     """Gives each process that runs tests a network of its own, if it may have one: a client that
     outlives its brokers goes on connecting to their addresses."""
-    if ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0:
+    if has("ip") and ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0:
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         # Without an address beside 127.0.0.1 clients may take it for a network that has IPv6 only
         # (AI_ADDRCONFIG).
@@ -130,6 +134,15 @@ def is_free(port):
 
 def pytest_runtest_setup(item):
     tempfile.tempdir = DISK if item.module.__name__ in NEED_DISK else None
+    programs = programs_of(item)
+    if "release" in programs:
+        if "MILLRACE_TEST_PREVIOUS" not in os.environ:
+            pytest.skip("needs the build of tests/compat/upgrade-from, and so the git history")
+        # That release has no other driver.
+        need("io_uring")
+    if programs & {"millrace-bench", "millrace-compat"}:
+        # These build their librdkafka.
+        need("make", "c++")
 
 
 @pytest.fixture
@@ -150,6 +163,7 @@ class Broker:
         self.log = tempfile.NamedTemporaryFile("w+", prefix="millrace-log-", suffix=".txt", delete=False)
 
     def start(self, timeout=30):
+        need_runtime_of(self.settings)
         command = [str(BINARY), "serve", "--data-dir", self.data_dir, "--kafka-listen", f"127.0.0.1:{self.port}"]
         for name, value in self.settings.items():
             command += ["--set", f"{name}={value}"]

@@ -13,10 +13,11 @@ import uuid
 
 import pytest
 from conftest import free_port
+from needs import has
 from timing import limit
 
 LIB = pathlib.Path(os.environ.get("MILLRACE_TEST_JAVA_LIB", "no-java"))
-needs_java = pytest.mark.skipif(not LIB.is_dir(), reason="scripts/test.sh fetches the jars and names their folder")
+needs_java = pytest.mark.skipif(not has("java"), reason="needs java and mvn")
 
 TOOLS = "org.apache.kafka.tools."
 JAVA_OPTIONS = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable"]
@@ -31,6 +32,8 @@ class Jvm:
     def __init__(self):
         jars = [*LIB.glob("kafka-tools-[0-9]*.jar"), *LIB.glob("kafka_*.jar")]
         self.process = subprocess.Popen([*JAVA, "Tools", *jars], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        # In reverse order. The CPU time of a process counts only if it is waited for.
+        atexit.register(self.process.wait)
         atexit.register(self.process.kill)
 
     def run(self, words):

@@ -7,6 +7,7 @@ import struct
 import subprocess
 
 from conftest import BINARY, clean_environment
+from needs import need_programs_in
 
 PASSWORD = "store-s3cret"
 KEY_PASSWORD = "key-s3cret"
@@ -24,6 +25,7 @@ class Pki:
         return self.folder / name
 
     def shell(self, command, typed=()):
+        need_programs_in(command)
         # Without a terminal the tools read passwords from standard input.
         done = subprocess.run(["bash", "-ec", command], cwd=self.folder, input="".join(f"{line}\n" for line in typed),
                               capture_output=True, text=True, timeout=120, start_new_session=True, check=False)

@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 from conftest import BINARY, clean_environment
+from needs import need, need_programs_in
 
 NAMESPACES = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
 
@@ -13,6 +14,8 @@ def run(folder, script):
     """Runs commands in bash with `millrace` on the PATH; returns what they print."""
     if subprocess.run([*NAMESPACES, "true"], check=False, capture_output=True).returncode:
         pytest.skip("namespaces cannot be made here")
+    need("ip")
+    need_programs_in(script)
     (folder / "bin").mkdir()
     (folder / "bin" / "millrace").symlink_to(BINARY)
     prepare = "set -eo pipefail; ip link set lo up; for n in 1 2 3; do ip address add 10.0.0.$n/32 dev lo; done\n"

@@ -267,7 +267,7 @@ def test_javas_verifiable_consumer(make_cluster, nodes):
     assert sorted(read) == sorted(itertools.product(range(PARTITIONS), range(source.end))), "each record is read once"
 
 
-@pytest.mark.skipif(not GO, reason="scripts/test.sh builds the programs and names their folder")
+@pytest.mark.skipif(not GO, reason="needs go")
 @pytest.mark.soak(only=True)
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_franz_gos_own_tests(make_cluster, nodes):

@@ -152,7 +152,7 @@ def test_kafkas_log_compaction_tester(make_cluster, nodes, codec):
     assert float(re.search(r"\(([\d.]+)% reduction\)", verdict).group(1)) > 70, verdict
 
 
-@pytest.mark.skipif(not GO, reason="scripts/test.sh builds the programs and names their folder")
+@pytest.mark.skipif(not GO, reason="needs go")
 @pytest.mark.soak(only=True)
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_franz_gos_own_transaction_test(make_cluster, nodes):

@@ -17,13 +17,13 @@ def run(*command, timeout=90, **environment):
     assert done.returncode == 0 and "all read" in done.stdout, done.stdout + done.stderr
 
 
-@pytest.mark.skipif(not GO, reason="scripts/test.sh builds the programs and names their folder")
+@pytest.mark.skipif(not GO, reason="needs go")
 @pytest.mark.parametrize("client", ["franz", "sarama"])
 def test_go(broker, client):
     run(pathlib.Path(GO) / client, broker.bootstrap)
 
 
-@pytest.mark.skipif(not JS, reason="scripts/test.sh installs the client and names the folder")
+@pytest.mark.skipif(not JS, reason="needs node and npm")
 def test_kafkajs(broker):
     run("node", HERE / "js" / "kafkajs.js", broker.bootstrap, NODE_PATH=MODULES)
 
@@ -36,14 +36,14 @@ def encrypted(make_broker, certificates):
     return broker, {"COMPAT_CA": str(certificates / "ca.pem"), "COMPAT_USER": user, "COMPAT_PASSWORD": password}
 
 
-@pytest.mark.skipif(not GO, reason="scripts/test.sh builds the programs and names their folder")
+@pytest.mark.skipif(not GO, reason="needs go")
 @pytest.mark.parametrize("client", ["franz", "sarama"])
 def test_go_clients_log_in(encrypted, client):
     broker, login = encrypted
     run(pathlib.Path(GO) / client, broker.bootstrap, **login)
 
 
-@pytest.mark.skipif(not JS, reason="scripts/test.sh installs the client and names the folder")
+@pytest.mark.skipif(not JS, reason="needs node and npm")
 def test_kafkajs_logs_in(encrypted):
     broker, login = encrypted
     run("node", HERE / "js" / "kafkajs.js", broker.bootstrap, NODE_PATH=MODULES, **login)

@@ -1,7 +1,6 @@
 """Metrics and the console have a total for every lagging group, and count what they leave out."""
 
 import json
-import shutil
 import struct
 import subprocess
 
@@ -115,8 +114,6 @@ def test_the_total_includes_partitions_of_other_nodes(spread, tmp_path):
     assert by_group(coordinator, "millrace_group_offsets_without_lag") == {"g": 2}
     ends = sum(found["millrace_topic_led_high_watermarks", ("topic", "t")] for found in spread)
     assert ends - by_group(coordinator, "millrace_group_topic_committed_offsets")["g"] == 12
-    if not shutil.which("promtool"):
-        pytest.skip("the rest needs promtool")
     series = [{"series": name + "{" + "".join(f'{label}="{value}",' for label, value in labels) + f'instance="{node}"}}', "values": f"{sample}+0x2"}
               for node, found in enumerate(spread) for (name, *labels), sample in found.items()]
     expected = [{"labels": 'group:millrace_lag:max{group="g"}', "value": 12}]

@@ -12,6 +12,7 @@ import time
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from needs import need
 
 CORPUS = pathlib.Path("/usr/share/dictd/gcide.dict.dz")  # Debian: dict-gcide
 KEYS = 61
@@ -35,8 +36,9 @@ def feed(stdin, lines, killed):
             stdin.write(b"".join(b"%d\t%d:%s\n" % (number % KEYS, number, line) for number, line in chunk))
 
 
-@pytest.mark.parametrize("runtime", ["ring", pytest.param("glommio", marks=pytest.mark.soak(only=True))])
+@pytest.mark.parametrize("runtime", ["auto", pytest.param("glommio", marks=pytest.mark.soak(only=True))])
 def test_a_corpus_survives_a_kill_and_is_read_once_in_order_per_key(make_broker, runtime):
+    need(CORPUS, "kcat")
     lines = corpus_lines()
     assert len(lines) >= 1_000_000
     broker = make_broker(settings={"runtime": runtime})

@@ -23,6 +23,7 @@ from moving import (
     EARLIEST, KAFKA_SETTINGS, Applications, Numbers, batches, check_same_batches, connect, mirror, offsets, status,
     wait_for_copy,
 )
+from needs import need_programs_in
 from transaction_requests import ABORT, COMMIT, OK, Writer, batch, wait
 
 pytestmark = needs_java
@@ -398,6 +399,7 @@ def test_the_guide_leads_back_to_kafka(kafka, make_cluster):
     probe = ["curl", "-sf", "-o", os.devnull, f"http://{addresses['localhost:8083']}/health"]
     worker.wait("it serves", lambda: subprocess.run(probe, check=False).returncode == 0)
     script = f'set -eo pipefail; millrace() {{ "{BINARY}" "$@"; }}\n' + block("sh")
+    need_programs_in(script)
     done = subprocess.run(["bash", "-c", script], check=False, env=clean_environment(), capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     expected = records(cluster)

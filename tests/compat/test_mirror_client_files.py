@@ -4,7 +4,6 @@ import base64
 import http.server
 import json
 import pathlib
-import shutil
 import ssl
 import subprocess
 import threading
@@ -93,7 +92,6 @@ def provider(certificates, tmp_path):
         server.shutdown()
 
 
-@pytest.mark.skipif(not shutil.which("node"), reason="Node.js signs the token")
 def test_a_mirror_logs_in_with_tokens(make_broker, attempt, provider, certificates, tmp_path):
     source = logins.start(
         make_broker, "SASL_PLAINTEXT", sasl_plain_without_tls="true", sasl_enabled_mechanisms="OAUTHBEARER,SCRAM-SHA-256",

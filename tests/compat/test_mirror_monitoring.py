@@ -255,8 +255,6 @@ def test_alerts_fire_for_a_mirror_whose_lag_or_problem_lasts(tmp_path):
              "MillraceMirrorProblems": "mirror move has problems: `millrace mirror status` says what to do"}
     assert set(re.findall(r"alert: (MillraceMirror\w+)", rules.read_text())) == set(fired)
     assert all(f"| {alert} |" in (ROOT / "docs/operations.md").read_text() for alert in fired)
-    if not shutil.which("promtool"):
-        pytest.skip("the rest needs promtool")
     series = [
         {"series": f'millrace_mirror_{name}{{mirror="{mirror}",instance="{node}"}}', "values": values}
         for name, high in [("lag_seconds", 600), ("problems", 1)]

@@ -2,6 +2,7 @@
 is built or installed."""
 
 import pathlib
+import re
 import shutil
 import subprocess
 
@@ -10,11 +11,13 @@ from conftest import ROOT
 
 BASIC = ["bash", "awk", "cat", "cmp", "dirname", "grep", "mkdir", "realpath", "sed", "sort", "tail", "tee"]
 RUST_AND_C = ["cargo", "clippy-driver", "rustfmt", "rustup", "cc"]
-BUILD_TOOLS = ["git", "make", "c++", "chrt", "python3"]
+BUILD_TOOLS = ["git", "make", "c++", "python3"]
+PASSES = "echo 'test result: ok. 1 passed; 0 failed; 0 ignored'"
 # What a fake does after it has noted its call.
 BEHAVIOUR = {
-    "cargo": """[ "$1" = --version ] || echo "$RUSTC_WORKSPACE_WRAPPER|$GLOMMIO_LIBURING_DIR|$*" >>"$HOME/builds"
-                echo 'test result: ok. 1 passed; 0 failed; 0 ignored'""",
+    "cargo": f"""case $1 in --version | fetch) exit ;; esac
+                 echo "$RUSTC_WORKSPACE_WRAPPER|$GLOMMIO_LIBURING_DIR|$CARGO_INCREMENTAL|$*" >>"$HOME/builds"
+                 {PASSES}""",
     "id": "echo 1000",
 }
 
@@ -35,8 +38,8 @@ class Machine:
             path.chmod(0o755)
         (home / "builds").touch()
 
-    def run(self, *arguments: str, script: str = "test.sh") -> subprocess.CompletedProcess[str]:
-        environment = {"PATH": self.home / "bin", "HOME": self.home, "CARGO_TARGET_DIR": self.home / "target"}
+    def run(self, *arguments: str, script: str = "test.sh", **variables: str) -> subprocess.CompletedProcess[str]:
+        environment = {"PATH": self.home / "bin", "HOME": self.home, "CARGO_TARGET_DIR": self.home / "target", **variables}
         command = [ROOT / "scripts" / script, *arguments]
         return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=False)
 
@@ -53,24 +56,33 @@ def skipped(done: subprocess.CompletedProcess[str]) -> list[str]:
     return [line.removeprefix("SKIPPED ").split(":")[0] for line in done.stdout.splitlines() if line.startswith("SKIPPED")]
 
 
-@pytest.mark.parametrize("part, needed, not_needed", [
-    ("all", {*BUILD_TOOLS, "cc", "rustfmt", "rustup", "shellcheck", "kcat", "chromium"}, {"cargo", "go", "spin"}),
-    ("lint", {"cc", "git", "python3", "rustfmt", "rustup", "shellcheck"}, {"make", "kcat"}),
-    ("rust", {"cc", "git", "make", "c++", "chrt", "clippy-driver", "rustfmt"}, {"python3", "kcat"}),
-    ("clients", {"cc", "git", "make", "c++", "python3", "kcat", "chromium"}, {"rustfmt", "shellcheck"}),
-    ("quick", {"cc"}, {*BUILD_TOOLS, "clippy-driver", "rustfmt"}),
+def when(argument: str, does: str) -> dict[str, str]:
+    """A cargo that does something else if it gets this argument."""
+    return {"cargo": f'case "$*" in *"{argument}"*) {does}; exit ;; esac\n{BEHAVIOUR["cargo"]}'}
+
+
+@pytest.mark.parametrize("part, needed, optional, unused", [
+    ("all", {"cc"}, {"make", "python3", "rustfmt", "rustup", "shellcheck", "kcat", "chromium", "go"}, set()),
+    ("tests", {"cc"}, {"make", "python3", "kcat", "chromium", "go"}, {"shellcheck", "spin", "clippy-driver"}),
+    ("checks", {"cc"}, {"python3", "clippy-driver", "shellcheck", "spin"}, {"chromium"}),
+    ("lint", {"cc"}, {"python3", "rustfmt", "rustup", "shellcheck"}, {"make", "kcat"}),
+    ("rust", {"cc"}, {"make", "c++", "clippy-driver", "rustfmt"}, {"python3", "kcat"}),
+    ("clients", {"cc", "python3"}, {"make", "c++", "kcat", "chromium"}, {"rustfmt", "shellcheck"}),
+    ("quick", {"cc"}, {"python3", "clippy-driver"}, {"kcat"}),
 ])
-def test_all_missing_programs_are_named_before_any_build(tmp_path, part, needed, not_needed):
+def test_all_missing_programs_are_named_before_any_build(tmp_path, part, needed, optional, unused):
     machine = Machine(tmp_path, ["cargo", "apt-get"])
     done = machine.run(part)
-    found = named(done.stderr.partition("install these first")[2])
-    assert (done.returncode, needed - found, not_needed & found) == (1, set(), set()), done.stderr
+    wished, required = map(named, done.stderr.split("install these first"))
+    assert (done.returncode, required) == (1, needed), done.stderr
+    assert optional <= wished and not unused & wished
     assert "cc: apt-get install gcc" in done.stderr
     assert machine.noted("builds") == "" and "apt-get" not in machine.noted("calls")
 
 
-def test_root_is_not_asked_for_what_gets_installed_or_is_optional(tmp_path):
-    machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS, "apt-get"], {"id": "echo 0"})
+@pytest.mark.parametrize("apt_get", ["exit 0", "exit 100"])
+def test_root_is_not_asked_for_what_gets_installed_and_goes_on_without_it(tmp_path, apt_get):
+    machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS, "apt-get"], {"id": "echo 0", "apt-get": apt_get})
     tools = str(tmp_path / "target/test-tools")
     done = machine.run(tools, "check:all", "clients", script="test-tools.sh")
     assert done.returncode == 0, done.stderr
@@ -78,32 +90,56 @@ def test_root_is_not_asked_for_what_gets_installed_or_is_optional(tmp_path):
     assert "apt-get install -y -q --no-install-recommends kcat" in machine.noted("calls")
 
 
-def test_programs_that_are_there_but_incomplete_are_named(tmp_path):
-    machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS, "mvn", "apt-get"], {"id": "echo 0", "rustfmt": "exit 1", "python3": "exit 1"})
+def test_programs_that_are_too_old_or_incomplete_count_as_missing(tmp_path):
+    old = {"rustfmt": "exit 1", "go": "exit 2", "javac": "echo javac 11.0.22", "node": "echo v18.19.0", "openssl": "echo OpenSSL 1.1.1w"}
+    machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS, *old, "mvn", "npm", "apt-get"], old)
     done = machine.run()
-    assert named(done.stderr.partition("install these first")[2]) == {"rustfmt", "python3", "javac"}
+    assert done.returncode == 0 and named(done.stderr) >= old.keys(), done.stdout + done.stderr
+    assert not re.findall("(?m)^(?:go build|mvn|npm|apt-get).*", machine.noted("calls"))
 
 
-def test_quick_runs_with_cargo_and_cc_alone_and_says_what_it_left_out(tmp_path):
+@pytest.mark.parametrize("part, more", [("tests", []), ("quick", ["clippy"])])
+def test_cargo_and_cc_are_enough_and_what_is_left_out_is_named(tmp_path, part, more):
     machine = Machine(tmp_path, ["cargo", "cc"])
-    assert skipped(machine.run("quick")) == [
-        "clippy", "the test of the generated Kafka messages", "the Rust tests with librdkafka", "the Python clients"]
+    assert skipped(machine.run(part)) == [*more, "the Rust tests with librdkafka", "client tests"]
     builds = machine.noted("builds")
-    assert all(line.startswith("|liburing|test ") for line in builds.splitlines()), builds
-    assert "rdkafka" not in builds and "pytest" not in machine.noted("calls")
-    test = "what_is_committed_is_what_the_table_makes"
-    assert f"--skip=tests::{test}" in builds and f"fn {test}(" in (ROOT / "net/protocol/src/main.rs").read_text()
+    assert all(line.startswith("|liburing|") for line in builds.splitlines()), builds
+    assert "rdkafka" not in builds and "-m pytest" not in machine.noted("calls")
 
 
-def test_quick_as_root_leaves_out_the_python_clients_without_ip(tmp_path):
-    machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS, "unshare"])
-    assert skipped(machine.run("quick")) == ["the Python clients"]
+def test_with_all_programs_the_parts_leave_out_nothing_and_share_the_build(tmp_path):
+    first_builds = set()
+    for part in ("tests", "quick", "rust"):
+        machine = Machine(tmp_path / part, [*RUST_AND_C, *BUILD_TOOLS])
+        assert skipped(machine.run(part, CARGO_INCREMENTAL="1")) == []
+        assert ("test_python_clients.py" in machine.noted("calls")) == (part == "quick")
+        first_builds.add(machine.noted("builds").splitlines()[0].replace("--all-targets", "--tests"))
+    [build] = first_builds
+    assert build.startswith("clippy-driver||1|test ") and "rdkafka" in build
 
 
-def test_quick_with_all_programs_leaves_out_nothing_and_shares_the_build(tmp_path):
-    quick, full = (Machine(tmp_path / name, [*RUST_AND_C, *BUILD_TOOLS]) for name in ("quick", "full"))
-    assert skipped(quick.run("quick")) == skipped(full.run("rust")) == []
-    assert "test_python_clients.py" in quick.noted("calls")
-    ours, theirs = (machine.noted("builds").splitlines()[0] for machine in (quick, full))
-    assert ours == theirs.replace("--all-targets", "--tests")
-    assert ours.startswith("clippy-driver||test ") and "rdkafka" in ours
+def test_a_rust_test_that_cannot_run_is_a_skip_which_only_our_own_variable_forbids(tmp_path):
+    unable = when("--test simulation", f"echo 'test rings ... SKIPPED rings: no io_uring' >&2; {PASSES}")
+    machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS], unable)
+    done = machine.run(CI="true")
+    assert skipped(done) == ["rings"] and done.stdout.endswith("\n2 passed, 0 failed, 1 skipped\n")
+    assert machine.run(MILLRACE_TEST_NO_SKIPS="1").returncode == 1
+
+
+@pytest.mark.parametrize("behaviour, failure", [
+    (when("--no-run", "false"), "the run ended early"),
+    (when("fetch", "false"), "installing clients"),
+    (when("--test simulation", "false"), "the simulation"),
+    (when("--skip", "false"), "Rust tests"),
+    ({"python": "exit 3"}, "client tests"),
+])
+def test_a_step_that_fails_fails_the_run(tmp_path, behaviour, failure):
+    done = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS], behaviour).run()
+    assert done.returncode == 1 and f"\nFAILED {failure}" in done.stdout, done.stdout + done.stderr
+    assert re.search(r"(?m)^ +\d+ +\d+  building the tests$", done.stdout)
+
+
+def test_warnings_fail_only_the_parts_for_developers(tmp_path):
+    machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS], when("--no-run", "echo 'warning: a new lint' >&2"))
+    assert machine.run().returncode == 0
+    assert "FAILED the build of all targets has warnings" in machine.run("rust").stdout

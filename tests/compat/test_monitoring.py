@@ -182,8 +182,6 @@ def test_dashboard_and_alerts_use_metrics_that_exist(monitored_cluster, make_bro
     used += (folder / "alerts.yml").read_text()
     names = set(re.findall(r"(?<![\w:])(?:millrace|process)_[a-z_]+", used))
     assert len(names) > 15 and names <= known, names - known
-    if not shutil.which("promtool"):
-        pytest.skip("the rest needs promtool")
     subprocess.run(["promtool", "check", "rules", folder / "alerts.yml"], check=True)
 
 

@@ -16,7 +16,10 @@ PROFILE = json.loads((ROOT / "scripts/container/seccomp.json").read_text())
 ACTIONS = {"SCMP_ACT_ALLOW": 0x7FFF0000, "SCMP_ACT_ERRNO": 0x00050000}
 OPERATORS = {"SCMP_CMP_EQ": 4, "SCMP_CMP_MASKED_EQ": 7}
 UNKNOWN_CALL = -1
-LIBSECCOMP = ctypes.CDLL("libseccomp.so.2")
+try:
+    LIBSECCOMP = ctypes.CDLL("libseccomp.so.2")
+except OSError:
+    pytest.skip("needs libseccomp", allow_module_level=True)
 LIBSECCOMP.seccomp_init.restype = ctypes.c_void_p
 # Calls that Docker's default profile refuses in a container with the default capabilities.
 REFUSED_BY_DOCKER = """

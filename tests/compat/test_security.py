@@ -228,7 +228,7 @@ def test_keys_are_fetched_from_the_provider_and_again_when_it_has_new_ones(make_
     server.shutdown()
 
 
-@pytest.mark.skipif(not JS, reason="scripts/test.sh installs the provider and names the folder")
+@pytest.mark.skipif(not JS, reason="needs node and npm")
 def test_clients_get_their_tokens_from_an_openid_provider(make_broker, certificates, tmp_path):
     port = free_port()
     url = f"https://127.0.0.1:{port}"

@@ -89,7 +89,7 @@ def test_java_and_librdkafka_share_a_queue_through_kills(make_cluster, nodes):
     assert [record for record, times in confirmed.items() if times > 1] == []
 
 
-@pytest.mark.skipif(not GO, reason="scripts/test.sh builds the programs and names their folder")
+@pytest.mark.skipif(not GO, reason="needs go")
 @pytest.mark.soak(only=True)
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_franz_gos_own_share_tests(make_cluster, nodes):

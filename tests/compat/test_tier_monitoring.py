@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import pathlib
-import shutil
 import subprocess
 
 import pytest
@@ -312,8 +311,6 @@ def test_alerts_fire_for_faults_that_last(tmp_path):
                                   "bad has found an object in the store missing or altered: its log names it"),
     }
     assert all(f"| {alert} |" in (ROOT / "docs/operations.md").read_text() for alert in [*cases, "MillraceOldBackup"])
-    if not shutil.which("promtool"):
-        pytest.skip("the rest needs promtool")
 
     def case(alert, series, labels=None, summary=None):
         inputs = [{"series": f'millrace_tiering_{name}{{instance="{node}"}}', "values": values} for name, node, values in series]

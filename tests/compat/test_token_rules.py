@@ -3,7 +3,6 @@
 import base64
 import json
 import pathlib
-import shutil
 import struct
 import subprocess
 import time
@@ -14,7 +13,6 @@ from kafka_judge import users_in_kafka
 from kafka_tools import needs_java
 from timing import wait
 
-pytestmark = pytest.mark.skipif(not shutil.which("node"), reason="Node.js signs the tokens")
 
 URL = "sasl.oauthbearer.jwks.endpoint.url"
 AUDIENCE, ISSUER = "sasl.oauthbearer.expected.audience", "sasl.oauthbearer.expected.issuer"

@@ -159,7 +159,7 @@ def program(*command):
 
 
 def installed(folder):
-    return pytest.mark.skipif(not folder, reason="scripts/test.sh installs the client and names it")
+    return pytest.mark.skipif(not folder, reason="needs the tools of this client's language")
 
 
 @pytest.mark.parametrize(("steps", "error"), [
