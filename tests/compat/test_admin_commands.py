@@ -11,6 +11,7 @@ import pytest
 from acls import CLUSTER_DENIED, TOPIC_DENIED, Secured, wait_for_audit
 from conftest import BINARY, clean_environment, free_port
 from frozen_folders import PREVIOUS, needs_previous
+from frozen_protocol import broker_without_admin_command
 from group_requests import APIS, GroupClient
 from kafka_messages import ALL, Api, Field
 from monitoring import samples
@@ -64,6 +65,16 @@ GRANTS = {
     "describe --topic t": {"topic t"},
 }
 MIXED = pytest.mark.parametrize(("ours", "theirs"), [(BINARY, PREVIOUS), (PREVIOUS, BINARY)], ids=["new-to-old", "old-to-new"])
+
+
+@pytest.fixture(params=["AdminCommand", "DescribeConfigs"])
+def make_in_form(request, make_broker):
+    """Makes brokers to which commands and other brokers send this form."""
+    with contextlib.ExitStack() as stack:
+        def make_relayed(**options):
+            return stack.enter_context(broker_without_admin_command(**options))
+
+        yield make_broker if request.param == "AdminCommand" else make_relayed
 
 
 def connect(broker, login=None):
@@ -194,8 +205,8 @@ def test_the_released_form_gets_the_responses_of_the_release(make_broker, tmp_pa
 
 @needs_previous
 @MIXED
-def test_commands_and_mirrors_reach_a_cluster_of_the_other_release(make_broker, ours, theirs):
-    source, standby = make_broker(executable=ours), make_broker(executable=theirs)
+def test_commands_and_mirrors_reach_a_cluster_of_the_other_release(make_in_form, ours, theirs):
+    source, standby = make_in_form(executable=ours), make_in_form(executable=theirs)
     Topic.create(source, {"retention.ms": -1}, name="orders").add(3)
     run(ours, standby, "mirror", "create", "dr", "--from", source.bootstrap, "--topic", "orders")
     assert "there is no mirror other" in run(ours, standby, "mirror", "pause", "other", code=1)
@@ -205,9 +216,9 @@ def test_commands_and_mirrors_reach_a_cluster_of_the_other_release(make_broker, 
 
 @needs_previous
 @MIXED
-def test_commands_show_and_restore_tiered_topics_of_the_other_release(make_broker, tmp_path, ours, theirs):
+def test_commands_show_and_restore_tiered_topics_of_the_other_release(make_in_form, tmp_path, ours, theirs):
     store = Store(tmp_path / "store")
-    old = make_broker(settings=store.settings(), executable=theirs)
+    old = make_in_form(settings=store.settings(), executable=theirs)
     Topic.create(old, TIERED, name="orders").add_objects(1)
     tiering = run(ours, old, "topic", "describe", "orders")["tiering"]
     assert ([partition["uploaded_end_offset"] for partition in tiering["partitions"]], tiering["problems"]) == ([10], [])
@@ -216,16 +227,16 @@ def test_commands_show_and_restore_tiered_topics_of_the_other_release(make_broke
         known = set(store.files(backups))
         wait("there is another backup", lambda known=known: set(store.files(backups)) - known)
     old.kill()
-    new = make_broker(settings=store.settings(), executable=theirs)
+    new = make_in_form(settings=store.settings(), executable=theirs)
     report = run(ours, new, "cluster", "restore", "--from", store.url)
     assert (report["state"], [topic["name"] for topic in report["topics"]]) == ("restored", ["orders"])
 
 
 @needs_previous
 @MIXED
-def test_the_status_has_the_limits_of_the_other_release(make_broker, ours, theirs):
+def test_the_status_has_the_limits_of_the_other_release(make_in_form, ours, theirs):
     settings = {"cores": "1", "transaction.state.log.num.partitions": "3"}
-    broker = make_broker(settings=settings, args=["--memory", "64MiB"], executable=theirs)
+    broker = make_in_form(settings=settings, args=["--memory", "64MiB"], executable=theirs)
     with connect(broker) as client:
         # One user has room for 206 such ids.
         for number in range(180):
