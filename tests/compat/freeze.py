@@ -2,11 +2,12 @@
 
     git worktree add ../release COMMIT && (cd ../release && cargo build)
     MILLRACE_TEST_BINARY=$PWD/../release/target/debug/millrace \\
-      target/test-tools/venv/bin/python tests/compat/freeze.py COMMIT one-node three-nodes tiered mirror interface
+      target/test-tools/venv/bin/python tests/compat/freeze.py COMMIT \\
+      one-node three-nodes pins tiered points mirror stages interface
 
-writes COMMIT-one-node.tar.xz, COMMIT-three-nodes.tar.xz, COMMIT-tiered.tar.xz, COMMIT-mirror.tar.xz and
-COMMIT-interface.txt. The tests find them by these names. The build must have feature level 8 or above, 11 for
-`mirror`, and 12 for `tiered`.
+writes COMMIT-interface.txt, and COMMIT-PART.tar.xz for each other part. The tests find them by these names. The build
+must have feature level 8 or above, 11 for `mirror`, 12 for `tiered`, 15 for `pins`, 16 for `points`, and 17 for
+`stages` and `interface`.
 """
 
 import argparse
@@ -22,16 +23,16 @@ import time
 
 import compacted
 import frozen_coordinators
-import interface
+import frozen_interface
 import moving
 from cluster import Cluster
-from commands import shown
+from commands import run, shown
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BINARY, PORTS_OF_NODE, Broker
-from frozen_folders import EXPECTED, FROZEN, MEMORY, MEMORY_JOURNAL_DIR, OPEN_TO_ALL, PASSWORDS, SETTINGS
+from frozen_folders import EXPECTED, FROZEN, KEPT_POINTS, MEMORY, MEMORY_JOURNAL_DIR, OPEN_TO_ALL, PASSWORDS, SETTINGS
 from frozen_folders import digest, partition, read
-from tiering import PAUSED, TIERED, Store, Topic
+from tiering import PAUSED, REMOTE_ONLY, TIERED, Store, Topic
 from transaction_requests import ABORT, COMMIT, OK, Client, batch, wait
 from transaction_requests import Writer as TransactionalWriter
 
@@ -294,6 +295,23 @@ def three_nodes(path):
         cluster.cleanup()
 
 
+def pins(path):
+    """Three shards. One is reserved for a topic, and a partition was moved to another by a command."""
+    broker = Broker(settings={**SETTINGS, **WHILE_WRITING, "cores": 3}).start()
+    try:
+        writer = Writer(broker)
+        writer.create("orders", [[0], [0]])
+        writer.create("ticks", [[0]], {"durability": "memory"})
+        for change in ("pin ticks", "move orders-0 --to 0", "move orders-0 --to 1"):
+            writer.command(f"core {change}")
+            for name in writer.expected["records"]:
+                writer.produce(name, 5)
+        broker.kill()
+        pack(path, {0: broker.data_dir}, writer.expected)
+    finally:
+        broker.cleanup()
+
+
 def tiered(path):
     """One node and its store: a page, objects with all codecs and with transactions, a start inside a batch, records
     in both tiers and on the disk alone, and backups of the metadata, a group's offsets and a compacted topic."""
@@ -324,6 +342,47 @@ def tiered(path):
         wait("the compacted topic is backed up", lambda: store.objects(Topic(broker, "state")))
         # Both backups then have all of this.
         time.sleep(2)
+        broker.kill()
+        pack(path, {0: broker.data_dir, "store": store.folder}, writer.expected)
+    finally:
+        broker.cleanup()
+
+
+def points(path):
+    """One node and a store that keeps restore points. `point` in the expectations describes one of them. After it a
+    topic is deleted and restored under another name, a log is trimmed, and records and a group's offset follow."""
+    store = Store(pathlib.Path("store").resolve())
+    broker = Broker(settings=store.settings({**KEPT_POINTS, **WHILE_WRITING, "remote.storage.backup.interval.ms": 1_000})).start()
+    try:
+        writer = Writer(broker)
+        records = writer.expected["records"]
+        writer.create("history", [[0]], TIERED | {"durability": "memory"})
+        writer.create("results", [[0]], {"remote.storage.backup": "true"})
+        writer.create("state", [[0]], {"cleanup.policy": "compact", "min.compaction.lag.ms": str(10**15)})
+        writer.create("deleted", [[0]], REMOTE_ONLY)
+        for name in records:
+            writer.produce(name, 20)
+        producer = TransactionalWriter(writer.client, 2, "job").started()
+        for outcome in (ABORT, COMMIT):
+            assert [producer.write(topic, 0, f"committed: {outcome}") for topic in ("history", "results")] == [OK, OK]
+            assert producer.end(outcome) == OK
+        for topic in ("history", "results"):
+            writer.client.wait_until_stable(topic)
+        records |= read(writer.conf, ["history/0", "results/0"])
+        writer.commit("billing", {"history/0": 5})
+        taken = run(broker, "backup", "now").splitlines()[0].split()[-1]
+        writer.expected["point"] = {"time": taken, "records": {name: list(found) for name, found in records.items()}}
+
+        writer.command("topic delete deleted")
+        writer.command(f"topic restore deleted --at {taken} --as borrower")
+        records["borrower/0"] = records.pop("deleted/0")
+        writer.expected["topics"]["borrower"] = writer.expected["topics"].pop("deleted")
+        for name in records:
+            writer.produce(name, 10)
+        writer.trim("history/0", 15)
+        writer.commit("billing", {"history/0": 30})
+        writer.command("backup now")
+        writer.expected["written_s"] = time.time()
         broker.kill()
         pack(path, {0: broker.data_dir, "store": store.folder}, writer.expected)
     finally:
@@ -385,8 +444,48 @@ def mirror(path):
         standby.cleanup()
 
 
+def stages(path):
+    """A standby, as node 0, and its source. The mirror `teams` excludes a group, and has promoted one of its two topics
+    with an ACL. The mirror `back` began in the other direction, and is reversed."""
+    source, standby = (Broker(settings={**OPEN_TO_ALL, **WHILE_WRITING}) for _ in range(2))
+    # Each stores the other's address. These ports lie above those of `mirror`.
+    source.port = 31_000 + 2 * PORTS_OF_NODE * len(list(FROZEN.glob("*-stages.tar.xz")))
+    standby.port = source.port + PORTS_OF_NODE
+    try:
+        writer, copier = Writer(source.start()), Writer(standby.start())
+        writer.create("orders", [[0]])
+        writer.create("logs", [[0]], {"durability": "memory"})
+        for name in writer.expected["records"]:
+            writer.produce(name, 10)
+        writer.commit("billing", {"orders/0": 7})
+        for group in ("audit", "local"):
+            writer.commit(group, {"logs/0": 3})
+        writer.command("acl add --user alice --topic orders --operation read")
+        copier.command(f"mirror create teams --from {source.bootstrap} --topic orders --topic logs --exclude-group local")
+        copier.command("mirror promote teams --topic orders")
+
+        copier.create("home", [[0]])
+        copier.produce("home/0", 10)
+        copier.command("acl add --user bob --topic home --operation read")
+        writer.command(f"mirror create back --from {standby.bootstrap} --topic home --keep 7d")
+        writer.command("mirror promote back")
+        copier.command(f"mirror reverse back --from {source.bootstrap}")
+        writer.expected["records"] |= copier.expected["records"]
+        writer.produce("home/0", 5)
+        moving.wait_for_copy(source, standby, "logs", "home")
+        writer.expected |= {"source_port": source.port, "acls": shown(standby, "acl", "list")}
+        standby.kill()
+        for name in ("logs/0", "home/0"):
+            writer.produce(name, 5)
+        source.kill()
+        pack(path, {0: standby.data_dir, "source": source.data_dir}, writer.expected)
+    finally:
+        source.cleanup()
+        standby.cleanup()
+
+
 def listing(path):
-    sections = ["\n".join([f"[{name}]", *sorted(part())]) for name, part in interface.PARTS.items()]
+    sections = ["\n".join([f"[{name}]", *sorted(part())]) for name, part in frozen_interface.PARTS.items()]
     with open(path, "x") as file:
         file.write("\n\n".join(sections) + "\n")
 
@@ -394,8 +493,11 @@ def listing(path):
 MAKERS = {
     "one-node": (one_node, "tar.xz"),
     "three-nodes": (three_nodes, "tar.xz"),
+    "pins": (pins, "tar.xz"),
     "tiered": (tiered, "tar.xz"),
+    "points": (points, "tar.xz"),
     "mirror": (mirror, "tar.xz"),
+    "stages": (stages, "tar.xz"),
     "interface": (listing, "txt"),
 }
 

@@ -9,10 +9,11 @@ import re
 import shutil
 import signal
 import tarfile
+import time
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
-from conftest import BINARY, ROOT
+from conftest import BINARY, ROOT, clean_environment
 
 FROZEN = pathlib.Path(__file__).parent / "frozen"
 # Beside the data folders in an archive: what the build that wrote them had acknowledged.
@@ -26,13 +27,18 @@ MEMORY_JOURNAL_DIR = f"/proc/self/cwd/{MEMORY}"
 RELEASE = pathlib.Path(__file__).with_name("upgrade-from").read_text().strip()
 PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
 needs_previous = pytest.mark.runs("release")
-PREVIOUS_LEVEL = 12
+PREVIOUS_LEVEL = 17
 NEWEST_LEVEL = int(re.search(r"FEATURE_LEVELS: .* = \(1, (\d+)\)", (ROOT / "cluster/src/metadata/mod.rs").read_text())[1])
 # No build founds a cluster below its own level, so tests of lower levels begin with these archives.
 ONE_NODE_AT_LEVEL_2 = "2f02460-one-node.tar.xz"
 THREE_NODES_AT_LEVEL_2 = "2f02460-three-nodes.tar.xz"
 ONE_NODE_AT_LEVEL_8 = "346af391-one-node.tar.xz"
 THREE_NODES_AT_LEVEL_8 = "346af391-three-nodes.tar.xz"
+ONE_NODE_AT_LEVEL_12 = "751083c9-one-node.tar.xz"
+THREE_NODES_AT_LEVEL_12 = "751083c9-three-nodes.tar.xz"
+
+FAKETIME = next(iter(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")), None)
+needs_faketime = pytest.mark.skipif(FAKETIME is None, reason="needs libfaketime")
 
 SETTINGS = {
     # Batches of more than a 16th of it go straight to their segments, as pending extents.
@@ -48,6 +54,14 @@ SETTINGS = {
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 OPEN_TO_ALL = {**SETTINGS, **AUTHORIZER, "super.users": "User:ANONYMOUS"}
 PASSWORDS = {"admin": "password of admin", "alice": "password of alice", "bob": "password of bob"}
+# Restore points stay for a day. Few are taken unless `backup now` asks for them.
+KEPT_POINTS = {**SETTINGS, "remote.storage.backup.retention.ms": 86_400_000, "remote.storage.upload.interval.ms": 3_600_000}
+
+
+def clock_at(time_s):
+    """The environment of a process whose clock starts at that time."""
+    clock = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": f"{time_s - time.time():+.0f}", "DONT_FAKE_MONOTONIC": "1"}
+    return clean_environment() | clock
 
 
 def digest(key, value, headers, timestamp):

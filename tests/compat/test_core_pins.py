@@ -9,7 +9,8 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 from conftest import BINARY, clean_environment, free_port
 from frames import answer, connect, request
-from frozen_folders import PREVIOUS, needs_previous
+from frozen_folders import ONE_NODE_AT_LEVEL_12, PREVIOUS, needs_previous, open_broker
+from frozen_protocol import broker_without_admin_command
 from monitoring import get
 from raw_requests import produce
 from record_batches import batch, record
@@ -172,14 +173,38 @@ def test_with_core_endpoints_the_commands_work_and_every_node_names_the_core_of_
 
 
 @needs_previous
-def test_an_older_broker_is_listed_and_its_level_keeps_moves_in_memory(make_broker):
-    broker = make_broker(executable=PREVIOUS)
+def test_a_broker_of_the_previous_release_takes_pins_and_moves_that_outlast_its_upgrade(make_broker):
+    broker = make_broker(settings={"cores": 3}, executable=PREVIOUS)
+    for topic in "t", "ticks":
+        run(broker, "topic", "create", topic, "--partitions", 1)
+    run(broker, "core", "pin", "ticks")
+    for to in 0, 1:
+        run(broker, "core", "move", "t-0", "--to", to)
+
+    def check():
+        assert [(core["pinned"], core["leaders"]) for core in shown(broker, "core", "list")] == [(None, 0), (None, 1), ("ticks", 1)]
+        assert kept(broker) == {("t", 0): 1}
+
+    check()
+    del broker.process_options["executable"]
+    restart(broker, 3)
+    check()
+
+
+def test_a_broker_without_the_commands_of_cores_is_listed():
+    with broker_without_admin_command() as broker:
+        run(broker, "topic", "create", "t", "--partitions", 1)
+        run(broker, "core", "move", "t-0", "--to", 1)
+        assert [(core["leaders"], len(core["partitions"])) for core in shown(broker, "core", "list")] == [(None, 0), (None, 1)]
+        assert "upgrade it" in run(broker, "core", "pin", "t", code=1).stderr
+
+
+def test_below_the_level_of_pins_moves_are_kept_in_memory(make_broker, tmp_path):
+    broker, _ = open_broker(make_broker, ONE_NODE_AT_LEVEL_12, tmp_path)
     run(broker, "topic", "create", "t", "--partitions", 1)
     run(broker, "core", "move", "t-0", "--to", 1)
-    assert [(core["leaders"], len(core["partitions"])) for core in shown(broker, "core", "list")] == [(None, 0), (None, 1)]
-    assert "upgrade it" in run(broker, "core", "pin", "t", code=1).stderr
-    del broker.process_options["executable"]
     restart(broker, 2)
+    assert kept(broker) == {}
     assert "run `millrace cluster upgrade`" in run(broker, "core", "pin", "t", code=1).stderr
     assert "level 15" in run(broker, "config", "set", "broker", "default", "auto.core.rebalance.enable=false", code=1).stderr
     assert "may move it after a restart" in run(broker, "core", "move", "t-0", "--to", 0).stderr

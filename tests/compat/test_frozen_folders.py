@@ -1,29 +1,27 @@
 """Data folders that released builds left at `kill -9` open with all that was acknowledged. freeze.py
 says what is in them."""
 
-import pathlib
 import re
-import time
 
 import pytest
-from commands import shown
+from commands import millrace, shown
 from commands import run as command
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient
-from conftest import clean_environment
 from frozen_coordinators import check_aborted, check_continued, check_groups
 from frozen_folders import (
-    AUTHORIZER, FROZEN, PASSWORDS, PREVIOUS, RELEASE, SETTINGS, expected_in, needs_previous, open_broker, open_cluster,
-    partition, read,
+    AUTHORIZER, FROZEN, PASSWORDS, PREVIOUS, RELEASE, SETTINGS, clock_at, expected_in, needs_faketime, needs_previous,
+    open_broker, open_cluster, partition, read,
 )
 from kafka_tools import TOOLS, needs_java, run
 
 ONE_NODE = sorted(path.name for path in FROZEN.glob("*-one-node.tar.xz"))
 THREE_NODES = sorted(path.name for path in FROZEN.glob("*-three-nodes.tar.xz"))
+WITH_PINS = sorted(path.name for path in FROZEN.glob("*-pins.tar.xz"))
 FEATURE_LEVEL_1 = "192a919-three-nodes.tar.xz"
+WITH_SET_ASIDE = "7b9334e0-three-nodes.tar.xz"
 # Those with transactions, a cleaned log, a `memory` topic and all types of groups.
 FROM_LEVEL_8 = [name for name in ONE_NODE + THREE_NODES if not name.startswith(("192a919", "2f02460"))]
-FAKETIME = next(iter(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")), None)
 
 
 def conf(served, user=None):
@@ -75,6 +73,7 @@ def without_the_last(records):
 def test_there_are_folders():
     assert ONE_NODE and FEATURE_LEVEL_1 in THREE_NODES and len(THREE_NODES) > 1
     assert {f"{RELEASE[:8]}-one-node.tar.xz", f"{RELEASE[:8]}-three-nodes.tar.xz"} <= set(FROM_LEVEL_8)
+    assert f"{RELEASE[:8]}-pins.tar.xz" in WITH_PINS
 
 
 @pytest.mark.parametrize("rebooted", [False, True])
@@ -118,13 +117,32 @@ def test_the_folders_of_three_nodes_open(make_cluster, name, rebooted):
     assert without_the_last(read(conf(cluster), expected["records"])) == expected["records"]
 
 
-@pytest.mark.skipif(FAKETIME is None, reason="needs libfaketime")
+def test_records_that_a_release_has_set_aside_are_listed_and_exported(make_cluster, tmp_path):
+    cluster, _ = open_cluster(make_cluster, WITH_SET_ASIDE)
+    status, _ = millrace("cluster", "status", "--bootstrap", cluster.bootstrap, code=3)
+    assert b"set aside on node 1: offsets 20-24 of diverged-0" in status
+    cluster.node(1).kill()
+    millrace("log", "export", "--data-dir", cluster.node(1).folder, "--topic", "diverged", "--to", tmp_path / "saved")
+    exported = b"".join(path.read_bytes() for path in tmp_path.glob("saved/set-aside/**/*.log") if path.is_file())
+    assert exported.count(b"only node 1 has this") == 5
+
+
+@needs_faketime
 @pytest.mark.parametrize("name", [name for name in ONE_NODE if name in FROM_LEVEL_8])
 def test_an_open_transaction_goes_on_if_it_has_not_timed_out(make_broker, tmp_path, name):
     written = expected_in(name)["coordinators"]
-    clock = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": f"{written['written_s'] + 60 - time.time():+.0f}", "DONT_FAKE_MONOTONIC": "1"}
-    broker, _ = open_broker(make_broker, name, tmp_path, env=clean_environment() | clock)
+    broker, _ = open_broker(make_broker, name, tmp_path, env=clock_at(written["written_s"] + 60))
     check_continued(broker, written)
+
+
+@pytest.mark.parametrize("name", WITH_PINS)
+def test_a_pin_and_a_manual_move_hold(make_broker, tmp_path, name):
+    broker, expected = open_broker(make_broker, name, tmp_path, settings=SETTINGS | {"cores": 3})
+    cores = shown(broker, "core", "list")
+    assert [core["pinned"] for core in cores] == [None, None, "ticks"]
+    assert [p["topic"] for p in cores[2]["partitions"]] == ["ticks"]
+    assert [(c["core"], p["topic"], p["partition"]) for c in cores for p in c["partitions"] if p["kept"]] == [(1, "orders", 0)]
+    check(broker, expected)
 
 
 @needs_java

@@ -1,16 +1,16 @@
 """Commands, flags, settings, routes, metrics and JSON keys of released builds are still there."""
 
-import interface
 import pytest
 from conftest import VERSION
 from frozen_folders import FROZEN, RELEASE
+from frozen_interface import PARTS
 
 LISTINGS = sorted(FROZEN.glob("*-interface.txt"))
 
 
-@pytest.mark.parametrize("part", interface.PARTS)
+@pytest.mark.parametrize("part", PARTS)
 def test_nothing_that_a_release_offers_is_lost(part):
-    offered = interface.PARTS[part]()
+    offered = PARTS[part]()
     # Earlier releases have fewer parts.
     listings = [listing for listing in LISTINGS if f"[{part}]\n" in listing.read_text()]
     assert {FROZEN / f"{release}-interface.txt" for release in (RELEASE[:8], VERSION)} & set(listings)

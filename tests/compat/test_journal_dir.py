@@ -38,9 +38,9 @@ def assert_has(broker, *values):
     assert sorted((m.partition(), m.offset(), m.value()) for m in found) == expected
 
 
-def run(*arguments, binary=BINARY, **environment):
+def run(*arguments, **environment):
     environment = clean_environment() | environment
-    return subprocess.run([binary, *map(str, arguments)], capture_output=True, text=True, env=environment, timeout=60, check=False)
+    return subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, env=environment, timeout=60, check=False)
 
 
 def refusal(broker):
@@ -175,7 +175,21 @@ def test_a_node_refuses_the_journal_of_another_and_rejoins_with_both_folders_emp
     assert_has(cluster, b"first")
 
 
+def test_a_journal_elsewhere_takes_layout_3_and_an_unknown_layout_is_refused(killed):
+    identity = pathlib.Path(killed.data_dir, "millrace.identity")
+    # Builds that would not look for the journal know the layouts 1 and 2.
+    assert "\nlayout = 3\n" in identity.read_text()
+    identity.write_text(identity.read_text().replace("\nlayout = 3\n", "\nlayout = 99\n"))
+    started = run("serve", "--data-dir", killed.data_dir, "--kafka-listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0")
+    assert started.returncode == 1 and "the data folder has layout 99" in started.stderr, started.stderr
+
+
 @needs_previous
-def test_the_last_release_refuses_a_data_folder_whose_journal_is_elsewhere(killed):
-    started = run("serve", "--data-dir", killed.data_dir, "--kafka-listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", binary=PREVIOUS)
-    assert started.returncode == 1 and "the data folder has layout 3" in started.stderr, started.stderr
+def test_this_build_and_the_last_release_find_the_journal_where_the_other_has_put_it(make_broker, tmp_path):
+    broker, values = make_broker(settings=SETTINGS | {"journal.dir": folder(tmp_path, "a")}, executable=PREVIOUS), []
+    for build, place in (BINARY, "b"), (PREVIOUS, "c"):
+        values.append(place.encode())
+        write(broker, values[-1])
+        broker.kill()
+        broker.process_options["executable"], broker.settings["journal.dir"] = build, folder(tmp_path, place)
+        assert_has(broker.start(), *values)

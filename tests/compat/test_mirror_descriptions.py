@@ -5,7 +5,7 @@ import json
 import logins
 from commands import millrace
 from confluent_kafka import Producer
-from frozen_folders import PREVIOUS, needs_previous
+from frozen_folders import ONE_NODE_AT_LEVEL_12, PREVIOUS, needs_previous, open_broker
 from schemas import DESCRIPTION, LAYOUT_ID, LAYOUTS, RKYV_JSON, rkyv_record, write
 from share_offsets import SETTINGS
 from transaction_requests import wait
@@ -123,11 +123,25 @@ def test_a_team_that_has_moved_keeps_its_right_to_the_descriptions(make_broker):
     assert {acl["name"] for acl in json.loads(run(standby, "acl", "list", "--output", "json"))} == {"orders", LAYOUTS}
 
 
-@needs_previous
-def test_an_old_source_of_the_last_release_switches_back_without_the_descriptions(make_broker):
-    main, standby = make_broker(settings=SMALL, executable=PREVIOUS), make_broker(settings=SMALL)
+def switch_and_switch_back(main, standby):
     fill(main)
     mirror(standby, "create", "dr", "--from", main.bootstrap, "--all")
     mirror(standby, "promote", "dr")
+    describe(standby, MOVED)
     mirror(main, "reverse", "dr", "--from", standby.bootstrap)
     assert [topic["name"] for topic in mirror(main, "promote", "dr")["topics"]] == ["logs", "orders"]
+
+
+def test_an_old_source_at_level_12_switches_back_without_the_descriptions(make_broker, tmp_path):
+    main, expected = open_broker(make_broker, ONE_NODE_AT_LEVEL_12, tmp_path, settings=SMALL)
+    for topic in expected["topics"]:
+        run(main, "topic", "delete", topic, "--yes")
+    switch_and_switch_back(main, make_broker(settings=SMALL))
+    assert described(main) == {LAYOUT_ID}
+
+
+@needs_previous
+def test_an_old_source_of_the_last_release_switches_back_with_the_descriptions(make_broker):
+    main = make_broker(settings=SMALL, executable=PREVIOUS)
+    switch_and_switch_back(main, make_broker(settings=SMALL))
+    assert described(main) == {LAYOUT_ID, MOVED}

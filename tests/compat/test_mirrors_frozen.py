@@ -10,6 +10,7 @@ from frozen_folders import FROZEN, RELEASE, open_broker, read
 from transaction_requests import MOVED, OK, Client, batch, wait
 
 ARCHIVES = sorted(path.name for path in FROZEN.glob("*-mirror.tar.xz"))
+WITH_STAGES = sorted(path.name for path in FROZEN.glob("*-stages.tar.xz"))
 # What producers get from a copy, and from a frozen source.
 READ_ONLY, FROZEN_TOPIC = "POLICY_VIOLATION", "NOT_ENOUGH_REPLICAS"
 
@@ -25,6 +26,16 @@ def states(served):
 def write(served, topic):
     with contextlib.closing(Client(served.bootstrap, repeats=MOVED - {FROZEN_TOPIC})) as client:
         return client.produce(topic, 0, batch(["new"]))
+
+
+@contextlib.contextmanager
+def open_source(standby, folder, expected):
+    source = Broker(settings=standby.settings, data_dir=str(folder / "source"), cwd=folder)
+    source.port = expected["source_port"]
+    try:
+        yield source.start()
+    finally:
+        source.cleanup()
 
 
 def check_records(served, records, *topics):
@@ -76,7 +87,7 @@ def check_standby_with_source(standby, source, expected):
 
 
 def test_the_release_has_a_standby():
-    assert f"{RELEASE[:8]}-mirror.tar.xz" in ARCHIVES
+    assert f"{RELEASE[:8]}-mirror.tar.xz" in ARCHIVES and f"{RELEASE[:8]}-stages.tar.xz" in WITH_STAGES
 
 
 @pytest.mark.parametrize("name", ARCHIVES)
@@ -84,9 +95,31 @@ def test_a_standby_fails_over_alone_and_is_promoted_once_its_source_is_back(make
     """One test has both, because the source needs the one port that the standby has stored."""
     standby, expected = open_broker(make_broker, name, tmp_path)
     check_standby_alone(standby, expected)
-    source = Broker(settings=standby.settings, data_dir=str(tmp_path / "source"), cwd=tmp_path)
-    source.port = expected["source_port"]
-    try:
-        check_standby_with_source(standby, source.start(), expected)
-    finally:
-        source.cleanup()
+    with open_source(standby, tmp_path, expected) as source:
+        check_standby_with_source(standby, source, expected)
+
+
+@pytest.mark.parametrize("name", WITH_STAGES)
+def test_a_move_in_stages_and_a_switch_back_are_finished(make_broker, tmp_path, name):
+    standby, expected = open_broker(make_broker, name, tmp_path)
+    topics = ("orders", "logs", "home")
+    moved = {found["name"]: (found["state"], found["moved"]) for found in shown(standby, "mirror", "status")}
+    assert moved == {"teams": ("copying", ["orders"]), "back": ("copying", [])}
+    check_records(standby, expected["records"], "orders")
+    assert [write(standby, topic) for topic in topics] == [OK, READ_ONLY, READ_ONLY]
+    with open_source(standby, tmp_path, expected) as source:
+        assert write(source, "orders") == FROZEN_TOPIC
+        for unfinished in moved:
+            mirror(standby, "promote", unfinished)
+        check_records(standby, expected["records"], "logs", "home")
+        assert [(write(standby, topic), write(source, topic)) for topic in topics] == [(OK, FROZEN_TOPIC)] * 3
+        assert shown(standby, "acl", "list") == expected["acls"]
+        assert {acl["name"] for acl in expected["acls"]} == {"orders", "home"}
+        with moving.connect(standby) as client:
+            readers = {"billing": "orders", "audit": "logs", "local": "logs"}
+            assert [client.group_offset(group, topic) for group, topic in readers.items()] == [7, 3, -1]
+
+        # The switch offsets of the stage in the archive.
+        mirror(source, "reverse", "teams", "--from", standby.bootstrap)
+        moving.wait_for_copy(standby, source, "orders")
+        moving.check_same_batches(standby, source, "orders")
