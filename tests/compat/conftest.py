@@ -37,6 +37,10 @@ SUITE_SETTINGS = {
     "group.initial.rebalance.delay.ms": "0",
 }
 
+# A broker fills new journals with zeros, which at the default size is most of a short test's work.
+# Tests that choose the memory or the data folder get the size that follows from those.
+SMALL_JOURNAL_BYTES = 16 << 20
+
 # Where a disk is, if other temporary files are in memory (scripts/test.sh).
 DISK = os.environ.get("MILLRACE_TEST_DISK", tempfile.gettempdir())
 # Tests that are about the disk, or measure it.
@@ -154,6 +158,8 @@ def disk_path():
 class Broker:
     def __init__(self, settings=None, args=(), data_dir=None, **process):
         self.settings = {**SUITE_SETTINGS, **(settings or {})}
+        if data_dir is None and "memory" not in self.settings:
+            self.settings.setdefault("journal.bytes", SMALL_JOURNAL_BYTES)
         self.args = list(args)
         self.data_dir = data_dir or tempfile.mkdtemp(prefix="millrace-test-")
         self.port = free_port()

@@ -13,9 +13,9 @@ def openssl(*arguments, cwd):
     subprocess.run(["openssl", *arguments], cwd=cwd, check=True, capture_output=True)
 
 
-def issue(folder, name, subject, extension):
+def issue(folder, name, subject, extension, key="rsa:2048"):
     """Makes a certificate of the CA in a folder, and one file with its key and chain."""
-    openssl("req", "-newkey", "rsa:2048", "-nodes", "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", subject, cwd=folder)
+    openssl("req", "-newkey", *key.split(), "-nodes", "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", subject, cwd=folder)
     (folder / f"{name}.ext").write_text(extension)
     openssl("x509", "-req", "-in", f"{name}.csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-days", "30",
             "-out", f"{name}.crt", "-extfile", f"{name}.ext", cwd=folder)

@@ -11,6 +11,7 @@ from frames import answer, connect, request, text
 from kafka_judge import users_in_kafka
 from kafka_tools import needs_java
 from logins import AUTHORIZER, client, command_config, issue, start
+from pki import P256
 from raw_requests import produce
 from record_batches import batch, record
 
@@ -48,7 +49,7 @@ class Secured:
 
     def connect(self, subject):
         context = ssl.create_default_context(cafile=self.folder / "ca.pem")
-        context.load_cert_chain(issue(self.folder, "client", subject, "extendedKeyUsage=clientAuth"))
+        context.load_cert_chain(issue(self.folder, "client", subject, "extendedKeyUsage=clientAuth", key=P256))
         return context.wrap_socket(connect(self.broker), server_hostname="localhost")
 
     def may_write(self, subject):
