@@ -1,9 +1,5 @@
 //! The formats of keys and certificates, detected by their first bytes: JKS, PKCS#12, DER, PEM.
 
-use jks::{
-    common::{MAGIC, WHITENER_MESSAGE},
-    decoder::Decoder,
-};
 use millrace_wire::text::{self, Secret};
 use p12_keystore::{Pkcs12Archive, error::Error as Pkcs12Error};
 use pem::Pem;
@@ -15,7 +11,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
 
 use super::{
-    jks_entries,
+    jks_entries::{self, EncryptedKey, MAGIC},
     problems::{KEY_PASSWORD, KEYSTORE_PASSWORD, Problem},
 };
 
@@ -141,13 +137,8 @@ impl Contents {
         let split = bytes.split_last_chunk::<JKS_DIGEST_BYTES>();
         let (body, digest) = split.ok_or_else(damaged)?;
         // As in Java, a trust store can be read without its password, and is then not checked.
-        if password.value.is_some() {
-            let mut digest = &digest[..];
-            let mut check = Decoder::new(&mut digest);
-            for part in [&password.utf16(), WHITENER_MESSAGE, body] {
-                check.update_digest(part);
-            }
-            check.verify_digest().map_err(|_| password.refused())?;
+        if password.value.is_some() && jks_entries::file_digest(body, &password.utf16()) != *digest {
+            return Err(password.refused());
         }
         let mut found = Self::default();
         for entry in jks_entries::read(body).ok_or_else(damaged)? {
@@ -214,10 +205,11 @@ impl Contents {
         match self.keys.first().ok_or(Problem::NoKey)? {
             StoredKey::Plain(key) => Ok(key.clone_key()),
             StoredKey::Traditional => Err(Problem::OldKeyEncryption),
-            StoredKey::Jks(key) if !jks_entries::is_encrypted_key(key) => Err(Problem::Damaged { what: "key" }),
             StoredKey::Jks(key) => {
-                let key = jks::keyprotector::decrypt(key, &password.utf16(), <[u8]>::to_vec);
-                key.map(pkcs8_key).map_err(|_| password.refused())
+                let key = EncryptedKey::parse(key).ok_or(Problem::Damaged { what: "key" })?;
+                key.decrypt(&password.utf16())
+                    .map(pkcs8_key)
+                    .ok_or_else(|| password.refused())
             }
             StoredKey::Encrypted(key) => {
                 let archive = as_pkcs12(key).map_err(|_| Problem::Damaged { what: "key" })?;

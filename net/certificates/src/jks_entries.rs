@@ -1,11 +1,29 @@
-//! The entries of a JKS file. The library's decoder allocates whatever a length or a count says, and
-//! its decryption panics on a malformed key, so it gets only what has been checked here.
+//! The entries of a JKS file, its digest, and the encryption of its keys. The `jks` crate allocates whatever a
+//! length or a count says, and panics on a malformed key.
 
-use jks::common::{PRIVATE_KEY_TAG, TRUSTED_CERT_TAG, VERSION_01, VERSION_02};
 use pkcs8::{
-    der::{self, AnyRef, Decode, Reader, Tag, Tagged},
+    der::{AnyRef, Decode, Reader, Tag, Tagged},
     spki::AlgorithmIdentifierRef,
 };
+use ring::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
+
+pub(super) const MAGIC: u32 = 0xFEED_FEED;
+const VERSION_01: u32 = 1;
+const VERSION_02: u32 = 2;
+const PRIVATE_KEY_TAG: u32 = 1;
+const TRUSTED_CERT_TAG: u32 = 2;
+
+type Sha1 = [u8; SHA1_OUTPUT_LEN];
+
+fn sha1(parts: &[&[u8]]) -> Sha1 {
+    let hash = digest::digest(&SHA1_FOR_LEGACY_USE_ONLY, &parts.concat());
+    hash.as_ref().try_into().expect("it has this length")
+}
+
+/// The digest at the end of a file. `password` is in UTF-16.
+pub(super) fn file_digest(body: &[u8], password: &[u8]) -> Sha1 {
+    sha1(&[password, b"Mighty Aphrodite", body])
+}
 
 /// An encrypted key with its chain, or one trusted certificate.
 pub(super) struct Entry<'a> {
@@ -63,20 +81,44 @@ pub(super) fn read(body: &[u8]) -> Option<Vec<Entry<'_>>> {
     (0..count).map(|_| rest.entry(version)).collect()
 }
 
-/// Whether the bytes have the structure of PKCS#8's `EncryptedPrivateKeyInfo`.
-pub(super) fn is_encrypted_key(key: &[u8]) -> bool {
-    let tag_of_data = AnyRef::from_der(key).and_then(|key| {
-        key.sequence(|fields| {
-            fields.decode::<AlgorithmIdentifierRef<'_>>()?;
-            Ok::<_, der::Error>(fields.decode::<AnyRef<'_>>()?.tag())
+/// A key as Java's `KeyProtector` stores it.
+pub(super) struct EncryptedKey<'a> {
+    salt: &'a Sha1,
+    encrypted: &'a [u8],
+    /// Of the password and the decrypted key.
+    digest: &'a Sha1,
+}
+
+impl<'a> EncryptedKey<'a> {
+    /// Reads PKCS#8's `EncryptedPrivateKeyInfo`; `None` if it is damaged.
+    pub(super) fn parse(key: &'a [u8]) -> Option<Self> {
+        let data = AnyRef::from_der(key).and_then(|key| {
+            key.sequence(|fields| {
+                fields.decode::<AlgorithmIdentifierRef<'_>>()?;
+                fields.decode::<AnyRef<'_>>()
+            })
+        });
+        let data = data.ok().filter(|data| data.tag() == Tag::OctetString)?;
+        let (salt, rest) = data.value().split_first_chunk()?;
+        let (encrypted, digest) = rest.split_last_chunk()?;
+        Some(Self {
+            salt,
+            encrypted,
+            digest,
         })
-    });
-    tag_of_data == Ok(Tag::OctetString)
+    }
+
+    /// `None` if the password, in UTF-16, is wrong.
+    pub(super) fn decrypt(&self, password: &[u8]) -> Option<Vec<u8>> {
+        let blocks = std::iter::successors(Some(*self.salt), |previous| Some(sha1(&[password, previous])));
+        let key_stream = blocks.skip(1).flatten();
+        let key = Vec::from_iter(self.encrypted.iter().zip(key_stream).map(|(byte, mask)| byte ^ mask));
+        (sha1(&[password, &key]) == *self.digest).then_some(key)
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use jks::common::MAGIC;
     use millrace_wire::text::Secret;
     use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
