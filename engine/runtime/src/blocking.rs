@@ -5,7 +5,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use crate::executor::set_affinity;
+use crate::cores::set_affinity;
 
 type Work = Box<dyn FnOnce() + Send>;
 

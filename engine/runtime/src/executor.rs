@@ -14,13 +14,14 @@ use std::{
 
 use async_task::Runnable;
 use millrace_ring::Spinner;
-use rustix::thread::{CpuSet, sched_setaffinity};
 
 use crate::{
     blocking::Helpers,
-    driver::{self, Driver},
+    choice::{IoDriver, Reactor},
+    cores::set_affinity,
+    driver::Driver,
     on_glommio,
-    remote::Remote,
+    remote::{Priority, Remote},
     timers::Timers,
     watch::Watches,
 };
@@ -32,15 +33,6 @@ pub type Task<T> = async_task::Task<T>;
 const SLICE: Duration = Duration::from_micros(200);
 /// Tasks between two looks at the clock.
 const TASKS: usize = 8;
-
-/// Which tasks run first when there are many.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Priority {
-    /// Clients wait for it.
-    Normal,
-    /// Housekeeping.
-    Background,
-}
 
 /// Tasks of one priority that can run.
 struct Queue {
@@ -106,52 +98,6 @@ pub(crate) fn with_current<R>(work: impl FnOnce(&Executor) -> R) -> R {
     CURRENT.with_borrow(|current| work(current.as_ref().expect("this thread runs an executor")))
 }
 
-/// These cores, as `sched_setaffinity` takes them.
-#[must_use]
-pub fn set_of(cores: &[usize]) -> CpuSet {
-    let mut set = CpuSet::new();
-    cores.iter().for_each(|core| set.set(*core));
-    set
-}
-
-/// Puts this thread on these cores; an empty list changes nothing.
-pub(crate) fn set_affinity(cores: &[usize]) -> io::Result<()> {
-    if !cores.is_empty() {
-        sched_setaffinity(None, &set_of(cores))?;
-    }
-    Ok(())
-}
-
-/// What the thread of an executor sleeps on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Reactor {
-    /// Its own io_uring, which needs Linux 6.1.
-    #[default]
-    Ring,
-    /// glommio, which needs Linux 5.8 and more system calls.
-    Glommio,
-}
-
-impl Reactor {
-    /// The best one that this kernel has.
-    #[must_use]
-    pub fn best() -> Self {
-        match driver::deferred_ring() {
-            Ok(_) => Self::Ring,
-            Err(_) => Self::Glommio,
-        }
-    }
-
-    /// Makes the io_urings of `count` executors at once, without glommio's own, and closes them.
-    ///
-    /// # Errors
-    /// The number that were made, and why the kernel refused the next.
-    pub fn try_rings(self, count: usize) -> Result<(), (usize, io::Error)> {
-        let rings = (0..count).map(|made| driver::ring(self).map_err(|error| (made, error)));
-        rings.collect::<Result<Vec<_>, _>>().map(drop)
-    }
-}
-
 /// Settings of an executor and its thread.
 #[derive(Clone, Debug, Default)]
 pub struct Builder {
@@ -179,8 +125,25 @@ impl Builder {
         T: Send + 'static,
         F: Future<Output = T> + 'static,
     {
+        let driver = self.reactor.into();
+        self.spawn_on(driver, main)
+    }
+
+    /// As [`spawn`](Self::spawn), on `driver` instead of [`reactor`](Self::reactor).
+    ///
+    /// # Errors
+    /// The thread cannot be started. If the kernel refuses the driver, the thread's result says so.
+    pub fn spawn_on<T, F>(
+        self,
+        driver: IoDriver,
+        main: impl FnOnce() -> F + Send + 'static,
+    ) -> io::Result<JoinHandle<io::Result<T>>>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
         let thread = thread::Builder::new().name(self.name.clone());
-        thread.spawn(move || self.run(main()))
+        thread.spawn(move || self.run_on(driver, main()))
     }
 
     /// Runs a future on this thread, and whatever that spawns, until that future ends.
@@ -191,7 +154,18 @@ impl Builder {
     /// # Panics
     /// The thread runs an executor already.
     pub fn run<T: 'static>(&self, main: impl Future<Output = T> + 'static) -> io::Result<T> {
-        let current = Current::set(Executor::new(self)?);
+        self.run_on(self.reactor.into(), main)
+    }
+
+    /// As [`run`](Self::run), on `driver` instead of [`reactor`](Self::reactor).
+    ///
+    /// # Errors
+    /// The kernel refuses the driver.
+    ///
+    /// # Panics
+    /// The thread runs an executor already.
+    pub fn run_on<T: 'static>(&self, driver: IoDriver, main: impl Future<Output = T> + 'static) -> io::Result<T> {
+        let current = Current::set(Executor::new(self, driver)?);
         let executor = &current.0;
         // Threads that were started before may run on other cores.
         set_affinity(self.core.as_slice())?;
@@ -199,9 +173,9 @@ impl Builder {
         let kept = Rc::clone(&result);
         let main = async move { kept.set(Some(main.await)) };
         executor.spawn(Priority::Normal, main).detach();
-        match self.reactor {
-            Reactor::Ring => Ok(executor.run(self.spin, &result)),
-            Reactor::Glommio => on_glommio::run(executor, self, &result),
+        match driver {
+            IoDriver::Ring | IoDriver::Epoll => Ok(executor.run(self.spin, &result)),
+            IoDriver::Glommio => on_glommio::run(executor, self, &result),
         }
     }
 }
@@ -228,20 +202,16 @@ impl Drop for Current {
 /// Runs a future on this thread, and whatever that spawns, until that future ends.
 ///
 /// # Errors
-/// The kernel refuses an io_uring.
+/// The host allows no further threads or open files.
 pub fn block_on<T: 'static>(main: impl Future<Output = T> + 'static) -> io::Result<T> {
-    let settings = Builder {
-        reactor: Reactor::best(),
-        ..Builder::default()
-    };
-    settings.run(main)
+    Builder::default().run_on(IoDriver::best(), main)
 }
 
 impl Executor {
-    fn new(settings: &Builder) -> io::Result<Self> {
+    fn new(settings: &Builder, driver: IoDriver) -> io::Result<Self> {
         let remote = Arc::new(Remote::new()?);
         Ok(Self {
-            driver: Rc::new(Driver::new(settings.reactor, remote.signal(), &settings.helper_cores)?),
+            driver: Rc::new(Driver::new(driver, &settings.name, &remote, &settings.helper_cores)?),
             timers: Timers::default(),
             watches: Watches::default(),
             remote,
@@ -282,7 +252,7 @@ impl Executor {
         task
     }
 
-    /// The loop on the executor's own ring.
+    /// The loop of a thread that sleeps in its own driver.
     fn run<T>(&self, spin: Duration, result: &Cell<Option<T>>) -> T {
         let mut spinner = Spinner::default();
         self.watches.set_spin(spin);
@@ -298,8 +268,7 @@ impl Executor {
             } else if !self.watches.spins() {
                 self.begin_sleep();
                 if !self.has_tasks() {
-                    let left = |due: Instant| due.saturating_duration_since(self.now.get());
-                    self.driver.sleep(self.timers.next().map(left));
+                    self.driver.sleep(self.now.get(), self.timers.next());
                 }
                 self.end_sleep();
                 self.watches.set_spin(spin);
@@ -312,12 +281,15 @@ impl Executor {
     }
 
     /// Busy-polls for work for up to `time`, and returns whether there is some. Completions, tasks
-    /// from other threads and watches are all visible in memory, so polling takes no system call.
+    /// from other threads and watches are all visible in memory, so polling a ring takes no system call.
     fn spin(&self, time: Duration, spinner: &mut Spinner) -> bool {
         self.driver.turn();
         let (began, timer) = (Instant::now(), self.timers.next());
         let mut now = began;
         let has_work = loop {
+            if self.driver.hides_sockets() {
+                self.driver.turn();
+            }
             self.watches.check(|| now);
             if self.has_tasks() || self.driver.has_news() || timer.is_some_and(|due| now >= due) {
                 break true;

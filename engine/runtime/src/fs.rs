@@ -7,7 +7,7 @@ use std::{
         ErrorKind::{Interrupted, WouldBlock},
     },
     os::{
-        fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
+        fd::{AsFd, BorrowedFd},
         unix::ffi::OsStrExt,
     },
     path::Path,
@@ -15,12 +15,12 @@ use std::{
 };
 
 use bytes::BytesMut;
-use io_uring::{opcode, squeue, types};
 
-use crate::{buffer::AlignedBuffer, driver::Memory, executor};
-
-/// `RWF_DSYNC` of pwritev2(2): the write is durable when it has completed.
-const RWF_DSYNC: i32 = 2;
+use crate::{
+    buffer::AlignedBuffer,
+    driver::{Descriptor, FileCall},
+    executor,
+};
 
 /// Most attempts at an operation that keeps being interrupted.
 const ATTEMPTS_MAX: usize = 100;
@@ -29,21 +29,18 @@ const BLOCK: usize = 4096;
 
 /// Runs an operation, and retries it after EINTR or EAGAIN. Neither error means that a write has
 /// failed, so flushes may be retried, too.
-async fn run(mut entry: squeue::Entry, mut memory: Memory, file: Option<&File>) -> io::Result<(usize, Memory)> {
+async fn run(mut call: FileCall) -> io::Result<(usize, FileCall)> {
     let mut attempts = 0;
     loop {
-        let file = file.map(|file| Arc::clone(&file.0));
-        let done;
-        (done, memory) = executor::with_current(|executor| executor.driver.begin(entry.clone(), memory, file)).await;
+        let completed = executor::with_current(|executor| executor.driver.begin_call(call, attempts > 0)).await;
+        call = completed.call.expect("the driver returns the call");
         attempts += 1;
-        match done {
+        match completed.result {
             // EINTR: a signal has reached the thread, or the io_uring has work for it. EAGAIN: XFS
             // returns it if part of a transfer would have to wait for a lock, and the kernel
-            // notices that too late to wait itself. One of the kernel's worker threads can wait.
-            Err(error) if matches!(error.kind(), Interrupted | WouldBlock) && attempts < ATTEMPTS_MAX => {
-                entry = entry.flags(squeue::Flags::ASYNC);
-            }
-            done => return Ok((done?, memory)),
+            // notices that too late to wait itself.
+            Err(error) if matches!(error.kind(), Interrupted | WouldBlock) && attempts < ATTEMPTS_MAX => {}
+            done => return Ok((done?, call)),
         }
     }
 }
@@ -51,11 +48,11 @@ async fn run(mut entry: squeue::Entry, mut memory: Memory, file: Option<&File>) 
 /// An open file; clones are the same. It is closed when all of them are dropped and its operations
 /// have completed.
 #[derive(Clone)]
-pub struct File(Arc<OwnedFd>);
+pub struct File(Arc<Descriptor>);
 
 impl AsFd for File {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.0.fd.as_fd()
     }
 }
 
@@ -66,18 +63,24 @@ impl File {
     /// # Errors
     /// The system's.
     pub async fn open(path: &Path, flags: i32, mode: u32) -> io::Result<Self> {
-        let path = CString::new(path.as_os_str().as_bytes())?;
-        let entry = opcode::OpenAt::new(types::Fd(libc::AT_FDCWD), path.as_ptr())
-            .flags(flags | libc::O_CLOEXEC)
-            .mode(mode)
-            .build();
-        let (fd, _) = run(entry, Memory::Path(path), None).await?;
-        // SAFETY: the kernel has just made this descriptor, for nobody but us.
-        Ok(Self(Arc::new(unsafe { OwnedFd::from_raw_fd(fd as i32) })))
+        let call = FileCall::Open {
+            path: CString::new(path.as_os_str().as_bytes())?,
+            flags: flags | libc::O_CLOEXEC,
+            mode,
+            opened: None,
+        };
+        let (_, FileCall::Open { opened: Some(fd), .. }) = run(call).await? else {
+            unreachable!("the driver returns the call with its descriptor");
+        };
+        Ok(Self(Arc::new(Descriptor { fd, is_urgent: false })))
     }
 
-    fn fd(&self) -> types::Fd {
-        types::Fd(self.0.as_raw_fd())
+    /// Lets this file's writes and flushes overtake those of other files, on a driver that queues them.
+    ///
+    /// # Panics
+    /// The file has a clone, or an operation in flight.
+    pub fn set_urgent(&mut self) {
+        Arc::get_mut(&mut self.0).expect("the file is not in use yet").is_urgent = true;
     }
 
     /// Writes a buffer at `position`, durably if `is_durable`. Returns how many bytes were written:
@@ -88,13 +91,14 @@ impl File {
     pub async fn write_at(&self, mut buffer: AlignedBuffer, position: u64, is_durable: bool) -> io::Result<usize> {
         let mut from = 0;
         loop {
-            let rest = &buffer[from..];
-            let len = u32::try_from(rest.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-            let entry = opcode::Write::new(self.fd(), rest.as_ptr(), len)
-                .offset(position + from as u64)
-                .rw_flags(if is_durable { RWF_DSYNC } else { 0 })
-                .build();
-            let (written, Memory::Buffer(back)) = run(entry, Memory::Buffer(buffer), Some(self)).await? else {
+            let call = FileCall::Write {
+                file: Arc::clone(&self.0),
+                position: position + from as u64,
+                len: u32::try_from(buffer.len() - from).map_err(|_| io::ErrorKind::InvalidInput)?,
+                buffer,
+                is_durable,
+            };
+            let (written, FileCall::Write { buffer: back, .. }) = run(call).await? else {
                 unreachable!("an operation gives back its memory");
             };
             buffer = back;
@@ -117,12 +121,13 @@ impl File {
     pub async fn read_at(&self, mut memory: BytesMut, position: u64, len: usize) -> io::Result<BytesMut> {
         let room = memory.spare_capacity_mut();
         assert!(room.len() >= len, "the caller made room for what it reads");
-        let asked = u32::try_from(len).unwrap_or(1 << 30);
-        let entry = opcode::Read::new(self.fd(), room.as_mut_ptr().cast(), asked)
-            .offset(position)
-            .build();
-        let (read, memory) = run(entry, Memory::Bytes(memory), Some(self)).await?;
-        let Memory::Bytes(mut memory) = memory else {
+        let call = FileCall::Read {
+            file: Arc::clone(&self.0),
+            memory,
+            position,
+            len: u32::try_from(len).unwrap_or(1 << 30),
+        };
+        let (read, FileCall::Read { mut memory, .. }) = run(call).await? else {
             unreachable!("an operation gives back its memory");
         };
         // SAFETY: the kernel has written so many bytes after the first `len()`, where there was
@@ -136,8 +141,7 @@ impl File {
     /// # Errors
     /// The system's.
     pub async fn sync_data(&self) -> io::Result<()> {
-        let entry = opcode::Fsync::new(self.fd()).flags(types::FsyncFlags::DATASYNC).build();
-        run(entry, Memory::None, Some(self)).await.map(drop)
+        run(FileCall::SyncData(Arc::clone(&self.0))).await.map(drop)
     }
 
     /// As [`sync_data`](Self::sync_data), with all that is known of the file or folder.
@@ -145,8 +149,7 @@ impl File {
     /// # Errors
     /// The system's.
     pub async fn sync_all(&self) -> io::Result<()> {
-        let entry = opcode::Fsync::new(self.fd()).build();
-        run(entry, Memory::None, Some(self)).await.map(drop)
+        run(FileCall::SyncAll(Arc::clone(&self.0))).await.map(drop)
     }
 
     /// Allocates disk space up to byte `len`, and makes the file at least so long.
@@ -154,7 +157,7 @@ impl File {
     /// # Errors
     /// The system's.
     pub async fn allocate(&self, len: u64) -> io::Result<()> {
-        let entry = opcode::Fallocate::new(self.fd(), len).build();
-        run(entry, Memory::None, Some(self)).await.map(drop)
+        let file = Arc::clone(&self.0);
+        run(FileCall::Allocate { file, len }).await.map(drop)
     }
 }

@@ -3,9 +3,13 @@
 //! A turn of the loop runs tasks, hands their operations to the kernel, takes what has completed,
 //! and fires timers. The thread sleeps in the call that submits: a request that arrives, is written
 //! durably and is acknowledged needs two of them.
+//!
+//! Where io_uring is refused, the same loop runs on epoll and threads ([`IoDriver`]).
 
 mod blocking;
 mod buffer;
+mod choice;
+mod cores;
 mod driver;
 mod executor;
 pub mod fs;
@@ -17,9 +21,10 @@ mod watch;
 pub mod writers;
 
 pub use buffer::AlignedBuffer;
+pub use choice::{IoDriver, Reactor, Refusal};
+pub use cores::set_of;
 pub use executor::{
-    Builder, Reactor, Task, block_on, busy, set_of, spawn, spawn_background, spawn_blocking, spawn_disk_call,
-    turn_time, yield_now,
+    Builder, Task, block_on, busy, spawn, spawn_background, spawn_blocking, spawn_disk_call, turn_time, yield_now,
 };
 pub use timers::{Sleep, sleep};
 pub use watch::Watch;

@@ -1,4 +1,4 @@
-//! Sockets. They are read and written by system calls; the ring says when that is possible.
+//! Sockets. They are read and written by system calls; the driver says when that is possible.
 
 use std::{
     future::{Future, poll_fn},
@@ -11,12 +11,11 @@ use std::{
 };
 
 use futures_lite::{AsyncRead, AsyncWrite};
-use io_uring::{opcode, types};
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, accept_with, recv, send, sendmsg, sockopt};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
 use crate::{
-    driver::{Completion, Memory},
+    driver::{Completion, SocketWait},
     executor,
     timers::{Sleep, sleep},
 };
@@ -48,10 +47,13 @@ impl Readiness {
             }
             let polling = self.polling.get_or_insert_with(|| {
                 // Without its socket: whoever drops that cancels the wait, too.
-                let entry = opcode::PollAdd::new(types::Fd(fd), events as u32).build();
-                executor::with_current(|executor| executor.driver.begin(entry, Memory::None, None))
+                let wait = SocketWait {
+                    fd,
+                    events: events as u32,
+                };
+                executor::with_current(|executor| executor.driver.begin_wait(wait))
             });
-            let (polled, _) = ready!(Pin::new(polling).poll(cx));
+            let polled = ready!(Pin::new(polling).poll(cx)).result;
             self.polling = None;
             // Once the peer has closed its sending side, every poll of an io_uring ends at once with
             // POLLRDHUP, whatever it asked for (kernel-notes.md#half-closed-connections).
@@ -78,14 +80,6 @@ impl Readiness {
     /// The system's.
     pub fn poll_writable(&mut self, socket: BorrowedFd<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.poll(socket.as_raw_fd(), libc::POLLOUT, cx)
-    }
-}
-
-impl Drop for Readiness {
-    fn drop(&mut self) {
-        if let Some(polling) = self.polling.take() {
-            polling.cancel();
-        }
     }
 }
 

@@ -11,7 +11,14 @@ use std::{
 use async_task::Runnable;
 use rustix::event::{EventfdFlags, eventfd};
 
-use crate::executor::Priority;
+/// Which tasks run first when there are many.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Priority {
+    /// Clients wait for it.
+    Normal,
+    /// Housekeeping.
+    Background,
+}
 
 /// Where other threads leave the tasks that they wake.
 pub(crate) struct Remote {
@@ -20,7 +27,7 @@ pub(crate) struct Remote {
     has_some: AtomicBool,
     /// The executor's thread sleeps, or is about to, and has to be signalled.
     sleeps: AtomicBool,
-    /// Signals the thread: its ring polls this.
+    /// Signals the thread: its driver polls this.
     signal: OwnedFd,
 }
 
@@ -56,6 +63,11 @@ impl Remote {
         woken.tasks.push((priority, task));
         drop(woken);
         self.has_some.store(true, Ordering::SeqCst);
+        self.wake();
+    }
+
+    /// Ends the executor's sleep. The caller has left its news where the executor looks before it sleeps.
+    pub(crate) fn wake(&self) {
         if self.sleeps.swap(false, Ordering::SeqCst) {
             (rustix::io::write(&self.signal, &1_u64.to_ne_bytes())).expect("an eventfd takes numbers");
         }

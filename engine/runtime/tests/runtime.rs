@@ -1,9 +1,13 @@
-//! Tasks, timers, files and sockets of an executor, on each reactor.
+//! Tasks, timers, files and sockets of an executor, on each driver.
+
+#[path = "support/drivers.rs"]
+mod drivers;
 
 use std::{
     cell::{Cell, RefCell},
     io::{self, Read, Write},
     net::{Ipv4Addr, TcpListener, TcpStream as StdStream},
+    os::{fd::AsFd, unix::net::UnixStream},
     path::PathBuf,
     rc::Rc,
     sync::{
@@ -17,7 +21,7 @@ use std::{
 use bytes::BytesMut;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 use millrace_runtime::{
-    AlignedBuffer, Builder, Reactor, Watch, fs::File, net, sleep, spawn, spawn_background, yield_now,
+    AlignedBuffer, Builder, IoDriver, Watch, fs::File, net, sleep, spawn, spawn_background, yield_now,
 };
 use proptest::prelude::*;
 
@@ -25,14 +29,8 @@ const BLOCK: usize = 4096;
 
 /// Runs a future on an executor of each kind.
 fn on_each<T: 'static, F: Future<Output = T> + 'static>(main: impl Fn() -> F) -> Vec<T> {
-    let run = |reactor| {
-        let settings = Builder {
-            reactor,
-            ..Builder::default()
-        };
-        settings.run(main()).expect("an io_uring")
-    };
-    [Reactor::Ring, Reactor::Glommio].map(run).into()
+    let run = |driver| Builder::default().run_on(driver, main()).expect("an executor");
+    drivers::allowed().into_iter().map(run).collect()
 }
 
 /// A new folder on the disk of the build.
@@ -55,9 +53,8 @@ fn open_files(dir: &PathBuf) -> usize {
 #[test]
 fn a_watch_wakes_its_task_for_its_condition_and_before_the_executor_sleeps() {
     /// Whether the executor took the watch, and the looks at its condition until the task was woken.
-    fn watch(reactor: Reactor, spin: Duration, holds_at_look: usize, is_busy: bool) -> (bool, usize) {
+    fn watch(driver: IoDriver, spin: Duration, holds_at_look: usize, is_busy: bool) -> (bool, usize) {
         let settings = Builder {
-            reactor,
             spin,
             ..Builder::default()
         };
@@ -84,16 +81,21 @@ fn a_watch_wakes_its_task_for_its_condition_and_before_the_executor_sleeps() {
             .await;
             (is_taken, looks.get())
         };
-        settings.run(main).expect("an io_uring")
+        settings.run_on(driver, main).expect("an executor")
     }
     let (long, short) = (Duration::from_secs(600), Duration::from_micros(100));
-    for is_busy in [false, true] {
-        assert_eq!(watch(Reactor::Ring, long, 2, is_busy), (true, 2));
-        // The condition never holds: the task is woken to find another way.
-        assert!(watch(Reactor::Ring, short, usize::MAX, is_busy).0);
+    for driver in drivers::allowed() {
+        if driver == IoDriver::Glommio {
+            assert_eq!(watch(driver, long, 1, false), (false, 0));
+            continue;
+        }
+        for is_busy in [false, true] {
+            assert_eq!(watch(driver, long, 2, is_busy), (true, 2));
+            // The condition never holds: the task is woken to find another way.
+            assert!(watch(driver, short, usize::MAX, is_busy).0);
+        }
+        assert_eq!(watch(driver, Duration::ZERO, 1, false), (false, 0));
     }
-    assert_eq!(watch(Reactor::Ring, Duration::ZERO, 1, false), (false, 0));
-    assert_eq!(watch(Reactor::Glommio, long, 1, false), (false, 0));
 }
 
 #[test]
@@ -165,13 +167,12 @@ fn background_tasks_get_a_small_part_of_a_busy_thread() {
 #[test]
 fn a_wake_from_another_thread_is_never_lost() {
     const ROUNDS: usize = 20_000;
-    for reactor in [Reactor::Ring, Reactor::Glommio] {
+    for driver in drivers::allowed() {
         let (to_a, at_a) = flume::bounded::<usize>(1);
         let (to_b, at_b) = flume::bounded::<usize>(1);
         let start = |name: &str, mine: flume::Receiver<usize>, other: flume::Sender<usize>| {
             let settings = Builder {
                 name: name.into(),
-                reactor,
                 ..Builder::default()
             };
             let main = move || async move {
@@ -181,14 +182,14 @@ fn a_wake_from_another_thread_is_never_lost() {
                     }
                 }
             };
-            settings.spawn(main).expect("a thread")
+            settings.spawn_on(driver, main).expect("a thread")
         };
         let threads = [start("a", at_a, to_b), start("b", at_b, to_a.clone())];
         let began = Instant::now();
         to_a.send(0).expect("it listens");
         drop(to_a);
         for thread in threads {
-            thread.join().expect("no panic").expect("an io_uring");
+            thread.join().expect("no panic").expect("an executor");
         }
         // On a ring a lost wake lasts for ever, on glommio 100 ms.
         assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
@@ -272,6 +273,84 @@ fn a_write_to_a_half_closed_connection_sleeps_until_there_is_room() {
     });
 }
 
+async fn readable(socket: &UnixStream) {
+    let mut readiness = net::Readiness::default();
+    future::poll_fn(|cx| readiness.poll_readable(socket.as_fd(), cx))
+        .await
+        .expect("no error");
+}
+
+#[test]
+fn the_waits_for_one_socket_end_apart() {
+    on_each(|| async {
+        let (socket, mut peer) = UnixStream::pair().expect("sockets");
+        let mut readers = [(); 3].map(|()| Box::pin(readable(&socket)));
+        for reader in &mut readers {
+            assert!(future::poll_once(reader).await.is_none());
+        }
+        let mut writer = net::Readiness::default();
+        future::poll_fn(|cx| writer.poll_writable(socket.as_fd(), cx))
+            .await
+            .expect("it has room");
+        let [mut first, cancelled, last] = readers;
+        drop(cancelled);
+        assert!(future::poll_once(&mut first).await.is_none());
+        peer.write_all(b"!").expect("sent");
+        future::zip(first, last).await;
+    });
+}
+
+#[test]
+fn an_event_of_a_closed_descriptor_does_not_reach_its_successor() {
+    on_each(|| async {
+        let (old, mut old_peer) = UnixStream::pair().expect("sockets");
+        let (new, mut new_peer) = UnixStream::pair().expect("sockets");
+        // The kernel keeps a registration for as long as any duplicate is open.
+        let duplicate = old.try_clone().expect("a descriptor");
+        assert!(future::poll_once(readable(&duplicate)).await.is_none());
+        let mut reused = duplicate.into();
+        rustix::io::dup2(&new, &mut reused).expect("both are open");
+        let reading = spawn(async move { readable(&reused.into()).await });
+        yield_now().await;
+        old_peer.write_all(b"!").expect("sent");
+        sleep(Duration::from_millis(20)).await;
+        assert!(!reading.is_finished());
+        new_peer.write_all(b"!").expect("sent");
+        reading.await;
+    });
+}
+
+#[test]
+fn an_urgent_file_is_written_while_calls_on_other_files_hang() {
+    let dir = folder("urgent");
+    let fifo = dir.join("fifo");
+    let journal = dir.join("journal");
+    rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, 0o600.into()).expect("made");
+    let main = async move {
+        let mut file = File::open(&journal, libc::O_RDWR | libc::O_CREAT, 0o600)
+            .await
+            .expect("opened");
+        file.set_urgent();
+        // Opening a FIFO blocks until it has a writer.
+        let mut hanging = Vec::from_iter((0..50).map(|_| Box::pin(File::open(&fifo, libc::O_RDONLY, 0))));
+        for open in &mut hanging {
+            assert!(future::poll_once(open).await.is_none());
+        }
+        let late = async {
+            sleep(Duration::from_secs(60)).await;
+            Err(io::ErrorKind::TimedOut.into())
+        };
+        let written = future::or(file.write_at(AlignedBuffer::new(BLOCK), 0, true), late).await;
+        assert_eq!(written.expect("written"), BLOCK);
+        let _writer = std::fs::File::create(&fifo).expect("it has readers");
+        for open in hanging {
+            open.await.expect("opened");
+        }
+    };
+    Builder::default().run_on(IoDriver::Epoll, main).expect("an executor");
+    std::fs::remove_dir_all(dir).expect("removed");
+}
+
 #[test]
 fn a_connection_that_is_refused_is_an_error() {
     on_each(|| async {
@@ -293,7 +372,7 @@ fn tasks_are_dropped_with_their_executor() {
     }
     let dropped = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&dropped);
-    on_each(move || {
+    let runs = on_each(move || {
         let counted = Arc::clone(&counted);
         async move {
             let guard = || Counted(Arc::clone(&counted));
@@ -313,7 +392,7 @@ fn tasks_are_dropped_with_their_executor() {
             spawn(async move { drop(ready) }).detach();
         }
     });
-    assert_eq!(dropped.load(Ordering::Relaxed), 6);
+    assert_eq!(dropped.load(Ordering::Relaxed), 3 * runs.len());
 }
 
 /// What a task does with a file of many blocks.

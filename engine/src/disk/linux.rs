@@ -211,7 +211,7 @@ impl Host for LinuxHost {
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<LinuxFile> {
         let create = if mode == OpenMode::Existing { 0 } else { libc::O_CREAT };
         let flags = libc::O_RDWR | create;
-        let file = match File::open(path, flags | libc::O_DIRECT, CREATED_MODE).await {
+        let mut file = match File::open(path, flags | libc::O_DIRECT, CREATED_MODE).await {
             // The file system has no direct I/O, as tmpfs before Linux 6.6.
             Err(e) if e.kind() == io::ErrorKind::InvalidInput => File::open(path, flags, CREATED_MODE).await?,
             // A damaged disk, whose records are to be saved.
@@ -220,6 +220,9 @@ impl Host for LinuxHost {
             }
             opened => opened?,
         };
+        if mode == OpenMode::Durable {
+            file.set_urgent();
+        }
         Ok(LinuxFile {
             file,
             is_marked: Cell::new(false),

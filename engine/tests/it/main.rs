@@ -13,6 +13,8 @@ mod file_reaper;
 mod forged_records;
 mod golden;
 mod indexes;
+#[path = "../../runtime/tests/support/drivers.rs"]
+mod io_drivers;
 mod large;
 mod lives;
 mod memory_journal;

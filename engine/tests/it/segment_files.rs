@@ -43,13 +43,17 @@ fn folder(name: &str) -> PathBuf {
     dir
 }
 
-/// Runs `work` on an executor like those of the broker's shards, then removes the folder.
-fn run<F: Future<Output = ()> + 'static>(name: &str, work: impl FnOnce(LinuxHost, PathBuf) -> F + 'static) {
-    let dir = folder(name);
-    let inside = dir.clone();
-    let main = async move { work(LinuxHost::new(&inside).expect("the folder is there"), inside).await };
-    millrace_runtime::block_on(main).expect("an io_uring");
-    std::fs::remove_dir_all(dir).expect("removed");
+/// Runs `work` on each driver, with a new folder.
+fn run<F: Future<Output = ()> + 'static>(name: &str, work: fn(LinuxHost, PathBuf) -> F) {
+    for driver in crate::io_drivers::allowed() {
+        let dir = folder(name);
+        let inside = dir.clone();
+        let main = async move { work(LinuxHost::new(&inside).expect("the folder is there"), inside).await };
+        millrace_runtime::Builder::default()
+            .run_on(driver, main)
+            .expect("an executor");
+        std::fs::remove_dir_all(dir).expect("removed");
+    }
 }
 
 async fn open(host: &LinuxHost, dir: &Path, shard: u32) -> Engine {

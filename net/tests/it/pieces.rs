@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use millrace_net::listener::{self, Listener};
-use millrace_runtime::Builder;
+use millrace_runtime::{Builder, IoDriver};
 use socket2::SockRef;
 
 /// More than the kernel takes at once, of pieces longer and shorter than what it takes, and more of
@@ -36,7 +36,7 @@ fn serve(reader: impl FnOnce(TcpStream) + Send + 'static) -> std::io::Result<()>
         reader(stream);
     });
     let sent = Builder::default()
-        .spawn(move || async move {
+        .spawn_on(IoDriver::best(), move || async move {
             let listener = Listener::from(socket);
             let stream = listener.accept().await.expect("a connection");
             let (_reader, mut writer) = listener::split(stream, None, 1 << 20);

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use millrace_net::quic::{Credentials, Endpoint, LinkError, bind};
-use millrace_runtime::{Builder, sleep};
+use millrace_runtime::{Builder, IoDriver, sleep};
 
 use crate::authority::{ca, credentials};
 
@@ -17,7 +17,7 @@ fn with_echo<F: Future<Output = ()> + 'static>(
     let address = socket.local_addr().expect("bound");
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let thread = Builder::default()
-        .spawn(move || async move {
+        .spawn_on(IoDriver::best(), move || async move {
             let endpoint = Endpoint::new(socket, &server).expect("sound");
             let serve = async {
                 while let Some(handshake) = endpoint.accept().await {
@@ -45,14 +45,15 @@ fn with_echo<F: Future<Output = ()> + 'static>(
             futures_lite::future::or(serve, until).await;
         })
         .expect("an executor");
+    // The server has io_uring where that is allowed, so both drivers are tested.
     Builder::default()
-        .spawn(move || async move { client(address).await })
+        .spawn_on(IoDriver::Epoll, move || async move { client(address).await })
         .expect("an executor")
         .join()
         .expect("the client")
-        .expect("an io_uring");
+        .expect("a driver");
     stop.send(()).expect("the server runs");
-    thread.join().expect("the server").expect("an io_uring");
+    thread.join().expect("the server").expect("a driver");
 }
 
 fn endpoint(credentials: &Credentials) -> Endpoint {
