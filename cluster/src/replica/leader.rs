@@ -725,6 +725,8 @@ impl Follower {
     }
 
     fn moved_to(&mut self, durable_end: Offset, log_end: Offset, now_ms: i64) {
+        // A response can arrive before any tick has seen the new records.
+        self.note_new_records(log_end, now_ms);
         self.durable_end = self.durable_end.max(durable_end);
         if self.durable_end >= log_end {
             self.caught_up_ms = now_ms;

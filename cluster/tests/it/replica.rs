@@ -169,6 +169,27 @@ fn a_follower_that_joins_the_isr_has_the_whole_lag_time_to_reach_the_log_end() {
     assert_eq!(propose(&mut replica, joined + LAG_MS + 1), Some(vec![NodeId(0)]));
 }
 
+#[test]
+fn the_lag_of_a_follower_begins_with_a_burst_and_not_with_the_pause_before_it() {
+    let burst_ms = 5 * LAG_MS;
+    // The first response covers none of the burst, or a part of it.
+    for durable_end in [10, 15] {
+        let mut replica = leading(10, &[0, 1]);
+        hold(&mut replica, NodeId(1), 10);
+        let leader = replica.leader_mut().expect("it leads");
+        leader.local(Offset(0), Offset(20), Offset(20));
+        let Some(Next::Batches { round, from }) = leader.next(NodeId(1)) else {
+            panic!("the follower lacks batches");
+        };
+        leader.sent(NodeId(1), round, from..Offset(20), 1);
+        let status = FollowerStatus::Durable(Offset(durable_end));
+        leader.answered(NodeId(1), round, status, &EpochCache::default(), Offset(0), burst_ms);
+        let mut proposed = |now_ms| leader.isr_proposal(now_ms, takes_part).map(|p| p.nodes());
+        assert_eq!(proposed(burst_ms + LAG_MS), None);
+        assert_eq!(proposed(burst_ms + LAG_MS + 1), Some(vec![NodeId(0)]));
+    }
+}
+
 const TIMING: Timing = Timing {
     lag_ms: LAG_MS,
     gap_grace_ms: 500,
