@@ -328,6 +328,24 @@ impl ProducerStates {
         gone.into_iter().for_each(|id| self.remove(id));
     }
 
+    /// Forgets the batches below `offset`, and the producers that have written nothing from there on.
+    pub(crate) fn forget_below(&mut self, offset: Offset) {
+        let begins_below = |(id, entry): &(ProducerId, &ProducerEntry)| match entry.window.front() {
+            Some(batch) => batch.last_offset < offset,
+            None => self.last_marker(*id).is_some_and(|marker| marker.offset < offset),
+        };
+        let concerned: Vec<ProducerId> = self.iter().filter(begins_below).map(|(id, _)| id).collect();
+        for id in concerned {
+            let place = self.places[&id];
+            if let Some((_, entry)) = self.entries.get_mut(place.index) {
+                entry.window.retain(|batch| batch.last_offset >= offset);
+                if entry.window.is_empty() && !place.is_held {
+                    self.remove(id);
+                }
+            }
+        }
+    }
+
     /// Forgets producers that last wrote before `before_ms`.
     pub fn expire(&mut self, before_ms: i64) {
         self.expire_by_user(|_| before_ms);

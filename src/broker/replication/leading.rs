@@ -73,6 +73,7 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
             "this broker leads by an unclean election: committed records that its log lacks are lost"
         );
     }
+    remote_log::forget_restored_producers(replication, &slot);
     let checkpoint = replication.checkpoints.recall(&slot).unwrap_or_default();
     let high_watermark = slot.partition.status().high_watermark.max(checkpoint);
     slot.shards.borrow_mut().clear();

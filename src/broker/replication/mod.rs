@@ -285,6 +285,9 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
         .engine
         .set_replicated(partition, assignment != Assignment::Sole);
     partition.set_following(assignment == Assignment::Follows);
+    if assignment == Assignment::Sole {
+        remote_log::forget_restored_producers(replication, &slot);
+    }
     match assignment {
         Assignment::Leads | Assignment::Sole => {
             deletions::meet_in_background(replication, &slot);

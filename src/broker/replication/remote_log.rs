@@ -6,6 +6,7 @@
 //! - A leader's log continues its catalog, so an offset has the same record in both tiers.
 //! - A compacted log gets the records of its backup back under their own leader epochs, so it then
 //!   continues that catalog too.
+//! - The leader of a topic that was restored under a new id knows no sequence number of the old topic.
 
 use std::{borrow::Cow, rc::Rc, sync::Arc, time::Duration};
 
@@ -214,6 +215,20 @@ pub(super) async fn meet_catalog<P: Platform>(
         }
     }
     slot.refill_damage.take();
+}
+
+/// Forgets the sequence numbers that a restored topic has from the old one. A producer that has kept running
+/// counts from 0 again, or from beyond the restore point, so its batches would pass for duplicates or gaps.
+/// Followers and recovery note the numbers of all batches, so every new leader must call this.
+pub(super) fn forget_restored_producers<P: Platform>(replication: &Replication<P>, slot: &Slot) {
+    let context = &replication.context;
+    if !slot.partition.with_state(|log| log.producers.is_empty())
+        && let Some(origin) = context.view().image.row(&rows::TOPIC_ORIGIN.of(slot.key.topic))
+        && let Some(restored) = origin.topic.partitions.get(slot.key.partition as usize)
+    {
+        let end = Offset(restored.end_offset);
+        context.engine.forget_producers_below(&slot.partition, end);
+    }
 }
 
 /// Waits until a replica is no longer elected for `epoch`. The next leader's requests then wait for the

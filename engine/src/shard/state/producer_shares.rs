@@ -14,6 +14,7 @@ use crate::{
     log::{ProducerStates, User},
     pool::{Allowance, Pool},
     shard::{Shard, partition::Partition},
+    types::Offset,
 };
 
 /// Time within which a producer may send a batch again, ms. If a producer that has written since is
@@ -147,6 +148,15 @@ impl<H: Host> Shard<H> {
         {
             shares.count(partition, producers);
         }
+    }
+
+    /// Forgets the sequence numbers of a partition's batches below `offset`. A restart or a truncation may
+    /// bring them back.
+    #[doc(hidden)]
+    pub fn forget_producers_below(&self, partition: &Partition, offset: Offset) {
+        let producers = &mut partition.state.borrow_mut().producers;
+        producers.forget_below(offset);
+        self.0.producers.borrow_mut().count(partition, producers);
     }
 
     /// Forgets the producers of a partition that have expired at `now_ms`; returns whether there
