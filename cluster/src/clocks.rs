@@ -1,8 +1,11 @@
-//! Whether a node's wall clock agrees with those of a majority of the voters.
+//! Whether a node's wall clock agrees with those of a majority of the cluster's members.
 //!
 //! Retention, compaction and the expiry of offsets delete by the leader's wall clock, on all replicas. So a
 //! broker whose clock is far off must not lead. Every message of the metadata quorum ends with its sender's
-//! time. The quorum's leader hears all voters, and adds the time that a majority of them agrees on.
+//! time. The quorum's leader hears all members that run, also those that do not vote, and adds the time that a
+//! majority of them agrees on.
+//!
+//! Invariant: in a cluster of several members, one clock alone is never the agreed time.
 //!
 //! The times are further fields of Raft's protobuf message, which builds that do not know them skip.
 
@@ -47,6 +50,8 @@ impl Now {
 pub struct Clocks {
     me: NodeId,
     skew_max_ms: i64,
+    /// The members that do not vote.
+    learners: Vec<NodeId>,
     /// The last stamp of each node, and the monotonic time of its arrival.
     heard: BTreeMap<NodeId, (Stamp, i64)>,
 }
@@ -55,8 +60,17 @@ impl Clocks {
     /// For node `me`. Clocks agree if they differ by at most `skew_max_ms`.
     #[must_use]
     pub fn new(me: NodeId, skew_max_ms: i64) -> Self {
-        let heard = BTreeMap::new();
-        Self { me, skew_max_ms, heard }
+        Self {
+            me,
+            skew_max_ms,
+            learners: Vec::new(),
+            heard: BTreeMap::new(),
+        }
+    }
+
+    /// Names the members that do not vote. Their clocks count as those of voters do.
+    pub fn set_learners(&mut self, learners: Vec<NodeId>) {
+        self.learners = learners;
     }
 
     /// The bytes to append to each message that this member sends now.
@@ -100,10 +114,13 @@ impl Clocks {
             true => Some(now.wall_ms),
             false => self.time_of(*node, |stamp| stamp.own_ms, now),
         };
-        let mut times = Vec::from_iter(voters.iter().filter_map(time_of));
+        let mut times = Vec::from_iter(voters.iter().chain(&self.learners).filter_map(time_of));
         times.sort_unstable();
         let spread_ms = |times: &&[i64]| times[times.len() - 1].saturating_sub(times[0]);
-        let closest = times.windows(voters.len() / 2 + 1).min_by_key(spread_ms);
+        // Learners that are down are not counted, because the cluster needs none of them.
+        let majority = times.len().max(voters.len()) / 2 + 1;
+        let clocks_min = if self.learners.is_empty() { 1 } else { 2 };
+        let closest = times.windows(majority.max(clocks_min)).min_by_key(spread_ms);
         (closest.filter(|times| spread_ms(times) <= self.skew_max_ms)).map(|times| times[times.len() / 2])
     }
 }
@@ -149,6 +166,27 @@ mod tests {
         assert_eq!(skews(&[500, 500]), [Some(0); 2]);
         assert_eq!(skews(&[500, 9_000]), [None; 2]);
         assert_eq!(skews(&[500, 5_000, 9_000]), [None; 3]);
+    }
+
+    #[test]
+    fn the_clocks_of_learners_count_and_the_only_voter_needs_one_of_them() {
+        for (of_learners, expected) in [
+            (&[][..], None),
+            (&[500], None),
+            (&[9_000], Some(0)),
+            (&[500, 9_000], Some(0)),
+            (&[500, 500], Some(8_500)),
+            (&[500, 500, 9_000], None),
+        ] {
+            let mut voter = Clocks::new(NodeId(0), 100);
+            voter.set_learners((1..10).map(NodeId).collect());
+            let now = Now::new(0, 9_000);
+            for (learner, wall_ms) in (1..).map(NodeId).zip(of_learners) {
+                let stamp = Clocks::new(learner, 100).stamp(LEADER, &VOTERS[..1], Now::new(0, *wall_ms));
+                voter.handle_message(learner, &stamp, now);
+            }
+            assert_eq!(voter.skew_ms(LEADER, &VOTERS[..1], now), expected, "{of_learners:?}");
+        }
     }
 
     #[test]

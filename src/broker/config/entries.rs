@@ -517,10 +517,13 @@ define_broker_settings! {
             /// seconds for the nodes that are down. With false it waits until an in-sync or eligible replica,
             /// or enough voters, return. Give all nodes the same value.
             unproven_leader_election_enable: bool = "unproven.leader.election.enable", Bool, "true";
-            /// A broker whose clock differs from those of a majority of the voters by more than this does not
+            /// A broker whose clock differs from those of most running nodes by more than this does not
             /// start, and stops after 10 s. It warns from a tenth of this on. Retention can delete records
             /// this much too early. Give all nodes the same value.
             broker_clock_skew_max_ms: i64 = "broker.clock.skew.max.ms", Long(1_000, MAX), "900000";
+            /// Lets a node of a cluster start after 10 s although no other nodes confirm its clock. Use it once,
+            /// if the only voter has lost all other nodes. A wrong clock can then delete records.
+            broker_clock_unconfirmed_start_enable: bool = "broker.clock.unconfirmed.start.enable", Bool, "false";
             /// Disk space for the records that replicas have set aside because their leader lacks them. At
             /// this limit a replica keeps such records in its log, and stays out of the ISR.
             set_aside_max_bytes: ByteSize = "set.aside.max.bytes", Long(0, MAX), "10737418240";

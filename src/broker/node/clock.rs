@@ -1,5 +1,5 @@
 //! Keeps a broker whose wall clock differs from the quorum's (`cluster::clocks`) out of the cluster. It refuses
-//! to start, or stops.
+//! to start, or stops. A start waits while no majority is known, because the other clock may be the wrong one.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use super::{
     state::Node,
 };
 
-/// How long a clock may be wrong or unconfirmed. Messages that waited during a pause have old times.
+/// How long a clock may be wrong, or unconfirmed without a warning. Messages that waited during a pause
+/// have old times.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Time between two checks of a running broker.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -25,12 +26,16 @@ const REMEDY: &str =
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClockError {
     #[error(
-        "the clock of this host is {} s {} those of most voters. {REMEDY}",
+        "the clock of this host is {} s {} those of most nodes. {REMEDY}",
         .skew_ms.unsigned_abs() / 1_000,
         if *.skew_ms > 0 { "ahead of" } else { "behind" }
     )]
     Skewed { skew_ms: i64 },
-    #[error("the clocks of the running voters differ, and no majority confirms that of this host. {REMEDY}")]
+    #[error(
+        "the start waits until most running nodes, and at least one other, confirm the clock of this host. Start the \
+         other nodes, and synchronize the clocks. If those nodes are lost and this clock is right, start once with \
+         broker.clock.unconfirmed.start.enable=true"
+    )]
     Unconfirmed,
     #[error("the clock of this host was set while the broker started: start it again")]
     SetMeanwhile,
@@ -62,29 +67,46 @@ pub(crate) fn check_not_set<P: NodePlatform>(node: &Node<P>, expected_ms: i64) -
 /// For how long the checks of a clock have failed.
 #[derive(Default)]
 pub(super) struct Failures {
-    since: Option<Duration>,
+    skewed_since: Option<Duration>,
+    /// When a waiting start began to wait, or last said so.
+    unconfirmed_since: Option<Duration>,
 }
 
 impl Failures {
     /// Whether a starting broker that has caught up with the quorum may register; false if it must ask again.
     ///
     /// # Errors
-    /// The clock has been wrong or unconfirmed for too long, or was set after the start.
+    /// The clock has been wrong for too long, or was set after the start.
     pub(super) fn admit<P: NodePlatform>(&mut self, node: &Node<P>) -> Result<bool, ClockError> {
         check_not_set(node, node.context.host.now_ms())?;
-        self.note(check(node).map(drop), node.context.host.uptime())
+        let now = node.context.host.uptime();
+        match check(node) {
+            Err(error @ ClockError::Unconfirmed) => {
+                self.skewed_since = None;
+                if now - *self.unconfirmed_since.get_or_insert(now) < PATIENCE {
+                    return Ok(false);
+                }
+                self.unconfirmed_since = None;
+                let may_start = node.context.added_settings().broker_clock_unconfirmed_start_enable;
+                if !may_start {
+                    tracing::warn!("{error}");
+                }
+                Ok(may_start)
+            }
+            checked => self.note(checked.map(drop), now),
+        }
     }
 
     fn note(&mut self, checked: Result<(), ClockError>, now: Duration) -> Result<bool, ClockError> {
-        self.since = checked.is_err().then(|| self.since.unwrap_or(now));
+        self.skewed_since = checked.is_err().then(|| self.skewed_since.unwrap_or(now));
         match checked {
-            Err(error) if self.since.is_some_and(|since| now - since >= PATIENCE) => Err(error),
+            Err(error) if self.skewed_since.is_some_and(|since| now - since >= PATIENCE) => Err(error),
             checked => Ok(checked.is_ok()),
         }
     }
 }
 
-/// Stops the broker once a majority of the voters agrees on another time than its own.
+/// Stops the broker once a majority of the nodes agrees on another time than its own.
 pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
     let context = &node.context;
     let warning_ms = context.added_settings().broker_clock_skew_max_ms.unsigned_abs() / WARNING_DIVISOR;
@@ -100,7 +122,7 @@ pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
         if !std::mem::replace(&mut has_warned, is_large) && is_large {
             tracing::warn!(
                 seconds_ahead = skew_ms / 1_000,
-                "the clock of this host differs from those of most voters: the broker stops beyond broker.clock.skew.max.ms"
+                "the clock of this host differs from those of most nodes: the broker stops beyond broker.clock.skew.max.ms"
             );
         }
         if let Err(error) = failures.note(checked, context.host.uptime()) {

@@ -1,6 +1,6 @@
 //! Hosts have wrong clocks. Their brokers must neither delete records nor end sessions by them.
 
-use millrace_cluster::{group::modern::Heartbeat, metadata::NodeId};
+use millrace_cluster::{controller::members, group::modern::Heartbeat, metadata::NodeId};
 use millrace_engine::Offset;
 use millrace_net::kafka::errors::ResponseError::{self, UnknownMemberId};
 
@@ -48,6 +48,57 @@ fn a_broker_with_a_wrong_date_stops_and_does_not_start_until_its_clock_is_right(
         assert_eq!(context.monotonic_ms(), context.wall_ms());
         assert_eq!(scene.read(key).records.len(), 1);
     }
+}
+
+/// Three nodes of which only node 0 votes.
+fn with_one_voter(plan: Plan) -> Scene {
+    let mut scene = Scene::new(plan);
+    for node in [NodeId(1), NodeId(2)] {
+        let records = members::set_voter(&scene.cluster.image(), node, uuid::Uuid::nil(), false);
+        let voter = scene.cluster.serving(0).expect("it runs");
+        scene.admin.apply(&voter, records.expect("another voter stays"));
+        scene.wait(2_000);
+    }
+    assert_eq!(scene.cluster.image().members().filter(|member| member.voter).count(), 1);
+    scene
+}
+
+#[test]
+fn the_wrong_clock_of_the_only_voter_deletes_nothing_and_stops_no_other_node() {
+    let key = first_partition(uuid::Uuid::from_u128(1_000));
+    let week = topic_on(key, "week", &[0, 1, 2], &[("retention.ms", "604800000")]);
+    for down in [&[][..], &[2], &[1, 2]] {
+        let scene = &mut with_one_voter(Plan::new(1).with(week.clone()));
+        assert_eq!(scene.produce(0, key, "kept"), Ok(Offset(0)));
+        scene.kill(0);
+        down.iter().for_each(|node| scene.kill(*node));
+        scene.host(0).set_wall_clock_error(MONTH_MS);
+        scene.start(0);
+        scene.wait(11_000);
+        assert!(scene.cluster.serving(0).is_none(), "with {down:?} down");
+
+        down.iter().for_each(|node| scene.start(*node));
+        poll(scene, "the voter is outvoted", |scene| {
+            scene.logged(0, "exits").iter().any(|line| line.contains("s ahead of"))
+        });
+        scene.until("it starts again", |world| world.cluster.member(0).is_some());
+        scene.host(0).set_wall_clock_error(0);
+        scene.until("all serve", |world| world.cluster.is_healthy());
+        // The restarted leader learns its high watermark from its followers, and retention has its turn.
+        scene.wait(scene.cluster.plan.storage.retention_check.as_millis() as i64 + 1_000);
+        assert_eq!(scene.read(key).records.len(), 1);
+        for node in [1, 2] {
+            assert_eq!(scene.logged(node, "exits"), [""; 0]);
+        }
+    }
+}
+
+#[test]
+fn the_only_voter_starts_alone_if_the_operator_vouches_for_its_clock() {
+    let scene = &mut with_one_voter(Plan::new(1).set("broker.clock.unconfirmed.start.enable", true));
+    (0..3).for_each(|node| scene.kill(node));
+    scene.start(0);
+    scene.until("it serves", |world| world.cluster.serving(0).is_some());
 }
 
 #[test]

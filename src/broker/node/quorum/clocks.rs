@@ -23,15 +23,23 @@ impl QuorumDriver {
         Some(work(clocks, Now::new(self.now().as_millis() as i64, wall_ms())))
     }
 
+    /// Calls a method of [`Clocks`] with the quorum's present leader and members.
+    fn among_members<T>(&self, method: fn(&Clocks, Option<NodeId>, &[NodeId], Now) -> T) -> Option<T> {
+        self.with_clocks(|clocks, now| {
+            let (voters, learners) = self.with(|q| q.members());
+            clocks.set_learners(learners);
+            method(clocks, self.with(|q| q.leader()), &voters, now)
+        })
+    }
+
     /// As [`Clocks::skew_ms`].
     pub(crate) fn skew_ms(&self) -> Option<i64> {
-        self.with_clocks(|clocks, now| self.with(|q| clocks.skew_ms(q.leader(), &q.members().0, now)))?
+        self.among_members(Clocks::skew_ms)?
     }
 
     /// The bytes to append to a message.
     pub(super) fn stamp(&self) -> Vec<u8> {
-        let stamp = self.with_clocks(|clocks, now| self.with(|q| clocks.stamp(q.leader(), &q.members().0, now)));
-        stamp.unwrap_or_default()
+        self.among_members(Clocks::stamp).unwrap_or_default()
     }
 
     pub(super) fn note_stamp(&self, from: NodeId, message: &[u8]) {
