@@ -295,6 +295,7 @@ impl Server {
                 let data_dir = &self.monitor.shared.data_dir;
                 let totals = &mut self.totals.borrow_mut();
                 let mut page = metrics::broker(&reports, totals, connections, data_dir);
+                metrics::add_io_driver(&mut page, &self.monitor.shared.static_settings);
                 self.stalls.add_to(&mut page);
                 metrics_text(page)
             }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use hdrhistogram::Histogram;
-use millrace_broker::{host::clock::now_ms, kafka::limits::connection_counts::ConnectionCounts, shard::view::View};
+use millrace_broker::{
+    config::StaticSettings, host::clock::now_ms, host::io_driver, kafka::limits::connection_counts::ConnectionCounts,
+    shard::view::View,
+};
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::{PartitionMap, format::layout, shard::Traffic};
 use millrace_net::{kafka::errors::ResponseError, quic::PathStats};
@@ -86,6 +89,13 @@ pub(super) fn coordinator(reports: &Reports) -> Option<&CoordinatorReport> {
 
 pub(super) fn one(value: f64) -> [(Labels, f64); 1] {
     [(Labels::new(), value)]
+}
+
+pub(super) fn add_io_driver(page: &mut Page, settings: &StaticSettings) {
+    let driver = vec![("driver", io_driver::chosen(settings).name().to_owned())];
+    let help = "How the shards do their I/O: ring, glommio or epoll. The fastest is ring, and `millrace doctor` says \
+                how to get it.";
+    page.gauges("millrace_io_driver_info", help, None, [(driver, 1.0)]);
 }
 
 /// The metrics of `/metrics`.

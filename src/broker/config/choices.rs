@@ -25,10 +25,11 @@ words! {
 }
 
 words! {
-    /// What the shards' threads sleep on.
+    /// The kind of io_uring that the setting `runtime` demands.
+    /// [`StaticSettings::io_driver`](super::StaticSettings::io_driver) has all values of that setting.
     pub enum Runtime {
-        /// The best that the kernel has.
-        Auto = "auto",
+        /// No kind is demanded.
+        Auto = "auto" | "epoll",
         /// An io_uring of each thread.
         Ring = "ring",
         /// glommio's io_urings.

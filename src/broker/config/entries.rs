@@ -42,9 +42,10 @@ define_broker_settings! {
             /// Whether each shard is pinned to its core. With `auto`, a shard may move if other
             /// programs use its core while other cores are idle.
             shard_placement: ShardPlacement = "shard.placement", OneOf(ShardPlacement::WORDS), "auto";
-            /// How shards wait for I/O. `ring` needs Linux 6.1. `glommio` runs on Linux 5.8 or
-            /// later and uses more CPU. `auto` picks `ring` if the kernel supports it.
-            runtime: Runtime = "runtime", OneOf(Runtime::WORDS), "auto";
+            /// How shards do their I/O. `ring` uses io_uring, and needs Linux 6.1. `glommio` uses it on Linux 5.8
+            /// or later, with more CPU time. `epoll` uses threads instead, and is the slowest. `auto` picks the
+            /// first of these that the host allows. With another value, the start fails if the host refuses it.
+            runtime: Runtime = "runtime", OneOf(&["auto", "ring", "glommio", "epoll"]), "auto";
             /// Total memory for recent batches, caches, requests and responses. With more than four
             /// shards, the default is 256MiB for each. The default is at most half of the host or
             /// cgroup limit. The broker does not start with a value above that limit.

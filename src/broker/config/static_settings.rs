@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use millrace_runtime::IoDriver;
+
 use super::{
     choices::{AdminProtocol, SecurityProtocol},
     entries::{AddedSettings, BrokerSettings},
@@ -135,6 +137,15 @@ impl StaticSettings {
     #[must_use]
     pub fn default_of(&self, name: &str) -> &str {
         (self.host_defaults.get(name)).map_or_else(|| entry(name).default, String::as_str)
+    }
+
+    /// The driver that the setting `runtime` names; `None` for `auto`.
+    #[must_use]
+    pub fn io_driver(&self) -> Option<IoDriver> {
+        IoDriver::ALL
+            .iter()
+            .copied()
+            .find(|driver| driver.name() == self.get("runtime"))
     }
 
     /// Whether file, environment or command line give a value.

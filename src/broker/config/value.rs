@@ -370,7 +370,7 @@ impl<V: Value> Value for Vec<V> {
 /// An enum whose variants are the words that a setting takes.
 macro_rules! words {
     ($(#[$attribute:meta])* $vis:vis enum $Words:ident {$(
-        $(#[$of_word:meta])* $Word:ident = $text:literal,
+        $(#[$of_word:meta])* $Word:ident = $text:literal $(| $later:literal)*,
     )+}) => {
         $(#[$attribute])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -393,7 +393,7 @@ macro_rules! words {
         impl $crate::config::value::Value for $Words {
             fn read(text: &str, _: Option<$crate::config::value::Unit>) -> Option<Self> {
                 match text {
-                    $($text => Some(Self::$Word),)+
+                    $($text $(| $later)* => Some(Self::$Word),)+
                     _ => None,
                 }
             }

@@ -5,13 +5,12 @@ use std::{
     fmt,
     fs::{self, OpenOptions},
     io::{self, ErrorKind, Write},
-    os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
+    os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
 use millrace_cluster::metadata::NodeId;
-use millrace_runtime::Reactor;
-use rustix::io::Errno;
+use millrace_runtime::IoDriver;
 use serde::Serialize;
 
 use crate::{
@@ -20,15 +19,12 @@ use crate::{
         container::{self, Limit},
         cpu_plan::CpuPlan,
         cpus::format_list,
+        io_driver::{self, RAISE_MEMLOCK},
         sizing::Sizing,
         topology::Topology,
     },
 };
 
-/// Locked memory that glommio needs at least, bytes.
-const MEMLOCK_MIN: u64 = 512 << 10;
-/// What to do about too little locked memory.
-const RAISE_MEMLOCK: &str = "raise it with `ulimit -l 65536`, or LimitMEMLOCK=64M in the unit file";
 /// Open files that are enough for many partitions and clients.
 #[doc(hidden)]
 pub const OPEN_FILES_WANTED: u64 = 16_384;
@@ -98,6 +94,13 @@ pub fn examine(dir: &Path) -> Vec<Finding> {
     run_checks(dir, &StaticSettings::default(), NodeId::default(), |_| 1)
 }
 
+/// The checks before a start. The start itself checks the settings of cores and memory.
+pub(crate) fn examine_for_start(dir: &Path, settings: &StaticSettings) -> Vec<Finding> {
+    let mut with_driver = StaticSettings::default();
+    with_driver.set_host_default("runtime", settings.get("runtime"));
+    run_checks(dir, &with_driver, NodeId::default(), |_| 1)
+}
+
 /// As [`examine`], for a broker with these settings. It tries an io_uring for each shard.
 #[must_use]
 pub fn examine_for(dir: &Path, settings: &StaticSettings) -> Vec<Finding> {
@@ -117,8 +120,8 @@ fn run_checks(dir: &Path, settings: &StaticSettings, node_id: NodeId, rings_for:
     let sizing = Sizing::on(&topology, settings, limit.as_ref());
     vec![
         kernel(),
-        io_uring(),
-        memlock(rings_for(sizing.shards)),
+        io_uring(settings),
+        memlock(io_driver::chosen(settings), rings_for(sizing.shards)),
         open_files(),
         direct_io(dir),
         pinning(),
@@ -127,19 +130,21 @@ fn run_checks(dir: &Path, settings: &StaticSettings, node_id: NodeId, rings_for:
     ]
 }
 
-fn kernel() -> Finding {
+/// The release of the kernel, and its first two numbers.
+pub(crate) fn kernel_version() -> (String, [u32; 2]) {
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
-    let mut numbers = release
-        .split(|c: char| !c.is_ascii_digit())
-        .map(|n| n.parse::<u32>().unwrap_or(0));
-    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    if version < (5, 8) {
-        finding(
-            "kernel",
-            Level::Fatal,
-            format!("Linux {release} is too old: Millrace needs 5.8 or newer for io_uring"),
-        )
-    } else if version < (6, 1) {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
+    let version = [(); 2].map(|()| numbers.next().and_then(|n| n.parse().ok()).unwrap_or(0));
+    (release, version)
+}
+
+fn kernel() -> Finding {
+    let (release, version) = kernel_version();
+    if version < [4, 17] {
+        // Sandboxes such as gVisor claim an old version, so the start is not refused.
+        let text = format!("Linux {release} may not report a failed write to the next flush: use 6.1 or newer");
+        finding("kernel", Level::Warning, text)
+    } else if version < [6, 1] {
         finding(
             "kernel",
             Level::Warning,
@@ -150,74 +155,35 @@ fn kernel() -> Finding {
     }
 }
 
-/// Uses io_uring as a shard does. Returns the system call that fails.
-fn try_io_uring() -> Result<(), (&'static str, io::Error)> {
-    let mut ring = io_uring::IoUring::new(8).map_err(|e| ("io_uring_setup", e))?;
-    let signal = rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC).map_err(|e| ("eventfd2", e.into()))?;
-    let submitter = ring.submitter();
-    let registered = (submitter.register_probe(&mut io_uring::Probe::new()))
-        .and_then(|()| submitter.register_eventfd(signal.as_raw_fd()));
-    registered.map_err(|e| ("io_uring_register", e))?;
-    // SAFETY: an operation that does nothing refers to no memory.
-    let pushed = unsafe { ring.submission().push(&io_uring::opcode::Nop::new().build()) };
-    pushed.expect("the ring is empty");
-    ring.submit_and_wait(1).map_err(|e| ("io_uring_enter", e))?;
-    Ok(())
-}
-
-fn io_uring() -> Finding {
-    let Err((call, error)) = try_io_uring() else {
-        return finding("io_uring", Level::Good, "available");
-    };
-    let disabled = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok();
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let has_filter = status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "2"]));
-    let text = why_no_io_uring(call, &error, disabled.as_deref().map(str::trim), has_filter);
-    finding("io_uring", Level::Fatal, text)
-}
-
-/// What to do about a failed system call. `disabled` is `kernel.io_uring_disabled`, which kernels
-/// with io_uring have since 6.6; `has_filter` says whether a seccomp filter applies to this process.
-fn why_no_io_uring(call: &str, error: &io::Error, disabled: Option<&str>, has_filter: bool) -> String {
-    let refused = format!(
-        "{call} is refused ({error}), which is the default of container runtimes: run the container with a seccomp \
-         profile that allows io_uring_setup, io_uring_enter and io_uring_register (docker or podman run --security-opt \
-         seccomp=PROFILE.json)"
-    );
-    match (Errno::from_io_error(error), disabled) {
-        (_, Some(value @ ("1" | "2"))) => {
-            format!("disabled by kernel.io_uring_disabled={value}: run `sysctl -w kernel.io_uring_disabled=0` as root")
-        }
-        // Podman's default profile answers as if the kernel did not have the call.
-        (Some(Errno::PERM | Errno::ACCESS), _) | (Some(Errno::NOSYS), Some(_)) => refused,
-        (Some(Errno::NOSYS), None) if has_filter => {
-            format!("{refused}; if the profile allows them already, use a kernel built with CONFIG_IO_URING")
-        }
-        (Some(Errno::NOSYS), None) if call == "io_uring_setup" => {
-            "this kernel has no io_uring (ENOSYS): use a kernel built with CONFIG_IO_URING".into()
-        }
-        (Some(Errno::NOMEM), _) => {
-            "not enough locked memory (ENOMEM): raise the limit with `ulimit -l` or LimitMEMLOCK=".into()
-        }
-        _ => format!("{call} failed: {error}; a seccomp profile or a sandbox may deny it"),
+fn io_uring(settings: &StaticSettings) -> Finding {
+    let driver = io_driver::chosen(settings);
+    if let Some(refusal) = driver.refusal() {
+        let remedy = io_driver::remedy(refusal);
+        let text = format!(
+            "{remedy}. With runtime=auto instead of {}, a broker starts on a slower driver",
+            driver.name()
+        );
+        return finding("io_uring", Level::Fatal, text);
+    }
+    match io_driver::advice(settings) {
+        Some(advice) => finding("io_uring", Level::Warning, advice),
+        None => finding("io_uring", Level::Good, "available; shards run on the driver `ring`"),
     }
 }
 
 /// Whether a kernel charges io_urings to RLIMIT_MEMLOCK depends on its backports, so the rings are
 /// tried (kernel-notes.md#locked-memory).
-fn memlock(rings: usize) -> Finding {
+fn memlock(driver: IoDriver, rings: usize) -> Finding {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Memlock).current;
-    let reactor = Reactor::best();
-    judge_memlock(reactor, limit, rings, reactor.try_rings(rings))
+    match driver.reactor() {
+        Some(reactor) => judge_memlock(limit, rings, reactor.try_rings(rings)),
+        None => finding("memlock", Level::Good, "not needed without io_uring"),
+    }
 }
 
-fn judge_memlock(reactor: Reactor, limit: Option<u64>, rings: usize, tried: Result<(), (usize, io::Error)>) -> Finding {
+fn judge_memlock(limit: Option<u64>, rings: usize, tried: Result<(), (usize, io::Error)>) -> Finding {
     let shown = limit.map_or("unlimited".into(), |bytes| format!("limit {} KiB", bytes >> 10));
     let (level, text) = match (limit, tried) {
-        (Some(limit), _) if reactor == Reactor::Glommio && limit < MEMLOCK_MIN => (
-            Level::Fatal,
-            format!("the limit of locked memory is {limit} bytes, and {MEMLOCK_MIN} are needed: {RAISE_MEMLOCK}"),
-        ),
         (Some(_), Err((made, error))) if error.kind() == ErrorKind::OutOfMemory => (
             Level::Fatal,
             format!(
@@ -393,6 +359,8 @@ fn memory(sizing: &Sizing, limit: Option<&Limit>) -> Finding {
 
 #[cfg(test)]
 mod tests {
+    use rustix::io::Errno;
+
     use super::*;
 
     #[test]
@@ -403,32 +371,17 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_system_call_is_blamed_on_the_kernel_only_where_it_may_lack_io_uring() {
-        for (disabled, has_filter, names_profile, names_kernel) in [
-            (Some("0"), true, true, false),
-            (Some("0"), false, true, false),
-            (None, true, true, true),
-            (None, false, false, true),
-        ] {
-            let text = why_no_io_uring("io_uring_setup", &Errno::NOSYS.into(), disabled, has_filter);
-            let named = (text.contains("seccomp profile"), text.contains("kernel"));
-            assert_eq!(named, (names_profile, names_kernel), "{text}");
-        }
-    }
-
-    #[test]
     fn locked_memory_is_judged_by_the_rings_that_the_kernel_grants() {
-        let judge = |reactor, limit, tried| judge_memlock(reactor, limit, 63, tried);
-        let short = judge(Reactor::Ring, Some(1 << 20), Err((30, Errno::NOMEM.into())));
+        let judge = |limit, tried| judge_memlock(limit, 63, tried);
+        let short = judge(Some(1 << 20), Err((30, Errno::NOMEM.into())));
         assert_eq!(short.level, Level::Fatal);
         assert!(
             short.text.contains("30 of 63") && short.text.contains("ulimit -l"),
             "{short}"
         );
-        let unknown = judge(Reactor::Ring, None, Err((30, Errno::MFILE.into())));
+        let unknown = judge(None, Err((30, Errno::MFILE.into())));
         assert_eq!(unknown.level, Level::Warning);
-        assert_eq!(judge(Reactor::Ring, Some(0), Ok(())).level, Level::Good);
-        assert_eq!(judge(Reactor::Glommio, Some(0), Ok(())).level, Level::Fatal);
+        assert_eq!(judge(Some(0), Ok(())).level, Level::Good);
     }
 
     #[test]

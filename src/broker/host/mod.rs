@@ -15,6 +15,8 @@ pub mod cpu_plan;
 pub mod cpus;
 pub mod doctor;
 pub(crate) mod https;
+#[doc(hidden)]
+pub mod io_driver;
 pub(crate) mod leftovers;
 pub mod memory;
 pub mod placement;

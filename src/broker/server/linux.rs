@@ -26,6 +26,7 @@ use super::{
 use crate::{
     config::SecurityProtocol,
     data_dir::{identity::Identity, power_loss},
+    host::io_driver,
     kafka::{
         listen::{self, Bound},
         local_sockets::LocalSockets,
@@ -137,6 +138,7 @@ impl Startup<LinuxQuic> for LinuxStartup {
             replayed,
             memory = %context.settings().memory,
             start_ms = self.started.elapsed().as_millis() as u64,
+            driver = io_driver::chosen(&self.shared.static_settings).name(),
             data = %self.shared.data_dir.display(),
             "started"
         );

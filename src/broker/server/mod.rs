@@ -27,7 +27,7 @@ use std::{
 };
 
 use millrace_cluster::metadata::{ClientListener, NodeId};
-use millrace_runtime::{Builder, Reactor};
+use millrace_runtime::Builder;
 use rustix::fs::Mode;
 
 pub use self::error::{MonitoringError, ServeError};
@@ -37,10 +37,13 @@ use self::{
     sizes::{Sizes, check_memory},
 };
 use crate::{
-    config::{BrokerSettings, Runtime, SecurityProtocol, ShardPlacement, StaticSettings},
+    config::{BrokerSettings, SecurityProtocol, ShardPlacement, StaticSettings},
     data_dir::{disks, identity, power_loss, registrations},
     hangups::Hangups,
-    host::{container, cpu_plan::CpuPlan, cpus, doctor, placement::ShardThreads, sizing::Sizing, topology::Topology},
+    host::{
+        container, cpu_plan::CpuPlan, cpus, doctor, io_driver, placement::ShardThreads, sizing::Sizing,
+        topology::Topology,
+    },
     kafka::{
         auth::security::{self, Security},
         core_ports,
@@ -165,12 +168,8 @@ pub fn run(
     // The first access to a huge page clears 2 MiB at once, which stops the shard for milliseconds
     // (kernel-notes.md#page-faults). An old kernel that cannot disable them is only slower.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    if let Some(fatal) = doctor::examine(&dir)
-        .into_iter()
-        .find(|f| f.level == doctor::Level::Fatal)
-    {
-        return Err(ServeError::Host(format!("{}: {}", fatal.what, fatal.text)));
-    }
+    check_host(&dir, &static_settings)?;
+    let driver = io_driver::chosen(&static_settings);
     let node_id = static_settings.is_set("node.id").then_some(NodeId(settings.node_id));
     // `undo` is declared last, so that it is dropped after everything that uses the folder.
     let (mut identity, mut undo) = identity::open(&dir, node_id)?;
@@ -277,19 +276,18 @@ pub fn run(
     let roles = std::iter::once(Role::First(first, Box::new(startup))).chain(others.into_iter().map(Role::Other));
     let shard_threads = ShardThreads::start(placement, topology.allowed)
         .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the shards' cores: {e}")))?;
-    let reactor = reactor(settings.runtime);
     let mut threads = Vec::new();
     for (shard, (cpu, role)) in cpus.into_iter().zip(roles).enumerate() {
         let (setup, quic, shard_threads) = (Arc::clone(&setup), quic.clone(), Arc::clone(&shard_threads));
         let executor = Builder {
             name: format!("shard-{shard}"),
-            reactor,
             core: Some(cpu),
             helper_cores: cpus::of_own_helpers(&helper_cores, cpu),
             spin: settings.spin,
+            ..Builder::default()
         };
         let thread = executor
-            .spawn(move || async move {
+            .spawn_on(driver, move || async move {
                 shard_threads.add_shard(cpu);
                 let result = role.run(&setup.shared.data_dir, &quic).await;
                 if let Err(error) = &result {
@@ -318,17 +316,14 @@ pub fn run(
     result
 }
 
-/// What the shards' threads sleep on.
-fn reactor(wanted: Runtime) -> Reactor {
-    match wanted {
-        Runtime::Ring => Reactor::Ring,
-        Runtime::Glommio => Reactor::Glommio,
-        Runtime::Auto => {
-            let best = Reactor::best();
-            if best == Reactor::Glommio {
-                tracing::info!("shards run on glommio, which takes more CPU: this kernel is older than Linux 6.1");
-            }
-            best
-        }
+/// Fails if the host lacks what a broker needs, and logs what makes its I/O slower.
+fn check_host(data_dir: &Path, settings: &StaticSettings) -> Result<(), ServeError> {
+    let findings = doctor::examine_for_start(data_dir, settings);
+    if let Some(fatal) = findings.iter().find(|found| found.level == doctor::Level::Fatal) {
+        return Err(ServeError::Host(format!("{}: {}", fatal.what, fatal.text)));
     }
+    if let Some(advice) = io_driver::advice(settings).filter(|_| settings.io_driver().is_none()) {
+        tracing::warn!("{advice}");
+    }
+    Ok(())
 }

@@ -8,7 +8,7 @@ use millrace_engine::{ShardId, shard::ShardConfig};
 use crate::{
     config::{BrokerSettings, ByteSize, ConfigError},
     data_dir::journal_dir::FILES_MAX as FILES_OF_JOURNAL,
-    host::container::Limit,
+    host::{container::Limit, doctor},
     kafka::service::Buffers,
 };
 
@@ -155,8 +155,9 @@ impl Sizes {
 }
 
 /// Whether `syncfs` flushes files in this folder: on FUSE the kernel does not pass it on, and
-/// reports success.
+/// reports success. Before Linux 5.8 it reports no failed write.
 fn has_syncfs(dir: &Path) -> bool {
     const FUSE_SUPER_MAGIC: u64 = 0x6573_5546;
-    rustix::fs::statfs(dir).is_ok_and(|stat| stat.f_type as u64 != FUSE_SUPER_MAGIC)
+    let (_, version) = doctor::kernel_version();
+    version >= [5, 8] && rustix::fs::statfs(dir).is_ok_and(|stat| stat.f_type as u64 != FUSE_SUPER_MAGIC)
 }

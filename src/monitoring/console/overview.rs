@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use millrace_broker::{
+    host::io_driver,
     kafka::{
         common::{
             set_aside::Listing,
@@ -40,14 +41,22 @@ pub(super) struct Process {
     version: String,
     uptime_s: f64,
     connections: usize,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    io_driver: Option<String>,
+    /// How to get a faster driver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    io_driver_advice: Option<String>,
 }
 
 impl Process {
     pub(super) fn of(console: &Console) -> Self {
+        let settings = &console.monitor.shared.static_settings;
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_s: process::uptime().as_secs_f64(),
             connections: console.monitor.clients.connections.open(),
+            io_driver: Some(io_driver::chosen(settings).name().to_owned()),
+            io_driver_advice: io_driver::advice(settings),
         }
     }
 }

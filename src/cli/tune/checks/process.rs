@@ -79,7 +79,7 @@ fn open_files(facts: &Facts) -> Option<Finding> {
 fn io_uring(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "io_uring",
-        why: "shards do all their I/O with it; `apply` leaves this to you, because it is a matter of security",
+        why: "without it shards run on epoll, which is slower; `apply` leaves this to you, as a matter of security",
         notes: "kernel-notes.md#io_uring",
     };
     let value = facts.io_uring_disabled.as_ref()?;

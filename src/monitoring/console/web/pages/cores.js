@@ -52,6 +52,8 @@ import { alarming, charts, empty, heading, hint, name, notice, section, tabs } f
  * @property {string} version
  * @property {number} uptime_s
  * @property {number} connections
+ * @property {string} [io_driver]
+ * @property {string} [io_driver_advice]
  * @property {(Core | null)[]} cores
  * @property {Replica[]} partitions
  * @property {number} partitions_left_out
@@ -143,6 +145,8 @@ function coreMap(node, mostTraffic) {
     node.partitions.filter(replica => replica.core === core).map(replica => square(replica, mostTraffic))
   return section(`Node ${node.node}`,
     hint(`version ${node.version}, up for ${duration(node.uptime_s * 1000)}, ${count(node.connections, 'connection')}`),
+    node.io_driver !== undefined &&
+      hint(`I/O driver ${node.io_driver}${node.io_driver_advice ? `: ${node.io_driver_advice}` : ''}`),
     h('div', { class: 'cores' }, node.cores.map((core, index) => coreColumn(core, index, squares(index)))),
     node.partitions_left_out > 0 &&
       hint(`${count(node.partitions_left_out, 'replica')} with little traffic are not shown.`))
