@@ -19,7 +19,7 @@ use bytes::BytesMut;
 use millrace_runtime::{AlignedBuffer, fs::File, writers};
 use uuid::Uuid;
 
-use super::tmpfs;
+use super::{page_cache::PageCache, tmpfs};
 use crate::{
     format::layout::BLOCK,
     host::{Host, HostFile, MemoryFile, OpenMode},
@@ -58,9 +58,26 @@ pub struct DiskCounts {
     pub flushes: u64,
 }
 
-/// A file opened with `O_DIRECT`.
+/// Opens a file for writing, or else for reading if it is on a damaged disk whose records are to be saved.
+async fn open_file(path: &Path, mode: OpenMode, flags: i32) -> io::Result<File> {
+    let create = if mode == OpenMode::Existing { 0 } else { libc::O_CREAT };
+    let mut file = match File::open(path, libc::O_RDWR | create | flags, CREATED_MODE).await {
+        Err(e) if mode == OpenMode::Existing && e.kind() == io::ErrorKind::ReadOnlyFilesystem => {
+            File::open(path, libc::O_RDONLY | flags, CREATED_MODE).await?
+        }
+        opened => opened?,
+    };
+    if mode == OpenMode::Durable {
+        file.set_urgent();
+    }
+    Ok(file)
+}
+
+/// A file opened with `O_DIRECT`, if its file system allows that.
 pub struct LinuxFile {
     file: File,
+    /// `None` with direct I/O.
+    page_cache: Option<Rc<PageCache>>,
     /// The next process can tell that this one has written to it.
     is_marked: Cell<bool>,
     counts: Rc<Cell<DiskCounts>>,
@@ -77,7 +94,13 @@ impl LinuxFile {
             counts.written_bytes += len as u64;
             counts.flushes += u64::from(is_durable);
         });
-        let written = self.file.write_at(buf, position, is_durable).await?;
+        let written = self
+            .file
+            .write_at(buf, position, is_durable && self.page_cache.is_none())
+            .await?;
+        if is_durable && let Some(page_cache) = &self.page_cache {
+            page_cache.flush().await?;
+        }
         // A write stays short only if the device is full.
         (written == len).then_some(()).ok_or(io::ErrorKind::StorageFull.into())
     }
@@ -114,6 +137,9 @@ impl HostFile for LinuxFile {
     }
 
     async fn read_behind(&self, mut memory: BytesMut, mut position: u64, mut len: usize) -> io::Result<BytesMut> {
+        if let Some(page_cache) = &self.page_cache {
+            page_cache.bypass().await;
+        }
         while len > 0 {
             let before = memory.len();
             memory = self.file.read_at(memory, position, len).await?;
@@ -134,7 +160,10 @@ impl HostFile for LinuxFile {
 
     async fn flush(&self) -> io::Result<()> {
         self.count(|counts| counts.flushes += 1);
-        self.file.sync_data().await
+        match &self.page_cache {
+            Some(page_cache) => page_cache.flush().await,
+            None => self.file.sync_data().await,
+        }
     }
 
     async fn make_room(&self, len: u64) -> io::Result<()> {
@@ -209,21 +238,16 @@ impl Host for LinuxHost {
     }
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<LinuxFile> {
-        let create = if mode == OpenMode::Existing { 0 } else { libc::O_CREAT };
-        let flags = libc::O_RDWR | create;
-        let mut file = match File::open(path, flags | libc::O_DIRECT, CREATED_MODE).await {
-            // The file system has no direct I/O, as tmpfs before Linux 6.6.
-            Err(e) if e.kind() == io::ErrorKind::InvalidInput => File::open(path, flags, CREATED_MODE).await?,
-            // A damaged disk, whose records are to be saved.
-            Err(e) if mode == OpenMode::Existing && e.kind() == io::ErrorKind::ReadOnlyFilesystem => {
-                File::open(path, libc::O_RDONLY | libc::O_DIRECT, CREATED_MODE).await?
-            }
-            opened => opened?,
+        let direct = open_file(path, mode, libc::O_DIRECT).await;
+        // The file system has no direct I/O, as tmpfs before Linux 6.6.
+        let is_cached = matches!(&direct, Err(e) if e.kind() == io::ErrorKind::InvalidInput);
+        let file = if is_cached {
+            open_file(path, mode, 0).await?
+        } else {
+            direct?
         };
-        if mode == OpenMode::Durable {
-            file.set_urgent();
-        }
         Ok(LinuxFile {
+            page_cache: is_cached.then(|| PageCache::new(file.clone())),
             file,
             is_marked: Cell::new(false),
             counts: Rc::clone(&self.counts),
@@ -283,6 +307,10 @@ impl Host for LinuxHost {
 
     fn free_space(&self, path: &Path) -> io::Result<u64> {
         let stat = uninterrupted(|| rustix::fs::statvfs(path))?;
+        // ramfs and some FUSE file systems tell no size. Only a write finds out that they are full.
+        if stat.f_blocks == 0 {
+            return Ok(i64::MAX.unsigned_abs());
+        }
         Ok(stat.f_bavail * stat.f_frsize)
     }
 

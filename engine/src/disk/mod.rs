@@ -2,6 +2,8 @@
 
 #[cfg(feature = "runtime")]
 pub mod linux;
+#[cfg(feature = "runtime")]
+mod page_cache;
 pub mod sim;
 #[cfg(feature = "runtime")]
 mod tmpfs;

@@ -33,6 +33,9 @@ pub const OPEN_FILES_WANTED: u64 = 16_384;
 #[doc(hidden)]
 pub const O_DIRECT: i32 = rustix::fs::OFlags::DIRECT.bits() as i32;
 
+/// The subject of the findings about a folder.
+pub(crate) const DIRECT_IO: &str = "direct I/O";
+
 /// The file with which direct I/O is tried. A kill can leave it behind.
 pub(crate) const PROBE: &str = ".doctor";
 
@@ -247,34 +250,51 @@ pub(crate) fn direct_io_in(dir: &Path, option: &str) -> Finding {
         there
     });
     let tried = tried.map_err(io::Error::from).and_then(|_| {
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .custom_flags(O_DIRECT)
-            .open(&name)?;
+        let open = |flags| {
+            OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .custom_flags(flags)
+                .open(&name)
+        };
+        // The engine falls back in the same case.
+        let direct = open(O_DIRECT);
+        let is_cached = matches!(&direct, Err(e) if e.kind() == ErrorKind::InvalidInput);
+        let mut file = if is_cached { open(0)? } else { direct? };
         file.write_all(&Block([0; 4096]).0)?;
-        file.sync_data()
+        file.sync_data()?;
+        Ok(is_cached)
     });
     let _ = fs::remove_file(&name);
     match tried {
-        Ok(()) => finding("direct I/O", Level::Good, format!("works in {}", dir.display())),
+        Ok(false) => finding(DIRECT_IO, Level::Good, format!("works in {}", dir.display())),
+        Ok(true) => finding(
+            DIRECT_IO,
+            Level::Warning,
+            format!(
+                "the file system of {} does not support O_DIRECT, so files go through the page cache, which is slower: \
+                 choose a folder on ext4 or xfs with {option}",
+                dir.display()
+            ),
+        ),
         // The file was opened. A broker starts on a full disk, so that topics can be deleted.
         Err(e) if matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => finding(
-            "direct I/O",
+            DIRECT_IO,
             Level::Warning,
             format!("the disk of {} is full: free space, or delete topics", dir.display()),
         ),
         Err(e) if e.raw_os_error() == Some(22) => finding(
-            "direct I/O",
+            DIRECT_IO,
             Level::Fatal,
             format!(
-                "the file system of {} does not support O_DIRECT: choose a folder on ext4 or xfs with {option}",
+                "the file system of {} refuses to write and flush a block of 4 KiB: choose a folder on ext4 or xfs \
+                 with {option}",
                 dir.display()
             ),
         ),
         Err(e) => finding(
-            "direct I/O",
+            DIRECT_IO,
             Level::Fatal,
             format!(
                 "{} cannot be written: {e}; choose another folder with {option}",

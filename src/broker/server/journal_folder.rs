@@ -51,8 +51,10 @@ pub(super) fn open(
         setting: "journal.dir",
         reason,
     };
-    if let Some(reason) = setting.as_deref().and_then(lack_of_direct_io) {
-        return Err(refused(reason).into());
+    match setting.as_deref().and_then(lack_of_direct_io) {
+        Some(lack) if lack.level == Level::Fatal => return Err(refused(lack.text).into()),
+        Some(lack) => tracing::warn!("{}", lack.text),
+        None => {}
     }
     let opened = journal_dir::open(
         identity,
@@ -69,10 +71,10 @@ pub(super) fn open(
     })
 }
 
-/// Why journals cannot be written to `dir`. A missing folder has errors of its own.
-fn lack_of_direct_io(dir: &Path) -> Option<String> {
+/// Why journals cannot be written to `dir` directly. A missing folder has errors of its own.
+fn lack_of_direct_io(dir: &Path) -> Option<Finding> {
     let tried = dir.is_dir().then(|| doctor::direct_io_in(dir, "journal.dir"))?;
-    (tried.level == Level::Fatal).then_some(tried.text)
+    (tried.level != Level::Good).then(|| finding("journal", tried.level, tried.text))
 }
 
 /// Fails if the contents of the data folder and of the journal folder `dir` are from different times.
@@ -135,10 +137,12 @@ pub fn examine(settings: &StaticSettings, data_dir: &Path) -> Option<Finding> {
     broker.memory = ByteSize(sizing.memory);
     let sizes = journal_sizes(&Sizes::new(&broker, sizing.shards), sizing.shards);
     let setting = settings.added(|_| None).journal_dir;
-    if let Some(reason) = setting.as_deref().and_then(lack_of_direct_io) {
-        return Some(finding("journal", Level::Fatal, reason));
+    let lack = setting.as_deref().and_then(lack_of_direct_io);
+    if lack.as_ref().is_some_and(|lack| lack.level == Level::Fatal) {
+        return lack;
     }
     let (level, text) = match journal_dir::examine(data_dir, setting.as_deref(), sizes) {
+        Ok(_) if lack.is_some() => return lack,
         Ok(text) => (Level::Good, text?),
         Err(error @ JournalDirError::Moving) => (Level::Warning, error.to_string()),
         Err(error) => (Level::Fatal, error.to_string()),

@@ -322,6 +322,11 @@ fn check_host(data_dir: &Path, settings: &StaticSettings) -> Result<(), ServeErr
     if let Some(fatal) = findings.iter().find(|found| found.level == doctor::Level::Fatal) {
         return Err(ServeError::Host(format!("{}: {}", fatal.what, fatal.text)));
     }
+    for found in findings {
+        if found.what == doctor::DIRECT_IO && found.level == doctor::Level::Warning {
+            tracing::warn!("{}", found.text);
+        }
+    }
     if let Some(advice) = io_driver::advice(settings).filter(|_| settings.io_driver().is_none()) {
         tracing::warn!("{advice}");
     }

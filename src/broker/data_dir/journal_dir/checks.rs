@@ -219,7 +219,8 @@ pub(super) fn check_start(
     }
     let disk = rustix::fs::statvfs(dir).map_err(|error| failed("examine", dir)(error.into()))?;
     let (dir, needed, free) = (dir.to_owned(), needed + SPARE_BYTES, disk.f_bavail * disk.f_frsize);
-    match needed <= free {
+    // Some file systems tell no size.
+    match needed <= free || disk.f_blocks == 0 {
         true => Ok(()),
         false => Err(JournalDirError::Full { dir, needed, free }),
     }
