@@ -1,12 +1,6 @@
 //! Opens streams to shards of other nodes.
 
-use std::{
-    cell::Cell,
-    net::{SocketAddr, ToSocketAddrs},
-    rc::Rc,
-    sync::atomic::Ordering,
-    time::Duration,
-};
+use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::atomic::Ordering, time::Duration};
 
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
@@ -17,15 +11,25 @@ use millrace_cluster::{
 use millrace_engine::{ShardId, host::Host};
 use millrace_net::quic::LinkError;
 
-use super::{FRAME_MAX, Peers};
+use super::{FRAME_MAX, Peers, names::NAMES};
 use crate::{
     address,
-    host::cpus,
     replication::services::{Connector, Stream},
 };
 
 /// Time for a connection and its handshake.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Time for the lookup of a name, after which the previous result is dialled.
+const LOOKUP_PATIENCE: Duration = Duration::from_millis(100);
+
+/// What an address is needed for.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    /// An outdated address does no harm, because the handshake shows which node has answered.
+    Dial,
+    /// A refusal at the address proves that a node has died, so only a new lookup counts.
+    Probe,
+}
 
 impl Connector for Rc<Peers> {
     fn open(&self, follower: NodeId, shard: ShardId) -> BoxedLocal<Result<Stream, LinkError>> {
@@ -50,12 +54,15 @@ impl Connector for Rc<Peers> {
 pub async fn open(peers: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKind) -> Result<Stream, LinkError> {
     let dialed = address(peers, to, shard)?;
     let reached = Cell::new(false);
-    let opening = open_now(peers, (to, shard), kind, &dialed, &reached);
-    let patience = async {
-        peers.context.host.sleep(PATIENCE).await;
-        Err(LinkError::Lost(format!("node {to} does not answer at {dialed}")))
+    let opening = async {
+        let address = resolve(peers, &dialed, Purpose::Dial).await?;
+        let patience = async {
+            peers.context.host.sleep(PATIENCE).await;
+            Err(LinkError::Lost(format!("node {to} does not answer at {dialed}")))
+        };
+        futures_lite::future::or(open_now(peers, to, shard, kind, address, &reached), patience).await
     };
-    let opened = futures_lite::future::or(opening, patience).await;
+    let opened = opening.await;
     // A node that refuses is at this address.
     if !reached.get() && shard == ShardId::FIRST {
         let registered = registered(peers, to);
@@ -66,9 +73,10 @@ pub async fn open(peers: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKin
 
 async fn open_now(
     peers: &Rc<Peers>,
-    (to, shard): (NodeId, ShardId),
+    to: NodeId,
+    shard: ShardId,
     kind: StreamKind,
-    dialed: &str,
+    address: SocketAddr,
     reached: &Cell<bool>,
 ) -> Result<Stream, LinkError> {
     let context = &peers.context;
@@ -77,7 +85,6 @@ async fn open_now(
         .borrow()
         .clone()
         .ok_or_else(|| LinkError::Lost("this node has no endpoint".into()))?;
-    let address = resolve(peers, dialed).await?;
     let connection = endpoint.connect(address, to.0).await?;
     reached.set(true);
     let (mut tx, mut rx) = connection.open(FRAME_MAX).await?;
@@ -160,32 +167,35 @@ fn address(peers: &Rc<Peers>, to: NodeId, shard: ShardId) -> Result<String, Link
 /// # Errors
 /// [`LinkError`]: no address is known, or its name cannot be resolved.
 pub async fn first_shard(peers: &Rc<Peers>, to: NodeId) -> Result<SocketAddr, LinkError> {
-    resolve(peers, &address(peers, to, ShardId::FIRST)?).await
+    resolve(peers, &address(peers, to, ShardId::FIRST)?, Purpose::Probe).await
 }
 
 /// The first address of a name that this shard's port can reach. The other node listens on
 /// addresses of the same kind, for liveness connections too.
-pub(super) async fn resolve(peers: &Peers, text: &str) -> Result<SocketAddr, LinkError> {
+pub(super) async fn resolve(peers: &Peers, text: &str, purpose: Purpose) -> Result<SocketAddr, LinkError> {
     if let Ok(address) = text.parse() {
         return Ok(address);
     }
     let or_ipv6 = peers.endpoint.borrow().as_ref().is_none_or(|e| e.reaches_ipv6());
-    // Resolving a name can take seconds. It has a thread of its own, since the executor's helper
-    // threads serve the disk.
-    let (name, (tx, found)) = (text.to_owned(), flume::bounded(1));
-    std::thread::Builder::new()
-        .name("resolver".into())
-        .spawn(move || {
-            cpus::leave_shard();
-            tx.send(
-                name.to_socket_addrs()
-                    .map(|mut all| all.find(|a| or_ipv6 || a.is_ipv4())),
-            )
-        })
-        .map_err(|error| LinkError::Lost(format!("{text}: no thread to look it up: {error}")))?;
-    match found.into_recv_async().await.unwrap_or(Ok(None)) {
-        Ok(Some(address)) => Ok(address),
-        Ok(None) => Err(LinkError::Lost(format!("{text} has no address"))),
-        Err(error) => Err(LinkError::Lost(format!("{text}: {error}"))),
-    }
+    let lost = |reason: String| LinkError::Lost(format!("{text}: {reason}"));
+    let (host, port) = address::split_told(text).map_err(|error| lost(error.to_string()))?;
+    let lookup = (NAMES.look_up(host)).map_err(|error| lost(format!("no thread to look it up: {error}")))?;
+    let late = async {
+        match (purpose, &lookup.previous) {
+            (Purpose::Probe, _) => std::future::pending().await,
+            (Purpose::Dial, Some(previous)) => {
+                peers.context.host.sleep(LOOKUP_PATIENCE).await;
+                previous.clone()
+            }
+            (Purpose::Dial, None) => {
+                peers.context.host.sleep(PATIENCE).await;
+                Err("the lookup of this name is slow: check the name servers in /etc/resolv.conf".into())
+            }
+        }
+    };
+    let all = futures_lite::future::or(lookup.result(), late).await.map_err(lost)?;
+    let reachable = all.into_iter().find(|address| or_ipv6 || address.is_ipv4());
+    let mut address = reachable.ok_or_else(|| LinkError::Lost(format!("{text} has no address")))?;
+    address.set_port(port);
+    Ok(address)
 }

@@ -140,8 +140,10 @@ pub(super) async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction,
 /// ([`liveness`](crate::node::liveness)): a paused process still accepts connections, and one that
 /// is cut off does not respond.
 pub async fn is_refused(peers: &Peers, address: &str) -> bool {
+    let Ok(address) = dial::resolve(peers, address, dial::Purpose::Probe).await else {
+        return false;
+    };
     let connecting = async {
-        let address = dial::resolve(peers, address).await.ok()?;
         let connected = TcpStream::connect(address).await;
         Some(matches!(connected, Err(e) if e.kind() == ErrorKind::ConnectionRefused))
     };

@@ -8,6 +8,7 @@ pub mod contacts;
 pub mod credentials;
 pub mod dial;
 pub mod introduce;
+mod names;
 pub mod ports;
 pub(crate) mod rejoin;
 pub mod serve;
