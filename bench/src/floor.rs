@@ -1,4 +1,4 @@
-//! Measures disk and network without a broker, with io_uring: single direct writes to a prewritten
+//! Measures disk and network without a broker: single direct writes to a prewritten
 //! file, the same writes while another file is read, and an echo over loopback.
 
 use std::{
@@ -6,20 +6,26 @@ use std::{
     fs::{File, OpenOptions, remove_file},
     io,
     net::{TcpListener, TcpStream},
-    os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{FileExt, OpenOptionsExt},
+    },
     path::{Path, PathBuf},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
-use crate::Outcome;
+use crate::{
+    Outcome,
+    floor_calls::{self, Calls, Flush},
+};
 
 use hdrhistogram::Histogram;
-use io_uring::{IoUring, opcode, squeue, types};
+use io_uring::{IoUring, opcode, types};
 
 pub(crate) const BLOCK: usize = 4096;
-pub(crate) const O_DIRECT: i32 = 0o40000;
+pub(crate) const O_DIRECT: i32 = libc::O_DIRECT;
 pub(crate) const RWF_DSYNC: i32 = 2;
 /// Bytes written before measuring, and over and over while measuring.
 pub(crate) const FILE_BYTES: usize = 16 << 20;
@@ -75,14 +81,18 @@ impl Aligned {
         Ok(Self { start, layout })
     }
 
+    /// All its bytes, which no operation may use now.
+    fn bytes(&mut self) -> &mut [u8] {
+        // SAFETY: the allocation has so many initialised bytes, and belongs to `self` alone.
+        unsafe { std::slice::from_raw_parts_mut(self.start, self.layout.size()) }
+    }
+
     /// Copies bytes to its start, which no operation may use now.
     ///
     /// # Panics
     /// They are more than it has.
     pub(crate) fn fill(&mut self, bytes: &[u8]) -> *const u8 {
-        assert!(bytes.len() <= self.layout.size());
-        // SAFETY: the allocation is large enough, as was checked, and belongs to `self` alone.
-        unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.start, bytes.len()) };
+        self.bytes()[..bytes.len()].copy_from_slice(bytes);
         self.start
     }
 }
@@ -98,6 +108,7 @@ impl Drop for Aligned {
 pub(crate) struct Floor {
     parts: Vec<(String, Histogram<u64>)>,
     reads: Vec<(String, f64)>,
+    has_ring: bool,
 }
 
 impl Floor {
@@ -118,7 +129,8 @@ impl Floor {
             .reads
             .iter()
             .map(|(name, rate)| format!("{name}: {:.0} MB/s", rate / 1e6));
-        latencies.chain(rates).collect()
+        let remark = (!self.has_ring).then(|| "io_uring is refused, so these are plain system calls".to_owned());
+        latencies.chain(rates).chain(remark).collect()
     }
 }
 
@@ -148,17 +160,18 @@ pub(crate) fn run(dir: &Path, size: usize, extent: Extent) -> Outcome<Floor> {
         reads.push((format!("direct reads of {name}, beside those writes"), beside));
     }
     parts.push(("echo over loopback".to_owned(), echo(size, extent.count)?));
-    Ok(Floor { parts, reads })
+    Ok(Floor {
+        parts,
+        reads,
+        has_ring: floor_calls::ring(1).is_some(),
+    })
 }
 
 /// Writes the file that is read.
 fn prewrite(file: &File, file_bytes: u64) -> Outcome<()> {
-    let buffer = Aligned::new(FILE_BYTES)?;
-    let mut ring = IoUring::new(1)?;
-    let fd = types::Fd(file.as_raw_fd());
+    let mut buffer = Aligned::new(FILE_BYTES)?;
     for at in (0..file_bytes).step_by(FILE_BYTES) {
-        let entry = opcode::Write::new(fd, buffer.start, FILE_BYTES as u32).offset(at);
-        submit(&mut ring, &[entry.build()])?;
+        file.write_all_at(buffer.bytes(), at)?;
     }
     Ok(file.sync_all()?)
 }
@@ -191,7 +204,7 @@ impl Drop for Scratch {
 struct Reader<'a> {
     file: &'a File,
     file_bytes: u64,
-    ring: IoUring,
+    ring: Option<IoUring>,
     buffers: Aligned,
     /// Of one read.
     bytes: usize,
@@ -207,7 +220,7 @@ impl<'a> Reader<'a> {
         Ok(Self {
             file,
             file_bytes,
-            ring: IoUring::new(in_flight as u32)?,
+            ring: floor_calls::ring(in_flight as u32),
             buffers: Aligned::new(in_flight * bytes)?,
             bytes,
             in_flight,
@@ -215,8 +228,34 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// As [`read`](Self::read), with a thread for each read in flight.
+    fn read_on_threads(&mut self, done: impl Fn(Instant) -> bool + Sync) -> Outcome<f64> {
+        let began = Instant::now();
+        let next = AtomicU64::new(self.at);
+        let read_into = |buffer: &mut [u8]| {
+            while !done(began) {
+                let at = next.fetch_add(buffer.len() as u64, Ordering::Relaxed);
+                self.file.read_exact_at(buffer, at % self.file_bytes)?;
+            }
+            io::Result::Ok(())
+        };
+        thread::scope(|scope| {
+            let buffers = self.buffers.bytes().chunks_mut(self.bytes);
+            let threads = Vec::from_iter(buffers.map(|buffer| scope.spawn(move || read_into(buffer))));
+            threads
+                .into_iter()
+                .try_for_each(|thread| thread.join().expect("a reader does not panic"))
+        })?;
+        let read = next.into_inner() - self.at;
+        self.at = (self.at + read) % self.file_bytes;
+        Ok(read as f64 / began.elapsed().as_secs_f64())
+    }
+
     /// Reads until `done` says so of the time it began; bytes a second.
-    fn read(&mut self, done: impl Fn(Instant) -> bool) -> Outcome<f64> {
+    fn read(&mut self, done: impl Fn(Instant) -> bool + Sync) -> Outcome<f64> {
+        let Some(ring) = &mut self.ring else {
+            return self.read_on_threads(done);
+        };
         let fd = types::Fd(self.file.as_raw_fd());
         let began = Instant::now();
         let (mut read, mut in_flight, mut failed) = (0, 0, None);
@@ -229,7 +268,7 @@ impl<'a> Reader<'a> {
                     let entry = opcode::Read::new(fd, start, self.bytes as u32).offset(self.at);
                     // SAFETY: nothing else uses this piece, and all reads are waited for before
                     // this returns.
-                    unsafe { self.ring.submission().push(&entry.build().user_data(buffer as u64)) }?;
+                    unsafe { ring.submission().push(&entry.build().user_data(buffer as u64)) }?;
                     self.at = (self.at + self.bytes as u64) % self.file_bytes;
                     in_flight += 1;
                 }
@@ -237,8 +276,8 @@ impl<'a> Reader<'a> {
             if in_flight == 0 {
                 break;
             }
-            self.ring.submit_and_wait(1)?;
-            for entry in self.ring.completion() {
+            ring.submit_and_wait(1)?;
+            for entry in ring.completion() {
                 in_flight -= 1;
                 idle.push(entry.user_data() as usize);
                 match usize::try_from(entry.result()) {
@@ -280,7 +319,7 @@ fn echo(size: usize, count: usize) -> Outcome<Histogram<u64>> {
 
 struct Side {
     stream: TcpStream,
-    ring: IoUring,
+    calls: Calls,
     buffer: Vec<u8>,
 }
 
@@ -289,29 +328,23 @@ impl Side {
         stream.set_nodelay(true)?;
         Ok(Self {
             stream,
-            ring: IoUring::new(4)?,
+            calls: Calls::new(),
             buffer: vec![0; size],
         })
     }
 
     fn send(&mut self) -> io::Result<()> {
-        let fd = types::Fd(self.stream.as_raw_fd());
         let mut done = 0;
         while done < self.buffer.len() {
-            let rest = &self.buffer[done..];
-            let entry = opcode::Send::new(fd, rest.as_ptr(), rest.len() as u32).build();
-            done += submit(&mut self.ring, &[entry])?;
+            done += self.calls.send(&self.stream, &self.buffer[done..])?;
         }
         Ok(())
     }
 
     fn receive(&mut self) -> io::Result<()> {
-        let fd = types::Fd(self.stream.as_raw_fd());
         let mut done = 0;
         while done < self.buffer.len() {
-            let rest = &mut self.buffer[done..];
-            let entry = opcode::Recv::new(fd, rest.as_mut_ptr(), rest.len() as u32).build();
-            match submit(&mut self.ring, &[entry])? {
+            match self.calls.receive(&self.stream, &mut self.buffer[done..])? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 read => done += read,
             }
@@ -321,31 +354,24 @@ impl Side {
 }
 
 fn measure(file: &File, len: usize, count: usize) -> Outcome<Vec<(&'static str, Histogram<u64>)>> {
-    let buffer = Aligned::new(FILE_BYTES)?;
-    let mut ring = IoUring::new(8)?;
-    let fd = types::Fd(file.as_raw_fd());
-    let write = |len: usize, at: u64| opcode::Write::new(fd, buffer.start, len as u32).offset(at);
-    let flush = || opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build();
-    submit(&mut ring, &[write(FILE_BYTES, 0).build()])?;
-    submit(&mut ring, &[flush()])?;
+    let mut buffer = Aligned::new(FILE_BYTES)?;
+    let mut calls = Calls::new();
+    calls.write(file, buffer.bytes(), 0, Flush::AfterWrite)?;
     let mut written = Histogram::<u64>::new(3)?;
     let mut linked = Histogram::<u64>::new(3)?;
     let mut dsync = Histogram::<u64>::new(3)?;
     // The three take turns, so that a noisy neighbour meets all of them.
     for n in 0..count {
         let at = (n * len % (FILE_BYTES - len) / BLOCK * BLOCK) as u64;
-        let mut timed = |histogram: &mut Histogram<u64>, entries: &[squeue::Entry]| -> Outcome<()> {
+        let mut timed = |histogram: &mut Histogram<u64>, flush| -> Outcome<()> {
             let began = Instant::now();
-            submit(&mut ring, entries)?;
+            calls.write(file, &buffer.bytes()[..len], at, flush)?;
             histogram.record(began.elapsed().as_nanos() as u64)?;
             Ok(())
         };
-        timed(&mut written, &[write(len, at).build()])?;
-        timed(
-            &mut linked,
-            &[write(len, at).build().flags(squeue::Flags::IO_LINK), flush()],
-        )?;
-        timed(&mut dsync, &[write(len, at).rw_flags(RWF_DSYNC).build()])?;
+        timed(&mut written, Flush::No)?;
+        timed(&mut linked, Flush::AfterWrite)?;
+        timed(&mut dsync, Flush::WithWrite)?;
     }
     Ok(vec![
         ("direct write", written),
@@ -371,7 +397,7 @@ fn durable_writes(file: &File, len: usize, extent: Extent) -> Outcome<Histogram<
 /// A file whose blocks were all written once, written again from front to back and around.
 pub(crate) struct Prewritten {
     file: File,
-    ring: IoUring,
+    calls: Calls,
     buffer: Aligned,
     at: usize,
 }
@@ -384,7 +410,7 @@ impl Prewritten {
     pub(crate) fn new(file: File) -> Outcome<Self> {
         let mut this = Self {
             file,
-            ring: IoUring::new(4)?,
+            calls: Calls::new(),
             buffer: Aligned::new(FILE_BYTES)?,
             at: 0,
         };
@@ -411,32 +437,10 @@ impl Prewritten {
     }
 
     fn write(&mut self, len: usize, flushes: bool) -> Outcome<()> {
-        let entry = opcode::Write::new(types::Fd(self.file.as_raw_fd()), self.buffer.start, len as u32)
-            .offset(self.at as u64)
-            .rw_flags(if flushes { RWF_DSYNC } else { 0 })
-            .build();
-        if submit(&mut self.ring, &[entry])? != len {
-            return Err("a short write".into());
-        }
+        let flush = if flushes { Flush::WithWrite } else { Flush::No };
+        self.calls
+            .write(&self.file, &self.buffer.bytes()[..len], self.at as u64, flush)?;
         self.at += len;
         Ok(())
     }
-}
-
-/// Submits and waits for all; returns the bytes that they moved.
-fn submit(ring: &mut IoUring, entries: &[squeue::Entry]) -> io::Result<usize> {
-    for entry in entries {
-        // SAFETY: descriptor and buffer outlive the operation: every one is waited for below,
-        // before this returns.
-        unsafe { ring.submission().push(entry) }.map_err(|e| io::Error::other(e.to_string()))?;
-    }
-    ring.submit_and_wait(entries.len())?;
-    let mut moved = 0;
-    for done in ring.completion() {
-        match usize::try_from(done.result()) {
-            Ok(bytes) => moved += bytes,
-            Err(_) => return Err(io::Error::from_raw_os_error(-done.result())),
-        }
-    }
-    Ok(moved)
 }

@@ -15,6 +15,7 @@ mod entrants;
 mod faults;
 mod features;
 mod floor;
+mod floor_calls;
 mod floor_ring;
 mod floor_server;
 mod latency;
