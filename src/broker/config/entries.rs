@@ -257,7 +257,8 @@ define_broker_settings! {
         "Storage" {
             /// Size of each shard's journal (write-ahead log), capped at a quarter of the shard's
             /// memory. Appends wait while it is full. A larger journal takes longer to replay after
-            /// a crash.
+            /// a crash. Unless this is set, the journals together take at most an eighth of the data folder's
+            /// volume, or seven eighths of a volume of their own, but each has at least 2MiB.
             journal_bytes: ByteSize = "journal.bytes", Long(1 << 20, 1 << 40), "134217728";
             /// Folder on a tmpfs for the memory journals, which keep the records of topics with
             /// `durability=memory` until they are written. A shard with such a topic makes one file
@@ -265,7 +266,7 @@ define_broker_settings! {
             /// made, those topics wait for their writes.
             memory_journal_dir: Option<PathBuf> = "memory.journal.dir", Text, "/dev/shm";
             /// Free disk space below which Produce fails with KAFKA_STORAGE_ERROR. Offset commits
-            /// fail below a quarter of it.
+            /// fail below a quarter of it. On a volume of less than 2GiB, the default is an eighth of the volume.
             disk_free_bytes_min: ByteSize = "disk.free.bytes.min", Long(0, MAX), "268435456";
             /// How often segments are checked for retention. Rounded up to whole seconds.
             log_retention_check_interval: Duration =

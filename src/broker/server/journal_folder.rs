@@ -14,7 +14,7 @@ use millrace_engine::{
     },
 };
 
-use super::{ServeError, sizes::Sizes};
+use super::{ServeError, sizes::Sizes, volumes};
 use crate::{
     config::{ByteSize, ConfigError, StaticSettings},
     data_dir::{
@@ -135,7 +135,8 @@ pub fn examine(settings: &StaticSettings, data_dir: &Path) -> Option<Finding> {
     let sizing = Sizing::of(settings, container::memory(Path::new("/")).as_ref());
     let mut broker = settings.broker(|_| None);
     broker.memory = ByteSize(sizing.memory);
-    let sizes = journal_sizes(&Sizes::new(&broker, sizing.shards), sizing.shards);
+    let journal_bytes_max = volumes::journal_bytes_max(settings, data_dir, sizing.shards);
+    let sizes = journal_sizes(&Sizes::new(&broker, sizing.shards, journal_bytes_max), sizing.shards);
     let setting = settings.added(|_| None).journal_dir;
     let lack = setting.as_deref().and_then(lack_of_direct_io);
     if lack.as_ref().is_some_and(|lack| lack.level == Level::Fatal) {

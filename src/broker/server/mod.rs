@@ -15,6 +15,7 @@ mod levels;
 mod linux;
 mod signals;
 mod sizes;
+mod volumes;
 
 use std::{
     io,
@@ -137,6 +138,7 @@ pub fn run(
     if !static_settings.is_set("memory") {
         static_settings.set_host_default("memory", &format!("{}MiB", sizing.memory >> 20));
     }
+    volumes::fit_reserve(&mut static_settings);
     core_ports::check(&static_settings, sizing.shards)?;
     let settings = static_settings.broker(|_| None);
     let listeners = static_settings.listeners();
@@ -194,7 +196,8 @@ pub fn run(
     if let Some(limit) = &memory_limit {
         check_memory(settings.memory, limit)?;
     }
-    let sizes = Sizes::new(&settings, cpus.len());
+    let journal_bytes_max = volumes::journal_bytes_max(&static_settings, &dir, cpus.len());
+    let sizes = Sizes::new(&settings, cpus.len(), journal_bytes_max);
     if sizes.connections == 0 && settings.max_connections > 0 {
         let reason = "the limit of open files leaves none for clients: raise it with `ulimit -Hn 65536`, or \
                       LimitNOFILE=65536 in the unit file; or run fewer shards, with --cores";

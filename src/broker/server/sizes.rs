@@ -85,7 +85,7 @@ pub(super) struct Sizes {
 }
 
 impl Sizes {
-    pub(super) fn new(settings: &BrokerSettings, shards: usize) -> Self {
+    pub(super) fn new(settings: &BrokerSettings, shards: usize, journal_bytes_max: Option<u64>) -> Self {
         // A quarter stays for connections, idempotent producers, and the allocator.
         let whole = settings.memory.0 / shards as u64;
         let part = whole / 4 * 3;
@@ -97,6 +97,8 @@ impl Sizes {
         } else {
             4_u64
         };
+        // A small volume makes the files shorter and not fewer, because no file of an earlier start is removed.
+        let journal = journal.min(journal_bytes_max.unwrap_or(u64::MAX));
         let (files, shards) = (files_allowed(), shards as u64);
         let left = files.saturating_sub(FILES_OF_PROCESS + FILES_OF_SHARD * shards);
         let open_files = (left / 2 / shards).clamp(16, 100_000);
