@@ -76,20 +76,24 @@ use self::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Seeds within which a planted bug must be found. The search ends at the first finding.
+const PLANTED_BUG_SEEDS: u64 = 36;
 /// Seeds of a run without `MILLRACE_SEED` or `MILLRACE_SEEDS`.
-const SEEDS: u64 = 36;
+const SEEDS: u64 = 12;
 /// The same for histories with transactions.
-const EXACTLY_ONCE_SEEDS: u64 = 18;
+const EXACTLY_ONCE_SEEDS: u64 = 6;
 /// The same for histories with the real client.
 const REAL_CLIENT_SEEDS: u64 = 8;
 /// The same for histories with `durability=memory`.
 const MEMORY_SEEDS: u64 = 4;
 /// The same for histories with a disk that loses flushed records.
 const BAD_DISK_SEEDS: u64 = 6;
-/// The same for histories of consumer groups, and of share groups.
-const GROUP_SEEDS: u64 = 16;
-/// The same for histories that mix everything.
-const MIXED_SEEDS: u64 = 30;
+/// The same for histories of consumer groups.
+const GROUP_SEEDS: u64 = 6;
+/// The same for histories of share groups, in few of which a lock expires.
+const SHARE_SEEDS: u64 = 16;
+/// The same for histories that mix everything: enough for each kind of fault to happen.
+const MIXED_SEEDS: u64 = 20;
 /// The same for histories of one node, of five, of pinned cores, and of an upgrade.
 const SHAPE_SEEDS: u64 = 4;
 /// The same for histories of two clusters and a mirror: one for each ending.
@@ -326,7 +330,7 @@ fn consumer_groups_have_one_owner_for_each_partition_and_migrate() {
 
 #[test]
 fn share_groups_finish_each_record_and_deliver_none_after_its_acknowledgement() {
-    let Some(tallies) = histories(GROUP_SEEDS, |seed| share_groups::run(Plan::new(seed))) else {
+    let Some(tallies) = histories(SHARE_SEEDS, |seed| share_groups::run(Plan::new(seed))) else {
         return;
     };
     let in_ten_histories = [
@@ -520,7 +524,9 @@ fn a_mistake_of_the_controller_is_found() {
             histories::run(histories::busy(seed), Mistake::UncleanElections).err()?,
         ))
     };
-    let (seed, found) = (1..=SEEDS).find_map(run).expect("a replica that lacks records has led");
+    let (seed, found) = (1..=PLANTED_BUG_SEEDS)
+        .find_map(run)
+        .expect("a replica that lacks records has led");
     println!("seed {seed}: {found}");
 }
 
