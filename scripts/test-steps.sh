@@ -107,8 +107,8 @@ repetitions_in() { # LOG
 # Prints the numbers of passed, failed and skipped tests in a log.
 results_in() { # LOG
   awk '
-    # A Rust test that cannot run says so, and passes.
-    /SKIPPED .+: / { unable += 1 }
+    # A Rust test that cannot run says so, perhaps more than once, and passes.
+    sub(/.*SKIPPED /, "") && sub(/: .*/, "") && !seen[$0]++ { unable += 1 }
     /^test result: / { passed -= unable < $4 ? unable : $4; skipped += unable; unable = 0 }
     /^test result: / || /^[0-9]+ [a-z][a-z0-9, ]* in [0-9.]+s/ {
       for (i = 1; i < NF; i++) {
@@ -153,7 +153,7 @@ report() { # EXIT CODE SO FAR
     NF { total += $1; printf "%6d %6d  %s\n", $1, $2, substr($0, index($0, $3)) }
     END { printf "%6d %6d  in all\n", total, elapsed }'
   # Failures come last, where many skips cannot hide them.
-  printf '%s\n' "${remarks[@]}" | sed -n '/^SKIPPED /p'
+  printf '%s\n' "${remarks[@]}" | awk '/^SKIPPED / && !seen[$0]++'
   printf '%s\n' "${remarks[@]}" | sed '/^SKIPPED /d; /^$/d'
   echo "$passed passed, $failed failed, $skipped skipped"
   if [ "$failed" != 0 ] || { [ "$skipped" != 0 ] && [ "${MILLRACE_TEST_NO_SKIPS:-}" = 1 ]; }; then

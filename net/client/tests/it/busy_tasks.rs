@@ -47,10 +47,7 @@ async fn a_member_keeps_its_partitions<R: AsyncRuntime + Copy>(runtime: R) {
 mod on_glommio {
     use millrace_client::Glommio;
 
-    fn run(future: impl Future<Output = ()>) {
-        let builder = glommio::LocalExecutorBuilder::default().io_memory(1 << 20);
-        builder.make().expect("an executor").run(future);
-    }
+    use crate::on_glommio::run;
 
     #[test]
     fn records_are_sent_and_time_out() {

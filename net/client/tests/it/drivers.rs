@@ -254,10 +254,6 @@ mod asynchronous {
     #[test]
     fn glommio_runs_a_client() {
         let cluster = Cluster::shared();
-        let executor = glommio::LocalExecutorBuilder::default()
-            .io_memory(1 << 20)
-            .make()
-            .expect("an executor");
-        executor.run(exercise(millrace_client::Glommio, cluster.config()));
+        crate::on_glommio::run(exercise(millrace_client::Glommio, cluster.config()));
     }
 }

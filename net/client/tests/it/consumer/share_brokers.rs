@@ -337,6 +337,5 @@ fn a_worker_runs_on_tokio() {
 #[test]
 #[cfg(feature = "glommio")]
 fn a_worker_runs_on_glommio() {
-    let executor = glommio::LocalExecutorBuilder::default().io_memory(1 << 20).make();
-    executor.expect("an executor").run(work(millrace_client::Glommio));
+    crate::on_glommio::run(work(millrace_client::Glommio));
 }

@@ -349,6 +349,8 @@ fn cancelled_calls_lose_and_double_nothing_on_glommio() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1);
     let sending = send_with_cancelled_calls(cluster.config(), topic.clone(), millrace_client::Glommio);
-    glommio::LocalExecutor::default().run(sending);
-    assert_eq!(read_numbers(&cluster, &topic, 200), [Vec::from_iter(0..200)]);
+    crate::on_glommio::run(async {
+        sending.await;
+        assert_eq!(read_numbers(&cluster, &topic, 200), [Vec::from_iter(0..200)]);
+    });
 }
