@@ -46,7 +46,7 @@ mod paths {
     const _: () = { use millrace::cli::offline::{Log, OfflineError, Read, Stored}; };
     const _: () = { use millrace::cli::output::{Output, report, show}; };
     const _: () = { use millrace::cli::store_check::{examine}; };
-    const _: () = { use millrace::cli::tune::{Tune, TuneError}; };
+    const _: () = { use millrace::cli::tune::{Tune, TuneError, TuneFailure}; };
     const _: () = { use millrace::client::{ClientError, Cluster, Connection, Security, Target, assignors, attempts,
         cluster, committed, connection, consumer, error, isolation, member, offsets, partitioner, producer, records,
         security, tell, terminal, transactions, wire}; };
@@ -429,7 +429,7 @@ mod paths {
         Totals}; };
     const _: () = { use millrace::share::store::{Metadata, Store, TopicCreator, check_enabled}; };
     const _: () = { use millrace::store::{Listing, ObjectStore, StoreError}; };
-    const _: () = { use millrace::tune::{Tune, TuneError}; };
+    const _: () = { use millrace::tune::{Tune, TuneError, TuneFailure}; };
     const _: () = { use millrace_certificates::{Contents, KeyStore, Policy, PolicyError, Problem, Source, TlsFileError,
         Trust, TrustStore, explain, identity, revocation_lists, settings}; };
     const _: () = { use millrace_certificates::settings::{StoreError, key_store, source}; };
@@ -482,8 +482,8 @@ mod paths {
         ShareStats}; };
     const _: () = { use millrace_client::typed::{Description, Encode, FINGERPRINT_HEADER, Fingerprint, LayoutId,
         Mismatch, Raw, Readable, Tombstone, Value, ValueSerializer, ValueWriter, Version, Versions}; };
-    const _: () = { use millrace_cluster::{access, controller, cores, disk_watch, group, lease, metadata, peer, raft,
-        replica, share, transaction}; };
+    const _: () = { use millrace_cluster::{access, clocks, controller, cores, disk_watch, distance, group, lease,
+        metadata, peer, raft, replica, share, transaction}; };
     const _: () = { use millrace_cluster::access::{acl, principal, quota, scram, token}; };
     const _: () = { use millrace_cluster::access::acl::{ANY, ANYONE, Acl, AclFilter, AclResolver, Acls, ArchivedAcl,
         ArchivedOperation, ArchivedPatternType, ArchivedPermission, ArchivedResourceType, CLUSTER, Decision, Operation,
@@ -498,9 +498,10 @@ mod paths {
         ScramMechanismResolver, readable}; };
     const _: () = { use millrace_cluster::access::token::{Bearer, Expected, KeySet, TokenError, check,
         check_for_any_audience, read_message}; };
+    const _: () = { use millrace_cluster::clocks::{Clocks, Now}; };
     const _: () = { use millrace_cluster::controller::{ControllerError, PARTITIONS_MAX, access, brokers,
-        cluster_defaults, configs, failed_replicas, leadership, members, placement, racks, reassign, size, slow_disks,
-        topics, yielding}; };
+        cluster_defaults, configs, deletions, failed_replicas, leadership, members, placement, racks, reassign, size,
+        slow_disks, topics, unproven, yielding}; };
     const _: () = { use millrace_cluster::controller::access::{ACLS_MAX, CREDENTIALS_MAX, QUOTAS_MAX, create_acl,
         delete_acls, delete_credential, set_credential, set_quota}; };
     const _: () = { use millrace_cluster::controller::brokers::{IsrChange, alter_isr, alter_isr_and_slack,
@@ -509,6 +510,7 @@ mod paths {
     const _: () = { use millrace_cluster::controller::cluster_defaults::{take_part}; };
     const _: () = { use millrace_cluster::controller::configs::{COMMIT_QUORUM, DURABILITY, Operation, Registry,
         alter_incrementally, replace}; };
+    const _: () = { use millrace_cluster::controller::deletions::{delete_below, keep_tombstones_from, note_cleaned}; };
     const _: () = { use millrace_cluster::controller::failed_replicas::{doubt, emptied, give_up, has_better_replica,
         make_spare, only_copies}; };
     const _: () = { use millrace_cluster::controller::leadership::{Change, MIN_INSYNC, UNCLEAN, cap_min_insync,
@@ -524,9 +526,11 @@ mod paths {
     const _: () = { use millrace_cluster::controller::slow_disks::{SLOW_DISK, brokers, hand_over, is_healthy, is_slow,
         report}; };
     const _: () = { use millrace_cluster::controller::topics::{Defaults, NewTopic, check_name, create, delete, grow}; };
+    const _: () = { use millrace_cluster::controller::unproven::{Report, store}; };
     const _: () = { use millrace_cluster::controller::yielding::{Yield, elect}; };
     const _: () = { use millrace_cluster::cores::{Homes, Load, Placement, relief}; };
     const _: () = { use millrace_cluster::disk_watch::{DiskWatch, INTERVAL_MS}; };
+    const _: () = { use millrace_cluster::distance::{Distance}; };
     const _: () = { use millrace_cluster::group::{Coordinator, GroupConfig, GroupError, GroupMemory, Output, ReplyId,
         assignors, classic, coordinator, member, modern, offsets, pattern, pending, records, settings}; };
     const _: () = { use millrace_cluster::group::assignors::{Assignment, Assignor, Input, Member, SIMPLE, Topic,
@@ -548,9 +552,10 @@ mod paths {
     const _: () = { use millrace_cluster::lease::{Lease, Renewal, has_successor, is_indispensable, length}; };
     const _: () = { use millrace_cluster::metadata::{ACCESS_LEVEL, Address, Broker, CLUSTER_WIDE_LEVEL,
         COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, ClientListener, ConfigResource, DURABILITY_LEVEL, Delta, Entries,
-        FEATURE_LEVELS, Image, MAJORITY_LEVEL, MIRROR_LEVEL, Member, MetadataRecord, NodeId, PartitionImage,
-        PartitionOf, Proposal, RECOVERY_LEVEL, Registration, SHARE_GROUPS_LEVEL, SharedMap, Snapshot, TIERING_LEVEL,
-        TRANSACTIONS_LEVEL, TopicImage, delta, entry_bytes, image, mirror, record, tier}; };
+        FEATURE_LEVELS, Facts, Image, MAJORITY_LEVEL, MIRROR_LEVEL, Member, MetadataRecord, NodeId, PINS_LEVEL,
+        POINTS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, PartitionImage, PartitionOf, Proposal, RECOVERY_LEVEL,
+        Registration, SHARE_GROUPS_LEVEL, STAGES_LEVEL, SharedMap, Snapshot, TIERING_LEVEL, TRANSACTIONS_LEVEL,
+        TopicImage, delta, entry_bytes, image, mirror, record, tier}; };
     const _: () = { use millrace_cluster::metadata::delta::{Delta}; };
     const _: () = { use millrace_cluster::metadata::image::{Broker, Entries, Image, PartitionOf, SharedMap, TopicImage,
         entry_bytes, folded}; };
@@ -567,11 +572,11 @@ mod paths {
         ArchivedStreamKind, Arrival, CALLS_VERSION, Heard, Hello, HelloAnswer, HelloAnswerResolver, HelloResolver,
         Introduction, IntroductionResolver, LOG_START_VERSION, StreamKind, StreamKindResolver, VERSIONS, arrive,
         common_version}; };
-    const _: () = { use millrace_cluster::raft::{Applied, Begun, Finished, Outgoing, Quorum, QuorumConfig, QuorumError,
-        found, images_in, members, quorum, records_in, storage}; };
+    const _: () = { use millrace_cluster::raft::{Applied, Begun, DroppedChanges, Finished, Outgoing, Quorum,
+        QuorumConfig, QuorumError, found, images_in, members, quorum, records_in, storage}; };
     const _: () = { use millrace_cluster::raft::members::{node_of, raft_id}; };
-    const _: () = { use millrace_cluster::raft::quorum::{Applied, Begun, DueSnapshot, Finished, Outgoing,
-        PROPOSAL_BYTES_MAX, Quorum, QuorumConfig, QuorumError, WrittenSnapshot, found}; };
+    const _: () = { use millrace_cluster::raft::quorum::{Applied, Begun, DroppedChanges, DueSnapshot, Finished,
+        Outgoing, PROPOSAL_BYTES_MAX, Quorum, QuorumConfig, QuorumError, WrittenSnapshot, found}; };
     const _: () = { use millrace_cluster::raft::storage::{images_in, records_in}; };
     const _: () = { use millrace_cluster::replica::{Answer, Assignment, CommitRule, IsrProposal, Leader, LogEnds, Next,
         Rebuilds, Replica, ReplicaError, Request, SequenceGapGrace, Stragglers, Timing, Verdict, Wait, call, follower,
@@ -661,7 +666,7 @@ mod paths {
         without_transaction}; };
     const _: () = { use millrace_engine::kafka_batch::stored::{Records, StoredRecord, for_each_record, parse, records};
         };
-    const _: () = { use millrace_engine::late_writes::{PAUSE, StillWritten, WAIT_MAX, Wait}; };
+    const _: () = { use millrace_engine::late_writes::{PAUSE, StillWritten, WAIT_MAX, Wait, open}; };
     const _: () = { use millrace_engine::latencies::{Latencies}; };
     const _: () = { use millrace_engine::layout::{BLOCK, FORMAT_VERSION, Features, FileHeader, FileKind, Format, MAGIC,
         checkpoint_dir, folders, high_watermark_dir, journal_dir, logs_dir, removed_dir}; };
@@ -687,8 +692,8 @@ mod paths {
     const _: () = { use millrace_engine::paged::{PagedDeque}; };
     const _: () = { use millrace_engine::pool::{Allowance, Pool}; };
     const _: () = { use millrace_engine::record_walk::{RecordWalk}; };
-    const _: () = { use millrace_engine::recovery::{Recovered, check_served, checkpoint, high_watermark_checkpoint,
-        recover, salvage, store_base}; };
+    const _: () = { use millrace_engine::recovery::{Recovered, check_journals, check_served, checkpoint,
+        high_watermark_checkpoint, recover, salvage, store_base}; };
     const _: () = { use millrace_engine::recovery::checkpoint::{ArchivedCheckpoint, ArchivedPartitionCheckpoint,
         Captured, Checkpoint, CheckpointResolver, Found, Name, PartitionCheckpoint, PartitionCheckpointResolver,
         is_there, load, remove_others, store}; };
@@ -706,7 +711,7 @@ mod paths {
         IndexEntry, IndexEntryResolver, SegmentIndex, SegmentIndexResolver}; };
     const _: () = { use millrace_engine::segment::index_cache::{IndexCache}; };
     const _: () = { use millrace_engine::shard::{Appended, BytesBehind, Counters, FetchedBatch, FoundTime, Partition,
-        PartitionStatus, RecordTimes, Records, Shard, ShardConfig, Traffic, Waits}; };
+        PartitionStatus, RecordTimes, Records, Served, Shard, ShardConfig, Traffic, Waits}; };
     const _: () = { use millrace_engine::slab::{Slab, Snapshot}; };
     const _: () = { use millrace_engine::stream::{copy}; };
     const _: () = { use millrace_engine::sync::{Budget, Permit, Registration, ThresholdList, ThresholdRegistration,
@@ -722,20 +727,26 @@ mod paths {
     const _: () = { use millrace_net::certificates::{Contents, KeyStore, Policy, PolicyError, Problem, Source,
         TlsFileError, Trust, TrustStore, explain, identity, revocation_lists, settings}; };
     const _: () = { use millrace_net::certificates::settings::{StoreError, key_store, source}; };
-    const _: () = { use millrace_net::kafka::{codec, compression, errors, frame, messages, versions, wire}; };
+    const _: () = { use millrace_net::kafka::{apis, codec, compression, envelope, errors, frame, messages, versions,
+        wire}; };
+    const _: () = { use millrace_net::kafka::apis::{Api, EXTENSIONS, SERVED, Served, find}; };
     const _: () = { use millrace_net::kafka::codec::{Checked, ClientRequest, DecodeError, EncodeError, Encoded,
         PIECE_MIN, append_request, check, decode_response, decode_response_body, encode, encode_pieces, encode_request,
         response_body}; };
     const _: () = { use millrace_net::kafka::compression::{CompressionError, LZ4, Level, USUAL_MEMORY, Unpacker,
         Unpackers, Unpacking, compress, decompress, has_dependent_lz4_blocks, memory}; };
+    const _: () = { use millrace_net::kafka::envelope::{Checked, DecodeError, Decoded, EncodeError, Encoded, PIECE_MIN,
+        append_request, check, decode_response, decode_response_body, encode, encode_continued, encode_pieces,
+        encode_request, response_body}; };
     const _: () = { use millrace_net::kafka::errors::{ResponseError}; };
     const _: () = { use millrace_net::kafka::frame::{FrameError, length}; };
     const _: () = { use millrace_net::kafka::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
         AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddRaftVoterRequest, AddRaftVoterResponse,
-        AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
-        AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest,
-        AlterReplicaLogDirsResponse, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
-        AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiVersionsRequest, ApiVersionsResponse,
+        AdminCommandRequest, AdminCommandResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
+        AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
+        AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
+        AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterUserScramCredentialsRequest,
+        AlterUserScramCredentialsResponse, ApiRequest, ApiVersionsRequest, ApiVersionsResponse, Body,
         ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
         ConsumerGroupHeartbeatResponse, CreateAclsRequest, CreateAclsResponse, CreatePartitionsRequest,
         CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse,
@@ -763,18 +774,18 @@ mod paths {
         SubscribeRequest, SubscribeResponse, SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest,
         TxnOffsetCommitResponse, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
         UpdateFeaturesResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse, add_offsets_to_txn,
-        add_partitions_to_txn, add_raft_voter, alter_client_quotas, alter_configs, alter_partition_reassignments,
-        alter_replica_log_dirs, alter_share_group_offsets, alter_user_scram_credentials, api_versions,
-        consumer_group_describe, consumer_group_heartbeat, create_acls, create_partitions, create_topics, delete_acls,
-        delete_groups, delete_records, delete_share_group_offsets, delete_topics, describe_acls, describe_client_quotas,
-        describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers, describe_quorum,
-        describe_share_group_offsets, describe_topic_partitions, describe_transactions, describe_user_scram_credentials,
-        elect_leaders, end_txn, fetch, find_coordinator, grant_credit, heartbeat, incremental_alter_configs,
-        init_producer_id, join_group, leave_group, list_config_resources, list_groups, list_offsets,
-        list_partition_reassignments, list_transactions, metadata, offset_commit, offset_delete, offset_fetch,
-        offset_for_leader_epoch, produce, remove_raft_voter, sasl_authenticate, sasl_handshake, share_acknowledge,
-        share_fetch, share_group_describe, share_group_heartbeat, subscribe, sync_group, txn_offset_commit,
-        unregister_broker, update_features, write_txn_markers}; };
+        add_partitions_to_txn, add_raft_voter, admin_command, alter_client_quotas, alter_configs,
+        alter_partition_reassignments, alter_replica_log_dirs, alter_share_group_offsets, alter_user_scram_credentials,
+        api_versions, consumer_group_describe, consumer_group_heartbeat, create_acls, create_partitions, create_topics,
+        delete_acls, delete_groups, delete_records, delete_share_group_offsets, delete_topics, describe_acls,
+        describe_client_quotas, describe_cluster, describe_configs, describe_groups, describe_log_dirs,
+        describe_producers, describe_quorum, describe_share_group_offsets, describe_topic_partitions,
+        describe_transactions, describe_user_scram_credentials, elect_leaders, end_txn, fetch, find_coordinator,
+        grant_credit, heartbeat, incremental_alter_configs, init_producer_id, join_group, leave_group,
+        list_config_resources, list_groups, list_offsets, list_partition_reassignments, list_transactions, metadata,
+        offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce, remove_raft_voter,
+        sasl_authenticate, sasl_handshake, share_acknowledge, share_fetch, share_group_describe, share_group_heartbeat,
+        subscribe, sync_group, txn_offset_commit, unregister_broker, update_features, write_txn_markers}; };
     const _: () = { use millrace_net::kafka::messages::add_offsets_to_txn::{AddOffsetsToTxnRequest,
         AddOffsetsToTxnResponse}; };
     const _: () = { use millrace_net::kafka::messages::add_partitions_to_txn::{AddPartitionsToTxnPartitionResult,
@@ -782,6 +793,7 @@ mod paths {
         };
     const _: () = { use millrace_net::kafka::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse,
         Listener}; };
+    const _: () = { use millrace_net::kafka::messages::admin_command::{AdminCommandRequest, AdminCommandResponse}; };
     const _: () = { use millrace_net::kafka::messages::alter_client_quotas::{AlterClientQuotasRequest,
         AlterClientQuotasResponse, AlteredEntity, AlteredEntry, EntityData, EntryData, OpData}; };
     const _: () = { use millrace_net::kafka::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource,
@@ -931,8 +943,8 @@ mod paths {
         WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopic, WritableTxnMarkerTopicResult,
         WriteTxnMarkersRequest, WriteTxnMarkersResponse}; };
     const _: () = { use millrace_net::kafka::versions::{ApiKey, EXTENSIONS, SERVED, Served, find}; };
-    const _: () = { use millrace_net::kafka::wire::{ELEMENTS_MAX, ReadError, Reader, STRING_MAX, Wire, WriteError,
-        Writer}; };
+    const _: () = { use millrace_net::kafka::wire::{Continuations, ELEMENTS_MAX, ReadError, Reader, STRING_MAX, Wire,
+        WriteError, Writer}; };
     const _: () = { use millrace_net::listener::{FrameReader, Incoming, Listener, Writer, bind, listen, reserve, split,
         split_ring}; };
     const _: () = { use millrace_net::local::{SharedRing, SocketFile, SocketFileError}; };
@@ -969,7 +981,7 @@ mod paths {
     const _: () = { use millrace_ring::greeting::{HELLO_BYTES, Hello, Proof, Ticket, boot_id, is_socket_path,
         receive_welcome, send_welcome, socket_name}; };
     const _: () = { use millrace_runtime::{AlignedBuffer, Builder, Reactor, Sleep, Task, Watch, block_on, busy, fs, net,
-        set_of, sleep, spawn, spawn_background, spawn_blocking, spawn_disk_call, writers, yield_now}; };
+        set_of, sleep, spawn, spawn_background, spawn_blocking, spawn_disk_call, turn_time, writers, yield_now}; };
     const _: () = { use millrace_runtime::fs::{File}; };
     const _: () = { use millrace_runtime::net::{Readiness, TcpListener, TcpStream, UnixStream, accept, set_keepalive};
         };
@@ -977,26 +989,32 @@ mod paths {
     const _: () = { use millrace_scram::{ArchivedScramCredential, ArchivedScramMechanism, ClientExchange, Exchange,
         ITERATIONS, ScramCredential, ScramCredentialResolver, ScramError, ScramMechanism, ScramMechanismResolver,
         readable}; };
-    const _: () = { use millrace_values::{Cache, Decoder, Framed, Loaded, Part, SchemaError, SchemaId, TypeId,
-        ValueError, ValueType, limits, load}; };
+    const _: () = { use millrace_values::{Cache, Decoder, Framed, Loaded, Part, SchemaError, SchemaId, Subject, TypeId,
+        ValueError, ValueType, limits, load, load_in}; };
     const _: () = { use millrace_values::limits::{NAME_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX,
         SCHEMA_MEMORY_MAX, VALUE_DEPTH_MAX}; };
     const _: () = { use millrace_wire::{address, kafka, settings, text}; };
     const _: () = { use millrace_wire::address::{AddressError, join, of_brokers, split, split_told}; };
-    const _: () = { use millrace_wire::kafka::{codec, compression, errors, frame, messages, versions, wire}; };
+    const _: () = { use millrace_wire::kafka::{apis, codec, compression, envelope, errors, frame, messages, versions,
+        wire}; };
+    const _: () = { use millrace_wire::kafka::apis::{Api, EXTENSIONS, SERVED, Served, find}; };
     const _: () = { use millrace_wire::kafka::codec::{Checked, ClientRequest, DecodeError, EncodeError, Encoded,
         PIECE_MIN, append_request, check, decode_response, decode_response_body, encode, encode_pieces, encode_request,
         response_body}; };
     const _: () = { use millrace_wire::kafka::compression::{CompressionError, LZ4, Level, USUAL_MEMORY, Unpacker,
         Unpackers, Unpacking, compress, decompress, has_dependent_lz4_blocks, memory}; };
+    const _: () = { use millrace_wire::kafka::envelope::{Checked, DecodeError, Decoded, EncodeError, Encoded, PIECE_MIN,
+        append_request, check, decode_response, decode_response_body, encode, encode_continued, encode_pieces,
+        encode_request, response_body}; };
     const _: () = { use millrace_wire::kafka::errors::{ResponseError}; };
     const _: () = { use millrace_wire::kafka::frame::{FrameError, length}; };
     const _: () = { use millrace_wire::kafka::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
         AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddRaftVoterRequest, AddRaftVoterResponse,
-        AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
-        AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest,
-        AlterReplicaLogDirsResponse, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
-        AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiVersionsRequest, ApiVersionsResponse,
+        AdminCommandRequest, AdminCommandResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
+        AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
+        AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
+        AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterUserScramCredentialsRequest,
+        AlterUserScramCredentialsResponse, ApiRequest, ApiVersionsRequest, ApiVersionsResponse, Body,
         ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
         ConsumerGroupHeartbeatResponse, CreateAclsRequest, CreateAclsResponse, CreatePartitionsRequest,
         CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse,
@@ -1024,18 +1042,18 @@ mod paths {
         SubscribeRequest, SubscribeResponse, SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest,
         TxnOffsetCommitResponse, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
         UpdateFeaturesResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse, add_offsets_to_txn,
-        add_partitions_to_txn, add_raft_voter, alter_client_quotas, alter_configs, alter_partition_reassignments,
-        alter_replica_log_dirs, alter_share_group_offsets, alter_user_scram_credentials, api_versions,
-        consumer_group_describe, consumer_group_heartbeat, create_acls, create_partitions, create_topics, delete_acls,
-        delete_groups, delete_records, delete_share_group_offsets, delete_topics, describe_acls, describe_client_quotas,
-        describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers, describe_quorum,
-        describe_share_group_offsets, describe_topic_partitions, describe_transactions, describe_user_scram_credentials,
-        elect_leaders, end_txn, fetch, find_coordinator, grant_credit, heartbeat, incremental_alter_configs,
-        init_producer_id, join_group, leave_group, list_config_resources, list_groups, list_offsets,
-        list_partition_reassignments, list_transactions, metadata, offset_commit, offset_delete, offset_fetch,
-        offset_for_leader_epoch, produce, remove_raft_voter, sasl_authenticate, sasl_handshake, share_acknowledge,
-        share_fetch, share_group_describe, share_group_heartbeat, subscribe, sync_group, txn_offset_commit,
-        unregister_broker, update_features, write_txn_markers}; };
+        add_partitions_to_txn, add_raft_voter, admin_command, alter_client_quotas, alter_configs,
+        alter_partition_reassignments, alter_replica_log_dirs, alter_share_group_offsets, alter_user_scram_credentials,
+        api_versions, consumer_group_describe, consumer_group_heartbeat, create_acls, create_partitions, create_topics,
+        delete_acls, delete_groups, delete_records, delete_share_group_offsets, delete_topics, describe_acls,
+        describe_client_quotas, describe_cluster, describe_configs, describe_groups, describe_log_dirs,
+        describe_producers, describe_quorum, describe_share_group_offsets, describe_topic_partitions,
+        describe_transactions, describe_user_scram_credentials, elect_leaders, end_txn, fetch, find_coordinator,
+        grant_credit, heartbeat, incremental_alter_configs, init_producer_id, join_group, leave_group,
+        list_config_resources, list_groups, list_offsets, list_partition_reassignments, list_transactions, metadata,
+        offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce, remove_raft_voter,
+        sasl_authenticate, sasl_handshake, share_acknowledge, share_fetch, share_group_describe, share_group_heartbeat,
+        subscribe, sync_group, txn_offset_commit, unregister_broker, update_features, write_txn_markers}; };
     const _: () = { use millrace_wire::kafka::messages::add_offsets_to_txn::{AddOffsetsToTxnRequest,
         AddOffsetsToTxnResponse}; };
     const _: () = { use millrace_wire::kafka::messages::add_partitions_to_txn::{AddPartitionsToTxnPartitionResult,
@@ -1043,6 +1061,7 @@ mod paths {
         };
     const _: () = { use millrace_wire::kafka::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse,
         Listener}; };
+    const _: () = { use millrace_wire::kafka::messages::admin_command::{AdminCommandRequest, AdminCommandResponse}; };
     const _: () = { use millrace_wire::kafka::messages::alter_client_quotas::{AlterClientQuotasRequest,
         AlterClientQuotasResponse, AlteredEntity, AlteredEntry, EntityData, EntryData, OpData}; };
     const _: () = { use millrace_wire::kafka::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource,
@@ -1194,8 +1213,8 @@ mod paths {
         WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopic, WritableTxnMarkerTopicResult,
         WriteTxnMarkersRequest, WriteTxnMarkersResponse}; };
     const _: () = { use millrace_wire::kafka::versions::{ApiKey, EXTENSIONS, SERVED, Served, find}; };
-    const _: () = { use millrace_wire::kafka::wire::{ELEMENTS_MAX, ReadError, Reader, STRING_MAX, Wire, WriteError,
-        Writer}; };
+    const _: () = { use millrace_wire::kafka::wire::{Continuations, ELEMENTS_MAX, ReadError, Reader, STRING_MAX, Wire,
+        WriteError, Writer}; };
     const _: () = { use millrace_wire::settings::{jaas, properties, restrictions}; };
     const _: () = { use millrace_wire::settings::jaas::{JaasError, LoginModule, read}; };
     const _: () = { use millrace_wire::settings::properties::{BadEscape, Line, read, read_file}; };
