@@ -32,9 +32,21 @@ pub type Job<S> = Box<dyn FnOnce(Rc<S>) -> Local + Send>;
 #[error("the broker is stopping")]
 pub struct Stopping;
 
+type Answer = Box<dyn Any + Send>;
+
+#[derive(Default)]
 struct Slot {
-    answer: OnceLock<Box<dyn Any + Send + Sync>>,
+    /// Only the caller takes the lock, to move the result out of the shared slot.
+    answer: OnceLock<std::sync::Mutex<Option<Answer>>>,
     waker: AtomicWaker,
+}
+
+fn deliver(slots: &Slab<Slot>, key: usize, answer: Answer) {
+    // The slot is gone if the caller has given up.
+    if let Some(slot) = slots.get(key) {
+        let _ = slot.answer.set(Some(answer).into());
+        slot.waker.wake();
+    }
 }
 
 /// Sends work to every shard.
@@ -64,14 +76,18 @@ struct Claim<'a> {
     key: usize,
 }
 
+impl<'a> Claim<'a> {
+    fn new(slots: &'a Slab<Slot>) -> Result<Self, Stopping> {
+        let key = slots.insert(Slot::default()).ok_or(Stopping)?;
+        Ok(Self { slots, key })
+    }
+}
+
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
         self.slots.remove(self.key);
     }
 }
-
-/// A result that is moved to another thread once, so that it need not be `Sync` itself.
-struct Parcel<T>(std::sync::Mutex<Option<T>>);
 
 impl<S: 'static> Router<S> {
     /// A router for `shards` shards, and the mailbox of each.
@@ -136,30 +152,22 @@ impl<S: 'static> Router<S> {
         F: Future<Output = T> + 'static,
         W: FnOnce(Rc<S>) -> F + Send + 'static,
     {
-        self.calls.fetch_add(1, Ordering::Relaxed);
-        let key = self
-            .slots
-            .insert(Slot {
-                answer: OnceLock::new(),
-                waker: AtomicWaker::new(),
-            })
-            .ok_or(Stopping)?;
-        let claim = Claim {
-            slots: &self.slots,
-            key,
-        };
+        let claim = Claim::new(&self.slots)?;
+        let key = claim.key;
         let slots = Arc::clone(&self.slots);
         let job: Job<S> = Box::new(move |state| {
             Box::pin(async move {
                 let answer = work(state).await;
-                // The slot is gone if the caller has given up.
-                if let Some(slot) = slots.get(key) {
-                    let parcel: Box<dyn Any + Send + Sync> = Box::new(Parcel(std::sync::Mutex::new(Some(answer))));
-                    let _ = slot.answer.set(parcel);
-                    slot.waker.wake();
-                }
+                deliver(&slots, key, Box::new(answer));
             })
         });
+        let answer = self.exchange(shard, job, claim).await?;
+        Ok(*answer.downcast().expect("the slot has this call's result"))
+    }
+
+    /// Sends a job, and waits for its result. All calls share this code, whatever their types.
+    async fn exchange(&self, shard: usize, job: Job<S>, claim: Claim<'_>) -> Result<Answer, Stopping> {
+        self.calls.fetch_add(1, Ordering::Relaxed);
         self.mailboxes[shard].send_async(job).await.map_err(|_| Stopping)?;
         let answer = poll_fn(|cx| {
             let Some(slot) = self.slots.get(claim.key) else {
@@ -167,15 +175,11 @@ impl<S: 'static> Router<S> {
             };
             slot.waker.register(cx.waker());
             match slot.answer.get() {
-                Some(answer) => {
-                    let parcel = answer.downcast_ref::<Parcel<T>>();
-                    Poll::Ready(parcel.and_then(|p| p.0.lock().ok()?.take()))
-                }
+                Some(answer) => Poll::Ready(answer.lock().ok().and_then(|mut answer| answer.take())),
                 None => Poll::Pending,
             }
-        })
-        .await;
-        answer.ok_or(Stopping)
+        });
+        answer.await.ok_or(Stopping)
     }
 
     /// Has every shard run `work`, without waiting. May be called from any thread.

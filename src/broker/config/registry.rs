@@ -166,6 +166,11 @@ macro_rules! settings_struct {
         impl $Settings {
             /// Reads the checked text of each setting.
             pub(super) fn read<'a>(text: impl Fn(&'static str) -> &'a str) -> Self {
+                Self::read_from(&text)
+            }
+
+            /// This long function is not generic, so that it is compiled once.
+            fn read_from<'a>(text: &dyn Fn(&'static str) -> &'a str) -> Self {
                 Self {$(
                     $field: super::value::read($name, text($name)),
                 )+}

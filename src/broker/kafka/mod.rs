@@ -10,6 +10,7 @@
 //! 7. [`handlers`] has one file for each API.
 //! 8. [`connection`] reads requests, calls handlers and keeps the order of responses.
 //! 9. [`listen`] accepts connections over TCP, and [`local_sockets`] those within the host.
+//! 10. [`linux_calls`] has what the console calls.
 
 pub mod access;
 pub mod auth;
@@ -21,6 +22,8 @@ pub mod errors;
 pub mod fetch;
 pub mod handlers;
 pub mod limits;
+#[doc(hidden)]
+pub mod linux_calls;
 pub mod listen;
 pub(crate) mod local_sockets;
 pub mod service;

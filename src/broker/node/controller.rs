@@ -26,7 +26,11 @@ use millrace_engine::{
 };
 use uuid::Uuid;
 
-use super::{quorum::QuorumDriver, services::NodePlatform, state::Node};
+use super::{
+    quorum::{Decide, QuorumDriver},
+    services::NodePlatform,
+    state::Node,
+};
 use crate::{
     config::Alterable,
     error::{BrokerError, MetadataError},
@@ -159,14 +163,14 @@ impl ControllerDriver {
         node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, MetadataError> {
-        self.change_as(node, Urgency::Cluster, decide).await
+        self.change_as(node, Urgency::Cluster, &decide).await
     }
 
     async fn change_as<P: NodePlatform, T>(
         &self,
         node: &Rc<Node<P>>,
         urgency: Urgency,
-        decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
+        decide: Decide<'_, T>,
     ) -> Result<T, MetadataError> {
         if self.quorum.is_lost() {
             return Err(MetadataError::NoQuorum);
@@ -193,14 +197,14 @@ impl ControllerDriver {
         node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, BrokerError> {
-        let changed = self.change_as(node, Urgency::Client, |image| {
+        let checked = |image: &Image| {
             let (records, answer) = decide(image);
             match size::check(&records) {
                 Ok(()) => (records, Ok(answer)),
                 Err(refused) => (Vec::new(), Err(refused)),
             }
-        });
-        Ok(changed.await??)
+        };
+        Ok(self.change_as(node, Urgency::Client, &checked).await??)
     }
 
     /// Makes a change for the cluster itself in as many parts as needed; waits a while for a
@@ -461,7 +465,7 @@ where
                 }
                 (records, part)
             };
-            match n.coordinator().controller.change_as(&n, Urgency::Client, part).await {
+            match n.coordinator().controller.change_as(&n, Urgency::Client, &part).await {
                 Ok(part) => results.extend(part),
                 Err(error) => {
                     let error = E::from(error.into());

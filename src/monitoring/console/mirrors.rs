@@ -3,7 +3,10 @@
 
 use std::{rc::Rc, time::Duration};
 
-use millrace_broker::mirror::api::{Action, Command, Status, TopicStatus};
+use millrace_broker::{
+    kafka::linux_calls,
+    mirror::api::{Action, Command, Status, TopicStatus},
+};
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use serde::Serialize;
 
@@ -92,11 +95,9 @@ async fn statuses(console: &Console) -> Result<Vec<Status>, Failure> {
         name: String::new(),
         action: Action::Status,
     };
-    let asked = console.on_shard_within(
-        0,
-        PATIENCE,
-        |service| async move { service.mirrors().run(command).await },
-    );
+    let asked = console.on_shard_within(0, PATIENCE, |service| async move {
+        linux_calls::run_mirror_command(&service, command).await
+    });
     let response = asked.await?.map_err(|refusal| Failure::unavailable(refusal.reason))?;
     serde_json::from_value(response).map_err(Failure::unavailable)
 }

@@ -6,11 +6,8 @@ use bytes::Bytes;
 use futures_lite::future;
 use millrace_broker::{
     host::clock::now_ms,
-    kafka::service::Service,
-    replication::{
-        calls::{Channel, TIMEOUT},
-        node_calls::call_node,
-    },
+    kafka::{linux_calls::call_node, service::Service},
+    replication::calls::{Channel, TIMEOUT},
     shard::view::View,
 };
 use millrace_cluster::metadata::NodeId;
@@ -170,8 +167,7 @@ impl Console {
     /// part.
     async fn call(&self, kind: Channel, node: NodeId, request: Request) -> Result<(u64, u64, Bytes), Unanswered> {
         let request = request.encode();
-        let call =
-            move |service: Rc<Service>| async move { call_node(&service.replication, kind, node, request).await };
+        let call = move |service: Rc<Service>| async move { call_node(&service, kind, node, request).await };
         let response = self.monitor.ask(call).await;
         let response = response.map_err(|reason| Unanswered::new(node, format!("cannot be asked: {reason}")))?;
         match Response::decode(response.map_err(|error| Unanswered::new(node, error))?) {

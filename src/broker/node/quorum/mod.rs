@@ -103,6 +103,9 @@ pub struct QuorumDriver {
     clocks: RefCell<Option<clocks::Compared>>,
 }
 
+/// Computes a change and its result. As a trait object, it spares each caller a copy of the code that proposes.
+pub(crate) type Decide<'a, T> = &'a dyn Fn(&Image) -> (Vec<MetadataRecord>, T);
+
 /// The proposals of a change that have the turn or wait for it. They are withdrawn however the change ends, or the
 /// leader would hold up other changes for a turn that nobody uses.
 struct Place<'a> {
@@ -494,14 +497,14 @@ impl QuorumDriver {
         host: &H,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<(T, u64), MetadataError> {
-        self.change_as(host, Urgency::Cluster, decide).await
+        self.change_as(host, Urgency::Cluster, &decide).await
     }
 
     pub(crate) async fn change_as<H: Host, T>(
         &self,
         host: &H,
         urgency: Urgency,
-        decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
+        decide: Decide<'_, T>,
     ) -> Result<(T, u64), MetadataError> {
         let mut place = Place {
             driver: self,
@@ -591,7 +594,7 @@ impl QuorumDriver {
             (records, is_part)
         };
         loop {
-            let (is_part, version) = self.change_as(host, urgency, part).await?;
+            let (is_part, version) = self.change_as(host, urgency, &part).await?;
             if !is_part {
                 return Ok(version);
             }

@@ -6,10 +6,10 @@ use std::{rc::Rc, time::Duration};
 use bytes::Bytes;
 use millrace_broker::{
     error::BrokerError,
-    kafka::service::Service,
+    kafka::{linux_calls, service::Service},
     remote::RemoteError,
     replication::{
-        partition_operations::{self, Isolation, Lookup, Read},
+        partition_operations::{self, Lookup, Read},
         slot::Slot,
     },
 };
@@ -119,15 +119,15 @@ pub async fn read(
     let slot = service.replication.slot(&led.key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(led.epoch)?;
     slot.check_not_deposed(&service.replication)?;
-    let engine = &service.context.engine;
-    let (records, aborted) = match engine.inspect(led.key, Offset(offset), max_bytes, is_committed).await {
-        Err(error) if has_left_the_disk(&slot, &error) => {
-            let mut batches = read_uploaded(&service, led, offset, max_bytes).await?;
-            batches.aborted.retain(|_| is_committed);
-            return Ok(batches);
-        }
-        read => read?,
-    };
+    let (records, aborted) =
+        match linux_calls::inspect(&service, led.key, Offset(offset), max_bytes, is_committed).await {
+            Err(error) if has_left_the_disk(&slot, &error) => {
+                let mut batches = read_uploaded(&service, led, offset, max_bytes).await?;
+                batches.aborted.retain(|_| is_committed);
+                return Ok(batches);
+            }
+            read => read?,
+        };
     Ok(Batches {
         partition: led.key.partition,
         bytes: records.bytes.into(),
@@ -149,27 +149,28 @@ pub(crate) async fn read_uncommitted(
     // The cleaner works below the last stable offset. There, only a committed read gets batches and
     // aborted transactions that belong together.
     let is_stable = from < partition.last_stable_offset();
-    let (records, aborted, open) =
-        if is_stable && let Ok((records, aborted)) = engine.inspect(led.key, from, max_bytes, true).await {
-            (records, Some(aborted), Vec::new())
-        } else {
-            let (records, _) = match engine.inspect(led.key, from, max_bytes, false).await {
-                Err(error) if has_left_the_disk(&slot, &error) => {
-                    let mut batches = read_uploaded(&service, led, offset, max_bytes).await?;
-                    let (aborted, open) = (Some(std::mem::take(&mut batches.aborted)), Vec::new());
-                    return Ok((batches, Uncommitted { aborted, open }));
-                }
-                read => read?,
-            };
-            // Get the open transactions first, so that one that is aborted meanwhile is in at least
-            // one list.
-            let open = partition.open_transactions();
-            let aborted = match is_stable {
-                true => None,
-                false => engine.aborted(partition, from, records.next_offset).await.ok(),
-            };
-            (records, aborted, open)
+    let (records, aborted, open) = if is_stable
+        && let Ok((records, aborted)) = linux_calls::inspect(&service, led.key, from, max_bytes, true).await
+    {
+        (records, Some(aborted), Vec::new())
+    } else {
+        let (records, _) = match linux_calls::inspect(&service, led.key, from, max_bytes, false).await {
+            Err(error) if has_left_the_disk(&slot, &error) => {
+                let mut batches = read_uploaded(&service, led, offset, max_bytes).await?;
+                let (aborted, open) = (Some(std::mem::take(&mut batches.aborted)), Vec::new());
+                return Ok((batches, Uncommitted { aborted, open }));
+            }
+            read => read?,
         };
+        // Get the open transactions first, so that one that is aborted meanwhile is in at least
+        // one list.
+        let open = partition.open_transactions();
+        let aborted = match is_stable {
+            true => None,
+            false => engine.aborted(partition, from, records.next_offset).await.ok(),
+        };
+        (records, aborted, open)
+    };
     let batches = Batches {
         partition: led.key.partition,
         bytes: records.bytes.into(),
@@ -197,8 +198,7 @@ async fn read_uploaded(service: &Service, led: Led, offset: i64, max_bytes: usiz
         max_bytes,
         last_fetched_epoch: LeaderEpoch::NONE,
     };
-    let given =
-        partition_operations::read_waiting(&service.replication, &read, Isolation::Committed, STORE_PATIENCE).await?;
+    let given = linux_calls::read_waiting(service, &read, STORE_PATIENCE).await?;
     if given.bytes.is_empty() {
         return Err(RemoteError::TimedOut.into());
     }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 use millrace_broker::{
-    kafka::{common::topics::catch_up, service::Service},
+    kafka::{linux_calls::catch_up, service::Service},
     replication::calls::{self, Channel},
     shard::view::View,
 };

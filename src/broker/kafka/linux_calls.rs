@@ -1,0 +1,70 @@
+//! Calls of the console into the broker, for Linux alone.
+//!
+//! A generic or `async` function is compiled in each crate that calls it, with all that it calls in turn. These
+//! functions are neither, so they use the code that the broker's crate has anyway.
+
+use std::{pin::Pin, rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use millrace_cluster::metadata::NodeId;
+use millrace_engine::{Offset, PartitionKey, ReadError, log::Aborted, shard::Records};
+use serde_json::Value;
+
+use super::{common::topics, service::Service};
+use crate::{
+    error::BrokerError,
+    mirror::api::{Command, Refusal},
+    node::controller::CaughtUp,
+    replication::{
+        calls::Channel,
+        node_calls::{self, NodeCallError},
+        partition_operations::{self, Given, Isolation, Read},
+    },
+};
+
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// As [`Mirrors::run`](crate::mirror::Mirrors::run).
+pub fn run_mirror_command(service: &Service, command: Command) -> Boxed<'_, Result<Value, Refusal>> {
+    Box::pin(async move { service.mirrors().run(command).await })
+}
+
+/// As [`topics::catch_up`].
+pub fn catch_up(service: &Rc<Service>) -> Boxed<'_, CaughtUp> {
+    Box::pin(topics::catch_up(service))
+}
+
+/// As [`node_calls::call_node`].
+pub fn call_node(
+    service: &Service,
+    channel: Channel,
+    node: NodeId,
+    request: Bytes,
+) -> Boxed<'_, Result<Bytes, NodeCallError>> {
+    Box::pin(node_calls::call_node(&service.replication, channel, node, request))
+}
+
+/// As [`partition_operations::read_waiting`], of committed records.
+pub fn read_waiting<'a>(
+    service: &'a Service,
+    read: &'a Read,
+    patience: Duration,
+) -> Boxed<'a, Result<Given, BrokerError>> {
+    Box::pin(partition_operations::read_waiting(
+        &service.replication,
+        read,
+        Isolation::Committed,
+        patience,
+    ))
+}
+
+/// As [`Shard::inspect`](millrace_engine::shard::Shard::inspect).
+pub fn inspect(
+    service: &Service,
+    key: PartitionKey,
+    offset: Offset,
+    max_bytes: usize,
+    is_committed: bool,
+) -> Boxed<'_, Result<(Records, Vec<Aborted>), ReadError>> {
+    Box::pin(service.context.engine.inspect(key, offset, max_bytes, is_committed))
+}
