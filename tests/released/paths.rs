@@ -430,9 +430,352 @@ mod paths {
     const _: () = { use millrace::share::store::{Metadata, Store, TopicCreator, check_enabled}; };
     const _: () = { use millrace::store::{Listing, ObjectStore, StoreError}; };
     const _: () = { use millrace::tune::{Tune, TuneError, TuneFailure}; };
+    const _: () = { use millrace_broker::{address, compaction, config, coordinator, data_dir, error, hangups, host,
+        kafka, log_rate_limiter, logging, node, peers, random, replication, router, scrubber, server, shard, share,
+        store}; };
+    const _: () = { use millrace_broker::address::{AddressError, join, of_brokers, split, split_told}; };
+    const _: () = { use millrace_broker::compaction::{horizon, start}; };
+    const _: () = { use millrace_broker::compaction::horizon::{ArchivedHorizon, ArchivedReport, ArchivedStanding,
+        Horizon, HorizonResolver, Report, ReportResolver, Standing, StandingResolver}; };
+    const _: () = { use millrace_broker::config::{AdminProtocol, Alterable, AuthorizerClass, BrokerSettings, ByteSize,
+        CleanupPolicy, CompressionType, ConfigError, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, Decimal, Durability,
+        GroupAssignor, GroupMigration, GroupSources, Kind, LocalSocketUsers, LogFormat, MEMORY_MIN, Origin,
+        ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, Sources, SslClientAuth,
+        StaticSettings, StoreError, TimestampType, TlsVersion, TopicSettings, as_json, as_toml, for_terminal,
+        read_properties, registry, units}; };
+    const _: () = { use millrace_broker::config::registry::{Entry, Scope, broker_settings, find_broker_setting,
+        find_group_setting, find_topic_setting, group_settings, topic_settings}; };
+    const _: () = { use millrace_broker::config::units::{UnitError, parse_duration, plain, readable}; };
+    const _: () = { use millrace_broker::coordinator::{admission, balance, brokers, controller, core_transfer, groups,
+        join, lease, liveness, member, node, producer_ids, quorum, quorum_link, runtime, services, share, suspicion,
+        transactions}; };
+    const _: () = { use millrace_broker::coordinator::admission::{admit}; };
+    const _: () = { use millrace_broker::coordinator::balance::{run}; };
+    const _: () = { use millrace_broker::coordinator::brokers::{Cause, RegisterError, alter_isr, give_up, is_spare,
+        lead_anew, register, resign, run}; };
+    const _: () = { use millrace_broker::coordinator::controller::{CaughtUp, ControllerDriver, DRAINING,
+        create_internal, defaults, propose, propose_each}; };
+    const _: () = { use millrace_broker::coordinator::core_transfer::{CoreTransfers, check}; };
+    const _: () = { use millrace_broker::coordinator::groups::{GroupsDriver, Metadata, RequestedOffset,
+        TransactionalCommit, partition_of}; };
+    const _: () = { use millrace_broker::coordinator::join::{JoinError, Joining, coordinate, join, register}; };
+    const _: () = { use millrace_broker::coordinator::lease::{run}; };
+    const _: () = { use millrace_broker::coordinator::liveness::{hold, watch}; };
+    const _: () = { use millrace_broker::coordinator::member::{coordinate, start}; };
+    const _: () = { use millrace_broker::coordinator::node::{Coordinator, Node}; };
+    const _: () = { use millrace_broker::coordinator::producer_ids::{ProducerIds}; };
+    const _: () = { use millrace_broker::coordinator::quorum::{QuorumDriver, QuorumLink, begin_log, open_log}; };
+    const _: () = { use millrace_broker::coordinator::quorum_link::{QuorumLink}; };
+    const _: () = { use millrace_broker::coordinator::runtime::{Instance, Output, Producer, Record, ReplyId, Runtime,
+        StateMachine, Unavailable}; };
+    const _: () = { use millrace_broker::coordinator::services::{NodePlatform, Surroundings}; };
+    const _: () = { use millrace_broker::coordinator::share::{ShareCoordinator}; };
+    const _: () = { use millrace_broker::coordinator::suspicion::{suspect, trust}; };
+    const _: () = { use millrace_broker::coordinator::transactions::{Admission, FirstShard, Transactions, Writer,
+        check_enabled, coordinating}; };
+    const _: () = { use millrace_broker::data_dir::{identity, power_loss, registrations}; };
+    const _: () = { use millrace_broker::data_dir::identity::{Identity, IdentityError, Undo, lock, node_id, open}; };
+    const _: () = { use millrace_broker::data_dir::power_loss::{PowerLoss, begin, end}; };
+    const _: () = { use millrace_broker::data_dir::registrations::{accepted, begin, last_start}; };
+    const _: () = { use millrace_broker::error::{BrokerError, MetadataError}; };
+    const _: () = { use millrace_broker::hangups::{Hangup, Hangups, Watch}; };
+    const _: () = { use millrace_broker::host::{container, cpus, doctor, memory, placement}; };
+    const _: () = { use millrace_broker::host::container::{Limit, MEMORY_MIN, cpu_quota, memory}; };
+    const _: () = { use millrace_broker::host::cpus::{allowed, format_list, of_helpers, of_shards, parse_list, shards,
+        usable}; };
+    const _: () = { use millrace_broker::host::doctor::{Finding, Level, examine, examine_for}; };
+    const _: () = { use millrace_broker::host::memory::{give_back_in_background}; };
+    const _: () = { use millrace_broker::host::placement::{ShardThreads}; };
+    const _: () = { use millrace_broker::kafka::{access, acls, api_stats, audit, auth, check, common, configs,
+        connection, connection_counts, core_dirs, create, dispatch, endpoints, errors, features, fetch, handlers, idle,
+        limits, listen, login, long_responses, operations, provider_keys, quota_entities, quotas, raft_voters, reads,
+        repeats, request_memory, response_memory, security, service, sessions, share, slow_requests, times, token_keys,
+        topics, unpacking_memory}; };
+    const _: () = { use millrace_broker::kafka::access::{ANONYMOUS, Access, Ask, Authorizer, Correction, Guard, Guarded,
+        Owner, cluster, groups, guard, may, share, topics}; };
+    const _: () = { use millrace_broker::kafka::access::share::{RefusedTopics, may_read_all}; };
+    const _: () = { use millrace_broker::kafka::acls::{Given, check_authorizer, one}; };
+    const _: () = { use millrace_broker::kafka::api_stats::{ApiStats, RequestReport}; };
+    const _: () = { use millrace_broker::kafka::audit::{Deed, note}; };
+    const _: () = { use millrace_broker::kafka::auth::{audit, authorizer, provider_keys, security, token_keys}; };
+    const _: () = { use millrace_broker::kafka::auth::audit::{Deed, note}; };
+    const _: () = { use millrace_broker::kafka::auth::authorizer::{ANONYMOUS, Access, Authorizer}; };
+    const _: () = { use millrace_broker::kafka::auth::provider_keys::{ProviderKeys, tls_config}; };
+    const _: () = { use millrace_broker::kafka::auth::security::{Security, SecurityError, authorizer,
+        connections_by_ip}; };
+    const _: () = { use millrace_broker::kafka::auth::token_keys::{TokenKeys}; };
+    const _: () = { use millrace_broker::kafka::check::{Refused, batch}; };
+    const _: () = { use millrace_broker::kafka::common::{acls, check, configs, core_dirs, create, dead_letters,
+        features, operations, quota_entities, raft_voters, repeats, share_offsets, topics, transactions}; };
+    const _: () = { use millrace_broker::kafka::common::acls::{Given, check_authorizer, one}; };
+    const _: () = { use millrace_broker::kafka::common::check::{Refused, batch}; };
+    const _: () = { use millrace_broker::kafka::common::configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, Effective,
+        GROUP, Named, SETTINGS_OF_ONE, SOURCE_DEFAULT, SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT, SOURCE_GROUP,
+        SOURCE_STATIC, SOURCE_TOPIC, TOPIC, alter, broker_entries, derived_entries, group_entries, resource,
+        topic_entries, topic_entries_on}; };
+    const _: () = { use millrace_broker::kafka::common::core_dirs::{DAMAGED_DIR_SUFFIX, core_dir, damaged_offsets_dir,
+        damaged_offsets_of}; };
+    const _: () = { use millrace_broker::kafka::common::create::{Created, automatically, internal_topic, topics}; };
+    const _: () = { use millrace_broker::kafka::common::dead_letters::{validate_with}; };
+    const _: () = { use millrace_broker::kafka::common::features::{DERIVED, Derived, LEVEL, level_for}; };
+    const _: () = { use millrace_broker::kafka::common::operations::{OF_CLUSTERS, OF_GROUPS, OF_TOPICS, told}; };
+    const _: () = { use millrace_broker::kafka::common::quota_entities::{CLIENT_ID, IP, USER, parts, read}; };
+    const _: () = { use millrace_broker::kafka::common::raft_voters::{record, set}; };
+    const _: () = { use millrace_broker::kafka::common::repeats::{Named, Repeats, keep_last, leave_out}; };
+    const _: () = { use millrace_broker::kafka::common::share_offsets::{check, learn_level, partition, topic_id}; };
+    const _: () = { use millrace_broker::kafka::common::topics::{catch_up, find, view_for}; };
+    const _: () = { use millrace_broker::kafka::common::transactions::{added, handle, marked, on_coordinator}; };
+    const _: () = { use millrace_broker::kafka::configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, Effective, GROUP,
+        Named, SETTINGS_OF_ONE, SOURCE_DEFAULT, SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT, SOURCE_GROUP,
+        SOURCE_STATIC, SOURCE_TOPIC, TOPIC, alter, broker_entries, derived_entries, group_entries, resource,
+        topic_entries, topic_entries_on}; };
+    const _: () = { use millrace_broker::kafka::connection::{Entrance, Peer, dispatch, login, serve, slow_requests}; };
+    const _: () = { use millrace_broker::kafka::connection::dispatch::{handle, produce, unsupported_api_versions}; };
+    const _: () = { use millrace_broker::kafka::connection::login::{Login, Step, is_password}; };
+    const _: () = { use millrace_broker::kafka::connection::slow_requests::{Stages, watch_pauses}; };
+    const _: () = { use millrace_broker::kafka::connection_counts::{Admitted, ConnectionCounts, ConnectionRefused,
+        LimitsByAddress, RefusalReason}; };
+    const _: () = { use millrace_broker::kafka::core_dirs::{DAMAGED_DIR_SUFFIX, core_dir, damaged_offsets_dir,
+        damaged_offsets_of}; };
+    const _: () = { use millrace_broker::kafka::create::{Created, automatically, internal_topic, topics}; };
+    const _: () = { use millrace_broker::kafka::dispatch::{Reply, handle, produce, unsupported_api_versions}; };
+    const _: () = { use millrace_broker::kafka::endpoints::{Departures, Endpoint, Endpoints, down, node_of, nodes_of,
+        offline}; };
+    const _: () = { use millrace_broker::kafka::errors::{Failure, of_heartbeat, of_partition, of_produce,
+        of_transactional_offsets}; };
+    const _: () = { use millrace_broker::kafka::features::{DERIVED, Derived, LEVEL, level_for}; };
+    const _: () = { use millrace_broker::kafka::fetch::{reads, response, times}; };
+    const _: () = { use millrace_broker::kafka::fetch::reads::{Asked, Outcomes, Reads}; };
+    const _: () = { use millrace_broker::kafka::fetch::response::{append, of_error, of_read}; };
+    const _: () = { use millrace_broker::kafka::fetch::times::{Unpacked}; };
+    const _: () = { use millrace_broker::kafka::handlers::{add_offsets_to_txn, add_partitions_to_txn, add_raft_voter,
+        alter_client_quotas, alter_configs, alter_partition_reassignments, alter_replica_log_dirs,
+        alter_share_group_offsets, alter_user_scram_credentials, api_versions, consumer_group_describe,
+        consumer_group_heartbeat, create_acls, create_partitions, create_topics, delete_acls, delete_groups,
+        delete_records, delete_share_group_offsets, delete_topics, describe_acls, describe_client_quotas,
+        describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers, describe_quorum,
+        describe_share_group_offsets, describe_topic_partitions, describe_transactions, describe_user_scram_credentials,
+        elect_leaders, end_txn, fetch, find_coordinator, heartbeat, incremental_alter_configs, init_producer_id,
+        join_group, leave_group, list_config_resources, list_groups, list_offsets, list_partition_reassignments,
+        list_transactions, metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
+        remove_raft_voter, share_acknowledge, share_fetch, share_group_describe, share_group_heartbeat, sync_group,
+        txn_offset_commit, unregister_broker, update_features, write_txn_markers}; };
+    const _: () = { use millrace_broker::kafka::handlers::add_offsets_to_txn::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::add_partitions_to_txn::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::add_raft_voter::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::alter_client_quotas::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::alter_configs::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::alter_partition_reassignments::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::alter_replica_log_dirs::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::alter_share_group_offsets::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::alter_user_scram_credentials::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::api_versions::{handle, unsupported}; };
+    const _: () = { use millrace_broker::kafka::handlers::consumer_group_describe::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::consumer_group_heartbeat::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::create_acls::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::create_partitions::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::create_topics::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::delete_acls::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::delete_groups::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::delete_records::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::delete_share_group_offsets::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::delete_topics::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_acls::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_client_quotas::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_cluster::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_configs::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_groups::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_log_dirs::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_producers::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_quorum::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_share_group_offsets::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_topic_partitions::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_transactions::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::describe_user_scram_credentials::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::elect_leaders::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::end_txn::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::fetch::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::find_coordinator::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::heartbeat::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::incremental_alter_configs::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::init_producer_id::{handle, handle_as}; };
+    const _: () = { use millrace_broker::kafka::handlers::join_group::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::leave_group::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::list_config_resources::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::list_groups::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::list_offsets::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::list_partition_reassignments::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::list_transactions::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::metadata::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::offset_commit::{handle, handle_as}; };
+    const _: () = { use millrace_broker::kafka::handlers::offset_delete::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::offset_fetch::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::offset_for_leader_epoch::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::produce::{Outcome, Prepared, append, prepare}; };
+    const _: () = { use millrace_broker::kafka::handlers::remove_raft_voter::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::share_acknowledge::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::share_fetch::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::share_group_describe::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::share_group_heartbeat::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::sync_group::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::txn_offset_commit::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::unregister_broker::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::update_features::{handle}; };
+    const _: () = { use millrace_broker::kafka::handlers::write_txn_markers::{handle}; };
+    const _: () = { use millrace_broker::kafka::idle::{Connections, wait_max, watch}; };
+    const _: () = { use millrace_broker::kafka::limits::{buckets, connection_counts, long_responses, request_memory,
+        response_memory, unpacking_memory}; };
+    const _: () = { use millrace_broker::kafka::limits::buckets::{Bucket, Buckets, Tolerance}; };
+    const _: () = { use millrace_broker::kafka::limits::connection_counts::{Admitted, ConnectionCounts,
+        ConnectionRefused, LimitsByAddress, RefusalReason}; };
+    const _: () = { use millrace_broker::kafka::limits::long_responses::{LongResponses}; };
+    const _: () = { use millrace_broker::kafka::limits::request_memory::{RequestMemory, RequestPermit}; };
+    const _: () = { use millrace_broker::kafka::limits::response_memory::{ConnectionUnread, UnreadResponses, take}; };
+    const _: () = { use millrace_broker::kafka::limits::unpacking_memory::{BorrowedUnpacker, UnpackingMemory}; };
+    const _: () = { use millrace_broker::kafka::listen::{Bound, ListenError, accept, bind_all, resolve}; };
+    const _: () = { use millrace_broker::kafka::login::{Login, Step, is_password}; };
+    const _: () = { use millrace_broker::kafka::long_responses::{LongResponses}; };
+    const _: () = { use millrace_broker::kafka::operations::{OF_CLUSTERS, OF_GROUPS, OF_TOPICS, told}; };
+    const _: () = { use millrace_broker::kafka::provider_keys::{ProviderKeys, tls_config}; };
+    const _: () = { use millrace_broker::kafka::quota_entities::{CLIENT_ID, IP, USER, parts, read}; };
+    const _: () = { use millrace_broker::kafka::quotas::{Bucket, Buckets, ClientQuotas, Excess, OverQuota,
+        TOO_MANY_CHANGES, Tolerance, now}; };
+    const _: () = { use millrace_broker::kafka::raft_voters::{record, set}; };
+    const _: () = { use millrace_broker::kafka::reads::{Asked, Outcomes, Reads}; };
+    const _: () = { use millrace_broker::kafka::repeats::{Named, Repeats, keep_last, leave_out}; };
+    const _: () = { use millrace_broker::kafka::request_memory::{RequestMemory, RequestPermit}; };
+    const _: () = { use millrace_broker::kafka::response_memory::{ConnectionUnread, UnreadResponses, take}; };
+    const _: () = { use millrace_broker::kafka::security::{Security, SecurityError, authorizer, connections_by_ip}; };
+    const _: () = { use millrace_broker::kafka::service::{Buffers, Clients, Local, Owner, Peer, Reply, Service,
+        Unappended, api_stats, endpoints, idle, quotas, sessions, share_sessions}; };
+    const _: () = { use millrace_broker::kafka::service::api_stats::{ApiStats, RequestReport}; };
+    const _: () = { use millrace_broker::kafka::service::endpoints::{Departures, Endpoint, Endpoints, down, node_of,
+        nodes_of, offline}; };
+    const _: () = { use millrace_broker::kafka::service::idle::{Connections, wait_max, watch}; };
+    const _: () = { use millrace_broker::kafka::service::quotas::{ClientQuotas, Excess, OverQuota, TOO_MANY_CHANGES,
+        now}; };
+    const _: () = { use millrace_broker::kafka::service::sessions::{Partitions, SessionError, SessionPartition,
+        Sessions, Told, Wanted}; };
+    const _: () = { use millrace_broker::kafka::service::share_sessions::{CLOSING, Change, CountsMax, OPENING, Session,
+        SessionKey, ShareSessionError, ShareSessions}; };
+    const _: () = { use millrace_broker::kafka::sessions::{Partitions, SessionError, SessionPartition, Sessions, Told,
+        Wanted}; };
+    const _: () = { use millrace_broker::kafka::share::{acknowledgements, close_sessions, deliveries, identify, index,
+        invalid, key, leaders, lock_duration_ms, release}; };
+    const _: () = { use millrace_broker::kafka::share::acknowledgements::{Acknowledgements, Confirmations}; };
+    const _: () = { use millrace_broker::kafka::share::deliveries::{Outcomes, RESPONSE_BYTES_MAX, acquire}; };
+    const _: () = { use millrace_broker::kafka::share::leaders::{Address, Leaders}; };
+    const _: () = { use millrace_broker::kafka::slow_requests::{Stages, watch_pauses}; };
+    const _: () = { use millrace_broker::kafka::times::{Unpacked}; };
+    const _: () = { use millrace_broker::kafka::token_keys::{TokenKeys}; };
+    const _: () = { use millrace_broker::kafka::topics::{catch_up, find, view_for}; };
+    const _: () = { use millrace_broker::kafka::unpacking_memory::{BorrowedUnpacker, UnpackingMemory}; };
+    const _: () = { use millrace_broker::log_rate_limiter::{LogRateLimiter}; };
+    const _: () = { use millrace_broker::logging::{AUDIT, AuditFile, Buffers, end_soon, name_topics, set_levels, start};
+        };
+    const _: () = { use millrace_broker::node::{Coordinator, Node, admission, balance, brokers, controller,
+        core_transfer, join, lease, liveness, member, producer_ids, quorum, services, suspicion}; };
+    const _: () = { use millrace_broker::node::admission::{admit}; };
+    const _: () = { use millrace_broker::node::balance::{run}; };
+    const _: () = { use millrace_broker::node::brokers::{Cause, RegisterError, alter_isr, give_up, is_spare, lead_anew,
+        register, resign, run}; };
+    const _: () = { use millrace_broker::node::controller::{CaughtUp, ControllerDriver, DRAINING, create_internal,
+        defaults, propose, propose_each}; };
+    const _: () = { use millrace_broker::node::core_transfer::{CoreTransfers, check}; };
+    const _: () = { use millrace_broker::node::join::{JoinError, Joining, coordinate, join, register}; };
+    const _: () = { use millrace_broker::node::lease::{run}; };
+    const _: () = { use millrace_broker::node::liveness::{hold, watch}; };
+    const _: () = { use millrace_broker::node::member::{coordinate, start}; };
+    const _: () = { use millrace_broker::node::producer_ids::{ProducerIds}; };
+    const _: () = { use millrace_broker::node::quorum::{QuorumDriver, QuorumLink, begin_log, open_log}; };
+    const _: () = { use millrace_broker::node::services::{NodePlatform, Surroundings}; };
+    const _: () = { use millrace_broker::node::suspicion::{suspect, trust}; };
+    const _: () = { use millrace_broker::peers::{ClusterConfigError, FRAME_MAX, Members, Peers, QuorumMember, ca,
+        contacts, credentials, dial, introduce, ports, serve}; };
+    const _: () = { use millrace_broker::peers::ca::{Ca, NODE_DAYS, Usage}; };
+    const _: () = { use millrace_broker::peers::contacts::{Contacts}; };
+    const _: () = { use millrace_broker::peers::credentials::{CredentialsError, Expiry, Loaded, NodeCredentials,
+        remind_of_certificates, remind_of_keystores, replace, write_issued, write_new}; };
+    const _: () = { use millrace_broker::peers::dial::{first_shard, open}; };
+    const _: () = { use millrace_broker::peers::introduce::{find_cluster, is_refused}; };
+    const _: () = { use millrace_broker::peers::ports::{Ports, PortsError, bind, open}; };
+    const _: () = { use millrace_broker::peers::serve::{run}; };
+    const _: () = { use millrace_broker::random::{bytes}; };
+    const _: () = { use millrace_broker::replication::{Replication, assign, calls, following,
+        high_watermark_checkpoints, hold, leading, node_calls, partition_operations, resume, services, slot}; };
+    const _: () = { use millrace_broker::replication::calls::{CallError, CallKind, Calls, PAYLOAD_MAX, Refusal, Request,
+        Shards, TIMEOUT, call, handle, pause, serve_stream, start}; };
+    const _: () = { use millrace_broker::replication::following::{serve}; };
+    const _: () = { use millrace_broker::replication::high_watermark_checkpoints::{Checkpoints, find, note, remember,
+        run}; };
+    const _: () = { use millrace_broker::replication::leading::{run, step_down}; };
+    const _: () = { use millrace_broker::replication::node_calls::{NodeCallError, call_node}; };
+    const _: () = { use millrace_broker::replication::partition_operations::{Acked, Append, Appended, Given, Isolation,
+        Looked, Lookup, More, Read, Together, Wait, Waiting, append, append_if, append_marker, append_own, lookup,
+        lookup_isolated, read, read_isolated, wait_for_bytes, wait_for_news}; };
+    const _: () = { use millrace_broker::replication::partition_operations::append::{Acked, Append, Appended, Client,
+        Origin, Wait, append, append_as, append_each, append_for, append_if, append_marker, append_own}; };
+    const _: () = { use millrace_broker::replication::services::{Connector, Controller, LinuxQuic, Platform,
+        ReceiveFrames, SendFrames, Stream}; };
+    const _: () = { use millrace_broker::replication::slot::{Slot}; };
+    const _: () = { use millrace_broker::router::{Job, Part, Router, Stopping, by_shard, run}; };
+    const _: () = { use millrace_broker::scrubber::{start}; };
+    const _: () = { use millrace_broker::server::{Monitoring, MonitoringError, ServeError, first_user, run}; };
+    const _: () = { use millrace_broker::server::first_user::{check, from_environment}; };
+    const _: () = { use millrace_broker::shard::{cleaner_stats, context, durability, install, levels, scrubber_stats,
+        settings, topics, view}; };
+    const _: () = { use millrace_broker::shard::cleaner_stats::{Backlog, CleanerStats}; };
+    const _: () = { use millrace_broker::shard::context::{Context, Shared}; };
+    const _: () = { use millrace_broker::shard::durability::{Level}; };
+    const _: () = { use millrace_broker::shard::install::{Roles}; };
+    const _: () = { use millrace_broker::shard::levels::{compaction_warning, describe, enabled_between, name_topics}; };
+    const _: () = { use millrace_broker::shard::scrubber_stats::{ScrubberStats}; };
+    const _: () = { use millrace_broker::shard::topics::{INTERNAL_TOPICS, InternalTopic, METADATA_KEY,
+        METADATA_TOPIC_ID, OFFSETS, OFFSETS_TOPIC, SHARE_STATE, SHARE_STATE_TOPIC, TRANSACTIONS, TRANSACTIONS_TOPIC,
+        is_internal}; };
+    const _: () = { use millrace_broker::shard::view::{Resolved, View, check_epoch, registered_anew}; };
+    const _: () = { use millrace_broker::share::{dead_letters, partitions, store}; };
+    const _: () = { use millrace_broker::share::dead_letters::{DeadLetters, Sent, Validator}; };
+    const _: () = { use millrace_broker::share::partitions::{Deliveries, Delivery, Fetch, ShareError, SharePartitions,
+        Ticket, Totals}; };
+    const _: () = { use millrace_broker::share::store::{Metadata, Store, TopicCreator, check_enabled}; };
+    const _: () = { use millrace_broker::store::{Listing, ObjectStore, StoreError}; };
     const _: () = { use millrace_certificates::{Contents, KeyStore, Policy, PolicyError, Problem, Source, TlsFileError,
         Trust, TrustStore, explain, identity, revocation_lists, settings}; };
     const _: () = { use millrace_certificates::settings::{StoreError, key_store, source}; };
+    const _: () = { use millrace_cli::{admin, command_line, exposure, offline, output, store_check, tune}; };
+    const _: () = { use millrace_cli::admin::{nodes, replicas, status, upgrade}; };
+    const _: () = { use millrace_cli::admin::nodes::{add, drain, remove, replace, undrain}; };
+    const _: () = { use millrace_cli::admin::replicas::{ids, reassign, rebalance, set_count}; };
+    const _: () = { use millrace_cli::admin::status::{Status}; };
+    const _: () = { use millrace_cli::admin::upgrade::{Upgrade}; };
+    const _: () = { use millrace_cli::command_line::{At, BOOTSTRAP_VARIABLE, Output, PROFILE_VARIABLE, acl, cert,
+        chosen_cluster, cluster, cluster_restore, cluster_wait, config, consume, core, group, mirror, name_and_value,
+        output, produce, profile, quota, support_bundle, text, topic, txn, user}; };
+    const _: () = { use millrace_cli::command_line::acl::{About, Acl}; };
+    const _: () = { use millrace_cli::command_line::cert::{Cert, Issue}; };
+    const _: () = { use millrace_cli::command_line::cluster::{Cluster, ClusterError}; };
+    const _: () = { use millrace_cli::command_line::cluster_restore::{Restore}; };
+    const _: () = { use millrace_cli::command_line::cluster_wait::{Wait}; };
+    const _: () = { use millrace_cli::command_line::config::{Config, Kind}; };
+    const _: () = { use millrace_cli::command_line::consume::{Consume}; };
+    const _: () = { use millrace_cli::command_line::core::{Core}; };
+    const _: () = { use millrace_cli::command_line::group::{Group}; };
+    const _: () = { use millrace_cli::command_line::mirror::{Mirror}; };
+    const _: () = { use millrace_cli::command_line::output::{Output, report, show}; };
+    const _: () = { use millrace_cli::command_line::produce::{Produce}; };
+    const _: () = { use millrace_cli::command_line::profile::{Contents, Profile}; };
+    const _: () = { use millrace_cli::command_line::quota::{Entity, Limits, Quota}; };
+    const _: () = { use millrace_cli::command_line::support_bundle::{SupportBundle}; };
+    const _: () = { use millrace_cli::command_line::text::{Format, TextError, unescape}; };
+    const _: () = { use millrace_cli::command_line::topic::{Topic}; };
+    const _: () = { use millrace_cli::command_line::txn::{Txn}; };
+    const _: () = { use millrace_cli::command_line::user::{Mechanism, User}; };
+    const _: () = { use millrace_cli::exposure::{examine, find_unusable}; };
+    const _: () = { use millrace_cli::offline::{Log, OfflineError, Read, Stored}; };
+    const _: () = { use millrace_cli::output::{Output, report, show}; };
+    const _: () = { use millrace_cli::store_check::{examine}; };
+    const _: () = { use millrace_cli::tune::{Tune, TuneError, TuneFailure}; };
     const _: () = { use millrace_client::{Admin, AsyncRuntime, Blocking, Config, Consumer, ConsumerConfig, Delivery,
         Error, Glommio, Handling, Key, Lane, Metrics, ProduceError, Producer, ProducerConfig, Raw, ResponseError, Route,
         Runtime, Security, ShareConfig, ShareConsumer, Tokio, TopicName, Transport, Value, admin, assignors, consumer,
@@ -721,6 +1064,18 @@ mod paths {
         PartitionSet, ProducerEpoch, ProducerId, ShardId, ShardIdResolver, align_up}; };
     const _: () = { use millrace_layout::{DESCRIPTION_BYTES_MAX, Description, DescriptionError, FINGERPRINT_HEADER,
         HEADER, JsonError, Layout, LayoutId, Part, Shape, TOPIC, Types}; };
+    const _: () = { use millrace_monitoring::{Bound, Monitor, MonitoringError, bind, browse, start}; };
+    const _: () = { use millrace_monitoring::browse::{Decided, Found, Start, batches, cursor, merge, messages,
+        partitions, read, read_isolated, record, sinks}; };
+    const _: () = { use millrace_monitoring::browse::batches::{Batches, DECOMPRESSED_MAX, DECOMPRESSED_USUAL, Item,
+        Sink, Stop, Walked}; };
+    const _: () = { use millrace_monitoring::browse::cursor::{Cursor, InvalidCursor, Progress}; };
+    const _: () = { use millrace_monitoring::browse::merge::{Direction, Merge, PAGE_BYTES, Rank}; };
+    const _: () = { use millrace_monitoring::browse::messages::{Answer, Bounds, Entry, PARTITIONS_MAX, Place, Question,
+        RECORDS_MAX, Reader, Span, Task, Walk}; };
+    const _: () = { use millrace_monitoring::browse::partitions::{Led, Outline, batch_at, outlines, read}; };
+    const _: () = { use millrace_monitoring::browse::record::{Format, Match, Part, Record}; };
+    const _: () = { use millrace_monitoring::browse::sinks::{Before, Matches, Newest}; };
     const _: () = { use millrace_net::{address, certificates, kafka, listener, local, quic, reloaded, settings, text,
         tls, traffic}; };
     const _: () = { use millrace_net::address::{AddressError, join, of_brokers, split, split_told}; };
