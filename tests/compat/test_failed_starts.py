@@ -1,43 +1,16 @@
 """A failed start gives a readable reason and leaves the data folder unchanged."""
 
-import ctypes
 import errno
-import platform
 import signal
 import socket
-import struct
 import subprocess
 import time
 
 import pytest
 from cluster import free_ports
 from conftest import BINARY, clean_environment
-
-# Numbers of system calls; those of io_uring are the same on all architectures.
-SYSTEM_CALLS = {
-    "io_uring_setup": 425,
-    "io_uring_enter": 426,
-    "io_uring_register": 427,
-    "sched_setaffinity": {"x86_64": 203, "aarch64": 122}.get(platform.machine()),
-}
-
-
-def deny(number, error=errno.EPERM):
-    """Makes a system call fail in this process, as container runtimes do: Docker with EPERM, Podman
-    with ENOSYS (seccomp(2))."""
-    no_new_privileges, set_seccomp, filter_mode = 38, 22, 2
-    load, jump_if_equal, answer = 0x20, 0x15, 0x06
-    allow, refuse = 0x7FFF0000, 0x00050000 | error
-    steps = [(load, 0, 0, 0), (jump_if_equal, 0, 1, number), (answer, 0, 0, refuse), (answer, 0, 0, allow)]
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
-
-    class Program(ctypes.Structure):
-        _fields_ = [("length", ctypes.c_ushort), ("code", ctypes.c_void_p)]
-
-    libc = ctypes.CDLL(None)
-    program = Program(len(steps), ctypes.addressof(code))
-    assert libc.prctl(no_new_privileges, 1, 0, 0, 0) == 0
-    assert libc.prctl(set_seccomp, filter_mode, ctypes.byref(program), 0, 0) == 0
+from needs import need
+from refusals import NUMBERS, refuse
 
 
 def run(*arguments, **options):
@@ -45,17 +18,21 @@ def run(*arguments, **options):
     return subprocess.run(command, capture_output=True, text=True, timeout=30, env=clean_environment(), **options)
 
 
-@pytest.mark.parametrize("call", SYSTEM_CALLS)
+@pytest.mark.parametrize("call", ["io_uring_setup", "io_uring_enter", "io_uring_register", "sched_setaffinity"])
 @pytest.mark.parametrize("error", [errno.EPERM, errno.ENOSYS], ids=errno.errorcode.get)
 def test_a_system_call_that_is_denied_is_named(tmp_path, call, error):
-    if SYSTEM_CALLS[call] is None:
+    if call not in NUMBERS:
         pytest.skip("not known on this architecture")
-    denied = {"preexec_fn": lambda: deny(SYSTEM_CALLS[call], error)}
+    if call in ("io_uring_enter", "io_uring_register"):
+        need("io_uring")
+    # Only a runtime that was chosen has no fallback.
+    chosen = ["--set", "runtime=ring"] if call.startswith("io_uring") else []
+    denied = {"preexec_fn": lambda: refuse(call, error)}
     data = tmp_path / "data"
-    doctor = run("doctor", "--data-dir", data, **denied)
+    doctor = run("doctor", "--data-dir", data, *chosen, **denied)
     assert doctor.returncode == 1
     assert f"{call} is refused" in doctor.stdout, doctor.stdout
-    served = run("serve", "--data-dir", data, "--kafka-listen", "127.0.0.1:0", **denied)
+    served = run("serve", "--data-dir", data, "--kafka-listen", "127.0.0.1:0", *chosen, **denied)
     assert served.returncode == 1
     assert f"{call} is refused" in served.stderr and "panicked" not in served.stderr, served.stderr
     assert "seccomp profile" in doctor.stdout and "seccomp profile" in served.stderr

@@ -122,11 +122,12 @@ def test_a_new_disk_that_is_lost_during_a_move_is_given_up_for_the_old_one(kille
 
 
 @pytest.mark.skipif(not loop_mounts_can_be_made(), reason="needs root")
-def test_a_file_system_without_direct_io_is_refused(killed, tmp_path):
+def test_a_file_system_without_direct_io_takes_the_journal_with_a_warning(killed, tmp_path):
     killed.settings["journal.dir"] = mount = folder(tmp_path, "ram")
     subprocess.run(["mount", "-t", "ramfs", "none", mount], check=True)
     try:
-        assert "does not support O_DIRECT: choose a folder on ext4 or xfs with journal.dir" in refusal(killed)
+        assert_has(killed.start(), b"first")
+        assert f"{mount} does not support O_DIRECT" in killed.log_text()
     finally:
         subprocess.run(["umount", "--lazy", mount], check=True)
 

@@ -5,6 +5,7 @@ import subprocess
 
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from conftest import BINARY, clean_environment, free_port
+from needs import has
 from transaction_requests import wait
 
 # Each shard's own part is a sixteenth of every limit.
@@ -48,7 +49,7 @@ def test_doctor_examines_the_shards_and_ports_that_the_settings_give(tmp_path):
     )
     doctor = millrace("doctor", "--config", file, "--data-dir", tmp_path, "--output", "json")
     found = {(finding["what"], finding["level"]): finding["text"] for finding in json.loads(doctor.stdout)["findings"]}
-    assert found["memlock", "good"].endswith("tried: 40")
+    assert found["memlock", "good"].endswith("tried: 40" if has("io_uring") else "not needed without io_uring")
     assert "64 MiB for 40 shards" in found["cores", "warning"]
     overlap = f"ports {port + 1} to {port + 40} for clients, but cluster.listen is 127.0.0.1:{port + 3}"
     assert overlap in found["clients", "fatal"]

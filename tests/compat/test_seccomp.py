@@ -87,7 +87,7 @@ def test_it_refuses_new_namespaces(confine):
     assert error_of("unshare", 0, preexec_fn=confine) == errno.EPERM
 
 
-@pytest.mark.parametrize("runtime", ["ring", "glommio"])
+@pytest.mark.parametrize("runtime", ["ring", "glommio", "epoll"])
 def test_a_broker_and_its_commands_work_under_it(confine, make_broker, runtime):
     broker = make_broker(settings={"runtime": runtime}, preexec_fn=confine)
     with open(f"/proc/{broker.pid}/status") as status:
