@@ -236,8 +236,13 @@ def test_other_paths_and_methods_are_refused(monitored):
         urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", data=b"x", timeout=10)
 
 
+# Where tests share a network, any other test's broker may take the default address and give it up.
+@pytest.mark.alone
 def test_an_address_in_use_is_refused_only_if_it_was_chosen(make_broker, tmp_path):
-    with socket.create_server(("127.0.0.1", 9644)):
+    with contextlib.ExitStack() as stack:
+        # The user's own broker may have it already.
+        with contextlib.suppress(OSError):
+            stack.enter_context(socket.create_server(("127.0.0.1", 9644)))
         broker = make_broker(args=[])
         assert "another process uses their address" in broker.log_text()
         folder = tmp_path / "data"

@@ -3,6 +3,7 @@
 import contextlib
 import ctypes
 import json
+import errno
 import os
 import pathlib
 import signal
@@ -16,20 +17,31 @@ from cluster import Load, free_ports
 from disks import loop_mounts_can_be_made
 from monitoring import get, samples
 
+# Not every build of Python has `os.pidfd_open`.
+PIDFD_OPEN = 434
 PIDFD_GETFD = 438
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
 # Makes `waitpid` take a thread that is no child.
 WAIT_ALL = 0x40000000
+LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+def skip_if_refused(call, result):
+    """Containers and Yama may forbid the calls of debuggers."""
+    if result < 0 and ctypes.get_errno() in (errno.EPERM, errno.ENOSYS):
+        pytest.skip(f"{call} is refused here")
+    return result
 
 
 def end_connections(node, port):
     """Ends a node's TCP connections to a port, as a proxy does with idle ones. Returns their number."""
     pid, ended = node.process.pid, 0
     with contextlib.ExitStack() as stack:
-        process = os.pidfd_open(pid)
+        process = skip_if_refused("pidfd_open", LIBC.syscall(PIDFD_OPEN, pid, 0))
+        assert process >= 0
         stack.callback(os.close, process)
         for number in os.listdir(f"/proc/{pid}/fd"):
-            copy = ctypes.CDLL(None).syscall(PIDFD_GETFD, process, int(number), 0)
+            copy = skip_if_refused("pidfd_getfd", LIBC.syscall(PIDFD_GETFD, process, int(number), 0))
             if copy < 0:
                 continue
             if not stat.S_ISSOCK(os.fstat(copy).st_mode):
@@ -47,13 +59,13 @@ def hanging(node, name):
     """Stops one thread of a node."""
     tasks = pathlib.Path(f"/proc/{node.process.pid}/task")
     thread = min(int(task.name) for task in tasks.iterdir() if (task / "comm").read_text().strip() == name)
-    ptrace = ctypes.CDLL(None).ptrace
-    assert (ptrace(PTRACE_SEIZE, thread, None, None), ptrace(PTRACE_INTERRUPT, thread, None, None)) == (0, 0)
+    assert skip_if_refused("ptrace", LIBC.ptrace(PTRACE_SEIZE, thread, None, None)) == 0
+    assert LIBC.ptrace(PTRACE_INTERRUPT, thread, None, None) == 0
     try:
         os.waitpid(thread, WAIT_ALL)
         yield
     finally:
-        ptrace(PTRACE_DETACH, thread, None, None)
+        LIBC.ptrace(PTRACE_DETACH, thread, None, None)
 
 
 @pytest.mark.alone
