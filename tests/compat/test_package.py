@@ -67,7 +67,9 @@ def test_a_release_has_all_that_a_host_needs(tmp_path):
     assert "ExecStart=/usr/bin/millrace tune apply --config /etc/millrace/millrace.toml\n" in tuning
     program, settings = files / "usr/bin/millrace", files / "etc/millrace/millrace.toml"
     assert '\ndata.dir = "/var/lib/millrace"\n' in settings.read_text()
-    checked = subprocess.run([program, "doctor", "--config", settings], capture_output=True, text=True, env=clean_environment())
+    # Only root could create that folder.
+    doctor = [program, "doctor", "--config", settings, "--data-dir", tmp_path / "data"]
+    checked = subprocess.run(doctor, capture_output=True, text=True, env=clean_environment())
     assert checked.returncode == 0 and "programs on this host" in checked.stdout, checked
     control = subprocess.run(["dpkg-deb", "--info", package], capture_output=True, text=True).stdout
     assert "Package: millrace" in control and "conffiles" in control
