@@ -258,7 +258,7 @@ define_broker_settings! {
             /// Size of each shard's journal (write-ahead log), capped at a quarter of the shard's
             /// memory. Appends wait while it is full. A larger journal takes longer to replay after
             /// a crash. Unless this is set, the journals together take at most an eighth of the data folder's
-            /// volume, or seven eighths of a volume of their own, but each has at least 2MiB.
+            /// volume, or seven eighths of a volume of their own, but each has at least 2.5MiB.
             journal_bytes: ByteSize = "journal.bytes", Long(1 << 20, 1 << 40), "134217728";
             /// Folder on a tmpfs for the memory journals, which keep the records of topics with
             /// `durability=memory` until they are written. A shard with such a topic makes one file

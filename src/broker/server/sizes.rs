@@ -19,6 +19,10 @@ const SETTING_BYTES: usize = 1 << 10;
 /// checkpoint.
 const PRODUCER_BYTES: u64 = 512;
 
+/// A small volume makes no journal file shorter than this. On a full disk, the journal must take a batch of the
+/// default `message.max.bytes` that its segment cannot.
+const SMALL_JOURNAL_FILE_BYTES: u64 = 1_280 << 10;
+
 /// Open files of a process and of each of its shards, apart from segments and connections:
 /// journals, io_urings, sockets, checkpoints.
 const FILES_OF_PROCESS: u64 = 96;
@@ -97,8 +101,10 @@ impl Sizes {
         } else {
             4_u64
         };
-        // A small volume makes the files shorter and not fewer, because no file of an earlier start is removed.
-        let journal = journal.min(journal_bytes_max.unwrap_or(u64::MAX));
+        // A small volume first makes the files shorter, because no file of an earlier start is removed.
+        let room = journal.min(journal_bytes_max.unwrap_or(u64::MAX));
+        let slot_bytes = (room / slots).max(SMALL_JOURNAL_FILE_BYTES).min(journal / slots);
+        let slots = (room / slot_bytes).clamp(2, slots);
         let (files, shards) = (files_allowed(), shards as u64);
         let left = files.saturating_sub(FILES_OF_PROCESS + FILES_OF_SHARD * shards);
         let open_files = (left / 2 / shards).clamp(16, 100_000);
@@ -108,7 +114,7 @@ impl Sizes {
         Self {
             open_files: open_files as usize,
             connections: connections as usize,
-            journal_slot: (journal / slots) & !((1 << 12) - 1),
+            journal_slot: slot_bytes & !((1 << 12) - 1),
             journal_slots: slots as u32,
             recent: (part / 2) as usize,
             read_cache: (part / 4) as usize,
@@ -162,4 +168,20 @@ fn has_syncfs(dir: &Path) -> bool {
     const FUSE_SUPER_MAGIC: u64 = 0x6573_5546;
     let (_, version) = doctor::kernel_version();
     version >= [5, 8] && rustix::fs::statfs(dir).is_ok_and(|stat| stat.f_type as u64 != FUSE_SUPER_MAGIC)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::StaticSettings;
+
+    #[test]
+    fn a_small_volume_makes_journal_files_shorter_and_then_fewer() {
+        let settings = StaticSettings::default().broker(|_| None);
+        for (room_mib, files, file_kib) in [(1_000, 8, 16_384), (32, 8, 4_096), (8, 6, 1_280), (0, 2, 1_280)] {
+            let sizes = Sizes::new(&settings, 1, Some(room_mib << 20));
+            assert_eq!(sizes.journal_slots, files);
+            assert_eq!(sizes.journal_slot, file_kib << 10);
+        }
+    }
 }

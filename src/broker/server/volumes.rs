@@ -7,8 +7,8 @@ use crate::config::StaticSettings;
 /// The journals together, and the reserve, each take at most one part in so many of the data folder's volume. A
 /// volume for journals alone keeps one such part free.
 const PARTS: u64 = 8;
-/// Each of a journal's eight files then has 256 KiB, as with the smallest `journal.bytes`.
-const JOURNAL_BYTES_MIN: u64 = 2 << 20;
+/// Journals are multiples of this. The size of a ZFS dataset varies, and a journal of another size is written again.
+const JOURNAL_STEP_BYTES: u64 = 2 << 20;
 
 struct Volume {
     device: u64,
@@ -48,6 +48,5 @@ pub(super) fn journal_bytes_max(given: &StaticSettings, data_dir: &Path, shards:
     let has_segments = Volume::of(data_dir).is_some_and(|data| data.device == volume.device);
     let parts = if has_segments { 1 } else { PARTS - 1 };
     let share = volume.bytes / PARTS * parts / shards as u64;
-    // The size of a ZFS dataset varies, and a journal of another size must be written again.
-    Some((share - share % JOURNAL_BYTES_MIN).max(JOURNAL_BYTES_MIN))
+    Some(share - share % JOURNAL_STEP_BYTES)
 }
