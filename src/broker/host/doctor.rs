@@ -239,37 +239,35 @@ fn direct_io(dir: &Path) -> Finding {
     direct_io_in(dir, "--data-dir")
 }
 
-/// Whether direct I/O works in the folder that `option` names.
-pub(crate) fn direct_io_in(dir: &Path, option: &str) -> Finding {
+/// Writes and flushes a block in a folder, or in its nearest parent that exists. Returns whether that was direct.
+pub(crate) fn has_direct_io(dir: &Path) -> io::Result<bool> {
     let is_folder = |d: &&Path| d.as_os_str().is_empty() || d.exists();
-    let there = dir.ancestors().find(is_folder).unwrap_or(dir);
-    let name = there.join(PROBE);
-    let tried = rustix::fs::statfs(if there.as_os_str().is_empty() {
-        Path::new(".")
-    } else {
-        there
-    });
-    let tried = tried.map_err(io::Error::from).and_then(|_| {
-        let open = |flags| {
-            OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .custom_flags(flags)
-                .open(&name)
-        };
-        // The engine falls back in the same case.
-        let direct = open(O_DIRECT);
-        let is_cached = matches!(&direct, Err(e) if e.kind() == ErrorKind::InvalidInput);
-        let mut file = if is_cached { open(0)? } else { direct? };
+    let name = dir.ancestors().find(is_folder).unwrap_or(dir).join(PROBE);
+    let open = |flags| {
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .custom_flags(flags)
+            .open(&name)
+    };
+    // The engine falls back in the same case.
+    let direct = open(O_DIRECT);
+    let is_refused = matches!(&direct, Err(e) if e.kind() == ErrorKind::InvalidInput);
+    let opened = if is_refused { open(0) } else { direct };
+    let written = opened.and_then(|mut file| {
         file.write_all(&Block([0; 4096]).0)?;
-        file.sync_data()?;
-        Ok(is_cached)
+        file.sync_data()
     });
     let _ = fs::remove_file(&name);
-    match tried {
-        Ok(false) => finding(DIRECT_IO, Level::Good, format!("works in {}", dir.display())),
-        Ok(true) => finding(
+    written.map(|()| !is_refused)
+}
+
+/// Whether direct I/O works in the folder that `option` names.
+pub(crate) fn direct_io_in(dir: &Path, option: &str) -> Finding {
+    match has_direct_io(dir) {
+        Ok(true) => finding(DIRECT_IO, Level::Good, format!("works in {}", dir.display())),
+        Ok(false) => finding(
             DIRECT_IO,
             Level::Warning,
             format!(

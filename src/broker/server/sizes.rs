@@ -163,11 +163,14 @@ impl Sizes {
 }
 
 /// Whether `syncfs` flushes files in this folder: on FUSE the kernel does not pass it on, and
-/// reports success. Before Linux 5.8 it reports no failed write.
+/// reports success. Before Linux 5.8 it reports no failed write. eCryptfs, which has no direct I/O, only
+/// passes the pages to the file system below it.
 fn has_syncfs(dir: &Path) -> bool {
     const FUSE_SUPER_MAGIC: u64 = 0x6573_5546;
     let (_, version) = doctor::kernel_version();
-    version >= [5, 8] && rustix::fs::statfs(dir).is_ok_and(|stat| stat.f_type as u64 != FUSE_SUPER_MAGIC)
+    version >= [5, 8]
+        && matches!(doctor::has_direct_io(dir), Ok(true))
+        && rustix::fs::statfs(dir).is_ok_and(|stat| stat.f_type as u64 != FUSE_SUPER_MAGIC)
 }
 
 #[cfg(test)]
