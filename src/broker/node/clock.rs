@@ -14,6 +14,8 @@ use super::{
 /// How long a clock may be wrong, or unconfirmed without a warning. Messages that waited during a pause
 /// have old times.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a clock that has jumped may go unconfirmed. Retention follows a jump after an hour.
+const JUMP_PATIENCE: Duration = Duration::from_secs(120);
 /// Time between two checks of a running broker.
 const PAUSE: Duration = Duration::from_secs(1);
 /// A skew is logged from this part of the limit on.
@@ -39,6 +41,8 @@ pub(crate) enum ClockError {
     Unconfirmed,
     #[error("the clock of this host was set while the broker started: start it again")]
     SetMeanwhile,
+    #[error("the clock of this host has jumped by {} s, and most nodes do not confirm it. {REMEDY}", .by_ms / 1_000)]
+    Jumped { by_ms: i64 },
 }
 
 /// Fails unless the quorum confirms this node's clock, or cannot check clocks. The result is the skew, ms.
@@ -86,9 +90,9 @@ impl Failures {
                 if now - *self.unconfirmed_since.get_or_insert(now) < PATIENCE {
                     return Ok(false);
                 }
-                self.unconfirmed_since = None;
                 let may_start = node.context.added_settings().broker_clock_unconfirmed_start_enable;
                 if !may_start {
+                    self.unconfirmed_since = None;
                     tracing::warn!("{error}");
                 }
                 Ok(may_start)
@@ -106,13 +110,42 @@ impl Failures {
     }
 }
 
-/// Stops the broker once a majority of the nodes agrees on another time than its own.
+/// Compares the wall clock with the monotonic one. If two nodes disagree, that tells whose clock has jumped.
+#[derive(Default)]
+struct Jumps {
+    /// How far the wall clock was ahead of the monotonic one when it was last confirmed.
+    confirmed_lead_ms: i64,
+    since: Option<Duration>,
+}
+
+impl Jumps {
+    fn check<P: NodePlatform>(&mut self, node: &Node<P>, is_confirmed: bool) -> Result<(), ClockError> {
+        let context = &node.context;
+        let lead_ms = context.host.now_ms() - context.monotonic_ms();
+        if is_confirmed {
+            self.confirmed_lead_ms = lead_ms;
+        }
+        let by_ms = lead_ms - self.confirmed_lead_ms;
+        let now = context.host.uptime();
+        let has_jumped = by_ms.abs() > context.added_settings().broker_clock_skew_max_ms;
+        self.since = has_jumped.then(|| self.since.unwrap_or(now));
+        match self.since {
+            Some(since) if now - since >= JUMP_PATIENCE => Err(ClockError::Jumped { by_ms }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Stops the broker once a majority of the nodes agrees on another time than its own, or does not confirm a jump.
 pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
     let context = &node.context;
     let warning_ms = context.added_settings().broker_clock_skew_max_ms.unsigned_abs() / WARNING_DIVISOR;
     let (mut failures, mut has_warned) = (Failures::default(), false);
+    let mut jumps = Jumps::default();
     while node.coordinator().controller.quorum.failed().is_none() && !context.is_stopping() {
-        let (skew_ms, checked) = match check(node) {
+        let checked = check(node);
+        let jump = jumps.check(node, checked.is_ok());
+        let (skew_ms, checked) = match checked {
             Ok(skew_ms) => (skew_ms, Ok(())),
             Err(error @ ClockError::Skewed { skew_ms }) => (skew_ms, Err(error)),
             // The other clock may be the wrong one.
@@ -125,7 +158,7 @@ pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
                 "the clock of this host differs from those of most nodes: the broker stops beyond broker.clock.skew.max.ms"
             );
         }
-        if let Err(error) = failures.note(checked, context.host.uptime()) {
+        if let Err(error) = failures.note(checked, context.host.uptime()).and(jump) {
             node.coordinator().controller.quorum.end(error.to_string());
         }
         context.sleep(PAUSE).await;

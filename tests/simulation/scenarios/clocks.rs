@@ -94,6 +94,18 @@ fn the_wrong_clock_of_the_only_voter_deletes_nothing_and_stops_no_other_node() {
 }
 
 #[test]
+fn of_two_nodes_that_disagree_the_one_stops_whose_clock_has_jumped() {
+    let scene = &mut with_one_voter(Plan::one_shard());
+    scene.kill(2);
+    scene.wait(11_000);
+    scene.host(1).set_wall_clock_error(MONTH_MS);
+    scene.wait(125_000);
+    assert!(scene.logged(1, "exits").iter().any(|line| line.contains("has jumped")));
+    assert!(scene.cluster.serving(1).is_none());
+    assert_eq!(scene.logged(0, "exits"), [""; 0]);
+}
+
+#[test]
 fn the_only_voter_starts_alone_if_the_operator_vouches_for_its_clock() {
     let scene = &mut with_one_voter(Plan::new(1).set("broker.clock.unconfirmed.start.enable", true));
     (0..3).for_each(|node| scene.kill(node));
