@@ -14,11 +14,11 @@ SEAWEEDFS=4.18
 # Each version reads the rustdoc JSON of only a few versions of Rust. This one reads that of 1.95.
 CARGO_SEMVER_CHECKS=0.51.0
 # Programs and files that the part `clients` installs by apt-get.
-FOR_CLIENTS=(kcat /usr/share/dictd/gcide.dict.dz curl jq kill faketime openssl /usr/sbin/ip /usr/sbin/nft chromium)
+FOR_CLIENTS=(kcat /usr/share/dictd/gcide.dict.dz curl jq faketime openssl /usr/sbin/ip /usr/sbin/nft chromium)
 # Debian's packages, where they are not named like the program.
 declare -A PACKAGE_OF=(
   [/usr/share/dictd/gcide.dict.dz]=dict-gcide [/usr/sbin/ip]=iproute2 [/usr/sbin/nft]=nftables
-  [cc]="gcc libc6-dev" [c++]=g++ [kill]=procps [mvn]=maven
+  [cc]="gcc libc6-dev" [c++]=g++ [mvn]=maven
   [promtool]=prometheus [systemd-analyze]=systemd [dpkg-deb]=dpkg
 )
 

@@ -12,15 +12,13 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from conftest import BINARY, free_port
 from kafka_tools import LIB, needs_java
-from needs import has, need
+from needs import has
 from programs import BENCH
 
 pytestmark = pytest.mark.runs("millrace-bench")
 
 
 def bench(command, *args, **options):
-    # The harness stops its brokers with this program.
-    need("kill")
     words = [BENCH, command, "--millrace", BINARY, *map(str, args)]
     return subprocess.run(words, capture_output=True, text=True, timeout=300, **options)
 
@@ -135,9 +133,7 @@ def test_scale_counts_what_a_broker_must_do(disk_path, case):
 
 
 def test_scale_sets_two_builds_side_by_side_and_says_what_it_cannot_count(disk_path, tmp_path):
-    need("kill")
     # The harness finds no perf.
-    (tmp_path / "kill").symlink_to(shutil.which("kill"))
     arguments = ["--case", "lone,leaders", "--shards", 1, "--baseline", BINARY]
     report, _, figures = scale(disk_path, *arguments, env={**os.environ, "PATH": str(tmp_path)})
     assert "System calls are not counted: perf: No such file" in report

@@ -13,6 +13,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::{
     Outcome,
     payload::Codec,
@@ -160,8 +162,11 @@ impl Running {
     }
 
     fn end(&mut self) {
-        for node in &self.nodes {
-            let _ = Command::new("kill").arg(node.id().to_string()).status();
+        for node in &mut self.nodes {
+            // The id of a process that has been waited for may belong to another one.
+            if matches!(node.try_wait(), Ok(None)) {
+                let _ = kill_process(Pid::from_child(node), Signal::TERM);
+            }
         }
         let began = Instant::now();
         for mut node in self.nodes.drain(..) {
