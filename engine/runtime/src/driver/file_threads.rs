@@ -5,10 +5,11 @@
 
 use std::{
     cell::Cell,
+    collections::VecDeque,
     io::{self, IoSlice},
     os::fd::OwnedFd,
     sync::{
-        Arc,
+        Arc, Condvar, Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering},
     },
     thread,
@@ -37,6 +38,39 @@ struct Job {
     call: FileCall,
 }
 
+/// The calls that wait for a thread. Waiting for a flume channel would allocate for each call.
+struct Queue {
+    /// `None` once the executor has ended.
+    jobs: Mutex<Option<VecDeque<Job>>>,
+    changed: Condvar,
+}
+
+impl Queue {
+    fn lock(&self) -> MutexGuard<'_, Option<VecDeque<Job>>> {
+        self.jobs.lock().expect("no holder panics")
+    }
+
+    fn push(&self, job: Job) {
+        self.lock().as_mut().expect("the executor runs").push_back(job);
+        self.changed.notify_one();
+    }
+
+    /// Waits for a job; `None` once the queue is closed.
+    fn pop(&self) -> Option<Job> {
+        let jobs = self
+            .changed
+            .wait_while(self.lock(), |jobs| jobs.as_ref().is_some_and(VecDeque::is_empty));
+        jobs.expect("no holder panics").as_mut()?.pop_front()
+    }
+
+    /// Ends the threads, and returns the number of jobs that none of them has taken.
+    fn close(&self) -> usize {
+        let cancelled = self.lock().take();
+        self.changed.notify_all();
+        cancelled.map_or(0, |jobs| jobs.len())
+    }
+}
+
 /// A call that has returned.
 pub(super) struct Finished {
     pub(super) id: Id,
@@ -55,8 +89,7 @@ struct Shared {
 
 struct Pool {
     name: String,
-    sender: flume::Sender<Job>,
-    jobs: flume::Receiver<Job>,
+    queue: Arc<Queue>,
     threads: Cell<usize>,
     threads_max: usize,
     in_flight: Cell<usize>,
@@ -64,11 +97,12 @@ struct Pool {
 
 impl Pool {
     fn start(name: String, threads_max: usize, shared: &Arc<Shared>) -> io::Result<Self> {
-        let (sender, jobs) = flume::unbounded();
         let pool = Self {
             name,
-            sender,
-            jobs,
+            queue: Arc::new(Queue {
+                jobs: Mutex::new(Some(VecDeque::new())),
+                changed: Condvar::new(),
+            }),
             threads: Cell::new(0),
             threads_max,
             in_flight: Cell::new(0),
@@ -78,12 +112,12 @@ impl Pool {
     }
 
     fn add_thread(&self, shared: &Arc<Shared>) -> io::Result<()> {
-        let jobs = self.jobs.clone();
+        let queue = Arc::clone(&self.queue);
         let shared = Arc::clone(shared);
         thread::Builder::new().name(self.name.clone()).spawn(move || {
             // Without its cores the thread is only slower.
             let _ = sched_setaffinity(None, &shared.cores);
-            for Job { id, mut call } in jobs {
+            while let Some(Job { id, mut call }) = queue.pop() {
                 let result = make(&mut call).map_err(Into::into);
                 // The executor may have ended.
                 let _ = shared.finished.send(Finished { id, call, result });
@@ -93,6 +127,12 @@ impl Pool {
         })?;
         self.threads.update(|count| count + 1);
         Ok(())
+    }
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        self.queue.close();
     }
 }
 
@@ -134,7 +174,7 @@ impl FileThreads {
 
     pub(super) fn submit(&self, id: Id, call: FileCall) {
         let pool = self.pool_of(&call);
-        pool.sender.send(Job { id, call }).expect("the pool has a receiver");
+        pool.queue.push(Job { id, call });
         pool.in_flight.update(|count| count + 1);
         if pool.threads.get() < pool.in_flight.get().min(pool.threads_max) {
             // At the host's limit of threads, the call waits for one that exists.
@@ -160,7 +200,7 @@ impl FileThreads {
 impl Drop for FileThreads {
     /// Cancels the calls that have not begun, as the end of a ring does, and waits for the others.
     fn drop(&mut self) {
-        let begun = |pool: &Pool| pool.in_flight.get() - pool.jobs.drain().count();
+        let begun = |pool: &Pool| pool.in_flight.get() - pool.queue.close();
         let until = Instant::now() + END_MAX;
         for _ in 0..begun(&self.urgent) + begun(&self.other) {
             drop(self.finished.recv_deadline(until));
