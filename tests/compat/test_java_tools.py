@@ -2,6 +2,7 @@
 
 import json
 import pathlib
+import re
 import subprocess
 import time
 import urllib.request
@@ -69,13 +70,17 @@ def test_console_tools(server):
     assert sorted(line for line in out.splitlines() if line.startswith("k")) == sorted(lines)
 
 
-def test_kafkas_tools_read_the_offsets_topic(server):
+def test_kafkas_tools_read_the_offsets_topic(make_broker):
+    # No other group may add records between the count and the read.
+    server = ["--bootstrap-server", make_broker().bootstrap]
     topic, group = name(), name()
     run(TOOLS + "ConsoleProducer", *server, "--topic", topic, stdin="x\n")
     run(TOOLS + "consumer.ConsoleConsumer", *server, "--topic", topic, "--group", group, "--from-beginning", "--max-messages", "1")
-    out = run(TOOLS + "consumer.ConsoleConsumer", *server, "--topic", "__consumer_offsets", "--from-beginning",
-              "--timeout-ms", str(int(limit(10_000))), "--formatter", "org.apache.kafka.tools.consumer.OffsetsMessageFormatter", check=False)
-    assert group in out, out
+    ends = run(TOOLS + "GetOffsetShell", *server, "--topic", "__consumer_offsets").splitlines()
+    ((_, partition, count),) = [line.split(":") for line in ends if re.fullmatch(r"__consumer_offsets:\d+:[1-9]\d*", line)]
+    out = run(TOOLS + "consumer.ConsoleConsumer", *server, "--topic", "__consumer_offsets", "--partition", partition,
+              "--offset", "earliest", "--max-messages", count, "--formatter", TOOLS + "consumer.OffsetsMessageFormatter")
+    assert group in out and topic in out, out
 
 
 def test_admin_tools(server, broker):
