@@ -50,6 +50,10 @@ NEED_DISK = {"test_bench", "test_cluster_surroundings", "test_containers", "test
 # inputs, and run on both sizes of cluster.
 SOAK = int(os.environ.get("MILLRACE_TEST_SOAK", "0"))
 
+# A broker that inherits MILLRACE_SEED refuses it as an unknown setting, but ignores MILLRACE_TEST_*.
+if "MILLRACE_SEED" in os.environ:
+    os.environ["MILLRACE_TEST_SEED"] = os.environ.pop("MILLRACE_SEED")
+
 # What the marker `runs` can name: two programs of the workspace, those of examples/, and the last release.
 PROGRAMS = {"millrace-bench", "millrace-compat", "examples", "release"}
 

@@ -27,7 +27,7 @@ def served(broker):
 
 @pytest.mark.soak
 def test_the_broker_answers_or_closes_and_lives(make_broker):
-    seed = int(os.environ.get("MILLRACE_SEED", random.randrange(1 << 32)))
+    seed = int(os.environ.get("MILLRACE_TEST_SEED", random.randrange(1 << 32)))
     print(f"MILLRACE_SEED={seed}")
     broker = make_broker(settings={"group.initial.rebalance.delay.ms": 0})
     known, offered = served_apis(), served(broker)
