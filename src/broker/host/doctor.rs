@@ -239,8 +239,14 @@ fn direct_io(dir: &Path) -> Finding {
     direct_io_in(dir, "--data-dir")
 }
 
-/// Writes and flushes a block in a folder, or in its nearest parent that exists. Returns whether that was direct.
+/// Whether the file system of a folder opens files with O_DIRECT. Nothing is written, so the disk may be full.
 pub(crate) fn has_direct_io(dir: &Path) -> io::Result<bool> {
+    with_probe_file(dir, |_| Ok(()))
+}
+
+/// Opens a file in a folder, or in its nearest parent that exists, and removes it after `check`. Returns whether
+/// the file had O_DIRECT.
+fn with_probe_file(dir: &Path, check: fn(fs::File) -> io::Result<()>) -> io::Result<bool> {
     let is_folder = |d: &&Path| d.as_os_str().is_empty() || d.exists();
     let name = dir.ancestors().find(is_folder).unwrap_or(dir).join(PROBE);
     let open = |flags| {
@@ -255,17 +261,19 @@ pub(crate) fn has_direct_io(dir: &Path) -> io::Result<bool> {
     let direct = open(O_DIRECT);
     let is_refused = matches!(&direct, Err(e) if e.kind() == ErrorKind::InvalidInput);
     let opened = if is_refused { open(0) } else { direct };
-    let written = opened.and_then(|mut file| {
-        file.write_all(&Block([0; 4096]).0)?;
-        file.sync_data()
-    });
+    let checked = opened.and_then(check);
     let _ = fs::remove_file(&name);
-    written.map(|()| !is_refused)
+    checked.map(|()| !is_refused)
+}
+
+fn write_and_flush(mut file: fs::File) -> io::Result<()> {
+    file.write_all(&Block([0; 4096]).0)?;
+    file.sync_data()
 }
 
 /// Whether direct I/O works in the folder that `option` names.
 pub(crate) fn direct_io_in(dir: &Path, option: &str) -> Finding {
-    match has_direct_io(dir) {
+    match with_probe_file(dir, write_and_flush) {
         Ok(true) => finding(DIRECT_IO, Level::Good, format!("works in {}", dir.display())),
         Ok(false) => finding(
             DIRECT_IO,
