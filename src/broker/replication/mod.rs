@@ -53,6 +53,7 @@ use millrace_engine::{
     sync::{Budget, WaitList},
 };
 use millrace_net::quic::PathStats;
+use uuid::Uuid;
 
 use self::{
     calls::Calls,
@@ -90,6 +91,8 @@ pub struct Replication<P: Platform = LinuxQuic> {
     throttled_replicas: RefCell<ThrottledReplicas>,
     checkpoints: Checkpoints,
     rebuilds: RefCell<Rebuilds>,
+    /// The restored end of each partition of a restored topic. One row has them all, and is parsed once.
+    restored_ends: RefCell<HashMap<Uuid, Vec<Offset>>>,
     /// Held while records are set aside.
     set_aside_turn: Rc<Budget>,
     /// Held while an object is read back, so that only one of them is in memory.
@@ -137,6 +140,7 @@ impl<P: Platform> Replication<P> {
             throttled_replicas: RefCell::default(),
             checkpoints: Checkpoints::default(),
             rebuilds: RefCell::default(),
+            restored_ends: RefCell::default(),
             set_aside_turn: Budget::new(1),
             read_back_turn: Budget::new(1),
             stragglers: RefCell::new(Stragglers::new(straggler_min.as_millis() as i64)),
@@ -194,6 +198,7 @@ impl<P: Platform> Replication<P> {
 
     /// The replica of a partition leaves this shard.
     pub fn removed(&self, key: &PartitionKey) {
+        self.restored_ends.borrow_mut().remove(&key.topic);
         if let Some(slot) = self.slots.borrow_mut().remove(key) {
             slot.update(self, |replica, _| replica.remove());
             slot.transfer.take();

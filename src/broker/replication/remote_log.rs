@@ -8,7 +8,7 @@
 //!   continues that catalog too.
 //! - The leader of a topic that was restored under a new id knows no sequence number of the old topic.
 
-use std::{borrow::Cow, rc::Rc, sync::Arc, time::Duration};
+use std::{borrow::Cow, collections::hash_map::Entry, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures_lite::future;
@@ -221,14 +221,26 @@ pub(super) async fn meet_catalog<P: Platform>(
 /// counts from 0 again, or from beyond the restore point, so its batches would pass for duplicates or gaps.
 /// Followers and recovery note the numbers of all batches, so every new leader must call this.
 pub(super) fn forget_restored_producers<P: Platform>(replication: &Replication<P>, slot: &Slot) {
-    let context = &replication.context;
     if !slot.partition.with_state(|log| log.producers.is_empty())
-        && let Some(origin) = context.view().image.row(&rows::TOPIC_ORIGIN.of(slot.key.topic))
-        && let Some(restored) = origin.topic.partitions.get(slot.key.partition as usize)
+        && let Some(end) = restored_end(replication, slot)
     {
-        let end = Offset(restored.end_offset);
-        context.engine.forget_producers_below(&slot.partition, end);
+        replication.context.engine.forget_producers_below(&slot.partition, end);
     }
+}
+
+/// The offset after the records that a partition was restored with.
+fn restored_end<P: Platform>(replication: &Replication<P>, slot: &Slot) -> Option<Offset> {
+    let mut by_topic = replication.restored_ends.borrow_mut();
+    let ends = match by_topic.entry(slot.key.topic) {
+        Entry::Occupied(known) => known.into_mut(),
+        Entry::Vacant(unknown) => {
+            let view = replication.context.view();
+            let origin = view.image.row(&rows::TOPIC_ORIGIN.of(slot.key.topic))?;
+            let partitions = origin.topic.partitions.iter();
+            unknown.insert(partitions.map(|restored| Offset(restored.end_offset)).collect())
+        }
+    };
+    ends.get(slot.key.partition as usize).copied()
 }
 
 /// Waits until a replica is no longer elected for `epoch`. The next leader's requests then wait for the
