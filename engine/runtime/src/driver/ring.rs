@@ -119,7 +119,8 @@ impl Ring {
 
     /// Fills the ring with operations that wait for a place; says whether none is left.
     fn refill(&self) -> bool {
-        let (mut waiting, mut ring) = (self.waiting.borrow_mut(), self.ring.borrow_mut());
+        let mut waiting = self.waiting.borrow_mut();
+        let mut ring = self.ring.borrow_mut();
         let mut submission = ring.submission();
         while let Some(entry) = waiting.front() {
             // SAFETY: as in `push`.

@@ -145,7 +145,9 @@ pub(crate) async fn read_uncommitted(
     let slot = service.replication.slot(&led.key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(led.epoch)?;
     slot.check_not_deposed(&service.replication)?;
-    let (engine, partition, from) = (&service.context.engine, &slot.partition, Offset(offset));
+    let engine = &service.context.engine;
+    let partition = &slot.partition;
+    let from = Offset(offset);
     // The cleaner works below the last stable offset. There, only a committed read gets batches and
     // aborted transactions that belong together.
     let is_stable = from < partition.last_stable_offset();
