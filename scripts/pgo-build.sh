@@ -22,7 +22,8 @@ PROFDATA="$(rustc --print sysroot)/lib/rustlib/$HOST/bin/llvm-profdata"
 
 build() { # RUSTFLAGS
   # With --target they do not count for build scripts and procedural macros.
-  RUSTFLAGS="$1" CARGO_TARGET_DIR="$DIR/target" cargo build --release --locked --target "$HOST" --bin millrace >&2
+  # The level replaces those of Cargo.toml, which leaves some crates unoptimised to shorten a first build.
+  RUSTFLAGS="-Copt-level=3 $1" CARGO_TARGET_DIR="$DIR/target" cargo build --release --locked --target "$HOST" --bin millrace >&2
 }
 
 # A run that is invalid because the load came late is as good for a profile, but one that failed is not.
