@@ -23,6 +23,8 @@ def bench(command, *args, **options):
     return subprocess.run(words, capture_output=True, text=True, timeout=300, **options)
 
 
+# The harness waits only 3 s for the last acknowledgements.
+@pytest.mark.alone
 def test_librdkafka_receives_all_that_it_produced(broker, tmp_path):
     command = [BENCH, "run", "--target", broker.bootstrap, "--client", "librdkafka", "--workload", "end-to-end"]
     command += ["--rate", "500", "--warm-up", "1", "--seconds", "2", "--out", tmp_path]

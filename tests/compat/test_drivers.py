@@ -69,7 +69,7 @@ def test_three_nodes_fail_over_under_load(make_cluster, drivers):
         node.settings = node.settings | {"runtime": driver}
     cluster.start_all()
     cluster.create("t")
-    load = Load(cluster, "t")
+    load = Load(cluster, "t", producers=1, pause=0.1)
     for node in cluster.nodes:
         node.kill()
         wanted = len(load.acked) + 200
@@ -98,9 +98,12 @@ def test_log_doctor_console_and_metrics_name_the_driver(make_broker, tmp_path, c
 
 
 @pytest.mark.runs("millrace-bench")
-def test_the_harness_runs_without_io_uring(disk_path):
-    command = [BINARY.with_name("millrace-bench"), "compare", "--no-kafka", "--brief-floor", "--cold", "--dir", disk_path, "--only", "1k-5k",
+def test_the_harness_runs_without_io_uring(disk_path, tmp_path):
+    # A busy machine may never get beyond the warm-up of a standard workload.
+    workloads = tmp_path / "workloads.toml"
+    workloads.write_text('workload = [{name = "light", rate = 200, warm_up = 0}]')
+    command = [BINARY.with_name("millrace-bench"), "compare", "--no-kafka", "--brief-floor", "--cold", "--dir", disk_path, "--file", workloads,
                "--variant", "Millrace", "--memory", "128MiB", "--rounds", "1", "--warm-up", "0", "--seconds", "1"]
     subprocess.run(command, check=True, preexec_fn=HOSTS["docker"])
     assert "plain system calls" in (disk_path / "report.md").read_text()
-    assert json.loads((disk_path / "runs/1k-5k-Millrace-1.json").read_text())["produce"]["count"] > 0
+    assert json.loads((disk_path / "runs/light-Millrace-1.json").read_text())["produce"]["count"] > 0

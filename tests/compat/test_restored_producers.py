@@ -3,7 +3,7 @@
 import pytest
 from restoring import SMALL, Site
 from tiering import Store, Topic
-from transaction_requests import OK, Client, batch
+from transaction_requests import OK, Client, batch, wait
 
 # One producer counts from 0 again, one is beyond the restore point, and one returns only after a crash.
 RESTARTED, AHEAD, LATE = 1, 2, 3
@@ -27,6 +27,8 @@ def test_a_restored_topic_knows_only_its_own_sequence_numbers(make_broker, make_
             send(served, "old", producer_id, sequence, "old")
     site.run("backup", "now")
     site.run("topic", "restore", "old", "--as", "new")
+    client = Client(served.bootstrap)
+    wait("the topic is served", lambda: client.fetch("new", 0) == OK)
 
     assert send(served, "new", RESTARTED, 0, "first") == 9
     assert send(served, "new", AHEAD, 20, "second") == 10
@@ -35,7 +37,9 @@ def test_a_restored_topic_knows_only_its_own_sequence_numbers(make_broker, make_
         served.start()
     else:
         served.wait_in_sync("new")
-        served.node(served.partitions("new")[0].leader).kill()
+        leader = served.partitions("new")[0].leader
+        assert leader > 0
+        served.node(leader).kill()
 
     assert send(served, "new", RESTARTED, 0, "first") == 9, "a retry is still a duplicate"
     assert send(served, "new", RESTARTED, 1, "third") == 11

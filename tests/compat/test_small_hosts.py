@@ -29,8 +29,8 @@ def journal_bytes(broker):
     return sum(path.stat().st_size for path in pathlib.Path(broker.data_dir).glob("journal/*.journal"))
 
 
-@pytest.mark.parametrize(("volume_mib", "shards"), [(256, 1), (1024, 15)])
-def test_three_quarters_of_a_small_volume_are_for_records(mount, make_broker, tmp_path, volume_mib, shards):
+@pytest.mark.parametrize(("volume_mib", "shards", "journals_kib"), [(256, 1, 8 * 4096), (1024, 15, 15 * 6 * 1280)])
+def test_three_quarters_of_a_small_volume_are_for_records(mount, make_broker, tmp_path, volume_mib, shards, journals_kib):
     data_dir = mount("-t", "tmpfs", "-o", f"size={volume_mib}M")
     # This file stands for most of the records, which would take a minute to write.
     with open(tmp_path / "filler", "wb") as filler:
@@ -38,6 +38,7 @@ def test_three_quarters_of_a_small_volume_are_for_records(mount, make_broker, tm
     broker = make_broker(settings={"cores": shards}, data_dir=data_dir)
     client = Client(broker.bootstrap)
     topic = client.create(partitions=shards)
+    wait("the journals take their share", lambda: journal_bytes(broker) >= journals_kib << 10)
     records = batch([VALUE])
     count = 0
     while (error := client.produce(topic, count % shards, records)) == OK:
