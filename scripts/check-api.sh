@@ -33,10 +33,32 @@ unpack() { # < ARCHIVE
   tar -x --touch -C "$WORK/sources"
 }
 
+# Prints the crates that a crate re-exports.
+parts_of() { # CRATE
+  case "$1" in
+    millrace) echo millrace-broker millrace-cli millrace-monitoring "$(parts_of millrace-cli)" ;;
+    millrace-cli) echo millrace-cli-common millrace-cli-records ;;
+  esac
+}
+
+# Prints a crate's description with the items of its parts, because cargo-semver-checks reads no other crate.
+with_parts() { # FOLDER OF THE JSON FILES, CRATE
+  local files=("$1/${2//-/_}.json") part
+  for part in $(parts_of "$2"); do
+    [ ! -e "$1/${part//-/_}.json" ] || files+=("$1/${part//-/_}.json")
+  done
+  scripts/public-api.py inline "${files[@]}"
+}
+
 # cargo-semver-checks can run rustdoc itself, but then ignores Cargo.lock and the [patch] that builds
 # the raft crate without protoc. Stable rustdoc writes JSON only with RUSTC_BOOTSTRAP.
-describe() { # FOLDER FOR THE JSON FILES, FURTHER CRATES…
-  local described=("${crates[@]}" "${@:2}")
+describe() { # FOLDER FOR THE JSON FILES
+  local described=("${crates[@]}") part
+  if [[ " ${crates[*]} " =~ \ millrace(-cli)?\  ]]; then
+    for part in $(parts_of millrace); do
+      if grep -qx "name = \"$part\"" "$WORK/sources/Cargo.lock"; then described+=("$part"); fi
+    done
+  fi
   rm -rf "$1" "$WORK/target/doc"
   RUSTC_BOOTSTRAP=1 CARGO_PROFILE_DEV_OPT_LEVEL=0 \
     RUSTDOCFLAGS="-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow" \
@@ -63,15 +85,7 @@ if [ "$*" = --freeze ]; then
 fi
 scripts/test-tools.sh "$TOOLS" api
 git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | unpack
-parts=()
-[[ " ${crates[*]} " != *" millrace "* ]] || parts=(millrace-broker millrace-cli millrace-monitoring)
-describe "$WORK/current" "${parts[@]}"
-# The crate `millrace` re-exports its parts, and cargo-semver-checks does not look into other crates.
-if [ ${#parts[@]} != 0 ]; then
-  files=("${parts[@]/%/.json}")
-  (cd "$WORK/current" && "$OLDPWD/scripts/public-api.py" inline millrace.json "${files[@]//-/_}" >whole.json &&
-    mv whole.json millrace.json)
-fi
+describe "$WORK/current"
 
 # Whether a report's only findings are type parameters on methods that had none. No caller can have named
 # those, and `arguments.rs` of the client says why they are inferred.
@@ -83,10 +97,11 @@ is_harmless() { # REPORT
 broken=()
 for crate in "${crates[@]}"; do
   echo "check-api.sh: $crate" >&2
-  file="${crate//-/_}.json"
+  with_parts "$WORK/released" "$crate" >"$WORK/released.json"
+  with_parts "$WORK/current" "$crate" >"$WORK/current.json"
   # `minor` allows additions only, whatever the version numbers say.
   report=$("$TOOLS/semver-checks/bin/cargo-semver-checks" semver-checks --release-type minor --color never \
-    --baseline-rustdoc "$WORK/released/$file" --current-rustdoc "$WORK/current/$file") ||
+    --baseline-rustdoc "$WORK/released.json" --current-rustdoc "$WORK/current.json") ||
     is_harmless "$report" || broken+=("$crate")
   [ -z "$report" ] || echo "$report"
 done

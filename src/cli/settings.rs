@@ -6,12 +6,8 @@ use millrace_broker::{
     config::{ConfigError, Sources, StaticSettings},
     data_dir::identity,
 };
+use millrace_cli_common::at::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};
 use millrace_cluster::metadata::NodeId;
-
-/// The variable that names brokers.
-pub const BOOTSTRAP_VARIABLE: &str = "MILLRACE_BOOTSTRAP";
-/// The variable that names a profile.
-pub const PROFILE_VARIABLE: &str = "MILLRACE_PROFILE";
 
 /// Settings from a file, the environment, and options.
 ///
@@ -44,13 +40,4 @@ pub fn node_id_of(settings: &StaticSettings, data_dir: &Path) -> Option<NodeId> 
         true => Some(NodeId(settings.broker(|_| None).node_id)),
         false => identity::node_id(data_dir),
     }
-}
-
-/// Reads an argument of the form NAME=VALUE.
-///
-/// # Errors
-/// A text that says how to write it.
-pub fn name_and_value(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("it has no value: write NAME=VALUE")?;
-    Ok((name.trim().to_owned(), value.to_owned()))
 }

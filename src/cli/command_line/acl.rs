@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use super::{
     At,
+    arguments::{client_address, name_or_prefix, user_name},
     names::{warn_of_id, warn_of_user},
-    text::{client_address, name_or_prefix, user_name},
 };
 use crate::output::{Output, show, table};
 

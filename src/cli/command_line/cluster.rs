@@ -16,7 +16,7 @@ use millrace_cluster::metadata::NodeId;
 use rustix::event::{self, PollFd, PollFlags, Timespec};
 use serde_json::json;
 
-use super::{At, cert::written, text::topic_and_partition};
+use super::{At, arguments::topic_and_partition, cert::written};
 use crate::{
     admin::{
         nodes,

@@ -28,8 +28,8 @@ use serde_json::json;
 
 use super::{
     At,
+    arguments::topic_and_partition,
     brokers::{ask_all, complete},
-    text::topic_and_partition,
 };
 use crate::{
     admin::replicas::ids,

@@ -15,7 +15,9 @@ use super::{
     BOOTSTRAP_VARIABLE, PROFILE_VARIABLE,
     at::{LOCAL_BROKER, variable},
     name_and_value,
-    profile_file::{BROKERS, ProfileError, Profiles, Properties, check_brokers},
+    profile_file::{
+        BROKERS, ProfileError, Profiles, Properties, REGISTRY_LOGIN, REGISTRY_PREFIX, REGISTRY_URL, check_brokers,
+    },
     user::read_password,
 };
 use crate::output::{Output, or_dash, report, show, table};
@@ -24,18 +26,6 @@ use crate::output::{Output, or_dash, report, show, table};
 const NAME_BYTES_MAX: usize = 128;
 /// librdkafka's other name for [`BROKERS`].
 const BROKER_LIST: &str = "metadata.broker.list";
-/// The property with the address of the schema registry.
-pub(super) const REGISTRY_URL: &str = "schema.registry.url";
-/// Confluent's clients take each property of the registry's login with and without this prefix.
-pub(super) const REGISTRY_PREFIX: &str = "schema.registry.";
-/// The properties of the registry's login, in the order of the fields of `Login`.
-pub(super) const REGISTRY_LOGIN: [&str; 5] = [
-    "basic.auth.user.info",
-    "bearer.auth.token",
-    "bearer.auth.token.file",
-    "bearer.auth.logical.cluster",
-    "bearer.auth.identity.pool.id",
-];
 /// Properties whose values are shown, beside those that name files. Any other may be a secret.
 const PUBLIC: [&str; 11] = [
     "client.id",

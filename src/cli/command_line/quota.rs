@@ -16,8 +16,8 @@ use serde::Serialize;
 
 use super::{
     At,
+    arguments::user_name,
     names::{warn_of_id, warn_of_user},
-    text::user_name,
 };
 use crate::output::{Output, or_dash, report, show, table};
 

@@ -14,7 +14,7 @@ use millrace_net::kafka::messages::{ListTransactionsRequest, describe_transactio
 use serde::Serialize;
 use serde_json::json;
 
-use super::{At, text::topic_and_partition};
+use super::{At, arguments::topic_and_partition};
 use crate::output::{Output, or_dash, report, show, table};
 
 const ONGOING: &str = "Ongoing";

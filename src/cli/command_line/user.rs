@@ -21,7 +21,7 @@ use millrace_net::text::{FILE_BYTES_MAX, first_line, read_file};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{At, names::warn_of_user, text::user_name};
+use super::{At, arguments::user_name, names::warn_of_user};
 use crate::output::{Output, report, show, table};
 
 /// `millrace user …`

@@ -6,6 +6,7 @@ use std::{
 };
 
 use millrace_broker::config::{ConfigError, StaticSettings, registry::find_broker_setting};
+use millrace_cli_common::properties::name_and_value;
 use serde::Serialize;
 
 use super::{
@@ -18,7 +19,7 @@ use super::{
 use crate::{
     output::{Output, show},
     progress::Progress,
-    settings::{name_and_value, settings_of},
+    settings::settings_of,
 };
 
 /// The subcommands of `millrace tune`.

@@ -1,46 +1,13 @@
-//! Texts of options: partitions, and bytes with escapes or as the format of `consume`.
+//! Texts of options: bytes with escapes, and the format of `consume`.
 
 use std::{
-    convert::Infallible,
     io::{self, Write},
-    net::IpAddr,
     str::FromStr,
 };
 
 use bytes::Bytes;
 use millrace_client::requests::{records::Record, terminal::escaped};
 use thiserror::Error;
-
-/// The name of a user. Kafka's tools have `User:` before it.
-pub(super) fn user_name(text: &str) -> Result<String, Infallible> {
-    Ok(text.strip_prefix("User:").unwrap_or(text).to_owned())
-}
-
-/// A name, the beginning of names with a * at its end, or * for all.
-pub(super) fn name_or_prefix(text: &str) -> Result<String, &'static str> {
-    match text.strip_suffix('*').unwrap_or(text).contains('*') {
-        true => Err("a * can only stand at the end"),
-        false => Ok(text.to_owned()),
-    }
-}
-
-/// An IP address, or * for all.
-pub(super) fn client_address(text: &str) -> Result<String, &'static str> {
-    match text == "*" || text.parse::<IpAddr>().is_ok() {
-        true => Ok(text.to_owned()),
-        false => Err("expected an IP address: names are not looked up"),
-    }
-}
-
-/// Reads the name of a partition, such as orders-3.
-///
-/// # Errors
-/// What to write.
-pub(super) fn topic_and_partition(text: &str) -> Result<(String, i32), &'static str> {
-    const FORM: &str = "write the topic and the number of the partition: orders-3";
-    let (topic, partition) = text.rsplit_once('-').ok_or(FORM)?;
-    Ok((topic.to_owned(), partition.parse().map_err(|_| FORM)?))
-}
 
 /// What is wrong with a text.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -159,7 +126,7 @@ impl FromStr for Format {
 
 /// How the bytes of keys, values and headers are printed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Encoding {
+pub(crate) enum Encoding {
     /// Unchanged.
     Raw,
     /// For a terminal, which would obey control characters. Only line feeds and tabs are kept.
@@ -167,7 +134,7 @@ pub(super) enum Encoding {
 }
 
 impl Encoding {
-    pub(super) fn write(self, out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(self, out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
         const KEPT: [char; 2] = ['\n', '\t'];
         if self == Self::Raw {
             return out.write_all(bytes);
@@ -187,18 +154,18 @@ impl Encoding {
 }
 
 /// What a format can show of a record.
-pub(super) struct Fields<'a, H> {
-    pub(super) topic: &'a str,
-    pub(super) partition: i32,
-    pub(super) offset: i64,
-    pub(super) timestamp: i64,
-    pub(super) key: Option<&'a [u8]>,
-    pub(super) value: Option<&'a [u8]>,
+pub(crate) struct Fields<'a, H> {
+    pub(crate) topic: &'a str,
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) value: Option<&'a [u8]>,
     /// Empty unless the key was decoded.
-    pub(super) key_type: &'a [u8],
-    pub(super) value_type: &'a [u8],
+    pub(crate) key_type: &'a [u8],
+    pub(crate) value_type: &'a [u8],
     /// An iterator over names and values.
-    pub(super) headers: H,
+    pub(crate) headers: H,
 }
 
 impl Format {
@@ -229,25 +196,25 @@ impl Format {
     }
 
     /// Whether it prints the key or its type.
-    pub(super) fn has_key(&self) -> bool {
+    pub(crate) fn has_key(&self) -> bool {
         self.0.iter().any(|piece| matches!(piece, Piece::Key | Piece::KeyType))
     }
 
     /// Whether it prints the value or its type.
-    pub(super) fn has_value(&self) -> bool {
+    pub(crate) fn has_value(&self) -> bool {
         self.0
             .iter()
             .any(|piece| matches!(piece, Piece::Value | Piece::ValueType))
     }
 
     /// Whether it prints the type of the key or of the value.
-    pub(super) fn has_type(&self) -> bool {
+    pub(crate) fn has_type(&self) -> bool {
         self.0
             .iter()
             .any(|piece| matches!(piece, Piece::KeyType | Piece::ValueType))
     }
 
-    pub(super) fn write_fields<'a, H>(
+    pub(crate) fn write_fields<'a, H>(
         &self,
         out: &mut impl Write,
         record: &Fields<'a, H>,

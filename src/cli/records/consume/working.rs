@@ -23,7 +23,7 @@ use super::{
     printer::{Printer, output_failed},
     reading::{LEAVING, OUTPUT_BYTES, PIECE_BYTES, TICK},
 };
-use crate::command_line::client_errors::explained;
+use crate::client_errors::explained;
 
 /// Most records that are acquired at once.
 const RECORDS_MAX: u64 = 500;

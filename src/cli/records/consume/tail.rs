@@ -17,7 +17,7 @@ use millrace_client::{
 };
 
 use super::reading::{LEAVING, TICK};
-use crate::command_line::client_errors::explained;
+use crate::client_errors::explained;
 
 /// How many times wider a window is than the one after it.
 const GROWTH: i64 = 4;

@@ -24,7 +24,7 @@ use super::{
     summary::Summary,
     writing::Writing,
 };
-use crate::command_line::{lines::Block, meter::Meter, record_json};
+use crate::{lines::Block, meter::Meter, record_json};
 
 /// Time between two looks whether a signal has come.
 const LOOK: Duration = Duration::from_millis(100);

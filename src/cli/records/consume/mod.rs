@@ -18,6 +18,11 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_cli_common::{
+    at::At,
+    output::Output,
+    place::{place, warn_of_future},
+};
 use millrace_client::{
     Config, Consumer, ConsumerConfig, ShareConfig, ShareConsumer,
     consumer::{Seek, TopicPartition},
@@ -37,14 +42,7 @@ use self::{
     reading::Reading,
     working::{Working, start_at_beginning},
 };
-use super::{
-    At,
-    client_errors::explained,
-    place::{place, warn_of_future},
-    signals::stop_on_signals,
-    text::Format,
-};
-use crate::output::Output;
+use super::{client_errors::explained, signals::stop_on_signals, text::Format};
 
 /// Time between looks for new partitions.
 const REFRESH: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@ use millrace_client::{
     requests::{ClientError, error::explain},
 };
 
-pub(super) fn explained(error: Error) -> ClientError {
+pub(crate) fn explained(error: Error) -> ClientError {
     let copy = |source: &io::Error| io::Error::new(source.kind(), source.to_string());
     match error {
         Error::Consume(error) => explained_of_consumer(error),

@@ -9,16 +9,16 @@ use millrace_client::requests::{tell, terminal::escaped};
 const TICK: Duration = Duration::from_millis(200);
 
 /// A line that shows progress. It is cleared when this is dropped, also after an error.
-pub(crate) struct Progress(ProgressBar);
+pub struct Progress(ProgressBar);
 
 impl Progress {
     /// For work of unknown length.
-    pub(crate) fn waiting(what: &str) -> Self {
+    pub fn waiting(what: &str) -> Self {
         Self::new(ProgressBar::no_length(), "{spinner} {elapsed} {wide_msg}", what)
     }
 
     /// For `total` steps, such as "partitions moved".
-    pub(crate) fn counting(total: usize, what: &str) -> Self {
+    pub fn counting(total: usize, what: &str) -> Self {
         let template = "{bar:20} {elapsed} {pos} of {len} {wide_msg}";
         Self::new(ProgressBar::new(total as u64), template, what)
     }
@@ -34,22 +34,22 @@ impl Progress {
     }
 
     /// Replaces the words of the line.
-    pub(crate) fn describe(&self, what: &str) {
+    pub fn describe(&self, what: &str) {
         self.0.set_message(escaped(what).into_owned());
     }
 
     /// Notes how many steps are done.
-    pub(crate) fn reach(&self, done: usize) {
+    pub fn reach(&self, done: usize) {
         self.0.set_position(done as u64);
     }
 
     /// The time that the other steps will take, judged by those that are done.
-    pub(crate) fn time_left(&self) -> Duration {
+    pub fn time_left(&self) -> Duration {
         self.0.eta()
     }
 
     /// Prints a message above the line.
-    pub(crate) fn tell(&self, what: impl Display) {
+    pub fn tell(&self, what: impl Display) {
         self.0.suspend(|| tell(what));
     }
 }

@@ -20,6 +20,11 @@ use std::{
 
 use bytes::Bytes;
 use clap::{ValueEnum, error::ErrorKind};
+use millrace_cli_common::{
+    at::At,
+    output::{Output, show},
+    properties::name_and_value,
+};
 use millrace_client::{
     producer::Compression,
     requests::{ClientError, tell, terminal},
@@ -27,13 +32,10 @@ use millrace_client::{
 
 use self::sending::Sending;
 use super::{
-    At,
     lines::{Block, Lines},
-    name_and_value,
     signals::stop_on_signals,
     text::unescape,
 };
-use crate::output::{Output, show};
 
 /// Blocks that are read ahead.
 const BLOCKS: usize = 16;

@@ -25,7 +25,19 @@ use toml::{Table, Value};
 use super::properties;
 
 /// The property that every profile has.
-pub(super) const BROKERS: &str = "bootstrap.servers";
+pub const BROKERS: &str = "bootstrap.servers";
+/// The property with the address of the schema registry.
+pub const REGISTRY_URL: &str = "schema.registry.url";
+/// Confluent's clients take each property of the registry's login with and without this prefix.
+pub const REGISTRY_PREFIX: &str = "schema.registry.";
+/// The properties of the registry's login, in the order of the fields of `Login`.
+pub const REGISTRY_LOGIN: [&str; 5] = [
+    "basic.auth.user.info",
+    "bearer.auth.token",
+    "bearer.auth.token.file",
+    "bearer.auth.logical.cluster",
+    "bearer.auth.identity.pool.id",
+];
 const CURRENT: &str = "current";
 const PROFILES: &str = "profiles";
 const HEADER: &str = "# Written by `millrace profile`, which keeps no other comments. It may hold passwords.\n\n";
@@ -34,7 +46,7 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Why profiles cannot be read or changed.
 #[derive(Debug, Error)]
-pub(super) enum ProfileError {
+pub enum ProfileError {
     #[error("there is no profile {name:?}: {advice}")]
     Unknown { name: String, advice: &'static str },
     #[error(
@@ -67,25 +79,25 @@ impl From<ProfileError> for ClientError {
 
 /// One profile: Kafka's client properties, [`BROKERS`] among them.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Properties(pub(super) BTreeMap<String, String>);
+pub struct Properties(pub BTreeMap<String, String>);
 
 impl Properties {
-    pub(super) fn brokers(&self) -> &str {
+    pub fn brokers(&self) -> &str {
         self.0.get(BROKERS).map_or("", String::as_str)
     }
 
     /// Loads its certificates and its login. Errors name it as `name`.
-    pub(super) fn security(&self, name: &str) -> Result<Security, ClientError> {
+    pub fn security(&self, name: &str) -> Result<Security, ClientError> {
         properties::security(&format!("profile {}", escaped(name)), &self.0)
     }
 }
 
 /// The contents of the file.
 #[derive(Default, PartialEq, Eq)]
-pub(super) struct Profiles {
+pub struct Profiles {
     /// The profile of commands that name no cluster. It may be missing from `all` after an edit.
-    pub(super) current: Option<String>,
-    pub(super) all: BTreeMap<String, Properties>,
+    pub current: Option<String>,
+    pub all: BTreeMap<String, Properties>,
 }
 
 /// Where the file is. As the XDG specification asks, a relative path counts as none.
@@ -108,7 +120,7 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> ProfileError + use<'_> {
 
 impl Profiles {
     /// The user's profiles; none without a file.
-    pub(super) fn read() -> Result<Self, ProfileError> {
+    pub fn read() -> Result<Self, ProfileError> {
         path().map_or_else(|| Ok(Self::default()), |path| Self::read_from(&path))
     }
 
@@ -129,7 +141,7 @@ impl Profiles {
     }
 
     /// Reads, changes and replaces the file. Other processes that change it wait.
-    pub(super) fn change<T>(change: impl FnOnce(&mut Self) -> Result<T, ProfileError>) -> Result<T, ProfileError> {
+    pub fn change<T>(change: impl FnOnce(&mut Self) -> Result<T, ProfileError>) -> Result<T, ProfileError> {
         let path = path().ok_or(ProfileError::NoFolder)?;
         let folder = path.parent().expect("the path has several parts");
         let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
@@ -147,7 +159,7 @@ impl Profiles {
         Ok(result)
     }
 
-    pub(super) fn get(&self, name: &str) -> Result<&Properties, ProfileError> {
+    pub fn get(&self, name: &str) -> Result<&Properties, ProfileError> {
         self.all.get(name).ok_or_else(|| ProfileError::Unknown {
             name: name.to_owned(),
             advice: match self.all.is_empty() {
@@ -157,7 +169,7 @@ impl Profiles {
         })
     }
 
-    pub(super) fn current(&self) -> Result<Option<(&str, &Properties)>, ProfileError> {
+    pub fn current(&self) -> Result<Option<(&str, &Properties)>, ProfileError> {
         let Some(name) = &self.current else { return Ok(None) };
         let properties = self.all.get(name);
         let properties = properties.ok_or_else(|| ProfileError::UnknownCurrent(name.clone()))?;
@@ -267,7 +279,7 @@ fn flatten(prefix: &str, table: Table, properties: &mut BTreeMap<String, String>
 }
 
 /// Fails with the first invalid address in the list, and the reason.
-pub(super) fn check_brokers(list: &str) -> Result<(), String> {
+pub fn check_brokers(list: &str) -> Result<(), String> {
     for (_, address) in address::of_brokers(list) {
         address::split_told(address).map_err(|reason| format!("{address:?}: {reason}"))?;
     }

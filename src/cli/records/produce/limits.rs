@@ -6,8 +6,10 @@
 use std::ops::Range;
 
 use millrace_client::requests::Cluster;
+use millrace_net::kafka::messages::{DescribeConfigsRequest, describe_configs::DescribeConfigsResource};
 
-use crate::command_line::config::{self, Kind};
+/// Kafka's resource type for the settings of a topic.
+const TOPIC_RESOURCE: i8 = 2;
 
 /// Maximum overhead of a batch with one record, beside its key, value and headers, in bytes.
 const BATCH_OVERHEAD: usize = 96;
@@ -45,8 +47,17 @@ pub(super) struct Limits {
 impl Limits {
     /// Kafka's defaults stand in if the user may not read the settings.
     pub(super) fn of(cluster: &mut Cluster, topic: &str) -> Self {
-        let settings = config::describe(cluster, Kind::Topic, topic).unwrap_or_default();
-        let text = |name: &str| settings.iter().find(|it| it.name == name)?.value.as_deref();
+        let request = DescribeConfigsRequest {
+            resources: vec![DescribeConfigsResource {
+                resource_type: TOPIC_RESOURCE,
+                resource_name: topic.into(),
+                configuration_keys: None,
+            }],
+            ..Default::default()
+        };
+        let response = cluster.any().call(4, &request).unwrap_or_default();
+        let settings = response.results.iter().flat_map(|result| &result.configs);
+        let text = |name: &str| settings.clone().find(|it| &*it.name == name)?.value.as_deref();
         let number = |name: &str| text(name)?.parse::<i64>().ok();
         let keeps_timestamps = text("message.timestamp.type") != Some("LogAppendTime");
         let time_ms = |name: &str, default: i64| match keeps_timestamps {

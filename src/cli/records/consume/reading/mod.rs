@@ -29,7 +29,7 @@ use super::{
     plan::Plan,
     printer::{Printer, output_failed},
 };
-use crate::command_line::client_errors::explained;
+use crate::client_errors::explained;
 
 /// Time between commits.
 const COMMIT: Duration = Duration::from_secs(1);

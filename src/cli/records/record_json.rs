@@ -17,7 +17,7 @@ const NO_TIMESTAMP: i64 = -1;
 /// Bytes that are not UTF-8 are null, and in Base64 in the field that follows.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct JsonRecord<'a> {
+pub(crate) struct JsonRecord<'a> {
     topic: Option<Cow<'a, str>>,
     partition: Option<i32>,
     offset: Option<i64>,
@@ -59,7 +59,7 @@ fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(field: D) -> Result<O
 }
 
 impl<'a> JsonRecord<'a> {
-    pub(super) fn of(record: &Record<'a>) -> Self {
+    pub(crate) fn of(record: &Record<'a>) -> Self {
         let (key, key_base64) = encode(record.key());
         let (value, value_base64) = encode(record.value());
         Self {
@@ -140,18 +140,18 @@ fn decode_required(
 
 /// What a line says of a record.
 #[derive(PartialEq, Eq, Debug, Default)]
-pub(super) struct Parsed {
-    pub(super) topic: Option<String>,
-    pub(super) partition: Option<i32>,
-    pub(super) timestamp_ms: Option<i64>,
-    pub(super) key: Option<Vec<u8>>,
-    pub(super) value: Option<Vec<u8>>,
-    pub(super) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+pub(crate) struct Parsed {
+    pub(crate) topic: Option<String>,
+    pub(crate) partition: Option<i32>,
+    pub(crate) timestamp_ms: Option<i64>,
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) value: Option<Vec<u8>>,
+    pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 /// Why a line is not a valid record.
 #[derive(PartialEq, Eq, Debug, Error)]
-pub(super) enum JsonError {
+pub(crate) enum JsonError {
     #[error("it has zero bytes, as UTF-16 does: convert the input with `iconv -f UTF-16LE -t UTF-8`")]
     ZeroBytes,
     #[error("byte {position} is not UTF-8: convert the input with `iconv`, or put binary data into value_base64")]
@@ -173,7 +173,7 @@ pub(super) enum JsonError {
 }
 
 /// Reads a line. `None` if it is blank.
-pub(super) fn parse(line: &[u8]) -> Result<Option<Parsed>, JsonError> {
+pub(crate) fn parse(line: &[u8]) -> Result<Option<Parsed>, JsonError> {
     if line.contains(&0) {
         return Err(JsonError::ZeroBytes);
     }

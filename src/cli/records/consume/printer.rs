@@ -18,7 +18,7 @@ use rustix::{
 };
 
 use super::decoding::{Decoded, Decoding, Label};
-use crate::command_line::{
+use crate::{
     meter::Meter,
     record_json::JsonRecord,
     text::{Encoding, Fields, Format},

@@ -8,14 +8,13 @@ use std::{
 };
 
 use millrace_broker::schema_registry::{Login, Registry};
+use millrace_cli_common::profile_file::{REGISTRY_LOGIN, REGISTRY_PREFIX, REGISTRY_URL};
 use millrace_client::{
     Config, Error,
     consumer::{Record, fetch_description},
     requests::{ClientError, tell, terminal::escaped},
 };
 use millrace_values::{Cache, Decoder, Framed, Loaded, Part, Subject, TypeId};
-
-use crate::command_line::profile::{REGISTRY_LOGIN, REGISTRY_PREFIX, REGISTRY_URL};
 
 /// Bytes of the JSON of one key or value.
 const JSON_BYTES_MAX: usize = 16 << 20;

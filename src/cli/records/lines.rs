@@ -16,7 +16,7 @@ const WIDE_BOMS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
 /// Why the input cannot be read further.
 #[derive(Debug, Error)]
-pub(super) enum LineError {
+pub(crate) enum LineError {
     #[error("line {line} cannot be read: {source}")]
     Io { line: u64, source: io::Error },
     #[error("line {line} is longer than {} MiB", LINE_MAX >> 20)]
@@ -31,13 +31,13 @@ pub(super) enum LineError {
 
 impl LineError {
     /// Whether raw lines would not have this error.
-    pub(super) fn is_about_text(&self) -> bool {
+    pub(crate) fn is_about_text(&self) -> bool {
         matches!(self, Self::Utf16 | Self::CarriageReturns)
     }
 }
 
 /// Reads lines in blocks.
-pub(super) struct Lines<R> {
+pub(crate) struct Lines<R> {
     input: BufReader<R>,
     /// Whether everything but the line feed belongs to a line.
     is_raw: bool,
@@ -47,22 +47,22 @@ pub(super) struct Lines<R> {
 }
 
 /// Whole lines, each with one line feed at its end.
-pub(super) struct Block {
-    pub(super) bytes: Bytes,
+pub(crate) struct Block {
+    pub(crate) bytes: Bytes,
     /// The error that ended the input after these lines, if any.
-    pub(super) error: Option<LineError>,
+    pub(crate) error: Option<LineError>,
 }
 
 impl Block {
     /// Its lines, without their line feeds.
-    pub(super) fn lines(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &[u8]> {
         let lines = self.bytes.split_inclusive(|byte| *byte == b'\n');
         lines.map(|line| &line[..line.len() - 1])
     }
 }
 
 impl<R: Read> Lines<R> {
-    pub(super) fn new(input: R, is_raw: bool) -> Self {
+    pub(crate) fn new(input: R, is_raw: bool) -> Self {
         Self {
             input: BufReader::with_capacity(BLOCK_BYTES, input),
             is_raw,
@@ -72,12 +72,12 @@ impl<R: Read> Lines<R> {
     }
 
     /// Whether no block follows.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
     /// Waits for a line, and takes as many more as there are without waiting.
-    pub(super) fn read_block(&mut self) -> Block {
+    pub(crate) fn read_block(&mut self) -> Block {
         let mut bytes = Vec::new();
         let error = loop {
             let start = bytes.len();

@@ -18,10 +18,14 @@ use super::{
     profile_file::{Profiles, Properties, check_brokers},
     properties,
 };
-use crate::settings::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};
 
+/// The variable that names brokers.
+pub const BOOTSTRAP_VARIABLE: &str = "MILLRACE_BOOTSTRAP";
+/// The variable that names a profile.
+pub const PROFILE_VARIABLE: &str = "MILLRACE_PROFILE";
 /// The broker that is asked if none is named.
-pub(super) const LOCAL_BROKER: &str = "127.0.0.1:9092";
+#[doc(hidden)]
+pub const LOCAL_BROKER: &str = "127.0.0.1:9092";
 /// The placeholder for a missing `--bootstrap`. It is not a valid address.
 const NOT_GIVEN: &str = "bootstrap.servers";
 
@@ -71,7 +75,8 @@ impl At {
     }
 
     /// As [`target`](Self::target), with the client properties of the file, or else of the profile.
-    pub(super) fn target_and_properties(&self) -> Result<(Target, BTreeMap<String, String>), ClientError> {
+    #[doc(hidden)]
+    pub fn target_and_properties(&self) -> Result<(Target, BTreeMap<String, String>), ClientError> {
         let (given, mut all) = self
             .command_config
             .as_deref()
@@ -179,7 +184,8 @@ fn announce(brokers: &str, origin: &str) {
 }
 
 /// The value of a variable, unless it is empty.
-pub(super) fn variable(name: &str) -> Option<String> {
+#[doc(hidden)]
+pub fn variable(name: &str) -> Option<String> {
     let value = env::var_os(name)?.to_string_lossy().trim().to_owned();
     (!value.is_empty()).then_some(value)
 }

@@ -12,7 +12,7 @@ use millrace_client::{
 };
 
 use super::{COMMIT, Change, LEAVING, Reading, TICK};
-use crate::command_line::client_errors::explained;
+use crate::client_errors::explained;
 
 /// Interval at which a pending commit is polled.
 const COMMIT_TICK: Duration = Duration::from_millis(2);

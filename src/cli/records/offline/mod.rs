@@ -21,6 +21,10 @@ use millrace_broker::{
     },
     shard::{self, topics::METADATA_KEY},
 };
+use millrace_cli_common::{
+    output::{Output, show, table},
+    progress::Progress,
+};
 use millrace_cluster::{metadata::Image, raft};
 use millrace_engine::{
     PartitionKey, StorageError,
@@ -40,10 +44,6 @@ use self::{
     export::Files,
     remote::OnlyInStore,
     unknown_outcomes::{Tracker, UnknownOutcome},
-};
-use crate::{
-    output::{Output, show, table},
-    progress::Progress,
 };
 
 /// Bytes that are read between two updates of the progress.

@@ -14,7 +14,7 @@ use millrace_client::{
 };
 
 use super::summary::Summary;
-use crate::command_line::client_errors::explained;
+use crate::client_errors::explained;
 
 /// Size at which a batch is full: half of the default `max.message.bytes`.
 const BATCH_BYTES: usize = 512 << 10;

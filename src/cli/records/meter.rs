@@ -6,8 +6,7 @@ use std::{
 };
 
 use indicatif::HumanCount;
-
-use crate::progress::Progress;
+use millrace_cli_common::progress::Progress;
 
 /// Work that takes less time shows nothing.
 const DELAY: Duration = Duration::from_secs(1);
@@ -15,7 +14,7 @@ const DELAY: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Shows progress on standard error if that is a terminal, and clears it when dropped.
-pub(super) struct Meter {
+pub(crate) struct Meter {
     progress: Option<Progress>,
     total: Option<u64>,
     /// `None` if nothing is shown.
@@ -24,7 +23,7 @@ pub(super) struct Meter {
 
 impl Meter {
     /// `total` is the amount of work if that is known, in any unit.
-    pub(super) fn new(is_wanted: bool, total: Option<u64>) -> Self {
+    pub(crate) fn new(is_wanted: bool, total: Option<u64>) -> Self {
         Self {
             progress: None,
             total: total.filter(|total| *total > 0),
@@ -34,7 +33,7 @@ impl Meter {
 
     /// `measure` returns the number of records and the work that is done. It is called only a few
     /// times a second.
-    pub(super) fn update(&mut self, measure: impl FnOnce() -> (u64, u64)) {
+    pub(crate) fn update(&mut self, measure: impl FnOnce() -> (u64, u64)) {
         if self.due_at.is_none_or(|due_at| Instant::now() < due_at) {
             return;
         }

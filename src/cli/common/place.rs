@@ -11,11 +11,11 @@ use millrace_client::requests::{offsets::Place, tell};
 use thiserror::Error;
 
 /// How far the clock that a time comes from may be ahead of this machine's.
-pub(super) const CLOCK_MARGIN_MS: i64 = 60_000;
+pub const CLOCK_MARGIN_MS: i64 = 60_000;
 
 /// Why a text is not a valid position.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub(super) enum PlaceError {
+pub enum PlaceError {
     #[error(
         "write beginning, end, an offset such as 42, a time such as 2026-01-31T12:00:00Z, or a duration before now \
          such as 90s, 15m, 1h or 7d"
@@ -35,12 +35,12 @@ pub(super) enum PlaceError {
 
 /// Reads what [`Place`] does, and also `now`, a date, which begins at midnight UTC, and a duration
 /// before now: `1h`, `-1h` or `1h ago`. A number without a unit is an offset.
-pub(super) fn place(text: &str) -> Result<Place, PlaceError> {
+pub fn place(text: &str) -> Result<Place, PlaceError> {
     place_at(text, now_ms())
 }
 
 /// A time that has passed, ms since 1970: what [`place`] reads, without offsets.
-pub(super) fn past_time(text: &str) -> Result<i64, String> {
+pub fn past_time(text: &str) -> Result<i64, String> {
     match place(text) {
         Ok(Place::Time(ms)) if ms > now_ms() + CLOCK_MARGIN_MS => {
             Err("it is in the future by this machine's clock: check its time zone (Z is UTC)".into())
@@ -83,7 +83,7 @@ fn place_at(text: &str, now_ms: i64) -> Result<Place, PlaceError> {
 
 /// Warns of a time in the future, which is usually a local time with a Z or a mistyped year.
 /// `effect` says what the command does with such a time.
-pub(super) fn warn_of_future(option: &str, place: Place, effect: &str) {
+pub fn warn_of_future(option: &str, place: Place, effect: &str) {
     let Place::Time(time_ms) = place else { return };
     let ahead_ms = time_ms.saturating_sub(now_ms());
     if ahead_ms > CLOCK_MARGIN_MS {

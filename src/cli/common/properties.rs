@@ -10,7 +10,7 @@ use millrace_client::{
 use millrace_net::settings::properties;
 
 /// Loads the file of `--command-config`. It is read once, because it may be a pipe.
-pub(super) fn load(path: &Path) -> Result<(Security, BTreeMap<String, String>), ClientError> {
+pub(crate) fn load(path: &Path) -> Result<(Security, BTreeMap<String, String>), ClientError> {
     let origin = path.display().to_string();
     let read = properties::read_file(path).map_err(|e| ClientError::Refused(format!("{origin}: {e}")))?;
     let all = read.into_iter().collect();
@@ -18,7 +18,7 @@ pub(super) fn load(path: &Path) -> Result<(Security, BTreeMap<String, String>), 
 }
 
 /// Loads certificates and the login. Messages begin with `origin`.
-pub(super) fn security(origin: &str, all: &BTreeMap<String, String>) -> Result<Security, ClientError> {
+pub(crate) fn security(origin: &str, all: &BTreeMap<String, String>) -> Result<Security, ClientError> {
     let refused = |reason| ClientError::Refused(format!("{origin}: {reason}"));
     for warning in check_spelling(all).map_err(refused)? {
         tell(format_args!("millrace: {origin}: {warning}"));
@@ -27,4 +27,13 @@ pub(super) fn security(origin: &str, all: &BTreeMap<String, String>) -> Result<S
         Error::Config { reason, .. } => refused(reason),
         other => refused(other.to_string()),
     })
+}
+
+/// Reads an argument of the form NAME=VALUE.
+///
+/// # Errors
+/// A text that says how to write it.
+pub fn name_and_value(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("it has no value: write NAME=VALUE")?;
+    Ok((name.trim().to_owned(), value.to_owned()))
 }

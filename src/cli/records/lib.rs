@@ -1,0 +1,12 @@
+//! The commands that read or write every record. A release optimises this crate, but not `millrace-cli`,
+//! which re-exports it.
+
+mod client_errors;
+pub mod consume;
+mod lines;
+mod meter;
+pub mod offline;
+pub mod produce;
+mod record_json;
+mod signals;
+pub mod text;
