@@ -14,7 +14,8 @@ fi
 cd "$(dirname "$0")/.."
 to="${1:-target}" program="${2:-}"
 if [ -z "$program" ]; then
-  cargo build --release --bin millrace
+  # A plain release leaves some crates unoptimised to shorten a first build.
+  RUSTFLAGS="-Copt-level=3 ${RUSTFLAGS:-}" cargo build --release --bin millrace
   program=target/release/millrace
 fi
 version=$("$program" --version | cut -d' ' -f2)
