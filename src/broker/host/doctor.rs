@@ -32,6 +32,7 @@ pub const OPEN_FILES_WANTED: u64 = 16_384;
 /// Bypasses the page cache. Its value differs between architectures.
 #[doc(hidden)]
 pub const O_DIRECT: i32 = rustix::fs::OFlags::DIRECT.bits() as i32;
+const ECRYPTFS_SUPER_MAGIC: u64 = 0xf15f;
 
 /// The subject of the findings about a folder.
 pub(crate) const DIRECT_IO: &str = "direct I/O";
@@ -247,8 +248,7 @@ pub(crate) fn has_direct_io(dir: &Path) -> io::Result<bool> {
 /// Opens a file in a folder, or in its nearest parent that exists, and removes it after `check`. Returns whether
 /// the file had O_DIRECT.
 fn with_probe_file(dir: &Path, check: fn(fs::File) -> io::Result<()>) -> io::Result<bool> {
-    let is_folder = |d: &&Path| d.as_os_str().is_empty() || d.exists();
-    let name = dir.ancestors().find(is_folder).unwrap_or(dir).join(PROBE);
+    let name = nearest_folder(dir).join(PROBE);
     let open = |flags| {
         OpenOptions::new()
             .write(true)
@@ -266,6 +266,11 @@ fn with_probe_file(dir: &Path, check: fn(fs::File) -> io::Result<()>) -> io::Res
     checked.map(|()| !is_refused)
 }
 
+/// The folder, or its nearest parent that exists.
+fn nearest_folder(dir: &Path) -> &Path {
+    dir.ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("."))
+}
+
 fn write_and_flush(mut file: fs::File) -> io::Result<()> {
     file.write_all(&Block([0; 4096]).0)?;
     file.sync_data()
@@ -273,6 +278,21 @@ fn write_and_flush(mut file: fs::File) -> io::Result<()> {
 
 /// Whether direct I/O works in the folder that `option` names.
 pub(crate) fn direct_io_in(dir: &Path, option: &str) -> Finding {
+    let file_system = rustix::fs::statfs(nearest_folder(dir)).map(|stat| stat.f_type as u64);
+    direct_io_on(file_system.ok(), dir, option)
+}
+
+/// `file_system` is the type of the folder's file system, as in statfs(2).
+fn direct_io_on(file_system: Option<u64>, dir: &Path, option: &str) -> Finding {
+    // The cache of the file system below cannot be bypassed (kernel-notes.md#without-direct-io).
+    if file_system == Some(ECRYPTFS_SUPER_MAGIC) {
+        let text = format!(
+            "{} is on eCryptfs, where recovery cannot tell which records have reached the disk: choose a folder on \
+             ext4 or xfs with {option}, and encrypt it with dm-crypt or fscrypt",
+            dir.display()
+        );
+        return finding(DIRECT_IO, Level::Fatal, text);
+    }
     match with_probe_file(dir, write_and_flush) {
         Ok(true) => finding(DIRECT_IO, Level::Good, format!("works in {}", dir.display())),
         Ok(false) => finding(
@@ -394,6 +414,15 @@ mod tests {
         let found = direct_io(Path::new("/proc/no-such-folder"));
         assert_eq!(found.level, Level::Fatal);
         assert!(found.text.contains("--data-dir"), "{}", found.text);
+    }
+
+    #[test]
+    fn ecryptfs_is_refused_although_its_files_can_be_written() {
+        let dir = std::env::temp_dir();
+        assert_ne!(direct_io(&dir).level, Level::Fatal);
+        let found = direct_io_on(Some(ECRYPTFS_SUPER_MAGIC), &dir, "journal.dir");
+        assert_eq!(found.level, Level::Fatal);
+        assert!(found.text.contains("eCryptfs") && found.text.contains("journal.dir"));
     }
 
     #[test]

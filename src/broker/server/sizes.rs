@@ -163,8 +163,8 @@ impl Sizes {
 }
 
 /// Whether `syncfs` flushes files in this folder: on FUSE the kernel does not pass it on, and
-/// reports success. Before Linux 5.8 it reports no failed write. eCryptfs, which has no direct I/O, only
-/// passes the pages to the file system below it.
+/// reports success. Before Linux 5.8 it reports no failed write. Without direct I/O, only a file's own flush
+/// remembers a failure.
 fn has_syncfs(dir: &Path) -> bool {
     const FUSE_SUPER_MAGIC: u64 = 0x6573_5546;
     let (_, version) = doctor::kernel_version();
