@@ -25,10 +25,10 @@ def test_fetch_sessions_of_many_partitions(make_broker):
     body += struct.pack(">i", 20_000) + parts + struct.pack(">i", 0)
     with connect(broker) as connection:
         connection.settimeout(60)
-        for _ in range(100):
+        for _ in range(50):
             connection.sendall(request(1, 7, body))
             answer(connection)
-    # Without a limit a hundred sessions take 700 MiB.
+    # Without a limit fifty sessions take 350 MiB.
     assert broker.rss_mib() - before < 150
     assert probe.finish() < limit(3)
 

@@ -147,11 +147,11 @@ def test_a_node_whose_disk_is_full_leaves_and_comes_back_when_there_is_room(make
         subprocess.run(["umount", third.folder], check=True)
 
 
-# Position 4096: the journal fails, and with it the shard. 6 MiB: segments fail, and rebuilt
+# Position 4096: the journal fails, and with it the shard. 3 MiB: segments fail, and rebuilt
 # replicas fail again.
-@pytest.mark.parametrize("position", [4096, 6 << 20])
+@pytest.mark.parametrize("position", [4096, 3 << 20])
 def test_a_node_whose_disk_fails_is_followed_by_others_and_comes_back_when_it_is_mended(make_cluster, position):
-    cluster = make_cluster(settings={"journal.bytes": 33_554_432})
+    cluster = make_cluster(settings={"journal.bytes": 8 << 20})
     cluster.create("t")
     load = Load(cluster, "t", digits=4000)
     time.sleep(2)

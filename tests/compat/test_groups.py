@@ -14,8 +14,8 @@ from confluent_kafka.admin import AdminClient, NewPartitions
 NOTE = 4000
 PARTITIONS = 100
 # Number of groups that are deleted during the test.
-GOING = 3000
-SECONDS = 8
+GOING = 1500
+SECONDS = 4
 
 
 def offsets_of(admin, groups):

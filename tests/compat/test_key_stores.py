@@ -29,15 +29,21 @@ STORE = {"ssl.keystore.password": PASSWORD}
 KEY = {"ssl.key.password": KEY_PASSWORD}
 
 
-@pytest.fixture
-def pki(tmp_path):
+@pytest.fixture(scope="module")
+def issued(tmp_path_factory):
     """A CA, and `own` for brokers and clients, from an intermediate CA."""
-    pki = Pki(tmp_path)
+    pki = Pki(tmp_path_factory.mktemp("issued"))
     pki.self_signed("ca")
     pki.issue("middle", extensions="basicConstraints=critical,CA:TRUE")
     pki.issue("own", ca="middle", key="rsa:2048")
     pki.join("own.pem", "own.key", "own.crt", "middle.crt")
     return pki
+
+
+@pytest.fixture
+def pki(issued, tmp_path):
+    shutil.copytree(issued.folder, tmp_path, dirs_exist_ok=True)
+    return Pki(tmp_path)
 
 
 def eventually(found):
