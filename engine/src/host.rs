@@ -172,6 +172,10 @@ pub trait Host: Clone + 'static {
     fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
     /// Runs a task on this thread, with the priority of the caller.
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
+    /// Runs a task on this thread that does not queue behind the work for clients. The tasks that it spawns do.
+    fn spawn_urgent(&self, task: impl Future<Output = ()> + 'static) {
+        self.spawn(task);
+    }
     /// Runs a task on this thread, with a lower priority than appends and reads.
     fn spawn_background(&self, task: impl Future<Output = ()> + 'static);
     /// Lets other tasks run if they are due.

@@ -69,9 +69,11 @@ pub(crate) struct Executor {
     pub(crate) timers: Timers,
     pub(crate) watches: Watches,
     pub(crate) remote: Arc<Remote>,
+    /// These tasks begin each slice of `normal`, and their time counts for that queue.
+    urgent: RefCell<VecDeque<Runnable>>,
     normal: Queue,
     background: Queue,
-    /// Of the task that runs.
+    /// The priority that new tasks inherit, which is never urgent.
     current: Cell<Priority>,
     /// The task that ran last lets others run first.
     has_yielded: Cell<bool>,
@@ -215,6 +217,7 @@ impl Executor {
             timers: Timers::default(),
             watches: Watches::default(),
             remote,
+            urgent: RefCell::default(),
             normal: Queue::new(1000),
             background: Queue::new(200),
             current: Cell::new(Priority::Normal),
@@ -237,11 +240,16 @@ impl Executor {
         self.timers.fire(self.now.get());
     }
 
-    fn queue(&self, priority: Priority) -> &Queue {
+    fn ready(&self, priority: Priority) -> &RefCell<VecDeque<Runnable>> {
         match priority {
-            Priority::Normal => &self.normal,
-            Priority::Background => &self.background,
+            Priority::Urgent => &self.urgent,
+            Priority::Normal => &self.normal.ready,
+            Priority::Background => &self.background.ready,
         }
+    }
+
+    fn has_foreground_tasks(&self) -> bool {
+        !self.normal.is_empty() || !self.urgent.borrow().is_empty()
     }
 
     fn spawn<T: 'static>(&self, priority: Priority, future: impl Future<Output = T> + 'static) -> Task<T> {
@@ -307,7 +315,7 @@ impl Executor {
 
     /// Whether a task can run.
     pub(crate) fn has_tasks(&self) -> bool {
-        !self.normal.is_empty() || !self.background.is_empty() || self.remote.has_some()
+        self.has_foreground_tasks() || !self.background.is_empty() || self.remote.has_some()
     }
 
     /// To be called before the thread sleeps: from then on others signal it. Then it has to look for
@@ -326,20 +334,29 @@ impl Executor {
     /// Runs tasks for a while.
     pub(crate) fn run_tasks(&self) {
         for (priority, task) in self.remote.take() {
-            self.queue(priority).ready.borrow_mut().push_back(task);
+            self.ready(priority).borrow_mut().push_back(task);
         }
         let (normal, background) = (&self.normal, &self.background);
-        let priority = match (normal.is_empty(), background.is_empty()) {
-            (true, true) => return,
-            (true, false) => Priority::Background,
-            (false, false) if background.used.get() < normal.used.get() => Priority::Background,
-            (false, _) => Priority::Normal,
+        let priority = match (self.has_foreground_tasks(), background.is_empty()) {
+            (false, true) => return,
+            (false, false) => Priority::Background,
+            (true, false) if background.used.get() < normal.used.get() => Priority::Background,
+            (true, _) => Priority::Normal,
         };
-        let queue = self.queue(priority);
         self.current.set(priority);
         let began = self.now.get();
+        let queue = if priority == Priority::Normal {
+            // Each runs once, so that urgent tasks starve no others.
+            let count = self.urgent.borrow().len();
+            for _ in 0..count {
+                self.run_next(Priority::Urgent);
+            }
+            normal
+        } else {
+            background
+        };
         let took = loop {
-            let is_empty = self.run_some(queue);
+            let is_empty = self.run_some(priority);
             let took = self.read_clock() - began;
             if is_empty || self.has_yielded.take() || took > SLICE || self.driver.has_news() {
                 break took;
@@ -355,13 +372,12 @@ impl Executor {
     }
 
     /// Runs a few tasks; says whether none is left.
-    fn run_some(&self, queue: &Queue) -> bool {
+    fn run_some(&self, priority: Priority) -> bool {
         for _ in 0..TASKS {
-            let next = queue.ready.borrow_mut().pop_front();
-            let Some(task) = next else {
+            let has_run = self.run_next(priority) || priority == Priority::Normal && self.run_next(Priority::Urgent);
+            if !has_run {
                 return true;
-            };
-            task.run();
+            }
             if self.has_yielded.get() {
                 return false;
             }
@@ -369,15 +385,22 @@ impl Executor {
         false
     }
 
+    /// Runs one task, and returns false if there is none.
+    fn run_next(&self, priority: Priority) -> bool {
+        let next = self.ready(priority).borrow_mut().pop_front();
+        next.map(Runnable::run).is_some()
+    }
+
     /// Drops all tasks. Some are kept by others, which have to be dropped first.
     fn end(&self) {
         loop {
             drop(self.remote.end());
+            drop(self.urgent.take());
             drop([&self.normal, &self.background].map(|queue| queue.ready.take()));
             self.timers.clear();
             self.watches.clear();
             self.driver.clear();
-            if self.normal.is_empty() && self.background.is_empty() {
+            if !self.has_foreground_tasks() && self.background.is_empty() {
                 return;
             }
         }
@@ -392,7 +415,7 @@ fn wake(remote: &Arc<Remote>, priority: Priority, task: Runnable) {
             && let Some(executor) = &*current
             && Arc::ptr_eq(&executor.remote, remote)
         {
-            let mut ready = executor.queue(priority).ready.borrow_mut();
+            let mut ready = executor.ready(priority).borrow_mut();
             ready.extend(task.take());
         }
     });
@@ -404,6 +427,15 @@ fn wake(remote: &Arc<Remote>, priority: Priority, task: Runnable) {
 /// Runs a task on this thread, with the priority of the caller.
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     with_current(|executor| executor.spawn(executor.current.get(), future))
+}
+
+/// Runs a task on this thread that waits for one slice of other tasks, however many are ready. The tasks that it
+/// spawns are not urgent. A caller in the background gets a task in the background.
+pub fn spawn_urgent<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
+    with_current(|executor| match executor.current.get() {
+        Priority::Background => executor.spawn(Priority::Background, future),
+        Priority::Urgent | Priority::Normal => executor.spawn(Priority::Urgent, future),
+    })
 }
 
 /// Runs a task on this thread, with a lower priority than others.

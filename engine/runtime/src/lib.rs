@@ -24,7 +24,8 @@ pub use buffer::AlignedBuffer;
 pub use choice::{IoDriver, Reactor, Refusal};
 pub use cores::set_of;
 pub use executor::{
-    Builder, Task, block_on, busy, spawn, spawn_background, spawn_blocking, spawn_disk_call, turn_time, yield_now,
+    Builder, Task, block_on, busy, spawn, spawn_background, spawn_blocking, spawn_disk_call, spawn_urgent, turn_time,
+    yield_now,
 };
 pub use timers::{Sleep, sleep};
 pub use watch::Watch;

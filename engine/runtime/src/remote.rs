@@ -14,6 +14,8 @@ use rustix::event::{EventfdFlags, eventfd};
 /// Which tasks run first when there are many.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Priority {
+    /// Other nodes take its delay for a failure.
+    Urgent,
     /// Clients wait for it.
     Normal,
     /// Housekeeping.

@@ -131,6 +131,33 @@ fn a_busy_task_that_yields_holds_up_neither_timers_nor_sockets() {
 }
 
 #[test]
+fn an_urgent_task_passes_a_long_queue_and_starves_nobody() {
+    const QUEUED: usize = 1_000;
+    on_each(|| async move {
+        let finished = Rc::new(Cell::new(0));
+        for _ in 0..QUEUED {
+            let finished = Rc::clone(&finished);
+            let work = async move {
+                std::thread::sleep(Duration::from_micros(50));
+                finished.update(|count| count + 1);
+            };
+            spawn(work).detach();
+        }
+        let urgent = async move {
+            assert!(finished.get() <= 16, "it has waited for {} tasks", finished.get());
+            let seen = Rc::clone(&finished);
+            let child = spawn(async move { seen.get() });
+            for _ in 0..QUEUED {
+                yield_now().await;
+            }
+            assert_eq!(finished.get(), QUEUED);
+            assert_eq!(child.await, QUEUED, "urgency is not inherited");
+        };
+        millrace_runtime::spawn_urgent(urgent).await;
+    });
+}
+
+#[test]
 fn background_tasks_get_a_small_part_of_a_busy_thread() {
     // A task can time only turns that are much longer than a switch. The executor's unit test has shorter ones.
     let turn = Duration::from_micros(50);

@@ -392,6 +392,10 @@ impl Host for LinuxHost {
         millrace_runtime::spawn(task).detach();
     }
 
+    fn spawn_urgent(&self, task: impl Future<Output = ()> + 'static) {
+        millrace_runtime::spawn_urgent(task).detach();
+    }
+
     fn spawn_background(&self, task: impl Future<Output = ()> + 'static) {
         millrace_runtime::spawn_background(task).detach();
     }

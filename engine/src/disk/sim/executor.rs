@@ -31,16 +31,28 @@ impl Wake for Woken {
     }
 }
 
-struct Task<F: ?Sized> {
+pub(super) struct Task<F: ?Sized> {
+    is_urgent: bool,
+    /// The turn since which it has waited for a limited CPU.
+    ready_since: Option<u64>,
     woken: Arc<Woken>,
     waker: Waker,
     future: Pin<Box<F>>,
 }
 
 impl<F: Future + ?Sized> Task<F> {
-    fn new(future: Pin<Box<F>>) -> Self {
+    pub(super) fn urgent(future: Pin<Box<F>>) -> Self {
+        Self {
+            is_urgent: true,
+            ..Self::new(future)
+        }
+    }
+
+    pub(super) fn new(future: Pin<Box<F>>) -> Self {
         let woken = Arc::new(Woken(AtomicBool::new(true)));
         Self {
+            is_urgent: false,
+            ready_since: None,
             waker: Waker::from(Arc::clone(&woken)),
             woken,
             future,
@@ -81,10 +93,36 @@ impl Process {
     /// Polls each task that was woken; returns whether any has ended.
     fn poll(&mut self) -> bool {
         let spawned = std::mem::take(&mut self.host.0.borrow_mut().spawned);
-        self.tasks.extend(spawned.into_iter().map(Task::new));
+        self.tasks.extend(spawned);
         let count = self.tasks.len();
-        self.tasks.retain_mut(|task| task.poll().is_pending());
+        let polls_max = self.host.0.borrow().polls_max;
+        match polls_max {
+            None => self.tasks.retain_mut(|task| task.poll().is_pending()),
+            Some(polls_max) => self.poll_oldest(polls_max),
+        }
         self.tasks.len() < count
+    }
+
+    /// Polls the urgent tasks, and `count` of those that have waited longest.
+    fn poll_oldest(&mut self, count: usize) {
+        let turn = self.host.0.borrow().turn;
+        let mut queue = Vec::new();
+        for (index, task) in self.tasks.iter_mut().enumerate() {
+            if !task.is_urgent && task.woken.0.load(Ordering::Relaxed) {
+                queue.push((*task.ready_since.get_or_insert(turn), index));
+            }
+        }
+        queue.sort_unstable();
+        let mut is_chosen = vec![false; self.tasks.len()];
+        for (_, index) in queue.into_iter().take(count) {
+            is_chosen[index] = true;
+            self.tasks[index].ready_since = None;
+        }
+        let mut is_chosen = is_chosen.into_iter();
+        self.tasks.retain_mut(|task| {
+            let runs = is_chosen.next() == Some(true) || task.is_urgent;
+            !runs || task.poll().is_pending()
+        });
     }
 }
 

@@ -16,6 +16,7 @@ use super::{
     SimHost, UNFILLED,
     contents::{Flush, Inode},
     count_down, eio, emfile,
+    executor::Task,
     file::{SimBuf, SimFile},
 };
 use crate::host::{Host, MemoryFile, OpenMode};
@@ -238,7 +239,11 @@ impl Host for SimHost {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.0.borrow_mut().spawned.push_back(Box::pin(task));
+        self.0.borrow_mut().spawned.push_back(Task::new(Box::pin(task)));
+    }
+
+    fn spawn_urgent(&self, task: impl Future<Output = ()> + 'static) {
+        self.0.borrow_mut().spawned.push_back(Task::urgent(Box::pin(task)));
     }
 
     fn spawn_background(&self, task: impl Future<Output = ()> + 'static) {

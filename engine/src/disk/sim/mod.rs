@@ -23,7 +23,6 @@ use std::{
     future::{Future, pending},
     io,
     path::{Path, PathBuf},
-    pin::Pin,
     rc::Rc,
     task::Waker,
     time::Duration,
@@ -31,6 +30,7 @@ use std::{
 
 use self::{
     contents::{Inode, Submitted},
+    executor::Task,
     memory::Tmpfs,
 };
 pub use self::{executor::Process, rng::SimRng};
@@ -110,7 +110,9 @@ struct State {
     wall_clock_error_ms: i64,
     /// Sleeping tasks, by the time at which they wake.
     timers: BTreeMap<i64, Vec<Waker>>,
-    spawned: VecDeque<Pin<Box<dyn Future<Output = ()>>>>,
+    spawned: VecDeque<Task<dyn Future<Output = ()>>>,
+    /// Polls of tasks that fit into a turn; `None` if work takes no time.
+    polls_max: Option<usize>,
 }
 
 impl State {
@@ -200,6 +202,7 @@ impl SimHost {
             wall_clock_error_ms: 0,
             timers: BTreeMap::new(),
             spawned: VecDeque::new(),
+            polls_max: None,
         };
         Self(Rc::new(RefCell::new(state)), Rc::default())
     }
@@ -238,6 +241,12 @@ impl SimHost {
     #[doc(hidden)]
     pub fn limit_iops(&self, iops: u32) {
         self.0.borrow_mut().request_us = 1_000_000 / i64::from(iops.max(1));
+    }
+
+    /// Lets work take time: a turn polls only so many tasks beside the urgent ones, and the others queue.
+    #[doc(hidden)]
+    pub fn limit_cpu(&self, polls_max: Option<usize>) {
+        self.0.borrow_mut().polls_max = polls_max;
     }
 
     /// Number of requests so far, as a limit of IOPS counts them.
