@@ -306,6 +306,13 @@ pub(crate) async fn run_on<S: 'static>(host: impl Host, mailbox: flume::Receiver
     }
 }
 
+/// Runs jobs that never wait, in the caller's task and so at its priority.
+pub(crate) async fn run_inline<S: 'static>(mailbox: flume::Receiver<Job<S>>, state: Rc<S>) {
+    while let Ok(job) = mailbox.recv_async().await {
+        job(Rc::clone(&state)).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

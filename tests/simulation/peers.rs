@@ -200,7 +200,7 @@ impl Surroundings<Simulated> for Peers {
 
     async fn open_quorum_stream(self: &Rc<Self>, to: NodeId) -> Result<Stream<Simulated>, LinkError> {
         let cluster = self.dialer.cluster.clone();
-        let serve = |_, from, (tx, mut rx): Ends| async move {
+        let receive = |from, (tx, mut rx): Ends| async move {
             let _keeps_it_open = tx;
             let Some(peer) = cluster.upgrade().and_then(|cluster| cluster.member(to.0 as usize)) else {
                 return;
@@ -212,6 +212,10 @@ impl Surroundings<Simulated> for Peers {
                     cluster.violate(format!("node {to} refuses a message of node {from}: {error}"));
                 }
             }
+        };
+        let serve = |peer: Broker, from, ends| {
+            peer.context.host.spawn_urgent(receive(from, ends));
+            async {}
         };
         self.dialer.open((to, ShardId::FIRST), serve).await
     }

@@ -40,7 +40,8 @@ impl Runtime for ShardRuntime {
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        millrace_runtime::spawn(future).detach();
+        // The quorum shares its socket with replication, so the socket is emptied before clients are served.
+        millrace_runtime::spawn_urgent(future).detach();
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {

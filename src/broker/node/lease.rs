@@ -279,6 +279,9 @@ fn report(before: Lease, now: Lease) {
 
 async fn hand_out<P: NodePlatform>(node: &Rc<Node<P>>, lease: Lease) {
     let set = move |n: Rc<Node<P>>| async move { n.context.set_lease(lease) };
-    // It fails only when this broker stops.
-    let _ = node.router.broadcast(node, set).await;
+    let router = node.urgent_router.get().unwrap_or(&node.router);
+    // A shard that hangs holds up the next renewal, and one that is busy does not. A call fails only when this
+    // broker stops.
+    let shards = router.shards();
+    concurrently(shards, (0..shards).map(|shard| router.call(node, shard, set))).await;
 }

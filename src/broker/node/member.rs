@@ -34,6 +34,14 @@ fn spawn<P: NodePlatform, F: Future<Output = ()> + 'static>(node: &Rc<Node<P>>, 
     node.context.host.spawn(task(Rc::clone(node)));
 }
 
+/// As [`spawn`], for a task whose delay would end a lease or start an election.
+fn spawn_urgent<P: NodePlatform, F: Future<Output = ()> + 'static>(
+    node: &Rc<Node<P>>,
+    task: impl FnOnce(Rc<Node<P>>) -> F,
+) {
+    node.context.host.spawn_urgent(task(Rc::clone(node)));
+}
+
 /// Runs this node's member of the quorum on the first shard. `stored` has the records of its log,
 /// and `generation` is that of its data folder.
 ///
@@ -78,7 +86,7 @@ pub fn start<P: NodePlatform>(
             .await
     });
     let q = Rc::clone(&quorum);
-    spawn(node, |n| async move {
+    spawn_urgent(node, |n| async move {
         q.run(&n.context.host, &n.context.engine).await;
         // The metadata log has failed. In a cluster this broker stops, so that others take over; a
         // single node goes on to serve reads.
@@ -87,7 +95,7 @@ pub fn start<P: NodePlatform>(
             n.router.notify_all(|n| n.context.stop.wake_all());
         }
     });
-    spawn(node, |n| async move {
+    spawn_urgent(node, |n| async move {
         quorum.run_clock(&n.context.host, || n.context.is_stopping()).await
     });
     Ok(())
@@ -137,14 +145,14 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
         node,
         |n| async move { n.coordinator().controller.run_installs(&n).await },
     );
-    spawn(node, |n| async move { lease::run(&n).await });
+    spawn_urgent(node, |n| async move { lease::run(&n).await });
     if node.peers.members().is_cluster() {
         spawn(node, |n| async move { clock::watch(&n).await });
     }
     spawn(node, |n| async move {
         n.coordinator().groups.run_clock(&n.replication).await
     });
-    spawn(node, |n| async move { brokers::run(&n, registration).await });
+    spawn_urgent(node, |n| async move { brokers::run(&n, registration).await });
 }
 
 /// Connects to members that are added to the quorum, and disconnects from those that are removed.
@@ -179,7 +187,7 @@ fn link_members<P: NodePlatform>(node: &Rc<Node<P>>) {
         let link = Rc::new(QuorumLink::default());
         if quorum.add_link(peer, &link) && node.peers.members().is_cluster() {
             spawn(node, |n| P::Peers::watch(n, peer, Rc::clone(&link)));
-            spawn(node, |n| async move { link.run(&n, peer).await });
+            spawn_urgent(node, |n| async move { link.run(&n, peer).await });
         }
     }
     quorum.keep_links(|n| members.contains(&n));

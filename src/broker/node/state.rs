@@ -1,7 +1,7 @@
 //! One shard's layers below the Kafka protocol, and what only the first shard runs.
 
 use std::{
-    cell::RefCell,
+    cell::{OnceCell, RefCell},
     collections::BTreeSet,
     rc::{Rc, Weak},
 };
@@ -47,6 +47,8 @@ pub struct Node<P: NodePlatform = LinuxQuic> {
     pub shares: Rc<SharePartitions<P>>,
     /// Runs work on other shards.
     pub router: Router<Self>,
+    /// As `router`, for short work that must not queue behind clients.
+    pub(crate) urgent_router: OnceCell<Router<Self>>,
     /// On the first shard, once it is a member of the metadata quorum.
     coordinator: RefCell<Option<Rc<Coordinator<P>>>>,
     /// Brokers whose process seems to have died: clients are not sent to them until others have
@@ -95,6 +97,7 @@ impl<P: NodePlatform> Node<P> {
                 replication,
                 peers,
                 router,
+                urgent_router: OnceCell::new(),
                 coordinator: RefCell::default(),
                 suspects: RefCell::default(),
                 registrations: WaitList::default(),

@@ -7,7 +7,7 @@ use std::{
 
 use futures_lite::future;
 use millrace_cluster::{
-    metadata::{Image, Registration, record},
+    metadata::{Image, NodeId, Registration, record},
     peer::{CALLS_VERSION, Hello, HelloAnswer, StreamKind, VERSIONS, common_version},
     replica::call,
 };
@@ -71,7 +71,6 @@ async fn stream(
     mut tx: FrameSender,
     mut rx: FrameReceiver,
 ) -> Result<(), LinkError> {
-    let garbage = |what: &str| LinkError::Garbage(what.into());
     let first = rx.next().await?.ok_or_else(|| garbage("nothing"))?;
     let hello: Hello = record::decode(&first).map_err(|_| garbage("an invalid handshake"))?;
     let is_for_this = hello.to_node == peers.context.shared.node_id && connection.is_node(hello.node.0);
@@ -111,17 +110,7 @@ async fn stream(
     rx.set_frame_max(FRAME_MAX);
     match hello.kind {
         StreamKind::Quorum => {
-            while let Some(frame) = rx.next().await? {
-                let quorum = peers
-                    .quorum()
-                    .ok_or_else(|| garbage("a message for a member that is none"))?;
-                if let Err(error) = quorum.receive(hello.node, &frame) {
-                    tracing::warn!(peer = %hello.node, %error, "closed a node's connection after an invalid message");
-                    connection.close("an invalid message");
-                    return Err(garbage("an invalid message"));
-                }
-            }
-            Ok(())
+            millrace_runtime::spawn_urgent(receive_quorum(Rc::clone(peers), connection.clone(), hello.node, rx)).await
         }
         StreamKind::Introduce => {
             let said = introduce::answer(peers, hello).await;
@@ -137,6 +126,29 @@ async fn stream(
             Err(calls::serve_stream(&peers.replication, tx, rx).await)
         }
     }
+}
+
+async fn receive_quorum(
+    peers: Rc<Peers>,
+    connection: Connection,
+    from: NodeId,
+    mut rx: FrameReceiver,
+) -> Result<(), LinkError> {
+    while let Some(frame) = rx.next().await? {
+        let quorum = peers
+            .quorum()
+            .ok_or_else(|| garbage("a message for a member that is none"))?;
+        if let Err(error) = quorum.receive(from, &frame) {
+            tracing::warn!(peer = %from, %error, "closed a node's connection after an invalid message");
+            connection.close("an invalid message");
+            return Err(garbage("an invalid message"));
+        }
+    }
+    Ok(())
+}
+
+fn garbage(what: &str) -> LinkError {
+    LinkError::Garbage(what.into())
 }
 
 fn is_old_copy(peers: &Peers, hello: &Hello) -> bool {
@@ -240,7 +252,7 @@ mod tests {
 
     use futures_lite::future::BoxedLocal;
     use millrace_cluster::{
-        metadata::{Member, MetadataRecord, NodeId},
+        metadata::{Member, MetadataRecord},
         peer::Introduction,
         raft::QuorumError,
     };

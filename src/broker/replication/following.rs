@@ -31,6 +31,7 @@ use super::{
     read_back,
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
+    streak::Streak,
 };
 use crate::shard::context::Context;
 
@@ -91,7 +92,9 @@ pub async fn serve<P: Platform>(
         ..Outbox::default()
     });
     let handling = async {
+        let mut streak = Streak::default();
         loop {
+            streak.extend(&replication.context.host).await;
             match rx.next().await {
                 Ok(Some(frame)) => match message::decode_request(&frame) {
                     Ok((request, batches)) => match request.order {

@@ -26,6 +26,7 @@ use super::{
     Replication, leading,
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
+    streak::Streak,
     throttle,
 };
 use crate::shard::context::Context;
@@ -303,12 +304,7 @@ impl<P: Platform> Link<P> {
             }
             let mut frames = Vec::new();
             let (mut bytes, mut looked_at) = (0, 0);
-            while bytes < SEND_BYTES {
-                // Before a partition is taken: this is dropped when the stream ends.
-                if looked_at == AT_ONCE {
-                    looked_at = 0;
-                    replication.context.host.yield_now().await;
-                }
+            while bytes < SEND_BYTES && looked_at < AT_ONCE {
                 let Some(key) = self.due.borrow_mut().pop_front() else {
                     break;
                 };
@@ -323,11 +319,13 @@ impl<P: Platform> Link<P> {
                     }
                 }
             }
-            if frames.is_empty() {
-                continue;
-            }
-            if let Err(error) = tx.send(frames).await {
+            if !frames.is_empty()
+                && let Err(error) = tx.send(frames).await
+            {
                 return Ended::Failed(error);
+            }
+            if looked_at == AT_ONCE {
+                replication.context.host.yield_now().await;
             }
         }
     }
@@ -419,7 +417,9 @@ impl<P: Platform> Link<P> {
     async fn receive(self: &Rc<Self>, replication: &Rc<Replication<P>>, mut rx: P::Receiver) -> Ended {
         let lost = |reason: &str| Ended::Failed(LinkError::Lost(reason.into()));
         let follower = self.to.0;
+        let mut streak = Streak::default();
         loop {
+            streak.extend(&replication.context.host).await;
             let frame = match rx.next().await {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return lost("the follower has closed it"),

@@ -30,6 +30,7 @@ pub mod services;
 mod setting_aside;
 pub mod slot;
 mod stragglers;
+mod streak;
 mod throttle;
 mod throttled_replicas;
 

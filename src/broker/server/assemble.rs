@@ -114,6 +114,7 @@ pub struct Setup<P: NodePlatform> {
     pub(super) nodes: Router<Node<P>>,
     pub(super) services: Router<Service<P>>,
     mirrors: Router<Mirrors<P>>,
+    urgent: Router<Node<P>>,
     /// Each shard replaces `shard` and `incarnation`.
     storage: ShardConfig,
     device: Device,
@@ -131,6 +132,7 @@ pub struct NewShard<P: NodePlatform> {
     node_mailbox: flume::Receiver<Job<Node<P>>>,
     service_mailbox: flume::Receiver<Job<Service<P>>>,
     mirror_mailbox: flume::Receiver<Job<Mirrors<P>>>,
+    urgent_mailbox: flume::Receiver<Job<Node<P>>>,
 }
 
 /// Shard 0, before it runs.
@@ -173,6 +175,7 @@ pub fn shards<P: NodePlatform>(
     let (nodes, node_mailboxes) = Router::new(shared.shards);
     let (services, service_mailboxes) = Router::new(shared.shards);
     let (mirrors, mirror_mailboxes) = Router::new(shared.shards);
+    let (urgent, urgent_mailboxes) = Router::new(shared.shards);
     let setup = Arc::new(Setup {
         device: Device::new(shared.shards, journal_place),
         shared: Arc::new(shared),
@@ -180,22 +183,19 @@ pub fn shards<P: NodePlatform>(
         nodes,
         services,
         mirrors,
+        urgent,
         storage,
         buffers,
         was_unclean,
         has_unchecked_logs: AtomicBool::new(false),
     });
-    let mailboxes = node_mailboxes
-        .into_iter()
-        .zip(service_mailboxes)
-        .zip(mirror_mailboxes)
-        .enumerate();
-    let mut shards = mailboxes.map(|(number, ((node_mailbox, service_mailbox), mirror_mailbox))| NewShard {
+    let mut shards = (0..setup.shared.shards).map(|number| NewShard {
         setup: Arc::clone(&setup),
         number,
-        node_mailbox,
-        service_mailbox,
-        mirror_mailbox,
+        node_mailbox: node_mailboxes[number].clone(),
+        service_mailbox: service_mailboxes[number].clone(),
+        mirror_mailbox: mirror_mailboxes[number].clone(),
+        urgent_mailbox: urgent_mailboxes[number].clone(),
     });
     let shard = shards.next().expect("a node has a shard");
     let (is_ready, ready) = flume::unbounded();
@@ -361,6 +361,7 @@ impl<P: NodePlatform> NewShard<P> {
             configure_logging(&replication.context);
         }
         let node = Node::on_platform(transport.peers(replication), setup.nodes.on(shard));
+        node.urgent_router.get_or_init(|| setup.urgent.on(shard));
         if let Some(store) = node.peers.object_store() {
             node.replication.remote.connect(store);
         }
@@ -376,6 +377,7 @@ impl<P: NodePlatform> NewShard<P> {
             s.context.engine.wait_offline().await;
             s.context.shared.is_offline[shard].store(true, Ordering::Relaxed);
         });
+        host.spawn_urgent(router::run_inline(self.urgent_mailbox, Rc::clone(&node)));
         host.spawn(router::run_on(host.clone(), self.node_mailbox, node));
         host.spawn(router::run_on(host.clone(), self.service_mailbox, Rc::clone(&service)));
         host.spawn(router::run_on(host.clone(), self.mirror_mailbox, mirrors));

@@ -17,6 +17,7 @@ mod load;
 mod majority;
 mod member;
 mod metadata_changes;
+mod overload;
 mod quotas;
 mod repairs;
 mod share_fetches;
