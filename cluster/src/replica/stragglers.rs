@@ -68,6 +68,8 @@ impl Stopwatch {
 #[non_exhaustive]
 pub struct Stragglers {
     pub(super) floor_ms: i64,
+    /// No follower is a straggler before this time.
+    pub(super) excused_until_ms: i64,
     quiet: BTreeMap<NodeId, QuietPeriod>,
     /// The stragglers of this round of proposals.
     pub(super) leaving: Vec<NodeId>,
@@ -87,6 +89,7 @@ impl Stragglers {
     pub fn new(floor_ms: i64) -> Self {
         Self {
             floor_ms,
+            excused_until_ms: i64::MIN,
             quiet: BTreeMap::new(),
             leaving: Vec::new(),
             slow_disks: Vec::new(),
@@ -96,6 +99,11 @@ impl Stragglers {
     /// Begins a round of proposals.
     pub fn begin_round(&mut self) {
         self.leaving.clear();
+    }
+
+    /// Blames no follower before `until_ms`, because the leader's own shard may have caused the delay.
+    pub fn excuse_until(&mut self, until_ms: i64) {
+        self.excused_until_ms = self.excused_until_ms.max(until_ms);
     }
 
     /// Notes which brokers have a slow disk.

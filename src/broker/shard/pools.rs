@@ -9,7 +9,7 @@ use millrace_engine::{pacer::SharedRate, pool::Pool};
 #[derive(Clone, Debug)]
 pub(crate) struct Pools {
     /// Memory of requests, for each class of sizes.
-    pub(crate) requests: [Pool; 3],
+    pub(crate) requests: [Pool; 4],
     pub(crate) fetch_responses: Pool,
     pub(crate) other_responses: Pool,
     /// Memory that waiting share fetches may need for their responses.
@@ -41,7 +41,7 @@ impl Pools {
     pub(crate) fn new(shards: usize) -> Self {
         let pool = || Pool::new(shards);
         Self {
-            requests: [pool(), pool(), pool()],
+            requests: std::array::from_fn(|_| pool()),
             fetch_responses: pool(),
             other_responses: pool(),
             share_promises: pool(),

@@ -1,12 +1,109 @@
 //! Busy is not broken: nodes whose work takes time, and that get more of it than they can do.
 
-use millrace_engine::host::Host;
+use std::{cell::Cell, rc::Rc};
 
-use super::{Scene, steps::latest_offset};
-use crate::{
-    node::{SESSION_MS, key},
-    plan::Plan,
+use bytes::Bytes;
+use millrace_engine::{
+    PartitionKey,
+    host::Host,
+    kafka_batch::{self, NewRecord},
 };
+use millrace_net::kafka::messages::ProduceRequest;
+use uuid::Uuid;
+
+use super::{
+    Scene,
+    load::Load,
+    steps::{first_partition, latest_offset, recover},
+};
+use crate::{
+    cluster::NODES,
+    connection::{self, CLIENT_IP, Connection},
+    node::{self, SESSION_MS, key},
+    plan::Plan,
+    requests::{self, PRODUCE},
+};
+
+const FLOODED: Uuid = Uuid::from_u128(30);
+const FLOODED_PARTITIONS: u32 = 36;
+/// Polls of tasks in a millisecond.
+const CPU: usize = 8;
+
+/// Nodes with a slow CPU, the default timeouts, and room for the flood.
+fn slow_cluster(seed: u64, shards: usize) -> Scene {
+    let mut plan = Plan::new(seed)
+        .with(node::topic(FLOODED, "flooded", FLOODED_PARTITIONS, &[]))
+        .set("broker.session.timeout.ms", 3_000)
+        .set("broker.failover.timeout.ms", 900);
+    plan.shards = shards;
+    plan.buffers.requests = 16 << 20;
+    plan.storage.journal_slot_bytes = 2 << 20;
+    plan.storage.queue_bytes = 4 << 20;
+    plan.storage.recent_bytes = 32 << 20;
+    let mut scene = Scene::new(plan);
+    // The quorum is patient for so long after its start.
+    scene.wait(10_000);
+    scene
+        .cluster
+        .nodes()
+        .for_each(|node| scene.host(node).limit_cpu(Some(CPU)));
+    scene
+}
+
+/// A request with a record for each flooded partition that a node leads at first.
+fn wide_request(scene: &Scene, node: usize, acks: i16) -> Bytes {
+    let record = NewRecord {
+        timestamp: scene.wire.now(),
+        ..NewRecord::default()
+    };
+    let batch = kafka_batch::build(&[record], (-1, -1, -1));
+    let led = (node as u32..FLOODED_PARTITIONS).step_by(NODES);
+    let batches = led.map(|partition| {
+        (
+            PartitionKey {
+                topic: FLOODED,
+                partition,
+            },
+            batch.clone(),
+        )
+    });
+    connection::encode(
+        PRODUCE,
+        &ProduceRequest {
+            acks,
+            ..requests::produce(batches, 30_000)
+        },
+    )
+}
+
+/// Producers that each keep five requests in flight, until this is dropped.
+struct Flood {
+    responses: Vec<Rc<Cell<usize>>>,
+}
+
+impl Flood {
+    fn start(scene: &Scene, producers_per_node: usize) -> Self {
+        let start = |number| {
+            let request = wide_request(scene, number % NODES, -1);
+            let connection = Connection::open(&scene.cluster, number % NODES, CLIENT_IP).expect("it runs");
+            let responses = Rc::new(Cell::new(0));
+            let wanted = Rc::downgrade(&responses);
+            scene.wire.host.spawn(async move {
+                connection.write(&request.repeat(5));
+                while connection.next_frame().await.is_some()
+                    && let Some(responses) = wanted.upgrade()
+                {
+                    responses.update(|count| count + 1);
+                    connection.write(&request);
+                }
+            });
+            responses
+        };
+        Self {
+            responses: (0..NODES * producers_per_node).map(start).collect(),
+        }
+    }
+}
 
 /// Checks that no broker or follower has been accused, and that the metadata is still of `version`.
 fn assert_calm(scene: &Scene, version: u64) {
@@ -40,4 +137,65 @@ fn leases_and_the_quorum_outlast_a_queue_of_tasks_that_is_longer_than_a_session(
     }
     assert_eq!(latest_offset(scene, 0, key(0)), Ok(0));
     assert_calm(scene, version);
+}
+
+#[test]
+fn light_clients_are_served_while_heavy_ones_wait() {
+    for shards in [1, 2] {
+        let scene = &mut slow_cluster(1, shards);
+        let version = scene.cluster.version();
+        let light = Load::start(scene, &[key(0), key(1), key(2)]);
+        let flood = Flood::start(scene, 100);
+        scene.wait(500);
+        let waited_ms = light.longest_wait(scene, 2_000);
+        assert!(waited_ms < 1_000, "{waited_ms} ms with {shards} shards");
+        assert!(flood.responses.iter().all(|count| count.get() > 0), "nobody starves");
+        assert_calm(scene, version);
+        drop(flood);
+        light.finish(scene);
+    }
+}
+
+#[test]
+fn a_node_that_loses_power_under_overload_is_the_only_one_that_is_fenced() {
+    let scene = &mut slow_cluster(2, 1);
+    let light = Load::start(scene, &[key(0), key(1), key(2)]);
+    let flood = Flood::start(scene, 50);
+    scene.wait(500);
+    let victim = scene.cluster.quorum_leader();
+    scene.cut_power(victim);
+    let cut_ms = scene.now;
+    scene.until("it is fenced", |world| world.cluster.image().active().count() < NODES);
+    assert!(scene.now - cut_ms < 2_000, "after {} ms", scene.now - cut_ms);
+    light.progress(scene);
+    let fenced = Vec::from_iter((0..NODES).flat_map(|node| scene.logged(node, "fencing a broker")));
+    assert!(
+        fenced.iter().all(|line| line.ends_with(&format!("broker={victim}"))),
+        "{fenced:?}"
+    );
+    drop(flood);
+    recover(scene);
+    light.finish(scene);
+}
+
+#[test]
+fn the_requests_of_clients_that_have_given_up_are_dropped_unless_they_have_no_response() {
+    const PRODUCERS: i64 = 200;
+    let appended = |acks| {
+        let scene = &mut slow_cluster(1, 1);
+        scene.host(0).limit_cpu(Some(1));
+        for _ in 0..PRODUCERS {
+            let connection = Connection::open(&scene.cluster, 0, CLIENT_IP).expect("it runs");
+            connection.write(&wide_request(scene, 0, acks));
+        }
+        // The first rounds are over, and the other requests wait.
+        scene.wait(PRODUCERS + 20);
+        (0..1_500).for_each(|_| scene.host(0).spawn(async {}));
+        scene.wait(2_000);
+        scene.host(0).limit_cpu(None);
+        scene.wait(500);
+        latest_offset(scene, 0, first_partition(FLOODED)).expect("it leads")
+    };
+    assert!((1..PRODUCERS).contains(&appended(-1)));
+    assert_eq!(appended(0), PRODUCERS);
 }

@@ -66,7 +66,11 @@ use super::{
     },
     handlers::produce,
     limits::{connection_counts::RefusalReason, response_memory::ConnectionUnread},
-    service::{Reply, Service, quotas},
+    service::{
+        Reply, Service,
+        admission::{LONG_WAIT, Ticket},
+        quotas,
+    },
     share,
 };
 use crate::node::services::NodePlatform;
@@ -450,6 +454,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let mut watches = Watches::default();
     let dismissals = context.dismissals.get();
     let mut dismissed_until: Option<Instant> = None;
+    let ticket = Rc::new(Ticket::default());
+    let mut has_given_up = false;
     while !responses.closed.get() {
         if std::mem::replace(&mut was_handled_here, true) && reader.has_more() {
             // A client that does not wait for responses could keep this thread with cheap requests.
@@ -526,7 +532,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
             }
             Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         };
-        held = service.requests.for_elements(held, length, checked.elements()).await;
+        let elements = checked.elements();
+        held = service.requests.for_elements(held, length, elements).await;
         let request = checked
             .decode()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -536,9 +543,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
             dismissed_until.get_or_insert(context.now() + DISMISSAL_MAX);
             responses.is_half_closed.set(true);
             responses.changed.wake_all();
-            if !matches!(&request.body, Body::Produce(produce) if produce.acks == 0) {
-                continue;
-            }
+        }
+        let has_response = !matches!(&request.body, Body::Produce(produce) if produce.acks == 0);
+        if (is_dismissed || has_given_up) && has_response {
+            continue;
         }
         stages.receive_at(context.host.turn_time());
         workarounds.note(&request.body, peer);
@@ -572,6 +580,13 @@ async fn read_requests<R: AsyncRead + Unpin>(
             responses.fill(&slot, Reply::Close);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
         }
+        let waited = ticket.wait(service, peer, &request, elements).await;
+        // A client that has timed out sends its requests again, on another connection.
+        has_given_up |= waited > LONG_WAIT && peer.hangup.has_happened();
+        if has_given_up && has_response {
+            responses.fill(&slot, Reply::Nothing);
+            continue;
+        }
         stages.admit_at(context.host.turn_time());
         let learns_leaders = matches!(request.api, Api::Produce | Api::Metadata);
         let (version, id, frame_len) = (request.version, request.correlation_id, request.frame_len);
@@ -602,6 +617,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 };
                 let reply = peer.quotas.timed(service, handling).await;
                 stages.finish_at(context.now(), service, api, peer.address);
+                ticket.charge(&reply);
                 responses.fill(&slot, reply);
             }
         }

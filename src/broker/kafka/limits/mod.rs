@@ -7,4 +7,5 @@ pub mod connection_counts;
 pub mod long_responses;
 pub mod request_memory;
 pub mod response_memory;
+pub(crate) mod rounds;
 pub mod unpacking_memory;

@@ -15,15 +15,15 @@ use millrace_engine::{
     sync::{Budget, Permit, Usage},
 };
 
-/// Largest request of each budget, bytes, and its share of the memory in quarters: single records,
-/// batches, and larger requests.
-const SIZES: [(usize, u64); 3] = [(64 << 10, 1), (2 << 20, 2), (usize::MAX, 1)];
+/// Largest request of each budget, bytes, and its share of the memory in sixteenths: heartbeats and single records,
+/// small batches, large batches, and larger requests.
+const SIZES: [(usize, u64); 4] = [(2 << 10, 1), (64 << 10, 3), (2 << 20, 8), (usize::MAX, 4)];
 
 /// Memory of one array element, decoded, together with its part of the response, bytes. Measured:
 /// 300 to 600.
 const ELEMENT_BYTES: usize = 512;
 /// Array elements that the memory for the request's own bytes covers.
-const FEW_ELEMENTS: usize = SIZES[0].0 / ELEMENT_BYTES;
+const FEW_ELEMENTS: usize = SIZES[1].0 / ELEMENT_BYTES;
 
 /// Budget for requests of one size.
 struct Lane {
@@ -64,7 +64,7 @@ impl RequestMemory {
     /// One shard's memory of the node's `bytes`, with a pool for each budget.
     pub(crate) fn shared(pools: &[Pool; SIZES.len()], bytes: u64) -> Self {
         Self {
-            lanes: std::array::from_fn(|size| Lane::new(pools[size].coarse_allowance(bytes / 4 * SIZES[size].1))),
+            lanes: std::array::from_fn(|size| Lane::new(pools[size].coarse_allowance(bytes / 16 * SIZES[size].1))),
         }
     }
 
@@ -180,7 +180,7 @@ mod tests {
         let mut of_third = pin!(third.grow(3 << 20, 3 << 20));
         assert!(poll(of_first.as_mut()).is_none() && poll(of_third.as_mut()).is_none());
         assert!(memory.is_waited_for());
-        for (longest, _) in &SIZES[..2] {
+        for (longest, _) in &SIZES[..3] {
             let mut smaller = memory.begin(*longest);
             assert!(poll(pin!(smaller.grow(*longest, *longest))).is_some());
         }
@@ -193,7 +193,7 @@ mod tests {
     fn requests_that_are_larger_than_the_memory_come_to_their_end() {
         let memory = RequestMemory::new(16 << 20);
         let done = std::cell::Cell::new(0);
-        let large = &memory.lanes[2].budget;
+        let large = &memory.lanes[3].budget;
         future::block_on(async {
             let one = || async {
                 let mut held = memory.begin(10 << 20);

@@ -5,6 +5,8 @@
 //! [`share_sessions`], [`quotas`] (how fast clients may be), [`idle`] (closes connections without
 //! traffic) and [`api_stats`].
 
+#[doc(hidden)]
+pub mod admission;
 pub mod api_stats;
 pub mod endpoints;
 pub mod idle;
@@ -31,6 +33,7 @@ use std::{
 use millrace_engine::{delays::Delays, host::Host, pool::Allowance, sync::Budget};
 
 use self::{
+    admission::Admission,
     api_stats::ApiStats,
     endpoints::{Departures, Endpoints},
     idle::Connections,
@@ -124,6 +127,9 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub endpoints: RefCell<Vec<Arc<Endpoints>>>,
     /// Connections of this shard.
     pub connections: Connections,
+    /// Requests that wait because this shard is saturated.
+    #[doc(hidden)]
+    pub admission: Admission,
     /// Sockets and rings for clients on this host.
     pub local: Local,
     /// TLS handshakes and checks of passwords that compute at the same time.
@@ -204,6 +210,7 @@ impl<P: NodePlatform> Service<P> {
             clients,
             endpoints: RefCell::default(),
             connections: Connections::default(),
+            admission: Admission::default(),
             handshakes: Budget::new(HANDSHAKES_MAX),
             buckets: Buckets::default(),
             sessions: RefCell::new(sessions),

@@ -1,0 +1,162 @@
+//! Decides which requests a shard begins next.
+//!
+//! A *round* is one pass through the shard's queue of tasks. Each round admits a *quantum* of work, which shrinks
+//! while rounds take long. So the backlog stays in the sockets, and the queue stays short.
+//!
+//! Invariants:
+//! - Each round admits at least one waiting request, whatever it costs.
+//! - A request is due once each waiting connection could have had as much work as the request costs. So connections
+//!   get equal shares, a cheap request passes expensive ones, and none waits for ever.
+
+use std::{collections::BTreeMap, time::Duration};
+
+/// The time that a round should take at most. A replicated append needs about twenty rounds.
+const ROUND_MAX: Duration = Duration::from_millis(4);
+/// Bounds of the quantum. The unit of work is about one small batch.
+const QUANTUM_MIN: u64 = 32;
+const QUANTUM_MAX: u64 = 1_024;
+
+/// The order of waiting requests.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    /// The value of [`Rounds::admitted`] at which the request is due.
+    due: u64,
+    arrival: u64,
+}
+
+struct Waiting<T> {
+    request: T,
+    cost: u64,
+}
+
+/// The requests of one shard. A connection has at most one waiting.
+pub(crate) struct Rounds<T> {
+    quantum: u64,
+    /// The work that this round may still admit.
+    left: u64,
+    /// The work of all requests that have left `waiting`.
+    admitted: u64,
+    arrivals: u64,
+    waiting: BTreeMap<Place, Waiting<T>>,
+}
+
+impl<T> Default for Rounds<T> {
+    fn default() -> Self {
+        Self {
+            quantum: QUANTUM_MAX,
+            left: QUANTUM_MAX,
+            admitted: 0,
+            arrivals: 0,
+            waiting: BTreeMap::new(),
+        }
+    }
+}
+
+impl<T> Rounds<T> {
+    /// Admits a request at once if no other waits and the round has room.
+    pub(crate) fn try_admit(&mut self, cost: u64) -> bool {
+        let has_room = self.left > 0 && self.waiting.is_empty();
+        if has_room {
+            self.left = self.left.saturating_sub(cost);
+        }
+        has_room
+    }
+
+    pub(crate) fn enqueue(&mut self, request: T, cost: u64) {
+        assert!(cost > 0, "free requests could pass the others for ever");
+        self.arrivals += 1;
+        let place = Place {
+            due: self.admitted + cost * self.waiting.len() as u64,
+            arrival: self.arrivals,
+        };
+        self.waiting.insert(place, Waiting { request, cost });
+    }
+
+    /// Begins a round, and calls `admit` with the waiting requests that fit into it.
+    pub(crate) fn begin(&mut self, mut admit: impl FnMut(T)) {
+        assert!((QUANTUM_MIN..=QUANTUM_MAX).contains(&self.quantum));
+        self.left = self.quantum;
+        while self.left > 0
+            && let Some((_, next)) = self.waiting.pop_first()
+        {
+            self.left = self.left.saturating_sub(next.cost);
+            self.admitted += next.cost;
+            admit(next.request);
+        }
+    }
+
+    /// Notes how long a round took. Its remaining room lasts until the next one begins.
+    pub(crate) fn end(&mut self, took: Duration) {
+        let next = match took > ROUND_MAX {
+            true => self.quantum / 2,
+            false => self.quantum + QUANTUM_MIN,
+        };
+        self.quantum = next.clamp(QUANTUM_MIN, QUANTUM_MAX);
+    }
+
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Connections that always have another request, each of its own cost.
+    fn backlog(costs: &[u64]) -> Rounds<usize> {
+        let mut rounds = Rounds::default();
+        for (connection, cost) in costs.iter().enumerate() {
+            rounds.enqueue(connection, *cost);
+        }
+        rounds
+    }
+
+    /// Runs a round in which a unit of work takes `unit`, and returns the connections that it has served.
+    fn round(rounds: &mut Rounds<usize>, costs: &[u64], unit: Duration) -> Vec<usize> {
+        let mut served = Vec::new();
+        rounds.begin(|connection| served.push(connection));
+        for connection in &served {
+            rounds.enqueue(*connection, costs[*connection]);
+        }
+        rounds.end(unit * served.iter().map(|connection| costs[*connection] as u32).sum());
+        served
+    }
+
+    #[test]
+    fn rounds_stay_short_on_a_slow_core_and_grow_again() {
+        let costs = [1; 2_000];
+        let rounds = &mut backlog(&costs);
+        let mut sizes =
+            |micros| Vec::from_iter((0..50).map(|_| round(rounds, &costs, Duration::from_micros(micros)).len()));
+        assert!(sizes(20)[5..].iter().all(|size| (100..=232).contains(size)));
+        assert_eq!(sizes(1)[49], QUANTUM_MAX as usize);
+    }
+
+    #[test]
+    fn a_cheap_request_passes_expensive_ones() {
+        let costs = [vec![100; 300], vec![1]].concat();
+        let rounds = &mut backlog(&costs);
+        assert!(!rounds.try_admit(1), "others wait");
+        let served = Vec::from_iter((0..2_000).flat_map(|_| round(rounds, &costs, ROUND_MAX)));
+        let longest_wait = served.split(|connection| *connection == 300).map(<[_]>::len).max();
+        assert!(longest_wait <= Some(20), "{longest_wait:?}");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn connections_with_a_backlog_get_equal_shares(costs in prop::collection::vec(QUANTUM_MIN..256, 20..40)) {
+            let rounds = &mut backlog(&costs);
+            let mut work = vec![0; costs.len()];
+            for connection in (0..3_000).flat_map(|_| round(rounds, &costs, ROUND_MAX)) {
+                work[connection] += costs[connection];
+            }
+            work.sort_unstable();
+            prop_assert!(work[work.len() - 1] <= 2 * work[0], "{work:?}");
+        }
+    }
+}
