@@ -102,7 +102,11 @@ async fn run(
         is_local: true,
         ..new_peer(access, origin.address, at)
     };
-    let result = converse(service, reader, writer, peer).await;
+    let watch = reader
+        .traffic()
+        .socket()
+        .map(|socket| service.clients.hangups.watch(socket));
+    let result = converse(service, reader, writer, peer, watch).await;
     if let Some((ring, _memory)) = ring {
         ring.reclaim().await;
     }

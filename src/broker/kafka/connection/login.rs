@@ -18,7 +18,7 @@ use millrace_cluster::{
     },
     metadata::Image,
 };
-use millrace_engine::host::Host;
+use millrace_engine::{host::Host, sync::Permit};
 use millrace_net::kafka::{
     apis::Api,
     envelope::{self, Decoded},
@@ -28,6 +28,7 @@ use millrace_net::kafka::{
 
 use crate::{
     config::SaslMechanism,
+    hangups::Hangup,
     kafka::{
         auth::{authorizer::Access, security::Security, token_keys::TokenKeys},
         service::{Reply, Service},
@@ -72,6 +73,8 @@ pub struct Login {
     user: Option<String>,
     /// When the client must have logged in again.
     expires: Option<Instant>,
+    /// Ends the wait for a check of the password or token.
+    pub(super) hangup: Arc<Hangup>,
 }
 
 /// What becomes of a request.
@@ -112,6 +115,7 @@ impl Login {
             has_bare_tokens: false,
             user: None,
             expires: None,
+            hangup: Arc::default(),
         }
     }
 
@@ -280,17 +284,22 @@ impl Login {
         let mut lifetime = Some(self.max_reauth).filter(|max| !max.is_zero());
         let (user, answer) = match std::mem::replace(&mut self.state, State::Begin) {
             State::Begin => return Err(Refused("SaslHandshake must come first".into())),
-            State::Chosen(SaslMechanism::Plain) => (check_password(service, &token).await?, Bytes::new()),
-            State::Chosen(SaslMechanism::OauthBearer) => match self.check_token(service, &token).await {
-                Ok((user, left)) => {
-                    lifetime = Some(lifetime.map_or(left, |max| max.min(left)));
-                    (user, Bytes::new())
+            State::Chosen(SaslMechanism::Plain) => (
+                check_password(service, &token, self.turn(service).await?).await?,
+                Bytes::new(),
+            ),
+            State::Chosen(SaslMechanism::OauthBearer) => {
+                match self.check_token(service, &token, self.turn(service).await?).await {
+                    Ok((user, left)) => {
+                        lifetime = Some(lifetime.map_or(left, |max| max.min(left)));
+                        (user, Bytes::new())
+                    }
+                    Err(error) => {
+                        self.state = State::TokenRefused(error);
+                        return Ok(Bytes::from_static(br#"{"status":"invalid_token"}"#));
+                    }
                 }
-                Err(error) => {
-                    self.state = State::TokenRefused(error);
-                    return Ok(Bytes::from_static(br#"{"status":"invalid_token"}"#));
-                }
-            },
+            }
             State::TokenRefused(error) => return Err(Refused(error.to_string())),
             State::Chosen(mechanism) => {
                 let mechanism = match mechanism {
@@ -318,12 +327,19 @@ impl Login {
         Ok(answer)
     }
 
+    /// Waits until a password or a token may be checked.
+    async fn turn(&self, service: &Service<impl NodePlatform>) -> Result<Permit, Refused> {
+        let turn = service.handshake_turn(&self.hangup).await;
+        turn.ok_or_else(|| Refused("the client hung up while other logins were checked".into()))
+    }
+
     /// Checks the token in a message of OAUTHBEARER. Returns the user, and for how long the token
     /// is valid.
     async fn check_token(
         &self,
         service: &Rc<Service<impl NodePlatform>>,
         message: &[u8],
+        turn: Permit,
     ) -> Result<(String, Duration), TokenError> {
         let (token, acts_for) = token::read_message(message)?;
         let keys = self
@@ -331,14 +347,15 @@ impl Login {
             .clone()
             .expect("a listener that offers tokens can check them");
         let token: Arc<str> = token.into();
-        let check = async || {
+        let check = async |_turn: Permit| {
             let (token, keys, now_s) = (Arc::clone(&token), Arc::clone(&keys), service.context.wall_ms() / 1_000);
-            let _turn = service.handshakes.acquire(1).await;
             let checked = service.context.host.spawn_blocking(move || keys.check(&token, now_s));
             checked.await
         };
-        let bearer = match check().await {
-            Err(TokenError::UnknownKey(_)) if keys.fetch_again().await => check().await?,
+        let bearer = match check(turn).await {
+            Err(TokenError::UnknownKey(_)) if keys.fetch_again().await => {
+                check(service.handshakes.acquire(1).await).await?
+            }
             checked => checked?,
         };
         if acts_for.is_some_and(|user| user != bearer.user) {
@@ -360,7 +377,11 @@ fn credential(image: &Image, user: &str, mechanism: ScramMechanism) -> ScramCred
 }
 
 /// Checks the name and the password in a message of PLAIN (RFC 4616). Returns the name.
-async fn check_password(service: &Rc<Service<impl NodePlatform>>, token: &[u8]) -> Result<String, Refused> {
+async fn check_password(
+    service: &Rc<Service<impl NodePlatform>>,
+    token: &[u8],
+    _turn: Permit,
+) -> Result<String, Refused> {
     let malformed = || Refused("the PLAIN message is malformed".into());
     let text = std::str::from_utf8(token).map_err(|_| malformed())?;
     // A fourth part is malformed, and there may be millions.
@@ -374,7 +395,7 @@ async fn check_password(service: &Rc<Service<impl NodePlatform>>, token: &[u8]) 
     if !acts_for.is_empty() && acts_for != user {
         return Err(Refused("a user can only act as itself".into()));
     }
-    if is_password(service, user, password).await {
+    if verify_password(service, user, password).await {
         Ok(user.to_owned())
     } else {
         Err(ScramError::Denied.into())
@@ -383,14 +404,18 @@ async fn check_password(service: &Rc<Service<impl NodePlatform>>, token: &[u8]) 
 
 /// Whether this is the password of a user.
 pub async fn is_password(service: &Rc<Service<impl NodePlatform>>, user: &str, password: &str) -> bool {
+    let _turn = service.handshakes.acquire(1).await;
+    verify_password(service, user, password).await
+}
+
+/// The hash takes milliseconds, so the caller must have a turn among the handshakes.
+async fn verify_password(service: &Service<impl NodePlatform>, user: &str, password: &str) -> bool {
     let view = service.context.view();
     let is_known = |m: &ScramMechanism| view.image.credential(user, *m).is_some();
     let mechanism = ScramMechanism::ALL.into_iter().find(is_known);
     let mechanism = mechanism.unwrap_or(ScramMechanism::Sha256);
     let credential = credential(&view.image, user, mechanism);
     let password = password.to_owned();
-    // It takes milliseconds.
-    let _turn = service.handshakes.acquire(1).await;
     service
         .context
         .host

@@ -28,9 +28,11 @@ use std::{
     future::poll_fn,
     io,
     net::SocketAddr,
+    os::fd::AsFd,
     pin::pin,
     rc::Rc,
     sync::Arc,
+    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -73,7 +75,10 @@ use super::{
     },
     share,
 };
-use crate::node::services::NodePlatform;
+use crate::{
+    hangups::{Hangup, Watch},
+    node::services::NodePlatform,
+};
 
 /// Bytes of responses that are sent with one write. With so much unsent, no further request is
 /// read.
@@ -324,19 +329,41 @@ fn log_end(service: &Service<impl NodePlatform>, peer: SocketAddr, error: &io::E
 }
 
 /// Makes the TLS handshake, if this listener uses TLS.
-async fn encrypt(service: &Rc<Service>, security: &Security, stream: &mut TcpStream) -> io::Result<Option<TlsSession>> {
+async fn encrypt(
+    service: &Rc<Service>,
+    security: &Security,
+    stream: &mut TcpStream,
+    hangup: &Hangup,
+) -> io::Result<Option<TlsSession>> {
     let Some(acceptor) = &security.tls else {
         return Ok(None);
     };
-    let turn = async || service.handshakes.acquire(1).await;
+    let has_gone = Cell::new(false);
+    let has_begun = Cell::new(false);
+    let turn = async || {
+        // The first step has the signature. A client may hang up right after the last step and its requests.
+        let turn = match has_begun.replace(true) {
+            false => service.handshake_turn(hangup).await,
+            true => Some(service.handshakes.acquire(1).await),
+        };
+        if turn.is_none() {
+            has_gone.set(true);
+            std::future::pending::<()>().await;
+        }
+        turn
+    };
+    // This is polled right after the handshake, so it needs no waker.
+    let gone = poll_fn(|_| match has_gone.get() {
+        true => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+        false => Poll::Pending,
+    });
+    let handshake = futures_lite::future::or(tls::accept(acceptor, stream, turn), gone);
     let in_time = async {
         service.context.sleep(HANDSHAKE_MAX).await;
         let reason = "the client did not finish the TLS handshake in time";
         Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     };
-    futures_lite::future::or(tls::accept(acceptor, stream, turn), in_time)
-        .await
-        .map(Some)
+    futures_lite::future::or(handshake, in_time).await.map(Some)
 }
 
 /// Who a client is by its certificate.
@@ -352,7 +379,8 @@ fn access_of(security: &Security, session: Option<&TlsSession>, address: SocketA
 async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, at: Entrance) -> io::Result<()> {
     let frame_limit = service.context.settings().socket_request_max_bytes.as_usize();
     let security = &service.clients.listeners[at.listener];
-    let session = encrypt(service, security, &mut stream).await;
+    let watch = service.clients.hangups.watch(stream.as_fd());
+    let session = encrypt(service, security, &mut stream, &watch.hangup).await;
     let identified = session.and_then(|session| Ok((access_of(security, session.as_ref(), address)?, session)));
     let (access, session) = identified.inspect_err(|error| {
         if !is_hang_up(error) {
@@ -360,7 +388,7 @@ async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, 
         }
     })?;
     let (reader, writer) = listener::split(stream, session, frame_limit);
-    converse(service, reader, writer, new_peer(access, address, at)).await
+    converse(service, reader, writer, new_peer(access, address, at), Some(watch)).await
 }
 
 /// As [`serve`], for a connection without a socket or TLS. `hung_up` ends when the client has
@@ -383,7 +411,7 @@ pub async fn serve_stream(
         std::future::pending().await
     };
     let serving = admit(&service, address, async || {
-        converse(&service, reader, writer, peer).await
+        converse(&service, reader, writer, peer, None).await
     });
     futures_lite::future::or(serving, watching).await;
 }
@@ -408,14 +436,11 @@ async fn converse(
     mut reader: FrameReader<Incoming>,
     writer: Writer,
     mut peer: Peer,
+    watch: Option<Watch>,
 ) -> io::Result<()> {
     service
         .connections
         .add_at(service.context.now(), peer.address, reader.traffic());
-    let watch = reader
-        .traffic()
-        .socket()
-        .map(|socket| service.clients.hangups.watch(socket));
     if let Some(watch) = &watch {
         peer.hangup = Arc::clone(&watch.hangup);
     }
@@ -448,6 +473,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let context = &service.context;
     let mut first_metadata: Option<Instant> = None;
     let mut login = Login::new(&service.clients.listeners[peer.listener]);
+    login.hangup = Arc::clone(&peer.hangup);
     let in_flight_max = service.context.settings().max_inflight_requests_per_connection;
     let mut was_handled_here = false;
     let mut workarounds = Workarounds::new(service, peer.address);

@@ -30,7 +30,12 @@ use std::{
     time::Duration,
 };
 
-use millrace_engine::{delays::Delays, host::Host, pool::Allowance, sync::Budget};
+use millrace_engine::{
+    delays::Delays,
+    host::Host,
+    pool::Allowance,
+    sync::{Budget, Permit},
+};
 
 use self::{
     admission::Admission,
@@ -50,7 +55,7 @@ use super::{
     },
 };
 use crate::{
-    hangups::Hangups,
+    hangups::{Hangup, Hangups},
     log_rate_limiter::LogRateLimiter,
     node::{Node, services::NodePlatform},
     replication::{Replication, services::LinuxQuic},
@@ -184,6 +189,15 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
 }
 
 impl<P: NodePlatform> Service<P> {
+    /// Waits until a handshake or a login may compute. Returns `None` if its client hangs up first.
+    pub(crate) async fn handshake_turn(&self, hangup: &Hangup) -> Option<Permit> {
+        let gone = async {
+            hangup.wait().await;
+            None
+        };
+        futures_lite::future::or(async { Some(self.handshakes.acquire(1).await) }, gone).await
+    }
+
     /// A shard without connections.
     #[must_use]
     pub fn new(node: Rc<Node<P>>, router: Router<Self>, clients: Arc<Clients>, buffers: Buffers) -> Rc<Self> {
