@@ -35,6 +35,8 @@ pub(crate) struct Network(Rc<State>);
 struct State {
     now: Cell<i64>,
     rng: RefCell<SimRng>,
+    /// Frames that were sent.
+    frames: Cell<u64>,
     pipes: RefCell<Vec<Weak<Pipe>>>,
     /// Until when two nodes cannot connect.
     outages: RefCell<BTreeMap<Pair, i64>>,
@@ -111,6 +113,7 @@ impl SendFrames for Sender {
             return Ok(());
         }
         for parts in frames {
+            network.0.frames.update(|count| count + 1);
             let mut queue = self.0.frames.borrow_mut();
             let frame = Bytes::from(parts.concat());
             let delay = self.1.as_ref().map_or(0, |tap| tap(&frame));
@@ -187,6 +190,7 @@ impl Network {
         Self(Rc::new(State {
             now: Cell::new(0),
             rng: RefCell::new(SimRng::new(seed)),
+            frames: Cell::new(0),
             pipes: RefCell::default(),
             outages: RefCell::default(),
             holds: RefCell::default(),
@@ -196,6 +200,10 @@ impl Network {
 
     fn below(&self, n: u64) -> u64 {
         self.0.rng.borrow_mut().below(n)
+    }
+
+    pub(crate) fn frames(&self) -> u64 {
+        self.0.frames.get()
     }
 
     /// Whether two nodes can reach each other now.

@@ -12,6 +12,7 @@ mod founding;
 mod full_memory;
 mod growth;
 mod held_joins;
+mod idle_work;
 mod leases;
 mod load;
 mod majority;

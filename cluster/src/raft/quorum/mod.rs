@@ -11,6 +11,7 @@
 //! leader orders the proposals, so that they do not void each other (`turns.rs`).
 
 mod comparison;
+mod confirmations;
 mod forks;
 mod step;
 mod turns;
@@ -484,7 +485,8 @@ impl Quorum {
         };
         self.skip_terms_before(&message);
         self.break_tie(&message);
-        let (led, stepped) = (self.is_leader(), self.raft.step(message));
+        let led = self.is_leader();
+        let stepped = self.share_rounds(|quorum| quorum.raft.step(message));
         if self.is_leader() && !led {
             self.count_voters_as_active(now_ms);
         }
@@ -567,7 +569,7 @@ impl Quorum {
     /// changes, none may come.
     pub fn ask_index(&mut self, id: u64) {
         let context = [self.raft.raft.id.to_le_bytes(), id.to_le_bytes()].concat();
-        self.raft.read_index(context);
+        self.share_rounds(|quorum| quorum.raft.read_index(context));
     }
 
     /// Asks another voter to become the leader.

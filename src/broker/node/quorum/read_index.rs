@@ -11,7 +11,8 @@ use super::{QuorumDriver, TICK};
 /// time of the last response, within these bounds.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 const TIMEOUT_MAX: Duration = Duration::from_secs(4);
-/// Time after which the leader is asked again: a query is lost when the leader changes.
+/// Time after which the leader is asked again: a query is lost when the leader changes. The same leader is asked
+/// at doubling intervals, because it may only be busy.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// Queries that are remembered. Nobody waits for older ones.
 const QUERIES_MAX: usize = 1_000;
@@ -60,9 +61,21 @@ impl QuorumDriver {
     /// As [`catch_up`](Self::catch_up), with the time of the latest query that has a response.
     pub(crate) async fn confirm<H: Host>(&self, host: &H) -> Option<Confirmation> {
         let mut asked: Vec<(u64, Duration)> = Vec::new();
-        while ASK_AGAIN * (asked.len() as u32) < self.queries.borrow().timeout() {
-            let at = host.time_since_boot();
-            asked.push((self.ask_index(), at));
+        let mut waited = Duration::ZERO;
+        let mut led_term = None;
+        let mut waits_in_term = 0_u32;
+        while waited < self.queries.borrow().timeout() {
+            let before = std::mem::replace(&mut led_term, self.with(|q| q.leader().map(|_| q.term())));
+            waits_in_term = if led_term == before && led_term.is_some() {
+                waits_in_term + 1
+            } else {
+                0
+            };
+            if waits_in_term == 0 || waits_in_term.is_power_of_two() {
+                let at = host.time_since_boot();
+                asked.push((self.ask_index(), at));
+            }
+            waited += ASK_AGAIN;
             let confirmed = self.changed.wait(|| {
                 let (queries, quorum) = (self.queries.borrow(), self.quorum.borrow());
                 let is_applied = |id: &u64| Some(queries.sent.get(id)?.1? <= quorum.applied_index());
