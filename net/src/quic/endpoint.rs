@@ -6,7 +6,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr, UdpSocket},
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -210,7 +210,7 @@ impl Endpoint {
             .map_err(|e| failed(e.to_string()))?;
         connecting
             .await
-            .map(Connection)
+            .map(Connection::watched)
             .map_err(|e| failed(handshake_failure(&e)))
     }
 
@@ -299,7 +299,7 @@ impl Handshake {
             Ok(connecting) => connecting.await,
             Err(error) => Err(error),
         };
-        done.map(Connection).map_err(|error| {
+        done.map(Connection::watched).map_err(|error| {
             let reason = handshake_failure(&error);
             match error {
                 ConnectionError::TimedOut => LinkError::GaveUp { address, reason },
@@ -331,9 +331,37 @@ pub struct PathStats {
 
 /// A connection to another node's shard; clones are the same connection.
 #[derive(Clone)]
-pub struct Connection(quinn::Connection);
+pub struct Connection(Arc<quinn::Connection>);
+
+/// Closes a connection whose peer has been silent for [`IDLE`].
+///
+/// QUIC's own timeout is at least three probe timeouts (RFC 9000, 10.1), and a pause of this process counts as a round
+/// trip. Here a pause of any length counts as one interval.
+async fn close_when_silent(connection: Weak<quinn::Connection>) {
+    let mut received = 0;
+    let mut silence = Duration::ZERO;
+    loop {
+        millrace_runtime::sleep(KEEP_ALIVE).await;
+        let Some(connection) = connection.upgrade() else { return };
+        let before = std::mem::replace(&mut received, connection.stats().udp_rx.datagrams);
+        silence = if received == before {
+            silence + KEEP_ALIVE
+        } else {
+            Duration::ZERO
+        };
+        if silence >= IDLE {
+            return Connection(connection).close("nothing has arrived for too long");
+        }
+    }
+}
 
 impl Connection {
+    fn watched(connection: quinn::Connection) -> Self {
+        let connection = Arc::new(connection);
+        millrace_runtime::spawn(close_when_silent(Arc::downgrade(&connection))).detach();
+        Self(connection)
+    }
+
     /// Whether the peer's certificate is made out to a node.
     #[must_use]
     pub fn is_node(&self, node: i32) -> bool {

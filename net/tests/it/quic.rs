@@ -199,3 +199,55 @@ fn new_connections_use_changed_credentials() {
         endpoint.connect(address, 1).await.expect("the same CA");
     });
 }
+
+#[test]
+fn a_connection_to_a_dead_peer_ends_soon_after_a_long_pause() {
+    const PAUSE: Duration = Duration::from_secs(10);
+    let ca = ca();
+    let client = credentials(2, &ca, &ca);
+    with_echo(credentials(1, &ca, &ca), move |server| async move {
+        // The server's datagrams take 100 ms, so that an acknowledgement arrives during the pause.
+        let relay = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
+        let address = relay.local_addr().expect("bound");
+        relay
+            .set_read_timeout(Some(Duration::from_millis(100)))
+            .expect("a timeout");
+        let (cut, is_cut) = std::sync::mpsc::channel::<()>();
+        let relaying = std::thread::spawn(move || {
+            let mut buffer = [0; 9_000];
+            let mut caller = None;
+            while is_cut.try_recv().is_err() {
+                match relay.recv_from(&mut buffer) {
+                    Ok((len, from)) if from == server => {
+                        let relay = relay.try_clone().expect("a descriptor");
+                        std::thread::spawn(move || {
+                            std::thread::sleep(Duration::from_millis(100));
+                            relay.send_to(&buffer[..len], caller.expect("it has called"))
+                        });
+                    }
+                    Ok((len, from)) => {
+                        caller = Some(from);
+                        relay.send_to(&buffer[..len], server).expect("sent");
+                    }
+                    Err(_) => {}
+                }
+            }
+        });
+        let endpoint = endpoint(&client);
+        let connection = endpoint.connect(address, 1).await.expect("it listens");
+        let (mut tx, mut rx) = connection.open(100).await.expect("connected");
+        // Keep-alives count as signs of life.
+        sleep(Duration::from_secs(5)).await;
+        tx.send([vec![Bytes::from_static(b"x")]]).await.expect("connected");
+        millrace_runtime::yield_now().await;
+        sleep(Duration::from_millis(1)).await;
+        std::thread::sleep(Duration::from_millis(500));
+        cut.send(()).expect("the relay runs");
+        relaying.join().expect("no panic");
+        std::thread::sleep(PAUSE);
+
+        let resumed = std::time::Instant::now();
+        while rx.next().await.is_ok() {}
+        assert!(resumed.elapsed() < PAUSE, "after {:?}", resumed.elapsed());
+    });
+}
