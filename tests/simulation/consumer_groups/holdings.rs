@@ -152,7 +152,7 @@ impl Holdings {
     /// Now and then stands still for about a session, and goes on as if nothing had happened.
     pub(super) async fn stall(&self) {
         let wire = &self.shared.wire;
-        if wire.strikes(150) {
+        if wire.strikes(50) {
             let ms = GROUP_SESSION_MS as u64 / 2 + wire.below(GROUP_SESSION_MS as u64);
             (self.shared.stalls_end).update(|end| end.max(wire.now() + ms as i64));
             wire.sleep(ms).await;

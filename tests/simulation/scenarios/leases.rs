@@ -10,8 +10,8 @@ use millrace_engine::{
 use millrace_net::kafka::{
     errors::ResponseError::{self, CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower, UnknownMemberId},
     messages::{
-        HeartbeatRequest, ListGroupsRequest, MetadataRequest, MetadataResponse, describe_producers::*,
-        offset_commit::OffsetCommitResponse, offset_for_leader_epoch::*,
+        ConsumerGroupHeartbeatRequest, HeartbeatRequest, ListGroupsRequest, MetadataRequest, MetadataResponse,
+        describe_producers::*, offset_commit::OffsetCommitResponse, offset_for_leader_epoch::*,
     },
 };
 use uuid::Uuid;
@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::{
     Scene,
     load::Load,
+    member::Member,
     steps::{
         first_partition, freeze, latest_offset, leader, name_of, poll, recover, to_leader, topic_on, wait_for_isr,
     },
@@ -27,7 +28,7 @@ use crate::{
     cluster::NODES,
     connection::{CLIENT_IP, Connection},
     coordinator_faults::{OFFSETS, internal_topics},
-    node::{SESSION_MS, TOPIC_NAME, key},
+    node::{GROUP_SESSION_MS, SESSION_MS, TOPIC_NAME, key},
     plan::Plan,
     requests::{self, OFFSET_COMMIT, OFFSET_FETCH, PRODUCE, result},
 };
@@ -317,4 +318,46 @@ fn after_a_kill_a_new_client_is_told_only_of_leaders_that_are_listed() {
         }
         recover(scene);
     }
+}
+
+#[test]
+fn sessions_do_not_run_while_their_heartbeats_are_refused() {
+    let scene = &mut led_by_node_0(1);
+    let mut classic = Member::new("classic", GROUP_SESSION_MS as i32);
+    assert_eq!(classic.join(scene, 0), Ok(()));
+    assert_eq!(classic.sync(scene, 0), Ok(()));
+    let mut modern = ConsumerGroupHeartbeatRequest {
+        group_id: "modern".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec![TOPIC_NAME.into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    modern.member_epoch = scene.request(0, 1, modern.clone()).member_epoch;
+    let heartbeats = |scene: &mut Scene| {
+        [
+            classic.heartbeat(scene),
+            result(scene.request(0, 1, modern.clone()).error_code),
+        ]
+    };
+    assert_eq!(heartbeats(scene), [Ok(()); 2]);
+
+    freeze(scene, &[1, 2]);
+    for _ in 0..4 {
+        scene.wait(BEYOND_THE_LEASE_MS);
+        assert_eq!(heartbeats(scene), [Err(NotCoordinator); 2]);
+    }
+    scene.heal();
+    poll(scene, "the lease is back", |scene| {
+        heartbeat(scene) == Err(UnknownMemberId)
+    });
+    assert_eq!(heartbeats(scene), [Ok(()); 2]);
+
+    scene.wait(GROUP_SESSION_MS + 50);
+    assert_eq!(
+        heartbeats(scene),
+        [Err(UnknownMemberId); 2],
+        "silent members still expire"
+    );
 }

@@ -392,6 +392,22 @@ impl Coordinator {
         }
     }
 
+    /// Notes that requests were refused until `refused_ms`. Each member's timeouts count from then at the earliest.
+    pub fn excuse_members(&mut self, refused_ms: i64) {
+        for group in self.groups.values_mut() {
+            if let Some(modern) = &mut group.modern {
+                modern.excuse_members(refused_ms);
+            }
+            for member in group.members.iter_mut() {
+                let earliest = refused_ms + i64::from(member.session_timeout_ms);
+                member.session_deadline = member.session_deadline.max(earliest);
+            }
+            let earliest = refused_ms + group.rebalance_timeout_ms();
+            group.rebalance_deadline = group.rebalance_deadline.max(earliest);
+            group.sync_deadline = group.sync_deadline.max(earliest);
+        }
+    }
+
     /// The state of these groups as records, without their
     /// [pending offsets](Self::snapshot_transactions).
     #[must_use]

@@ -160,6 +160,18 @@ impl ModernGroup {
         }
     }
 
+    /// Lets each member's timeouts count from `refused_ms` at the earliest.
+    pub(crate) fn excuse_members(&mut self, refused_ms: i64) {
+        let session_end = |member: &ModernMember| (member.id.clone(), refused_ms + self.session_timeout_ms(member));
+        for (id, session_end) in Vec::from_iter(self.members().map(session_end)) {
+            self.roster.touch(&id, |member| {
+                let rebalance_end = refused_ms + i64::from(member.profile.rebalance_timeout_ms);
+                member.session_deadline = member.session_deadline.max(session_end);
+                member.rebalance_deadline = member.rebalance_deadline.max(rebalance_end);
+            });
+        }
+    }
+
     /// Memory of the group and its members, bytes.
     pub(crate) fn members_bytes(&self) -> usize {
         size_of::<Self>() + self.keys.group().len() + self.roster.bytes() + self.roster.len() * self.key_bytes()

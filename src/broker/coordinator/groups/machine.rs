@@ -94,6 +94,10 @@ impl StateMachine for Coordinator {
         self.static_id_refused(entry);
     }
 
+    fn excuse_clients(&mut self, refused_ms: i64) {
+        self.excuse_members(refused_ms);
+    }
+
     fn tick(&mut self, now: i64) {
         Self::tick(self, now);
     }

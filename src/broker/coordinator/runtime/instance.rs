@@ -70,6 +70,8 @@ pub struct Instance<M: StateMachine, P: Platform> {
     /// Woken when the state has applied a marker.
     pub(super) marked: WaitList,
     pub(super) replies: Replies<M::Response>,
+    /// The last time at which this instance could not serve, if the state has yet to learn of it.
+    refused_ms: Cell<Option<i64>>,
     is_tick_due: Signal,
     are_outputs_due: Signal,
 }
@@ -125,6 +127,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             transactional_commits: Cell::new(0),
             marked: WaitList::default(),
             replies: Replies::default(),
+            refused_ms: Cell::new(None),
             is_tick_due: Signal::default(),
             are_outputs_due: Signal::default(),
         })
@@ -183,6 +186,12 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
         (slot.check_not_deposed(&self.replication)).map_err(|_| Unavailable::NotCoordinator)
     }
 
+    /// As [`check_not_deposed`](Self::check_not_deposed). After a failure the timeouts of clients begin again.
+    pub(super) fn check_serves(&self) -> Result<(), Unavailable> {
+        self.check_not_deposed()
+            .inspect_err(|_| self.refused_ms.set(Some(self.context().monotonic_ms())))
+    }
+
     pub(super) fn unload(&self) {
         self.enter(Phase::Unloaded);
         self.state.borrow_mut().unload();
@@ -237,7 +246,12 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
 
     async fn run_clock(&self) {
         while self.phase() == Phase::Active && !self.context().is_stopping() {
+            // Heartbeats may still be waiting for the lease, or in their sockets after a pause.
+            let _ = self.check_serves();
             let wait_ms = self.with(|state, now| {
+                if let Some(refused_ms) = self.refused_ms.take() {
+                    state.excuse_clients(refused_ms);
+                }
                 state.tick(now);
                 state.next_deadline().map_or(TICK_MS_MAX, |due| due - now)
             });

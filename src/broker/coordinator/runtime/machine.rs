@@ -78,6 +78,9 @@ pub trait StateMachine: 'static {
     /// Notes that the log has refused essential records of an entry.
     fn refused(&mut self, entry: &str);
 
+    /// Notes that clients could not be served until `refused_ms`, so their silence until then means nothing.
+    fn excuse_clients(&mut self, _refused_ms: i64) {}
+
     /// Handles the deadlines that have passed.
     fn tick(&mut self, now: i64);
 

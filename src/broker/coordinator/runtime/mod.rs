@@ -114,7 +114,7 @@ impl<M: StateMachine, P: Platform> Runtime<M, P> {
     pub async fn get(&self, replication: &Replication<P>, index: u32) -> Result<Rc<Instance<M, P>>, Unavailable> {
         replication.context.wait_for_lease().await;
         let instance = self.wait(replication, || self.loaded(replication, index)).await?;
-        instance.check_not_deposed()?;
+        instance.check_serves()?;
         Ok(instance)
     }
 
