@@ -58,6 +58,8 @@ pub(crate) struct Cluster {
     pub(crate) call_faults: Rc<CallFaults>,
     /// The node that can open no streams to followers. Its member of the quorum still reaches the others.
     pub(crate) blocked_leader: Cell<Option<usize>>,
+    /// Attempts to open a stream to a follower.
+    pub(crate) follower_dials: Cell<usize>,
     /// The way to the cluster that mirrors here copy from.
     pub(crate) remote: RefCell<Weak<Surroundings>>,
     /// The object store, which the nodes use if the plan says so.
@@ -79,6 +81,7 @@ impl Cluster {
             network: Network::new(plan.seed ^ 0xae),
             call_faults: CallFaults::new(plan.seed ^ 0x64),
             blocked_leader: Cell::default(),
+            follower_dials: Cell::new(0),
             bucket: Bucket::new(&plan),
             deletable: RefCell::default(),
             nodes: RefCell::new(vec![Reachable::default(); plan.nodes]),

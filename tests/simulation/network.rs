@@ -206,6 +206,10 @@ impl Network {
         self.0.frames.get()
     }
 
+    pub(crate) fn connections(&self) -> usize {
+        self.pipes().len() / 2
+    }
+
     /// Whether two nodes can reach each other now.
     pub(crate) fn is_open(&self, a: usize, b: usize) -> bool {
         (self.0.outages.borrow().get(&pair(a, b))).is_none_or(|until| self.0.now.get() >= *until)

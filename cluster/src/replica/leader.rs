@@ -498,6 +498,16 @@ impl Leader {
         }
     }
 
+    /// Whether a follower holds the whole log, and no request to it or response from it is outstanding.
+    #[must_use]
+    pub fn is_at_rest(&self, node: NodeId) -> bool {
+        self.followers.get(&node).is_none_or(|follower| {
+            matches!(follower.progress, Progress::Following { .. })
+                && follower.durable_end >= self.log_end
+                && !follower.lacks_log_start(self.log_start)
+        })
+    }
+
     /// Whether [`next`](Self::next) has something for a follower.
     #[must_use]
     pub fn has_next(&self, node: NodeId) -> bool {

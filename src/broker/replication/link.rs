@@ -45,6 +45,10 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 const NOT_YET: Duration = Duration::from_millis(20);
 /// Time after which a stream to followers that catch up is closed if none does.
 const IDLE: Duration = Duration::from_secs(5);
+/// The same for in-sync followers. The next append then waits for a handshake.
+const LIVE_IDLE: Duration = Duration::from_secs(30);
+/// Pause between attempts to connect to a fenced broker. It registers when it is back, which ends the pause.
+const FENCED_RETRY: Duration = Duration::from_secs(30);
 /// Pause before a follower whose log has failed is probed again.
 const FAILED: Duration = Duration::from_secs(1);
 
@@ -62,7 +66,7 @@ pub(super) enum Lane {
 
 /// Why a stream has ended.
 enum Ended {
-    /// Nothing was to be sent for [`IDLE`].
+    /// Nothing was to be sent for [`IDLE`] or [`LIVE_IDLE`].
     Idle,
     Failed(LinkError),
 }
@@ -75,7 +79,7 @@ fn has_next(slot: &Slot, follower: NodeId) -> bool {
     slot.replica().leader().is_some_and(|leader| leader.has_next(follower))
 }
 
-/// The stream from this shard to one shard of another node, which is opened again whenever it ends.
+/// The stream from this shard to one shard of another node, which is open while it is needed.
 pub(super) struct Link<P: Platform> {
     to: Destination,
     /// Partitions of which something may have to be sent.
@@ -89,6 +93,8 @@ pub(super) struct Link<P: Platform> {
     throttled: RefCell<PartitionSet>,
     /// How often the stream was to be given up for a new one.
     restarts: Cell<u64>,
+    /// The [`Host::uptime`] since which the stream has had nothing to send.
+    unused_since: Cell<Option<Duration>>,
     /// Protocol version of the stream.
     version: Cell<u16>,
     /// What the stream runs on, while it is open.
@@ -140,6 +146,7 @@ pub(super) fn to<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, fol
         sent: RefCell::default(),
         throttled: RefCell::default(),
         restarts: Cell::new(0),
+        unused_since: Cell::default(),
         version: Cell::new(0),
         connection: RefCell::default(),
         is_down: Cell::new(false),
@@ -221,7 +228,7 @@ impl<P: Platform> Link<P> {
         let mut pause = RETRY_MIN;
         let mut logged = String::new();
         while !context.is_stopping() {
-            self.wake.wait(|| (!self.due.borrow().is_empty()).then_some(())).await;
+            self.wait_until_needed(replication).await;
             let opened = replication.connector().open(follower, shard).await;
             self.is_down.set(opened.is_err());
             let ended = match opened {
@@ -232,9 +239,13 @@ impl<P: Platform> Link<P> {
                     self.version.set(stream.version);
                     self.connection.replace(Some(stream.connection));
                     let receiving = self.receive(replication, stream.rx);
-                    let ended = futures_lite::future::or(self.send(replication, stream.tx), receiving).await;
+                    let carrying = futures_lite::future::or(self.send(replication, stream.tx), receiving);
+                    let ended = futures_lite::future::or(carrying, self.become_idle(context)).await;
                     self.close();
-                    self.probe_again(replication);
+                    match ended {
+                        Ended::Idle => self.rest(replication),
+                        Ended::Failed(_) => self.probe_again(replication, self.sent.take()),
+                    }
                     ended
                 }
                 Err(error) => Ended::Failed(error),
@@ -264,15 +275,83 @@ impl<P: Platform> Link<P> {
                 }
                 context.sleep(pause).await;
                 pause = (pause * 2).min(RETRY_MAX);
+                self.wait_while_fenced(context).await;
             }
         }
     }
 
+    /// Waits until something is to be sent. The follower's process may have changed since the last stream, so each
+    /// stream begins with probes.
+    async fn wait_until_needed(&self, replication: &Rc<Replication<P>>) {
+        loop {
+            let restarts = self.restarts.get();
+            let is_due = || !self.due.borrow().is_empty();
+            self.wake
+                .wait(|| (is_due() || self.restarts.get() != restarts).then_some(()))
+                .await;
+            let resting = self.sent.take();
+            if !resting.is_empty() && self.restarts.get() == restarts {
+                // The time of the handshake is not the follower's fault.
+                replication.excuse_followers();
+            }
+            self.probe_again(replication, resting);
+            if is_due() {
+                return;
+            }
+        }
+    }
+
+    /// Leaves a dead broker to the quorum's link, or each pair of shards would dial it.
+    async fn wait_while_fenced(&self, context: &Context<P::Host>) {
+        let until = context.now() + FENCED_RETRY;
+        let is_fenced = || {
+            context
+                .view()
+                .image
+                .broker(self.to.0)
+                .is_some_and(|broker| broker.fenced)
+        };
+        while self.is_down.get() && is_fenced() && context.now() < until && !context.is_stopping() {
+            context.sleep(RETRY_MAX).await;
+        }
+    }
+
+    async fn become_idle(&self, context: &Context<P::Host>) -> Ended {
+        let idle = if self.to.2 == Lane::Live { LIVE_IDLE } else { IDLE };
+        let mut unused = Duration::ZERO;
+        while unused < idle {
+            context.sleep(idle - unused).await;
+            unused = self
+                .unused_since
+                .get()
+                .map_or(Duration::ZERO, |since| context.host.uptime() - since);
+        }
+        Ended::Idle
+    }
+
+    /// After an idle stream has closed, probes only the followers that owe a response. The others stay in `sent`.
+    fn rest(&self, replication: &Rc<Replication<P>>) {
+        let follower = self.to.0;
+        let mut owing = PartitionSet::default();
+        for slot in self.sent.take().iter().filter_map(|key| replication.slot(key)) {
+            if slot
+                .replica()
+                .leader()
+                .is_some_and(|leader| !leader.is_at_rest(follower))
+            {
+                owing.insert(slot.key);
+            } else if destination(&slot, follower) == self.to {
+                self.sent.borrow_mut().insert(slot.key);
+            }
+        }
+        self.probe_again(replication, owing);
+    }
+
     /// Has the followers probed again whose requests or responses may have been lost with the
     /// stream, also those that have changed lanes since.
-    fn probe_again(&self, replication: &Rc<Replication<P>>) {
+    fn probe_again(&self, replication: &Rc<Replication<P>>, keys: PartitionSet) {
         let follower = self.to.0;
-        for key in self.sent.take() {
+        for key in keys {
             if let Some(slot) = replication.slot(&key)
                 && slot
                     .update_leader(replication, |leader| leader.lost(follower))
@@ -288,17 +367,9 @@ impl<P: Platform> Link<P> {
         loop {
             let restarted = || self.restarts.get() != restarts;
             let due = || !self.due.borrow().is_empty();
-            let woken = self.wake.wait(|| (due() || restarted()).then_some(true));
-            let idle = async {
-                if self.to.2 == Lane::Live {
-                    std::future::pending::<()>().await;
-                }
-                replication.context.sleep(IDLE).await;
-                false
-            };
-            if !futures_lite::future::or(woken, idle).await {
-                return Ended::Idle;
-            }
+            self.unused_since.set(Some(replication.context.host.turn_uptime()));
+            self.wake.wait(|| (due() || restarted()).then_some(())).await;
+            self.unused_since.set(None);
             if restarted() {
                 return Ended::Failed(LinkError::Lost("the process of the other node has died".into()));
             }
