@@ -177,6 +177,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the core of shard {{ $labels.shard }} of {{ $labels.instance }} is busy all the time"
+      - alert: MillraceClientsWait
+        expr: rate(millrace_shard_admission_wait_seconds_total[5m]) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "shard {{ $labels.shard }} of {{ $labels.instance }} is saturated, and holds back the clients that cost most"
+      - alert: MillraceLeaseLost
+        expr: increase(millrace_leases_lost_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not renew its lease from the metadata quorum"
       - alert: MillraceOpenFiles
         expr: process_open_fds{job="millrace"} > 0.9 * process_max_fds{job="millrace"}
         for: 5m

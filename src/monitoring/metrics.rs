@@ -351,6 +351,12 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
         None,
         one(coordinator.elections as f64),
     );
+    page.counters(
+        "millrace_leases_lost",
+        "Times that this broker could not renew its lease from the metadata quorum.",
+        None,
+        one(coordinator.leases_lost as f64),
+    );
     page.gauges(
         "millrace_quorum_committed_index",
         "Last committed index of the metadata log.",
@@ -530,6 +536,8 @@ mod tests {
         let mut latencies = Histogram::new(2).expect("valid");
         latencies.record_n(100, requests).expect("within bounds");
         ShardReport {
+            waiting_connections: 0,
+            admission_wait: Default::default(),
             busy: Duration::ZERO,
             produces_in_flight: 0,
             subscriptions: Default::default(),

@@ -43,6 +43,10 @@ const LOOKED_AT_ONCE: usize = 128;
 pub(super) struct ShardReport {
     /// Time that the thread was not idle.
     pub busy: Duration,
+    /// Connections whose next request waits for admission.
+    pub waiting_connections: usize,
+    /// Time that requests have waited for admission.
+    pub admission_wait: Duration,
     /// Produce requests in progress.
     pub produces_in_flight: usize,
     /// Subscriptions of its connections.
@@ -144,6 +148,8 @@ pub(super) struct CoordinatorReport {
     pub term: u64,
     /// How often this node has seen another leader of the quorum.
     pub elections: u64,
+    /// How often this node has lost its lease.
+    pub leases_lost: u64,
     /// Last committed index of the metadata log.
     pub committed: u64,
     /// Groups that this node coordinates, by state.
@@ -210,6 +216,8 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
     let is_news = |stats: &tiering::Stats| has_store || stats.store_problem.is_some() || !stats.partitions.is_empty();
     ShardReport {
         busy: millrace_runtime::busy(),
+        waiting_connections: service.admission.waiting(),
+        admission_wait: service.admission.waited(),
         produces_in_flight: service.in_flight.get(),
         subscriptions: service.subscriptions.counts(),
         journal_bytes: engine.journal_usage(),
@@ -283,6 +291,7 @@ fn of_coordinator(node: &Node) -> CoordinatorReport {
         quorum_leader,
         term,
         elections: coordinator.controller.quorum.elections(),
+        leases_lost: node.context.leases_lost(),
         committed,
         groups,
         group_types,

@@ -116,6 +116,7 @@ pub struct Context<H: Host = LinuxHost> {
     /// How often a topic has taken this shard for itself. Connections end when it grows.
     pub(crate) dismissals: Cell<u64>,
     pub(super) lease: Cell<Lease>,
+    pub(super) leases_lost: Cell<u64>,
     pub(super) lease_changed: WaitList,
     /// Broker settings; replaced as a whole when a dynamic one changes.
     pub(super) settings: RefCell<Rc<BrokerSettings>>,
@@ -161,6 +162,7 @@ impl<H: Host> Context<H> {
             reserved_changed: WaitList::default(),
             dismissals: Cell::new(0),
             lease: Cell::default(),
+            leases_lost: Cell::new(0),
             lease_changed: WaitList::default(),
             settings: RefCell::new(settings),
             added_settings: RefCell::new(added_settings),

@@ -14,8 +14,17 @@ const RENEWAL_PATIENCE: Duration = Duration::from_secs(1);
 impl<H: Host> Context<H> {
     /// Replaces the lease. The shard must have installed the metadata that the lease covers.
     pub fn set_lease(&self, lease: Lease) {
-        self.lease.set(lease);
+        if self.lease.replace(lease) != lease && lease == Lease::Lost {
+            self.leases_lost.update(|count| count + 1);
+        }
         self.lease_changed.wake_all();
+    }
+
+    /// How often this node has lost its lease.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leases_lost(&self) -> u64 {
+        self.leases_lost.get()
     }
 
     /// Whether no other node can have been elected in place of this one.

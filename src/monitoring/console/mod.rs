@@ -28,6 +28,7 @@ mod recent;
 mod records;
 mod replicas;
 mod routes;
+mod saturation;
 mod security;
 mod state;
 mod topic;

@@ -31,6 +31,7 @@ use super::{
     nodes::Unanswered,
     questions::Question,
     replicas,
+    saturation::Saturation,
     viewer::Viewer,
 };
 use crate::process;
@@ -84,6 +85,8 @@ pub(super) struct NodeSummary {
     /// Entries in the folder `set-aside`, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     set_aside: Option<usize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    saturation: Option<Saturation>,
 }
 
 pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
@@ -96,8 +99,8 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
             service.tiering().store_problem(),
         )
     });
-    let (all, (sample, of_shards)) = futures_lite::future::zip(
-        replicas::all(console, &viewer.view),
+    let ((all, saturation), (sample, of_shards)) = futures_lite::future::zip(
+        futures_lite::future::zip(replicas::all(console, &viewer.view), Saturation::of(console, viewer)),
         futures_lite::future::zip(load::sample(console), of_shards),
     )
     .await;
@@ -125,6 +128,7 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         store_problem,
         upload_problems,
         set_aside: set_aside.filter(|count| *count > 0),
+        saturation,
     })
 }
 
@@ -323,6 +327,9 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         slow.map(|node| format!("the disk of node {node} hangs or crawls, so it hands its partitions to others")),
     );
     problems.extend(storage_problems(&census, &summaries));
+    for (node, summary) in &summaries {
+        problems.extend(summary.saturation.as_ref().map(|saturation| saturation.problem(*node)));
+    }
     let tables = summaries
         .iter()
         .map(|(node, summary)| (node.0, &summary.near_limits[..]));

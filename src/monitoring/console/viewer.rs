@@ -120,9 +120,13 @@ impl Viewer {
         !self.is_locked_out && self.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)
     }
 
+    pub(super) fn describes_cluster(&self) -> bool {
+        !self.is_locked_out && self.may(Operation::Describe, ResourceType::Cluster, CLUSTER)
+    }
+
     /// A problem of the object store, or a text that stands for it.
     pub(super) fn store_problem<'a>(&self, problem: &'a str) -> &'a str {
-        match !self.is_locked_out && self.may(Operation::Describe, ResourceType::Cluster, CLUSTER) {
+        match self.describes_cluster() {
             true => problem,
             false => HIDDEN_PROBLEM,
         }

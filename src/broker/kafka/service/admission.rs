@@ -2,12 +2,13 @@
 
 use std::{
     cell::{Cell, RefCell},
+    net::IpAddr,
     rc::Rc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use millrace_engine::{host::Host, sync::WaitList};
-use millrace_net::kafka::envelope::Decoded;
+use millrace_net::kafka::{apis::Api, envelope::Decoded};
 
 use super::{Peer, Reply, Service};
 use crate::{kafka::limits::rounds::Rounds, log_rate_limiter::LogRateLimiter, node::services::NodePlatform};
@@ -18,6 +19,21 @@ const RECORD_BYTES: usize = 8 << 10;
 const FIELD_BYTES: usize = 1 << 10;
 /// A client that waits for longer is named in the log, and may have given up.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(1);
+/// How many such clients a shard remembers, and for how long.
+const REMEMBERED_MAX: usize = 3;
+const REMEMBERED_FOR: Duration = Duration::from_secs(10);
+/// Characters of a client id that are shown.
+const CLIENT_ID_MAX: usize = 100;
+
+/// A request that has waited for more than a second.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LongWait {
+    pub host: IpAddr,
+    pub client_id: String,
+    pub api: Api,
+    ended: Instant,
+}
 
 /// The requests that wait to begin on one shard.
 #[derive(Default)]
@@ -26,7 +42,9 @@ pub struct Admission {
     /// A task runs the rounds.
     is_running: Cell<bool>,
     waited: Cell<Duration>,
-    long_waits: LogRateLimiter,
+    /// The latest of each client, oldest first.
+    long_waits: RefCell<Vec<LongWait>>,
+    warnings: LogRateLimiter,
 }
 
 impl Admission {
@@ -40,6 +58,35 @@ impl Admission {
     #[must_use]
     pub fn waited(&self) -> Duration {
         self.waited.get()
+    }
+
+    /// Some clients that have waited for long in the last seconds.
+    #[must_use]
+    pub fn long_waits(&self, now: Instant) -> Vec<LongWait> {
+        let mut recent = self.long_waits.borrow().clone();
+        recent.retain(|wait| now - wait.ended < REMEMBERED_FOR);
+        recent
+    }
+
+    fn note_long_wait(&self, wait: LongWait, shard: usize, waited: Duration) {
+        if let Some(left_out) = self.warnings.note() {
+            tracing::warn!(
+                shard,
+                host = %wait.host,
+                client_id = ?wait.client_id,
+                api = ?wait.api,
+                waited_ms = waited.as_millis(),
+                waiting = self.waiting(),
+                left_out,
+                "this core is saturated, so the clients that cost most wait: send larger batches, or add cores or brokers"
+            );
+        }
+        let mut latest = self.long_waits.borrow_mut();
+        latest.retain(|other| other.host != wait.host || other.client_id != wait.client_id);
+        if latest.len() == REMEMBERED_MAX {
+            latest.remove(0);
+        }
+        latest.push(wait);
     }
 
     /// Runs rounds until no request waits.
@@ -92,20 +139,15 @@ impl Ticket {
         let waited = host.turn_time() - began;
         admission.waited.update(|sum| sum + waited);
         service.replication.note_own_delay(waited);
-        if waited > LONG_WAIT
-            && let Some(left_out) = admission.long_waits.note()
-        {
+        if waited > LONG_WAIT {
             let client_id = request.client_id.as_deref().unwrap_or_default();
-            tracing::warn!(
-                shard = service.context.shard,
-                peer = %peer.address,
-                client_id = ?String::from_iter(client_id.chars().take(100)),
-                api = ?request.api,
-                waited_ms = waited.as_millis(),
-                waiting = admission.waiting(),
-                left_out,
-                "this core is saturated, so the clients that cost most wait: send larger batches, or add cores or brokers"
-            );
+            let wait = LongWait {
+                host: peer.address.ip(),
+                client_id: client_id.chars().take(CLIENT_ID_MAX).collect(),
+                api: request.api,
+                ended: host.turn_time(),
+            };
+            admission.note_long_wait(wait, service.context.shard, waited);
         }
         waited
     }

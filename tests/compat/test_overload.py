@@ -1,0 +1,57 @@
+"""More clients than a broker can serve. tests/simulation/scenarios/overload.rs has the times."""
+
+import contextlib
+import json
+import signal
+import struct
+import time
+
+from confluent_kafka.admin import AdminClient, NewTopic
+from conftest import free_port
+from frames import answer, connect, frame, text
+from monitoring import get, samples
+from timing import wait
+
+
+@contextlib.contextmanager
+def paused(broker):
+    broker.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        broker.process.send_signal(signal.SIGCONT)
+
+
+def test_a_saturated_broker_names_the_clients_that_wait(make_broker):
+    port = free_port()
+    broker = make_broker(settings={"admin.listen": f"127.0.0.1:{port}"})
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.create_topics([NewTopic("wide", 100)])["wide"].result(30)
+
+    def total(name):
+        return sum(value for (found, *_), value in samples(port).items() if found == name)
+
+    # Metadata 1 for one topic, which is named so often that a request fills a round.
+    wide = frame(struct.pack(">hhi", 3, 1, 7) + text("greedy\n") + struct.pack(">i", 1_000) + text("wide") * 1_000)
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(connect(broker)) for _ in range(40)]
+
+        def is_logged():
+            for connection in connections:
+                connection.settimeout(60)
+                connection.sendall(wide * 10)
+            answer(connections[-1])
+            # The pause makes the waits long, however fast this machine is.
+            with paused(broker):
+                time.sleep(1.2)
+            for connection in (connections * 10)[:-1]:
+                answer(connection)
+            return "this core is saturated" in broker.log_text()
+
+        def is_shown():
+            named = r'Metadata requests wait for over a second, such as those of "greedy\n" at 127.0.0.1'
+            return any(named in problem for problem in json.loads(get(port, "/console/overview")[1])["problems"])
+
+        wait("the log and the console name the client", lambda: is_logged() and is_shown(), timeout=120)
+    assert total("millrace_shard_admission_wait_seconds_total") > 1
+    assert total("millrace_shard_waiting_connections") == 0
