@@ -13,11 +13,13 @@ use rkyv::{Archive, Deserialize, Serialize};
 use crate::metadata::NodeId;
 
 /// Smallest and largest version of the protocol between nodes that this build speaks.
-pub const VERSIONS: (u16, u16) = (1, 3);
+pub const VERSIONS: (u16, u16) = (1, 4);
 /// From this version on followers answer with their log start offset.
 pub const LOG_START_VERSION: u16 = 2;
 /// From this version on there are streams of [`StreamKind::Calls`].
 pub const CALLS_VERSION: u16 = 3;
+/// From this version on a follower sends an empty frame to say that its shard is busy.
+pub const BUSY_VERSION: u16 = 4;
 
 /// What a stream is for.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]

@@ -197,6 +197,7 @@ fn nothing_is_lost_under_any_mix_of_features_and_faults() {
         ("core moves", 5),
         ("hanging disks", 2),
         ("one-way stalls", 2),
+        ("overloads", 5),
         ("slow links", 2),
         ("wrong clocks", 1),
         ("long absences", 1),

@@ -4,6 +4,9 @@
 //! leader, and on as many in-sync replicas as `min.insync.replicas` and a majority need. An in-sync
 //! follower that lacks it for long after that is a *straggler*. So replicas that are slow together
 //! have no straggler.
+//!
+//! Invariant: no follower becomes a straggler while it says that it is busy. A follower that has stopped says
+//! nothing, and a busy leader waits at most a second longer for it.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +20,8 @@ const LATENCY_FACTOR: i64 = 3;
 const RECENT_MS: i64 = 2_000;
 /// A straggler's first quiet period, ms.
 const QUIET_MS: i64 = 2_000;
+/// Time for which a sign of load explains a delay, ms.
+const EXCUSE_MS: i64 = 1_000;
 
 /// The offset that is being timed.
 #[derive(Clone, Copy, Debug)]
@@ -68,8 +73,10 @@ impl Stopwatch {
 #[non_exhaustive]
 pub struct Stragglers {
     pub(super) floor_ms: i64,
-    /// No follower is a straggler before this time.
-    pub(super) excused_until_ms: i64,
+    /// Until when this shard counts as busy.
+    busy_until_ms: i64,
+    /// Until when each follower's delay has a known cause.
+    excused_until_ms: BTreeMap<NodeId, i64>,
     quiet: BTreeMap<NodeId, QuietPeriod>,
     /// The stragglers of this round of proposals.
     pub(super) leaving: Vec<NodeId>,
@@ -89,7 +96,8 @@ impl Stragglers {
     pub fn new(floor_ms: i64) -> Self {
         Self {
             floor_ms,
-            excused_until_ms: i64::MIN,
+            busy_until_ms: i64::MIN,
+            excused_until_ms: BTreeMap::new(),
             quiet: BTreeMap::new(),
             leaving: Vec::new(),
             slow_disks: Vec::new(),
@@ -101,9 +109,28 @@ impl Stragglers {
         self.leaving.clear();
     }
 
-    /// Blames no follower before `until_ms`, because the leader's own shard may have caused the delay.
-    pub fn excuse_until(&mut self, until_ms: i64) {
-        self.excused_until_ms = self.excused_until_ms.max(until_ms);
+    /// Notes that this shard's own tasks or requests wait. Its followers' responses may be waiting to be read.
+    pub fn note_busy(&mut self, now_ms: i64) {
+        self.busy_until_ms = now_ms + EXCUSE_MS;
+    }
+
+    /// Whether this shard has been busy in the last second.
+    #[must_use]
+    pub fn is_busy(&self, now_ms: i64) -> bool {
+        now_ms < self.busy_until_ms
+    }
+
+    /// Notes that a follower is busy, or that the stream to it is being opened.
+    pub fn excuse(&mut self, node: NodeId, now_ms: i64) {
+        self.excused_until_ms.insert(node, now_ms + EXCUSE_MS);
+    }
+
+    /// The time from which a follower that is late at `deadline_ms` is a straggler.
+    pub(super) fn extend(&self, node: NodeId, deadline_ms: i64) -> i64 {
+        let by_leader = self.busy_until_ms.clamp(deadline_ms, deadline_ms + EXCUSE_MS);
+        self.excused_until_ms
+            .get(&node)
+            .map_or(by_leader, |until_ms| by_leader.max(*until_ms))
     }
 
     /// Notes which brokers have a slow disk.
@@ -114,6 +141,10 @@ impl Stragglers {
     /// Notes a straggler. In this round it leaves every ISR that waits for it. Returns its quiet period in
     /// ms, unless it is noted already.
     pub fn add(&mut self, node: NodeId, now_ms: i64) -> Option<i64> {
+        assert!(
+            self.excused_until_ms.get(&node) <= Some(&now_ms),
+            "{node:?} is excused: {self:?}"
+        );
         if self.leaving.contains(&node) {
             return None;
         }

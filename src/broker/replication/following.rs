@@ -1,13 +1,18 @@
 //! Carries out what leaders send to the followers on this shard. Each request gets a response; an
 //! append once it is durable.
 
-use std::{cell::RefCell, collections::VecDeque, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    rc::Rc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use millrace_cluster::{
     controller::leadership,
     metadata::{NodeId, record},
-    peer::LOG_START_VERSION,
+    peer::{BUSY_VERSION, LOG_START_VERSION},
     replica::{
         Answer, Request,
         follower::{self, Decision},
@@ -42,11 +47,16 @@ const TRANSFER: Duration = Duration::from_millis(50);
 /// How long a failed follower waits to be emptied before it logs why.
 const SILENT_WAIT: Duration = Duration::from_secs(3);
 
+/// Shortest time between two notices that this shard is busy, ms.
+const BUSY_NOTICE_MS: i64 = 200;
+
 /// Responses on their way to a leader.
 #[derive(Default)]
 struct Outbox {
     /// The stream's version has [`FollowerStatus::LogStart`].
     reports_log_start: bool,
+    /// The leader is not told before this time that the shard is busy.
+    next_notice_ms: Cell<i64>,
     responses: RefCell<VecDeque<Bytes>>,
     wake: WaitList,
 }
@@ -61,6 +71,16 @@ impl Outbox {
         };
         self.responses.borrow_mut().push_back(record::encode(&response).into());
         self.wake.wake_all();
+    }
+
+    /// Tells the leader if load delays the responses, so that it does not take this follower for a straggler.
+    fn tell_if_busy<P: Platform>(&self, replication: &Replication<P>) {
+        let now_ms = replication.context.turn_ms();
+        if now_ms >= self.next_notice_ms.get() && replication.stragglers.borrow().is_busy(now_ms) {
+            self.next_notice_ms.set(now_ms + BUSY_NOTICE_MS);
+            self.responses.borrow_mut().push_back(Bytes::new());
+            self.wake.wake_all();
+        }
     }
 
     async fn send(&self, mut tx: impl SendFrames) -> LinkError {
@@ -89,13 +109,16 @@ pub async fn serve<P: Platform>(
 ) -> Result<(), LinkError> {
     let outbox = Rc::new(Outbox {
         reports_log_start: version >= LOG_START_VERSION,
+        next_notice_ms: Cell::new(if version >= BUSY_VERSION { i64::MIN } else { i64::MAX }),
         ..Outbox::default()
     });
     let handling = async {
         let mut streak = Streak::default();
         loop {
             streak.extend(&replication.context.host).await;
-            match rx.next().await {
+            let next = rx.next().await;
+            outbox.tell_if_busy(replication);
+            match next {
                 Ok(Some(frame)) => match message::decode_request(&frame) {
                     Ok((request, batches)) => match request.order {
                         // These can take as long as a pass of write-back, and other partitions wait

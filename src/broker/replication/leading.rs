@@ -260,8 +260,8 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
         after(&replication.context, pause, &replication.isr_news, is_wanted).await;
         replication.isrs_may_change.set(false);
         let (slots, mut verdicts) = (replication.take_unsettled(), Verdicts::default());
-        replication.note_own_delay(host.uptime().saturating_sub(due));
-        pause = stragglers::find(&replication, &slots).map_or(TICK, |next| next.clamp(TICK_MIN, TICK));
+        let delay = host.uptime().saturating_sub(due);
+        pause = stragglers::find(&replication, &slots, delay).map_or(TICK, |next| next.clamp(TICK_MIN, TICK));
         let (proposals, failed) = look_at_leaderships(&replication, slots, &mut verdicts);
         if !failed.is_empty() {
             tracing::error!(

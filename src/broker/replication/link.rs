@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::{
     metadata::{NodeId, record},
-    peer::LOG_START_VERSION,
+    peer::{BUSY_VERSION, LOG_START_VERSION},
     replica::{
         Answer, Next, Request,
         message::{self, FollowerStatus, Order},
@@ -292,7 +292,7 @@ impl<P: Platform> Link<P> {
             let resting = self.sent.take();
             if !resting.is_empty() && self.restarts.get() == restarts {
                 // The time of the handshake is not the follower's fault.
-                replication.excuse_followers();
+                replication.excuse(self.to.0);
             }
             self.probe_again(replication, resting);
             if is_due() {
@@ -496,6 +496,10 @@ impl<P: Platform> Link<P> {
                 Ok(None) => return lost("the follower has closed it"),
                 Err(error) => return Ended::Failed(error),
             };
+            if frame.is_empty() && self.version.get() >= BUSY_VERSION {
+                replication.excuse(follower);
+                continue;
+            }
             let Ok(response) = record::decode::<Answer>(&frame) else {
                 return Ended::Failed(LinkError::Garbage("the answer of a follower does not decode".into()));
             };

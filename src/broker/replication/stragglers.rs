@@ -2,31 +2,30 @@
 
 use std::{rc::Rc, time::Duration};
 
+use millrace_cluster::metadata::NodeId;
+
 use super::{Replication, services::Platform, slot::Slot};
 
-/// A shard whose own tasks or requests wait for longer is busy. Its followers' responses may be waiting to be read,
-/// and the same load delays those followers.
+/// A shard whose own tasks or requests wait for longer is busy.
 const DELAY_MAX: Duration = Duration::from_millis(30);
-/// Time for which such a shard finds no straggler.
-const EXCUSE: Duration = Duration::from_secs(1);
 
 impl<P: Platform> Replication<P> {
     /// Notes how long a task or a request has waited for this shard.
     pub(crate) fn note_own_delay(&self, delay: Duration) {
         if delay > DELAY_MAX {
-            self.excuse_followers();
+            self.stragglers.borrow_mut().note_busy(self.context.turn_ms());
         }
     }
 
-    pub(super) fn excuse_followers(&self) {
-        let until_ms = self.context.turn_ms() + EXCUSE.as_millis() as i64;
-        self.stragglers.borrow_mut().excuse_until(until_ms);
+    pub(super) fn excuse(&self, follower: NodeId) {
+        self.stragglers.borrow_mut().excuse(follower, self.context.turn_ms());
     }
 }
 
 /// Begins a round of ISR proposals, and notes the stragglers of these leaderships. Returns the time until the
-/// next follower may become one.
-pub(super) fn find<P: Platform>(replication: &Replication<P>, slots: &[Rc<Slot>]) -> Option<Duration> {
+/// next follower may become one. `delay` is how late the round begins.
+pub(super) fn find<P: Platform>(replication: &Replication<P>, slots: &[Rc<Slot>], delay: Duration) -> Option<Duration> {
+    replication.note_own_delay(delay);
     let (context, mut stragglers) = (&replication.context, replication.stragglers.borrow_mut());
     stragglers.begin_round();
     let (now, mut next) = (context.monotonic_ms(), None);
@@ -35,8 +34,9 @@ pub(super) fn find<P: Platform>(replication: &Replication<P>, slots: &[Rc<Slot>]
         let Some((deadline, behind)) = replica.leader().and_then(|leader| leader.behind(&stragglers)) else {
             continue;
         };
-        if deadline > now {
-            let wait = Duration::from_millis(deadline.abs_diff(now));
+        // After a pause the followers' responses may be waiting to be read.
+        if deadline > now || delay > DELAY_MAX {
+            let wait = u64::try_from(deadline - now).map_or(DELAY_MAX, Duration::from_millis);
             next = Some(next.map_or(wait, |next: Duration| next.min(wait)));
             continue;
         }

@@ -199,3 +199,22 @@ fn the_requests_of_clients_that_have_given_up_are_dropped_unless_they_have_no_re
     assert!((1..PRODUCERS).contains(&appended(-1)));
     assert_eq!(appended(0), PRODUCERS);
 }
+
+#[test]
+fn a_busy_follower_stays_in_the_isr_of_an_idle_leader() {
+    let scene = &mut slow_cluster(1, 1);
+    let version = scene.cluster.version();
+    // Each task of node 1 waits 40 ms for its turn.
+    for _ in 0..40 * CPU {
+        let host = scene.host(1).clone();
+        scene.host(1).spawn(async move {
+            loop {
+                host.yield_now().await;
+            }
+        });
+    }
+    scene.wait(500);
+    let light = Load::start(scene, &[key(0)]);
+    assert!(light.longest_wait(scene, 2_000) > 200, "a straggler is less late");
+    assert_calm(scene, version);
+}

@@ -92,6 +92,7 @@ impl World {
                     .for_each(|other| self.cluster.network.cut_for(node, other, ms));
             }
             200..=202 if self.cluster.plan.has_slow_faults => self.inject_slow_fault(node),
+            203 if self.cluster.plan.has_slow_faults => self.overload(node),
             300..=305 => self.damage(),
             // Bits rot only while all replicas are in sync, so most attempts do nothing.
             400..=499 if self.cluster.plan.has_bit_rot => _ = self.rot_one_batch(),
@@ -101,6 +102,18 @@ impl World {
                 }
             }
         }
+    }
+
+    /// A machine gets less CPU time than its work needs, for up to a second.
+    fn overload(&mut self, node: usize) {
+        let host = self.host(node).clone();
+        let time = Duration::from_millis(self.rng.below(1_000));
+        host.limit_cpu(Some(1 + self.rng.below(8) as usize));
+        self.host(node).spawn_urgent(async move {
+            host.sleep(time).await;
+            host.limit_cpu(None);
+        });
+        self.cluster.count("overloads");
     }
 
     fn any_node(&mut self) -> usize {

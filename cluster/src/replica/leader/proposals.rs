@@ -36,7 +36,8 @@ impl Leader {
                 && !self.comparison.as_ref().is_some_and(|c| c.holds_back(*node))
         };
         let behind: Vec<NodeId> = self.isr.iter().copied().filter(is_behind).collect();
-        (!behind.is_empty()).then_some((deadline_ms.max(stragglers.excused_until_ms), behind))
+        let deadline_ms = behind.iter().map(|node| stragglers.extend(*node, deadline_ms)).max()?;
+        Some((deadline_ms, behind))
     }
 
     /// Whether a follower that was slow stays out of an ISR of `in_sync` replicas, although it has caught up.
