@@ -6,8 +6,9 @@ usage() {
 usage: scripts/check-model.sh [large]
        scripts/check-model.sh REPLICAS MIN_ISR EPOCHS RECORDS PROPOSALS FAULTS TAILS [BUG]
        scripts/check-model.sh disks EPOCHS RECORDS CRASHES BAD_DISKS [BUG]
+       scripts/check-model.sh promises VERSIONS [BUG]
 
-Searches all states of the models of commit.quorum=majority and of bad disks within small bounds, and
+Searches all states of the models of commit.quorum=majority, bad disks and promises within small bounds, and
 checks that each planted bug is found. `large` adds larger bounds, which take minutes and up to 4 GB
 of memory. The other forms run one search; the files in cluster/model explain the parameters.
 
@@ -20,6 +21,7 @@ SMALL=(
   "3 2 4 2 0 0 1"
   "5 2 2 1 1 0 0"
   "disks 3 2 3 2"
+  "promises 3"
 )
 LARGE=(
   "3 2 2 2 1 1 1"
@@ -37,6 +39,7 @@ LARGE=(
   "5 2 1 1 2 1 0"
   "disks 4 2 3 2"
   "disks 3 2 4 3"
+  "promises 4"
 )
 # Some search above includes the bounds of each, which shows that the bug is what fails.
 BUGS=(
@@ -54,6 +57,12 @@ BUGS=(
   "disks 2 2 2 1 UNMARKED_TIMER"
   "disks 2 1 2 1 VOTE_OF_OUTSIDER"
   "disks 3 1 2 1 TRUST_AT_HIGH_WATERMARK"
+  "promises 2 NO_HOLD"
+  "promises 3 OLDER_VERSION"
+  "promises 3 KEPT_AFTER_INSTALL"
+  "promises 2 FORGOTTEN_AT_RESTART"
+  "promises 2 COUNTED_FROM_RESPONSE"
+  "promises 2 ONE_REPLICA"
 )
 MEMORY_MB=3500
 DEPTH=10000
@@ -65,7 +74,7 @@ elif [ $# = 0 ]; then
   searches=("${SMALL[@]}" "${BUGS[@]}")
 elif [ "$*" = large ]; then
   searches=("${SMALL[@]}" "${BUGS[@]}" "${LARGE[@]}")
-elif [[ $* =~ ^([3-5]\ [1-5]\ [1-4]\ [0-3]\ [0-9]\ [0-9]\ [01]|disks\ [1-5]\ [0-3]\ [0-9]\ [0-3])(\ [A-Z_]+)?$ ]]; then
+elif [[ $* =~ ^([3-5]\ [1-5]\ [1-4]\ [0-3]\ [0-9]\ [0-9]\ [01]|disks\ [1-5]\ [0-3]\ [0-9]\ [0-3]|promises\ [2-5])(\ [A-Z_]+)?$ ]]; then
   searches=("$*")
 else
   usage >&2
@@ -82,6 +91,9 @@ search() { # The arguments of a form that runs one search.
   if [ "$1" = disks ]; then
     bug=${6:-} what="epochs $2, records $3, crashes $4, bad disks $5"
     model=(-DEPOCHS="$2" -DRECORDS="$3" -DCRASHES="$4" -DBAD_DISKS="$5" -a bad_disks.pml)
+  elif [ "$1" = promises ]; then
+    bug=${3:-} what="promises, versions $2"
+    model=(-DVERSIONS="$2" -a promises.pml)
   else
     bug=${8:-} what="$1 replicas, min.insync $2, epochs $3, records $4, proposals $5, faults $6, tails $7"
     model=(-DN="$1" -DMIN_ISR="$2" -DEPOCHS="$3" -DRECORDS="$4" -DPROPOSALS="$5" -DFAULTS="$6" -DTAILS="$7"
