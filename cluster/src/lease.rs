@@ -10,7 +10,8 @@
 //!   `broker.failover.timeout.ms` from the start of the Raft read index that renewed it.
 //! - A lease that has not expired is also renewed while so many voters refuse connections that the
 //!   other voters cannot form a majority. Only the quorum renews an expired lease.
-//! - A partition needs no lease if no other replica could be elected.
+//! - A partition needs no lease if no other replica could be elected, or while all others have promised to keep
+//!   its leader (`promises.rs`).
 
 use std::time::Duration;
 

@@ -20,6 +20,8 @@ pub mod group;
 pub mod lease;
 pub mod metadata;
 pub mod peer;
+#[doc(hidden)]
+pub mod promises;
 mod quiet_period;
 pub mod raft;
 mod record_fields;

@@ -17,6 +17,7 @@ use millrace_cluster::{
     },
     cores::Homes,
     metadata::{Delta, Image, MetadataRecord, NodeId, NodeState, PROOF_LEVEL, TopicImage},
+    promises::{self, Given},
     raft::quorum::Urgency,
 };
 use millrace_engine::{
@@ -28,7 +29,7 @@ use uuid::Uuid;
 
 use super::{
     quorum::{Decide, QuorumDriver},
-    services::NodePlatform,
+    services::{NodePlatform, Surroundings},
     state::Node,
 };
 use crate::{
@@ -91,6 +92,7 @@ pub struct ControllerDriver {
     placing: Rc<Budget>,
     homes: RefCell<Homes>,
     pub(super) standing: Cell<Standing>,
+    pub(super) promises: RefCell<Given>,
 }
 
 impl ControllerDriver {
@@ -111,6 +113,7 @@ impl ControllerDriver {
             placing: Budget::new(1),
             homes: RefCell::new(homes),
             standing: Cell::new(Standing::Usual),
+            promises: RefCell::default(),
         }
     }
 
@@ -134,6 +137,28 @@ impl ControllerDriver {
             placement,
         };
         (Arc::new(view), changed)
+    }
+
+    /// Waits until the `next` metadata breaks no promise to a leader.
+    pub(crate) async fn keep_promises<P: NodePlatform>(&self, node: &Node<P>, next: &Image) {
+        let context = &node.context;
+        let inherited_until = match node.peers.members().is_cluster() && !context.shared.folder_is_new {
+            true => promises::length(context.failover_timeout()),
+            false => Duration::ZERO,
+        };
+        let me = context.shared.node_id;
+        let delay = self
+            .promises
+            .borrow_mut()
+            .delay(me, &context.view().image, next, inherited_until, context.age());
+        if !delay.is_zero() {
+            context.host.sleep(delay).await;
+        }
+    }
+
+    /// Whether every shard has the latest metadata of this member.
+    pub(super) fn has_installed_all(&self) -> bool {
+        self.installed.get() == self.quorum.with(|q| q.image().version)
     }
 
     /// Keeps placement and image from changing while the permit is held.
@@ -298,6 +323,7 @@ impl ControllerDriver {
             }
             let before = node.context.view();
             let (view, changed) = self.next_view(&node.context.shared);
+            self.keep_promises(node, &view.image).await;
             let removed = changed.removed_topics(&before.image, &view.image);
             if let Some(reason) = last_copy(node, (&before, &view), &changed, &removed).await {
                 (self.quorum).end(format!(

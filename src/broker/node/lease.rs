@@ -269,8 +269,8 @@ fn report(before: Lease, now: Lease) {
     if now == Lease::Lost {
         tracing::warn!(
             target: LOG_TARGET,
-            "the metadata quorum does not answer, and other nodes may have taken over: this broker refuses requests \
-             for its partitions and groups until it reaches the quorum"
+            "the metadata quorum does not answer, and other nodes may have taken over: until it reaches the quorum, \
+             this broker serves only the partitions and groups whose other replicas all confirm it"
         );
     } else if before == Lease::Lost {
         tracing::info!(target: LOG_TARGET, "the metadata quorum answers again");
@@ -278,10 +278,6 @@ fn report(before: Lease, now: Lease) {
 }
 
 async fn hand_out<P: NodePlatform>(node: &Rc<Node<P>>, lease: Lease) {
-    let set = move |n: Rc<Node<P>>| async move { n.context.set_lease(lease) };
-    let router = node.urgent_router.get().unwrap_or(&node.router);
-    // A shard that hangs holds up the next renewal, and one that is busy does not. A call fails only when this
-    // broker stops.
-    let shards = router.shards();
-    concurrently(shards, (0..shards).map(|shard| router.call(node, shard, set))).await;
+    // A shard that hangs holds up the next renewal, and one that is busy does not.
+    node.tell_shards(move |context| context.set_lease(lease)).await;
 }

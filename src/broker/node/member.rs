@@ -22,6 +22,7 @@ use super::{
     core_transfer::CoreTransfers,
     lease, pins,
     producer_ids::ProducerIds,
+    promises,
     quorum::{QuorumDriver, QuorumLink},
     services::{NodePlatform, Surroundings},
     state::{Coordinator, Node},
@@ -148,6 +149,8 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
     spawn_urgent(node, |n| async move { lease::run(&n).await });
     if node.peers.members().is_cluster() {
         spawn(node, |n| async move { clock::watch(&n).await });
+        promises::serve(node);
+        spawn_urgent(node, |n| async move { promises::collect(&n).await });
     }
     spawn(node, |n| async move {
         n.coordinator().groups.run_clock(&n.replication).await

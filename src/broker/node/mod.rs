@@ -7,7 +7,7 @@
 //! [`suspicion`] notice dead processes. [`join`] and [`admission`] bring nodes into a cluster,
 //! [`core_transfer`], [`balance`] and `pins.rs` move partitions between cores, and [`producer_ids`]
 //! hands out ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and
-//! `clock.rs` stops a broker whose clock is wrong.
+//! `clock.rs` stops a broker whose clock is wrong. `promises.rs` stands in for the lease while the quorum is away.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
@@ -24,6 +24,7 @@ pub mod liveness;
 pub mod member;
 mod pins;
 pub mod producer_ids;
+mod promises;
 pub mod quorum;
 pub mod services;
 pub(crate) mod slow_disk;

@@ -8,7 +8,7 @@ use std::{
 
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::ProducerId;
-use millrace_engine::sync::WaitList;
+use millrace_engine::sync::{WaitList, concurrently};
 
 use super::{
     controller::ControllerDriver,
@@ -120,6 +120,17 @@ impl<P: NodePlatform> Node<P> {
     pub(super) fn coordinate(self: &Rc<Self>, coordinator: Coordinator<P>) {
         wiring::connect_groups(self, &coordinator.groups);
         self.coordinator.replace(Some(Rc::new(coordinator)));
+    }
+
+    /// Has all shards run `work` at the same time, before their work for clients.
+    pub(super) async fn tell_shards(self: &Rc<Self>, work: impl Fn(&Context<P::Host>) + Clone + Send + 'static) {
+        let router = self.urgent_router.get().unwrap_or(&self.router);
+        let tell = |shard| {
+            let work = work.clone();
+            router.call(self, shard, move |node| async move { work(&node.context) })
+        };
+        // A call fails only when this broker stops.
+        concurrently(router.shards(), (0..router.shards()).map(tell)).await;
     }
 
     /// A producer id that nobody has used; `None` if the controller cannot assign one now.

@@ -58,6 +58,8 @@ channels! {
     Mirrors = Scrub 1,
     /// To a node: its part in a restore point. From feature level 16 on.
     Points = Scrub 2,
+    /// To a node: a promise to keep a leader. Builds of feature level 17 that lack it refuse the call.
+    Promise = Scrub 3,
 }
 
 impl Channel {
@@ -119,6 +121,7 @@ mod tests {
             (Channel::Scrub, 0, CallKind::Scrub, 0),
             (Channel::Mirrors, 0, CallKind::Scrub, 1),
             (Channel::Points, 0, CallKind::Scrub, 2),
+            (Channel::Promise, 0, CallKind::Scrub, 3),
         ] {
             assert_eq!(channel.write(key(index)), (kind, key(in_frame)));
             assert_eq!(Channel::read(kind, key(in_frame)), Some((channel, key(index))));

@@ -272,6 +272,7 @@ impl<P: NodePlatform> FirstShard<P> {
         node.coordinator().controller.remember(recovered.homes);
         let (view, _) = node.coordinator().controller.next_view(&context.shared);
         startup.check_cluster(&view.image)?;
+        node.coordinator().controller.keep_promises(node, &view.image).await;
 
         let storage = setup.storage(0, start);
         let mut by_shard: Vec<_> = (0..setup.shared.shards).map(|_| HashMap::new()).collect();

@@ -17,6 +17,7 @@ use millrace_cluster::{
     cores::pins::Reserved,
     lease::Lease,
     metadata::{ClientListener, Image, NodeId},
+    promises::Received,
 };
 use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
 use uuid::Uuid;
@@ -116,6 +117,8 @@ pub struct Context<H: Host = LinuxHost> {
     /// How often a topic has taken this shard for itself. Connections end when it grows.
     pub(crate) dismissals: Cell<u64>,
     pub(super) lease: Cell<Lease>,
+    /// What stands in for the lease while the quorum is away.
+    pub(crate) promises: RefCell<Arc<Received>>,
     pub(super) leases_lost: Cell<u64>,
     pub(super) lease_changed: WaitList,
     /// Broker settings; replaced as a whole when a dynamic one changes.
@@ -162,6 +165,7 @@ impl<H: Host> Context<H> {
             reserved_changed: WaitList::default(),
             dismissals: Cell::new(0),
             lease: Cell::default(),
+            promises: RefCell::default(),
             leases_lost: Cell::new(0),
             lease_changed: WaitList::default(),
             settings: RefCell::new(settings),
@@ -200,6 +204,11 @@ impl<H: Host> Context<H> {
     #[must_use]
     pub fn monotonic_ms(&self) -> i64 {
         self.started_ms + (self.host.uptime() - self.started).as_millis() as i64
+    }
+
+    /// The time since this shard started.
+    pub(crate) fn age(&self) -> Duration {
+        self.host.uptime() - self.started
     }
 
     /// As [`monotonic_ms`](Self::monotonic_ms), at the [`Host::turn_time`].

@@ -27,6 +27,7 @@ mod slow_nodes;
 mod steps;
 mod timeouts;
 mod transactions;
+mod without_quorum;
 mod worker;
 mod writer;
 

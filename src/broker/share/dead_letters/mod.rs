@@ -133,8 +133,8 @@ impl<P: Platform> DeadLetters<P> {
                 self.send_batch(&sender, &progress).await
             })
             .await;
-            if context.is_stopping() {
-                // The attempts were cut short, so the letters are left to the next leader.
+            if context.is_stopping() || !context.has_lease() && sent.as_ref().is_err_and(is_passing) {
+                // The attempts were cut short, or no quorum could elect the topic's leader. The letters stay due.
                 return Err(DeadLetterError::NotLeader);
             }
             match sent {
