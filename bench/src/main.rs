@@ -5,7 +5,7 @@
 //! disk and network without a broker. `transactions`, `compaction`, `groups` and `console` measure
 //! these features. `latency` measures the paths from a producer to a consumer on one host, and
 //! `clients` compares `millrace-client` with rdkafka. `faults` measures producers while a node, a
-//! disk or the network fails. `scale` counts what more shards cost.
+//! disk or the network fails. `scale` counts what more shards cost, and `overload` offers too much load.
 
 mod caches;
 mod catch_up;
@@ -66,6 +66,9 @@ enum Command {
     Groups(features::groups::Options),
     /// Measures the console's pages, and producers beside the console, a search and the scrubber.
     Console(features::console::Options),
+    /// Offers Millrace and Apache Kafka more small batches than they can take, and draws the accepted
+    /// rate and the latency of light clients.
+    Overload(features::overload::Options),
     /// Measures the time from a producer to a consumer on this host for each durability level and
     /// transport, beside a bare relay, NATS and librdkafka, and draws a chart.
     Latency(latency::Options),
@@ -176,6 +179,7 @@ fn main() -> ExitCode {
         Command::Compaction(options) => features::compaction::run(&options),
         Command::Groups(options) => features::groups::run(&options),
         Command::Console(options) => features::console::run(&options),
+        Command::Overload(options) => features::overload::run(&options),
         Command::Latency(options) => latency::run(&options),
         #[cfg(feature = "rdkafka")]
         Command::Clients(options) => features::clients::run(&options),

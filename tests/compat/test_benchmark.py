@@ -160,3 +160,14 @@ def test_scale_draws_times_and_says_how_it_gave_a_topic_its_core(disk_path):
     has_pin = subprocess.run([BINARY, "core", "pin", "--help"], capture_output=True).returncode == 0
     assert f"separated by `core {'pin' if has_pin else 'move'} " in report
     assert "█" in report and "rate and latency are left out" not in report
+
+
+def test_overload_measures_each_load_and_draws_it(tmp_path):
+    done = bench("overload", "--no-kafka", "--dir", tmp_path, "--memory", "256MiB", "--partitions", 2, "--loads", 200,
+                 "--rounds", 1, "--seconds", 2)
+    assert done.returncode == 0, done.stdout + done.stderr
+    [(_, figures)] = json.loads((tmp_path / "overload.json").read_text())
+    figures = dict(figures)
+    assert figures["200 %: accepted batches/s"][0] > 0
+    assert figures["200 %: refused fetches"] == [0]
+    assert "Millrace" in (tmp_path / "overload-consumer.svg").read_text()

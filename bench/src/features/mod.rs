@@ -1,5 +1,5 @@
 //! The commands that measure one feature on Millrace and Kafka in turn, each with its defaults:
-//! [`transactions`], [`compaction`], [`groups`] and `clients`. [`console`] measures Millrace alone.
+//! [`transactions`], [`compaction`], [`groups`], [`overload`] and `clients`. [`console`] measures Millrace alone.
 //! They print one table, and store it as JSON.
 
 mod client;
@@ -8,6 +8,7 @@ pub(crate) mod clients;
 pub(crate) mod compaction;
 pub(crate) mod console;
 pub(crate) mod groups;
+pub(crate) mod overload;
 pub(crate) mod transactions;
 
 use std::{

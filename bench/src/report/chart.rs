@@ -38,7 +38,7 @@ fn range(values: impl Iterator<Item = f64>) -> std::ops::Range<f64> {
 
 /// How the x axis is written.
 #[derive(Clone, Copy)]
-pub(super) enum XAxis {
+pub(crate) enum XAxis {
     /// x is 1 / (1 - quantile).
     Percentile,
     /// x is a number.
@@ -46,7 +46,7 @@ pub(super) enum XAxis {
 }
 
 /// Lines on two logarithmic axes. Nothing to draw gives an empty text.
-pub(super) fn lines(title: &str, x_name: &str, y_name: &str, axis: XAxis, series: &[Series]) -> Outcome<String> {
+pub(crate) fn lines(title: &str, x_name: &str, y_name: &str, axis: XAxis, series: &[Series]) -> Outcome<String> {
     let points = || series.iter().flat_map(|s| &s.points);
     if points().next().is_none() {
         return Ok(String::new());
