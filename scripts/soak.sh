@@ -4,7 +4,7 @@ set -euo pipefail
 usage() {
   cat <<'HELP'
 usage: scripts/soak.sh [MINUTES]
-       scripts/soak.sh api | client | model | stutters
+       scripts/soak.sh api | client | model | nodes | stutters
        scripts/soak.sh abuse | seeds [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
 
@@ -13,6 +13,7 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
   api        scripts/check-api.sh
   client     builds the client's packages, and tests its POSIX backend
   model      checks the models of replication with large bounds
+  nodes      simulates 100 nodes through a start, the loss of a rack and a rolling restart, and runs 50 real ones
   stutters   simulates a disk that stutters for an hour
   abuse      scripts/abuse.py: malformed, oversized and abandoned requests to a broker of its own on
              loopback, beside a producer and a consumer. It takes 10 minutes unless stated
@@ -53,6 +54,13 @@ abuse() { # MINUTES
   "$target/test-tools/venv/bin/python" scripts/abuse.py --binary "$target/release/millrace" --minutes "$1"
 }
 
+nodes() {
+  MILLRACE_NODES=100 cargo test --quiet --release -p millrace-simulation many_nodes
+  cargo build --quiet --release --bin millrace
+  MILLRACE_NODES=50 MILLRACE_TEST_SOAK=1 MILLRACE_TEST_BINARY=$(realpath "${CARGO_TARGET_DIR:-target}/release/millrace") \
+    scripts/test.sh clients tests/compat/test_many_nodes.py
+}
+
 seeds() { # MINUTES
   local until from
   # More of the first seeds than CI runs.
@@ -75,7 +83,7 @@ seeds() { # MINUTES
 }
 
 if [[ $* =~ ^[0-9]*$ ]]; then
-  for part in api client model stutters abuse; do
+  for part in api client model nodes stutters abuse; do
     scripts/soak.sh "$part"
   done
   scripts/soak.sh programs 1
@@ -89,6 +97,7 @@ else
     api) scripts/check-api.sh ;;
     client) scripts/check-client.sh package; scripts/check-client.sh portable ;;
     model) scripts/test-tools.sh "${CARGO_TARGET_DIR:-target}/test-tools" model; scripts/check-model.sh large ;;
+    nodes) nodes ;;
     stutters) MILLRACE_STUTTER_SECONDS=3600 cargo test --quiet --release -p millrace-simulation stutters_for_long ;;
     *) usage >&2; exit 2 ;;
   esac

@@ -13,6 +13,7 @@ mod full_memory;
 mod growth;
 mod held_joins;
 mod idle_work;
+mod large_cluster;
 mod leases;
 mod load;
 mod majority;

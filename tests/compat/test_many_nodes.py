@@ -1,0 +1,40 @@
+"""A large cluster of real processes with the default timeouts. `scripts/soak.sh nodes` runs 50."""
+
+import os
+import time
+
+import pytest
+from cluster import Load, Node, free_ports
+
+NODES = int(os.environ.get("MILLRACE_NODES", "6"))
+SETTINGS = {"broker.failover.timeout.ms": 900, "journal.bytes": 8 << 20}
+
+
+@pytest.mark.soak
+@pytest.mark.alone
+def test_many_nodes_keep_their_leases_and_outlive_a_rack(make_cluster):
+    cluster = make_cluster(settings=SETTINGS, racks=True)
+    for number in range(4, NODES + 1):
+        kafka_port, cluster_port = free_ports(2)
+        peers = f"{cluster.peers},{number}@127.0.0.1:{cluster_port}"
+        same_rack = cluster.node(number - 3).settings
+        cluster.nodes.append(Node(number, cluster.dir / str(number), kafka_port, cluster_port, peers, same_rack, 1))
+        cluster.node(number).launch().wait_ready()
+    cluster.create("wide", 4 * NODES)
+    cluster.create("t")
+    load = Load(cluster, "t")
+    time.sleep(20)
+    for text in ["quorum does not answer, and", "fencing a broker", "proposes another ISR"]:
+        assert not [node.number for node in cluster.nodes if text in node.log_text()], text
+
+    rack = cluster.nodes[::3]
+    for node in rack:
+        node.kill()
+    cluster.wait_in_sync("wide", 2)
+    acked = len(load.acked)
+    cluster.wait("the producers go on", lambda: len(load.acked) > acked + 1_000)
+    for node in rack:
+        node.launch().wait_ready()
+    cluster.wait_in_sync("wide")
+    assert load.finish() > 1_000
+    assert not [node.number for node in cluster.nodes if "this broker was fenced" in node.log_text()]
