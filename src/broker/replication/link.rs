@@ -478,11 +478,19 @@ impl<P: Platform> Link<P> {
         if let Some(rate) = rate {
             replication.throttle.sent(context.host.uptime(), bytes, rate);
         }
-        slot.update_leader(replication, |leader| {
+        // The high watermark may have moved during the read, and `sent` takes the follower to know the latest.
+        let high_watermark = slot.update_leader(replication, |leader| {
             let offsets = first.header.base_offset..last.header.last_offset + 1;
             leader.sent(follower, round, offsets, bytes);
-        });
-        Some(message::encode_request(&request(round, Order::Append), &batches))
+            leader.high_watermark()
+        })?;
+        Some(message::encode_request(
+            &Request {
+                high_watermark,
+                ..request(round, Order::Append)
+            },
+            &batches,
+        ))
     }
 
     async fn receive(self: &Rc<Self>, replication: &Rc<Replication<P>>, mut rx: P::Receiver) -> Ended {
