@@ -149,6 +149,10 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
     spawn_urgent(node, |n| async move { lease::run(&n).await });
     if node.peers.members().is_cluster() {
         spawn(node, |n| async move { clock::watch(&n).await });
+        spawn(node, |n| async move {
+            let quorum = &n.coordinator().controller.quorum;
+            quorum.watch_queue(&n.context.host, || n.context.is_stopping()).await;
+        });
         promises::serve(node);
         spawn_urgent(node, |n| async move { promises::collect(&n).await });
     }
