@@ -4,7 +4,7 @@
 //! A thread of its own receives `EPOLLRDHUP` from the kernel, which comes even if unread data
 //! precedes the hang-up, and sets the connection's [`Hangup`]. That ends a wait of the request,
 //! nothing else: the request is still answered, since the client may have closed only its sending
-//! direction.
+//! direction. Only a saturated shard drops requests and logins that have yet to begin.
 
 use std::{
     io,

@@ -68,11 +68,7 @@ use super::{
     },
     handlers::produce,
     limits::{connection_counts::RefusalReason, response_memory::ConnectionUnread},
-    service::{
-        Reply, Service,
-        admission::{LONG_WAIT, Ticket},
-        quotas,
-    },
+    service::{Reply, Service, admission::Ticket, quotas},
     share,
 };
 use crate::{
@@ -606,10 +602,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
             responses.fill(&slot, Reply::Close);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
         }
-        let waited = ticket.wait(service, peer, &request, elements).await;
-        // A client that has timed out sends its requests again, on another connection.
-        has_given_up |= waited > LONG_WAIT && peer.hangup.has_happened();
-        if has_given_up && has_response {
+        if !ticket.wait(service, peer, &request, elements).await {
+            has_given_up = true;
             responses.fill(&slot, Reply::Nothing);
             continue;
         }

@@ -7,6 +7,7 @@
 //! - Each round admits at least one waiting request, whatever it costs.
 //! - A request is due once each waiting connection could have had as much work as the request costs. So connections
 //!   get equal shares, a cheap request passes expensive ones, and none waits for ever.
+//! - No request is due later than [`BACKLOGS_MAX`] times the work that waits when it arrives.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,10 +16,12 @@ const ROUND_MAX: Duration = Duration::from_millis(4);
 /// Bounds of the quantum. The unit of work is about one small batch.
 const QUANTUM_MIN: u64 = 32;
 const QUANTUM_MAX: u64 = 1_024;
+/// Without this bound a wide fetch among thousands of light clients would always time out.
+const BACKLOGS_MAX: u64 = 8;
 
 /// The order of waiting requests.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
     /// The value of [`Rounds::admitted`] at which the request is due.
     due: u64,
     arrival: u64,
@@ -36,6 +39,8 @@ pub(crate) struct Rounds<T> {
     left: u64,
     /// The work of all requests that have left `waiting`.
     admitted: u64,
+    /// The work of the waiting requests.
+    backlog: u64,
     arrivals: u64,
     waiting: BTreeMap<Place, Waiting<T>>,
 }
@@ -46,6 +51,7 @@ impl<T> Default for Rounds<T> {
             quantum: QUANTUM_MAX,
             left: QUANTUM_MAX,
             admitted: 0,
+            backlog: 0,
             arrivals: 0,
             waiting: BTreeMap::new(),
         }
@@ -62,25 +68,34 @@ impl<T> Rounds<T> {
         has_room
     }
 
-    pub(crate) fn enqueue(&mut self, request: T, cost: u64) {
+    pub(crate) fn enqueue(&mut self, request: T, cost: u64) -> Place {
         assert!(cost > 0, "free requests could pass the others for ever");
         self.arrivals += 1;
         let place = Place {
-            due: self.admitted + cost * self.waiting.len() as u64,
+            due: self.admitted + (cost * self.waiting.len() as u64).min(BACKLOGS_MAX * self.backlog),
             arrival: self.arrivals,
         };
         self.waiting.insert(place, Waiting { request, cost });
+        self.backlog += cost;
+        place
+    }
+
+    /// Takes a request out of the queue, unless it has been admitted.
+    pub(crate) fn withdraw(&mut self, place: Place) {
+        self.backlog -= self.waiting.remove(&place).map_or(0, |waiting| waiting.cost);
     }
 
     /// Begins a round, and calls `admit` with the waiting requests that fit into it.
     pub(crate) fn begin(&mut self, mut admit: impl FnMut(T)) {
         assert!((QUANTUM_MIN..=QUANTUM_MAX).contains(&self.quantum));
+        assert_eq!(self.backlog == 0, self.waiting.is_empty());
         self.left = self.quantum;
         while self.left > 0
             && let Some((_, next)) = self.waiting.pop_first()
         {
             self.left = self.left.saturating_sub(next.cost);
             self.admitted += next.cost;
+            self.backlog -= next.cost;
             admit(next.request);
         }
     }
@@ -101,8 +116,6 @@ impl<T> Rounds<T> {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     /// Connections that always have another request, each of its own cost.
@@ -145,18 +158,27 @@ mod tests {
         assert!(longest_wait <= Some(20), "{longest_wait:?}");
     }
 
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
+    #[test]
+    fn a_wide_request_waits_for_a_few_backlogs_of_light_ones() {
+        let costs = [vec![1; 1_000], vec![5_000]].concat();
+        let rounds = &mut backlog(&costs);
+        let mut served = (0..1_000).flat_map(|_| round(rounds, &costs, ROUND_MAX));
+        let passed = served.position(|connection| connection == 1_000).expect("it is served");
+        assert!((1_000..10_000).contains(&passed), "{passed}");
+    }
 
-        #[test]
-        fn connections_with_a_backlog_get_equal_shares(costs in prop::collection::vec(QUANTUM_MIN..256, 20..40)) {
+    #[test]
+    fn connections_with_a_backlog_get_equal_shares() {
+        for seed in 0..32 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let costs = Vec::from_iter((0..rng.usize(20..40)).map(|_| rng.u64(QUANTUM_MIN..256)));
             let rounds = &mut backlog(&costs);
             let mut work = vec![0; costs.len()];
             for connection in (0..3_000).flat_map(|_| round(rounds, &costs, ROUND_MAX)) {
                 work[connection] += costs[connection];
             }
             work.sort_unstable();
-            prop_assert!(work[work.len() - 1] <= 2 * work[0], "{work:?}");
+            assert!(work[work.len() - 1] <= 2 * work[0], "seed {seed}: {work:?}");
         }
     }
 }

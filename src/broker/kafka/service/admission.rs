@@ -7,8 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_lite::future;
 use millrace_engine::{host::Host, sync::WaitList};
-use millrace_net::kafka::{apis::Api, envelope::Decoded};
+use millrace_net::kafka::{apis::Api, envelope::Decoded, messages::Body};
 
 use super::{Peer, Reply, Service};
 use crate::{kafka::limits::rounds::Rounds, log_rate_limiter::LogRateLimiter, node::services::NodePlatform};
@@ -18,7 +19,7 @@ const RECORD_BYTES: usize = 8 << 10;
 /// The same for a response that is built field by field, such as that to Metadata.
 const FIELD_BYTES: usize = 1 << 10;
 /// A client that waits for longer is named in the log, and may have given up.
-pub(crate) const LONG_WAIT: Duration = Duration::from_secs(1);
+const LONG_WAIT: Duration = Duration::from_secs(1);
 /// How many such clients a shard remembers, and for how long.
 const REMEMBERED_MAX: usize = 3;
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
@@ -114,27 +115,41 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    /// Waits until a request with so many array `elements` may begin, and returns the time that this took.
+    /// Waits until a request with so many array `elements` may begin. Returns false if it is dropped instead: a client
+    /// that has timed out hangs up, and sends its requests again on another connection.
     pub(crate) async fn wait(
         self: &Rc<Self>,
         service: &Rc<Service<impl NodePlatform>>,
         peer: &Peer,
         request: &Decoded,
         elements: usize,
-    ) -> Duration {
+    ) -> bool {
         let admission = &service.admission;
         let cost = (1 + elements + request.frame_len / RECORD_BYTES + self.owed.take()) as u64;
         if admission.rounds.borrow_mut().try_admit(cost) {
-            return Duration::ZERO;
+            return true;
         }
         let host = &service.context.host;
         let began = host.turn_time();
-        admission.rounds.borrow_mut().enqueue(Rc::clone(self), cost);
+        let place = admission.rounds.borrow_mut().enqueue(Rc::clone(self), cost);
         if !admission.is_running.replace(true) {
             let service = Rc::clone(service);
             host.spawn(async move { service.admission.run(&service.context.host).await });
         }
-        self.changed.wait(|| self.is_admitted.take().then_some(())).await;
+        let given_up = async {
+            if may_precede_hangup(request) {
+                future::pending::<()>().await;
+            }
+            peer.hangup.wait().await;
+            // A client that closes only its sending direction still reads responses.
+            if host.now() < began + LONG_WAIT {
+                service.context.sleep_until(began + LONG_WAIT).await;
+            }
+            admission.rounds.borrow_mut().withdraw(place);
+            false
+        };
+        let is_admitted = future::or(given_up, self.changed.wait(|| self.is_admitted.get().then_some(true))).await;
+        self.is_admitted.set(false);
 
         let waited = host.turn_time() - began;
         admission.waited.update(|sum| sum + waited);
@@ -149,7 +164,7 @@ impl Ticket {
             };
             admission.note_long_wait(wait, service.context.shard, waited);
         }
-        waited
+        is_admitted
     }
 
     pub(crate) fn charge(&self, response: &Reply) {
@@ -158,5 +173,13 @@ impl Ticket {
             Reply::Bytes(_) | Reply::Nothing | Reply::Close => FIELD_BYTES,
         };
         self.owed.set(response.size() / unit);
+    }
+}
+
+/// Whether clients send this request and close without waiting for a response.
+fn may_precede_hangup(request: &Decoded) -> bool {
+    match &request.body {
+        Body::Produce(produce) => produce.acks == 0,
+        _ => matches!(request.api, Api::OffsetCommit | Api::LeaveGroup),
     }
 }
