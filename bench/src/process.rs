@@ -131,8 +131,8 @@ mod tests {
     fn this_process_uses_something() {
         let before = usage(std::process::id());
         let mut sum = 0_u64;
-        let began = std::time::Instant::now();
-        while began.elapsed().as_millis() < 60 {
+        let began = cpu_time();
+        while (cpu_time() - began).as_millis() < 60 {
             sum = sum.wrapping_add(std::hint::black_box(1));
         }
         let used = usage(std::process::id()).since(&before);

@@ -229,8 +229,10 @@ impl Drop for Ring {
         self.push(&cancel.user_data(IGNORED));
         let until = Instant::now() + END_MAX;
         loop {
+            // A pause of this thread must not end the wait without another look.
+            let is_late = Instant::now() > until;
             self.turn();
-            if self.operations.is_empty() || Instant::now() > until {
+            if self.operations.is_empty() || is_late {
                 break;
             }
             thread::sleep(Duration::from_millis(1));
