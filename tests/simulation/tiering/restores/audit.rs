@@ -89,7 +89,7 @@ impl Point {
 pub(super) struct Audit {
     cluster: Rc<Cluster>,
     /// The name of the cluster's newest backup, and its metadata.
-    newest: (String, Image),
+    pub(super) newest: (String, Image),
     /// The points that it lists.
     pub(super) points: BTreeMap<PointId, Point>,
     /// The number of deletions that are checked.

@@ -158,8 +158,9 @@ fn an_inherited_backup_that_ends_in_a_page_is_replaced_although_the_first_upload
             last.is_some_and(Part::is_page)
         };
         old.stage.wire.spawn(Rc::clone(&old.clients).write_events());
-        old.until("the newest point ends in a page", |site| {
-            (site.audits[0].points.values().next_back()).is_some_and(|point| ends_in_page(&point.image))
+        // A partition without transactions is restored as the newest backup has it.
+        old.until("the newest backup ends in a page", |site| {
+            !site.audits[0].points.is_empty() && ends_in_page(&site.audits[0].newest.1)
         })?;
         let mut new = old.lose()?;
         new.cluster.bucket.refuses_batches.set(true);
