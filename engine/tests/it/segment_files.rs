@@ -129,7 +129,8 @@ fn leaves(dir: &Path) -> Vec<PathBuf> {
 
 /// Waits until a folder has no [`leaves`] but the wanted ones.
 async fn wait_for_leaves(dir: &Path, wanted: &[PathBuf]) {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    // The file reaper deletes one file at a time, and may have thousands left on a busy disk.
+    let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         let stray: Vec<PathBuf> = leaves(dir).into_iter().filter(|p| !wanted.contains(p)).collect();
         if stray.is_empty() {
@@ -269,25 +270,31 @@ fn segments_are_removed_while_they_are_written_read_and_transferred() {
             let partition = shards[*home].partition(&key(p as u32)).expect("there");
             partition.check_healthy().expect("nothing took it offline");
         }
+        // A partition without records keeps its folder, which may be empty.
+        let emptied = shards[1].partition(&key(1)).expect("there");
+        shards[1].flush_all().await.expect("sound");
+        let deleted = shards[1]
+            .delete_records(&emptied, emptied.status().high_watermark)
+            .await;
+        deleted.expect("deleted");
         for shard in shards.iter() {
             assert_eq!(shard.offline_cause(), None);
             shard.flush_all().await.expect("sound");
         }
         let logs = dir.join("logs");
-        let wanted: Vec<PathBuf> = homes
-            .borrow()
-            .iter()
-            .enumerate()
-            .flat_map(|(p, home)| {
-                let key = key(p as u32);
-                let partition = shards[*home].partition(&key).expect("there");
-                let bases: Vec<Offset> = partition.with_state(|s| s.segments().iter().map(|s| s.base).collect());
-                let dir = logs.join(key.topic.simple().to_string()).join(p.to_string());
-                bases
-                    .into_iter()
-                    .flat_map(move |base| ["segment", "index"].map(|kind| dir.join(format!("{base:020}.{kind}"))))
-            })
-            .collect();
+        let mut wanted = Vec::new();
+        for (p, home) in homes.borrow().iter().enumerate() {
+            let key = key(p as u32);
+            let partition = shards[*home].partition(&key).expect("there");
+            let dir = partition_dir(&logs, &key);
+            let bases: Vec<Offset> = partition.with_state(|s| s.segments().iter().map(|s| s.base).collect());
+            for base in bases {
+                wanted.extend(["segment", "index"].map(|kind| dir.join(format!("{base:020}.{kind}"))));
+            }
+            if partition.with_state(|s| s.log_start() == s.log_end()) {
+                wanted.push(dir);
+            }
+        }
         // Folders are renamed in the background, and a topic's folder goes after its last partition.
         wait_for_leaves(&logs, &wanted).await;
         wait_for_leaves(&dir.join("removed"), &[]).await;
