@@ -14,6 +14,10 @@ const TRUSTED: usize = 1 << 20;
 /// Bytes that a frame lacks from which on it is worth to look at its length first.
 const LARGE: usize = 16 << 10;
 
+/// Shorter parts are copied into one chunk. For each chunk that it sends, quinn walks through all that are not
+/// acknowledged, so a backlog of small ones takes quadratic time.
+const COPIED_MAX: usize = 2 << 10;
+
 impl From<quinn::WriteError> for LinkError {
     fn from(error: quinn::WriteError) -> Self {
         Self::Lost(error.to_string())
@@ -40,19 +44,12 @@ impl FrameSender {
         let _ = self.0.set_priority(priority);
     }
 
-    /// Sends frames that consist of parts, without joining them. Waits for the peer's window.
+    /// Sends frames that consist of parts, without copying the long ones. Waits for the peer's window.
     ///
     /// # Errors
     /// [`LinkError::Lost`].
     pub async fn send(&mut self, frames: impl IntoIterator<Item = Vec<Bytes>>) -> Result<(), LinkError> {
-        let mut chunks = Vec::new();
-        for parts in frames {
-            let len: usize = parts.iter().map(Bytes::len).sum();
-            let len = u32::try_from(len).expect("frames are bounded by their makers");
-            chunks.push(Bytes::copy_from_slice(&len.to_le_bytes()));
-            chunks.extend(parts.into_iter().filter(|p| !p.is_empty()));
-        }
-        self.0.write_all_chunks(&mut chunks).await?;
+        self.0.write_all_chunks(&mut chunks_of(frames)).await?;
         Ok(())
     }
 
@@ -61,6 +58,28 @@ impl FrameSender {
         // Only fails on a stream that is closed already.
         let _ = self.0.finish();
     }
+}
+
+/// The bytes of the frames, each with its length.
+fn chunks_of(frames: impl IntoIterator<Item = Vec<Bytes>>) -> Vec<Bytes> {
+    let mut chunks = Vec::new();
+    let mut joined = Vec::new();
+    for parts in frames {
+        let lengths = || parts.iter().map(Bytes::len);
+        let len = u32::try_from(lengths().sum::<usize>()).expect("frames are bounded by their makers");
+        joined.reserve(4 + lengths().take_while(|len| *len <= COPIED_MAX).sum::<usize>());
+        joined.extend_from_slice(&len.to_le_bytes());
+        for part in parts {
+            if part.len() <= COPIED_MAX {
+                joined.extend_from_slice(&part);
+            } else {
+                chunks.extend([std::mem::take(&mut joined).into(), part]);
+            }
+        }
+    }
+    chunks.push(joined.into());
+    chunks.retain(|chunk: &Bytes| !chunk.is_empty());
+    chunks
 }
 
 /// Receives frames in order.
@@ -139,5 +158,18 @@ impl FrameReceiver {
         }
         let mut frame = self.buffer.split_to(4 + length);
         Ok(Some(frame.split_off(4).freeze()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_parts_share_a_chunk_and_long_ones_are_not_copied() {
+        let long = Bytes::from(vec![7; COPIED_MAX + 1]);
+        let chunks = chunks_of([vec!["a".into(), "b".into()], Vec::new(), vec![long.clone(), "c".into()]]);
+        assert_eq!(chunks, [&b"\x02\0\0\0ab\0\0\0\0\x02\x08\0\0"[..], &long, b"c"]);
+        assert_eq!(chunks[1].as_ptr(), long.as_ptr());
     }
 }
