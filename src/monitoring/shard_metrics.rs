@@ -36,13 +36,13 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
     );
     page.gauges(
         "millrace_shard_waiting_connections",
-        "Connections whose next request waits because the shard's core is saturated.",
+        "Connections whose next request waits because the node or a follower is saturated.",
         None,
         of(|r| r.waiting_connections as f64),
     );
     page.counters(
         "millrace_shard_admission_wait",
-        "Time that requests have waited because the shard's core was saturated.",
+        "Time that requests have waited because the node or a follower was saturated.",
         Some(Unit::Seconds),
         of(|r| r.admission_wait.as_secs_f64()),
     );

@@ -52,7 +52,7 @@ def test_a_saturated_broker_names_the_clients_that_wait(make_broker):
             return "this core is saturated" in broker.log_text()
 
         def is_shown():
-            named = r'Metadata requests wait for over a second, such as those of "greedy\n" at 127.0.0.1'
+            named = r'Metadata requests wait over a second for CPU time, such as those of "greedy\n" at 127.0.0.1'
             return any(named in problem for problem in json.loads(get(port, "/console/overview")[1])["problems"])
 
         wait("the log and the console name the client", lambda: is_logged() and is_shown(), timeout=120)

@@ -115,8 +115,7 @@ pub async fn serve<P: Platform>(
     let handling = async {
         let mut streak = Streak::default();
         loop {
-            streak.extend(&replication.context.host).await;
-            let next = rx.next().await;
+            let next = streak.next(replication, rx.next()).await;
             outbox.tell_if_busy(replication);
             match next {
                 Ok(Some(frame)) => match message::decode_request(&frame) {

@@ -498,14 +498,14 @@ impl<P: Platform> Link<P> {
         let follower = self.to.0;
         let mut streak = Streak::default();
         loop {
-            streak.extend(&replication.context.host).await;
-            let frame = match rx.next().await {
+            let frame = match streak.next(replication, rx.next()).await {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return lost("the follower has closed it"),
                 Err(error) => return Ended::Failed(error),
             };
             if frame.is_empty() && self.version.get() >= BUSY_VERSION {
                 replication.excuse(follower);
+                replication.note_load();
                 continue;
             }
             let Ok(response) = record::decode::<Answer>(&frame) else {

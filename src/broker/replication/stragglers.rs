@@ -1,20 +1,33 @@
 //! Looks for stragglers among the followers of this shard's leaders.
 
-use std::{rc::Rc, time::Duration};
+use std::{rc::Rc, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use millrace_cluster::metadata::NodeId;
 
 use super::{Replication, services::Platform, slot::Slot};
 
-/// A shard whose own tasks or requests wait for longer is busy.
+/// A shard whose own tasks wait for longer is busy.
 const DELAY_MAX: Duration = Duration::from_millis(30);
+/// Time for which a busy shard or follower bounds the appends of the node, ms.
+const BUSY_MS: i64 = 1_000;
 
 impl<P: Platform> Replication<P> {
-    /// Notes how long a task or a request has waited for this shard.
+    /// Notes how long a task has waited for this shard.
     pub(crate) fn note_own_delay(&self, delay: Duration) {
         if delay > DELAY_MAX {
             self.stragglers.borrow_mut().note_busy(self.context.turn_ms());
+            self.note_load();
         }
+    }
+
+    /// Tells all shards that this one, or a follower of it, is busy.
+    pub(super) fn note_load(&self) {
+        self.context.pools.busy_ms.store(self.context.turn_ms(), Relaxed);
+    }
+
+    pub(crate) fn is_node_or_follower_busy(&self) -> bool {
+        // The clocks of two shards differ if the wall clock was set between their starts.
+        (self.context.turn_ms() - self.context.pools.busy_ms.load(Relaxed)).abs() < BUSY_MS
     }
 
     pub(super) fn excuse(&self, follower: NodeId) {

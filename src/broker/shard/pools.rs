@@ -1,7 +1,10 @@
 //! The limits and rates that the shards of a node share. The size of each is given where it is
 //! used.
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicI64},
+};
 
 use millrace_engine::{pacer::SharedRate, pool::Pool};
 
@@ -35,6 +38,8 @@ pub(crate) struct Pools {
     pub(crate) download_rate: SharedRate,
     /// A shard is setting records aside. One at a time can know how much room is left.
     pub(crate) is_setting_aside: Arc<AtomicBool>,
+    /// When a shard or a follower was last busy, as `Context::monotonic_ms`.
+    pub(crate) busy_ms: Arc<AtomicI64>,
 }
 
 impl Pools {
@@ -60,6 +65,7 @@ impl Pools {
             scrubber_rate: SharedRate::default(),
             upload_rate: SharedRate::default(),
             download_rate: SharedRate::default(),
+            busy_ms: Arc::default(),
             is_setting_aside: Arc::default(),
         }
     }

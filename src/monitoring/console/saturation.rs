@@ -15,6 +15,8 @@ const CLIENTS_MAX: usize = 3;
 pub(super) struct Saturation {
     cores: usize,
     apis: BTreeSet<String>,
+    /// What the requests wait for.
+    causes: BTreeSet<String>,
     /// Client ids with their hosts, if the viewer may see them.
     clients: BTreeSet<String>,
 }
@@ -28,6 +30,7 @@ impl Saturation {
             found.cores += usize::from(!waits.is_empty());
             for wait in waits {
                 found.apis.insert(format!("{:?}", wait.api));
+                found.causes.insert(wait.cause.to_owned());
                 if viewer.describes_cluster() && found.clients.len() < CLIENTS_MAX {
                     found.clients.insert(format!("{:?} at {}", wait.client_id, wait.host));
                 }
@@ -39,9 +42,10 @@ impl Saturation {
     pub(super) fn problem(&self, node: NodeId) -> String {
         let list = |all: &BTreeSet<String>| Vec::from_iter(all.iter().map(String::as_str)).join(", ");
         let mut text = format!(
-            "node {node} lacks CPU time on {} of its cores: {} requests wait for over a second",
+            "node {node} is saturated on {} of its cores: {} requests wait over a second for {}",
             self.cores,
-            list(&self.apis)
+            list(&self.apis),
+            list(&self.causes)
         );
         if !self.clients.is_empty() {
             text += &format!(", such as those of {}", list(&self.clients));

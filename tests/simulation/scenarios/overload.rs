@@ -105,6 +105,19 @@ impl Flood {
     }
 }
 
+/// Lets each task of a node wait so long for its turn.
+fn keep_busy(scene: &mut Scene, node: usize, delay_ms: usize) {
+    for _ in 0..delay_ms * CPU {
+        let host = scene.host(node).clone();
+        scene.host(node).spawn(async move {
+            loop {
+                host.yield_now().await;
+            }
+        });
+    }
+    scene.wait(500);
+}
+
 /// Checks that no broker or follower has been accused, and that the metadata is still of `version`.
 fn assert_calm(scene: &Scene, version: u64) {
     for text in [
@@ -204,17 +217,22 @@ fn the_requests_of_clients_that_have_given_up_are_dropped_unless_they_have_no_re
 fn a_busy_follower_stays_in_the_isr_of_an_idle_leader() {
     let scene = &mut slow_cluster(1, 1);
     let version = scene.cluster.version();
-    // Each task of node 1 waits 40 ms for its turn.
-    for _ in 0..40 * CPU {
-        let host = scene.host(1).clone();
-        scene.host(1).spawn(async move {
-            loop {
-                host.yield_now().await;
-            }
-        });
-    }
-    scene.wait(500);
+    keep_busy(scene, 1, 40);
     let light = Load::start(scene, &[key(0)]);
     assert!(light.longest_wait(scene, 2_000) > 200, "a straggler is less late");
     assert_calm(scene, version);
+}
+
+#[test]
+fn a_leader_takes_no_more_than_a_busy_follower_can_follow() {
+    let scene = &mut slow_cluster(1, 1);
+    scene.host(0).limit_cpu(None);
+    keep_busy(scene, 1, 100);
+    let _flood = Flood::start(scene, 150);
+    scene.wait(4_000);
+    let (end, committed) = scene.log_ends(0, first_partition(FLOODED)).expect("it leads");
+    assert!(
+        committed.0 > 100 && end - committed < 150,
+        "{committed} of {end} are committed"
+    );
 }

@@ -18,7 +18,7 @@ use crate::{
             burst::{Burst, Kind},
         },
         limits::request_memory::RequestPermit,
-        service::Service,
+        service::{Service, admission::Admitted},
     },
     node::services::NodePlatform,
 };
@@ -29,6 +29,7 @@ pub(super) struct Checked {
     /// Its correlation id.
     pub id: i32,
     pub held: Option<RequestPermit>,
+    pub admitted: Admitted,
     pub stages: Stages,
     pub slot: Rc<ReplySlot>,
 }
@@ -98,6 +99,7 @@ async fn run(
         );
         request.stages.finish_at(now, service, Api::Produce, peer);
         responses.fill(&request.slot, reply);
+        service.admission.complete(request.admitted);
     }
 }
 

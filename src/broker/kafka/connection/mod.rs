@@ -602,11 +602,15 @@ async fn read_requests<R: AsyncRead + Unpin>(
             responses.fill(&slot, Reply::Close);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
         }
-        if !ticket.wait(service, peer, &request, elements).await {
+        let has_appends_in_flight = responses.in_flight.get() > 0;
+        let Some(admitted) = ticket
+            .wait(service, peer, &request, elements, has_appends_in_flight)
+            .await
+        else {
             has_given_up = true;
             responses.fill(&slot, Reply::Nothing);
             continue;
-        }
+        };
         stages.admit_at(context.host.turn_time());
         let learns_leaders = matches!(request.api, Api::Produce | Api::Metadata);
         let (version, id, frame_len) = (request.version, request.correlation_id, request.frame_len);
@@ -624,6 +628,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
                     prepared,
                     id,
                     held: Some(held),
+                    admitted,
                     stages,
                     slot,
                 };

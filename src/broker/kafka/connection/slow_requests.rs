@@ -88,13 +88,16 @@ impl Stages {
 }
 
 /// Notes when the shard's thread did not run its tasks for a while: one of them held it, or the
-/// host ran something else.
+/// host ran something else. The admission of appends follows that.
 pub async fn watch_pauses(service: &Service<impl NodePlatform>) {
     let context = &service.context;
     while !context.is_stopping() {
         let due = context.host.uptime() + LOOK;
         context.sleep(LOOK).await;
         let now = context.host.uptime();
-        service.pauses.note(now, now.saturating_sub(due));
+        let delay = now.saturating_sub(due);
+        service.pauses.note(now, delay);
+        service.replication.note_own_delay(delay);
+        service.admission.tick(service.replication.is_node_or_follower_busy());
     }
 }

@@ -4,8 +4,10 @@
 
 pub mod buckets;
 pub mod connection_counts;
+pub(crate) mod fair_queue;
 pub mod long_responses;
 pub mod request_memory;
 pub mod response_memory;
 pub(crate) mod rounds;
 pub mod unpacking_memory;
+pub(crate) mod window;

@@ -3,46 +3,24 @@
 //! A *round* is one pass through the shard's queue of tasks. Each round admits a *quantum* of work, which shrinks
 //! while rounds take long. So the backlog stays in the sockets, and the queue stays short.
 //!
-//! Invariants:
-//! - Each round admits at least one waiting request, whatever it costs.
-//! - A request is due once each waiting connection could have had as much work as the request costs. So connections
-//!   get equal shares, a cheap request passes expensive ones, and none waits for ever.
-//! - No request is due later than [`BACKLOGS_MAX`] times the work that waits when it arrives.
+//! Invariant: each round admits at least one waiting request, whatever it costs.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
+
+use super::fair_queue::FairQueue;
 
 /// The time that a round should take at most. A replicated append needs about twenty rounds.
 const ROUND_MAX: Duration = Duration::from_millis(4);
 /// Bounds of the quantum. The unit of work is about one small batch.
 const QUANTUM_MIN: u64 = 32;
 const QUANTUM_MAX: u64 = 1_024;
-/// Without this bound a wide fetch among thousands of light clients would always time out.
-const BACKLOGS_MAX: u64 = 8;
-
-/// The order of waiting requests.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
-    /// The value of [`Rounds::admitted`] at which the request is due.
-    due: u64,
-    arrival: u64,
-}
-
-struct Waiting<T> {
-    request: T,
-    cost: u64,
-}
 
 /// The requests of one shard. A connection has at most one waiting.
 pub(crate) struct Rounds<T> {
     quantum: u64,
     /// The work that this round may still admit.
     left: u64,
-    /// The work of all requests that have left `waiting`.
-    admitted: u64,
-    /// The work of the waiting requests.
-    backlog: u64,
-    arrivals: u64,
-    waiting: BTreeMap<Place, Waiting<T>>,
+    pub(crate) waiting: FairQueue<T>,
 }
 
 impl<T> Default for Rounds<T> {
@@ -50,10 +28,7 @@ impl<T> Default for Rounds<T> {
         Self {
             quantum: QUANTUM_MAX,
             left: QUANTUM_MAX,
-            admitted: 0,
-            backlog: 0,
-            arrivals: 0,
-            waiting: BTreeMap::new(),
+            waiting: FairQueue::default(),
         }
     }
 }
@@ -68,34 +43,14 @@ impl<T> Rounds<T> {
         has_room
     }
 
-    pub(crate) fn enqueue(&mut self, request: T, cost: u64) -> Place {
-        assert!(cost > 0, "free requests could pass the others for ever");
-        self.arrivals += 1;
-        let place = Place {
-            due: self.admitted + (cost * self.waiting.len() as u64).min(BACKLOGS_MAX * self.backlog),
-            arrival: self.arrivals,
-        };
-        self.waiting.insert(place, Waiting { request, cost });
-        self.backlog += cost;
-        place
-    }
-
-    /// Takes a request out of the queue, unless it has been admitted.
-    pub(crate) fn withdraw(&mut self, place: Place) {
-        self.backlog -= self.waiting.remove(&place).map_or(0, |waiting| waiting.cost);
-    }
-
     /// Begins a round, and calls `admit` with the waiting requests that fit into it.
     pub(crate) fn begin(&mut self, mut admit: impl FnMut(T)) {
         assert!((QUANTUM_MIN..=QUANTUM_MAX).contains(&self.quantum));
-        assert_eq!(self.backlog == 0, self.waiting.is_empty());
         self.left = self.quantum;
         while self.left > 0
-            && let Some((_, next)) = self.waiting.pop_first()
+            && let Some(next) = self.waiting.pop()
         {
             self.left = self.left.saturating_sub(next.cost);
-            self.admitted += next.cost;
-            self.backlog -= next.cost;
             admit(next.request);
         }
     }
@@ -108,10 +63,6 @@ impl<T> Rounds<T> {
         };
         self.quantum = next.clamp(QUANTUM_MIN, QUANTUM_MAX);
     }
-
-    pub(crate) fn waiting(&self) -> usize {
-        self.waiting.len()
-    }
 }
 
 #[cfg(test)]
@@ -122,7 +73,7 @@ mod tests {
     fn backlog(costs: &[u64]) -> Rounds<usize> {
         let mut rounds = Rounds::default();
         for (connection, cost) in costs.iter().enumerate() {
-            rounds.enqueue(connection, *cost);
+            rounds.waiting.enqueue(connection, *cost);
         }
         rounds
     }
@@ -132,7 +83,7 @@ mod tests {
         let mut served = Vec::new();
         rounds.begin(|connection| served.push(connection));
         for connection in &served {
-            rounds.enqueue(*connection, costs[*connection]);
+            rounds.waiting.enqueue(*connection, costs[*connection]);
         }
         rounds.end(unit * served.iter().map(|connection| costs[*connection] as u32).sum());
         served

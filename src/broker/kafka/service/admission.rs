@@ -1,4 +1,4 @@
-//! Holds requests back while the shard has more work than it can do. [`Rounds`] decides which go on.
+//! Holds requests back while the shard has more work than it can do. [`Window`] and [`Rounds`] decide which go on.
 
 use std::{
     cell::{Cell, RefCell},
@@ -12,12 +12,18 @@ use millrace_engine::{host::Host, sync::WaitList};
 use millrace_net::kafka::{apis::Api, envelope::Decoded, messages::Body};
 
 use super::{Peer, Reply, Service};
-use crate::{kafka::limits::rounds::Rounds, log_rate_limiter::LogRateLimiter, node::services::NodePlatform};
+use crate::{
+    kafka::limits::{rounds::Rounds, window::Window},
+    log_rate_limiter::LogRateLimiter,
+    node::services::NodePlatform,
+};
 
 /// Bytes of records that cost about as much as one small batch.
 const RECORD_BYTES: usize = 8 << 10;
 /// The same for a response that is built field by field, such as that to Metadata.
 const FIELD_BYTES: usize = 1 << 10;
+/// An append of at most this cost passes the window, unless its connection has another in flight.
+const LIGHT_COST: u64 = 8;
 /// A client that waits for longer is named in the log, and may have given up.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 /// How many such clients a shard remembers, and for how long.
@@ -33,12 +39,15 @@ pub struct LongWait {
     pub host: IpAddr,
     pub client_id: String,
     pub api: Api,
+    /// What it has waited for.
+    pub cause: &'static str,
     ended: Instant,
 }
 
 /// The requests that wait to begin on one shard.
 #[derive(Default)]
 pub struct Admission {
+    window: RefCell<Window<Rc<Ticket>>>,
     rounds: RefCell<Rounds<Rc<Ticket>>>,
     /// A task runs the rounds.
     is_running: Cell<bool>,
@@ -52,7 +61,7 @@ impl Admission {
     /// The connections whose next request waits.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.rounds.borrow().waiting()
+        self.window.borrow().waiting.len() + self.rounds.borrow().waiting.len()
     }
 
     /// The time that all admitted requests have waited.
@@ -76,6 +85,7 @@ impl Admission {
                 host = %wait.host,
                 client_id = ?wait.client_id,
                 api = ?wait.api,
+                waited_for = wait.cause,
                 waited_ms = waited.as_millis(),
                 waiting = self.waiting(),
                 left_out,
@@ -90,19 +100,35 @@ impl Admission {
         latest.push(wait);
     }
 
-    /// Runs rounds until no request waits.
-    async fn run(&self, host: &impl Host) {
-        while self.waiting() > 0 {
-            let began = host.now();
-            self.rounds.borrow_mut().begin(|ticket| {
-                ticket.is_admitted.set(true);
-                ticket.changed.wake_all();
-            });
-            host.yield_now().await;
-            self.rounds.borrow_mut().end(host.now() - began);
-        }
-        self.is_running.set(false);
+    /// Notes that a request has its response.
+    pub(crate) fn complete(&self, admitted: Admitted) {
+        self.window.borrow_mut().complete(admitted.in_window, Ticket::admit);
     }
+
+    /// Call it every 100 ms, with whether a shard of this node or one of its followers is busy.
+    pub(crate) fn tick(&self, is_busy: bool) {
+        self.window.borrow_mut().tick(is_busy, Ticket::admit);
+    }
+}
+
+/// Runs rounds until no request waits for one.
+async fn run_rounds(service: Rc<Service<impl NodePlatform>>) {
+    let host = &service.context.host;
+    let rounds = &service.admission.rounds;
+    while !rounds.borrow().waiting.is_empty() {
+        let began = host.now();
+        rounds.borrow_mut().begin(Ticket::admit);
+        host.yield_now().await;
+        let took = host.now() - began;
+        rounds.borrow_mut().end(took);
+        service.replication.note_own_delay(took);
+    }
+    service.admission.is_running.set(false);
+}
+
+/// A request that may begin. That of a Produce request must be [completed](Admission::complete).
+pub(crate) struct Admitted {
+    in_window: u64,
 }
 
 /// One connection's part of the [`Admission`].
@@ -115,7 +141,12 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    /// Waits until a request with so many array `elements` may begin. Returns false if it is dropped instead: a client
+    fn admit(self: Rc<Self>) {
+        self.is_admitted.set(true);
+        self.changed.wake_all();
+    }
+
+    /// Waits until a request with so many array `elements` may begin. Returns `None` if it is dropped instead: a client
     /// that has timed out hangs up, and sends its requests again on another connection.
     pub(crate) async fn wait(
         self: &Rc<Self>,
@@ -123,19 +154,49 @@ impl Ticket {
         peer: &Peer,
         request: &Decoded,
         elements: usize,
-    ) -> bool {
+        has_appends_in_flight: bool,
+    ) -> Option<Admitted> {
         let admission = &service.admission;
         let cost = (1 + elements + request.frame_len / RECORD_BYTES + self.owed.take()) as u64;
-        if admission.rounds.borrow_mut().try_admit(cost) {
-            return true;
+        let needs_window = request.api == Api::Produce && (has_appends_in_flight || cost > LIGHT_COST);
+        let admitted = Admitted {
+            in_window: if needs_window { cost } else { 0 },
+        };
+        if needs_window && !admission.window.borrow_mut().try_admit(cost) {
+            let place = admission.window.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
+            if !self
+                .queue(service, peer, request, "earlier appends and their replicas")
+                .await
+            {
+                admission.window.borrow_mut().waiting.withdraw(place);
+                return None;
+            }
         }
+        if !admission.rounds.borrow_mut().try_admit(cost) {
+            let place = admission.rounds.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
+            if !admission.is_running.replace(true) {
+                service.context.host.spawn(run_rounds(Rc::clone(service)));
+            }
+            if !self.queue(service, peer, request, "CPU time").await {
+                admission.rounds.borrow_mut().waiting.withdraw(place);
+                admission.complete(admitted);
+                return None;
+            }
+        }
+        Some(admitted)
+    }
+
+    /// Waits in a queue, and returns false if the client gives up first.
+    async fn queue(
+        &self,
+        service: &Service<impl NodePlatform>,
+        peer: &Peer,
+        request: &Decoded,
+        cause: &'static str,
+    ) -> bool {
+        let admission = &service.admission;
         let host = &service.context.host;
         let began = host.turn_time();
-        let place = admission.rounds.borrow_mut().enqueue(Rc::clone(self), cost);
-        if !admission.is_running.replace(true) {
-            let service = Rc::clone(service);
-            host.spawn(async move { service.admission.run(&service.context.host).await });
-        }
         let given_up = async {
             if may_precede_hangup(request) {
                 future::pending::<()>().await;
@@ -145,21 +206,19 @@ impl Ticket {
             if host.now() < began + LONG_WAIT {
                 service.context.sleep_until(began + LONG_WAIT).await;
             }
-            admission.rounds.borrow_mut().withdraw(place);
             false
         };
-        let is_admitted = future::or(given_up, self.changed.wait(|| self.is_admitted.get().then_some(true))).await;
-        self.is_admitted.set(false);
+        let is_admitted = future::or(self.changed.wait(|| self.is_admitted.take().then_some(true)), given_up).await;
 
         let waited = host.turn_time() - began;
         admission.waited.update(|sum| sum + waited);
-        service.replication.note_own_delay(waited);
         if waited > LONG_WAIT {
             let client_id = request.client_id.as_deref().unwrap_or_default();
             let wait = LongWait {
                 host: peer.address.ip(),
                 client_id: client_id.chars().take(CLIENT_ID_MAX).collect(),
                 api: request.api,
+                cause,
                 ended: host.turn_time(),
             };
             admission.note_long_wait(wait, service.context.shard, waited);
