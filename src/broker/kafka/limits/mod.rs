@@ -1,6 +1,6 @@
 //! Limits on clients: memory for requests ([`request_memory`]), responses ([`response_memory`],
 //! [`long_responses`]) and decompression ([`unpacking_memory`]), connections
-//! ([`connection_counts`]) and rates ([`buckets`]).
+//! ([`connection_counts`]), rates ([`buckets`]) and a shard's time (`rounds`, `window`).
 
 pub mod buckets;
 pub mod connection_counts;
