@@ -19,6 +19,7 @@ pub(crate) struct Window<T> {
     completed: u64,
     /// The least size until the next tick.
     floor: u64,
+    ticks: u64,
     pub(crate) waiting: FairQueue<T>,
 }
 
@@ -28,6 +29,7 @@ impl<T> Default for Window<T> {
             in_flight: 0,
             completed: 0,
             floor: CALM_MIN,
+            ticks: 0,
             waiting: FairQueue::default(),
         }
     }
@@ -47,14 +49,21 @@ impl<T> Window<T> {
         has_room
     }
 
+    /// The number of ticks so far.
+    pub(crate) fn ticks(&self) -> u64 {
+        self.ticks
+    }
+
     /// Notes the end of an admitted request, and calls `admit` with the waiting ones that now fit.
-    pub(crate) fn complete(&mut self, cost: u64, admit: impl FnMut(T)) {
+    pub(crate) fn complete(&mut self, cost: u64, admitted_tick: u64, admit: impl FnMut(T)) {
         self.in_flight = self.in_flight.checked_sub(cost).expect("the request was admitted");
-        self.completed += cost;
+        // Only the recent part of slow work counts, or a backlog that ends with one flush would be admitted again.
+        self.completed += cost * TICKS / (self.ticks - admitted_tick).max(TICKS);
         self.fill(admit);
     }
 
     pub(crate) fn tick(&mut self, is_busy: bool, admit: impl FnMut(T)) {
+        self.ticks += 1;
         self.completed -= self.completed / TICKS;
         self.floor = if is_busy {
             BUSY_MIN
@@ -90,7 +99,7 @@ mod tests {
         for _ in 0..20 {
             window.tick(is_busy, drop);
             for _ in 0..per_tick / 100 {
-                window.complete(100, drop);
+                window.complete(100, window.ticks(), drop);
                 offer(&mut window);
             }
         }
@@ -103,6 +112,16 @@ mod tests {
             [100, 1_000, 5_000].map(|per_tick| in_flight(true, per_tick) / per_tick),
             [TICKS; 3]
         );
+    }
+
+    #[test]
+    fn a_slow_backlog_that_ends_at_once_is_replaced_by_a_smaller_one() {
+        let mut window = Window::default();
+        assert!(window.try_admit(10_000));
+        (0..5 * TICKS).for_each(|_| window.tick(true, |()| {}));
+        window.complete(10_000, 0, drop);
+        while window.try_admit(100) {}
+        assert_eq!(window.in_flight, 2_000);
     }
 
     #[test]

@@ -102,7 +102,9 @@ impl Admission {
 
     /// Notes that a request has its response.
     pub(crate) fn complete(&self, admitted: Admitted) {
-        self.window.borrow_mut().complete(admitted.in_window, Ticket::admit);
+        self.window
+            .borrow_mut()
+            .complete(admitted.in_window, admitted.tick, Ticket::admit);
     }
 
     /// Call it every 100 ms, with whether a shard of this node or one of its followers is busy.
@@ -129,6 +131,8 @@ async fn run_rounds(service: Rc<Service<impl NodePlatform>>) {
 /// A request that may begin. That of a Produce request must be [completed](Admission::complete).
 pub(crate) struct Admitted {
     in_window: u64,
+    /// The [`Window::ticks`] when the request passed the window.
+    tick: u64,
 }
 
 /// One connection's part of the [`Admission`].
@@ -159,9 +163,6 @@ impl Ticket {
         let admission = &service.admission;
         let cost = (1 + elements + request.frame_len / RECORD_BYTES + self.owed.take()) as u64;
         let needs_window = request.api == Api::Produce && (has_appends_in_flight || cost > LIGHT_COST);
-        let admitted = Admitted {
-            in_window: if needs_window { cost } else { 0 },
-        };
         if needs_window && !admission.window.borrow_mut().try_admit(cost) {
             let place = admission.window.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
             if !self
@@ -172,6 +173,10 @@ impl Ticket {
                 return None;
             }
         }
+        let admitted = Admitted {
+            in_window: if needs_window { cost } else { 0 },
+            tick: admission.window.borrow().ticks(),
+        };
         if !admission.rounds.borrow_mut().try_admit(cost) {
             let place = admission.rounds.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
             if !admission.is_running.replace(true) {
