@@ -19,6 +19,7 @@ pub const LOG_START_VERSION: u16 = 2;
 /// From this version on there are streams of [`StreamKind::Calls`].
 pub const CALLS_VERSION: u16 = 3;
 /// From this version on a follower sends an empty frame to say that its shard is busy.
+#[doc(hidden)]
 pub const BUSY_VERSION: u16 = 4;
 
 /// What a stream is for.

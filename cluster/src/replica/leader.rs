@@ -500,6 +500,7 @@ impl Leader {
 
     /// Whether a follower holds the whole log, and no request to it or response from it is outstanding.
     #[must_use]
+    #[doc(hidden)]
     pub fn is_at_rest(&self, node: NodeId) -> bool {
         self.followers.get(&node).is_none_or(|follower| {
             matches!(follower.progress, Progress::Following { .. })

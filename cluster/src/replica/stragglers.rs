@@ -110,17 +110,20 @@ impl Stragglers {
     }
 
     /// Notes that this shard's own tasks or requests wait. Its followers' responses may be waiting to be read.
+    #[doc(hidden)]
     pub fn note_busy(&mut self, now_ms: i64) {
         self.busy_until_ms = now_ms + EXCUSE_MS;
     }
 
     /// Whether this shard has been busy in the last second.
     #[must_use]
+    #[doc(hidden)]
     pub fn is_busy(&self, now_ms: i64) -> bool {
         now_ms < self.busy_until_ms
     }
 
     /// Notes that a follower is busy, or that the stream to it is being opened.
+    #[doc(hidden)]
     pub fn excuse(&mut self, node: NodeId, now_ms: i64) {
         self.excused_until_ms.insert(node, now_ms + EXCUSE_MS);
     }
