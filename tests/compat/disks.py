@@ -56,4 +56,4 @@ def fill(mount, leave=0):
                     file.write(bytes(piece))
             except OSError:
                 pass
-    time.sleep(1.2)
+    time.sleep(2)

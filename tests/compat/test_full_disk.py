@@ -41,6 +41,10 @@ def test_a_broker_starts_on_a_full_disk_and_topics_are_deleted_to_free_it(small_
         created.result(10)
     assert produce(broker.bootstrap, "a", 50, seconds=60) == 0
     assert commit(broker.bootstrap, 5) == 5
+    # A stop empties the journal, whose records would otherwise take the space that is left.
+    assert broker.stop() == 0, broker.log_text()
+    broker.start()
+    assert commit(broker.bootstrap, None) == 5
 
     fill(small_disk, leave=KEPT_FREE // 2)
     assert produce(broker.bootstrap, "b", 1) == 1, "clients' records leave some room"
