@@ -47,8 +47,6 @@ const NOT_YET: Duration = Duration::from_millis(20);
 const IDLE: Duration = Duration::from_secs(5);
 /// The same for in-sync followers. The next append then waits for a handshake.
 const LIVE_IDLE: Duration = Duration::from_secs(30);
-/// Pause between attempts to connect to a fenced broker. It registers when it is back, which ends the pause.
-const FENCED_RETRY: Duration = Duration::from_secs(30);
 /// Pause before a follower whose log has failed is probed again.
 const FAILED: Duration = Duration::from_secs(1);
 
@@ -229,6 +227,7 @@ impl<P: Platform> Link<P> {
         let mut logged = String::new();
         while !context.is_stopping() {
             self.wait_until_needed(replication).await;
+            self.wait_while_fenced(replication).await;
             let opened = replication.connector().open(follower, shard).await;
             self.is_down.set(opened.is_err());
             let ended = match opened {
@@ -275,7 +274,6 @@ impl<P: Platform> Link<P> {
                 }
                 context.sleep(pause).await;
                 pause = (pause * 2).min(RETRY_MAX);
-                self.wait_while_fenced(context).await;
             }
         }
     }
@@ -301,17 +299,15 @@ impl<P: Platform> Link<P> {
         }
     }
 
-    /// Leaves a dead broker to the quorum's link, or each pair of shards would dial it.
-    async fn wait_while_fenced(&self, context: &Context<P::Host>) {
-        let until = context.now() + FENCED_RETRY;
-        let is_fenced = || {
-            context
-                .view()
-                .image
-                .broker(self.to.0)
-                .is_some_and(|broker| broker.fenced)
-        };
-        while self.is_down.get() && is_fenced() && context.now() < until && !context.is_stopping() {
+    /// Leaves a fenced broker to the quorum's link, or each pair of shards would dial it. Such a broker joins no ISR,
+    /// but a comparison of logs needs every replica that can respond.
+    async fn wait_while_fenced(&self, replication: &Replication<P>) {
+        let context = &replication.context;
+        let (follower, _, lane) = self.to;
+        let is_fenced = || (context.view().image.broker(follower)).is_some_and(|broker| broker.fenced);
+        let is_compared = |key: &PartitionKey| replication.slot(key).is_some_and(|slot| slot.replica().is_comparing());
+        while lane != Lane::Live && is_fenced() && !self.due.borrow().iter().any(is_compared) && !context.is_stopping()
+        {
             context.sleep(RETRY_MAX).await;
         }
     }

@@ -57,7 +57,7 @@ fn a_dead_broker_is_not_dialled_until_it_registers() {
     scene.wait(2_000);
     assert_eq!(scene.produce(leader(scene, key(0)), key(0), "second"), Ok(Offset(1)));
     let dials = scene.cluster.follower_dials.get();
-    scene.wait(5_000);
+    scene.wait(35_000);
     assert_eq!(scene.cluster.follower_dials.get(), dials);
 
     let started = scene.now;
