@@ -69,16 +69,23 @@ def hanging(node, name):
 
 
 @pytest.mark.alone
-def test_a_broker_with_a_hanging_core_hands_over_until_the_core_goes_on(make_cluster):
+def test_a_busy_broker_with_a_hanging_core_hands_over_until_the_core_goes_on(make_cluster):
     cluster = make_cluster(cores=2)
     cluster.create("t")
     cluster.wait_in_sync("t")
     load, sick = Load(cluster, "t"), cluster.node(3)
     cluster.wait("records are acknowledged", lambda: len(load.acked) > 50)
+
+    def resigns_while_busy():
+        with hanging(sick, "shard-0"):
+            time.sleep(0.2)
+        time.sleep(1)
+        return "gets no lease" in sick.log_text()
+
     with hanging(sick, "shard-1"):
         # Its own metadata is stuck, so nobody may ask it.
         sick.is_paused = True
-        cluster.wait("it says why", lambda: "gets no lease" in sick.log_text(), timeout=40)
+        cluster.wait("it says why", resigns_while_busy, timeout=40)
         cluster.wait("others lead", lambda: all(3 not in p.isrs for p in cluster.partitions("t").values()))
     sick.is_paused = False
     cluster.wait_in_sync("t")

@@ -186,13 +186,15 @@ impl<P: NodePlatform> Keeper<'_, P> {
                 self.distance.borrow_mut().observe(took, self.now());
             }
             let due = quorum.with(|q| self.distance.borrow().due(q.image(), self.now()));
-            let is_in_vain = !self.holds() && !quorum.is_busy();
-            lapsed_for = match is_in_vain && quorum.with(|q| q.leader().is_some() && can_resign(q.image(), q.node())) {
+            let may_resign =
+                || !self.holds() && quorum.with(|q| q.leader().is_some() && can_resign(q.image(), q.node()));
+            lapsed_for = match may_resign() && !quorum.is_busy() {
                 true => lapsed_for + self.interval,
                 false => Duration::ZERO,
             };
             let patience = context.settings().broker_session_timeout;
-            if lapsed_for > patience {
+            let hangs = may_resign() && self.has_hanging_shard(patience).await;
+            if lapsed_for > patience || hangs && may_resign() {
                 self.resign().await;
             }
             // With a hanging core it could not fence others.
@@ -208,6 +210,24 @@ impl<P: NodePlatform> Keeper<'_, P> {
             report_distance(is_distant);
             lapsed_for = Duration::ZERO;
         }
+    }
+
+    /// Whether some shard runs no urgent task for so long, which load does not explain.
+    async fn has_hanging_shard(&self, patience: Duration) -> bool {
+        let responding = async {
+            self.node.tell_shards(|_| {}).await;
+            false
+        };
+        let late = async {
+            // A pause of the whole process counts as one interval.
+            let mut waited = Duration::ZERO;
+            while waited < patience {
+                self.node.context.sleep(self.interval).await;
+                waited += self.interval;
+            }
+            !self.node.context.is_stopping()
+        };
+        future::or(responding, late).await
     }
 
     /// Fences this broker. It waits for no other shard, because one may hang.
