@@ -44,6 +44,8 @@ struct State {
     holds: RefCell<BTreeMap<(usize, usize), i64>>,
     /// The time that each frame from a node takes in addition, ms.
     delays: RefCell<BTreeMap<usize, i64>>,
+    /// The bytes that each stream to a node carries in a millisecond.
+    bandwidths: RefCell<BTreeMap<usize, usize>>,
 }
 
 /// One direction of a stream.
@@ -121,7 +123,9 @@ impl SendFrames for Sender {
             let arrives = network.0.now.get() + 1 + network.below(4) as i64 + delay + distance;
             let last = queue.back().map_or(0, |(at, _)| *at);
             let held = network.0.holds.borrow().get(&self.0.direction).copied();
-            queue.push_back((arrives.max(last).max(held.unwrap_or(0)), frame));
+            let bandwidth = network.0.bandwidths.borrow().get(&self.0.direction.1).copied();
+            let transfer_ms = bandwidth.map_or(0, |bytes| frame.len() / bytes) as i64;
+            queue.push_back((arrives.max(last).max(held.unwrap_or(0)) + transfer_ms, frame));
         }
         Ok(())
     }
@@ -195,6 +199,7 @@ impl Network {
             outages: RefCell::default(),
             holds: RefCell::default(),
             delays: RefCell::default(),
+            bandwidths: RefCell::default(),
         }))
     }
 
@@ -276,6 +281,10 @@ impl Network {
     /// Delays all frames from a node, until the network heals.
     pub(crate) fn delay(&self, from: usize, ms: i64) {
         self.0.delays.borrow_mut().insert(from, ms);
+    }
+
+    pub(crate) fn limit_bandwidth(&self, to: usize, bytes_per_ms: usize) {
+        self.0.bandwidths.borrow_mut().insert(to, bytes_per_ms);
     }
 
     /// Ends all outages and delays.

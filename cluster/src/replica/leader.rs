@@ -204,6 +204,8 @@ pub struct Leader {
     low_watermark: Offset,
     lag_ms: i64,
     stopwatch: Stopwatch,
+    /// See [`take_acknowledged_bytes`](Self::take_acknowledged_bytes).
+    acknowledged_bytes: usize,
     /// Since when no in-sync follower can be reached.
     cut_off_ms: Option<i64>,
     pub(super) removals: Removals,
@@ -242,6 +244,7 @@ impl Leader {
             low_watermark: Offset(0),
             lag_ms,
             stopwatch: Stopwatch::default(),
+            acknowledged_bytes: 0,
             cut_off_ms: None,
             removals: Removals::default(),
             uploaded_end: Offset(0),
@@ -599,6 +602,12 @@ impl Leader {
         }
     }
 
+    /// The bytes of batches that followers have made durable since the last call.
+    #[doc(hidden)]
+    pub fn take_acknowledged_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.acknowledged_bytes)
+    }
+
     /// A follower has answered a request of `round`. `epochs` and `log_start` are of the leader's
     /// log. Returns whether the answer told something about the follower's log.
     pub fn answered(
@@ -677,8 +686,8 @@ impl Leader {
                 if end > follower.durable_end {
                     follower.refused_ms = None;
                 }
-                while unacked.front().is_some_and(|(e, _)| *e <= end) {
-                    unacked.pop_front();
+                while let Some((_, bytes)) = unacked.pop_front_if(|(e, _)| *e <= end) {
+                    self.acknowledged_bytes += bytes;
                 }
                 follower.moved_to(end, log_end, now_ms);
                 match self.isr.contains(&node) {

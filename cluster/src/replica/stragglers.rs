@@ -7,6 +7,9 @@
 //!
 //! Invariant: no follower becomes a straggler while it says that it is busy. A follower that has stopped says
 //! nothing, and a busy leader waits at most a second longer for it.
+//!
+//! A follower cannot see a queue in the network. So one that acknowledges many bytes while it is late is taken to
+//! work off a *backlog*, and gets up to [`BACKLOG_MS`] longer.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +25,22 @@ const RECENT_MS: i64 = 2_000;
 const QUIET_MS: i64 = 2_000;
 /// Time for which a sign of load explains a delay, ms.
 const EXCUSE_MS: i64 = 1_000;
+/// A follower is fast if it acknowledges so many of this shard's bytes within a straggler's least delay.
+const FAST_BYTES: usize = 128 << 10;
+/// The longest delay that a backlog explains, ms. The leader takes fewer appends meanwhile.
+const BACKLOG_MS: i64 = 3_000;
+
+/// How fast a follower acknowledges the batches of all partitions.
+#[derive(Default, Debug)]
+struct Pace {
+    /// The bytes since `began_ms`.
+    bytes: usize,
+    began_ms: i64,
+    /// When `bytes` last reached [`FAST_BYTES`].
+    fast_ms: Option<i64>,
+    /// The last `fast_ms` at which the follower was late.
+    backlog_ms: Option<i64>,
+}
 
 /// The offset that is being timed.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +96,7 @@ pub struct Stragglers {
     busy_until_ms: i64,
     /// Until when each follower's delay has a known cause.
     excused_until_ms: BTreeMap<NodeId, i64>,
+    paces: BTreeMap<NodeId, Pace>,
     quiet: BTreeMap<NodeId, QuietPeriod>,
     /// The stragglers of this round of proposals.
     pub(super) leaving: Vec<NodeId>,
@@ -98,6 +118,7 @@ impl Stragglers {
             floor_ms,
             busy_until_ms: i64::MIN,
             excused_until_ms: BTreeMap::new(),
+            paces: BTreeMap::new(),
             quiet: BTreeMap::new(),
             leaving: Vec::new(),
             slow_disks: Vec::new(),
@@ -126,6 +147,32 @@ impl Stragglers {
     #[doc(hidden)]
     pub fn excuse(&mut self, node: NodeId, now_ms: i64) {
         self.excused_until_ms.insert(node, now_ms + EXCUSE_MS);
+    }
+
+    /// Notes that a follower has made batches of so many bytes durable.
+    #[doc(hidden)]
+    pub fn note_acknowledged(&mut self, node: NodeId, bytes: usize, now_ms: i64) {
+        let pace = self.paces.entry(node).or_default();
+        if pace.bytes >= FAST_BYTES || now_ms - pace.began_ms > self.floor_ms {
+            pace.bytes = 0;
+            pace.began_ms = now_ms;
+        }
+        pace.bytes += bytes;
+        if pace.bytes >= FAST_BYTES {
+            pace.fast_ms = Some(now_ms);
+        }
+    }
+
+    /// Decides whether a follower that has missed `deadline_ms` works off a backlog, and so is no straggler yet.
+    #[doc(hidden)]
+    pub fn excuse_backlog(&mut self, node: NodeId, deadline_ms: i64, now_ms: i64) -> bool {
+        assert!(deadline_ms <= now_ms, "{node:?} is not late");
+        let pace = self.paces.entry(node).or_default();
+        // The last responses of a follower that has stopped arrive at the beginning of the wait.
+        if pace.fast_ms > Some(deadline_ms - self.floor_ms / 2) {
+            pace.backlog_ms = pace.fast_ms;
+        }
+        pace.backlog_ms > Some(now_ms - EXCUSE_MS) && now_ms < deadline_ms + BACKLOG_MS
     }
 
     /// The time from which a follower that is late at `deadline_ms` is a straggler.
@@ -170,5 +217,29 @@ impl Stragglers {
 
     pub(super) fn is_quiet(&self, node: NodeId, now_ms: i64) -> bool {
         self.quiet.get(&node).is_some_and(|quiet| quiet.is_running(now_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// When a follower becomes a straggler that lacks a record from 1,000 ms on, and acknowledges others until `stop_ms`.
+    fn accused_ms(bytes_per_ms: usize, stop_ms: i64) -> Option<i64> {
+        let mut stragglers = Stragglers::new(150);
+        (0..10_000).find(|&now_ms| {
+            if now_ms <= stop_ms {
+                stragglers.note_acknowledged(NodeId(1), bytes_per_ms, now_ms);
+            }
+            now_ms >= 1_150 && !stragglers.excuse_backlog(NodeId(1), 1_150, now_ms)
+        })
+    }
+
+    #[test]
+    fn only_a_follower_that_is_fast_while_it_is_late_gets_more_time() {
+        assert_eq!(accused_ms(FAST_BYTES, 1_010), Some(1_150), "it has stopped");
+        assert_eq!(accused_ms(500, i64::MAX), Some(1_150), "it crawls");
+        assert_eq!(accused_ms(FAST_BYTES, 1_500), Some(2_500), "it stops with a backlog");
+        assert_eq!(accused_ms(2_000, i64::MAX), Some(4_150), "one partition is stuck");
     }
 }

@@ -243,7 +243,9 @@ pub(super) fn handle_response<P: Platform>(
             _ => log.epochs,
         };
         let has_moved = leader.answered(from, round, status, epochs, log.log_start, now);
-        let may_join = leader.may_join(from) && !replication.stragglers.borrow().is_suspect(from, now);
+        let mut stragglers = replication.stragglers.borrow_mut();
+        stragglers.note_acknowledged(from, leader.take_acknowledged_bytes(), now);
+        let may_join = leader.may_join(from) && !stragglers.is_suspect(from, now);
         Some(has_moved && (may_join || leader.owes_slack() || replica.is_comparing()))
     });
     if has_news == Some(true) {

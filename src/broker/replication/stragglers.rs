@@ -54,7 +54,9 @@ pub(super) fn find<P: Platform>(replication: &Replication<P>, slots: &[Rc<Slot>]
             continue;
         }
         for follower in behind {
-            if let Some(quiet_ms) = stragglers.add(follower, now) {
+            if stragglers.excuse_backlog(follower, deadline, now) {
+                replication.note_load();
+            } else if let Some(quiet_ms) = stragglers.add(follower, now) {
                 tracing::warn!(
                     %follower, partition = %slot.key, quiet_ms,
                     "a follower is far behind the other replicas: it leaves the ISRs that wait for it, and joins again \

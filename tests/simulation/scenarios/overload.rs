@@ -51,8 +51,9 @@ fn slow_cluster(seed: u64, shards: usize) -> Scene {
 }
 
 /// A request with a record for each flooded partition that a node leads at first.
-fn wide_request(scene: &Scene, node: usize, acks: i16) -> Bytes {
+fn wide_request(scene: &Scene, node: usize, acks: i16, value_bytes: usize) -> Bytes {
     let record = NewRecord {
+        value: Some(vec![0; value_bytes].into()),
         timestamp: scene.wire.now(),
         ..NewRecord::default()
     };
@@ -84,7 +85,7 @@ struct Flood {
 impl Flood {
     fn start(scene: &Scene, producers_per_node: usize) -> Self {
         let start = |number| {
-            let request = wide_request(scene, number % NODES, -1);
+            let request = wide_request(scene, number % NODES, -1, 0);
             let connection = Connection::open(&scene.cluster, number % NODES, CLIENT_IP).expect("it runs");
             let responses = Rc::new(Cell::new(0));
             let wanted = Rc::downgrade(&responses);
@@ -199,7 +200,7 @@ fn the_requests_of_clients_that_have_given_up_are_dropped_unless_they_have_no_re
         scene.host(0).limit_cpu(Some(1));
         for _ in 0..PRODUCERS {
             let connection = Connection::open(&scene.cluster, 0, CLIENT_IP).expect("it runs");
-            connection.write(&wide_request(scene, 0, acks));
+            connection.write(&wide_request(scene, 0, acks, 0));
         }
         // The first rounds are over, and the other requests wait.
         scene.wait(PRODUCERS + 20);
@@ -235,4 +236,18 @@ fn a_leader_takes_no_more_than_a_busy_follower_can_follow() {
         committed.0 > 100 && end - committed < 150,
         "{committed} of {end} are committed"
     );
+}
+
+#[test]
+fn a_follower_behind_a_full_link_stays_in_the_isr_unless_the_link_crawls() {
+    for (bytes_per_ms, is_straggler) in [(2_000, false), (200, true)] {
+        let scene = &mut slow_cluster(1, 1);
+        scene.cluster.nodes().for_each(|node| scene.host(node).limit_cpu(None));
+        scene.cluster.network.limit_bandwidth(1, bytes_per_ms);
+        let connection = Connection::open(&scene.cluster, 0, CLIENT_IP).expect("it runs");
+        connection.write(&wide_request(scene, 0, -1, 30_000).repeat(5));
+        scene.wait(2_000);
+        assert_eq!(latest_offset(scene, 0, first_partition(FLOODED)), Ok(5));
+        assert_eq!(!scene.logged(0, "far behind").is_empty(), is_straggler);
+    }
 }
