@@ -13,8 +13,9 @@ use crate::{kafka::service::Service, node::services::NodePlatform};
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::slow_requests";
 
-/// Time between two looks whether the shard's thread runs.
-const LOOK: Duration = Duration::from_millis(100);
+/// Time between two looks whether the shard's thread runs. With the 100 ms of a CPU quota's period, every look would
+/// fall into the part in which the thread may run.
+const LOOK: Duration = Duration::from_millis(130);
 
 /// When a request ended its stages.
 #[derive(Clone, Copy, Debug)]

@@ -7,8 +7,8 @@
 
 use super::fair_queue::FairQueue;
 
-/// With ticks of 100 ms, an append queues for about 0.4 s.
-const TICKS: u64 = 4;
+/// With ticks of 130 ms, an append queues for about 0.4 s.
+const TICKS: u64 = 3;
 /// The smallest window under load, and the smallest without. The unit is that of `rounds.rs`.
 const BUSY_MIN: u64 = 256;
 const CALM_MIN: u64 = 2_048;
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn under_load_the_window_is_the_work_of_four_ticks() {
+    fn under_load_the_window_is_the_work_of_three_ticks() {
         assert_eq!(
             [100, 1_000, 5_000].map(|per_tick| in_flight(true, per_tick) / per_tick),
             [TICKS; 3]

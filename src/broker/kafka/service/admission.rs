@@ -19,11 +19,12 @@ use crate::{
 };
 
 /// Bytes of records that cost about as much as one small batch.
-const RECORD_BYTES: usize = 8 << 10;
+const RECORD_BYTES: usize = 2 << 10;
 /// The same for a response that is built field by field, such as that to Metadata.
 const FIELD_BYTES: usize = 1 << 10;
-/// An append of at most this cost passes the window, unless its connection has another in flight.
-const LIGHT_COST: u64 = 8;
+/// An append of at most this cost passes the window, unless its connection has another in flight. That covers a
+/// batch of 16 KiB, the default of Kafka's Java producer.
+const LIGHT_COST: u64 = 12;
 /// A client that waits for longer is named in the log, and may have given up.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 /// How many such clients a shard remembers, and for how long.
@@ -107,7 +108,7 @@ impl Admission {
             .complete(admitted.in_window, admitted.tick, Ticket::admit);
     }
 
-    /// Call it every 100 ms, with whether a shard of this node or one of its followers is busy.
+    /// Call it every 130 ms, with whether a shard of this node or one of its followers is busy.
     pub(crate) fn tick(&self, is_busy: bool) {
         self.window.borrow_mut().tick(is_busy, Ticket::admit);
     }
