@@ -1,7 +1,7 @@
 //! A UDP port of one shard, and connections to and from other nodes on it.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{HashMap, hash_map::Entry},
     io,
     net::{IpAddr, SocketAddr, UdpSocket},
@@ -35,6 +35,9 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 const STREAM_WINDOW: u32 = 8 << 20;
 /// Bytes that a peer may send on a connection before we have taken them.
 const CONNECTION_WINDOW: u32 = 32 << 20;
+/// The same at least, where connections share a budget. They begin with this window, because a granted one cannot be
+/// taken back.
+const CONNECTION_WINDOW_MIN: u32 = 512 << 10;
 /// Packets after which a peer sends an acknowledgement by itself. Before, it goes with what the peer
 /// sends anyway, such as the answer of a follower.
 const ACKED_AT_ONCE: u32 = 4;
@@ -149,16 +152,38 @@ pub struct Endpoint {
     quinn: quinn::Endpoint,
     client: RefCell<ClientConfig>,
     handshakes: Rc<Handshakes>,
+    budget: Option<Rc<Budget>>,
+}
+
+/// The unread bytes that the accepted connections of an endpoint may hold together.
+struct Budget {
+    bytes: u64,
+    connections: Cell<u64>,
+}
+
+impl Budget {
+    /// Gives a connection an equal share as its window, until the connection ends.
+    async fn share_with(self: Rc<Self>, connection: Weak<quinn::Connection>) {
+        self.connections.update(|count| count + 1);
+        loop {
+            millrace_runtime::sleep(KEEP_ALIVE).await;
+            let Some(connection) = connection.upgrade() else { break };
+            let share = u32::try_from(self.bytes / self.connections.get()).unwrap_or(u32::MAX);
+            connection.set_receive_window(share.clamp(CONNECTION_WINDOW_MIN, CONNECTION_WINDOW).into());
+        }
+        self.connections.update(|count| count - 1);
+    }
 }
 
 /// The credentials with the settings of all connections.
-fn with_transport(credentials: &Credentials) -> (ServerConfig, ClientConfig) {
-    let transport = Arc::new(transport());
+fn with_transport(credentials: &Credentials, has_budget: bool) -> (ServerConfig, ClientConfig) {
+    let mut accepted = transport();
+    if has_budget {
+        accepted.receive_window(CONNECTION_WINDOW_MIN.into());
+    }
     let Credentials { mut server, mut client } = credentials.clone();
-    server
-        .transport_config(Arc::clone(&transport))
-        .max_incoming(INCOMING_MAX);
-    client.transport_config(transport);
+    server.transport_config(Arc::new(accepted)).max_incoming(INCOMING_MAX);
+    client.transport_config(Arc::new(transport()));
     (server, client)
 }
 
@@ -168,7 +193,24 @@ impl Endpoint {
     /// # Errors
     /// [`LinkError::Connect`] if the system refuses.
     pub fn new(socket: UdpSocket, credentials: &Credentials) -> Result<Self, LinkError> {
-        let (server, client) = with_transport(credentials);
+        Self::with_budget(socket, credentials, None)
+    }
+
+    /// As [`new`](Self::new), and the connections that peers open hold about `unread_bytes` together.
+    ///
+    /// # Errors
+    /// [`LinkError::Connect`] if the system refuses.
+    #[doc(hidden)]
+    pub fn with_budget(
+        socket: UdpSocket,
+        credentials: &Credentials,
+        unread_bytes: Option<u64>,
+    ) -> Result<Self, LinkError> {
+        let budget = unread_bytes.map(|bytes| Budget {
+            bytes,
+            connections: Cell::new(0),
+        });
+        let (server, client) = with_transport(credentials, budget.is_some());
         let address = socket.local_addr().unwrap_or_else(|_| ([0, 0, 0, 0], 0).into());
         let failed = |reason: String| LinkError::Connect { address, reason };
         let mut config = EndpointConfig::default();
@@ -182,6 +224,7 @@ impl Endpoint {
             quinn: endpoint,
             client: RefCell::new(client),
             handshakes: Rc::default(),
+            budget: budget.map(Rc::new),
         })
     }
 
@@ -193,7 +236,7 @@ impl Endpoint {
 
     /// Uses other credentials for new connections. Those that are open stay.
     pub fn set_credentials(&self, credentials: &Credentials) {
-        let (server, client) = with_transport(credentials);
+        let (server, client) = with_transport(credentials, self.budget.is_some());
         self.quinn.set_server_config(Some(server));
         self.client.replace(client);
     }
@@ -228,6 +271,7 @@ impl Endpoint {
             } else {
                 return Some(Handshake {
                     incoming,
+                    budget: self.budget.clone(),
                     _counted: Counted::new(&self.handshakes, address),
                 });
             }
@@ -284,6 +328,7 @@ impl Drop for Counted {
 /// Somebody who wants a connection.
 pub struct Handshake {
     incoming: quinn::Incoming,
+    budget: Option<Rc<Budget>>,
     _counted: Counted,
 }
 
@@ -299,7 +344,7 @@ impl Handshake {
             Ok(connecting) => connecting.await,
             Err(error) => Err(error),
         };
-        done.map(Connection::watched).map_err(|error| {
+        let connection = done.map(Connection::watched).map_err(|error| {
             let reason = handshake_failure(&error);
             match error {
                 ConnectionError::TimedOut => LinkError::GaveUp { address, reason },
@@ -312,7 +357,11 @@ impl Handshake {
                 }
                 _ => LinkError::Connect { address, reason },
             }
-        })
+        })?;
+        if let Some(budget) = self.budget {
+            millrace_runtime::spawn(budget.share_with(Arc::downgrade(&connection.0))).detach();
+        }
+        Ok(connection)
     }
 }
 

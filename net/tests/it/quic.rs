@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
+use futures_lite::future::{or, zip};
 use millrace_net::quic::{Credentials, Endpoint, LinkError, bind};
 use millrace_runtime::{Builder, IoDriver, sleep};
 
@@ -250,4 +251,40 @@ fn a_connection_to_a_dead_peer_ends_soon_after_a_long_pause() {
         while rx.next().await.is_ok() {}
         assert!(resumed.elapsed() < PAUSE, "after {:?}", resumed.elapsed());
     });
+}
+
+#[test]
+fn connections_that_are_not_read_fill_equal_shares_of_the_budget() {
+    const CONNECTIONS: u64 = 2;
+    const FRAME_BYTES: u64 = 100_000;
+    const FRAMES_EACH: u64 = 10;
+    millrace_runtime::block_on(async {
+        let ca = ca();
+        let socket = bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        let address = socket.local_addr().expect("bound");
+        let budget = CONNECTIONS * FRAMES_EACH * FRAME_BYTES + 1_000;
+        let server = Endpoint::with_budget(socket, &credentials(1, &ca, &ca), Some(budget)).expect("sound");
+        let client = endpoint(&credentials(2, &ca, &ca));
+        let connect = || {
+            let accepting = async { server.accept().await.expect("open").finish().await.expect("trusted") };
+            zip(accepting, client.connect(address, 1))
+        };
+        let pairs = <[_; CONNECTIONS as usize]>::from(zip(connect(), connect()).await);
+        for (_unread, sending) in &pairs {
+            let (mut tx, _rx) = sending.as_ref().expect("it listens").open(0).await.expect("connected");
+            let frame = Bytes::from(vec![0; FRAME_BYTES as usize]);
+            let mut is_sent_within = async |seconds| {
+                let late = async {
+                    sleep(Duration::from_secs(seconds)).await;
+                    false
+                };
+                or(async { tx.send([vec![frame.clone()]]).await.is_ok() }, late).await
+            };
+            for _ in 0..FRAMES_EACH {
+                assert!(is_sent_within(60).await);
+            }
+            assert!(!is_sent_within(1).await);
+        }
+    })
+    .expect("an executor");
 }
