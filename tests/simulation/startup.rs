@@ -312,7 +312,10 @@ impl Startup<Simulated> for Steps {
     async fn register(&mut self, node: &Member) -> Result<Option<Registration>, ServeError> {
         let folder = self.folder.get();
         let power_loss = folder.has_lost_power.then_some(PowerLoss { was_unflushed: false });
-        let registered = match member::register(node, endpoints(self.node).addresses(), Vec::new(), power_loss).await {
+        let clients = endpoints(self.node).addresses();
+        // The simulated network needs no addresses, but their number is that of the shards.
+        let peers = vec![clients[0].clone(); node.context.shared.shards];
+        let registered = match member::register(node, clients, peers, power_loss).await {
             Ok(registered) => registered,
             Err(RegisterError::Metadata(error)) => return Err(JoinError::from(error).into()),
             Err(refused) => return Err(JoinError::Refused(refused.to_string()).into()),

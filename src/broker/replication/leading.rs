@@ -369,7 +369,7 @@ fn look_at_leaderships<P: Platform>(
             notify_links(replication, &slot);
             slot.partition.waits.wake_all();
         }
-        let unreachable = link::unreachable(&slot, &blocked);
+        let unreachable = link::unreachable(&replication.context, &slot, &blocked);
         let is_removal_held = removals::is_held(replication, &slot);
         let found = slot.update_leader(replication, |leader| {
             leader.hold_removal(is_removal_held);

@@ -103,8 +103,12 @@ pub(super) struct Link<P: Platform> {
     packets_before: Cell<(u64, u64)>,
 }
 
-fn destination(slot: &Slot, follower: NodeId) -> Destination {
-    let shard = slot.shards.borrow().get(&follower).copied().unwrap_or(ShardId::FIRST);
+fn destination(context: &Context<impl Host>, slot: &Slot, follower: NodeId) -> Destination {
+    let shard = *slot
+        .shards
+        .borrow_mut()
+        .entry(follower)
+        .or_insert_with(|| counterpart(context, follower));
     let lane = match slot.replica().leader() {
         Some(leader) if leader.isr().contains(&follower) => Lane::Live,
         Some(leader) if leader.is_starved(follower) => Lane::Starved,
@@ -122,17 +126,28 @@ pub(super) fn blocked<P: Platform>(replication: &Replication<P>) -> Vec<Destinat
 }
 
 /// The followers of a partition that are behind one of the [`blocked`] streams.
-pub(super) fn unreachable(slot: &Slot, blocked: &[Destination]) -> Vec<NodeId> {
+pub(super) fn unreachable(context: &Context<impl Host>, slot: &Slot, blocked: &[Destination]) -> Vec<NodeId> {
     (blocked
         .iter()
-        .filter(|to| destination(slot, to.0) == **to)
+        .filter(|to| destination(context, slot, to.0) == **to)
         .map(|to| to.0))
     .collect()
 }
 
+/// The shard of a follower that is asked first, and that names the right one. If all shards asked the same one, that
+/// would get a handshake from every shard of the cluster at once.
+fn counterpart(context: &Context<impl Host>, follower: NodeId) -> ShardId {
+    let shards = (context.view().image.broker(follower)).map_or(0, |broker| broker.registration.peers.len());
+    ShardId(
+        (context.shard % shards.max(1))
+            .try_into()
+            .expect("it is at most this shard's number"),
+    )
+}
+
 /// The link for a partition and a follower. It is created when it is first needed.
 pub(super) fn to<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, follower: NodeId) -> Rc<Link<P>> {
-    let to = destination(slot, follower);
+    let to = destination(&replication.context, slot, follower);
     if let Some(link) = replication.links.borrow().get(&to) {
         return Rc::clone(link);
     }
@@ -336,7 +351,7 @@ impl<P: Platform> Link<P> {
                 .is_some_and(|leader| !leader.is_at_rest(follower))
             {
                 owing.insert(slot.key);
-            } else if destination(&slot, follower) == self.to {
+            } else if destination(&replication.context, &slot, follower) == self.to {
                 self.sent.borrow_mut().insert(slot.key);
             }
         }
@@ -402,7 +417,7 @@ impl<P: Platform> Link<P> {
         let context = &replication.context;
         let (follower, _, lane) = self.to;
         let slot = replication.slot(&key)?;
-        if destination(&slot, follower) != self.to {
+        if destination(context, &slot, follower) != self.to {
             to(replication, &slot, follower).push(key);
             return None;
         }

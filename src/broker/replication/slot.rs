@@ -69,8 +69,7 @@ pub struct Slot {
     pub(super) checked_in: Cell<LeaderEpoch>,
     /// Bytes that the last attempt to set records aside had reached when it ran out of room.
     pub(super) set_aside_bytes_min: Cell<u64>,
-    /// Node → the shard that has the follower there, as far as followers have reported it; the
-    /// first shard otherwise.
+    /// Node → the shard that has the follower there, or that is being asked for it.
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
     /// It is in [`Replication::unsettled`].
     pub(super) is_unsettled: Cell<bool>,

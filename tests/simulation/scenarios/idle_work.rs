@@ -1,12 +1,17 @@
 //! What a cluster without clients does must not grow with its size.
 
 use millrace_engine::Offset;
+use uuid::Uuid;
 
 use super::{
     Scene,
     steps::{leader, recover},
 };
-use crate::{cluster::NODES, node::key, plan::Plan};
+use crate::{
+    cluster::NODES,
+    node::{self, key},
+    plan::Plan,
+};
 
 #[test]
 fn the_idle_traffic_of_a_node_does_not_grow_with_the_cluster() {
@@ -64,4 +69,20 @@ fn a_dead_broker_is_not_dialled_until_it_registers() {
     recover(scene);
     assert!(scene.now - started < 3_000, "in sync after {} ms", scene.now - started);
     assert_eq!(scene.log_ends(2, key(0)).map(|(end, _)| end), Some(Offset(2)));
+}
+
+#[test]
+fn a_new_leader_does_not_dial_the_first_shard_of_each_follower() {
+    const SHARDS: usize = 8;
+    let scene = &mut Scene::new(Plan {
+        shards: SHARDS,
+        ..Plan::new(1)
+    });
+    let dials = scene.cluster.follower_dials.get();
+    let topic = node::topic(Uuid::from_u128(30), "wide", 48, &[]);
+    scene.stage.apply(0, topic).expect("there is a quorum");
+    scene.wait(1_000);
+    // All nodes have the same partitions, and place them alike.
+    let dials = scene.cluster.follower_dials.get() - dials;
+    assert!((1..=NODES * (NODES - 1) * SHARDS).contains(&dials), "{dials}");
 }
