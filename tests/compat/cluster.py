@@ -15,7 +15,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import BINARY, clean_environment, free_port
+from conftest import BINARY, clean_environment, free_port, show_warnings
 from kafka import KafkaAdminClient
 from kafka import TopicPartition as KafkaPythonPartition
 from kafka_tools import TOOLS, run
@@ -190,6 +190,8 @@ class Cluster:
                 node.signal(signal.SIGCONT)
                 node.kill()
         texts = [n.log_text() for n in self.nodes]
+        for text in texts:
+            show_warnings(text)
         shutil.rmtree(self.dir, ignore_errors=True)
         assert not any("panicked" in t for t in texts), "\n".join(texts)
 

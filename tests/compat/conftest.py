@@ -217,10 +217,17 @@ class Broker:
         if self.process and self.process.poll() is None:
             self.kill()
         text = self.log_text()
+        show_warnings(text)
         self.log.close()
         os.unlink(self.log.name)
         shutil.rmtree(self.data_dir, ignore_errors=True)
         assert "panicked" not in text, text
+
+
+def show_warnings(log):
+    """Prints a broker's last warnings, which pytest shows if the test has failed."""
+    warnings = [line[:300] for line in log.splitlines() if " WARN " in line or " ERROR " in line]
+    print(*warnings[-8:], "", sep="\n")
 
 
 def fail_writes_beyond(process, position):

@@ -105,6 +105,7 @@ def test_replicas_that_are_enough_alone_take_over_and_the_last_one_standing_too(
     cluster.node(replicas[0]).kill()
     # The third replica lacks records and must not lead; the second has all of them.
     third.launch().wait_ready()
+    cluster.wait("the dead leader is fenced", lambda: cluster.partitions("t")[0].leader != replicas[0])
     time.sleep(1)
     assert admin.list_topics("t", timeout=10).topics["t"].partitions[0].leader == -1
     second.launch().wait_ready()
