@@ -60,6 +60,8 @@ pub(crate) struct Cluster {
     pub(crate) blocked_leader: Cell<Option<usize>>,
     /// Attempts to open a stream to a follower.
     pub(crate) follower_dials: Cell<usize>,
+    /// Those of them that are to a first shard.
+    pub(crate) first_shard_dials: Cell<usize>,
     /// The way to the cluster that mirrors here copy from.
     pub(crate) remote: RefCell<Weak<Surroundings>>,
     /// The object store, which the nodes use if the plan says so.
@@ -82,6 +84,7 @@ impl Cluster {
             call_faults: CallFaults::new(plan.seed ^ 0x64),
             blocked_leader: Cell::default(),
             follower_dials: Cell::new(0),
+            first_shard_dials: Cell::new(0),
             bucket: Bucket::new(&plan),
             deletable: RefCell::default(),
             nodes: RefCell::new(vec![Reachable::default(); plan.nodes]),

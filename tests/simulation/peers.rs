@@ -95,6 +95,9 @@ impl Dialer {
 impl Connector<Simulated> for Dialer {
     fn open(&self, follower: NodeId, shard: ShardId) -> BoxedLocal<Result<Stream<Simulated>, LinkError>> {
         self.cluster().follower_dials.update(|count| count + 1);
+        if shard == ShardId::FIRST {
+            self.cluster().first_shard_dials.update(|count| count + 1);
+        }
         if self.cluster().blocked_leader.get() == Some(self.from) {
             return Box::pin(async { Err(LinkError::Lost("the port is blocked".into())) });
         }

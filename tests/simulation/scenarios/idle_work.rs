@@ -78,11 +78,12 @@ fn a_new_leader_does_not_dial_the_first_shard_of_each_follower() {
         shards: SHARDS,
         ..Plan::new(1)
     });
-    let dials = scene.cluster.follower_dials.get();
+    scene.cluster.follower_dials.set(0);
+    scene.cluster.first_shard_dials.set(0);
     let topic = node::topic(Uuid::from_u128(30), "wide", 48, &[]);
     scene.stage.apply(0, topic).expect("there is a quorum");
     scene.wait(1_000);
-    // All nodes have the same partitions, and place them alike.
-    let dials = scene.cluster.follower_dials.get() - dials;
-    assert!((1..=NODES * (NODES - 1) * SHARDS).contains(&dials), "{dials}");
+    let all = scene.cluster.follower_dials.get();
+    let to_first = scene.cluster.first_shard_dials.get();
+    assert!(to_first < 2 * all / SHARDS, "{to_first} of {all}");
 }
