@@ -6,10 +6,11 @@
 //! written, not written, or torn (in part old, in part new). Flushed writes are there. Creations,
 //! removals and renames are durable once their folder is synced; before that a power cut keeps or
 //! undoes each. Operations in flight may complete in any order. Writes and flushes can be made to
-//! fail with EIO or ENOSPC, the disk can be slow, hang or have a limit of IOPS, and durable bytes can
+//! fail with EIO or ENOSPC, the disk can be slow, hang or have caps on requests and bytes, and durable bytes can
 //! be flipped, zeroed or lost with their file. The writes in flight of a killed process can land while
 //! the next one runs.
 
+mod caps;
 mod contents;
 mod executor;
 mod file;
@@ -29,6 +30,7 @@ use std::{
 };
 
 use self::{
+    caps::Caps,
     contents::{Inode, Submitted},
     executor::Task,
     memory::Tmpfs,
@@ -38,10 +40,6 @@ use crate::host::Host;
 
 /// Bytes of new buffers: not zero, so that tests notice bytes that were written without being set.
 pub const UNFILLED: u8 = 0xa5;
-/// A longer read or write counts as several requests against a limit of IOPS, as on a cloud volume.
-const REQUEST_BYTES: usize = 256 << 10;
-/// Unused requests are saved up for at most so long, µs.
-const BURST_US: i64 = 10_000;
 
 /// A fault to be injected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,11 +89,7 @@ struct State {
     latency_ms: i64,
     /// No disk operation completes before this time, ms.
     hangs_until_ms: i64,
-    /// Time that each request uses of the limit of IOPS, µs; 0 without a limit.
-    request_us: i64,
-    /// The limit of IOPS is used up until this time, µs.
-    admitted_us: i64,
-    requests: u64,
+    caps: Caps,
     cut_at: Option<u64>,
     fail_write: Option<u64>,
     fail_flush: Option<u64>,
@@ -118,15 +112,6 @@ struct State {
 impl State {
     fn used(&self) -> u64 {
         self.inodes.values().map(|i| i.current.len() as u64).sum()
-    }
-
-    /// Queues an operation of so many bytes behind the limit of IOPS, and returns its wait, ms.
-    fn admit(&mut self, bytes: usize) -> i64 {
-        let requests = bytes.div_ceil(REQUEST_BYTES).max(1);
-        self.requests += requests as u64;
-        let first_us = self.admitted_us.max(self.now_ms * 1_000 - BURST_US);
-        self.admitted_us = first_us + requests as i64 * self.request_us;
-        (self.admitted_us / 1_000 - self.now_ms).max(0)
     }
 
     /// Carries out the late writes that are due, over whatever was written meanwhile.
@@ -188,9 +173,7 @@ impl SimHost {
             ids: SimRng::new(0),
             latency_ms: 0,
             hangs_until_ms: 0,
-            request_us: 0,
-            admitted_us: 0,
-            requests: 0,
+            caps: Caps::default(),
             cut_at: None,
             fail_write: None,
             fail_flush: None,
@@ -240,7 +223,28 @@ impl SimHost {
     /// request for every 256 KiB.
     #[doc(hidden)]
     pub fn limit_iops(&self, iops: u32) {
-        self.0.borrow_mut().request_us = 1_000_000 / i64::from(iops.max(1));
+        self.0.borrow_mut().caps.request_us = 1_000_000 / i64::from(iops.max(1));
+    }
+
+    /// Limits reads and writes together to so many bytes a second, once they have used up `credit_bytes`.
+    #[doc(hidden)]
+    pub fn limit_bytes(&self, bytes_per_s: u64, credit_bytes: u64) {
+        let caps = &mut self.0.borrow_mut().caps;
+        caps.bytes_per_s = Some(bytes_per_s.max(1));
+        caps.credit_bytes = credit_bytes;
+    }
+
+    /// Applies the limits as a cgroup does: the disk is fast until a slice's allowance is used up, and then stalls.
+    #[doc(hidden)]
+    pub fn limit_in_slices(&self, slice: Duration) {
+        self.0.borrow_mut().caps.slice = Some(slice);
+    }
+
+    /// Bytes of all reads and writes that have begun.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn bytes_requested(&self) -> u64 {
+        self.0.borrow().caps.bytes
     }
 
     /// Lets work take time: a turn polls only so many tasks beside the urgent ones, and the others queue.
@@ -253,7 +257,7 @@ impl SimHost {
     #[must_use]
     #[doc(hidden)]
     pub fn requests(&self) -> u64 {
-        self.0.borrow().requests
+        self.0.borrow().caps.requests
     }
 
     /// Holds the disk operations that begin within `time` until that time has passed.
@@ -486,7 +490,8 @@ impl SimHost {
     async fn turns(&self, bytes: usize) {
         let delay_ms = {
             let mut s = self.0.borrow_mut();
-            (s.admit(bytes) + s.latency_ms).max(s.hangs_until_ms - s.now_ms)
+            let now_ms = s.now_ms;
+            (s.caps.admit(bytes, now_ms) + s.latency_ms).max(s.hangs_until_ms - now_ms)
         };
         if delay_ms > 0 {
             self.sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
