@@ -29,7 +29,7 @@ use std::{
 use uuid::Uuid;
 
 use crate::{
-    device::IN_USE_MS,
+    device::{DeviceUser, Flow, IN_USE_MS, Lane, PIECE_MAX, Turn},
     error::StorageError,
     format::{
         batch::Batch,
@@ -248,14 +248,14 @@ impl<H: Host, C> Journal<H, C> {
             required: Cell::default(),
             stored: Cell::default(),
         };
-        journal.add_slot(0, u64::MAX).await?;
+        journal.add_slot(None, 0, u64::MAX).await?;
         Ok(journal)
     }
 
     /// Adds a file to the ring, with all its blocks written once; returns false if that takes more
     /// than `room` bytes. A file that is there with the right length and header is used as it is.
     /// It is flushed in any case: the process that wrote it may have been killed before it did.
-    async fn add_slot(&self, slot: u32, room: u64) -> Result<bool, StorageError> {
+    async fn add_slot(&self, disk: Option<&DeviceUser>, slot: u32, room: u64) -> Result<bool, StorageError> {
         let path = slot_path(&self.config.dir, self.config.shard, slot);
         let fail = |operation| {
             let path = path.clone();
@@ -284,7 +284,7 @@ impl<H: Host, C> Journal<H, C> {
             if room < self.config.slot_bytes {
                 return Ok(false);
             }
-            if let Err(error) = self.prewrite(&file, header).await {
+            if let Err(error) = self.prewrite(disk, &file, header).await {
                 // Half a file is of no use, and takes disk space.
                 let _ = file.truncate(0).await;
                 return Err(fail("prewrite")(error));
@@ -308,16 +308,25 @@ impl<H: Host, C> Journal<H, C> {
         Ok(true)
     }
 
-    async fn prewrite(&self, file: &H::File, header: FileHeader) -> io::Result<()> {
+    async fn prewrite(&self, disk: Option<&DeviceUser>, file: &H::File, header: FileHeader) -> io::Result<()> {
         let mut at = 0;
         while at < self.config.slot_bytes {
-            let len = (self.config.slot_bytes - at).min(1 << 20);
+            let left = self.config.slot_bytes - at;
+            // A journal that lacks files is soon full, as one whose write-back lags.
+            let turn = disk.map(|disk| disk.ask_for_journal(&self.host, Lane::Bulk, Flow::WriteBack, left));
+            if let Some(turn) = &turn {
+                turn.wait().await;
+            }
+            let len = left.min(turn.as_ref().map_or(PIECE_MAX, Turn::piece));
             let mut buf = self.host.buffer(len as usize);
             buf.fill(0);
             if at == 0 {
                 header.encode(&mut buf);
             }
-            file.write_at(buf, at).await?;
+            match turn {
+                Some(turn) => turn.run(len, file.write_at(buf, at)).await?,
+                None => file.write_at(buf, at).await?,
+            }
             at += len;
         }
         Ok(())
@@ -336,8 +345,13 @@ impl<H: Host, C> Journal<H, C> {
     /// Any failure of the disk. The journal continues with the files it has; with only one it stops
     /// when that is full.
     pub async fn grow(&self, room: u64) -> Result<Grown, StorageError> {
+        self.grow_on(None, room).await
+    }
+
+    /// As [`grow`](Self::grow), within the budget of a disk.
+    pub(crate) async fn grow_on(&self, disk: Option<&DeviceUser>, room: u64) -> Result<Grown, StorageError> {
         let slot = self.files.borrow().len() as u32;
-        if slot < self.config.slots && !self.add_slot(slot, room).await? {
+        if slot < self.config.slots && !self.add_slot(disk, slot, room).await? {
             return Ok(Grown::DiskFull);
         }
         Ok(match slot + 1 < self.config.slots {

@@ -7,17 +7,20 @@ mod file_cache;
 pub mod index;
 pub mod index_cache;
 mod name;
+mod pace;
 mod write;
 
 use std::path::{Path, PathBuf};
 
 pub use self::{
     file_cache::{FileCache, Missing, SegmentFile, SharedSegment},
-    write::{Pace, runs, write_run},
+    pace::Pace,
+    write::{runs, write_run},
 };
 pub(crate) use self::{
     name::{Part, SegmentName},
-    write::{is_one_write, write_blocks, write_run_durably},
+    pace::Writer,
+    write::{is_one_write, write_blocks, write_pieces},
 };
 use crate::types::{Offset, PartitionKey};
 

@@ -6,10 +6,11 @@
 //!   them.
 //! - Writes to a file never overlap.
 
-use std::{cell::Cell, io, path::Path, rc::Rc};
+use std::{io, path::Path};
 
+use super::pace::{Pace, Writer};
 use crate::{
-    device::{Device, JournalPlace, Lane, Turn},
+    device::{DeviceUser, Flow, Lane, PIECE_MIN},
     error::StorageError,
     format::{
         batch::Batch,
@@ -17,97 +18,8 @@ use crate::{
     },
     host::{Host, HostFile},
     stream,
-    sync::{Budget, Permit, WaitList},
     types::align_up,
 };
-
-/// Bytes of one write.
-const PIECE: u64 = 1 << 20;
-/// Bytes of one write of write-back: the journal's next write waits in the disk's queue behind at
-/// most a few of these.
-const PACED_PIECE: u64 = 128 << 10;
-/// The same while write-back is slower than appends, while the disk is short of requests, and where
-/// the journal is on another disk.
-const PACED_PIECE_BEHIND: u64 = 512 << 10;
-/// Writes of write-back in flight: the disk has the next one before it has ended the last.
-const PACED_PIECES: u64 = 2;
-
-/// Limits the writes of write-back: a few small pieces in flight, and larger ones while it is
-/// slower than appends.
-pub struct Pace {
-    /// Bytes in flight. Those of small pieces count more, so that there are as few of them as of
-    /// large ones.
-    in_flight: Rc<Budget>,
-    is_behind: Cell<bool>,
-    is_hurried: Cell<bool>,
-    /// Bytes that may be written before the next [`Self::allow`]; `None` for any number. The last piece overdraws them.
-    allowed: Cell<Option<i64>>,
-    allowed_changed: WaitList,
-    device: Device,
-}
-
-impl Default for Pace {
-    fn default() -> Self {
-        Self::on(Device::default())
-    }
-}
-
-impl Pace {
-    pub(crate) fn on(device: Device) -> Self {
-        Self {
-            in_flight: Budget::new(PACED_PIECES * PACED_PIECE_BEHIND),
-            is_behind: Cell::new(false),
-            is_hurried: Cell::new(false),
-            allowed: Cell::new(None),
-            allowed_changed: WaitList::default(),
-            device,
-        }
-    }
-
-    /// Says whether the journal is nearly full. Write-back then waits for no other shard.
-    pub(crate) fn set_hurried(&self, is_hurried: bool) {
-        self.is_hurried.set(is_hurried);
-    }
-
-    /// Waits for the turn on the disk of a write or flush; `None` if it needs no turn.
-    pub(crate) async fn turn<H: Host>(pace: Option<&Self>, host: &H) -> Option<Turn<H>> {
-        let pace = pace.filter(|pace| !pace.is_hurried.get())?;
-        pace.device.beside_journal(host, Lane::WriteBack).await
-    }
-
-    /// Says whether write-back is slower than appends.
-    pub fn set_behind(&self, is_behind: bool) {
-        self.is_behind.set(is_behind);
-    }
-
-    /// Allows write-back so many bytes until the next call, or any number. Unused bytes are not saved up.
-    pub(crate) fn allow(&self, bytes: Option<i64>) {
-        let overdrawn = self.allowed.get().map_or(0, |left| left.min(0));
-        self.allowed.set(bytes.map(|bytes| bytes + overdrawn));
-        self.allowed_changed.wake_all();
-    }
-
-    async fn wait_allowed(&self, bytes: u64) {
-        let may_write = || self.allowed.get().is_none_or(|left| left > 0).then_some(());
-        self.allowed_changed.wait(may_write).await;
-        self.allowed.update(|left| left.map(|left| left - bytes.cast_signed()));
-    }
-
-    fn piece(&self) -> u64 {
-        let is_apart = self.device.journal_place() == JournalPlace::OtherDisk;
-        if self.is_behind.get() || self.device.is_short() || is_apart {
-            PACED_PIECE_BEHIND
-        } else {
-            PACED_PIECE
-        }
-    }
-
-    async fn enter(&self, bytes: u64) -> Permit {
-        self.in_flight
-            .acquire(bytes * (PACED_PIECE_BEHIND / self.piece()))
-            .await
-    }
-}
 
 /// Writes a [run](runs) of batches in whole blocks. The first begins on a block, and no other batch
 /// is in the last block. `pace` limits the writes.
@@ -121,34 +33,26 @@ pub async fn write_run<H: Host>(
     run: &[Batch],
     pace: Option<&Pace>,
 ) -> Result<(), StorageError> {
-    write_pieces(host, file, path, run, pace, false).await
+    let mut writer = pace.map_or_else(Writer::unlimited, Writer::of_write_back);
+    write_pieces(host, file, path, run, &mut writer, false).await
 }
 
-/// Whether a run is short enough for one write, together with the file's header.
-pub(crate) fn is_one_write(run: &[Batch]) -> bool {
+/// Whether a run fits one write of `piece` bytes, together with the file's header.
+pub(crate) fn is_one_write(run: &[Batch], piece: u64) -> bool {
     let ends = run.first().zip(run.last());
-    ends.is_some_and(|(first, last)| last.header.segment_end() - first.header.segment_position <= PIECE - BLOCK)
+    ends.is_some_and(|(first, last)| last.header.segment_end() - first.header.segment_position <= piece - BLOCK)
 }
 
-/// As [`write_run`], but each write is durable. That pays if the run [is one write](is_one_write).
+/// As [`write_run`]. If the write `is_durable`, the run is written as one piece.
 ///
 /// # Errors
-/// Any failure of the disk, which counts as a failed flush of the file.
-pub(crate) async fn write_run_durably<H: Host>(
-    host: &H,
+/// Any failure of the disk. That of a durable write counts as a failed flush of the file.
+pub(crate) async fn write_pieces<'a, H: Host>(
+    host: &'a H,
     file: &H::File,
     path: &Path,
     run: &[Batch],
-) -> Result<(), StorageError> {
-    write_pieces(host, file, path, run, None, true).await
-}
-
-async fn write_pieces<H: Host>(
-    host: &H,
-    file: &H::File,
-    path: &Path,
-    run: &[Batch],
-    pace: Option<&Pace>,
+    writer: &mut Writer<'a, H>,
     is_durable: bool,
 ) -> Result<(), StorageError> {
     let (Some(first), Some(last)) = (run.first(), run.last()) else {
@@ -161,15 +65,8 @@ async fn write_pieces<H: Host>(
     let mut at = if start == BLOCK { 0 } else { start };
     let mut next = 0;
     while at < end {
-        let piece_end = (at + pace.map_or(PIECE, Pace::piece)).min(end);
-        let _permit = match pace {
-            Some(pace) => {
-                pace.wait_allowed(piece_end - at).await;
-                Some(pace.enter(piece_end - at).await)
-            }
-            None => None,
-        };
-        let _turn = Pace::turn(pace, host).await;
+        writer.wait_turn(host, end - at).await;
+        let piece_end = if is_durable { end } else { end.min(at + writer.piece()) };
         let mut buf = host.buffer((piece_end - at) as usize);
         if at == 0 {
             FileHeader {
@@ -199,32 +96,35 @@ async fn write_pieces<H: Host>(
             next += 1;
         }
         buf[filled..].fill(0);
-        match is_durable {
-            true => (file.write_durable_at(buf, at).await).map_err(StorageError::io("write and flush", path))?,
-            false => file.write_at(buf, at).await.map_err(StorageError::io("write", path))?,
-        }
+        let write = async {
+            if is_durable {
+                (file.write_durable_at(buf, at).await).map_err(StorageError::io("write and flush", path))
+            } else {
+                file.write_at(buf, at).await.map_err(StorageError::io("write", path))
+            }
+        };
+        writer.run(piece_end - at, write).await?;
         at = piece_end;
     }
     Ok(())
 }
 
-/// Writes whole blocks at byte `at`, in small pieces that `pace` counts with those of write-back.
+/// Writes whole blocks at byte `at`, in small pieces.
 pub(crate) async fn write_blocks<H: Host>(
     host: &H,
     file: &H::File,
     at: u64,
     blocks: &[u8],
-    pace: &Pace,
+    disk: &DeviceUser,
 ) -> io::Result<()> {
     for (piece, at) in blocks
-        .chunks(PACED_PIECE as usize)
-        .zip((at..).step_by(PACED_PIECE as usize))
+        .chunks(PIECE_MIN as usize)
+        .zip((at..).step_by(PIECE_MIN as usize))
     {
-        let _permit = pace.enter(piece.len() as u64).await;
-        let _turn = Pace::turn(Some(pace), host).await;
+        let turn = disk.turn(host, Lane::Bulk, Flow::Other, piece.len() as u64).await;
         let mut buf = host.buffer(piece.len());
         stream::copy(&mut buf, piece);
-        file.write_at(buf, at).await?;
+        turn.run(piece.len() as u64, file.write_at(buf, at)).await?;
     }
     Ok(())
 }

@@ -89,6 +89,7 @@ impl<H: Host> Shard<H> {
         let removed = layout::removed_dir(&config.dir);
         let reaper = FileReaper::open(host.clone(), removed, config.shard, config.incarnation).await?;
         let index_bytes = config.read_cache_bytes / INDEX_SHARE;
+        let disk = DeviceUser::new(device);
         let shard = Self(Rc::new(Inner {
             partitions: RefCell::default(),
             queue: Budget::new(config.queue_bytes),
@@ -99,8 +100,8 @@ impl<H: Host> Shard<H> {
             recent: RecentMemory::default(),
             write_back: WriteBack::default(),
             small_segments: SmallSegments::default(),
-            pace: Pace::on(device.clone()),
-            disk: DeviceUser::new(device),
+            pace: Pace::on(Rc::clone(&disk)),
+            disk,
             disk_space: DiskSpace::new(&config, &host),
             expiry_clock: Cell::new(ExpiryClock::new(host.now_ms(), host.uptime())),
             clock_stepped: Cell::new(false),
@@ -168,7 +169,7 @@ impl<H: Host> Shard<H> {
                 ..2 => inner.disk_space.free(),
                 _ => inner.disk_space.for_clients(),
             };
-            let reason = match inner.journal.grow(room).await {
+            let reason = match inner.journal.grow_on(Some(&inner.disk), room).await {
                 Ok(Grown::Complete) => return,
                 Ok(Grown::Partly) => continue,
                 Ok(Grown::DiskFull) => "the disk has no room for more".to_owned(),

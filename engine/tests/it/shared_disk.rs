@@ -83,8 +83,8 @@ struct Node {
 }
 
 impl Node {
-    /// Each request takes 1 ms once they are made.
-    async fn open(host: &SimHost, shards: u32, device: Device, journal_bytes: u64) -> Self {
+    /// Each request takes 1 ms once they are made. Without a `device`, each shard has a budget of its own.
+    async fn open(host: &SimHost, shards: u32, device: Option<Device>, journal_bytes: u64) -> Self {
         let (mut opened, frozen) = (Vec::new(), Rc::new(Cell::new(None)));
         for number in 0..shards {
             let config = ShardConfig {
@@ -98,7 +98,7 @@ impl Node {
                 sync_all_min: 32,
                 ..config(number, 1)
             };
-            let shard = Shard::open_on(host.for_shard(), config, device.clone()).await;
+            let shard = Shard::open_on(host.for_shard(), config, device.clone().unwrap_or_default()).await;
             let shard = shard.expect("opens");
             let (commits, frozen) = (shard.clone(), Rc::clone(&frozen));
             host.spawn(async move {
@@ -126,7 +126,7 @@ impl Node {
 
     /// Sixteen shards with small journals on a volume of 3,000 IOPS.
     async fn small(host: &SimHost, place: JournalPlace) -> Self {
-        let node = Self::open(host, SHARDS, Device::new(SHARDS as usize, place), 2 << 20).await;
+        let node = Self::open(host, SHARDS, Some(Device::new(SHARDS as usize, place)), 2 << 20).await;
         host.limit_iops(IOPS);
         node
     }
@@ -215,8 +215,9 @@ impl Load {
     /// MB per second until everything is in segments.
     fn rate(self) -> f64 {
         run(async move |host| {
-            let sharing = if self.has_budget { self.shards } else { 1 };
-            let device = Device::new(sharing as usize, JournalPlace::default());
+            let device = self
+                .has_budget
+                .then(|| Device::new(self.shards as usize, JournalPlace::default()));
             let node = Node::open(&host, self.shards, device, self.journal_bytes).await;
             // The segment files are made before the time runs.
             node.produce(JAVA, PARTITIONS as usize * JAVA.batch_bytes).await;
@@ -376,6 +377,8 @@ fn reads_give_way_to_the_journals_of_other_shards_unless_those_are_on_another_di
                 }
             }
             node.flush_all().await;
+            // The window of these writes is forgotten.
+            host.sleep(1_000 * MS).await;
             node.saturate(0..8).await;
             // A visit has no limit of bytes, so it reads a whole chunk.
             let read = async |n| node.shard(n).visit(key(n), Offset(0), |_| false).await.expect("read");
@@ -389,7 +392,8 @@ fn reads_give_way_to_the_journals_of_other_shards_unless_those_are_on_another_di
 }
 
 /// Appends to enough partitions that each shard's next pass flushes the whole file system.
-async fn with_many_partitions(host: &SimHost, device: Device) -> Node {
+async fn with_many_partitions(host: &SimHost, has_budget: bool) -> Node {
+    let device = has_budget.then(|| Device::new(SHARDS as usize, JournalPlace::default()));
     let node = Node::open(host, SHARDS, device, 2 << 20).await;
     node.add_partitions(PARTITIONS..32 * SHARDS);
     let appends = (0..32 * SHARDS).map(|n| append(node.shard(n), n, b"x"));
@@ -399,9 +403,9 @@ async fn with_many_partitions(host: &SimHost, device: Device) -> Node {
 
 #[test]
 fn one_flush_of_the_file_system_serves_many_shards() {
-    let [shared, alone] = [SHARDS as usize, 1].map(|shards| {
+    let [shared, alone] = [true, false].map(|has_budget| {
         run(async move |host| {
-            let node = with_many_partitions(&host, Device::new(shards, JournalPlace::default())).await;
+            let node = with_many_partitions(&host, has_budget).await;
             host.sleep(100 * MS).await;
             let before = host.requests();
             assert!(!node.flush_all().await.contains(&false));
@@ -414,7 +418,7 @@ fn one_flush_of_the_file_system_serves_many_shards() {
 #[test]
 fn every_shard_learns_of_a_failed_flush_of_the_file_system() {
     run(async |host| {
-        let node = with_many_partitions(&host, Device::new(SHARDS as usize, JournalPlace::default())).await;
+        let node = with_many_partitions(&host, true).await;
         // The first shard's call fails, and its next one succeeds while the other shards wait for it.
         host.inject(Fault::FlushError(0));
         assert!(node.shard(0).flush_all().await.is_ok());

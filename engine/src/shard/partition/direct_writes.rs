@@ -56,15 +56,23 @@ impl DirectWrites {
         self.to_segments().any(|b| b.header.base_offset < end)
     }
 
+    fn next_batches(&self) -> impl Iterator<Item = &Batch> {
+        let mut bytes = 0;
+        self.to_segments().take_while(move |batch| {
+            let is_first = bytes == 0;
+            bytes += batch.header.stored_len();
+            is_first || bytes <= GROUP_BYTES
+        })
+    }
+
+    /// The bytes that the [next group](Self::next_group) has so far.
+    pub(crate) fn next_bytes(&self) -> u64 {
+        self.next_batches().map(|batch| batch.header.stored_len()).sum()
+    }
+
     /// The next batches to write with one flush. Without any the task ends.
     pub(crate) fn next_group(&mut self) -> Vec<Batch> {
-        let mut bytes = 0;
-        let fits = |b: &&Batch| {
-            let is_first = bytes == 0;
-            bytes += b.header.stored_len();
-            is_first || bytes <= GROUP_BYTES
-        };
-        let group: Vec<Batch> = self.to_segments().take_while(fits).cloned().collect();
+        let group: Vec<Batch> = self.next_batches().cloned().collect();
         self.is_running = !group.is_empty();
         group
     }

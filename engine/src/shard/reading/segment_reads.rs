@@ -276,18 +276,16 @@ impl<H: Host> Shard<H> {
         let inner = &self.0;
         let file = inner.files.get_named(key, name, Missing::Refuse).await?;
         while out.len() < len {
-            let (piece, turn) = match inner.is_beside_journal() {
-                true => (PIECE.min(len - out.len()), Some(inner.read_turn().await)),
-                false => (len - out.len(), None),
-            };
+            let (permit, turn) = inner.read_turn(inner.disk.flow_of(key.topic), len - out.len()).await;
+            let piece = if permit.is_some() { PIECE } else { turn.piece() as usize };
+            let piece = piece.min(len - out.len());
             let (position, expected) = (start + out.len() as u64, out.len() + piece);
-            let read = file.read_behind(out, position, piece).await;
+            let read = turn.run(piece as u64, file.read_behind(out, position, piece)).await;
             out = read.map_err(|source| StorageError::Io {
                 operation: "read",
                 path: name.path(inner.files.logs(), &key, Part::Segment),
                 source,
             })?;
-            drop(turn);
             if out.len() < expected {
                 break;
             }

@@ -32,7 +32,7 @@ use crate::{
     collections::arena::Arena,
     config::ShardConfig,
     delays::Delays,
-    device::{DeviceUser, JournalPlace, Lane, Turn},
+    device::{DeviceUser, Flow, JournalPlace, Lane, Turn},
     host::Host,
     journal::Journal,
     latencies::Latencies,
@@ -87,7 +87,7 @@ pub(super) struct Inner<H: Host> {
     pub journal: Journal<H, Completion>,
     /// When the oldest journal write in flight was submitted ([`Host::uptime`]).
     pub oldest_write: Cell<Option<Duration>>,
-    pub disk: DeviceUser,
+    pub disk: Rc<DeviceUser>,
     pub staging: Staging,
     pub recent: RecentMemory,
     pub write_back: WriteBack,
@@ -129,16 +129,14 @@ impl<H: Host> Inner<H> {
         self.disk.device.journal_place() != JournalPlace::SameFileSystem
     }
 
-    /// Whether a read of a segment is likely to delay the next journal write of any shard.
-    pub(super) fn is_beside_journal(&self) -> bool {
-        let device = &self.disk.device;
-        device.journal_place() != JournalPlace::OtherDisk && (self.journal.is_in_use() || device.is_in_use(&self.host))
-    }
-
-    /// Waits until the shard's and the disk's limits allow such a read.
-    pub(super) async fn read_turn(&self) -> (Permit, Option<Turn<H>>) {
-        let permit = self.reads.acquire(1).await;
-        (permit, self.disk.device.beside_journal(&self.host, Lane::Read).await)
+    /// Waits for the turn of a read. The permit is that of a read that is likely to delay a journal write.
+    pub(super) async fn read_turn(&self, flow: Flow, bytes: usize) -> (Option<Permit>, Turn<'_, H>) {
+        let permit = if self.disk.device.is_in_use(&self.host) {
+            Some(self.reads.acquire(1).await)
+        } else {
+            None
+        };
+        (permit, self.disk.turn(&self.host, Lane::Read, flow, bytes as u64).await)
     }
 
     pub(super) fn check_disk_space(&self) {

@@ -53,7 +53,7 @@ impl<H: Host> NewSegment<'_, H> {
             return Err(CleanError::DiskFull);
         }
         inner.disk_space.take(len);
-        let written = segment::write_blocks(&inner.host, &self.file, self.len, blocks, &inner.pace).await;
+        let written = segment::write_blocks(&inner.host, &self.file, self.len, blocks, &inner.disk).await;
         job.checked(written.map_err(StorageError::io("write", &self.path)))?;
         self.len += len;
         job.note(|report| report.written_bytes += len);

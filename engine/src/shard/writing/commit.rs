@@ -9,7 +9,7 @@ use std::{collections::VecDeque, future::Future, ops::ControlFlow, pin::Pin, rc:
 use futures_lite::future;
 
 use crate::{
-    device::Turn,
+    device::{Flow, Lane, Turn},
     error::StorageError,
     host::Host,
     journal::{Group, WRITES_MAX, WriteMode, Written},
@@ -19,20 +19,20 @@ use crate::{
 type Outcome = (Group<Completion>, Result<Written, StorageError>);
 
 /// A group on its way to the disk. Only writes of the same [`WriteMode`] are in flight together.
-struct Write<H: Host> {
+struct Write<'a> {
     mode: WriteMode,
     /// [`Host::uptime`] when it was submitted.
     submitted: Duration,
-    turn: Option<Turn<H>>,
-    state: State,
+    has_turn: bool,
+    state: State<'a>,
 }
 
-enum State {
-    InFlight(Pin<Box<dyn Future<Output = Outcome>>>),
+enum State<'a> {
+    InFlight(Pin<Box<dyn Future<Output = Outcome> + 'a>>),
     Ended(Group<Completion>, Result<Written, StorageError>),
 }
 
-impl<H: Host> Write<H> {
+impl Write<'_> {
     /// Waits until the write has ended. May be dropped and called again.
     async fn wait_end(&mut self) {
         if let State::InFlight(write) = &mut self.state {
@@ -45,7 +45,7 @@ impl<H: Host> Write<H> {
 impl<H: Host> Shard<H> {
     pub(in crate::shard) async fn commit_loop(&self) {
         let journal = &self.0.journal;
-        let mut writes: VecDeque<Write<H>> = VecDeque::with_capacity(WRITES_MAX);
+        let mut writes: VecDeque<Write<'_>> = VecDeque::with_capacity(WRITES_MAX);
         let mut waiting = None;
         loop {
             let group = if writes.len() < WRITES_MAX {
@@ -79,13 +79,16 @@ impl<H: Host> Shard<H> {
                 }
             }
             let mode = journal.write_mode(&group);
-            let shard = self.clone();
             let mut write = Write {
                 mode,
-                submitted: shard.0.host.turn_uptime(),
-                turn,
+                submitted: self.0.host.turn_uptime(),
+                has_turn: turn.is_some(),
                 state: State::InFlight(Box::pin(async move {
-                    let written = shard.0.journal.write(&group).await;
+                    let written = match turn {
+                        // In a box, so that the future of a write without a turn stays small.
+                        Some(turn) => Box::pin(turn.run(group.bytes(), journal.write(&group))).await,
+                        None => journal.write(&group).await,
+                    };
                     (group, written)
                 })),
             };
@@ -98,24 +101,34 @@ impl<H: Host> Shard<H> {
     }
 
     /// Waits for entries and for the disk, and takes all entries that have gathered by then. May be
-    /// dropped and called again: `waiting` keeps the place in the queue for the disk, and its time.
-    async fn next_group(&self, waiting: &mut Option<(Turn<H>, Duration)>) -> (Group<Completion>, Option<Turn<H>>) {
-        let (host, journal, disk) = (&self.0.host, &self.0.journal, &self.0.disk);
+    /// dropped and called again: `waiting` keeps the place in the queue for the disk.
+    async fn next_group<'a>(&'a self, waiting: &mut Option<Turn<'a, H>>) -> (Group<Completion>, Option<Turn<'a, H>>) {
+        let host = &self.0.host;
+        let journal = &self.0.journal;
+        let disk = &self.0.disk;
         loop {
-            let (turn, since) = match waiting {
-                Some(waiting) => waiting,
+            let turn = match waiting {
+                Some(turn) => turn,
                 None => {
                     let last = journal.wait_due().await;
-                    match disk.ask_to_write(host) {
-                        Some(turn) => waiting.insert((turn, host.uptime())),
-                        None => return (journal.take_group(last), None),
+                    if disk.device.is_open() {
+                        return (journal.take_group(last), None);
                     }
+                    let lane = if disk.is_urgent.get() {
+                        Lane::Urgent
+                    } else {
+                        Lane::Quiet
+                    };
+                    disk.waits_since.set(Some(host.uptime()));
+                    waiting.insert(disk.ask_for_journal(host, lane, Flow::Other, 0))
                 }
             };
             // Elections wait for the metadata log, so its batches wait for no turn.
             future::or(turn.wait(), journal.wait_metadata()).await;
-            disk.waited.update(|sum| sum + host.uptime().saturating_sub(*since));
-            let turn = waiting.take().map(|(turn, _)| turn);
+            if let Some(since) = disk.waits_since.take() {
+                disk.waited.update(|sum| sum + host.uptime().saturating_sub(since));
+            }
+            let turn = waiting.take();
             // The entries may have been given up meanwhile.
             if let Some(last) = journal.due() {
                 return (journal.take_group(last), turn);
@@ -138,15 +151,18 @@ impl<H: Host> Shard<H> {
     }
 
     /// Time for which the oldest write of the journal has been in flight; zero if there is none. The
-    /// wait for a turn does not count.
+    /// wait for a turn counts only since the disk last completed a write.
     #[must_use]
     pub fn oldest_write_age(&self) -> Duration {
-        let submitted = self.0.oldest_write.get();
-        submitted.map_or(Duration::ZERO, |at| self.0.host.uptime().saturating_sub(at))
+        let host = &self.0.host;
+        let disk = &self.0.disk;
+        let age = |since: Duration| host.uptime().saturating_sub(since);
+        let waiting = (disk.waits_since.get()).map(|since| age(since).min(disk.device.silence(host)));
+        self.0.oldest_write.get().map(age).max(waiting).unwrap_or_default()
     }
 
     /// Waits for the oldest write and completes its group. Breaks once the journal has failed.
-    async fn finish_oldest(&self, writes: &mut VecDeque<Write<H>>) -> ControlFlow<()> {
+    async fn finish_oldest(&self, writes: &mut VecDeque<Write<'_>>) -> ControlFlow<()> {
         let Some(mut oldest) = writes.pop_front() else {
             return ControlFlow::Continue(());
         };
@@ -161,7 +177,9 @@ impl<H: Host> Shard<H> {
             Ok(written) => {
                 let now = inner.host.turn_uptime();
                 let took = now.saturating_sub(oldest.submitted);
-                inner.disk.end_write(&inner.host, oldest.turn, took, group.bytes());
+                if !oldest.has_turn {
+                    inner.disk.note_write(&inner.host, took, group.bytes());
+                }
                 inner.counters.journal_writes.note(took);
                 inner.counters.journal_delays.note(now, took);
                 inner.journal.finish(written);
@@ -173,7 +191,6 @@ impl<H: Host> Shard<H> {
             }
         }
         inner.pace.set_behind(inner.journal.is_behind());
-        inner.pace.set_hurried(inner.journal.is_tight());
         if inner.journal.wants_write_back(inner.write_back.len()) {
             inner.write_back.want();
         }

@@ -14,7 +14,7 @@ use crate::{
     format::{batch::Batch, layout::BLOCK},
     host::{Host, HostFile},
     journal::Entry,
-    segment::{self, Missing, Pace, SegmentFile, segment_path},
+    segment::{self, Missing, SegmentFile, Writer, segment_path},
     shard::{Shard, partition::Partition, state::Completion},
     types::{Offset, align_up},
 };
@@ -36,12 +36,19 @@ impl<H: Host> Shard<H> {
     /// Writes a partition's large batches to their segments, as many as are there with one flush.
     /// Ends when none is left.
     async fn write_directly(&self, partition: &Rc<Partition>) {
+        let disk = &self.0.disk;
         loop {
+            let mut writer = Writer::of_appends(disk, disk.flow_of(partition.key.topic));
+            let bytes = partition.direct_writes.borrow().next_bytes();
+            if bytes > 0 {
+                // More batches gather during the wait.
+                writer.wait_turn(&self.0.host, bytes).await;
+            }
             let group = partition.direct_writes.borrow_mut().next_group();
             if group.is_empty() {
                 return;
             }
-            let written = self.write_to_segments(partition, &group, None, false).await;
+            let written = self.write_to_segments(partition, &group, writer, false).await;
             match partition.check_here().and(written) {
                 Ok(()) => self.written_directly(partition, &group),
                 Err(error) if error.is_not_opened() => {
@@ -110,14 +117,14 @@ impl<H: Host> Shard<H> {
     /// # Errors
     /// The disk is full, or there were no file descriptors: to be tried again. After any other
     /// failure the partition is offline.
-    pub(super) async fn write_to_segments(
-        &self,
+    pub(super) async fn write_to_segments<'a>(
+        &'a self,
         partition: &Partition,
         batches: &[Batch],
-        pace: Option<&Pace>,
+        writer: Writer<'a, H>,
         flush_later: bool,
     ) -> Result<(), StorageError> {
-        let written = self.write_runs(partition, batches, pace, flush_later).await;
+        let written = self.write_runs(partition, batches, writer, flush_later).await;
         if let Err(error) = &written
             && !error.is_disk_full()
             && !error.is_not_opened()
@@ -129,11 +136,11 @@ impl<H: Host> Shard<H> {
         written
     }
 
-    async fn write_runs(
-        &self,
+    async fn write_runs<'a>(
+        &'a self,
         partition: &Partition,
         batches: &[Batch],
-        pace: Option<&Pace>,
+        mut writer: Writer<'a, H>,
         flush_later: bool,
     ) -> Result<(), StorageError> {
         let inner = &self.0;
@@ -173,14 +180,13 @@ impl<H: Host> Shard<H> {
             // One durable write spares the kernel's worker thread that a flush needs
             // (kernel-notes.md#large-batches). Its error does not say whether the write or the flush
             // has failed, so it is used only where a full disk cannot refuse the write.
-            let is_alone = pace.is_none() && !flush_later && run.len() == batches.len();
-            let is_durable = is_alone && segment::is_one_write(run) && file.has_room_for(end);
-            if is_durable {
-                let written = segment::write_run_durably(&inner.host, &file, &path, run).await;
-                written.inspect_err(|error| segment_failed(partition, error))?;
-            } else {
-                segment::write_run(&inner.host, &file, &path, run, pace).await?;
+            let is_alone = writer.is_for_appends() && run.len() == batches.len();
+            let is_durable = is_alone && segment::is_one_write(run, writer.piece()) && file.has_room_for(end);
+            let written = segment::write_pieces(&inner.host, &file, &path, run, &mut writer, is_durable).await;
+            if is_durable && let Err(error) = &written {
+                segment_failed(partition, error);
             }
+            written?;
             inner
                 .read_cache
                 .invalidate(partition.key, base, run[0].header.segment_position, end);
@@ -192,13 +198,11 @@ impl<H: Host> Shard<H> {
                 && b != base
                 && !flush_later
             {
-                let _turn = Pace::turn(pace, &inner.host).await;
-                flush(partition, &**old, &old_path).await?;
+                writer.flush(&inner.host, flush(partition, &**old, &old_path)).await?;
             }
         }
         if let Some((_, file, path)) = flush_last.filter(|_| !flush_later) {
-            let _turn = Pace::turn(pace, &inner.host).await;
-            flush(partition, &**file, &path).await?;
+            writer.flush(&inner.host, flush(partition, &**file, &path)).await?;
         }
         Ok(())
     }

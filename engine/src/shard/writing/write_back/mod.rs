@@ -19,7 +19,7 @@ use crate::{
     journal::Position,
     log::LogState,
     recovery::checkpoint::{self, Captured, Name},
-    segment::segment_path,
+    segment::{Writer, segment_path},
     shard::{Shard, partition::Partition, writing::segment_writes::segment_failed},
     sync::concurrently,
     types::Offset,
@@ -259,7 +259,7 @@ impl<H: Host> Shard<H> {
             let unwritten = recent.unwritten_from(partition.unpersisted.borrow().written_end());
             batches.extend(unwritten.take_while(|b| b.header.base_offset < end).cloned());
         }
-        self.write_to_segments(partition, &batches, Some(&self.0.pace), flush_later)
+        self.write_to_segments(partition, &batches, Writer::of_write_back(&self.0.pace), flush_later)
             .await?;
         Ok(Written {
             batches,

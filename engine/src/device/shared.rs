@@ -1,0 +1,148 @@
+//! Runs a [`DiskBudget`] for the shards of a node.
+
+use std::{
+    future::poll_fn,
+    rc::Rc,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    task::{Poll, Waker},
+    time::Duration,
+};
+
+use futures_lite::future;
+
+use super::{
+    budget::{DiskBudget, TICK, Ticket},
+    request::{Request, Sample},
+    window::PIECE_MAX,
+};
+use crate::{host::Host, sync::Budget};
+
+/// A request is renewed for at most so long, so that one that the disk has lost does not block the others.
+const RENEWED_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct SharedBudget {
+    budget: Mutex<DiskBudget>,
+    /// Copies of what the budget says, to be read without the lock.
+    pub(super) is_open: AtomicBool,
+    pub(super) piece: AtomicU64,
+}
+
+impl SharedBudget {
+    pub(super) fn new(shards: usize) -> Self {
+        Self {
+            budget: Mutex::new(DiskBudget::new(shards)),
+            is_open: AtomicBool::new(true),
+            piece: AtomicU64::new(PIECE_MAX),
+        }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, DiskBudget> {
+        self.budget.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the budget, and wakes the tasks that may go on.
+    pub(super) fn change<T>(&self, host: &impl Host, change: impl FnOnce(&mut DiskBudget, Duration) -> T) -> T {
+        let mut budget = self.lock();
+        // The clock is read under the lock, so that the budget's time never goes back.
+        let now = host.time_since_boot();
+        let changed = change(&mut budget, now);
+        let woken = budget.grant(now);
+        self.is_open.store(budget.is_open(now), Relaxed);
+        self.piece.store(budget.piece(now), Relaxed);
+        drop(budget);
+        woken.into_iter().for_each(Waker::wake);
+        changed
+    }
+
+    /// Queues a request. Of the waiting requests with the same `timer`, only one checks the budget at each tick.
+    pub(super) fn ask<'a, H: Host>(&'a self, host: &'a H, timer: &'a Rc<Budget>, request: Request) -> Turn<'a, H> {
+        Turn {
+            ticket: self.change(host, |budget, now| budget.ask(request, now)),
+            shared: self,
+            host,
+            timer,
+            request,
+            sample: None,
+        }
+    }
+}
+
+/// A place in the queue for the disk, and then a part of the window. Both are given up on drop.
+pub(crate) struct Turn<'a, H: Host> {
+    shared: &'a SharedBudget,
+    host: &'a H,
+    timer: &'a Rc<Budget>,
+    request: Request,
+    ticket: Ticket,
+    sample: Option<Sample>,
+}
+
+impl<H: Host> Turn<'_, H> {
+    /// Waits until the request may begin. May be dropped and called again.
+    pub(crate) async fn wait(&self) {
+        let granted = poll_fn(|cx| {
+            if self.shared.lock().may_begin(self.request.lane, self.ticket, cx.waker()) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        });
+        // Time alone may make room: leases end, and a throttled disk allows the next write.
+        let check = async {
+            let _timer = self.timer.acquire(1).await;
+            loop {
+                self.host.sleep(TICK).await;
+                self.shared.change(self.host, |_, _| ());
+            }
+        };
+        future::or(granted, check).await;
+    }
+
+    /// The most bytes that the request should have now, in whole blocks.
+    pub(crate) fn piece(&self) -> u64 {
+        self.shared.piece.load(Relaxed)
+    }
+
+    /// Carries the request out at once, with so many bytes.
+    pub(crate) async fn run<T>(mut self, bytes: u64, operation: impl Future<Output = T>) -> T {
+        let estimate = std::mem::replace(&mut self.request.bytes, bytes);
+        let Self {
+            shared,
+            host,
+            request,
+            ticket,
+            ..
+        } = self;
+        let was_alone = shared.change(host, |budget, now| budget.begin(request, ticket, estimate, now));
+        let began = host.uptime();
+        let mut watched = Duration::ZERO;
+        let renewing = async {
+            while watched < RENEWED_MAX {
+                host.sleep(TICK).await;
+                watched += TICK;
+                shared.change(host, |budget, now| budget.renew(request, ticket, now));
+            }
+            future::pending().await
+        };
+        let result = future::or(operation, renewing).await;
+        let took = host.uptime().saturating_sub(began);
+        self.sample = Some(Sample {
+            took,
+            bytes,
+            was_alone,
+            watched,
+        });
+        result
+    }
+}
+
+impl<H: Host> Drop for Turn<'_, H> {
+    fn drop(&mut self) {
+        let end = |budget: &mut DiskBudget, now| budget.end(self.request, self.ticket, now, self.sample);
+        self.shared.change(self.host, end);
+    }
+}
