@@ -118,6 +118,11 @@ impl Device {
         self.journals().is_open.load(Relaxed)
     }
 
+    /// The most bytes that a journal write should have now.
+    pub(crate) fn journal_piece(&self) -> u64 {
+        self.journals().piece.load(Relaxed)
+    }
+
     /// Whether a shard has just written its journal to the segments' disk.
     pub(crate) fn is_in_use(&self, host: &impl Host) -> bool {
         self.0.journals.is_none() && host.now_ms().abs_diff(self.0.used_ms.load(Relaxed)) < IN_USE_MS

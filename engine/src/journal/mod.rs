@@ -10,6 +10,7 @@
 //! [`format`](mod@format) describes a group on disk, [`replay`] reads groups back after a crash, and
 //! [`pending_extents`] looks whether the segments have what the journal only has headers of.
 
+mod backlog;
 mod features;
 pub mod format;
 pub mod pending_extents;
@@ -36,7 +37,7 @@ use crate::{
         layout::{BLOCK, Features, FileHeader, FileKind},
     },
     host::{Host, HostFile, OpenMode},
-    journal::{format::GroupHeader, ring::Ring},
+    journal::{backlog::Backlog, format::GroupHeader, ring::Ring},
     late_writes,
     sync::{Budget, Permit, WaitList},
     types::ShardId,
@@ -135,6 +136,8 @@ pub struct Journal<H: Host, C> {
     files: RefCell<HashMap<u32, Rc<JournalFile<H::File>>>>,
     /// Entries by [`Priority`].
     queues: RefCell<[VecDeque<Entry<C>>; 3]>,
+    backlog: RefCell<Backlog<C>>,
+    /// The bytes of `queues` and of `backlog`.
     queue_bytes: Cell<u64>,
     /// Number and bytes of the last entries of [`Priority::Append`], which do not trigger a write
     /// yet.
@@ -142,7 +145,6 @@ pub struct Journal<H: Host, C> {
     /// What offline partitions take in it.
     carried_bytes: Cell<u64>,
     queued: WaitList,
-    metadata_queued: WaitList,
     ring_changed: WaitList,
     /// Everything before it is flushed.
     flushed: Cell<Position>,
@@ -229,11 +231,11 @@ impl<H: Host, C> Journal<H, C> {
             config,
             files: RefCell::default(),
             queues: RefCell::default(),
+            backlog: RefCell::default(),
             queue_bytes: Cell::new(0),
             gathered: Cell::default(),
             carried_bytes: Cell::new(0),
             queued: WaitList::default(),
-            metadata_queued: WaitList::default(),
             ring_changed: WaitList::default(),
             flushed: Cell::new(Position::START),
             written: Cell::new(Position::START),
@@ -362,25 +364,59 @@ impl<H: Host, C> Journal<H, C> {
 
     /// Queues an entry. Those of one priority become durable in the order of these calls.
     pub fn push(&self, entry: Entry<C>, priority: Priority) {
+        if priority == Priority::Append && self.has_backlog(&entry.batch.header.key.topic) {
+            return self.defer(entry);
+        }
         self.enqueue(entry, priority);
         match priority {
             Priority::Append => self.end_gathering(),
             Priority::Metadata | Priority::CarriedForward => self.queued.wake_all(),
         }
-        if priority == Priority::Metadata {
-            self.metadata_queued.wake_all();
+    }
+
+    /// Queues an entry of [`Priority::Append`] in the [`backlog`], where entries of other topics may pass it.
+    pub(crate) fn defer(&self, entry: Entry<C>) {
+        self.queue_bytes
+            .update(|bytes| bytes + entry.batch.header.journal_len());
+        self.backlog.borrow_mut().push(entry);
+        self.queued.wake_all();
+    }
+
+    pub(crate) fn has_backlog(&self, topic: &Uuid) -> bool {
+        self.backlog.borrow().has(topic)
+    }
+
+    /// Makes entries of the backlog due, for a group of about so many bytes.
+    pub(crate) fn release_backlog(&self, group_bytes: u64) {
+        let mut backlog = self.backlog.borrow_mut();
+        if backlog.next_topic().is_some() {
+            let bytes = (group_bytes - format::HEADER_LEN as u64).min(self.config.group_bytes_max);
+            backlog.release(bytes, &mut self.queues.borrow_mut()[Priority::Append as usize]);
+            self.gathered.take();
         }
     }
 
-    /// Waits until an entry of [`Priority::Metadata`] is queued.
-    pub(crate) async fn wait_metadata(&self) {
-        let has_some = || !self.queues.borrow()[Priority::Metadata as usize].is_empty();
-        self.metadata_queued.wait(|| has_some().then_some(())).await;
+    pub(crate) fn has_metadata(&self) -> bool {
+        !self.queues.borrow()[Priority::Metadata as usize].is_empty()
+    }
+
+    pub(crate) fn queue_bytes(&self) -> u64 {
+        self.queue_bytes.get()
+    }
+
+    /// Waits until a condition on the queued entries holds.
+    pub(crate) async fn wait_queued(&self, holds: impl Fn() -> bool) {
+        self.queued.wait(|| holds().then_some(())).await;
     }
 
     /// Queues an entry of [`Priority::Append`] without triggering a write. The entry is written
     /// with the next group, or after [`end_gathering`](Self::end_gathering).
     pub(crate) fn gather(&self, entry: Entry<C>) {
+        let key = entry.batch.header.key;
+        assert!(
+            !self.has_backlog(&key.topic),
+            "{key}: an entry would pass its topic's backlog"
+        );
         let (count, bytes) = self.gathered.get();
         self.gathered.set((count + 1, bytes + entry.batch.header.journal_len()));
         self.enqueue(entry, Priority::Append);
@@ -410,6 +446,15 @@ impl<H: Host, C> Journal<H, C> {
             let (some, rest): (Vec<_>, Vec<_>) = queue.drain(..).partition(|entry| is_void(&entry.context));
             queue.extend(rest);
             void.extend(some);
+        }
+        let mut deferred = VecDeque::new();
+        self.backlog.borrow_mut().release(u64::MAX, &mut deferred);
+        for entry in deferred {
+            if is_void(&entry.context) {
+                void.push(entry);
+            } else {
+                self.backlog.borrow_mut().push(entry);
+            }
         }
         let bytes: u64 = void.iter().map(|entry| entry.batch.header.journal_len()).sum();
         self.queue_bytes.set(self.queue_bytes.get() - bytes);

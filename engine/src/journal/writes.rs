@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, rc::Rc};
 
 use millrace_records::checksum;
+use uuid::Uuid;
 
 use super::{
     Group, Journal, JournalFile, Priority, WriteMode, Written,
@@ -21,20 +22,27 @@ use crate::{
 impl<H: Host, C> Journal<H, C> {
     /// Waits for entries and takes as many as one group holds.
     pub async fn next_group(&self) -> Group<C> {
-        let last = self.wait_due().await;
+        let last = self.queued.wait(|| self.due()).await;
         self.take_group(last)
     }
 
-    /// Waits until a group is [due](Self::due).
-    pub(crate) async fn wait_due(&self) -> Priority {
-        self.queued.wait(|| self.due()).await
+    fn has_room_for_appends(&self) -> bool {
+        let group_max = GroupHeader::group_len(self.config.group_bytes_max);
+        self.ring.borrow().has_room_for_appends(group_max)
+    }
+
+    /// The next topic of the backlog, if the ring has room for its entries.
+    pub(crate) fn due_in_backlog(&self) -> Option<Uuid> {
+        self.backlog
+            .borrow()
+            .next_topic()
+            .filter(|_| self.has_room_for_appends())
     }
 
     /// The lowest priority that the next group may take; `None` if no entry triggers a write.
     pub(crate) fn due(&self) -> Option<Priority> {
-        let group_max = GroupHeader::group_len(self.config.group_bytes_max);
         let queues = self.queues.borrow();
-        let last = match self.ring.borrow().has_room_for_appends(group_max) {
+        let last = match self.has_room_for_appends() {
             true => Priority::Append,
             false => Priority::CarriedForward,
         };

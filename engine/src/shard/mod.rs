@@ -26,7 +26,7 @@ use std::{
 
 use self::state::{
     CleanerTurn, DamageMarks, DiskSpace, FileReaper, FlushTimer, Inner, ProducerShares, ReadMemory, RecentMemory,
-    ReplicaRemoval, SmallSegments, Staging, WriteBack,
+    ReplicaRemoval, SmallSegments, Staging, TopicShares, WriteBack,
 };
 pub use self::{
     partition::{BytesBehind, Partition, PartitionStatus, Traffic, Waits},
@@ -93,6 +93,7 @@ impl<H: Host> Shard<H> {
         let shard = Self(Rc::new(Inner {
             partitions: RefCell::default(),
             queue: Budget::new(config.queue_bytes),
+            topic_shares: TopicShares::default(),
             arena: Arena::new(config.recent_bytes),
             journal,
             oldest_write: Cell::default(),

@@ -4,6 +4,7 @@
 #![expect(clippy::disallowed_methods, reason = "some tests use files of this machine")]
 
 mod backlogs;
+mod capped_disk;
 mod common;
 mod compaction;
 mod core_transfer;

@@ -1,57 +1,28 @@
 //! Shards that share a disk with few IOPS, in virtual time.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::VecDeque,
-    rc::Rc,
-    time::Duration,
-};
+use std::{cell::Cell, collections::VecDeque, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use futures_lite::future;
 use millrace_engine::{
     LeaderEpoch, Offset,
     device::{Device, JournalPlace},
-    disk::sim::{Fault, Process, SimHost, SimRng},
+    disk::sim::{Fault, SimHost, SimRng},
     host::Host,
-    kafka_batch::{self, NewRecord},
+    kafka_batch,
     log::{LogConfig, LogState},
     shard::{Partition, Shard, ShardConfig},
     sync::concurrently,
 };
 
-use crate::common::{append, config, key};
+use crate::common::{
+    append, config, key,
+    timed::{MS, batch, run},
+};
 
 const SHARDS: u32 = 16;
 const PARTITIONS: u32 = 64;
 const IOPS: u32 = 3_000;
-const MS: Duration = Duration::from_millis(1);
-/// Turns of the executor in each millisecond: more than a disk operation takes.
-const TURNS: usize = 24;
-
-/// Runs a test, and moves the clock in steps of a millisecond.
-fn run<T: 'static>(test: impl AsyncFnOnce(SimHost) -> T + 'static) -> T {
-    let (host, result) = (SimHost::new(), Rc::new(RefCell::new(None)));
-    let (on, out) = (host.clone(), Rc::clone(&result));
-    host.spawn(async move { _ = out.replace(Some(test(on).await)) });
-    let mut process = Process::new(&host);
-    for _ in 0..60_000 {
-        (0..TURNS).for_each(|_| process.turn());
-        if let Some(result) = result.take() {
-            return result;
-        }
-        host.advance(MS);
-    }
-    panic!("the test does not end within a minute");
-}
-
-fn batch(bytes: usize) -> Bytes {
-    let record = NewRecord {
-        value: Some(vec![1; bytes].into()),
-        ..NewRecord::default()
-    };
-    kafka_batch::build(&[record], (-1, -1, -1))
-}
 
 /// How a producer fills its connection. Responses come in the order of the requests.
 #[derive(Clone, Copy, Debug)]

@@ -276,7 +276,7 @@ async fn carry_out<P: Platform>(
             .map_err(|e| e.to_string()),
         Decision::RestartAndAppend { at } => {
             let bytes = batches.iter().map(|b| b.payload.len()).sum();
-            let permit = engine.admit(bytes).await;
+            let permit = engine.admit_for(slot.key.topic, bytes).await;
             let key = slot.key;
             let beginning = async move {
                 engine.restart_at(&partition, at).await?;
@@ -482,7 +482,7 @@ async fn append<P: Platform>(
     batches: Vec<Batch>,
 ) -> Result<Option<FollowerStatus>, AppendError> {
     let bytes = batches.iter().map(|b| b.payload.len()).sum();
-    let permit = replication.context.engine.admit(bytes).await;
+    let permit = replication.context.engine.admit_for(slot.key.topic, bytes).await;
     // Another leader may have been elected meanwhile.
     if slot.replica().epoch() != request.epoch {
         return Ok(Some(FollowerStatus::Stale));

@@ -13,6 +13,7 @@ mod recent_memory;
 mod replica_removal;
 mod small_segments;
 mod staging;
+mod topic_shares;
 mod write_back_schedule;
 
 use std::{
@@ -26,7 +27,7 @@ pub(super) use self::{
     cleaner_turn::CleanerTurn, completion::Completion, damage_marks::DamageMarks, disk_space::DiskSpace,
     file_reaper::FileReaper, flush_timer::FlushTimer, producer_shares::ProducerShares, read_memory::ReadMemory,
     recent_memory::RecentMemory, replica_removal::ReplicaRemoval, small_segments::SmallSegments, staging::Staging,
-    write_back_schedule::WriteBack,
+    topic_shares::TopicShares, write_back_schedule::WriteBack,
 };
 use crate::{
     collections::arena::Arena,
@@ -83,6 +84,7 @@ pub(super) struct Inner<H: Host> {
     pub partitions: RefCell<PartitionMap<Rc<Partition>>>,
     /// Appends that wait for the disk, in bytes.
     pub queue: Rc<Budget>,
+    pub topic_shares: TopicShares,
     pub arena: Arena,
     pub journal: Journal<H, Completion>,
     /// When the oldest journal write in flight was submitted ([`Host::uptime`]).

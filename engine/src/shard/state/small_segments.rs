@@ -93,7 +93,7 @@ impl<H: Host> Shard<H> {
         let small = &self.0.small_segments;
         let has_queue = |p: &Partition| p.rolls.turn.get().is_some_and(|t| t.used() > 0 || t.is_waited_for());
         let Some(partition) = self.partition(key).filter(|p| small.has_too_many(p) || has_queue(p)) else {
-            return self.admit(bytes).await;
+            return self.admit_for(key.topic, bytes).await;
         };
         let _held_back = held_back();
         let _turn = partition.rolls.turn.get_or_init(|| Budget::new(1)).acquire(1).await;
@@ -102,6 +102,6 @@ impl<H: Host> Shard<H> {
         (small.pass_ended)
             .wait(|| (!small.has_too_many(&partition) || is_refused()).then_some(()))
             .await;
-        self.admit(bytes).await
+        self.admit_for(key.topic, bytes).await
     }
 }

@@ -256,7 +256,8 @@ impl<H: Host> Shard<H> {
         if (header.payload_len as usize) < inner.config.direct_bytes_min {
             return len > inner.journal.record_bytes_max();
         }
-        if !inner.journal.fits_group(len) {
+        // The journal writes a batch in one request, behind which quiet topics would wait.
+        if !inner.journal.fits_group(len) || len > inner.disk.device.journal_piece() {
             return true;
         }
         let now = inner.host.uptime();
@@ -280,10 +281,12 @@ impl<H: Host> Shard<H> {
         if !must_flush {
             self.arm_flush_timer(config.flush_ms);
         }
-        let staged = (!must_flush && !is_direct)
+        let is_bulk = self.count_as_bulk(&batch.header);
+        // The journal must write staged batches in their order, so none may wait in its backlog.
+        let staged = (!must_flush && !is_direct && !self.0.journal.has_backlog(&partition.key.topic))
             .then(|| self.stage(partition, &batch))
             .flatten();
-        let entry = Entry {
+        let mut entry = Entry {
             must_flush,
             context: Completion::Batch {
                 partition: Rc::clone(partition),
@@ -294,22 +297,34 @@ impl<H: Host> Shard<H> {
             permit: Some(Rc::clone(permit)),
         };
         if is_direct {
-            self.write_beside_journal(partition, entry);
-        } else if staged.is_some() {
+            self.write_beside_journal(partition, &mut entry);
+        }
+        if staged.is_some() {
             self.gather(entry);
+        } else if is_bulk && partition.check_lasting().is_ok() {
+            self.0.journal.defer(entry);
         } else {
             self.enter(partition, entry);
         }
     }
 
-    /// Sends a large batch to its segment and, at the same time, its header to the journal.
-    fn write_beside_journal(&self, partition: &Rc<Partition>, mut entry: Entry<Completion>) {
+    /// Counts a batch for its topic, and returns whether it must wait for that topic's share of the disk.
+    fn count_as_bulk(&self, header: &BatchHeader) -> bool {
+        let inner = &self.0;
+        let goes_first = inner.disk.is_urgent.get() || header.format == PayloadFormat::Metadata;
+        if goes_first || inner.disk.device.is_open() {
+            return false;
+        }
+        (inner.topic_shares).count(header.key.topic, header.stored_len(), inner.host.turn_uptime())
+    }
+
+    /// Sends a batch to its segment, and leaves only its header for the journal.
+    fn write_beside_journal(&self, partition: &Rc<Partition>, entry: &mut Entry<Completion>) {
         let (batch, permit) = (entry.batch.clone(), entry.permit.clone());
         if partition.direct_writes.borrow_mut().queue(batch, permit) {
             self.start_direct_writes(partition);
         }
         entry.batch.header.kind = RecordKind::PendingExtent;
-        self.enter(partition, entry);
     }
 
     /// Waits until the large batches that the partition has now are in their segments. They are in the

@@ -9,11 +9,10 @@ use std::{collections::VecDeque, future::Future, ops::ControlFlow, pin::Pin, rc:
 use futures_lite::future;
 
 use crate::{
-    device::{Flow, Lane, Turn},
     error::StorageError,
     host::Host,
     journal::{Group, WRITES_MAX, WriteMode, Written},
-    shard::{Shard, partition::Partition, state::Completion},
+    shard::{Shard, partition::Partition, state::Completion, writing::groups::Groups},
 };
 
 type Outcome = (Group<Completion>, Result<Written, StorageError>);
@@ -46,10 +45,10 @@ impl<H: Host> Shard<H> {
     pub(in crate::shard) async fn commit_loop(&self) {
         let journal = &self.0.journal;
         let mut writes: VecDeque<Write<'_>> = VecDeque::with_capacity(WRITES_MAX);
-        let mut waiting = None;
+        let mut groups = Groups::new(&self.0);
         loop {
             let group = if writes.len() < WRITES_MAX {
-                let next = async { Some(self.next_group(&mut waiting).await) };
+                let next = async { Some(groups.next().await) };
                 match writes.front_mut() {
                     Some(oldest) => {
                         let ended = async {
@@ -97,42 +96,6 @@ impl<H: Host> Shard<H> {
             self.0.disk.note_use(journal.used_ms());
             writes.push_back(write);
             self.0.oldest_write.set(writes.front().map(|oldest| oldest.submitted));
-        }
-    }
-
-    /// Waits for entries and for the disk, and takes all entries that have gathered by then. May be
-    /// dropped and called again: `waiting` keeps the place in the queue for the disk.
-    async fn next_group<'a>(&'a self, waiting: &mut Option<Turn<'a, H>>) -> (Group<Completion>, Option<Turn<'a, H>>) {
-        let host = &self.0.host;
-        let journal = &self.0.journal;
-        let disk = &self.0.disk;
-        loop {
-            let turn = match waiting {
-                Some(turn) => turn,
-                None => {
-                    let last = journal.wait_due().await;
-                    if disk.device.is_open() {
-                        return (journal.take_group(last), None);
-                    }
-                    let lane = if disk.is_urgent.get() {
-                        Lane::Urgent
-                    } else {
-                        Lane::Quiet
-                    };
-                    disk.waits_since.set(Some(host.uptime()));
-                    waiting.insert(disk.ask_for_journal(host, lane, Flow::Other, 0))
-                }
-            };
-            // Elections wait for the metadata log, so its batches wait for no turn.
-            future::or(turn.wait(), journal.wait_metadata()).await;
-            if let Some(since) = disk.waits_since.take() {
-                disk.waited.update(|sum| sum + host.uptime().saturating_sub(since));
-            }
-            let turn = waiting.take();
-            // The entries may have been given up meanwhile.
-            if let Some(last) = journal.due() {
-                return (journal.take_group(last), turn);
-            }
         }
     }
 
@@ -261,7 +224,8 @@ impl<H: Host> Shard<H> {
                 }
                 Completion::Carried => self.0.write_back.carried.complete_one(),
                 Completion::Purged(count, position) => {
-                    released = Some(position);
+                    // Staged batches of other topics may have passed this entry, so `released` may be further on.
+                    self.release_staged(position);
                     count.set(count.get() + 1);
                     self.0.replica_removal.wake();
                 }

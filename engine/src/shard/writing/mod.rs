@@ -12,6 +12,7 @@
 
 pub(super) mod append;
 mod commit;
+mod groups;
 pub(super) mod mirrored;
 mod producer_handover;
 mod replica;

@@ -2,6 +2,7 @@
 #![allow(dead_code, reason = "every test takes what it needs")]
 
 pub(crate) mod history;
+pub(crate) mod timed;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
