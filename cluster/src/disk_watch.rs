@@ -1,7 +1,8 @@
 //! Decides from the age of a journal's oldest write whether the disk is slow.
 //!
 //! A disk *hangs* if one write takes the timeout. It *crawls* if writes keep taking a quarter of the
-//! timeout. Either makes it slow until it has had no such write for a quiet period.
+//! timeout. Either makes it slow until it has had no such write for a quiet period. A write that
+//! waits while the disk completes many others shows only that the disk is busy.
 
 use crate::quiet_period::QuietPeriod;
 
@@ -11,6 +12,10 @@ pub const INTERVAL_MS: i64 = 100;
 const CRAWL_TIMEOUTS: i64 = 5;
 /// The first quiet period, ms.
 const QUIET_MS: i64 = 10_000;
+/// So many written bytes explain a millisecond of another write's wait: 2 MB a second.
+const BYTES_PER_MS: u64 = 2_000;
+/// No queue explains a write that takes so many timeouts.
+const LOST_TIMEOUTS: i64 = 10;
 
 /// The health of one shard's disk.
 #[derive(Debug)]
@@ -23,6 +28,7 @@ pub struct DiskWatch {
     /// The first and the last time of the latest series of long writes.
     series: Option<(i64, i64)>,
     quiet: QuietPeriod,
+    written_bytes: u64,
 }
 
 impl DiskWatch {
@@ -35,7 +41,19 @@ impl DiskWatch {
             waited_ms: 0,
             series: None,
             quiet: QuietPeriod::new(QUIET_MS),
+            written_bytes: 0,
         }
+    }
+
+    /// As [`observe`](Self::observe), with a count of all bytes that the disk has written.
+    #[doc(hidden)]
+    pub fn observe_with_progress(&mut self, write_age_ms: i64, written_bytes: u64, now_ms: i64) -> bool {
+        let written = written_bytes - std::mem::replace(&mut self.written_bytes, written_bytes);
+        if write_age_ms < LOST_TIMEOUTS * self.timeout_ms {
+            // The interval that has just passed is yet to be added.
+            self.waited_ms = (self.waited_ms - (written / BYTES_PER_MS).cast_signed()).max(-INTERVAL_MS);
+        }
+        self.observe(write_age_ms, now_ms)
     }
 
     /// Takes the age of the oldest write in flight, or 0. Returns whether the disk is slow.
@@ -81,6 +99,18 @@ mod tests {
             None,
             "long writes are rare"
         );
+    }
+
+    #[test]
+    fn a_disk_that_completes_much_is_slow_only_once_it_has_lost_a_write() {
+        let slow_from = |bytes_per_ms: u64| {
+            let mut watch = DiskWatch::new(1_000, 0);
+            let mut times = (1..=600).map(|n| n * INTERVAL_MS);
+            times.find(|now| watch.observe_with_progress(*now, now.unsigned_abs() * bytes_per_ms, *now))
+        };
+        assert_eq!(slow_from(0), Some(1_000));
+        assert_eq!(slow_from(1_000), Some(2_000));
+        assert_eq!(slow_from(20_000), Some(10_900));
     }
 
     #[test]

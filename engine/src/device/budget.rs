@@ -8,6 +8,7 @@
 use std::{collections::BTreeMap, task::Waker, time::Duration};
 
 use super::{
+    load::{Activity, Load},
     request::{Flow, LANES, Lane, Request, Sample},
     throttle::{self, Throttle},
     window::{self, PIECE_MAX, PIECE_MIN, Window},
@@ -87,6 +88,7 @@ impl Queue {
 pub(super) struct DiskBudget {
     window: Window,
     throttle: Throttle,
+    pub(super) load: Load,
     queues: [Queue; LANES.len()],
     tickets: u64,
     /// When the last write ended.
@@ -99,6 +101,7 @@ impl DiskBudget {
         Self {
             window: Window::new(shards),
             throttle: Throttle::default(),
+            load: Load::default(),
             queues: Default::default(),
             tickets: 0,
             written_at: Duration::ZERO,
@@ -225,7 +228,19 @@ impl DiskBudget {
                 woken.extend(waker);
             }
         }
+        self.load.observe(now, self.activity(), self.written_bytes);
         woken
+    }
+
+    fn activity(&self) -> Activity {
+        let writes = &self.queues[..=Lane::Bulk as usize];
+        if writes.iter().all(Queue::is_empty) {
+            Activity::Idle
+        } else if writes.iter().all(|queue| queue.waiting.is_empty()) {
+            Activity::InFlight
+        } else {
+            Activity::Waiting
+        }
     }
 
     /// A request begins while its lane has less than this cost in flight.

@@ -10,6 +10,7 @@
 //! - The budget only delays requests. No record's safety depends on it.
 
 mod budget;
+mod load;
 mod request;
 mod shared;
 mod throttle;
@@ -126,6 +127,15 @@ impl Device {
     /// Whether a shard has just written its journal to the segments' disk.
     pub(crate) fn is_in_use(&self, host: &impl Host) -> bool {
         self.0.journals.is_none() && host.now_ms().abs_diff(self.0.used_ms.load(Relaxed)) < IN_USE_MS
+    }
+
+    pub(crate) fn is_saturated(&self, host: &impl Host) -> bool {
+        self.0.segments.is_saturated(host) || self.0.journals.as_ref().is_some_and(|disk| disk.is_saturated(host))
+    }
+
+    /// The bytes of the writes with a turn that the journals' disk has completed.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.journals().lock().written_bytes
     }
 
     /// The time since the journals' disk last completed a write that had a turn.

@@ -28,6 +28,7 @@ pub(super) struct SharedBudget {
     budget: Mutex<DiskBudget>,
     /// Copies of what the budget says, to be read without the lock.
     pub(super) is_open: AtomicBool,
+    is_saturated: AtomicBool,
     pub(super) piece: AtomicU64,
 }
 
@@ -36,6 +37,7 @@ impl SharedBudget {
         Self {
             budget: Mutex::new(DiskBudget::new(shards)),
             is_open: AtomicBool::new(true),
+            is_saturated: AtomicBool::new(false),
             piece: AtomicU64::new(PIECE_MAX),
         }
     }
@@ -52,10 +54,19 @@ impl SharedBudget {
         let changed = change(&mut budget, now);
         let woken = budget.grant(now);
         self.is_open.store(budget.is_open(now), Relaxed);
+        self.is_saturated.store(budget.load.is_saturated(), Relaxed);
         self.piece.store(budget.piece(now), Relaxed);
         drop(budget);
         woken.into_iter().for_each(Waker::wake);
         changed
+    }
+
+    pub(super) fn is_saturated(&self, host: &impl Host) -> bool {
+        if self.is_saturated.load(Relaxed) {
+            // No request updates the verdict of a disk that has become idle.
+            self.change(host, |_, _| ());
+        }
+        self.is_saturated.load(Relaxed)
     }
 
     /// Queues a request. Of the waiting requests with the same `timer`, only one checks the budget at each tick.

@@ -45,7 +45,8 @@ async fn watch<P: NodePlatform>(node: &Node<P>) {
     while !context.is_stopping() {
         context.sleep(INTERVAL).await;
         let write_ms = context.engine.oldest_write_age().as_millis() as i64;
-        let is_slow = watch.observe(write_ms, context.monotonic_ms());
+        let is_slow =
+            watch.observe_with_progress(write_ms, context.engine.disk_written_bytes(), context.monotonic_ms());
         if is_slow == std::mem::replace(&mut was_slow, is_slow) {
             continue;
         }

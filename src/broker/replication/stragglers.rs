@@ -12,9 +12,9 @@ const DELAY_MAX: Duration = Duration::from_millis(30);
 const BUSY_MS: i64 = 1_000;
 
 impl<P: Platform> Replication<P> {
-    /// Notes how long a task has waited for this shard.
+    /// Notes how long a task has waited for this shard. A saturated disk makes the shard busy, too.
     pub(crate) fn note_own_delay(&self, delay: Duration) {
-        if delay > DELAY_MAX {
+        if delay > DELAY_MAX || self.context.engine.is_disk_saturated() {
             self.stragglers.borrow_mut().note_busy(self.context.turn_ms());
             self.note_load();
         }

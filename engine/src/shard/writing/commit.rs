@@ -113,6 +113,20 @@ impl<H: Host> Shard<H> {
         self.0.disk.waited.get()
     }
 
+    /// Whether the node's writes wait for a disk that completes many.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_disk_saturated(&self) -> bool {
+        self.0.disk.device.is_saturated(&self.0.host)
+    }
+
+    /// A count of the bytes that all shards write to the journal's disk. It lacks fast journal writes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk_written_bytes(&self) -> u64 {
+        self.0.disk.device.written_bytes()
+    }
+
     /// Time for which the oldest write of the journal has been in flight; zero if there is none. The
     /// wait for a turn counts only since the disk last completed a write.
     #[must_use]
