@@ -1,4 +1,7 @@
-//! Says whether a disk is saturated. This module does no I/O.
+//! Says whether a disk is saturated, and whether it pays to write runs of small batches once. This module does no I/O.
+//!
+//! Runs halve the bytes, but take more requests. A disk that is short of requests loses by them, which shows only when
+//! they are tried.
 
 use std::time::Duration;
 
@@ -6,6 +9,13 @@ use std::time::Duration;
 const SPAN: Duration = Duration::from_millis(400);
 /// A disk that writes fewer bytes per second is not busy but broken, however long its queue is.
 const RATE_MIN: f64 = 2e6;
+/// Runs are written for so long after a saturated disk was last occupied.
+const RUNS_FOR: Duration = Duration::from_secs(10);
+/// Runs pay while an occupied disk writes this part of the bytes that it has written without them.
+const KEPT: f64 = 0.55;
+/// Bounds for the pause after runs have not paid.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// What the writes of a node are doing.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -30,12 +40,21 @@ pub(super) struct Load {
     since: Duration,
     span: Span,
     is_saturated: bool,
+    /// Bytes per second of the last span without runs.
+    rate_before_runs: f64,
+    runs_until: Duration,
+    paused_until: Duration,
+    pause: Duration,
 }
 
 impl Load {
     /// Whether writes have waited for most of the last span, although the disk has completed many.
     pub(super) fn is_saturated(&self) -> bool {
         self.is_saturated
+    }
+
+    pub(super) fn wants_runs(&self) -> bool {
+        self.since < self.runs_until
     }
 
     /// Takes the activity from now on, and the bytes that have ever been written.
@@ -58,12 +77,43 @@ impl Load {
             written_before: written_bytes,
             ..Span::default()
         };
+        if !self.wants_runs() {
+            self.rate_before_runs = rate;
+        } else if is_occupied && rate < self.rate_before_runs * KEPT {
+            let is_repeated = now < self.paused_until + RUNS_FOR;
+            self.pause = if is_repeated {
+                (self.pause * 4).clamp(PAUSE_MIN, PAUSE_MAX)
+            } else {
+                PAUSE_MIN
+            };
+            self.paused_until = now + self.pause;
+            self.runs_until = now;
+        }
+        if self.is_saturated && now >= self.paused_until || is_occupied && self.wants_runs() {
+            self.runs_until = now + RUNS_FOR;
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn runs_are_seldom_tried_on_a_disk_that_loses_by_them() {
+        let spans_with_runs = |bytes_with_runs: u64| {
+            let mut load = Load::default();
+            let mut written = 0;
+            let with_runs = (0..1_000).filter(|span| {
+                written += if load.wants_runs() { bytes_with_runs } else { 8_000_000 };
+                load.observe(SPAN * *span, Activity::Waiting, written - 8_000_000);
+                load.wants_runs()
+            });
+            with_runs.count()
+        };
+        assert_eq!(spans_with_runs(6_000_000), 999);
+        assert!(spans_with_runs(3_000_000) <= 10);
+    }
 
     #[test]
     fn a_disk_is_saturated_only_if_writes_wait_and_many_complete() {

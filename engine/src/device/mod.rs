@@ -65,6 +65,19 @@ pub enum JournalPlace {
     OtherDisk,
 }
 
+/// When the small batches that wait for one partition go straight to its segment, as one run.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub enum Runs {
+    /// Builds that lack runs can replay the journal.
+    #[default]
+    Never,
+    /// While the disk is saturated, and gains by them.
+    UnderPressure,
+    /// For tests of recovery.
+    Always,
+}
+
 /// The storage of a node. Clones are the same budget. The default is that of a node with one shard
 /// and one file system.
 #[derive(Clone, Debug)]
@@ -148,6 +161,7 @@ impl Device {
 pub(crate) struct DeviceUser {
     pub(crate) device: Device,
     pub(crate) is_urgent: Cell<bool>,
+    pub(crate) runs: Cell<Runs>,
     /// Time that journal writes have waited for their turns.
     pub(crate) waited: Cell<Duration>,
     /// When the next journal write began to wait for its turn ([`Host::uptime`]).
@@ -164,6 +178,7 @@ impl DeviceUser {
         Rc::new(Self {
             device,
             is_urgent: Cell::new(false),
+            runs: Cell::default(),
             waited: Cell::default(),
             waits_since: Cell::default(),
             segment_timer: Budget::new(1),
@@ -171,6 +186,19 @@ impl DeviceUser {
             slow_writes: Cell::new(0),
             syncs_failed: Cell::new(0),
         })
+    }
+
+    /// Whether the disk gains if batches are written once, though with more requests.
+    pub(crate) fn wants_direct_writes(&self) -> bool {
+        self.device.0.journals.is_none() && self.device.0.segments.wants_runs.load(Relaxed)
+    }
+
+    pub(crate) fn wants_runs(&self) -> bool {
+        match self.runs.get() {
+            Runs::Never => false,
+            Runs::UnderPressure => self.wants_direct_writes(),
+            Runs::Always => true,
+        }
     }
 
     /// The flow of a topic's requests on this shard.

@@ -29,6 +29,7 @@ pub(super) struct SharedBudget {
     /// Copies of what the budget says, to be read without the lock.
     pub(super) is_open: AtomicBool,
     is_saturated: AtomicBool,
+    pub(super) wants_runs: AtomicBool,
     pub(super) piece: AtomicU64,
 }
 
@@ -38,6 +39,7 @@ impl SharedBudget {
             budget: Mutex::new(DiskBudget::new(shards)),
             is_open: AtomicBool::new(true),
             is_saturated: AtomicBool::new(false),
+            wants_runs: AtomicBool::new(false),
             piece: AtomicU64::new(PIECE_MAX),
         }
     }
@@ -55,6 +57,7 @@ impl SharedBudget {
         let woken = budget.grant(now);
         self.is_open.store(budget.is_open(now), Relaxed);
         self.is_saturated.store(budget.load.is_saturated(), Relaxed);
+        self.wants_runs.store(budget.load.wants_runs(), Relaxed);
         self.piece.store(budget.piece(now), Relaxed);
         drop(budget);
         woken.into_iter().for_each(Waker::wake);

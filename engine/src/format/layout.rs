@@ -78,8 +78,11 @@ impl Features {
     pub const COMPACTION: Self = Self(2);
     /// Acknowledged batches that may be in a memory journal alone.
     pub const MEMORY_JOURNAL: Self = Self(4);
+    /// Pending extents that share a block.
+    #[doc(hidden)]
+    pub const RUNS: Self = Self(8);
     /// All that this build knows.
-    const KNOWN: Self = Self(Self::TRANSACTIONS.0 | Self::COMPACTION.0 | Self::MEMORY_JOURNAL.0);
+    const KNOWN: Self = Self(Self::TRANSACTIONS.0 | Self::COMPACTION.0 | Self::MEMORY_JOURNAL.0 | Self::RUNS.0);
 
     /// Whether all of `other` are among these.
     #[must_use]

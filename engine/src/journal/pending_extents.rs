@@ -1,6 +1,8 @@
 //! Replay of large batches that were written to their segments while the journal got their headers.
 //! A crash may have come before a segment had all of its batch. That batch then was never
 //! acknowledged, nor was anything behind it in its partition.
+//!
+//! The batches of a *run* are written together, and share blocks. So a log may end in the middle of a run.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -55,7 +57,8 @@ pub async fn resolve<H: Host>(
             ..Resolved::default()
         });
     }
-    let mut records = settle_by_later_records(records);
+    let mut overwritten = HashSet::new();
+    let mut records = settle_by_later_records(records, &mut overwritten);
     let mut found_in = BTreeSet::new();
     // Offsets may have been used again since the checkpoint.
     let mut truncated = HashSet::new();
@@ -65,7 +68,7 @@ pub async fn resolve<H: Host>(
         } else if header.kind == RecordKind::PendingExtent {
             let is_covered = header.last_offset < covered_end(&header.key) && !truncated.contains(&header.key);
             if !is_covered {
-                if !is_written(host, logs, header).await? {
+                if overwritten.contains(&(header.key, header.base_offset)) || !is_written(host, logs, header).await? {
                     continue;
                 }
                 found_in.insert((header.key, header.segment_base));
@@ -113,7 +116,11 @@ struct Later {
 /// because the disk was full, or carried forward. Makes extents of those that were in their segments
 /// according to a later record. A segment may have lost them since, to retention or by damage, which a
 /// read reports.
-fn settle_by_later_records(records: Vec<Batch>) -> Vec<Batch> {
+///
+/// A crash may come while the journal takes the batches of a run whole. Replay then writes the last of these with
+/// zeros behind it, so the next batch is `overwritten`. That batch was not acknowledged without a copy of its own.
+fn settle_by_later_records(records: Vec<Batch>, overwritten: &mut HashSet<(PartitionKey, Offset)>) -> Vec<Batch> {
+    let mut whole_ends: HashSet<(PartitionKey, Offset)> = HashSet::new();
     let mut later: HashMap<PartitionKey, Later> = HashMap::new();
     let mut copies: HashSet<(PartitionKey, Offset)> = HashSet::new();
     let mut counting = Vec::with_capacity(records.len());
@@ -142,8 +149,15 @@ fn settle_by_later_records(records: Vec<Batch>) -> Vec<Batch> {
                     }
                     if offset < later.written_below || header.last_offset < later.log_start {
                         header.kind = RecordKind::Extent;
+                    } else if !header.segment_position.is_multiple_of(BLOCK)
+                        && whole_ends.contains(&(header.key, offset))
+                    {
+                        overwritten.insert((header.key, offset));
                     }
                 } else {
+                    if kind == RecordKind::Batch {
+                        whole_ends.insert((header.key, header.last_offset + 1));
+                    }
                     copies.insert((header.key, header.base_offset));
                 }
                 later.written_below = header.written_below.max(later.written_below);
@@ -155,23 +169,45 @@ fn settle_by_later_records(records: Vec<Batch>) -> Vec<Batch> {
     counting
 }
 
+async fn open_segment<H: Host>(host: &H, path: &Path) -> Result<Option<H::File>, StorageError> {
+    match late_writes::open(host, path, OpenMode::Existing).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some).map_err(StorageError::io("open", path)),
+    }
+}
+
+/// Whether the block in which an extent ends may have the beginning of another batch.
+pub(crate) async fn is_followed<H: Host>(host: &H, logs: &Path, header: &BatchHeader) -> Result<bool, StorageError> {
+    let end = header.segment_end();
+    let used = end % BLOCK;
+    let path = segment_path(logs, &header.key, header.segment_base);
+    let Some(segment) = open_segment(host, &path).await?.filter(|_| used > 0) else {
+        return Ok(false);
+    };
+    match segment.read_at(end - used, BLOCK as usize).await {
+        Ok(block) => Ok(block.iter().skip(used as usize).any(|byte| *byte != 0)),
+        Err(error) if is_unreadable(&error) => Ok(true),
+        Err(error) => Err(StorageError::io("read", &path)(error)),
+    }
+}
+
 /// Whether a batch stands in its segment.
 async fn is_written<H: Host>(host: &H, logs: &Path, header: &BatchHeader) -> Result<bool, StorageError> {
     let path = segment_path(logs, &header.key, header.segment_base);
-    let segment = match late_writes::open(host, &path, OpenMode::Existing).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        opened => opened.map_err(StorageError::io("open", &path))?,
+    let Some(segment) = open_segment(host, &path).await? else {
+        return Ok(false);
     };
     let start = header.segment_position;
     let end = start.checked_add(HEADER_LEN as u64 + u64::from(header.payload_len));
-    let Some(end) = end.filter(|_| start.is_multiple_of(BLOCK)) else {
+    let Some(end) = end else {
         return Ok(false);
     };
     let stored = BatchHeader {
         kind: RecordKind::Batch,
         ..*header
     };
-    let (mut at, mut crc) = (start, 0);
+    let mut at = start / BLOCK * BLOCK;
+    let mut crc = 0;
     while at < end {
         let len = PIECE.min(end - at) as usize;
         let bytes = match segment.read_at(at, len).await {
@@ -181,14 +217,15 @@ async fn is_written<H: Host>(host: &H, logs: &Path, header: &BatchHeader) -> Res
         if bytes.len() < len {
             return Ok(false);
         }
+        let bytes = &bytes[start.saturating_sub(at) as usize..];
         let payload = match bytes.split_first_chunk::<HEADER_LEN>() {
-            Some((head, payload)) if at == start => {
+            Some((head, payload)) if at <= start => {
                 if BatchHeader::decode(head) != Ok(stored) {
                     return Ok(false);
                 }
                 payload
             }
-            _ => &bytes,
+            _ => bytes,
         };
         crc = crc32c::crc32c_append(crc, payload);
         at += len as u64;

@@ -18,6 +18,7 @@
 //! | batch, first offset = log end | written to its segment |
 //! | extent, first offset = log end | noted: its payload was flushed before the record |
 //! | pending extent | an extent if its segment has it; else left out, with what follows it |
+//! | the last extent, if more of its run is in its last block | the next batch begins a new segment |
 //! | batch or extent, first offset beyond the log end | waits for the batches before it (1) |
 //! | the same, of a partition that the shard's checkpoint lacks, or has as empty | left out (2) |
 //! | log start | the log start moves; only a later restart moves it back |
@@ -328,6 +329,7 @@ async fn apply<H: Host>(
     // Segments that the log gave up. Their files may be gone, or belong to a segment with the same
     // base since a later restart.
     let mut removed: Vec<(PartitionKey, Offset)> = Vec::new();
+    let mut last_batches: BTreeMap<PartitionKey, BatchHeader> = BTreeMap::new();
     let journaled = journal.records.len();
     for (at, record) in journal.records.into_iter().chain(staged).enumerate() {
         let key = record.header.key;
@@ -378,6 +380,7 @@ async fn apply<H: Host>(
             log.advance_durable_end(record.header.last_offset + 1);
             log.advance_high_watermark(record.header.last_offset + 1);
             *replayed += 1;
+            last_batches.insert(key, record.header);
             if record.header.kind == RecordKind::Batch {
                 to_write.entry(key).or_default().push(record);
             }
@@ -398,6 +401,19 @@ async fn apply<H: Host>(
         );
         // Its files are removed below.
         last_truncation.entry(key).or_default();
+    }
+    for (key, last) in last_batches {
+        let log = logs.get_mut(&key).expect("the batch was applied to it");
+        let is_open = log
+            .segments()
+            .last()
+            .is_some_and(|segment| segment.base == last.segment_base);
+        if last.kind == RecordKind::Extent && is_open && pending_extents::is_followed(host, logs_dir, &last).await? {
+            // Readers would take the rest of the run for the next batch, and a block with acknowledged bytes is never
+            // rewritten. As after a truncation, the end of the segment makes that rest void.
+            log.roll(now);
+            last_truncation.entry(key).or_default();
+        }
     }
     for (key, start) in starts {
         let Some(log) = logs.get_mut(&key) else { continue };

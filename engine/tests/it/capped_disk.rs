@@ -5,7 +5,7 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 use bytes::Bytes;
 use millrace_engine::{
     LeaderEpoch, PartitionKey,
-    device::{Device, JournalPlace},
+    device::{Device, JournalPlace, Runs},
     disk::sim::SimHost,
     host::Host,
     kafka_batch,
@@ -90,6 +90,7 @@ impl Node {
                     shard.add_partition(LogState::new(key(topic, partition)), LogConfig::default());
                 }
             }
+            shard.set_runs(Runs::UnderPressure);
             shards.push(shard.clone());
             host.spawn(async move { shard.run_commits().await });
         }
@@ -139,7 +140,8 @@ impl Node {
     /// Runs a producer, and appends small records to another topic beside it.
     async fn measure(&self, producer: Producer) -> Measured {
         let acknowledged = self.start(BULK, producer);
-        self.host.sleep(4_000 * MS).await;
+        // The end of the credits looks like a loss by runs, which then pause.
+        self.host.sleep(7_000 * MS).await;
         acknowledged.set(0);
         let began = self.host.uptime();
         let written = self.host.bytes_requested();
@@ -179,7 +181,7 @@ fn a_quiet_topic_stays_quick_while_bulk_uses_the_whole_cap() {
             let got = run(async move |host| Node::open(&host, shards, volume).await.measure(producer).await);
             let case = format!("{shards} shards, {volume:?}, {producer:?}: {got:.2?}");
             println!("{case}");
-            if got.quiet_p99 > 80 * MS || got.written < 0.9 || got.produced < 0.4 {
+            if got.quiet_p99 > 80 * MS || got.written < 0.9 || got.produced < 0.85 {
                 failed.push(case);
             }
         }
@@ -197,7 +199,7 @@ fn topics_get_similar_shares_however_much_each_has_in_flight() {
                     batch_bytes,
                     in_flight: bytes / batch_bytes,
                 };
-                let greedy = node.start(BULK, with(2_000_000));
+                let greedy = node.start(BULK, with(700_000));
                 let modest = node.start(OTHER, with(300_000));
                 host.sleep(3_000 * MS).await;
                 greedy.set(0);
@@ -206,7 +208,18 @@ fn topics_get_similar_shares_however_much_each_has_in_flight() {
                 modest.get() as f64 / greedy.get() as f64
             });
             println!("{shards} shards, batches of {batch_bytes}: {ratio:.2}");
-            assert!((0.6..1.4).contains(&ratio));
+            assert!((0.75..1.33).contains(&ratio));
+        }
+    }
+}
+
+#[test]
+fn small_batches_that_wait_together_are_written_once() {
+    for shards in [1, 16] {
+        for volume in VOLUMES {
+            let got = run(async move |host| Node::open(&host, shards, volume).await.measure(JAVA).await);
+            println!("{shards} shards, {volume:?}: {got:.2?}");
+            assert!(got.produced >= 0.8 && got.written <= 1.25 * got.produced);
         }
     }
 }

@@ -1,12 +1,22 @@
-//! Large batches on their way straight to their segments, while the journal gets their headers.
+//! Large batches and runs on their way straight to their segments, while the journal gets their headers.
 //! They are durable when both have them, and later batches of the partition not before.
 
-use std::{collections::VecDeque, rc::Rc};
+use std::{cell::Cell, collections::VecDeque, rc::Rc, time::Duration};
 
-use crate::{format::batch::Batch, sync::Permit, types::Offset};
+use crate::{
+    format::batch::Batch,
+    sync::Permit,
+    types::{BLOCK, Offset},
+};
 
-/// Bytes written between two flushes.
-const GROUP_BYTES: u64 = 4 << 20;
+/// Small batches that go to their segment together, without gaps.
+#[derive(Default)]
+pub(crate) struct Run {
+    /// The bytes of the run that the next batch may join; 0 if there is none.
+    pub(crate) bytes: Cell<u64>,
+    /// Until then a batch is likely to be joined by others ([`Host::uptime`](crate::host::Host::uptime)).
+    pub(crate) likely_until: Cell<Duration>,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Target {
@@ -32,6 +42,7 @@ pub(crate) struct DirectWrites {
     given_up: Option<Offset>,
     /// The task that writes them runs.
     is_running: bool,
+    last_group_bytes: u64,
 }
 
 impl DirectWrites {
@@ -56,23 +67,28 @@ impl DirectWrites {
         self.to_segments().any(|b| b.header.base_offset < end)
     }
 
-    fn next_batches(&self) -> impl Iterator<Item = &Batch> {
+    /// At least one batch, and whole runs.
+    fn next_batches(&self, bytes_max: u64) -> impl Iterator<Item = &Batch> {
         let mut bytes = 0;
         self.to_segments().take_while(move |batch| {
             let is_first = bytes == 0;
             bytes += batch.header.stored_len();
-            is_first || bytes <= GROUP_BYTES
+            is_first || bytes <= bytes_max || !batch.header.segment_position.is_multiple_of(BLOCK)
         })
     }
 
-    /// The bytes that the [next group](Self::next_group) has so far.
-    pub(crate) fn next_bytes(&self) -> u64 {
-        self.next_batches().map(|batch| batch.header.stored_len()).sum()
+    /// The bytes that the [next group](Self::next_group) is likely to have; `None` if no batch waits.
+    pub(crate) fn likely_bytes(&self) -> Option<u64> {
+        let first = self.to_segments().next()?;
+        Some(first.header.stored_len().max(self.last_group_bytes))
     }
 
     /// The next batches to write with one flush. Without any the task ends.
-    pub(crate) fn next_group(&mut self) -> Vec<Batch> {
-        let group: Vec<Batch> = self.next_batches().cloned().collect();
+    pub(crate) fn next_group(&mut self, bytes_max: u64) -> Vec<Batch> {
+        let group: Vec<Batch> = self.next_batches(bytes_max).cloned().collect();
+        if !group.is_empty() {
+            self.last_group_bytes = group.iter().map(|batch| batch.header.stored_len()).sum();
+        }
         self.is_running = !group.is_empty();
         group
     }

@@ -20,7 +20,10 @@ use std::{
 use self::shares::{Counted, Rolls};
 pub use self::waits::Waits;
 use self::{
-    direct_writes::DirectWrites, indexes::UnstoredIndexes, lifecycle::Lifecycle, read_positions::ReadPositions,
+    direct_writes::{DirectWrites, Run},
+    indexes::UnstoredIndexes,
+    lifecycle::Lifecycle,
+    read_positions::ReadPositions,
     unpersisted::Unpersisted,
 };
 pub(super) use self::{
@@ -48,6 +51,7 @@ pub struct Partition {
     pub(super) state: RefCell<LogState>,
     pub(super) recent: RefCell<RecentBatches>,
     pub(super) direct_writes: RefCell<DirectWrites>,
+    pub(super) run: Run,
     pub(super) unpersisted: RefCell<Unpersisted>,
     pub(super) indexes: RefCell<UnstoredIndexes>,
     /// Marks of damaged segments, including some that have since been removed or replaced.
@@ -161,6 +165,7 @@ impl Partition {
             state: RefCell::new(state),
             recent: RefCell::default(),
             direct_writes: RefCell::default(),
+            run: Run::default(),
             indexes: RefCell::default(),
             marks: RefCell::default(),
             read_failed_at: Cell::new(None),
@@ -179,6 +184,13 @@ impl Partition {
             counted_held: Cell::new(0),
             rolls: Rolls::default(),
             is_future_logged: Cell::new(false),
+        }
+    }
+
+    /// Lets no further batch join the open run.
+    pub(super) fn end_run(&self) {
+        if self.run.bytes.take() > 0 {
+            self.state.borrow_mut().close_block();
         }
     }
 

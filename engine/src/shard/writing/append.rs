@@ -4,7 +4,7 @@
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
-use std::{rc::Rc, time::Duration};
+use std::rc::Rc;
 
 use bytes::Bytes;
 
@@ -19,14 +19,10 @@ use crate::{
     journal::{Entry, Priority},
     kafka_batch::BatchInfo,
     log::{LogConfig, SequenceCheck, User},
-    shard::{Shard, partition::Partition, state::Completion},
+    shard::{Shard, partition::Partition, state::Completion, writing::route::Route},
     sync::Permit,
     types::{LeaderEpoch, Offset, PartitionKey},
 };
-
-/// For so long large batches go straight to their segments once the journal had too little room.
-/// While the disk is the limit, trying the journal again costs half a ring of writes.
-const DIRECT_TIME: Duration = Duration::from_secs(10);
 
 /// Offsets that an append was given.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -190,7 +186,7 @@ impl<H: Host> Shard<H> {
         for mut batch in batches {
             payload_bytes += batch.payload.len();
             stored_bytes += batch.header.stored_len();
-            let is_direct = self.goes_to_segment(&batch.header);
+            let route = self.route(partition, &batch.header);
             if batch.payload.len() <= PLACED_MAX {
                 batch.payload = inner.arena.place(&batch.payload);
             }
@@ -207,7 +203,7 @@ impl<H: Host> Shard<H> {
             let mut state = partition.state.borrow_mut();
             let last = state.segments().last().map(|s| (s.base, s.end));
             let producers = (state.producers.len(), state.producers.held());
-            state.assign(&mut batch.header, &rolls_by, now, is_direct);
+            state.assign(&mut batch.header, &rolls_by, now, route == Route::Alone);
             let writer = user.and_then(|name| state.producers.claim(batch.header.producer_id, || User::named(name)));
             let have_changed = writer.is_some() || (state.producers.len(), state.producers.held()) != producers;
             drop(state);
@@ -223,7 +219,7 @@ impl<H: Host> Shard<H> {
             };
             batch.header.written_below = partition.direct_writes.borrow().written_below(batch.header.base_offset);
             partition.indexes.borrow_mut().note(&batch.header, segment_end);
-            self.push(partition, batch, is_direct, &config, &permit);
+            self.push(partition, batch, route != Route::Journal, &config, &permit);
         }
         if inner.small_segments.wants_pass() {
             inner.write_back.want();
@@ -248,25 +244,6 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    /// Large batches go to the journal while it has plenty of room: one flush for those of all
-    /// partitions. Where write-back falls behind they go straight to their segments, so that they are
-    /// written once, and no append has to wait for write-back.
-    fn goes_to_segment(&self, header: &BatchHeader) -> bool {
-        let (inner, len) = (&self.0, header.stored_len());
-        if (header.payload_len as usize) < inner.config.direct_bytes_min {
-            return len > inner.journal.record_bytes_max();
-        }
-        // The journal writes a batch in one request, behind which quiet topics would wait.
-        if !inner.journal.fits_group(len) || len > inner.disk.device.journal_piece() {
-            return true;
-        }
-        let now = inner.host.uptime();
-        if !inner.journal.has_plenty_of_room(len) || inner.journal.is_behind() {
-            inner.direct_until.set(now + DIRECT_TIME);
-        }
-        now < inner.direct_until.get()
-    }
-
     fn push(&self, partition: &Rc<Partition>, batch: Batch, is_direct: bool, config: &LogConfig, permit: &Rc<Permit>) {
         let counters = &self.0.counters;
         counters.batches.set(counters.batches.get() + 1);
@@ -283,7 +260,9 @@ impl<H: Host> Shard<H> {
         }
         let is_bulk = self.count_as_bulk(&batch.header);
         // The journal must write staged batches in their order, so none may wait in its backlog.
-        let staged = (!must_flush && !is_direct && !self.0.journal.has_backlog(&partition.key.topic))
+        let is_deferred =
+            || is_bulk && self.0.disk.wants_direct_writes() || self.0.journal.has_backlog(&partition.key.topic);
+        let staged = (!must_flush && !is_direct && !is_deferred())
             .then(|| self.stage(partition, &batch))
             .flatten();
         let mut entry = Entry {

@@ -23,6 +23,8 @@ use crate::{
 const LOG_TARGET: &str = "millrace_engine::shard::segment_writes";
 /// At most one part in so many of the free disk is allocated ahead of the writes to one segment.
 const AHEAD_SHARE: u64 = 64;
+/// Pieces written between two flushes.
+const GROUP_PIECES: u64 = 4;
 /// Pause before a segment is opened again for which there was no file descriptor.
 const OPEN_RETRY: Duration = Duration::from_millis(500);
 
@@ -39,12 +41,16 @@ impl<H: Host> Shard<H> {
         let disk = &self.0.disk;
         loop {
             let mut writer = Writer::of_appends(disk, disk.flow_of(partition.key.topic));
-            let bytes = partition.direct_writes.borrow().next_bytes();
-            if bytes > 0 {
+            let bytes = partition.direct_writes.borrow().likely_bytes();
+            if let Some(bytes) = bytes {
                 // More batches gather during the wait.
                 writer.wait_turn(&self.0.host, bytes).await;
             }
-            let group = partition.direct_writes.borrow_mut().next_group();
+            partition.end_run();
+            let group = partition
+                .direct_writes
+                .borrow_mut()
+                .next_group(GROUP_PIECES * writer.piece());
             if group.is_empty() {
                 return;
             }
