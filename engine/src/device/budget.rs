@@ -131,11 +131,15 @@ impl DiskBudget {
         }
     }
 
-    /// Queues a request, whose bytes may be an estimate.
-    pub(super) fn ask(&mut self, request: Request, now: Duration) -> Ticket {
+    /// Forgets the window if a request arrives at an idle disk.
+    pub(super) fn note_arrival(&mut self, now: Duration) {
         if self.queues.iter().all(Queue::is_empty) {
             self.window.note_empty(now);
         }
+    }
+
+    /// Queues a request, whose bytes may be an estimate.
+    pub(super) fn ask(&mut self, request: Request) -> Ticket {
         self.tickets += 1;
         let number = self.tickets;
         let cost = request.cost();
@@ -270,7 +274,7 @@ mod tests {
     }
 
     fn ask(budget: &mut DiskBudget, request: Request, count: usize) -> Vec<Ticket> {
-        (0..count).map(|_| budget.ask(request, START)).collect()
+        (0..count).map(|_| budget.ask(request)).collect()
     }
 
     fn begun(budget: &mut DiskBudget, lane: Lane, tickets: &[Ticket], now: Duration) -> Vec<bool> {

@@ -213,7 +213,6 @@ impl DeviceUser {
     /// Waits for the turn of a request for the first piece of so many bytes of a segment.
     pub(crate) async fn turn<'a, H: Host>(&'a self, host: &'a H, lane: Lane, flow: Flow, bytes: u64) -> Turn<'a, H> {
         let budget = &self.device.0.segments;
-        let bytes = bytes.min(budget.piece.load(Relaxed));
         let turn = budget.ask(host, &self.segment_timer, Request { lane, flow, bytes });
         turn.wait().await;
         turn
@@ -228,7 +227,6 @@ impl DeviceUser {
         bytes: u64,
     ) -> Turn<'a, H> {
         let budget = self.device.journals();
-        let bytes = bytes.min(budget.piece.load(Relaxed));
         budget.ask(host, &self.journal_timer, Request { lane, flow, bytes })
     }
 

@@ -72,10 +72,19 @@ impl SharedBudget {
         self.is_saturated.load(Relaxed)
     }
 
-    /// Queues a request. Of the waiting requests with the same `timer`, only one checks the budget at each tick.
-    pub(super) fn ask<'a, H: Host>(&'a self, host: &'a H, timer: &'a Rc<Budget>, request: Request) -> Turn<'a, H> {
+    /// Queues the first piece of a request. Of the waiting requests with the same `timer`, only one checks the budget
+    /// at each tick.
+    pub(super) fn ask<'a, H: Host>(&'a self, host: &'a H, timer: &'a Rc<Budget>, mut request: Request) -> Turn<'a, H> {
+        let mut piece = 0;
+        let ticket = self.change(host, |budget, now| {
+            budget.note_arrival(now);
+            piece = budget.piece(now);
+            request.bytes = request.bytes.min(piece);
+            budget.ask(request)
+        });
         Turn {
-            ticket: self.change(host, |budget, now| budget.ask(request, now)),
+            ticket,
+            piece,
             shared: self,
             host,
             timer,
@@ -92,6 +101,7 @@ pub(crate) struct Turn<'a, H: Host> {
     timer: &'a Rc<Budget>,
     request: Request,
     ticket: Ticket,
+    piece: u64,
     sample: Option<Sample>,
 }
 
@@ -118,7 +128,7 @@ impl<H: Host> Turn<'_, H> {
 
     /// The most bytes that the request should have now, in whole blocks.
     pub(crate) fn piece(&self) -> u64 {
-        self.shared.piece.load(Relaxed)
+        self.piece.min(self.shared.piece.load(Relaxed))
     }
 
     /// Carries the request out at once, with so many bytes.

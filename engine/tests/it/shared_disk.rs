@@ -190,6 +190,8 @@ impl Load {
                 .has_budget
                 .then(|| Device::new(self.shards as usize, JournalPlace::default()));
             let node = Node::open(&host, self.shards, device, self.journal_bytes).await;
+            // Urgent journals take no turns.
+            node.shards.iter().for_each(|shard| shard.set_urgent(!self.has_budget));
             // The segment files are made before the time runs.
             node.produce(JAVA, PARTITIONS as usize * JAVA.batch_bytes).await;
             node.flush_all().await;
