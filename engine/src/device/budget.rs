@@ -207,6 +207,7 @@ impl DiskBudget {
         if request.lane != Lane::Read || !is_writing {
             self.window.observe(now, sample);
         }
+        self.window.shrink_to(self.throttle.window(now));
     }
 
     /// Lets all requests begin that may, and returns the tasks to wake.
@@ -252,8 +253,7 @@ impl DiskBudget {
         match lane {
             Lane::Urgent => u64::MAX,
             Lane::Quiet if self.throttle.is_throttled(now) => window::MIN,
-            Lane::Quiet | Lane::Read => self.window.limit(now),
-            Lane::Bulk => self.throttle.window(now).clamp(window::MIN, self.window.limit(now)),
+            Lane::Quiet | Lane::Bulk | Lane::Read => self.window.limit(now),
             Lane::Sync => 1,
         }
     }

@@ -109,6 +109,10 @@ impl Throttle {
         let silence = now.saturating_sub(self.ended_at).min(sample.delay());
         if silence >= STALL.max(base_latency * STALL_FACTOR) && sample.watched >= STALL {
             self.note_stall(now, silence);
+        } else if let Some(rate) = self.rate(now).filter(|_| now > self.span_until) {
+            // The rate is below the cap.
+            self.rate = Some(rate * GAIN);
+            self.begin_span(now);
         }
         self.span.bulk_cost += bulk_cost;
         self.ended_at = now;
@@ -211,7 +215,7 @@ mod tests {
                 assert!(writes == cap && stall <= 40 * MS, "{writes} of {cap}, {stall:?}");
             }
         }
-        slices.run(21, u32::MAX, 100);
+        slices.run(24, u32::MAX, 100);
         assert!(!slices.throttle.is_watching(slices.now));
     }
 

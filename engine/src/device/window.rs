@@ -21,9 +21,11 @@ pub(crate) const PIECE_MAX: u64 = 1 << 20;
 /// A journal write that takes less than this is never held back: waking another shard would cost more than a larger
 /// group saves.
 pub(super) const FAST: Duration = Duration::from_millis(1);
-/// The window grows until requests take so many times their base latency. A flush that waits for the one before it
-/// takes twice as long with any window, so the factor must be above 2.
-const LATENCY_FACTOR: f64 = 2.25;
+/// The window grows until requests take this long, if the base latency is [`FAST`].
+const TARGET_MIN: Duration = Duration::from_micros(1_250);
+/// Any further base latency counts so many times. A slow flush that waits for the one before it takes twice as long
+/// with any window, so the factor must be above 2.
+const LATENCY_FACTOR: f64 = 2.5;
 /// The window grows to at most so many times the cost in flight, because the latency says nothing about more.
 const UNUSED_FACTOR: u64 = 3;
 /// Requests from which each change of the window is decided.
@@ -113,6 +115,10 @@ impl Window {
         }
     }
 
+    pub(super) fn shrink_to(&mut self, limit: u64) {
+        self.limit = limit.clamp(MIN, self.limit);
+    }
+
     /// A shard has seen slow journal writes. The next round decides whether all shards do.
     pub(super) fn doubt(&mut self, now: Duration) {
         if self.is_open() {
@@ -154,7 +160,7 @@ impl Window {
         let Some(round) = self.round.add(sample, ROUND_REQUESTS) else {
             return;
         };
-        let target = self.base.mul_f64(LATENCY_FACTOR).max(self.base + FAST);
+        let target = TARGET_MIN + self.base.saturating_sub(FAST).mul_f64(LATENCY_FACTOR);
         let scaled = u128::from(self.limit) * target.as_nanos() / round.delay.as_nanos().max(1);
         let step = scaled.clamp((self.limit / 4).into(), (self.limit * 3 / 2).into()) as u64;
         let used = std::mem::take(&mut self.round_peak);
@@ -222,8 +228,8 @@ mod tests {
         let mut load = Load::new(4_096);
         for _ in 0..20 {
             let count = load.run(SECOND / 2, cloud_volume);
-            // Seven writes take the target latency, and a probe is followed by one step up.
-            assert!((3..=13).contains(&count), "{count}");
+            // Four writes take the target latency, and a probe is followed by one step up.
+            assert!((3..=8).contains(&count), "{count}");
         }
     }
 
