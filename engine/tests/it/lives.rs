@@ -15,6 +15,7 @@ use crate::common::{
 use futures_lite::future;
 use millrace_engine::{
     Offset, StorageError,
+    device::Runs,
     disk::sim::{Fault, SimHost, SimRng},
     host::Host,
     late_writes::WAIT_MAX,
@@ -108,6 +109,18 @@ async fn as_it_is(_: &Shard<SimHost>) -> Option<()> {
 
 #[test]
 fn what_was_acknowledged_in_any_life_is_there_after_each() {
+    check_lives(as_it_is);
+}
+
+#[test]
+fn what_was_acknowledged_of_runs_is_there_after_each_life() {
+    check_lives(async |shard| {
+        shard.set_runs(Runs::Always);
+        Some(())
+    });
+}
+
+fn check_lives(prepare: impl AsyncFn(&Shard<SimHost>) -> Option<()>) {
     for seed in seeds(150) {
         let (mut rng, mut host, model) = (
             SimRng::new(seed),
@@ -145,7 +158,7 @@ fn what_was_acknowledged_in_any_life_is_there_after_each() {
                 Rc::clone(&model),
                 SimRng::new(rng.next_u64()),
                 (life, count),
-                (log, as_it_is),
+                (log, &prepare),
             );
             // Nothing frees a full disk here: appends may wait for ever.
             let over = async {

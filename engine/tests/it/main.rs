@@ -23,6 +23,7 @@ mod model;
 mod neighbours;
 mod producers;
 mod replica_removal;
+mod runs;
 mod salvage;
 #[cfg(feature = "runtime")]
 mod segment_files;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_lite::future;
 use millrace_engine::{
     LeaderEpoch, Offset, ReadError, StorageError,
+    device::Runs,
     disk::sim::{Fault, SimHost, SimRng},
     format::batch::{Batch, BatchHeader},
     host::Host,
@@ -95,6 +96,9 @@ fn whoever_waits_for_records_that_are_truncated_is_told() {
 async fn workload(host: SimHost, model: Rc<RefCell<Model>>, seed: u64, operations: u64) -> Option<()> {
     let mut rng = SimRng::new(seed);
     let shard = open(&host).await?;
+    if seed.is_multiple_of(3) {
+        shard.set_runs(Runs::Always);
+    }
     let partition = shard.partition(&key(0)).expect("added");
     let mut epoch = 0;
     for _ in 0..operations {
@@ -369,7 +373,7 @@ fn copies_of_truncations_count_if_their_originals_are_gone() {
 
 #[test]
 fn a_power_cut_at_every_operation_leaves_a_log_without_truncated_batches() {
-    for seed in seeds(6) {
+    for seed in seeds(9) {
         let total = {
             let host = SimHost::new();
             host.run(workload(host.clone(), Rc::default(), seed, 160))
