@@ -3,9 +3,12 @@
 
 use std::{collections::HashMap, rc::Rc, sync::Arc};
 
-use millrace_cluster::metadata::{COMPACTION_LEVEL, Delta, Image, PartitionImage, RECOVERY_LEVEL, TopicImage};
+use millrace_cluster::metadata::{
+    COMPACTION_LEVEL, Delta, Image, PartitionImage, RECOVERY_LEVEL, RUNS_LEVEL, TopicImage,
+};
 use millrace_engine::{
     PartitionKey,
+    device::Runs,
     host::Host,
     log::{LogConfig, LogState},
     shard::Partition,
@@ -54,6 +57,9 @@ impl<H: Host> Context<H> {
         let has_new_defaults =
             self.update_settings(&old.image, &view.image, changed) || at_majority(&old) != at_majority(&view);
         self.update_reserved(&view, changed);
+        if view.image.feature_level >= RUNS_LEVEL {
+            self.engine.set_runs(Runs::UnderPressure);
+        }
         for listener in self.view_listeners.borrow().iter() {
             listener(&old, &view);
         }

@@ -2,8 +2,8 @@
 
 use millrace_cluster::metadata::{
     ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, MAJORITY_LEVEL,
-    MIRROR_LEVEL, PINS_LEVEL, POINTS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, SHARE_GROUPS_LEVEL,
-    STAGES_LEVEL, TIERING_LEVEL, TRANSACTIONS_LEVEL,
+    MIRROR_LEVEL, PINS_LEVEL, POINTS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, RUNS_LEVEL,
+    SHARE_GROUPS_LEVEL, STAGES_LEVEL, TIERING_LEVEL, TRANSACTIONS_LEVEL,
 };
 
 /// Each level above the first, with what it enables.
@@ -24,6 +24,7 @@ const CAPABILITIES: &[(u16, &str)] = &[
     (PINS_LEVEL, "topics with cores to themselves"),
     (POINTS_LEVEL, "restore points"),
     (STAGES_LEVEL, "mirrors in stages"),
+    (RUNS_LEVEL, "single writes of small batches"),
 ];
 
 /// Maximum number of topics that a message names.
