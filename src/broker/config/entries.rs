@@ -285,7 +285,8 @@ define_broker_settings! {
         "Produce and Fetch" {
             /// Maximum size of a Fetch response, even if the consumer asks for more. A single batch
             /// that is larger is still returned. The default is lower than Kafka's, so that
-            /// consumers that read a backlog do not delay producers on the same core.
+            /// consumers that read a backlog do not delay producers on the same core. Unless this is set,
+            /// a slow consumer that is behind in several partitions gets up to 16 MiB.
             fetch_max_bytes: ByteSize = "fetch.max.bytes", Int(1024, INT), "1048576";
             /// Maximum number of incremental fetch sessions (KIP-227). Further consumers send full
             /// Fetch requests.

@@ -25,7 +25,7 @@ use crate::{
     kafka::{errors::Failure, service::Service},
     node::services::NodePlatform,
     remote::reader::Presence,
-    replication::partition_operations::{self, Given, Isolation, Read},
+    replication::partition_operations::{self, Given, Isolation, Read, Sharing},
     router::Stopping,
     shard::view::{View, check_epoch},
 };
@@ -204,7 +204,16 @@ impl Feed {
         let reads: Vec<Read> = places.iter().map(|place| self.reads[*place].clone()).collect();
         let (isolation, reader) = (self.isolation, self.presence.reader());
         let read_there = move |service: Rc<Service<_>>| async move {
-            partition_operations::read_for(&service.replication, &reader, &reads, isolation, room, true).await
+            partition_operations::read_for(
+                &service.replication,
+                &reader,
+                &reads,
+                isolation,
+                Sharing::InOrder,
+                room,
+                true,
+            )
+            .await
         };
         match service.router.call(service, self.shard, read_there).await {
             Ok(outcomes) => outcomes,

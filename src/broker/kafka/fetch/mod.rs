@@ -2,6 +2,7 @@
 //! keeps between its fetches, the `feed`s of a subscription, a partition's part of a [`response`] to
 //! either, and the [`times`] of compressed records.
 
+mod appetite;
 pub(crate) mod feed;
 pub mod reads;
 pub mod response;

@@ -20,7 +20,7 @@ use crate::{
     node::services::NodePlatform,
     remote::reader::Reader,
     replication::{
-        partition_operations::{self, Given, Isolation, More, Read, Together, Waiting},
+        partition_operations::{self, Given, Isolation, More, Read, Sharing, Together, Waiting},
         services::LinuxQuic,
     },
     router::{Stopping, by_shard},
@@ -71,6 +71,7 @@ pub struct Reads<'a, P: NodePlatform = LinuxQuic> {
     asked: Asked,
     isolation: Isolation,
     reader: Reader,
+    sharing: Sharing,
     view: Arc<View>,
     /// The first one is chosen at random, so that each has its turn.
     parts: Vec<Part>,
@@ -99,6 +100,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             asked,
             isolation: Isolation::Uncommitted,
             reader: Reader::Broker,
+            sharing: Sharing::InOrder,
             view: service.context.view(),
             parts: Vec::new(),
             marks: Arc::default(),
@@ -117,6 +119,10 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
     /// Reads with this reader's share of the object store.
     pub(super) fn of(self, reader: Reader) -> Self {
         Self { reader, ..self }
+    }
+
+    pub(super) fn shared(self, sharing: Sharing) -> Self {
+        Self { sharing, ..self }
     }
 
     /// Reads at most `room` bytes, and leaves a mark at each partition that the metadata has here.
@@ -277,11 +283,21 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
     async fn ask(&self, part: &Part, room: usize, at_least_one: bool) -> Results {
         let (reads, isolation, reader) = (Arc::clone(&part.reads), self.isolation, self.reader.clone());
         let (places, marks) = (Arc::clone(&part.places), Arc::clone(&self.marks));
+        let sharing = self.sharing;
         let read_there = move |service: Rc<Service<P>>| async move {
             for (read, mark) in reads.iter().zip(places.iter().filter_map(|place| marks.get(*place))) {
                 partition_operations::leave_mark(&service.replication, &read.key, mark.clone());
             }
-            partition_operations::read_for(&service.replication, &reader, &reads, isolation, room, at_least_one).await
+            partition_operations::read_for(
+                &service.replication,
+                &reader,
+                &reads,
+                isolation,
+                sharing,
+                room,
+                at_least_one,
+            )
+            .await
         };
         match self.service.router.call(self.service, part.shard, read_there).await {
             Ok(given) => given,

@@ -10,6 +10,7 @@ use futures_lite::future;
 use millrace_engine::{sync::Permit, watch::Watch};
 
 use super::{
+    appetite::{Appetite, Speed},
     reads::{Asked, Reads},
     table::{Listed, Outcome, State, Table},
 };
@@ -25,12 +26,14 @@ use crate::{
     },
     node::services::NodePlatform,
     remote::reader::Presence,
-    replication::partition_operations::Isolation,
+    replication::partition_operations::{Isolation, SHARE_MIN, Sharing},
 };
 
 /// Times that a wait for bytes restarts because another partition has changed. After that, all partitions take
 /// part in the wait.
 const RESTARTS_MAX: usize = 3;
+/// The most bytes of a response to a slow consumer that is behind: the usual limit of sixteen partitions.
+const BACKLOG_BYTES_MAX: u64 = 16 << 20;
 
 /// Results of reads, each with the rank of its partition in the table's list.
 pub(crate) type Outcomes = Vec<(usize, Outcome)>;
@@ -46,6 +49,7 @@ pub(crate) struct FetchWatch {
     asked: Option<Asked>,
     lasting: Lasting,
     presence: Presence,
+    pub(crate) appetite: Appetite,
 }
 
 impl FetchWatch {
@@ -141,6 +145,27 @@ pub(crate) struct Fetching<'a, P: NodePlatform> {
 }
 
 impl<P: NodePlatform> Fetching<'_, P> {
+    /// The broker's limit for this response. Unless the operator has set one, a slow consumer with a backlog gets a
+    /// higher one, because a single batch may fill the default.
+    pub(crate) fn bytes_max(&self) -> usize {
+        let context = &self.service.context;
+        let configured = context.settings().fetch_max_bytes.as_usize();
+        if self.watch.appetite.speed() != Speed::Slow
+            || context.shared.static_settings.is_set("fetch.max.bytes")
+            || self.watch.table.listed_in(&[State::Behind]).len() < 2
+        {
+            return configured;
+        }
+        configured.max(BACKLOG_BYTES_MAX.min(self.service.answers.free() / 4) as usize)
+    }
+
+    fn sharing(&self) -> Sharing {
+        match self.watch.appetite.speed() {
+            Speed::Quick => Sharing::InOrder,
+            Speed::Unknown | Speed::Slow => Sharing::Even,
+        }
+    }
+
     /// Reads the partitions that are not idle, together up to `max_bytes` or the free response memory.
     pub(crate) async fn read(&mut self, max_bytes: usize) -> (Outcomes, Permit) {
         let (service, watch) = (self.service, &mut *self.watch);
@@ -177,7 +202,10 @@ impl<P: NodePlatform> Fetching<'_, P> {
         let mut limits = 0;
         let filling = behind.iter().take_while(|one| {
             let limit = usize::try_from(self.watch.table.wanted(one.place).1.max_bytes).unwrap_or(0);
-            limits += limit;
+            limits += match self.sharing() {
+                Sharing::InOrder => limit,
+                Sharing::Even => limit.min(SHARE_MIN),
+            };
             limits <= room
         });
         let (mut count, mut used) = (filling.count().max(1), 0);
@@ -211,6 +239,7 @@ impl<P: NodePlatform> Fetching<'_, P> {
     fn reads(&self, listed: &[Listed]) -> Reads<'_, P> {
         Reads::new(self.service, self.watch.partitions_of(listed), self.asked.clone())
             .at(self.isolation)
+            .shared(self.sharing())
             .of(self.watch.presence.reader())
     }
 

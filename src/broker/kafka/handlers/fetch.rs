@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_engine::{LeaderEpoch, Offset, sync::Permit};
+use millrace_engine::{LeaderEpoch, Offset, host::Host, sync::Permit};
 use millrace_net::kafka::{
     apis::Api,
     envelope,
@@ -82,7 +82,6 @@ pub(crate) async fn handle_next(
     };
     let encode = |response: &FetchResponse, permit| encode_with(response, Continuations::default(), permit);
     let by_id = version >= 13;
-    let settings = service.context.settings();
     let asked = Asked {
         by_id,
         followers: version >= 11,
@@ -92,9 +91,9 @@ pub(crate) async fn handle_next(
     let (session_id, epoch) = (request.session_id, request.session_epoch);
     let max_bytes = usize::try_from(request.max_bytes)
         .unwrap_or(0)
-        .min(settings.fetch_max_bytes.as_usize())
         .min(peer.quotas.fetch_bytes_max());
-    let min_bytes = u64::try_from(request.min_bytes).unwrap_or(0).min(max_bytes as u64);
+    let min_bytes = u64::try_from(request.min_bytes).unwrap_or(0);
+    watch.appetite.note_fetch(service.context.host.turn_time());
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(idle::wait_max(service));
     // Brings the metadata up to date for the topics of the request.
     view_for(service, request.topics.iter().map(|t| (t.topic.as_str(), t.topic_id))).await;
@@ -177,6 +176,8 @@ pub(crate) async fn handle_next(
         asked,
         isolation,
     };
+    let max_bytes = max_bytes.min(fetching.bytes_max());
+    let min_bytes = min_bytes.min(max_bytes as u64);
     let mut is_over = wait.is_zero();
     let (outcomes, permit) = loop {
         let (outcomes, permit) = fetching.read(max_bytes).await;
@@ -199,6 +200,9 @@ pub(crate) async fn handle_next(
             return encode(&response, service.answers.nothing());
         }
     };
+    watch
+        .appetite
+        .note_response(permit.bytes(), service.context.host.turn_time());
     let (responses, continuations) = topics_of(watch, by_id, outcomes);
     let mut response = FetchResponse {
         session_id,

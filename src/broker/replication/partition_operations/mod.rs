@@ -6,6 +6,7 @@ pub mod append;
 mod compat;
 mod lookup;
 mod read;
+mod sharing;
 mod wait;
 
 #[cfg(not(test))]
@@ -16,6 +17,7 @@ pub(crate) use self::{
     append::AppendRequest,
     lookup::{Tier, lookup_tier},
     read::{is_missing, read_for, read_waiting_for},
+    sharing::{SHARE_MIN, Sharing},
     wait::{leave_mark, wait_for_news_as},
 };
 pub use self::{

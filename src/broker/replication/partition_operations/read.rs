@@ -12,6 +12,7 @@ use millrace_engine::{
     shard::Served,
 };
 
+use super::sharing::{Shares, Sharing};
 use crate::{
     error::BrokerError,
     remote::reader::{Pass, Reader},
@@ -189,7 +190,16 @@ pub async fn read_isolated<P: Platform>(
     room: usize,
     at_least_one: bool,
 ) -> Vec<Result<Given, BrokerError>> {
-    let given = read_for(replication, &Reader::Broker, reads, isolation, room, at_least_one).await;
+    let given = read_for(
+        replication,
+        &Reader::Broker,
+        reads,
+        isolation,
+        Sharing::InOrder,
+        room,
+        at_least_one,
+    )
+    .await;
     given.into_iter().map(|given| given.map(Given::joined)).collect()
 }
 
@@ -199,13 +209,31 @@ pub(crate) async fn read_for<P: Platform>(
     reader: &Reader,
     reads: &[Read],
     isolation: Isolation,
+    sharing: Sharing,
     mut room: usize,
     mut at_least_one: bool,
 ) -> Vec<Result<Given<Served>, BrokerError>> {
     let (mut given, mut pass) = (Vec::with_capacity(reads.len()), Pass::new(reader, room));
+    let readable = |read: &Read, enough: usize| {
+        let behind = (replication.slot(&read.key)).map(|slot| slot.partition.bytes_behind(read.offset, enough as u64));
+        read.max_bytes.min(behind.unwrap_or_default().readable as usize)
+    };
+    let mut shares = match sharing {
+        Sharing::Even if reads.len() > 1 => Shares::even(room, reads, readable),
+        Sharing::Even | Sharing::InOrder => Shares::default(),
+    };
     for read in reads {
         let most = room.min(read.max_bytes);
-        let result = read_one(replication, read, isolation, most, at_least_one, &mut pass).await;
+        let share = shares.next(room).min(most);
+        let mut result = read_one(replication, read, isolation, share, at_least_one, &mut pass).await;
+        // The next batch may be larger than a share.
+        if share < most
+            && result
+                .as_ref()
+                .is_ok_and(|g| g.bytes.is_empty() && g.more == More::BesideOthers)
+        {
+            result = read_one(replication, read, isolation, most, at_least_one, &mut pass).await;
+        }
         if let Ok(g) = &result {
             room = room.saturating_sub(g.size());
             at_least_one &= g.bytes.is_empty();
