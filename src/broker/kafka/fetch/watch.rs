@@ -71,6 +71,12 @@ impl FetchWatch {
         self.partitions_of(&self.table.listed_in(&all))
     }
 
+    /// All partitions of the fetch, with the idle ones that an incremental fetch does not list. They are read again.
+    pub(crate) fn all_partitions(&mut self) -> Partitions {
+        self.doubt_all();
+        self.partitions()
+    }
+
     /// Notes the session that the full fetch has begun; 0 if it has begun none.
     pub(crate) fn begin(&mut self, session_id: i32) {
         match session_id {

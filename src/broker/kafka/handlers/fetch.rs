@@ -5,7 +5,7 @@
 //! waits and reads again.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     rc::Rc,
     time::Duration,
 };
@@ -16,7 +16,10 @@ use millrace_net::kafka::{
     apis::Api,
     envelope,
     errors::ResponseError,
-    messages::{FetchRequest, FetchResponse, fetch::FetchableTopicResponse},
+    messages::{
+        FetchRequest, FetchResponse,
+        fetch::{FetchPartition, FetchTopic, FetchableTopicResponse},
+    },
     wire::Continuations,
 };
 use uuid::Uuid;
@@ -75,7 +78,7 @@ pub(crate) async fn handle_next(
     watch: &mut FetchWatch,
 ) -> Reply {
     let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
-    let owner = Owner::of(service, peer);
+    let mut owner = Owner::of(service, peer);
     let encode_with = |response: &FetchResponse, continuations: Continuations, permit: Permit| {
         let pieces = envelope::encode_continued::<FetchRequest>(response, continuations, version, correlation_id);
         Reply::encoded(service, Api::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))
@@ -99,7 +102,7 @@ pub(crate) async fn handle_next(
     view_for(service, request.topics.iter().map(|t| (t.topic.as_str(), t.topic_id))).await;
     let incremental = epoch > 0;
     let deferred_ms = peer.quotas.defer_fetch(service);
-    let session_id = if incremental {
+    let mut session_id = if incremental {
         // A repeated partition is fetched once.
         let mut seen = HashSet::new();
         let changed: Vec<_> = named(&request).filter(|(p, _)| seen.insert(p.clone())).collect();
@@ -178,6 +181,7 @@ pub(crate) async fn handle_next(
     };
     let max_bytes = max_bytes.min(fetching.bytes_max());
     let min_bytes = min_bytes.min(max_bytes as u64);
+    let mut corrections = Vec::from_iter(correct);
     let mut is_over = wait.is_zero();
     let (outcomes, permit) = loop {
         let (outcomes, permit) = fetching.read(max_bytes).await;
@@ -190,15 +194,29 @@ pub(crate) async fn handle_next(
         drop((outcomes, permit));
         let time = deadline.saturating_duration_since(service.context.now());
         is_over = time.is_zero() || fetching.wait(min_bytes, time, &peer.hangup).await;
-        if Owner::of(service, peer) != owner {
-            // ACLs have changed. The client asks again, and is judged anew.
-            let error = incremental.then(|| ResponseError::FetchSessionIdNotFound.code());
+        if Owner::of(service, peer) == owner {
+            continue;
+        }
+        // ACLs have changed, so the fetch is authorized again.
+        let mut request = request_for(&fetching.watch.all_partitions());
+        let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
+        owner = Owner::of(service, peer);
+        let Some(correct) = correct else {
+            continue;
+        };
+        if incremental {
+            // The client begins another session, and then gets the errors.
             let response = FetchResponse {
-                error_code: error.unwrap_or(0),
+                error_code: ResponseError::FetchSessionIdNotFound.code(),
                 ..Default::default()
             };
             return encode(&response, service.answers.nothing());
         }
+        service.sessions.borrow_mut().remove(std::mem::take(&mut session_id));
+        fetching.watch.replace(named(&request));
+        fetching.watch.begin(0);
+        corrections.push(correct);
+        is_over = true;
     };
     watch
         .appetite
@@ -209,7 +227,7 @@ pub(crate) async fn handle_next(
         responses,
         ..Default::default()
     };
-    if let Some(correct) = correct {
+    for correct in corrections {
         correct(&mut response);
     }
     response.throttle_time_ms = peer.quotas.fetched(service, permit.bytes() as usize);
@@ -257,6 +275,33 @@ fn named(request: &FetchRequest) -> impl Iterator<Item = (SessionPartition, Want
             (partition, wanted)
         })
     })
+}
+
+/// A request that [names](named) these partitions, with each topic once.
+fn request_for(partitions: &[(SessionPartition, Wanted)]) -> FetchRequest {
+    let mut topics: BTreeMap<(&str, Uuid), Vec<FetchPartition>> = BTreeMap::new();
+    for (partition, wanted) in partitions {
+        topics
+            .entry((&partition.topic, partition.topic_id))
+            .or_default()
+            .push(FetchPartition {
+                partition: partition.partition,
+                fetch_offset: wanted.offset.0,
+                partition_max_bytes: wanted.max_bytes,
+                current_leader_epoch: wanted.current_leader_epoch.0,
+                last_fetched_epoch: wanted.last_fetched_epoch.0,
+                ..Default::default()
+            });
+    }
+    let topics = topics.into_iter().map(|((name, topic_id), partitions)| FetchTopic {
+        topic: name.into(),
+        topic_id,
+        partitions,
+    });
+    FetchRequest {
+        topics: topics.collect(),
+        ..Default::default()
+    }
 }
 
 /// The topics of a response, each once.
