@@ -549,6 +549,21 @@ impl Leader {
         follower.owes_note
     }
 
+    /// Has [`next`](Self::next) give a note at once to the in-sync followers that lack the high watermark, unless
+    /// batches are about to carry it. Returns whether there are any.
+    #[doc(hidden)]
+    pub fn schedule_high_watermark(&mut self) -> bool {
+        let mut has_scheduled = false;
+        for (node, follower) in &mut self.followers {
+            let has_all = matches!(follower.progress, Progress::Following { next, .. } if next == self.log_end);
+            if has_all && follower.told_high_watermark < self.high_watermark && self.isr.contains(node) {
+                follower.owes_note = true;
+                has_scheduled = true;
+            }
+        }
+        has_scheduled
+    }
+
     /// Whether time alone changes nothing: until something else happens,
     /// [`isr_proposal`](Self::isr_proposal) and [`schedule_note`](Self::schedule_note) have
     /// nothing to do and need not be called.

@@ -7,7 +7,7 @@ use millrace_cluster::{
     controller::brokers::{self, IsrChange},
     lease::Lease,
     metadata::{Image, NodeId},
-    replica::{follower::Log, message::FollowerStatus},
+    replica::{Leader, follower::Log, message::FollowerStatus},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 
@@ -16,6 +16,7 @@ use super::{
     stragglers,
 };
 use crate::{
+    config::ReplicaSelector,
     remote::names,
     shard::{context::Context, view::registered_anew},
 };
@@ -166,10 +167,16 @@ async fn follow_log<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc<Slo
         if !now.is_healthy {
             replication.watch(slot);
         }
-        if is_for_followers {
+        if schedule_high_watermark(replication, slot) || is_for_followers {
             notify_links(replication, slot);
         }
     }
+}
+
+/// Whether followers are to be told the high watermark now. That costs a packet, and matters only to their consumers.
+fn schedule_high_watermark<P: Platform>(replication: &Replication<P>, slot: &Rc<Slot>) -> bool {
+    replication.context.settings().replica_selector_class == ReplicaSelector::Rack
+        && slot.update_leader(replication, Leader::schedule_high_watermark) == Some(true)
 }
 
 /// Has the links to all followers look whether something of the partition is to be sent.
@@ -248,6 +255,9 @@ pub(super) fn handle_response<P: Platform>(
         let may_join = leader.may_join(from) && !stragglers.is_suspect(from, now);
         Some(has_moved && (may_join || leader.owes_slack() || replica.is_comparing()))
     });
+    if schedule_high_watermark(replication, slot) {
+        notify_links(replication, slot);
+    }
     if has_news == Some(true) {
         replication.look_at_isrs();
     }
