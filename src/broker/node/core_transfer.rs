@@ -1,11 +1,22 @@
 //! Transfers partitions between cores of this node while they are served, one at a time. The steps
-//! on the two shards are the engine's (`millrace_engine::shard`). Producers that send to a
-//! partition during its transfer get NOT_LEADER_OR_FOLLOWER and retry.
+//! on the two shards are the engine's (`millrace_engine::shard`). Produce requests for the partition
+//! wait at the [gates](crate::shard::produce_gate) meanwhile.
 
-use std::{cell::RefCell, collections::BTreeMap, ops::Bound, rc::Rc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    ops::Bound,
+    rc::Rc,
+    time::{Duration, Instant},
+};
 
 use millrace_cluster::{cores::pins, metadata::Image};
-use millrace_engine::{PartitionKey, ShardId, StorageError, host::Host, log::LogState, sync::WaitList};
+use millrace_engine::{
+    PartitionKey, ShardId, StorageError,
+    host::Host,
+    log::LogState,
+    sync::{WaitList, concurrently},
+};
 
 use super::{brokers, controller::ControllerDriver, services::NodePlatform, state::Node};
 use crate::{
@@ -20,6 +31,9 @@ const LOG_TARGET: &str = "millrace::coordinator::core_transfer";
 
 /// Pause after a transfer that may succeed when it is repeated.
 const RETRY: Duration = Duration::from_secs(1);
+/// Producers wait for at most so many steps until the leadership has begun on the new core.
+const LEADING_STEPS: u32 = 1_000;
+const LEADING_STEP: Duration = Duration::from_millis(1);
 
 /// Requested transfers.
 #[derive(Default)]
@@ -208,11 +222,14 @@ pub fn check(node: &Node<impl NodePlatform>, key: &PartitionKey, to: usize) -> R
     Ok(())
 }
 
+fn core_of(node: &Node<impl NodePlatform>, key: PartitionKey) -> Option<usize> {
+    Some(node.context.view().placement.get(&key)?.index())
+}
+
 /// Transfers one partition.
-async fn carry(node: &Rc<Node<impl NodePlatform>>, key: PartitionKey, to: usize) -> Result<(), BrokerError> {
+async fn carry<P: NodePlatform>(node: &Rc<Node<P>>, key: PartitionKey, to: usize) -> Result<(), BrokerError> {
     check(node, &key, to)?;
-    let from = |node: &Node<_>| Some(node.context.view().placement.get(&key)?.index());
-    let Some(source) = from(node).filter(|s| *s != to) else {
+    let Some(source) = core_of(node, key).filter(|s| *s != to) else {
         return Ok(());
     };
     let begun = node.context.now();
@@ -221,6 +238,41 @@ async fn carry(node: &Rc<Node<impl NodePlatform>>, key: PartitionKey, to: usize)
     // Appends continue while most of the recent batches are written to segments, so that little is
     // left for the pause.
     on(node, source, |n| async move { n.context.engine.flush_all().await }).await??;
+    let close = move |n: Rc<Node<P>>| async move { n.context.produce_gate.close(&n.context.host, key).await };
+    let cores = node.router.shards();
+    for closed in concurrently(cores, (0..cores).map(|core| on(node, core, close))).await {
+        closed?;
+    }
+    let carried = hold_and_carry(node, key, source, to, begun).await;
+    if let Some(core) = core_of(node, key) {
+        on(node, core, move |n| async move { wait_leading(&n, key).await }).await?;
+    }
+    let open = |n: Rc<Node<P>>| async move { n.context.produce_gate.open() };
+    node.router
+        .broadcast(node, open)
+        .await
+        .map_err(|Stopping| BrokerError::Stopping)?;
+    carried
+}
+
+/// Waits until a replica that is elected takes appends.
+async fn wait_leading(node: &Node<impl NodePlatform>, key: PartitionKey) {
+    for _ in 0..LEADING_STEPS {
+        if !node.replication.slot(&key).is_some_and(|slot| slot.is_elected()) {
+            return;
+        }
+        node.context.sleep(LEADING_STEP).await;
+    }
+}
+
+/// The part of a transfer during which the partition takes no appends.
+async fn hold_and_carry(
+    node: &Rc<Node<impl NodePlatform>>,
+    key: PartitionKey,
+    source: usize,
+    to: usize,
+    begun: Instant,
+) -> Result<(), BrokerError> {
     let held = node.context.now();
     let leads = on(node, source, move |n| async move {
         replication::hold(&n.replication, &key).await
@@ -233,7 +285,7 @@ async fn carry(node: &Rc<Node<impl NodePlatform>>, key: PartitionKey, to: usize)
             brokers::lead_anew(node, key.topic, key.partition).await?;
         }
         let placing = node.coordinator().controller.placing().await;
-        if from(node) != Some(source) {
+        if core_of(node, key) != Some(source) {
             return Err(BrokerError::NotLeader);
         }
         let state = on(node, source, move |n| async move { persist(&n.context, &key).await }).await??;

@@ -351,10 +351,7 @@ fn look_at_leaderships<P: Platform>(
         let has_failed = slot.partition.check_healthy().is_err();
         let takes_no_appends = has_failed || replication.context.engine.lacks_room(&slot.partition);
         let others_can = has_failed && others_can_lead(&replication.context, &slot);
-        let is_elected = {
-            let replica = slot.replica();
-            replica.is_elected(replica.epoch())
-        };
+        let is_elected = slot.is_elected();
         if is_elected && (waits_for_store(replication, &slot) || has_failed && is_unfit(replication, &slot)) {
             verdicts.add_unfit(replication, &slot);
         }

@@ -166,6 +166,12 @@ impl Slot {
         self.replica().leader().map_or_else(Vec::new, |l| l.lags().collect())
     }
 
+    /// Whether this replica is elected, and has yet to begin its leadership.
+    pub(crate) fn is_elected(&self) -> bool {
+        let replica = self.replica();
+        replica.is_elected(replica.epoch())
+    }
+
     /// Fails unless this replica leads under `epoch`.
     ///
     /// # Errors

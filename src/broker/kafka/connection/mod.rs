@@ -602,6 +602,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
             responses.fill(&slot, Reply::Close);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, over));
         }
+        if let Body::Produce(body) = &request.body {
+            // Once it is admitted, a request that waits keeps others out of the window.
+            produce::wait_for_moves(service, request.version, body).await;
+        }
         let has_appends_in_flight = responses.in_flight.get() > 0;
         let Some(admitted) = ticket
             .wait(service, peer, &request, elements, has_appends_in_flight)

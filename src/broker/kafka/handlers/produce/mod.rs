@@ -12,7 +12,7 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_cluster::{controller::leadership, metadata::TopicImage};
-use millrace_engine::{BatchError, collections::arena::PLACED_MAX, kafka_batch};
+use millrace_engine::{BatchError, PartitionKey, collections::arena::PLACED_MAX, kafka_batch};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -42,6 +42,7 @@ use crate::{
     replication::partition_operations::{Acked, Append, Wait, append::Client},
     router::Stopping,
     shard::{
+        produce_gate::Passed,
         topics::is_internal,
         view::{View, check_unguarded},
     },
@@ -83,6 +84,7 @@ pub struct Prepared {
     throttle_ms: i32,
     /// The first request of a burst gives its own to the burst.
     progress: Option<Progress>,
+    _passed: Passed,
 }
 
 /// Checks the batches of a request, which came in a frame of `frame_len` bytes. Requests of a
@@ -103,7 +105,10 @@ pub async fn prepare(
         repeats::keep_last(&mut request.topic_data, |t| &mut t.partition_data, named);
     }
     let named = request.topic_data.iter().map(|t| (t.name.as_str(), t.topic_id));
-    let view = view_for(service, named).await;
+    view_for(service, named).await;
+    wait_for_moves(service, version, &request).await;
+    let passed = service.context.produce_gate.pass();
+    let view = service.context.view();
     let now = service.context.wall_ms();
     let acks = request.acks;
     let asked = Asked {
@@ -196,6 +201,7 @@ pub async fn prepare(
     };
     Prepared {
         progress: Some(progress),
+        _passed: passed,
         version,
         acks,
         wait,
@@ -204,6 +210,30 @@ pub async fn prepare(
         is_replicated: is_replicated && matches!(wait, Wait::InSync(_)),
         throttle_ms: peer.quotas.produced(service, frame_len),
     }
+}
+
+/// Waits while a partition of the request moves to another core.
+pub(crate) async fn wait_for_moves(service: &Service<impl NodePlatform>, version: i16, request: &ProduceRequest) {
+    let context = &service.context;
+    let gate = &context.produce_gate;
+    while gate
+        .closed_for(&context.host)
+        .is_some_and(|key| names(request, version, &context.view(), key))
+    {
+        gate.wait_open(&context.host).await;
+    }
+}
+
+/// Whether a request has a batch for a partition.
+fn names(request: &ProduceRequest, version: i16, view: &View, key: PartitionKey) -> bool {
+    request.topic_data.iter().any(|topic| {
+        view.find(&topic.name, topic.topic_id, version >= 13)
+            .is_ok_and(|found| found.id == key.topic)
+            && topic
+                .partition_data
+                .iter()
+                .any(|data| u32::try_from(data.index) == Ok(key.partition))
+    })
 }
 
 /// What the shards that append the batches of a burst share with its connection.
