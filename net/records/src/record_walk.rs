@@ -10,7 +10,7 @@
 
 use crate::{
     error::{BatchError, invalid},
-    kafka_batch::{BatchInfo, Times},
+    kafka_batch::{BatchInfo, Times, record_fields, record_head},
     stored,
 };
 
@@ -31,11 +31,7 @@ enum Field {
 /// A pass over the records of one batch.
 #[derive(Debug)]
 pub struct RecordWalk {
-    base_timestamp: i64,
-    /// The timestamp of all records, if that is the broker's (LogAppendTime).
-    append_time: Option<i64>,
-    /// Number of records that the batch states.
-    expected: i32,
+    info: BatchInfo,
     /// Number of complete records so far.
     records: i32,
     /// The last offset delta of a stored batch, whose offsets may have holes.
@@ -61,9 +57,7 @@ impl RecordWalk {
     #[must_use]
     pub fn new(info: &BatchInfo) -> Self {
         Self {
-            base_timestamp: info.base_timestamp,
-            append_time: info.is_log_append_time().then_some(info.max_timestamp),
-            expected: info.record_count,
+            info: *info,
             records: 0,
             stored_last_delta: None,
             offset_delta: -1,
@@ -122,12 +116,17 @@ impl RecordWalk {
             let skipped = self.skip.min(bytes.len());
             self.skip -= skipped;
             bytes = &bytes[skipped..];
+            if self.field == Field::Length && self.bits == 0 {
+                while let Some(rest) = self.take_whole(bytes, visit) {
+                    bytes = rest;
+                }
+            }
             let Some((&byte, rest)) = bytes.split_first() else {
                 return Ok(());
             };
             bytes = rest;
             if self.field == Field::Length {
-                if self.records == self.expected {
+                if self.records == self.info.record_count {
                     return Err(invalid("bytes follow the last record"));
                 }
             } else {
@@ -150,10 +149,43 @@ impl RecordWalk {
         if !between_records {
             return Err(invalid("the last record is cut short"));
         }
-        if self.records < self.expected {
+        if self.records < self.info.record_count {
             return Err(invalid("there are fewer records than the batch states"));
         }
         Ok(self.times)
+    }
+
+    /// Takes a record that `bytes` have whole, and returns the bytes after it. A record that is cut off or malformed is
+    /// left to the walk by bytes, so that its error does not depend on the pieces.
+    #[inline]
+    fn take_whole<'a>(&mut self, mut bytes: &'a [u8], visit: &mut impl FnMut(i32, i64, bool)) -> Option<&'a [u8]> {
+        if self.records == self.info.record_count {
+            return None;
+        }
+        let (timestamp, offset_delta, fields) = record_head(&mut bytes, &self.info).ok()?;
+        let [key, _] = record_fields(fields).ok()?;
+        self.offset_delta = self.next_offset_delta(offset_delta).ok()?;
+        self.timestamp = timestamp;
+        self.times.note(timestamp);
+        self.show(key.is_some(), visit);
+        self.records += 1;
+        Some(bytes)
+    }
+
+    #[inline]
+    fn next_offset_delta(&self, stated: i64) -> Result<i32, BatchError> {
+        match self.stored_last_delta {
+            Some(last) => stored::next_offset_delta(stated, self.offset_delta, last),
+            None if stated == i64::from(self.records) => Ok(self.records),
+            None => Err(invalid("record offsets are not consecutive")),
+        }
+    }
+
+    fn show(&mut self, has_key: bool, visit: &mut impl FnMut(i32, i64, bool)) {
+        visit(self.offset_delta, self.timestamp, has_key);
+        if !has_key {
+            self.first_without_key.get_or_insert(self.offset_delta);
+        }
     }
 
     /// Counts bytes of the record.
@@ -189,24 +221,21 @@ impl RecordWalk {
             // Handled in `push`: it is one byte and not a number.
             Field::Attributes => Field::TimestampDelta,
             Field::TimestampDelta => {
-                let stated = self.base_timestamp.wrapping_add(number);
-                self.timestamp = self.append_time.unwrap_or(stated);
+                let stated = self.info.base_timestamp.wrapping_add(number);
+                self.timestamp = if self.info.is_log_append_time() {
+                    self.info.max_timestamp
+                } else {
+                    stated
+                };
                 self.times.note(self.timestamp);
                 Field::OffsetDelta
             }
             Field::OffsetDelta => {
-                self.offset_delta = match self.stored_last_delta {
-                    Some(last) => stored::next_offset_delta(number, self.offset_delta, last)?,
-                    None if number == i64::from(self.records) => self.records,
-                    None => return Err(invalid("record offsets are not consecutive")),
-                };
+                self.offset_delta = self.next_offset_delta(number)?;
                 Field::KeyLength
             }
             Field::KeyLength => {
-                visit(self.offset_delta, self.timestamp, number != -1);
-                if number == -1 {
-                    self.first_without_key.get_or_insert(self.offset_delta);
-                }
+                self.show(number != -1, visit);
                 self.pass_over_nullable(number)?;
                 Field::ValueLength
             }
@@ -307,6 +336,9 @@ mod tests {
                 times.note(record.timestamp);
                 true
             });
+            for longer in [piece, 5 * piece, usize::MAX] {
+                prop_assert_eq!(walk(&info, &bytes, longer), walk(&info, &bytes, 1));
+            }
             match walk(&info, &bytes, piece) {
                 Ok(found) => {
                     prop_assert_eq!(whole, Ok(()));
