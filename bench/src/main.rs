@@ -6,6 +6,7 @@
 //! these features. `latency` measures the paths from a producer to a consumer on one host, and
 //! `clients` compares `millrace-client` with rdkafka. `faults` measures producers while a node, a
 //! disk or the network fails. `scale` counts what more shards cost, and `overload` offers too much load.
+//! `volume` caps the disk, and `backlog` has a consumer with a slow handler.
 
 mod caches;
 mod catch_up;
@@ -69,6 +70,11 @@ enum Command {
     /// Offers Millrace and Apache Kafka more small batches than they can take, and draws the accepted
     /// rate and the latency of light clients.
     Overload(features::overload::Options),
+    /// Measures bulk producers and a quiet topic on a volume with caps on bytes and requests, on Millrace and Apache
+    /// Kafka in turn. Needs root.
+    Volume(features::volume::Options),
+    /// Measures how fast a consumer with a slow handler catches up, on Millrace and Apache Kafka in turn.
+    Backlog(features::backlog::Options),
     /// Measures the time from a producer to a consumer on this host for each durability level and
     /// transport, beside a bare relay, NATS and librdkafka, and draws a chart.
     Latency(latency::Options),
@@ -180,6 +186,8 @@ fn main() -> ExitCode {
         Command::Groups(options) => features::groups::run(&options),
         Command::Console(options) => features::console::run(&options),
         Command::Overload(options) => features::overload::run(&options),
+        Command::Volume(options) => features::volume::run(options),
+        Command::Backlog(options) => features::backlog::run(&options),
         Command::Latency(options) => latency::run(&options),
         #[cfg(feature = "rdkafka")]
         Command::Clients(options) => features::clients::run(&options),

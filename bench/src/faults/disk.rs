@@ -37,7 +37,7 @@ impl Drop for Mount {
 }
 
 /// A node's disk.
-pub(super) struct Disk {
+pub(crate) struct Disk {
     /// The open root folder, which must be closed before `mount` is dropped.
     root: File,
     mount: Mount,
@@ -46,7 +46,7 @@ pub(super) struct Disk {
 
 impl Disk {
     /// Makes a disk whose sparse image is in a new folder below `dir`.
-    pub(super) fn new(dir: &Path, size_bytes: u64) -> Outcome<Self> {
+    pub(crate) fn new(dir: &Path, size_bytes: u64) -> Outcome<Self> {
         let folder = TempDir::with_prefix_in("disk-", dir.canonicalize()?)?;
         let (image, point) = (folder.path().join("image"), folder.path().join("mount"));
         File::create(&image)?.set_len(size_bytes)?;
@@ -69,8 +69,34 @@ impl Disk {
     }
 
     /// A folder on the disk, which does not exist yet.
-    pub(super) fn data_dir(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         self.mount.point.join("data")
+    }
+
+    /// Sends the device no flushes, as to a cloud volume, which has no write cache.
+    pub(crate) fn omit_flushes(&self) -> Outcome<()> {
+        host::run(
+            Command::new("mount")
+                .args(["-o", "remount,barrier=0,discard"])
+                .arg(&self.mount.point),
+        )
+    }
+
+    /// The loop device, as MAJOR:MINOR.
+    pub(crate) fn device(&self) -> Outcome<String> {
+        let device = self.root.metadata()?.dev();
+        Ok(format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device)))
+    }
+
+    /// Writes the page cache back, and returns all bytes that the device has written.
+    pub(crate) fn written_bytes(&self) -> Outcome<u64> {
+        rustix::fs::syncfs(&self.root)?;
+        let stat = fs::read_to_string(format!("/sys/dev/block/{}/stat", self.device()?))?;
+        let sectors = stat
+            .split_whitespace()
+            .nth(6)
+            .ok_or("a device's statistics are cut short")?;
+        Ok(sectors.parse::<u64>()? * 512)
     }
 
     /// Makes every write wait.

@@ -65,10 +65,10 @@ pub(super) fn warn(cleanup: Outcome<()>) {
 }
 
 /// Whether a signal has asked this process to end.
-pub(super) struct Interrupt(Arc<AtomicBool>);
+pub(crate) struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
-    pub(super) fn register() -> Outcome<Self> {
+    pub(crate) fn register() -> Outcome<Self> {
         let flag = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM, SIGHUP, SIGQUIT] {
             signal_hook::flag::register(signal, Arc::clone(&flag))?;
@@ -77,7 +77,7 @@ impl Interrupt {
     }
 
     /// Fails once a signal has arrived.
-    pub(super) fn check(&self) -> Outcome<()> {
+    pub(crate) fn check(&self) -> Outcome<()> {
         match self.0.load(Ordering::Acquire) {
             true => Err("interrupted by a signal".into()),
             false => Ok(()),
@@ -85,7 +85,7 @@ impl Interrupt {
     }
 
     /// Sleeps, and fails if a signal arrives.
-    pub(super) fn sleep_until(&self, end: Instant) -> Outcome<()> {
+    pub(crate) fn sleep_until(&self, end: Instant) -> Outcome<()> {
         while let Some(left) = end.checked_duration_since(Instant::now()) {
             self.check()?;
             thread::sleep(left.min(POLL));

@@ -9,8 +9,8 @@
 
 mod cases;
 mod cluster;
-mod disk;
-mod host;
+pub(crate) mod disk;
+pub(crate) mod host;
 mod network;
 mod producer;
 mod results;

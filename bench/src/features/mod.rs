@@ -1,7 +1,8 @@
 //! The commands that measure one feature on Millrace and Kafka in turn, each with its defaults:
-//! [`transactions`], [`compaction`], [`groups`], [`overload`] and `clients`. [`console`] measures Millrace alone.
-//! They print one table, and store it as JSON.
+//! [`transactions`], [`compaction`], [`groups`], [`overload`], [`volume`], [`backlog`] and `clients`. [`console`]
+//! measures Millrace alone. They print one table, and store it as JSON.
 
+pub(crate) mod backlog;
 mod client;
 #[cfg(feature = "rdkafka")]
 pub(crate) mod clients;
@@ -9,7 +10,10 @@ pub(crate) mod compaction;
 pub(crate) mod console;
 pub(crate) mod groups;
 pub(crate) mod overload;
+mod plain_clients;
+mod quota;
 pub(crate) mod transactions;
+pub(crate) mod volume;
 
 use std::{
     fs,
@@ -40,6 +44,9 @@ pub(crate) struct Common {
     /// Folder for the results and the brokers' data.
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
+    /// Folder for the brokers' data, if that is not below `dir`.
+    #[arg(skip)]
+    data_dir: Option<PathBuf>,
     /// Rounds. The table has the median of each figure.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -114,6 +121,16 @@ impl Subject {
         Ok(measured.produce.value_at_quantile(0.99) as f64 / 1e6)
     }
 
+    /// How often Millrace has logged the text of each named event. Other targets have no counts.
+    fn count_events(&self, events: &[(&str, &str)]) -> Outcome<Vec<usize>> {
+        let Target::Millrace { nodes, .. } = self.target else {
+            return Ok(Vec::new());
+        };
+        let log_of = |node: usize| fs::read_to_string(self.folder.join(format!("{node}/broker.log")));
+        let logs = (1..=nodes).map(log_of).collect::<Result<String, _>>()?;
+        Ok(events.iter().map(|(_, text)| logs.matches(text).count()).collect())
+    }
+
     fn note(&mut self, name: &str, value: f64) {
         eprintln!("  {name}: {value:.2}");
         match self.figures.iter_mut().find(|(known, _)| *known == name) {
@@ -161,7 +178,12 @@ fn run_each(
         eprintln!("{}", entrant.target.describe());
         let (variant, folder) = (
             entrant.variants.remove(0),
-            common.dir.join("broker").join(&entrant.name),
+            common
+                .data_dir
+                .as_ref()
+                .unwrap_or(&common.dir)
+                .join("broker")
+                .join(&entrant.name),
         );
         let running = entrant.target.start(&folder)?;
         let mut subject = Subject {

@@ -1,21 +1,23 @@
 //! `millrace-bench overload`: finds each target's capacity for small batches, and then offers multiples of it by
 //! adding producers. A light producer and a light consumer use another topic on each node.
 
-mod clients;
-mod quota;
-
 use std::{
     fs,
     path::Path,
-    thread::{self, ScopedJoinHandle},
+    thread,
     time::{Duration, Instant},
 };
 
 use bytestring::ByteString;
 use millrace_client::requests::wire;
 
-use self::{clients::Served, quota::Quota};
-use super::{Column, Common, Subject, client::Partition, ms};
+use super::{
+    Column, Common, Subject,
+    client::Partition,
+    ms,
+    plain_clients::{self as clients, Served, join},
+    quota::Quota,
+};
 use crate::{
     Outcome, process,
     report::{
@@ -87,7 +89,7 @@ fn measure(options: &Options, subject: &mut Subject) -> Outcome<()> {
     if matches!(subject.target, Target::Kafka { .. }) {
         saturate(Duration::from_secs(options.kafka_warm_up))?;
     }
-    let limit = |pid: &u32| Some(Quota::new(*pid, options.cpu_percent?));
+    let limit = |pid: &u32| Some(Quota::of_cpu(*pid, options.cpu_percent?));
     let _quotas = subject
         .broker
         .pids
@@ -100,11 +102,11 @@ fn measure(options: &Options, subject: &mut Subject) -> Outcome<()> {
     let interval = interval.map_err(|_| "no batch was acknowledged: raise --seconds or --cpu-percent")?;
 
     for load in (0..options.common.rounds).flat_map(|_| &options.loads) {
-        let before = count_events(subject)?;
+        let before = subject.count_events(&EVENTS)?;
         let producers = (PRODUCERS * load).div_ceil(100);
         let interval = interval * (100 * producers) / (PRODUCERS * load);
         let measured = offer(&address, &topics, producers, interval, options.common.time())?;
-        let after = count_events(subject)?;
+        let after = subject.count_events(&EVENTS)?;
         let mut note = |name, value| subject.note(&figure(*load, name), value);
         note(ACCEPTED, measured.batches_per_s);
         note(CONSUMER_GAP, ms(measured.consumers.longest_gap));
@@ -129,16 +131,6 @@ fn measure(options: &Options, subject: &mut Subject) -> Outcome<()> {
 
 fn figure(load: u32, name: &str) -> String {
     format!("{load} %: {name}")
-}
-
-/// How often each of [`EVENTS`] has happened. Other targets have no counts.
-fn count_events(subject: &Subject) -> Outcome<Vec<usize>> {
-    let Target::Millrace { nodes, .. } = subject.target else {
-        return Ok(Vec::new());
-    };
-    let log_of = |node: usize| fs::read_to_string(subject.folder.join(format!("{node}/broker.log")));
-    let logs = (1..=nodes).map(log_of).collect::<Result<String, _>>()?;
-    Ok(EVENTS.iter().map(|(_, text)| logs.matches(text).count()).collect())
 }
 
 /// Runs so many `producers` for each leader, each with a request at every `interval`.
@@ -172,13 +164,6 @@ fn offer(address: &str, topics: &Topics, producers: u32, interval: Duration, tim
             producers: join(producing)?.into_iter().fold(Served::default(), Served::merge),
         })
     })
-}
-
-fn join<T>(threads: Vec<ScopedJoinHandle<'_, Outcome<T>>>) -> Outcome<Vec<T>> {
-    threads
-        .into_iter()
-        .map(|thread| thread.join().map_err(|_| "a client's thread panicked")?)
-        .collect()
 }
 
 /// Draws the stored figures against the offered load.

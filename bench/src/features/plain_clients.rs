@@ -4,7 +4,7 @@ use std::{
     io::Write,
     net::TcpStream,
     ops::Range,
-    thread,
+    thread::{self, ScopedJoinHandle},
     time::{Duration, Instant},
 };
 
@@ -145,4 +145,11 @@ pub(super) fn consume_lightly(partition: &Partition, end: Instant) -> Outcome<Se
         }
         Ok(served.is_some())
     })
+}
+
+pub(super) fn join<T>(threads: Vec<ScopedJoinHandle<'_, Outcome<T>>>) -> Outcome<Vec<T>> {
+    threads
+        .into_iter()
+        .map(|thread| thread.join().map_err(|_| "a client's thread panicked")?)
+        .collect()
 }
