@@ -64,6 +64,9 @@ pub(crate) struct Options {
     /// The same for Kafka, which needs about 120 to reach its full speed [default: as --warm-up]
     #[arg(long)]
     kafka_warm_up: Option<u64>,
+    /// Let Kafka replicate over TLS, as it also does if a workload has `tls`.
+    #[arg(long)]
+    kafka_tls: bool,
     /// Measure with empty caches, instead of writing half of --memory to another topic before each run.
     #[arg(long)]
     cold: bool,
@@ -197,7 +200,9 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     let is_run = |name: &String| entrants.iter().flat_map(|e| &e.variants).any(|v| v.name == *name);
     fs::create_dir_all(&options.dir)?;
     let needs_tls = workloads.iter().any(|w| w.tls);
-    let keystore = needs_tls.then(|| tls::create_keystore(&options.dir)).transpose()?;
+    let keystore = (needs_tls || options.kafka_tls)
+        .then(|| tls::create_keystore(&options.dir))
+        .transpose()?;
     let runs = options.dir.join("runs");
     if runs.exists() {
         fs::remove_dir_all(&runs)?;

@@ -191,6 +191,12 @@ fn add_tls_listener(properties: &Path, own: &Ports, keystore: &Path) -> Outcome<
         "ssl.keystore.type=PEM\nssl.keystore.location={}",
         keystore.display()
     )?;
+    // Millrace always encrypts its replication.
+    writeln!(
+        text,
+        "inter.broker.listener.name=SSL\nssl.truststore.type=PEM\nssl.truststore.location={}",
+        keystore.display()
+    )?;
     fs::write(properties, text)?;
     let trusted = Some(keystore.into());
     Ok(Endpoint { address, trusted })
