@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::{
     Scene,
     load::Load,
-    steps::{first_partition, latest_offset, recover},
+    steps::{first_partition, latest_offset, leader, poll, recover},
 };
 use crate::{
     cluster::NODES,
@@ -84,8 +84,12 @@ struct Flood {
 
 impl Flood {
     fn start(scene: &Scene, producers_per_node: usize) -> Self {
+        Self::of_values(scene, producers_per_node, 0)
+    }
+
+    fn of_values(scene: &Scene, producers_per_node: usize, value_bytes: usize) -> Self {
         let start = |number| {
-            let request = wide_request(scene, number % NODES, -1, 0);
+            let request = wide_request(scene, number % NODES, -1, value_bytes);
             let connection = Connection::open(&scene.cluster, number % NODES, CLIENT_IP).expect("it runs");
             let responses = Rc::new(Cell::new(0));
             let wanted = Rc::downgrade(&responses);
@@ -126,6 +130,7 @@ fn assert_calm(scene: &Scene, version: u64) {
         "fencing a broker",
         "far behind",
         "no longer leads",
+        "hangs or crawls",
     ] {
         let lines = scene.cluster.nodes().flat_map(|node| scene.logged(node, text));
         assert_eq!(Vec::from_iter(lines), [""; 0]);
@@ -249,5 +254,72 @@ fn a_follower_behind_a_full_link_stays_in_the_isr_unless_the_link_crawls() {
         scene.wait(2_000);
         assert_eq!(latest_offset(scene, 0, first_partition(FLOODED)), Ok(5));
         assert_eq!(!scene.logged(0, "far behind").is_empty(), is_straggler);
+    }
+}
+
+/// Nodes with a fast CPU, whose disks take 5 MB a second.
+fn capped_cluster(shards: usize) -> Scene {
+    let scene = slow_cluster(1, shards);
+    for node in scene.cluster.nodes() {
+        scene.host(node).limit_cpu(None);
+        scene.host(node).limit_bytes(5_000_000, 0);
+    }
+    scene
+}
+
+#[test]
+fn saturated_disks_are_not_accused_and_serve_a_quiet_topic() {
+    for shards in [1, 4] {
+        let scene = &mut capped_cluster(shards);
+        let version = scene.cluster.version();
+        let _flood = Flood::of_values(scene, 1, 60_000);
+        scene.wait(4_000);
+        let connection = Rc::new(Connection::open(&scene.cluster, 0, CLIENT_IP).expect("it runs"));
+        let batch = kafka_batch::build(&[NewRecord::default()], (-1, -1, -1));
+        let request = connection::encode(PRODUCE, &requests::produce([(key(0), batch)], 30_000));
+        for _ in 0..20 {
+            let began = scene.now;
+            connection.write(&request.repeat(3));
+            for _ in 0..3 {
+                let connection = Rc::clone(&connection);
+                scene.run(async move |_| connection.next_frame().await);
+            }
+            assert!(scene.now - began < 300, "{} ms with {shards} shards", scene.now - began);
+            scene.wait(70);
+        }
+        assert_eq!(latest_offset(scene, 0, key(0)), Ok(60));
+        assert_calm(scene, version);
+    }
+}
+
+#[test]
+fn committed_runs_survive_a_power_cut_of_all_replicas() {
+    let scene = &mut capped_cluster(2);
+    let _flood = Flood::of_values(scene, 2, 3_000);
+    scene.wait(2_000);
+    let keys = (0..FLOODED_PARTITIONS).map(|partition| PartitionKey {
+        topic: FLOODED,
+        partition,
+    });
+    let committed = Vec::from_iter(
+        keys.clone()
+            .map(|key| scene.log_ends(leader(scene, key), key).expect("it leads").1),
+    );
+    for node in 0..NODES {
+        for shard in scene.cluster.shards(node) {
+            assert!(shard.context.engine.counters().direct_batches.get() > 100);
+        }
+        scene.cut_power(node);
+    }
+    recover(scene);
+    for (key, committed) in keys.zip(committed) {
+        poll(scene, "the partition has a leader", |scene| {
+            let node = leader(scene, key);
+            scene
+                .produce(node, key, "next")
+                .inspect(|offset| assert!(*offset >= committed))
+                .is_ok()
+        });
+        scene.read(key);
     }
 }

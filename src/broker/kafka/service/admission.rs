@@ -25,6 +25,9 @@ const FIELD_BYTES: usize = 1 << 10;
 /// An append of at most this cost passes the window, unless its connection has another in flight. That covers a
 /// batch of 16 KiB, the default of Kafka's Java producer.
 const LIGHT_COST: u64 = 12;
+/// The cost of all further such appends that may pass the window. A window of large batches seldom has room, and
+/// a quiet producer has several appends in flight as soon as one is slow.
+const LIGHT_TOTAL: u64 = 256;
 /// A client that waits for longer is named in the log, and may have given up.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 /// How many such clients a shard remembers, and for how long.
@@ -50,6 +53,8 @@ pub struct LongWait {
 pub struct Admission {
     window: RefCell<Window<Rc<Ticket>>>,
     rounds: RefCell<Rounds<Rc<Ticket>>>,
+    /// The part of [`LIGHT_TOTAL`] that is in flight.
+    beside_window: Cell<u64>,
     /// A task runs the rounds.
     is_running: Cell<bool>,
     waited: Cell<Duration>,
@@ -103,6 +108,7 @@ impl Admission {
 
     /// Notes that a request has its response.
     pub(crate) fn complete(&self, admitted: Admitted) {
+        self.beside_window.update(|sum| sum - admitted.beside_window);
         self.window
             .borrow_mut()
             .complete(admitted.in_window, admitted.tick, Ticket::admit);
@@ -132,6 +138,7 @@ async fn run_rounds(service: Rc<Service<impl NodePlatform>>) {
 /// A request that may begin. That of a Produce request must be [completed](Admission::complete).
 pub(crate) struct Admitted {
     in_window: u64,
+    beside_window: u64,
     /// The [`Window::ticks`] when the request passed the window.
     tick: u64,
 }
@@ -163,7 +170,11 @@ impl Ticket {
     ) -> Option<Admitted> {
         let admission = &service.admission;
         let cost = (1 + elements + request.frame_len / RECORD_BYTES + self.owed.take()) as u64;
-        let needs_window = request.api == Api::Produce && (has_appends_in_flight || cost > LIGHT_COST);
+        let is_counted = request.api == Api::Produce && (has_appends_in_flight || cost > LIGHT_COST);
+        let passes = is_counted && cost <= LIGHT_COST && admission.beside_window.get() < LIGHT_TOTAL;
+        let beside_window = if passes { cost } else { 0 };
+        admission.beside_window.update(|sum| sum + beside_window);
+        let needs_window = is_counted && !passes;
         if needs_window && !admission.window.borrow_mut().try_admit(cost) {
             let place = admission.window.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
             if !self
@@ -176,6 +187,7 @@ impl Ticket {
         }
         let admitted = Admitted {
             in_window: if needs_window { cost } else { 0 },
+            beside_window,
             tick: admission.window.borrow().ticks(),
         };
         if !admission.rounds.borrow_mut().try_admit(cost) {
