@@ -240,7 +240,8 @@ impl<H: Host> Shard<H> {
             counters.segment_reads.set(counters.segment_reads.get() + 1);
             let in_memory = partition.recent.borrow().start();
             let until = in_memory.map_or(limit, |start| start.min(limit));
-            match (self.visit_segments(&partition, next.get(), until, room, &mut visit)).await {
+            // In a box, so that a read from memory does not copy the large future of a read from the disk.
+            match Box::pin(self.visit_segments(&partition, next.get(), until, room, &mut visit)).await {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
                 Err(error) => {
