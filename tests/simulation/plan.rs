@@ -291,7 +291,7 @@ impl Plan {
         self.with(is_lazy.then(lazy).into_iter().collect())
     }
 
-    fn with_acls(mut self) -> Self {
+    pub(crate) fn with_acls(mut self) -> Self {
         self.has_acls = true;
         let acl = |host: String, permission| {
             MetadataRecord::Acl(Acl {

@@ -1,16 +1,24 @@
 //! Replicas that move between the cores of their node.
 
-use millrace_engine::{PartitionKey, disk::sim::Fault};
-use millrace_net::kafka::{errors::ResponseError, messages::alter_replica_log_dirs::*};
+use millrace_engine::{
+    PartitionKey,
+    disk::sim::Fault,
+    kafka_batch::{self, NewRecord},
+};
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{ProduceRequest, alter_replica_log_dirs::*},
+};
 use uuid::Uuid;
 
 use super::{
     Scene,
     load::Load,
-    steps::{begin_move, core_of, first_partition, move_to_cores, recover, topic_on},
+    steps::{begin_move, core_of, first_partition, latest_offset, move_to_cores, recover, topic_on},
 };
 use crate::{
     cluster::NODES,
+    connection::{self, CLIENT_IP, Connection},
     coordinator_faults::{OFFSETS, internal_topics},
     node::{PARTITIONS, TOPIC_NAME, key},
     plan::Plan,
@@ -117,4 +125,27 @@ fn what_cannot_be_moved_is_refused() {
         requests::result(response.results[0].partitions[0].error_code),
         Err(LogDirNotFound)
     );
+}
+
+#[test]
+fn a_move_drops_no_record_with_acks_0() {
+    let scene = &mut Scene::new(Plan::new(1));
+    let connection = Connection::open(&scene.cluster, 0, CLIENT_IP).expect("it runs");
+    for sequence in 0..300 {
+        if sequence % 100 == 10 {
+            let other = 1 - core_of(scene, 0, key(0));
+            assert_eq!(begin_move(scene, 0, key(0), other), Ok(()));
+        }
+        // A batch that came out of order would be refused.
+        let batch = kafka_batch::build(&[NewRecord::default()], (7, 0, sequence));
+        let request = ProduceRequest {
+            acks: 0,
+            ..requests::produce([(key(0), batch)], 30_000)
+        };
+        connection.write(&connection::encode(requests::PRODUCE, &request));
+        scene.wait(5);
+    }
+    scene.wait(500);
+    assert_eq!(scene.logged(0, "transferred a partition to another core").len(), 3);
+    assert_eq!(latest_offset(scene, 0, key(0)), Ok(300));
 }

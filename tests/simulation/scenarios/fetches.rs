@@ -2,8 +2,11 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage};
-use millrace_engine::{Offset, PartitionKey};
+use millrace_cluster::{
+    access::acl::{Acl, Operation, PatternType, Permission, ResourceType},
+    metadata::{MetadataRecord, NodeId, PartitionImage},
+};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
 use millrace_net::kafka::{errors::ResponseError, messages::fetch::*};
 use millrace_records::fetched;
 use uuid::Uuid;
@@ -305,4 +308,116 @@ fn neighbours_with_a_backlog_have_equal_turns_without_a_session() {
         "{:?}",
         consumer.offsets
     );
+}
+
+/// Eight partitions with 3 MB each, and their consumer.
+fn with_backlog(plan: Plan, shards: usize, batch_bytes: usize) -> (Scene, Consumer) {
+    let mut plan = with_wide_topic(plan, shards);
+    plan.buffers.requests = 16 << 20;
+    plan.buffers.answers = 64 << 20;
+    let mut scene = Scene::new(plan);
+    for partition in 0..8 {
+        (0..3_000_000 / batch_bytes).for_each(|_| append(&mut scene, partition, batch_bytes));
+    }
+    let mut consumer = Consumer::new(&scene, wide(0).topic, 8, false);
+    consumer.max_bytes = 10 << 20;
+    (scene, consumer)
+}
+
+#[test]
+fn a_slow_consumer_gets_records_of_all_partitions_unless_the_operator_has_set_a_limit() {
+    let limited = || Plan::new(1).set("fetch.max.bytes", 1 << 20);
+    for shards in [1, 4] {
+        for (plan, batch_bytes, served) in [
+            (limited(), 60_000, 8),
+            (limited(), 700_000, 1),
+            (Plan::new(1), 700_000, 8),
+        ] {
+            let (mut scene, mut consumer) = with_backlog(plan, shards, batch_bytes);
+            consumer.fetch(&mut scene, 0);
+            for _ in 0..2 {
+                scene.wait(500);
+                let gave = with_records(&consumer.fetch(&mut scene, 0));
+                assert_eq!(gave.len(), served, "{shards} shards, batches of {batch_bytes}");
+            }
+        }
+    }
+}
+
+/// Lets another user read a topic, which then nobody else may.
+fn reserve_topic(scene: &mut Scene, name: &str) {
+    let acl = Acl {
+        resource: ResourceType::Topic,
+        pattern: PatternType::Literal,
+        name: name.into(),
+        principal: "User:other".into(),
+        host: "*".into(),
+        operation: Operation::Read,
+        permission: Permission::Allow,
+    };
+    let write = Acl {
+        principal: "User:ANONYMOUS".into(),
+        operation: Operation::Write,
+        ..acl.clone()
+    };
+    let records = [acl, write].map(MetadataRecord::Acl);
+    scene
+        .admin
+        .apply(&scene.cluster.serving(0).expect("it runs"), records.into());
+    scene.wait(200);
+}
+
+#[test]
+fn a_waiting_fetch_outlasts_an_acl_change_unless_it_loses_its_right() {
+    for has_session in [false, true] {
+        let scene = &mut Scene::new(with_wide_topic(Plan::new(1).with_acls(), 2));
+        let mut consumer = Consumer::of_wide(scene, has_session);
+        consumer.send(5_000);
+        reserve_topic(scene, "another");
+        append(scene, 3, 10);
+        assert_eq!(consumer.receive_records(scene), [3]);
+
+        let mut consumer = Consumer::of_wide(scene, has_session);
+        consumer.fetch(scene, 0);
+        consumer.send(5_000);
+        reserve_topic(scene, "wide");
+        append(scene, 4, 10);
+        let frame = scene.run(async move |_| consumer.connection.next_frame().await);
+        let response = connection::decode::<FetchRequest>(FETCH, &frame.expect("a response"));
+        let errors = Vec::from_iter(
+            response
+                .responses
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .map(|data| data.error_code),
+        );
+        if has_session {
+            assert_eq!(
+                requests::result(response.error_code),
+                Err(ResponseError::FetchSessionIdNotFound)
+            );
+            assert!(errors.is_empty());
+        } else {
+            assert_eq!(errors, [ResponseError::TopicAuthorizationFailed.code(); WIDE as usize]);
+        }
+    }
+}
+
+#[test]
+fn the_consumer_of_a_follower_waits_for_no_tick() {
+    let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+    let scene = &mut Scene::new(Plan::new(1).set("replica.selector.class", selector));
+    for _ in 0..10 {
+        let offset = scene.produce(0, key(0), "lone").expect("appended");
+        let began = scene.now;
+        let request = FetchRequest {
+            max_wait_ms: 1_000,
+            min_bytes: 1,
+            ..requests::fetch(key(0), LeaderEpoch::NONE, offset, 1_000)
+        };
+        let data = requests::fetched(scene.request(1, FETCH, request)).expect("a partition");
+        assert_eq!(with_records(&[data]), [0]);
+        assert!(scene.now - began < 25, "after {} ms", scene.now - began);
+        scene.wait(23);
+    }
 }
