@@ -4,6 +4,7 @@
 use std::{cell::Cell, time::Duration};
 
 use bytes::Bytes;
+use futures_lite::future::poll_once;
 use millrace_engine::{
     AppendError, LeaderEpoch, Offset, PartitionKey,
     disk::sim::{Fault, SimHost, SimRng},
@@ -342,5 +343,22 @@ fn readers_of_old_records_share_a_limited_memory() {
             "{}",
             host.bytes_read_at_once()
         );
+    });
+}
+
+#[test]
+fn quiet_topics_pass_an_append_that_needs_the_whole_queue_but_not_for_ever() {
+    run(1 << 20, async |_, shard| {
+        let quiet = || poll_once(shard.admit_for(topic(1).topic, 1 << 10));
+        let mut held = quiet().await;
+        let mut large = std::pin::pin!(shard.admit_for(topic(2).topic, 1 << 20));
+        let mut passed = 0;
+        while held.is_some() && passed < 1_000 {
+            assert!(poll_once(&mut large).await.is_none());
+            held = quiet().await;
+            passed += usize::from(held.is_some());
+        }
+        assert_eq!(passed, 128);
+        assert!(poll_once(large).await.is_some());
     });
 }

@@ -324,6 +324,24 @@ fn shards_that_stand_still_or_fail_block_no_other() {
 }
 
 #[test]
+fn a_failed_journal_does_not_look_like_a_hanging_disk() {
+    run(async |host| {
+        let node = Node::small(&host, JournalPlace::default()).await;
+        for _ in 0..3 {
+            node.saturate(0..SHARDS).await;
+        }
+        for _ in 0..4 * SHARDS {
+            host.inject(Fault::WriteError(0));
+            host.sleep(7 * MS).await;
+        }
+        for shard in &node.shards {
+            assert!(shard.offline_cause().is_some());
+            assert_eq!(shard.oldest_write_age(), Duration::ZERO);
+        }
+    });
+}
+
+#[test]
 fn every_busy_shard_sees_a_hanging_disk() {
     run(async |host| {
         let node = Node::small(&host, JournalPlace::default()).await;

@@ -29,6 +29,8 @@ pub(in crate::shard) struct TopicShares {
     /// Counted only while the disk does not keep up.
     recent_bytes: RefCell<FxHashMap<Uuid, u64>>,
     halved_at: Cell<Duration>,
+    /// The bytes of quiet topics that have passed the first waiting append. Their limit keeps it from starving.
+    passed_bytes: Cell<u64>,
     /// Each topic has one append at a time among those that wait for the queue. Its others wait at its gate.
     gates: RefCell<FxHashMap<Uuid, Rc<Budget>>>,
 }
@@ -79,9 +81,11 @@ impl<H: Host> Shard<H> {
         let bytes = bytes as u64;
         let limit = self.0.config.queue_bytes;
         let fits = !queue.is_waited_for() && bytes <= queue.free();
-        let may_overdraw =
-            || queue.used() + bytes <= limit + limit / OVERDRAFT_SHARE && shares.stays_quiet(&topic, bytes);
-        if !shares.gates.borrow().contains_key(&topic) && (fits || may_overdraw()) {
+        let passed_bytes = if fits { 0 } else { shares.passed_bytes.get() + bytes };
+        let overdraft = (queue.used() + bytes).saturating_sub(limit);
+        let may_pass = || overdraft.max(passed_bytes) <= limit / OVERDRAFT_SHARE && shares.stays_quiet(&topic, bytes);
+        if !shares.gates.borrow().contains_key(&topic) && (fits || may_pass()) {
+            shares.passed_bytes.set(passed_bytes);
             let mut permit = queue.nothing();
             permit.resize(bytes);
             return permit;
@@ -89,6 +93,8 @@ impl<H: Host> Shard<H> {
         let gate = Rc::clone(shares.gates.borrow_mut().entry(topic).or_insert_with(|| Budget::new(1)));
         let at_gate = AtGate { shares, topic, gate };
         let _turn = at_gate.gate.acquire(1).await;
-        queue.acquire(bytes).await
+        let permit = queue.acquire(bytes).await;
+        shares.passed_bytes.set(0);
+        permit
     }
 }

@@ -118,3 +118,10 @@ impl<'a, H: Host> Groups<'a, H> {
         future::or(bulk, future::or(quiet, queued)).await
     }
 }
+
+impl<H: Host> Drop for Groups<'_, H> {
+    fn drop(&mut self) {
+        // A journal that has failed must not look like one that waits for a hanging disk.
+        self.shard.disk.waits_since.set(None);
+    }
+}

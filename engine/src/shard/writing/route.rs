@@ -90,6 +90,10 @@ impl<H: Host> Shard<H> {
         if (header.payload_len as usize) < inner.config.direct_bytes_min {
             return len > inner.journal.record_bytes_max();
         }
+        // Elections must not wait for a share of the disk.
+        if header.format == PayloadFormat::Metadata {
+            return !inner.journal.fits_group(len);
+        }
         // The journal writes a batch in one request, behind which quiet topics would wait.
         if !inner.journal.fits_group(len) || len > inner.disk.device.journal_piece() {
             return true;
