@@ -318,9 +318,9 @@ async fn apply<H: Host>(
         .map(|(at, r)| (r.header.key, at))
         .collect();
     // Of these there may be segment files that begin behind the log end.
-    for key in journal.unfinished.into_keys() {
-        logs.entry(key).or_insert_with(|| LogState::new(key));
-        last_truncation.entry(key).or_default();
+    let mut torn: BTreeSet<PartitionKey> = journal.unfinished.into_keys().collect();
+    for key in &torn {
+        logs.entry(*key).or_insert_with(|| LogState::new(*key));
     }
     // Batches that were carried forward are in the journal twice, the second time behind later
     // ones: those wait here.
@@ -412,7 +412,7 @@ async fn apply<H: Host>(
             // Readers would take the rest of the run for the next batch, and a block with acknowledged bytes is never
             // rewritten. As after a truncation, the end of the segment makes that rest void.
             log.roll(now);
-            last_truncation.entry(key).or_default();
+            torn.insert(key);
         }
     }
     for (key, start) in starts {
@@ -432,7 +432,11 @@ async fn apply<H: Host>(
         }
     }
     for key in last_truncation.keys() {
-        remove_truncated_segments(host, logs_dir, &logs[key]).await?;
+        remove_truncated_segments(host, logs_dir, &logs[key], usize::MAX).await?;
+    }
+    for key in &torn {
+        // The last segment may be a new one, without batches.
+        remove_truncated_segments(host, logs_dir, &logs[key], 2).await?;
     }
     // As in a pass of write-back: one flush for many partitions.
     let missing = match to_write.len() >= sync_all_min {
@@ -488,8 +492,13 @@ async fn remove_if_there<H: Host>(host: &H, path: &Path) -> Result<(), StorageEr
 }
 
 /// Removes segments that a truncation left empty, in case a crash came before they were removed,
-/// and all index files.
-async fn remove_truncated_segments<H: Host>(host: &H, logs_dir: &Path, log: &LogState) -> Result<(), StorageError> {
+/// and the index files of the last `changed` segments.
+async fn remove_truncated_segments<H: Host>(
+    host: &H,
+    logs_dir: &Path,
+    log: &LogState,
+    changed: usize,
+) -> Result<(), StorageError> {
     let dir = segment::partition_dir(logs_dir, &log.key);
     for name in host.list(&dir).map_err(StorageError::io("list", &dir))? {
         // Those of a cleaned log are removed later, as leftovers.
@@ -499,7 +508,7 @@ async fn remove_truncated_segments<H: Host>(host: &H, logs_dir: &Path, log: &Log
         }
     }
     // Indexes may name truncated batches.
-    for segment in log.segments() {
+    for segment in log.segments().iter().rev().take(changed) {
         remove_index(host, logs_dir, log.key, segment.base).await?;
     }
     Ok(())
