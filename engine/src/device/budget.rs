@@ -129,6 +129,13 @@ impl DiskBudget {
         if sample.delay() >= throttle::STALL {
             self.throttle.suspect(now);
         }
+        self.note_written(now, sample);
+    }
+
+    fn note_written(&mut self, now: Duration, sample: Sample) {
+        self.load.note_write(now, sample, now.saturating_sub(self.written_at));
+        self.written_at = now;
+        self.written_bytes += sample.bytes;
     }
 
     /// Forgets the window if a request arrives at an idle disk.
@@ -199,8 +206,7 @@ impl DiskBudget {
         if request.lane != Lane::Read {
             let bulk_cost = if request.lane == Lane::Bulk { request.cost() } else { 0 };
             self.throttle.observe(now, sample, bulk_cost, self.window.base());
-            self.written_at = now;
-            self.written_bytes += sample.bytes;
+            self.note_written(now, sample);
         }
         // Reads may have a cap of their own, and would then hide a queue of writes.
         let is_writing = now < self.written_at + super::IN_USE || !self.queue(Lane::Bulk).is_empty();

@@ -5,10 +5,14 @@
 
 use std::time::Duration;
 
+use super::request::Sample;
+
 /// The time over which each verdict is measured.
 const SPAN: Duration = Duration::from_millis(400);
 /// A disk that writes fewer bytes per second is not busy but broken, however long its queue is.
 const RATE_MIN: f64 = 2e6;
+/// A write that takes so long behind or with many bytes shows a queue before a span does.
+const QUEUED: Duration = Duration::from_millis(50);
 /// Runs are written for so long after a saturated disk was last occupied.
 const RUNS_FOR: Duration = Duration::from_secs(10);
 /// Runs pay while an occupied disk writes this part of the bytes that it has written without them.
@@ -40,6 +44,7 @@ pub(super) struct Load {
     since: Duration,
     span: Span,
     is_saturated: bool,
+    queued_until: Duration,
     /// Bytes per second of the last span without runs.
     rate_before_runs: f64,
     runs_until: Duration,
@@ -48,9 +53,17 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Whether writes have waited for most of the last span, although the disk has completed many.
+    /// Whether writes wait although the disk completes many.
     pub(super) fn is_saturated(&self) -> bool {
-        self.is_saturated
+        self.is_saturated || self.since < self.queued_until
+    }
+
+    /// Takes a write that ends now, `gap` after the one before.
+    pub(super) fn note_write(&mut self, now: Duration, sample: Sample, gap: Duration) {
+        let own_time = gap.min(sample.took).max(QUEUED);
+        if sample.took >= QUEUED && sample.bytes as f64 >= RATE_MIN * own_time.as_secs_f64() {
+            self.queued_until = now + SPAN;
+        }
     }
 
     pub(super) fn wants_runs(&self) -> bool {

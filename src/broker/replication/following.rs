@@ -527,6 +527,8 @@ fn answer_when_durable<P: Platform>(
         if slot.replica().epoch() == request.epoch {
             follow_log_start(&replication, &slot, &request, None);
         }
+        // A leader whose producers wait for this disk sends no further request.
+        outbox.tell_if_busy(&replication);
         outbox.push(&request, status);
     });
 }
