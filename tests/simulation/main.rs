@@ -89,7 +89,7 @@ const MEMORY_SEEDS: u64 = 4;
 /// The same for histories with a disk that loses flushed records.
 const BAD_DISK_SEEDS: u64 = 6;
 /// The same for histories of consumer groups.
-const GROUP_SEEDS: u64 = 6;
+const GROUP_SEEDS: u64 = 12;
 /// The same for histories of share groups, in few of which a lock expires.
 const SHARE_SEEDS: u64 = 16;
 /// The same for histories that mix everything: enough for each kind of fault to happen.
