@@ -170,6 +170,11 @@ pub trait Host: Clone + 'static {
     fn random_id(&self) -> Uuid;
     /// Waits for so long.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
+    /// Waits for so long after the [`turn_time`](Self::turn_time).
+    #[doc(hidden)]
+    fn sleep_from_turn(&self, time: Duration) -> impl Future<Output = ()> {
+        self.sleep(time)
+    }
     /// Runs a task on this thread, with the priority of the caller.
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
     /// Runs a task on this thread that does not queue behind the work for clients. The tasks that it spawns do.

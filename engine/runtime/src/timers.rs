@@ -61,6 +61,14 @@ pub fn sleep(time: Duration) -> Sleep {
     Sleep { due, id: None }
 }
 
+impl Sleep {
+    /// Waits until a moment, without reading the clock.
+    #[must_use]
+    pub fn until(due: Instant) -> Self {
+        Self { due, id: None }
+    }
+}
+
 impl Future for Sleep {
     type Output = ();
 

@@ -152,7 +152,8 @@ impl DiskBudget {
         let cost = request.cost();
         let queue = self.queue(request.lane);
         if queue.is_empty() {
-            queue.next_starts.clear();
+            // Unlike `clear`, this keeps the map's memory.
+            queue.next_starts.retain(|_, _| false);
         }
         let start = queue.charge(request.flow, cost.cast_signed());
         let ticket = Ticket { start, number };

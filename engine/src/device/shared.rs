@@ -89,7 +89,7 @@ impl SharedBudget {
             host,
             timer,
             request,
-            sample: None,
+            completed: None,
         }
     }
 }
@@ -102,7 +102,15 @@ pub(crate) struct Turn<'a, H: Host> {
     request: Request,
     ticket: Ticket,
     piece: u64,
-    sample: Option<Sample>,
+    completed: Option<Completed>,
+}
+
+/// What a request's [`Sample`] is made from, once the budget has read the clock.
+#[derive(Clone, Copy)]
+struct Completed {
+    began: Duration,
+    was_alone: bool,
+    watched: Duration,
 }
 
 impl<H: Host> Turn<'_, H> {
@@ -141,22 +149,23 @@ impl<H: Host> Turn<'_, H> {
             ticket,
             ..
         } = self;
-        let was_alone = shared.change(host, |budget, now| budget.begin(request, ticket, estimate, now));
-        let began = host.uptime();
+        let mut began = Duration::ZERO;
+        let was_alone = shared.change(host, |budget, now| {
+            began = now;
+            budget.begin(request, ticket, estimate, now)
+        });
         let mut watched = Duration::ZERO;
         let renewing = async {
             while watched < RENEWED_MAX {
-                host.sleep(TICK).await;
+                host.sleep_from_turn(TICK).await;
                 watched += TICK;
                 shared.change(host, |budget, now| budget.renew(request, ticket, now));
             }
             future::pending().await
         };
         let result = future::or(operation, renewing).await;
-        let took = host.uptime().saturating_sub(began);
-        self.sample = Some(Sample {
-            took,
-            bytes,
+        self.completed = Some(Completed {
+            began,
             was_alone,
             watched,
         });
@@ -166,7 +175,14 @@ impl<H: Host> Turn<'_, H> {
 
 impl<H: Host> Drop for Turn<'_, H> {
     fn drop(&mut self) {
-        let end = |budget: &mut DiskBudget, now| budget.end(self.request, self.ticket, now, self.sample);
-        self.shared.change(self.host, end);
+        self.shared.change(self.host, |budget, now| {
+            let sample = self.completed.map(|completed| Sample {
+                took: now.saturating_sub(completed.began),
+                bytes: self.request.bytes,
+                was_alone: completed.was_alone,
+                watched: completed.watched,
+            });
+            budget.end(self.request, self.ticket, now, sample);
+        });
     }
 }

@@ -388,6 +388,10 @@ impl Host for LinuxHost {
         millrace_runtime::sleep(time).await;
     }
 
+    async fn sleep_from_turn(&self, time: Duration) {
+        millrace_runtime::Sleep::until(self.turn_time() + time).await;
+    }
+
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         millrace_runtime::spawn(task).detach();
     }

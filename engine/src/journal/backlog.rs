@@ -15,6 +15,8 @@ pub(super) struct Backlog<C> {
     topics: FxHashMap<Uuid, VecDeque<Entry<C>>>,
     /// The keys of `topics`, in the order of their turns.
     order: VecDeque<Uuid>,
+    /// The queue that was emptied last, whose memory the next topic gets.
+    spare: VecDeque<Entry<C>>,
 }
 
 impl<C> Default for Backlog<C> {
@@ -22,6 +24,7 @@ impl<C> Default for Backlog<C> {
         Self {
             topics: FxHashMap::default(),
             order: VecDeque::new(),
+            spare: VecDeque::new(),
         }
     }
 }
@@ -39,6 +42,7 @@ impl<C> Backlog<C> {
         let topic = entry.batch.header.key.topic;
         let entries = self.topics.entry(topic).or_default();
         if entries.is_empty() {
+            *entries = std::mem::take(&mut self.spare);
             self.order.push_back(topic);
         }
         entries.push_back(entry);
@@ -60,6 +64,7 @@ impl<C> Backlog<C> {
                 // A topic that has only filled up another one's turn keeps its own.
                 return self.order.rotate_left(usize::from(is_first));
             }
+            self.spare = std::mem::take(entries);
             self.topics.remove(&topic);
             self.order.pop_front();
         }

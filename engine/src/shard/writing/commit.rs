@@ -82,14 +82,17 @@ impl<H: Host> Shard<H> {
                 mode,
                 submitted: self.0.host.turn_uptime(),
                 has_turn: turn.is_some(),
-                state: State::InFlight(Box::pin(async move {
-                    let written = match turn {
-                        // In a box, so that the future of a write without a turn stays small.
-                        Some(turn) => Box::pin(turn.run(group.bytes(), journal.write(&group))).await,
-                        None => journal.write(&group).await,
-                    };
-                    (group, written)
-                })),
+                // Two futures, so that the one without a turn stays small.
+                state: match turn {
+                    Some(turn) => State::InFlight(Box::pin(async move {
+                        let written = turn.run(group.bytes(), journal.write(&group)).await;
+                        (group, written)
+                    })),
+                    None => State::InFlight(Box::pin(async move {
+                        let written = journal.write(&group).await;
+                        (group, written)
+                    })),
+                },
             };
             // The write begins now, whatever the loop waits for next.
             future::poll_once(write.wait_end()).await;

@@ -56,7 +56,7 @@ impl<'a, H: Host> Groups<'a, H> {
                 }
             }
             self.ask();
-            let since = disk.waits_since.get().unwrap_or_else(|| host.uptime());
+            let since = disk.waits_since.get().unwrap_or_else(|| host.turn_uptime());
             disk.waits_since.set(Some(since));
             let turn = match self.wait().await {
                 Event::Entries => continue,
@@ -68,7 +68,7 @@ impl<'a, H: Host> Groups<'a, H> {
                 }
             };
             disk.waits_since.set(None);
-            disk.waited.update(|sum| sum + host.uptime().saturating_sub(since));
+            disk.waited.update(|sum| sum + host.turn_uptime().saturating_sub(since));
             // The entries may have been given up meanwhile.
             if let Some(last) = journal.due() {
                 return (journal.take_group(last), turn);
