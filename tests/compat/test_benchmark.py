@@ -171,3 +171,25 @@ def test_overload_measures_each_load_and_draws_it(tmp_path):
     assert figures["200 %: accepted batches/s"][0] > 0
     assert figures["200 %: refused fetches"] == [0]
     assert "Millrace" in (tmp_path / "overload-consumer.svg").read_text()
+
+
+def test_backlog_measures_a_slow_consumer_with_both_batch_sizes(tmp_path):
+    done = bench("backlog", "--no-kafka", "--dir", tmp_path, "--memory", "256MiB", "--rounds", 1, "--seconds", 1)
+    assert done.returncode == 0, done.stdout + done.stderr
+    [(_, figures)] = json.loads((tmp_path / "backlog.json").read_text())
+    for size in (16, 950):
+        # Each of the eight handlers takes a millisecond for a record.
+        assert 0 < dict(figures)[f"batches of {size} KB: records/s"][0] <= 8000
+
+
+@pytest.mark.soak(only=True)
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a loop device and cap it")
+def test_volume_caps_the_writes_and_removes_its_device(tmp_path):
+    done = bench("volume", "--no-kafka", "--dir", tmp_path, "--memory", "256MiB", "--mb-per-s", 10, "--rounds", 1,
+                 "--seconds", 4)
+    assert done.returncode == 0, done.stdout + done.stderr
+    [(_, figures)] = json.loads((tmp_path / "volume.json").read_text())
+    for size in ("16 KB", "1 MB"):
+        # The producers offer twice the cap.
+        assert 0 < dict(figures)[f"{size}: MB/s"][0] < 15
+    assert str(tmp_path) not in pathlib.Path("/proc/mounts").read_text()
