@@ -18,6 +18,8 @@ use super::{
 pub(super) const TICK: Duration = Duration::from_millis(5);
 /// A request counts for so long after its grant or renewal.
 const LEASE: Duration = Duration::from_millis(10);
+/// Reads in flight for each shard while a journal is in use (kernel-notes.md#reads-beside-the-journal).
+const READS_BESIDE_JOURNAL: u64 = 2;
 
 /// A request's place in its lane.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -91,6 +93,9 @@ pub(super) struct DiskBudget {
     pub(super) load: Load,
     queues: [Queue; LANES.len()],
     tickets: u64,
+    shards: u64,
+    /// Whether a journal was in use on this disk when the last read or background write arrived.
+    pub(super) is_journal_in_use: bool,
     /// When the last write ended.
     pub(super) written_at: Duration,
     pub(super) written_bytes: u64,
@@ -104,6 +109,8 @@ impl DiskBudget {
             load: Load::default(),
             queues: Default::default(),
             tickets: 0,
+            shards: shards as u64,
+            is_journal_in_use: false,
             written_at: Duration::ZERO,
             written_bytes: 0,
         }
@@ -121,6 +128,17 @@ impl DiskBudget {
     /// The bytes of one request: the disk has the next piece before it has ended the last.
     pub(super) fn piece(&self, now: Duration) -> u64 {
         (self.limit(Lane::Bulk, now) / 2 / PIECE_MIN * PIECE_MIN).clamp(PIECE_MIN, PIECE_MAX)
+    }
+
+    /// The bytes of a request's next piece. A journal write stands behind all earlier requests in the disk's queue, so
+    /// reads stay small beside it. So does background work, while the disk has requests to spare.
+    pub(super) fn piece_of(&self, request: Request, now: Duration) -> u64 {
+        let gives_way = request.lane == Lane::Read || request.is_background() && self.is_open(now);
+        if gives_way && self.is_journal_in_use {
+            PIECE_MIN
+        } else {
+            self.piece(now)
+        }
     }
 
     /// A journal write that has not asked was slow.
@@ -260,6 +278,10 @@ impl DiskBudget {
         match lane {
             Lane::Urgent => u64::MAX,
             Lane::Quiet if self.throttle.is_throttled(now) => window::MIN,
+            Lane::Read if self.is_journal_in_use => self
+                .window
+                .limit(now)
+                .min(READS_BESIDE_JOURNAL * self.shards * PIECE_MIN),
             Lane::Quiet | Lane::Bulk | Lane::Read => self.window.limit(now),
             Lane::Sync => 1,
         }
@@ -330,6 +352,26 @@ mod tests {
             let tickets = ask(&mut budget, large(lane, Flow::Other), 3);
             assert_eq!(begun(&mut budget, lane, &tickets, START), [true, true, false]);
         }
+    }
+
+    #[test]
+    fn reads_and_background_writes_give_way_to_a_journal_in_use() {
+        let mut budget = DiskBudget::new(1);
+        let mut read = large(Lane::Read, Flow::Pinned);
+        let requests = [
+            read,
+            large(Lane::Bulk, Flow::WriteBack),
+            large(Lane::Bulk, Flow::LateWriteBack),
+        ];
+        assert_eq!(requests.map(|request| budget.piece_of(request, START)), [PIECE_MAX; 3]);
+        budget.is_journal_in_use = true;
+        assert_eq!(
+            requests.map(|request| budget.piece_of(request, START)),
+            [PIECE_MIN, PIECE_MIN, PIECE_MAX]
+        );
+        read.bytes = PIECE_MIN;
+        let tickets = ask(&mut budget, read, 3);
+        assert_eq!(begun(&mut budget, Lane::Read, &tickets, START), [true, true, false]);
     }
 
     #[test]

@@ -23,7 +23,7 @@ use std::{
     sync::{
         Arc,
         atomic::{
-            AtomicI64, AtomicU64,
+            AtomicU64,
             Ordering::{Relaxed, SeqCst},
         },
     },
@@ -89,8 +89,6 @@ struct Shared {
     segments: SharedBudget,
     /// The budget of the journals, if they have a disk of their own.
     journals: Option<SharedBudget>,
-    /// When any shard last wrote its journal, ms.
-    used_ms: AtomicI64,
     /// Flushes of the file system that have begun, and that have failed.
     syncs_begun: AtomicU64,
     syncs_failed: AtomicU64,
@@ -112,7 +110,6 @@ impl Device {
             place,
             segments: SharedBudget::new(shards),
             journals: (place == JournalPlace::OtherDisk).then(|| SharedBudget::new(shards)),
-            used_ms: AtomicI64::new(i64::MIN),
             syncs_begun: AtomicU64::new(0),
             syncs_failed: AtomicU64::new(0),
             synced: AtomicU64::new(0),
@@ -135,11 +132,6 @@ impl Device {
     /// The most bytes that a journal write should have now.
     pub(crate) fn journal_piece(&self) -> u64 {
         self.journals().piece.load(Relaxed)
-    }
-
-    /// Whether a shard has just written its journal to the segments' disk.
-    pub(crate) fn is_in_use(&self, host: &impl Host) -> bool {
-        self.0.journals.is_none() && host.now_ms().abs_diff(self.0.used_ms.load(Relaxed)) < IN_USE_MS
     }
 
     pub(crate) fn is_saturated(&self, host: &impl Host) -> bool {
@@ -232,7 +224,7 @@ impl DeviceUser {
 
     /// Tells the other shards that this one began a journal write at `now_ms`.
     pub(crate) fn note_use(&self, now_ms: i64) {
-        let used_ms = &self.device.0.used_ms;
+        let used_ms = &self.device.journals().journal_used_ms;
         if now_ms.abs_diff(used_ms.load(Relaxed)) >= USE_STEP_MS {
             used_ms.store(now_ms, Relaxed);
         }

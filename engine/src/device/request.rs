@@ -56,6 +56,11 @@ impl Request {
     pub(super) fn cost(&self) -> u64 {
         self.bytes + REQUEST_COST
     }
+
+    /// Whether this is a write for which no client waits.
+    pub(super) fn is_background(&self) -> bool {
+        self.lane == Lane::Bulk && matches!(self.flow, Flow::WriteBack | Flow::Other)
+    }
 }
 
 /// A request that the disk has completed.

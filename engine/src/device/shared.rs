@@ -5,7 +5,7 @@ use std::{
     rc::Rc,
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
     },
     task::{Poll, Waker},
     time::Duration,
@@ -14,8 +14,9 @@ use std::{
 use futures_lite::future;
 
 use super::{
+    IN_USE_MS,
     budget::{DiskBudget, TICK, Ticket},
-    request::{Request, Sample},
+    request::{Lane, Request, Sample},
     window::PIECE_MAX,
 };
 use crate::{host::Host, sync::Budget};
@@ -31,6 +32,8 @@ pub(super) struct SharedBudget {
     is_saturated: AtomicBool,
     pub(super) wants_runs: AtomicBool,
     pub(super) piece: AtomicU64,
+    /// When any shard last wrote its journal to this disk, ms.
+    pub(super) journal_used_ms: AtomicI64,
 }
 
 impl SharedBudget {
@@ -41,6 +44,7 @@ impl SharedBudget {
             is_saturated: AtomicBool::new(false),
             wants_runs: AtomicBool::new(false),
             piece: AtomicU64::new(PIECE_MAX),
+            journal_used_ms: AtomicI64::new(i64::MIN),
         }
     }
 
@@ -78,7 +82,11 @@ impl SharedBudget {
         let mut piece = 0;
         let ticket = self.change(host, |budget, now| {
             budget.note_arrival(now);
-            piece = budget.piece(now);
+            // Journal writes are spared this reading of the clock.
+            if request.lane == Lane::Read || request.is_background() {
+                budget.is_journal_in_use = host.now_ms().abs_diff(self.journal_used_ms.load(Relaxed)) < IN_USE_MS;
+            }
+            piece = budget.piece_of(request, now);
             request.bytes = request.bytes.min(piece);
             budget.ask(request)
         });

@@ -1,15 +1,15 @@
-//! When the pieces of a run are written, and how large they are.
+//! When the pieces of a run are written.
 
 use std::{cell::Cell, rc::Rc};
 
 use crate::{
-    device::{Device, DeviceUser, Flow, JournalPlace, Lane, PIECE_MAX, PIECE_MIN, Turn},
+    device::{Device, DeviceUser, Flow, Lane, PIECE_MAX, Turn},
     host::Host,
     sync::WaitList,
 };
 
-/// Limits the writes of write-back: small pieces while it has time, and a larger share of the disk while it is slower
-/// than appends.
+/// Write-back's use of the disk's budget: it pauses while it has time, and has a larger share while it is slower than
+/// appends.
 pub struct Pace {
     is_behind: Cell<bool>,
     /// Bytes that may be written before the next [`Self::allow`]; `None` for any number. The last piece overdraws them.
@@ -54,17 +54,7 @@ impl Pace {
         } else {
             Flow::WriteBack
         };
-        self.disk.turn(host, Lane::Bulk, flow, bytes.min(self.piece())).await
-    }
-
-    /// A fast disk has requests to spare, and the journal's next write then waits behind little.
-    fn piece(&self) -> u64 {
-        let device = &self.disk.device;
-        if device.is_open() && !self.is_behind.get() && device.journal_place() != JournalPlace::OtherDisk {
-            PIECE_MIN
-        } else {
-            PIECE_MAX / 2
-        }
+        self.disk.turn(host, Lane::Bulk, flow, bytes).await
     }
 }
 
@@ -116,11 +106,7 @@ impl<'a, H: Host> Writer<'a, H> {
 
     /// The most bytes for this turn.
     pub(crate) fn piece(&self) -> u64 {
-        let piece = self.turn.as_ref().map_or(PIECE_MAX, Turn::piece);
-        match self.purpose {
-            Purpose::WriteBack(pace) => piece.min(pace.piece()),
-            Purpose::Recovery | Purpose::Appends(..) => piece,
-        }
+        self.turn.as_ref().map_or(PIECE_MAX, Turn::piece)
     }
 
     pub(crate) async fn run<T>(&mut self, bytes: u64, operation: impl Future<Output = T>) -> T {

@@ -115,7 +115,6 @@ impl<H: Host> Shard<H> {
             read_memory: ReadMemory::new(config.read_cache_bytes),
             index_cache: IndexCache::new(index_bytes),
             direct_until: Cell::default(),
-            reads: Budget::new(reading::segment_reads::READS_MAX),
             is_completing_index: Cell::new(false),
             producers: RefCell::new(ProducerShares::new(config.producers_max)),
             flush_timer: FlushTimer::default(),

@@ -9,7 +9,7 @@
 mod indexes;
 pub(super) mod read;
 mod read_ahead;
-pub(super) mod segment_reads;
+mod segment_reads;
 pub(super) mod segment_walk;
 pub(super) mod served;
 pub(super) mod time_lookup;

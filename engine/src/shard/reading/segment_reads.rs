@@ -27,11 +27,6 @@ use crate::{
 
 /// The name by which `logging.level` filters the lines of this module.
 const LOG_TARGET: &str = "millrace_engine::shard::segment_reads";
-/// Bytes of one read while the journal is in use: its next write stands behind all reads in the
-/// disk's queue (kernel-notes.md#reads-beside-the-journal). Divides [`CHUNK`].
-const PIECE: usize = 128 << 10;
-/// Most such reads in flight.
-pub(in crate::shard) const READS_MAX: u64 = 2;
 
 impl<H: Host> Shard<H> {
     /// The header of the cursor's next batch; `None` at the segment's end.
@@ -276,9 +271,8 @@ impl<H: Host> Shard<H> {
         let inner = &self.0;
         let file = inner.files.get_named(key, name, Missing::Refuse).await?;
         while out.len() < len {
-            let (permit, turn) = inner.read_turn(inner.disk.flow_of(key.topic), len - out.len()).await;
-            let piece = if permit.is_some() { PIECE } else { turn.piece() as usize };
-            let piece = piece.min(len - out.len());
+            let turn = inner.read_turn(inner.disk.flow_of(key.topic), len - out.len()).await;
+            let piece = (turn.piece() as usize).min(len - out.len());
             let (position, expected) = (start + out.len() as u64, out.len() + piece);
             let read = turn.run(piece as u64, file.read_behind(out, position, piece)).await;
             out = read.map_err(|source| StorageError::Io {
@@ -316,7 +310,10 @@ impl<H: Host> Shard<H> {
         let first = from / BLOCK as usize * BLOCK as usize;
         let len = align_up(until as u64, BLOCK) as usize - first;
         let path = name.path(files.logs(), &key.key, Part::Segment);
-        let bytes = file.read_at(key.index * CHUNK + first as u64, len).await;
+        let turn = self.0.read_turn(self.0.disk.flow_of(key.key.topic), len).await;
+        let bytes = turn
+            .run(len as u64, file.read_at(key.index * CHUNK + first as u64, len))
+            .await;
         let bytes = bytes.map_err(StorageError::io("read", &path))?;
         let found = bytes
             .get(from - first..until - first)

@@ -139,13 +139,12 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
             };
             let wanted = align_up(self.segment.meta.end, BLOCK).saturating_sub(start);
             let wanted = PIECE.min(wanted as usize);
-            let (permit, turn) = self.shard.0.read_turn(Flow::Other, wanted).await;
+            let turn = self.shard.0.read_turn(Flow::Other, wanted).await;
             let mut read = turn.run(wanted as u64, file.read_at(start, wanted)).await;
             if read.as_ref().is_err_and(is_unreadable) {
                 self.has_failed_io = true;
                 read = read_around(file, start, wanted).await;
             }
-            drop(permit);
             let bytes = read.as_ref().map_or(0, BytesMut::len);
             if !(self.pace)(bytes as u64).await {
                 return Err(StorageError::Truncated);

@@ -40,7 +40,7 @@ use crate::{
     log::retention::ExpiryClock,
     segment::{FileCache, Pace, cache::ReadCache, index_cache::IndexCache},
     shard::partition::Partition,
-    sync::{Budget, Permit, WaitList},
+    sync::{Budget, WaitList},
     types::PartitionMap,
 };
 
@@ -110,8 +110,6 @@ pub(super) struct Inner<H: Host> {
     pub index_cache: IndexCache,
     /// Until then large batches go straight to their segments ([`Host::uptime`]).
     pub direct_until: Cell<Duration>,
-    /// Reads in flight while the journal is in use.
-    pub reads: Rc<Budget>,
     /// The front of some active segment's index is being made.
     pub is_completing_index: Cell<bool>,
     pub producers: RefCell<ProducerShares>,
@@ -131,14 +129,8 @@ impl<H: Host> Inner<H> {
         self.disk.device.journal_place() != JournalPlace::SameFileSystem
     }
 
-    /// Waits for the turn of a read. The permit is that of a read that is likely to delay a journal write.
-    pub(super) async fn read_turn(&self, flow: Flow, bytes: usize) -> (Option<Permit>, Turn<'_, H>) {
-        let permit = if self.disk.device.is_in_use(&self.host) {
-            Some(self.reads.acquire(1).await)
-        } else {
-            None
-        };
-        (permit, self.disk.turn(&self.host, Lane::Read, flow, bytes as u64).await)
+    pub(super) async fn read_turn(&self, flow: Flow, bytes: usize) -> Turn<'_, H> {
+        self.disk.turn(&self.host, Lane::Read, flow, bytes as u64).await
     }
 
     pub(super) fn check_disk_space(&self) {
