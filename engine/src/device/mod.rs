@@ -12,6 +12,7 @@
 mod budget;
 mod load;
 mod request;
+mod share;
 mod shared;
 mod throttle;
 mod window;
@@ -34,6 +35,7 @@ use uuid::Uuid;
 
 pub(crate) use self::{
     request::{Flow, Lane},
+    share::Share,
     shared::Turn,
     window::{PIECE_MAX, PIECE_MIN},
 };
@@ -202,12 +204,28 @@ impl DeviceUser {
         }
     }
 
+    /// The share of work that belongs to no topic.
+    pub(crate) fn for_upkeep(&self) -> Share<'_> {
+        Share::Of(self, Flow::Other)
+    }
+
     /// Waits for the turn of a request for the first piece of so many bytes of a segment.
     pub(crate) async fn turn<'a, H: Host>(&'a self, host: &'a H, lane: Lane, flow: Flow, bytes: u64) -> Turn<'a, H> {
         let budget = &self.device.0.segments;
         let turn = budget.ask(host, &self.segment_timer, Request { lane, flow, bytes });
         turn.wait().await;
         turn
+    }
+
+    /// Flushes a segment at once: its writes have had their turns. The flush counts against later requests.
+    pub(crate) async fn flush<T>(&self, host: &impl Host, flow: Flow, flush: impl Future<Output = T>) -> T {
+        let request = Request {
+            lane: Lane::Bulk,
+            flow,
+            bytes: 0,
+        };
+        let turn = self.device.0.segments.ask(host, &self.segment_timer, request);
+        turn.run(0, flush).await
     }
 
     /// Queues for the turn of a write to a journal's file.

@@ -1,22 +1,22 @@
 //! Files that hold one rkyv archive: header block, then
 //! `length u64 | crc u32 | zero u32 | archive`, in whole blocks.
 
-use std::path::Path;
+use std::{io, path::Path};
 
+use bytes::BytesMut;
 use rkyv::{Serialize, api::high::HighSerializer, rancor, ser::allocator::ArenaHandle, util::AlignedVec};
 
 use crate::{
+    device::{Lane, Share},
     error::StorageError,
     format::layout::{BLOCK, FileHeader, FileKind, Format},
-    host::{Host, HostFile, OpenMode},
+    host::{Host, HostFile, OpenMode, aligned},
     late_writes,
     types::align_up,
 };
 
 /// Bytes before the archive, behind the header block.
 const PREFIX: usize = 16;
-/// Bytes copied and written at once, so that a large archive does not hold up the shard.
-const PIECE: usize = 1 << 20;
 
 /// A serialized value.
 pub(crate) struct Packed {
@@ -51,12 +51,14 @@ impl Packed {
 /// Any failure of the disk.
 pub(crate) async fn store<H: Host>(
     host: &H,
+    share: Share<'_>,
     path: &Path,
     header: FileHeader,
     archive: &Packed,
 ) -> Result<(), StorageError> {
-    let file = write(host, path, header, archive).await?;
-    file.flush().await.map_err(StorageError::io("flush", path))
+    let file = write(host, share, path, header, archive).await?;
+    let flush = share.piece(host, Lane::Bulk, 0).await;
+    flush.run(file.flush()).await.map_err(StorageError::io("flush", path))
 }
 
 /// Writes an archive's file, without a flush.
@@ -65,6 +67,7 @@ pub(crate) async fn store<H: Host>(
 /// Any failure of the disk.
 pub(crate) async fn write<H: Host>(
     host: &H,
+    share: Share<'_>,
     path: &Path,
     header: FileHeader,
     archive: &Packed,
@@ -78,14 +81,17 @@ pub(crate) async fn write<H: Host>(
     len.copy_from_slice(&(archive.bytes.len() as u64).to_le_bytes());
     crc[..4].copy_from_slice(&archive.crc.to_le_bytes());
     let end = align_up((front.len() + archive.bytes.len()) as u64, BLOCK) as usize;
-    for at in (0..end).step_by(PIECE) {
-        let mut buf = host.buffer(PIECE.min(end - at));
+    let mut at = 0;
+    while at < end {
+        let piece = share.piece(host, Lane::Bulk, (end - at) as u64).await;
+        let len = piece.bytes as usize;
+        let mut buf = host.buffer(len);
         buf.fill(0);
         overlap(&mut buf, at, &front, 0);
         overlap(&mut buf, at, &archive.bytes, front.len());
-        file.write_at(buf, at as u64)
-            .await
-            .map_err(StorageError::io("write", path))?;
+        let written = piece.run(file.write_at(buf, at as u64)).await;
+        written.map_err(StorageError::io("write", path))?;
+        at += len;
     }
     file.truncate(end as u64)
         .await
@@ -103,6 +109,21 @@ fn overlap(piece: &mut [u8], at: usize, part: &[u8], start: usize) {
     }
 }
 
+/// The first `len` bytes of a file; fewer if it has become shorter.
+async fn read<H: Host>(host: &H, share: Share<'_>, file: &H::File, len: u64) -> io::Result<BytesMut> {
+    let end = align_up(len, BLOCK);
+    let mut bytes = aligned(end as usize);
+    let mut at = 0;
+    while at < end && bytes.len() as u64 == at {
+        let piece = share.piece(host, Lane::Read, end - at).await;
+        let reading = file.read_behind(bytes, at, piece.bytes as usize);
+        at += piece.bytes;
+        bytes = piece.run(reading).await?;
+    }
+    bytes.truncate(len as usize);
+    Ok(bytes)
+}
+
 /// Reads an archive's file, and returns the version of its format with it; `None` if it is not there.
 ///
 /// # Errors
@@ -110,17 +131,17 @@ fn overlap(piece: &mut [u8], at: usize, part: &[u8], start: usize) {
 /// format.
 pub(crate) async fn load<H: Host>(
     host: &H,
+    share: Share<'_>,
     path: &Path,
     kind: FileKind,
 ) -> Result<Option<(u16, AlignedVec)>, StorageError> {
     let file = match late_writes::open(host, path, OpenMode::Existing).await {
         Ok(file) => file,
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(StorageError::io("open", path)(e)),
     };
     let len = file.size().await.map_err(StorageError::io("stat", path))?;
-    let bytes = file
-        .read_at(0, len as usize)
+    let bytes = read(host, share, &file, len)
         .await
         .map_err(StorageError::io("read", path))?;
     let (_, format) = FileHeader::decode_with_format(&bytes, kind, path)?;

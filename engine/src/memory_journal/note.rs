@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::format::{FORMAT, Identity};
 use crate::{
+    device::Share,
     error::StorageError,
     format::{
         archive::{self, Packed},
@@ -74,7 +75,7 @@ pub(crate) fn list_before<H: Host>(host: &H, dir: &Path, incarnation: u64) -> Re
 pub(crate) async fn store<H: Host>(host: &H, dir: &Path, identity: Identity, note: &Note) -> Result<(), StorageError> {
     let temporary = dir.join(format!("{:04}.memory.new", identity.shard));
     let (header, packed) = (identity.file_header(FileKind::MemoryNote), Packed::new(note));
-    archive::store(host, &temporary, header, &packed.of_format(FORMAT)).await?;
+    archive::store(host, Share::Whole, &temporary, header, &packed.of_format(FORMAT)).await?;
     let path = path(dir, identity.shard, identity.incarnation);
     (host.replace(&temporary, &path).await).map_err(StorageError::io("rename", &temporary))?;
     host.sync_dir(dir).await.map_err(StorageError::io("sync", dir))
@@ -85,7 +86,7 @@ pub(crate) async fn store<H: Host>(host: &H, dir: &Path, identity: Identity, not
 /// # Errors
 /// Those for which [`is_damage`] holds, and any failure of the disk.
 pub(crate) async fn load<H: Host>(host: &H, path: &Path) -> Result<Option<Note>, StorageError> {
-    let Some((_, archive)) = archive::load(host, path, FileKind::MemoryNote).await? else {
+    let Some((_, archive)) = archive::load(host, Share::Whole, path, FileKind::MemoryNote).await? else {
         return Ok(None);
     };
     let note = rkyv::from_bytes::<Note, rancor::Error>(&archive).map_err(|error| StorageError::Corrupt {

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::{
     collections::slab::Snapshot,
+    device::Share,
     error::StorageError,
     format::{
         archive::{self, Packed},
@@ -362,6 +363,18 @@ pub async fn store<H: Host>(
     shards: u32,
     partitions: Vec<Arc<Captured>>,
 ) -> Result<(), StorageError> {
+    store_within(host, Share::Whole, dir, name, replay_from, shards, partitions).await
+}
+
+pub(crate) async fn store_within<H: Host>(
+    host: &H,
+    share: Share<'_>,
+    dir: &Path,
+    name: Name,
+    replay_from: Position,
+    shards: u32,
+    partitions: Vec<Arc<Captured>>,
+) -> Result<(), StorageError> {
     host.create_dir(dir).await.map_err(StorageError::io("create", dir))?;
     let path = dir.join(name.file());
     let temporary = dir.join(format!("{}.new", name.file()));
@@ -389,7 +402,7 @@ pub async fn store<H: Host>(
     } else {
         pack()
     };
-    archive::store(host, &temporary, header, &packed).await?;
+    archive::store(host, share, &temporary, header, &packed).await?;
     host.replace(&temporary, &path)
         .await
         .map_err(StorageError::io("rename", &temporary))?;
@@ -472,7 +485,7 @@ async fn read<H: Host>(host: &H, path: &Path) -> Result<Checkpoint, StorageError
         position: 0,
         reason,
     };
-    let (version, archive) = archive::load(host, path, FileKind::Checkpoint)
+    let (version, archive) = archive::load(host, Share::Whole, path, FileKind::Checkpoint)
         .await?
         .ok_or_else(|| corrupt("listed but not there".into()))?;
     let checkpoint = Checkpoint::unpack(version, &archive).map_err(corrupt)?;

@@ -16,6 +16,7 @@ use rkyv::{Archive, Deserialize, Serialize, rancor};
 use uuid::Uuid;
 
 use crate::{
+    device::Share,
     error::StorageError,
     format::{
         archive::{self, Packed},
@@ -85,6 +86,16 @@ pub async fn store<H: Host>(
     shard: ShardId,
     checkpoints: &PartitionMap<HighWatermarkCheckpoint>,
 ) -> Result<(), StorageError> {
+    store_within(host, Share::Whole, dir, shard, checkpoints).await
+}
+
+pub(crate) async fn store_within<H: Host>(
+    host: &H,
+    share: Share<'_>,
+    dir: &Path,
+    shard: ShardId,
+    checkpoints: &PartitionMap<HighWatermarkCheckpoint>,
+) -> Result<(), StorageError> {
     host.create_dir(dir).await.map_err(StorageError::io("create", dir))?;
     let stored: Vec<Stored> = (checkpoints.iter())
         .map(|(key, checkpoint)| Stored {
@@ -101,7 +112,7 @@ pub async fn store<H: Host>(
     };
     let path = dir.join(format!("{shard:04}.agreed"));
     let temporary = dir.join(format!("{shard:04}.agreed.new"));
-    archive::write(host, &temporary, header, &Packed::new(&stored)).await?;
+    archive::write(host, share, &temporary, header, &Packed::new(&stored)).await?;
     host.replace(&temporary, &path)
         .await
         .map_err(StorageError::io("rename", &temporary))
@@ -150,7 +161,7 @@ pub async fn load<H: Host>(host: &H, dir: &Path) -> Result<PartitionMap<HighWate
 }
 
 async fn read<H: Host>(host: &H, path: &Path) -> Result<Vec<Stored>, StorageError> {
-    let Some((_, archive)) = archive::load(host, path, FileKind::HighWatermarks).await? else {
+    let Some((_, archive)) = archive::load(host, Share::Whole, path, FileKind::HighWatermarks).await? else {
         return Ok(Vec::new());
     };
     rkyv::from_bytes::<Vec<Stored>, rancor::Error>(&archive).map_err(|e| StorageError::Corrupt {

@@ -12,6 +12,7 @@ use std::path::Path;
 use rkyv::{Archive, Deserialize, Serialize, rancor, with::Skip};
 
 use crate::{
+    device::Share,
     error::StorageError,
     format::{
         archive::{self, Packed},
@@ -177,6 +178,17 @@ impl SegmentIndex {
         key: PartitionKey,
         base: Offset,
     ) -> Result<(), StorageError> {
+        self.store_within(host, Share::Whole, path, key, base).await
+    }
+
+    pub(crate) async fn store_within<H: Host>(
+        &self,
+        host: &H,
+        share: Share<'_>,
+        path: &Path,
+        key: PartitionKey,
+        base: Offset,
+    ) -> Result<(), StorageError> {
         let header = FileHeader {
             kind: FileKind::Index,
             id: key.topic,
@@ -191,12 +203,16 @@ impl SegmentIndex {
             let features = Features::TRANSACTIONS;
             Packed::new(&WithAborted { index, aborted }).of_format(Format { version: 2, features })
         };
-        archive::write(host, path, header, &packed).await.map(drop)
+        archive::write(host, share, path, header, &packed).await.map(drop)
     }
 
     /// Reads a stored index; `None` if there is none or it is damaged.
     pub async fn load<H: Host>(host: &H, path: &Path) -> Option<Self> {
-        let (version, archive) = archive::load(host, path, FileKind::Index).await.ok()??;
+        Self::load_within(host, Share::Whole, path).await
+    }
+
+    pub(crate) async fn load_within<H: Host>(host: &H, share: Share<'_>, path: &Path) -> Option<Self> {
+        let (version, archive) = archive::load(host, share, path, FileKind::Index).await.ok()??;
         if version == 1 {
             return rkyv::from_bytes::<Self, rancor::Error>(&archive).ok();
         }

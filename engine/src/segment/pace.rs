@@ -3,7 +3,7 @@
 use std::{cell::Cell, rc::Rc};
 
 use crate::{
-    device::{Device, DeviceUser, Flow, Lane, PIECE_MAX, Turn},
+    device::{Device, DeviceUser, Flow, Lane, PIECE_MAX, Share, Turn},
     host::Host,
     sync::WaitList,
 };
@@ -49,12 +49,20 @@ impl Pace {
     async fn turn<'a, H: Host>(&'a self, host: &'a H, bytes: u64) -> Turn<'a, H> {
         let may_write = || (bytes == 0 || self.allowed.get().is_none_or(|left| left > 0)).then_some(());
         self.allowed_changed.wait(may_write).await;
-        let flow = if self.is_behind.get() {
+        self.disk.turn(host, Lane::Bulk, self.flow(), bytes).await
+    }
+
+    /// The share for the checkpoint and the indexes of a pass.
+    pub(crate) fn share(&self) -> Share<'_> {
+        Share::Of(&self.disk, self.flow())
+    }
+
+    fn flow(&self) -> Flow {
+        if self.is_behind.get() {
             Flow::LateWriteBack
         } else {
             Flow::WriteBack
-        };
-        self.disk.turn(host, Lane::Bulk, flow, bytes).await
+        }
     }
 }
 
@@ -121,9 +129,10 @@ impl<'a, H: Host> Writer<'a, H> {
 
     /// Runs a flush. That of appends follows their last write at once, or they would wait for another round.
     pub(crate) async fn flush<T>(&mut self, host: &'a H, flush: impl Future<Output = T>) -> T {
-        if !self.is_for_appends() {
-            self.wait_turn(host, 0).await;
+        if let Purpose::Appends(disk, flow) = self.purpose {
+            return disk.flush(host, flow, flush).await;
         }
+        self.wait_turn(host, 0).await;
         self.run(0, flush).await
     }
 }

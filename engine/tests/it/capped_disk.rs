@@ -223,3 +223,24 @@ fn small_batches_that_wait_together_are_written_once() {
         }
     }
 }
+
+#[test]
+fn large_checkpoints_leave_a_quiet_topic_quick() {
+    let got = run(async |host| {
+        let node = Node::open(&host, 16, Volume::Even).await;
+        for (shard, topic) in node.shards.iter().cloned().zip(100..) {
+            for partition in 0..4_000 {
+                shard.add_partition(LogState::new(key(topic, partition)), LogConfig::default());
+            }
+            let host = host.clone();
+            node.host.spawn(async move {
+                loop {
+                    host.sleep(1_000 * MS).await;
+                    shard.flush_all().await.expect("written");
+                }
+            });
+        }
+        node.measure(JAVA).await
+    });
+    assert!(got.quiet_p99 <= 80 * MS, "{got:.2?}");
+}

@@ -8,7 +8,7 @@ use std::{
 };
 
 use millrace_engine::{
-    Offset, PartitionMap, ShardId, StorageError,
+    Offset, PartitionMap, StorageError,
     format::layout,
     host::Host,
     recovery::high_watermark_checkpoint::{self, HighWatermarkCheckpoint},
@@ -93,14 +93,7 @@ pub async fn note<P: Platform>(replication: &Replication<P>) {
         return;
     }
     let dir = layout::high_watermark_dir(&replication.context.shared.data_dir);
-    match high_watermark_checkpoint::store(
-        &replication.context.host,
-        &dir,
-        ShardId(replication.context.shard as u32),
-        &noted,
-    )
-    .await
-    {
+    match replication.context.engine.store_high_watermarks(&dir, &noted).await {
         Ok(()) => {
             checkpoints.known.replace(noted);
             checkpoints.failed.set(false);

@@ -8,6 +8,7 @@
 use std::rc::Rc;
 
 use crate::{
+    device::Share,
     error::ReadError,
     format::{
         batch::{self, BatchHeader},
@@ -95,7 +96,8 @@ impl<H: Host> Shard<H> {
         let name = partition.name_of(segment.meta.base);
         let path = name.path(self.0.files.logs(), &partition.key, Part::Index);
         let memory = self.0.read_memory.for_load().await;
-        let stored = SegmentIndex::load(&self.0.host, &path).await;
+        let share = Share::Of(&self.0.disk, self.0.disk.flow_of(partition.key.topic));
+        let stored = SegmentIndex::load_within(&self.0.host, share, &path).await;
         drop(memory);
         if let Some(mut stored) = stored {
             stored.forget_from(until);
@@ -205,7 +207,9 @@ impl<H: Host> Shard<H> {
     async fn store_index(&self, partition: &Partition, base: Offset, index: &SegmentIndex) {
         let path = index_path(self.0.files.logs(), &partition.key, base);
         let truncations = partition.truncations();
-        let stored = index.store(&self.0.host, &path, partition.key, base).await;
+        let stored = index
+            .store_within(&self.0.host, self.0.pace.share(), &path, partition.key, base)
+            .await;
         // One that a reader made before may lack the last batches.
         self.0.index_cache.forget(partition.key, base);
         if let Err(error) = stored

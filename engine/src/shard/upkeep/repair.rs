@@ -51,7 +51,8 @@ impl<H: Host> Shard<H> {
         job.front.set(Some(base));
         job.check()?;
         let name = partition.name_of(base);
-        let index = SegmentIndex::load(&self.0.host, &job.path(name, Part::Index)).await;
+        let index =
+            SegmentIndex::load_within(&self.0.host, self.0.disk.for_upkeep(), &job.path(name, Part::Index)).await;
         job.check()?;
         let lists_all = index.is_some() && name.generation > 0;
         let aborted = index.map_or_else(Vec::new, |index| index.aborted_from(base).to_vec());

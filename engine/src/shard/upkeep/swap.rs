@@ -20,6 +20,7 @@ use std::{ops::Range, path::PathBuf};
 
 use crate::{
     compaction::{CleanError, output::Output},
+    device::Flow,
     error::StorageError,
     host::{Host, HostFile, OpenMode},
     late_writes,
@@ -97,9 +98,16 @@ impl<H: Host> RewriteJob<'_, H> {
             len: 0,
         };
         let (output, replaced_below) = copy(&mut new).await?;
-        self.checked(new.file.flush().await.map_err(StorageError::io("flush", &new.path)))?;
+        let disk = &self.shard.0.disk;
+        let flushed = disk.flush(host, Flow::Other, new.file.flush()).await;
+        self.checked(flushed.map_err(StorageError::io("flush", &new.path)))?;
         let index = self.path(name, Part::Index);
-        self.checked(output.index.store(host, &index, key, name.base).await)?;
+        self.checked(
+            output
+                .index
+                .store_within(host, disk.for_upkeep(), &index, key, name.base)
+                .await,
+        )?;
         let renamed = host.replace(&new.path, &self.path(name, Part::Segment)).await;
         self.checked(renamed.map_err(StorageError::io("rename", &new.path)))?;
         let dir = segment::partition_dir(self.shard.0.files.logs(), &key);

@@ -123,8 +123,9 @@ impl<H: Host> Shard<H> {
         index: &SegmentIndex,
     ) -> Result<Option<PathBuf>, StorageError> {
         let (inner, path) = (&self.0, walk.path(Part::Index));
+        let share = inner.disk.for_upkeep();
         let is_damaged = async || {
-            let loaded = archive::load(&inner.host, &path, FileKind::Index).await;
+            let loaded = archive::load(&inner.host, share, &path, FileKind::Index).await;
             walk.check().map(|()| loaded.is_err_and(|error| !error.is_shortage()))
         };
         let rebuild = async {
@@ -133,7 +134,9 @@ impl<H: Host> Shard<H> {
                 return Ok(None);
             }
             inner.reaper.remove_file(&path);
-            let stored = index.store(&inner.host, &path, partition.key, walk.name.base).await;
+            let stored = index
+                .store_within(&inner.host, share, &path, partition.key, walk.name.base)
+                .await;
             let stored = walk.check().and(stored);
             stored.inspect_err(|_| inner.reaper.remove_file(&path))?;
             Ok(Some(path.clone()))
@@ -179,7 +182,9 @@ impl<H: Host> Shard<H> {
     async fn batches_behind_damage(&self, partition: &Partition, offset: Offset, max_bytes: u64) -> Option<Vec<Batch>> {
         let segment = partition.written_segment(offset)?;
         let mut walk = Walk::begin(self, partition, segment, async |_| true).await.ok()?;
-        if let Some(index) = SegmentIndex::load(&self.0.host, &walk.path(Part::Index)).await {
+        if let Some(index) =
+            SegmentIndex::load_within(&self.0.host, self.0.disk.for_upkeep(), &walk.path(Part::Index)).await
+        {
             walk.skip_to(index.position_of(offset));
         }
         let (mut batches, mut bytes) = (Vec::new(), 0);

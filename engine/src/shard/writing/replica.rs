@@ -8,7 +8,7 @@
 //!   segment, or below records that replaced those that compaction removed. The partition goes
 //!   offline instead, and the replica is copied again.
 
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::{cell::RefCell, path::Path, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 
@@ -21,6 +21,7 @@ use crate::{
     },
     host::Host,
     log::{LogState, SegmentMeta, Truncation},
+    recovery::high_watermark_checkpoint::{self, HighWatermarkCheckpoint},
     segment::{Missing, SegmentName, index_path, segment_path},
     shard::{
         Shard,
@@ -33,7 +34,7 @@ use crate::{
         writing::append::Source,
     },
     sync::Permit,
-    types::{LeaderEpoch, Offset, PartitionKey, align_up},
+    types::{LeaderEpoch, Offset, PartitionKey, PartitionMap, align_up},
 };
 
 /// The name by which `logging.level` filters the lines of this module.
@@ -71,6 +72,21 @@ impl<H: Host> Shard<H> {
             partition.state.borrow_mut().settle_transactions();
             partition.waits.high_watermark_moved(to);
         }
+    }
+
+    /// As [`high_watermark_checkpoint::store`], within the disk's budget.
+    ///
+    /// # Errors
+    /// Any failure of the disk.
+    #[doc(hidden)]
+    pub async fn store_high_watermarks(
+        &self,
+        dir: &Path,
+        checkpoints: &PartitionMap<HighWatermarkCheckpoint>,
+    ) -> Result<(), StorageError> {
+        let inner = &self.0;
+        let share = inner.disk.for_upkeep();
+        high_watermark_checkpoint::store_within(&inner.host, share, dir, inner.config.shard, checkpoints).await
     }
 
     /// Batches from the one that holds `offset` to the log end, durable or not, until they are

@@ -312,7 +312,8 @@ impl<H: Host> Shard<H> {
         let dir = inner.config.checkpoint_dir();
         // The names of these files are durable, so recovery may insist on them.
         let journal_files = inner.journal.files() as u32;
-        checkpoint::store(&inner.host, &dir, name, replay_from, journal_files, partitions).await?;
+        let share = inner.pace.share();
+        checkpoint::store_within(&inner.host, share, &dir, name, replay_from, journal_files, partitions).await?;
         inner.write_back.set_replay_from(replay_from);
         Ok(())
     }
