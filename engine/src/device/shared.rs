@@ -142,6 +142,13 @@ impl<H: Host> Turn<'_, H> {
         future::or(granted, check).await;
     }
 
+    /// Leaves the room of a granted request to others until it [runs](Self::run).
+    pub(crate) fn postpone(&self) {
+        self.shared.change(self.host, |budget, now| {
+            budget.end(self.request, self.ticket, now, None)
+        });
+    }
+
     /// The most bytes that the request should have now, in whole blocks.
     pub(crate) fn piece(&self) -> u64 {
         self.piece.min(self.shared.piece.load(Relaxed))

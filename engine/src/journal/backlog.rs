@@ -9,6 +9,7 @@ use rustc_hash::FxHashMap;
 use uuid::Uuid;
 
 use super::Entry;
+use crate::format::batch::RecordKind;
 
 pub(super) struct Backlog<C> {
     /// No queue is empty.
@@ -17,6 +18,8 @@ pub(super) struct Backlog<C> {
     order: VecDeque<Uuid>,
     /// The queue that was emptied last, whose memory the next topic gets.
     spare: VecDeque<Entry<C>>,
+    /// All entries are headers of batches whose own writes have not begun.
+    pub(super) is_early: bool,
 }
 
 impl<C> Default for Backlog<C> {
@@ -25,6 +28,7 @@ impl<C> Default for Backlog<C> {
             topics: FxHashMap::default(),
             order: VecDeque::new(),
             spare: VecDeque::new(),
+            is_early: false,
         }
     }
 }
@@ -39,6 +43,8 @@ impl<C> Backlog<C> {
     }
 
     pub(super) fn push(&mut self, entry: Entry<C>) {
+        let is_header = entry.batch.header.kind == RecordKind::PendingExtent;
+        self.is_early = is_header && (self.is_early || self.order.is_empty());
         let topic = entry.batch.header.key.topic;
         let entries = self.topics.entry(topic).or_default();
         if entries.is_empty() {

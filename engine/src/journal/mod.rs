@@ -386,6 +386,18 @@ impl<H: Host, C> Journal<H, C> {
         self.backlog.borrow().has(topic)
     }
 
+    /// Whether a write of the backlog would complete no append, because all of them still wait for their segments.
+    pub(crate) fn is_backlog_early(&self) -> bool {
+        self.backlog.borrow().is_early
+    }
+
+    /// Says that an append may be waiting for the backlog from now on.
+    pub(crate) fn need_backlog(&self) {
+        if std::mem::take(&mut self.backlog.borrow_mut().is_early) {
+            self.queued.wake_all();
+        }
+    }
+
     /// Makes entries of the backlog due, for a group of about so many bytes.
     pub(crate) fn release_backlog(&self, group_bytes: u64) {
         let mut backlog = self.backlog.borrow_mut();
@@ -458,6 +470,7 @@ impl<H: Host, C> Journal<H, C> {
         }
         let bytes: u64 = void.iter().map(|entry| entry.batch.header.journal_len()).sum();
         self.queue_bytes.set(self.queue_bytes.get() - bytes);
+        self.need_backlog();
         self.end_gathering();
     }
 

@@ -23,12 +23,12 @@ enum Event {
     Entries,
 }
 
-async fn granted<H: Host>(turn: Option<&Turn<'_, H>>, event: Event) -> Event {
-    match turn {
-        Some(turn) => turn.wait().await,
-        None => future::pending().await,
-    }
-    event
+async fn granted<'t, 'a, H: Host>(turn: Option<&'t Turn<'a, H>>) -> &'t Turn<'a, H> {
+    let Some(turn) = turn else {
+        return future::pending().await;
+    };
+    turn.wait().await;
+    turn
 }
 
 impl<'a, H: Host> Groups<'a, H> {
@@ -113,8 +113,19 @@ impl<'a, H: Host> Groups<'a, H> {
                 Event::QuietTurn
             }
         };
-        let bulk = granted(self.bulk.as_ref(), Event::BulkTurn);
-        let quiet = granted(self.quiet.as_ref(), Event::QuietTurn);
+        let bulk = async {
+            let turn = granted(self.bulk.as_ref()).await;
+            // A run grows until its own turn, and each later batch would take another write of the journal.
+            if journal.is_backlog_early() && self.shard.disk.wants_runs() {
+                turn.postpone();
+                journal.wait_queued(|| !journal.is_backlog_early()).await;
+            }
+            Event::BulkTurn
+        };
+        let quiet = async {
+            granted(self.quiet.as_ref()).await;
+            Event::QuietTurn
+        };
         future::or(bulk, future::or(quiet, queued)).await
     }
 }

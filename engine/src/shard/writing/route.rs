@@ -86,7 +86,8 @@ impl<H: Host> Shard<H> {
     /// partitions. Where write-back falls behind they go straight to their segments, so that they are
     /// written once, and no append has to wait for write-back.
     fn goes_to_segment(&self, header: &BatchHeader) -> bool {
-        let (inner, len) = (&self.0, header.stored_len());
+        let inner = &self.0;
+        let len = header.stored_len();
         if (header.payload_len as usize) < inner.config.direct_bytes_min {
             return len > inner.journal.record_bytes_max();
         }

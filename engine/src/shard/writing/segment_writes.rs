@@ -54,6 +54,7 @@ impl<H: Host> Shard<H> {
             if group.is_empty() {
                 return;
             }
+            self.0.journal.need_backlog();
             let written = self.write_to_segments(partition, &group, writer, false).await;
             match partition.check_here().and(written) {
                 Ok(()) => self.written_directly(partition, &group),
@@ -75,6 +76,7 @@ impl<H: Host> Shard<H> {
                 Err(error) => {
                     segment_failed(partition, &error);
                     partition.direct_writes.borrow_mut().abandon();
+                    self.0.journal.need_backlog();
                     partition.waits.events.wake_all();
                     return;
                 }

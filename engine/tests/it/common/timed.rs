@@ -15,8 +15,10 @@ const TURNS: usize = 24;
 
 /// Runs a test, and moves the clock in steps of a millisecond.
 pub(crate) fn run<T: 'static>(test: impl AsyncFnOnce(SimHost) -> T + 'static) -> T {
-    let (host, result) = (SimHost::new(), Rc::new(RefCell::new(None)));
-    let (on, out) = (host.clone(), Rc::clone(&result));
+    let host = SimHost::new();
+    let result = Rc::new(RefCell::new(None));
+    let on = host.clone();
+    let out = Rc::clone(&result);
     host.spawn(async move { _ = out.replace(Some(test(on).await)) });
     let mut process = Process::new(&host);
     for _ in 0..60_000 {
