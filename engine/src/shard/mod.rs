@@ -93,6 +93,7 @@ impl<H: Host> Shard<H> {
         let shard = Self(Rc::new(Inner {
             partitions: RefCell::default(),
             queue: Budget::new(config.queue_bytes),
+            append_line: RefCell::default(),
             topic_shares: TopicShares::default(),
             arena: Arena::new(config.recent_bytes),
             journal,

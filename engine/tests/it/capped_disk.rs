@@ -214,6 +214,24 @@ fn topics_get_similar_shares_however_much_each_has_in_flight() {
 }
 
 #[test]
+fn small_batches_get_their_share_while_large_ones_fill_the_queue_of_appends() {
+    for shards in [1, 16] {
+        let ratio = run(async move |host| {
+            let node = Node::open(&host, shards, Volume::Even).await;
+            let large = node.start(BULK, Producer { in_flight: 8, ..LARGE });
+            let small = node.start(OTHER, Producer { in_flight: 40, ..JAVA });
+            host.sleep(4_000 * MS).await;
+            large.set(0);
+            small.set(0);
+            host.sleep(6_000 * MS).await;
+            small.get() as f64 / large.get() as f64
+        });
+        println!("{shards} shards: {ratio:.2}");
+        assert!((0.75..1.33).contains(&ratio));
+    }
+}
+
+#[test]
 fn small_batches_that_wait_together_are_written_once() {
     for shards in [1, 16] {
         for volume in VOLUMES {

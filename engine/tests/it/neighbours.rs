@@ -1,7 +1,7 @@
 //! What the clients of one topic do costs those of others a bounded amount of waiting, memory and
 //! remembered producers.
 
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 use futures_lite::future::poll_once;
@@ -360,5 +360,35 @@ fn quiet_topics_pass_an_append_that_needs_the_whole_queue_but_not_for_ever() {
         }
         assert_eq!(passed, 128);
         assert!(poll_once(large).await.is_some());
+    });
+}
+
+#[test]
+fn a_full_queue_admits_the_appends_of_each_topic_in_order() {
+    run(1 << 20, async |_, shard| {
+        let mut rng = SimRng::new(1);
+        let mut held = VecDeque::new();
+        let mut waiting = Vec::new();
+        let mut last_admitted = [0; 4];
+        for number in 1..20_000 {
+            if number < 10_000 && waiting.len() < 20 {
+                let id = rng.below(4) as usize;
+                let admitting = shard.admit_for(Uuid::from_u128(id as u128), (1 << rng.below(22)) - 1);
+                waiting.push(Box::pin(async move { (id, number, admitting.await) }));
+            }
+            // The latest append has the first chance.
+            for at in (0..waiting.len()).rev() {
+                if let Some((id, number, permit)) = poll_once(&mut waiting[at]).await {
+                    assert!(std::mem::replace(&mut last_admitted[id], number) < number);
+                    held.push_back(permit);
+                    drop(waiting.remove(at));
+                } else if number < 10_000 && rng.below(200) == 0 {
+                    drop(waiting.remove(at));
+                }
+            }
+            assert!(held.iter().map(|permit| permit.bytes()).sum::<u64>() <= 9 << 17);
+            held.drain(..held.len().min(rng.below(3) as usize));
+        }
+        assert!(waiting.is_empty());
     });
 }

@@ -1,6 +1,7 @@
 //! The state of a shard, which reading, writing and upkeep share. Each part is in a file of its
 //! own, with the methods that concern only that part.
 
+mod append_line;
 mod cleaner_turn;
 mod completion;
 mod damage_marks;
@@ -24,10 +25,10 @@ use std::{
 };
 
 pub(super) use self::{
-    cleaner_turn::CleanerTurn, completion::Completion, damage_marks::DamageMarks, disk_space::DiskSpace,
-    file_reaper::FileReaper, flush_timer::FlushTimer, producer_shares::ProducerShares, read_memory::ReadMemory,
-    recent_memory::RecentMemory, replica_removal::ReplicaRemoval, small_segments::SmallSegments, staging::Staging,
-    topic_shares::TopicShares, write_back_schedule::WriteBack,
+    append_line::AppendLine, cleaner_turn::CleanerTurn, completion::Completion, damage_marks::DamageMarks,
+    disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer, producer_shares::ProducerShares,
+    read_memory::ReadMemory, recent_memory::RecentMemory, replica_removal::ReplicaRemoval,
+    small_segments::SmallSegments, staging::Staging, topic_shares::TopicShares, write_back_schedule::WriteBack,
 };
 use crate::{
     collections::arena::Arena,
@@ -84,6 +85,7 @@ pub(super) struct Inner<H: Host> {
     pub partitions: RefCell<PartitionMap<Rc<Partition>>>,
     /// Appends that wait for the disk, in bytes.
     pub queue: Rc<Budget>,
+    pub append_line: RefCell<AppendLine>,
     pub topic_shares: TopicShares,
     pub arena: Arena,
     pub journal: Journal<H, Completion>,
