@@ -404,6 +404,28 @@ fn a_waiting_fetch_outlasts_an_acl_change_unless_it_loses_its_right() {
 }
 
 #[test]
+fn a_session_outlasts_an_acl_change_unless_it_loses_its_right() {
+    let scene = &mut Scene::new(with_wide_topic(Plan::new(1).with_acls(), 2));
+    let mut consumer = Consumer::of_wide(scene, true);
+    reserve_topic(scene, "another");
+    append(scene, 3, 10);
+    assert_eq!(with_records(&consumer.fetch(scene, 0)), [3]);
+
+    reserve_topic(scene, "wide");
+    append(scene, 4, 10);
+    let without_topics = FetchRequest {
+        session_id: consumer.session.0,
+        session_epoch: consumer.session.1,
+        ..Default::default()
+    };
+    consumer.connection.write(&connection::encode(FETCH, &without_topics));
+    let frame = scene.run(async move |_| consumer.connection.next_frame().await);
+    let response = connection::decode::<FetchRequest>(FETCH, &frame.expect("a response"));
+    assert_eq!(response.error_code, ResponseError::FetchSessionIdNotFound.code());
+    assert!(response.responses.is_empty());
+}
+
+#[test]
 fn the_consumer_of_a_follower_waits_for_no_tick() {
     let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
     let scene = &mut Scene::new(Plan::new(1).set("replica.selector.class", selector));

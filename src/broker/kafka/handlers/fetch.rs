@@ -79,6 +79,15 @@ pub(crate) async fn handle_next(
 ) -> Reply {
     let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
     let mut owner = Owner::of(service, peer);
+    let outdated = service.sessions.borrow().outdated(request.session_id, &owner);
+    if let Some(partitions) = outdated.filter(|_| request.session_epoch > 0) {
+        // The client keeps its session if it may still read all partitions.
+        let mut whole = request_for(&partitions);
+        let (_, denied) = access::guard(service, peer, version, &mut whole).await.parts();
+        if denied.is_none() {
+            (service.sessions.borrow_mut()).renew(request.session_id, &partitions, owner.clone());
+        }
+    }
     let encode_with = |response: &FetchResponse, continuations: Continuations, permit: Permit| {
         let pieces = envelope::encode_continued::<FetchRequest>(response, continuations, version, correlation_id);
         Reply::encoded(service, Api::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))

@@ -7,7 +7,7 @@ use millrace_cluster::access::acl::Acls;
 use super::{Peer, Service};
 use crate::node::services::NodePlatform;
 
-/// Whose a fetch session is. It ends when the client is another one, or an ACL changes.
+/// Whose a fetch session is. It is valid for one client, under the ACLs by which it was authorized.
 #[derive(Clone, Default, Debug)]
 pub struct Owner {
     principal: Arc<str>,
@@ -24,6 +24,10 @@ impl Owner {
             principal: peer.access.principal(),
             acls: is_on.then(|| Arc::clone(service.context.view().image.acls())),
         }
+    }
+
+    pub(super) fn differs_only_in_acls(&self, other: &Self) -> bool {
+        self != other && self.principal == other.principal
     }
 }
 

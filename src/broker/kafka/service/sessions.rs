@@ -83,7 +83,7 @@ fn bytes_of(partitions: &[(SessionPartition, Wanted)]) -> usize {
 /// Why a request does not match a session. The client then starts a new one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SessionError {
-    /// The session was evicted, belongs to another core or client, or was begun under other ACLs.
+    /// The session was evicted, belongs to another core or client, or was authorized under other ACLs.
     NotFound,
     /// The epoch is not the next one.
     InvalidEpoch,
@@ -186,6 +186,21 @@ impl Sessions {
         if let Some(session) = self.by_id.remove(&id) {
             self.bytes -= session.bytes;
             self.report_use();
+        }
+    }
+
+    /// The partitions of a client's session, if ACLs have changed since they were authorized.
+    pub(crate) fn outdated(&self, id: i32, owner: &Owner) -> Option<Partitions> {
+        let session = self.by_id.get(&id)?;
+        (session.owner.differs_only_in_acls(owner)).then(|| Rc::clone(&session.partitions))
+    }
+
+    /// Continues an [outdated](Self::outdated) session under new ACLs, unless another request has changed it meanwhile.
+    pub(crate) fn renew(&mut self, id: i32, authorized: &Partitions, owner: Owner) {
+        if let Some(session) = self.by_id.get_mut(&id)
+            && Rc::ptr_eq(&session.partitions, authorized)
+        {
+            session.owner = owner;
         }
     }
 
