@@ -238,16 +238,20 @@ async fn carry<P: NodePlatform>(node: &Rc<Node<P>>, key: PartitionKey, to: usize
     // Appends continue while most of the recent batches are written to segments, so that little is
     // left for the pause.
     on(node, source, |n| async move { n.context.engine.flush_all().await }).await??;
-    let close = move |n: Rc<Node<P>>| async move { n.context.produce_gate.close(&n.context.host, key).await };
     let cores = node.router.shards();
-    for closed in concurrently(cores, (0..cores).map(|core| on(node, core, close))).await {
-        closed?;
+    // The other requests go on during the longer wait for those with `acks=0`.
+    for acks in [0, -1] {
+        let close =
+            move |n: Rc<Node<P>>| async move { n.context.produce_gates.of(acks).close(&n.context.host, key).await };
+        for closed in concurrently(cores, (0..cores).map(|core| on(node, core, close))).await {
+            closed?;
+        }
     }
     let carried = hold_and_carry(node, key, source, to, begun).await;
     if let Some(core) = core_of(node, key) {
         on(node, core, move |n| async move { wait_leading(&n, key).await }).await?;
     }
-    let open = |n: Rc<Node<P>>| async move { n.context.produce_gate.open() };
+    let open = |n: Rc<Node<P>>| async move { n.context.produce_gates.open() };
     node.router
         .broadcast(node, open)
         .await

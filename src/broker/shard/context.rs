@@ -23,7 +23,7 @@ use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::Wa
 use uuid::Uuid;
 
 use super::{
-    cleaner_stats::CleanerStats, disk_health::DiskHealth, durability, pools::Pools, produce_gate::ProduceGate,
+    cleaner_stats::CleanerStats, disk_health::DiskHealth, durability, pools::Pools, produce_gate::ProduceGates,
     scrubber_stats::ScrubberStats, settings::KnownGroups, view::View,
 };
 use crate::config::{AddedSettings, AllTopicSettings, BrokerSettings, StaticSettings};
@@ -114,7 +114,7 @@ pub struct Context<H: Host = LinuxHost> {
     pub(super) view_listeners: RefCell<Vec<ViewListener>>,
     pub(super) reserved: RefCell<Rc<Reserved>>,
     pub(crate) reserved_changed: WaitList,
-    pub(crate) produce_gate: ProduceGate,
+    pub(crate) produce_gates: ProduceGates,
     /// How often a topic has taken this shard for itself. Connections end when it grows.
     pub(crate) dismissals: Cell<u64>,
     pub(super) lease: Cell<Lease>,
@@ -164,7 +164,7 @@ impl<H: Host> Context<H> {
             view_listeners: RefCell::default(),
             reserved,
             reserved_changed: WaitList::default(),
-            produce_gate: ProduceGate::default(),
+            produce_gates: ProduceGates::new(),
             dismissals: Cell::new(0),
             lease: Cell::default(),
             promises: RefCell::default(),

@@ -11,11 +11,25 @@ use std::{
 use futures_lite::future;
 use millrace_engine::{PartitionKey, host::Host, sync::WaitList};
 
-/// Longest time for which the gate stays closed: a third of the clients' usual timeout. The disk may hang.
-const CLOSED_MAX: Duration = Duration::from_secs(10);
-/// Longest wait for the requests that have passed. They may be waiting for the followers of other partitions.
-const DRAIN_MAX: Duration = Duration::from_secs(2);
+/// The gate stays closed for a third of the clients' usual timeout. Earlier requests may be waiting for the followers of
+/// other partitions.
+const RETRIED: Limits = Limits {
+    closed: Duration::from_secs(10),
+    drain: Duration::from_secs(2),
+};
+/// A refusal drops the records of a request with `acks=0`, so these times outlast the queue of a saturated disk.
+const UNRETRIED: Limits = Limits {
+    closed: Duration::from_secs(60),
+    drain: Duration::from_secs(30),
+};
 const DRAIN_STEP: Duration = Duration::from_millis(1);
+
+struct Limits {
+    /// Longest time for which a gate stays closed. The disk may hang.
+    closed: Duration,
+    /// Longest wait for the requests that have passed.
+    drain: Duration,
+}
 
 /// Held by a request from the gate until its response.
 #[derive(Clone, Default)]
@@ -27,14 +41,46 @@ struct Closed {
     until: Instant,
 }
 
-#[derive(Default)]
+pub(crate) struct ProduceGates {
+    retried: ProduceGate,
+    unretried: ProduceGate,
+}
+
+impl ProduceGates {
+    pub(crate) fn new() -> Self {
+        Self {
+            retried: ProduceGate::new(RETRIED),
+            unretried: ProduceGate::new(UNRETRIED),
+        }
+    }
+
+    pub(crate) fn of(&self, acks: i16) -> &ProduceGate {
+        if acks == 0 { &self.unretried } else { &self.retried }
+    }
+
+    pub(crate) fn open(&self) {
+        self.retried.open();
+        self.unretried.open();
+    }
+}
+
 pub(crate) struct ProduceGate {
+    limits: Limits,
     closed: Cell<Option<Closed>>,
     opened: WaitList,
     passed: RefCell<Passed>,
 }
 
 impl ProduceGate {
+    fn new(limits: Limits) -> Self {
+        Self {
+            limits,
+            closed: Cell::default(),
+            opened: WaitList::default(),
+            passed: RefCell::default(),
+        }
+    }
+
     /// The partition whose requests must wait.
     pub(crate) fn closed_for(&self, host: &impl Host) -> Option<PartitionKey> {
         self.closed
@@ -59,15 +105,15 @@ impl ProduceGate {
         let began = host.now();
         self.closed.set(Some(Closed {
             key,
-            until: began + CLOSED_MAX,
+            until: began + self.limits.closed,
         }));
         let earlier = self.passed.take();
-        while Arc::strong_count(&earlier.0) > 1 && host.now() < began + DRAIN_MAX {
+        while Arc::strong_count(&earlier.0) > 1 && host.now() < began + self.limits.drain {
             host.sleep(DRAIN_STEP).await;
         }
     }
 
-    pub(crate) fn open(&self) {
+    fn open(&self) {
         self.closed.set(None);
         self.opened.wake_all();
     }

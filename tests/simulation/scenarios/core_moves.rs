@@ -1,7 +1,9 @@
 //! Replicas that move between the cores of their node.
 
+use std::time::Duration;
+
 use millrace_engine::{
-    PartitionKey,
+    PartitionKey, ShardId,
     disk::sim::Fault,
     kafka_batch::{self, NewRecord},
 };
@@ -127,6 +129,16 @@ fn what_cannot_be_moved_is_refused() {
     );
 }
 
+/// A batch that came out of order would be refused.
+fn send_with_acks_0(connection: &Connection, key: PartitionKey, sequence: i32) {
+    let batch = kafka_batch::build(&[NewRecord::default()], (7, 0, sequence));
+    let request = ProduceRequest {
+        acks: 0,
+        ..requests::produce([(key, batch)], 30_000)
+    };
+    connection.write(&connection::encode(requests::PRODUCE, &request));
+}
+
 #[test]
 fn a_move_drops_no_record_with_acks_0() {
     let scene = &mut Scene::new(Plan::new(1));
@@ -136,16 +148,31 @@ fn a_move_drops_no_record_with_acks_0() {
             let other = 1 - core_of(scene, 0, key(0));
             assert_eq!(begin_move(scene, 0, key(0), other), Ok(()));
         }
-        // A batch that came out of order would be refused.
-        let batch = kafka_batch::build(&[NewRecord::default()], (7, 0, sequence));
-        let request = ProduceRequest {
-            acks: 0,
-            ..requests::produce([(key(0), batch)], 30_000)
-        };
-        connection.write(&connection::encode(requests::PRODUCE, &request));
+        send_with_acks_0(&connection, key(0), sequence);
         scene.wait(5);
     }
     scene.wait(500);
     assert_eq!(scene.logged(0, "transferred a partition to another core").len(), 3);
     assert_eq!(latest_offset(scene, 0, key(0)), Ok(300));
+}
+
+#[test]
+fn a_long_move_drops_no_record_with_acks_0() {
+    let key = first_partition(Uuid::from_u128(20));
+    let scene = &mut Scene::new(Plan::new(1).with(topic_on(key, "single", &[0], &[])));
+    let connection = Connection::open(&scene.cluster, 0, CLIENT_IP).expect("it runs");
+    let core = core_of(scene, 0, key);
+    let shard = scene.cluster.port(0, ShardId(core as u32)).expect("it runs");
+    let log = shard.context.engine.partition(&key).expect("it is on this core");
+    scene.host(0).set_disk_latency(Duration::from_millis(5));
+    assert_eq!(begin_move(scene, 0, key, 1 - core), Ok(()));
+    scene.until("the log is held", |_| log.is_held());
+    scene.host(0).set_disk_latency(Duration::from_millis(800));
+    (0..10).for_each(|sequence| send_with_acks_0(&connection, key, sequence));
+    scene.wait(10_500);
+    assert!(scene.logged(0, "transferred a partition to another core").is_empty());
+    scene.host(0).set_disk_latency(Duration::ZERO);
+    scene.wait(2_000);
+    assert_eq!(core_of(scene, 0, key), 1 - core);
+    assert_eq!(latest_offset(scene, 0, key), Ok(10));
 }

@@ -107,7 +107,7 @@ pub async fn prepare(
     let named = request.topic_data.iter().map(|t| (t.name.as_str(), t.topic_id));
     view_for(service, named).await;
     wait_for_moves(service, version, &request).await;
-    let passed = service.context.produce_gate.pass();
+    let passed = service.context.produce_gates.of(request.acks).pass();
     let view = service.context.view();
     let now = service.context.wall_ms();
     let acks = request.acks;
@@ -215,7 +215,7 @@ pub async fn prepare(
 /// Waits while a partition of the request moves to another core.
 pub(crate) async fn wait_for_moves(service: &Service<impl NodePlatform>, version: i16, request: &ProduceRequest) {
     let context = &service.context;
-    let gate = &context.produce_gate;
+    let gate = context.produce_gates.of(request.acks);
     while gate
         .closed_for(&context.host)
         .is_some_and(|key| names(request, version, &context.view(), key))
