@@ -21,6 +21,8 @@ pub const CALLS_VERSION: u16 = 3;
 /// From this version on a follower sends an empty frame to say that its shard is busy.
 #[doc(hidden)]
 pub const BUSY_VERSION: u16 = 4;
+/// From this version on the partitions of a replica stream share frames.
+pub(crate) const SHARED_FRAMES_VERSION: u16 = 5;
 
 /// What a stream is for.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,5 +1,5 @@
 //! Frames between a leader and its followers. Every value is an rkyv archive, validated when it is
-//! received.
+//! received. This is the layout before version 5, from which [partitions share frames](super::frames):
 //!
 //! ```text
 //! frame of a replica stream: ┌─────────────┬─────────────────┬──────────────────────────────────────────┐
@@ -11,7 +11,7 @@
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ShardId,
     format::batch::{Batch, BatchHeader, HEADER_LEN},
@@ -209,27 +209,36 @@ pub fn encode_request(request: &Request, batches: &[Batch]) -> Vec<Bytes> {
 /// # Errors
 /// [`DecodeError`] for anything that is not one.
 pub fn decode_request(frame: &Bytes) -> Result<(Request, Vec<Batch>), DecodeError> {
-    let short = || DecodeError::new("a request that ends too early");
-    let len = u32::from_le_bytes(*frame.first_chunk::<4>().ok_or_else(short)?) as usize;
-    let head = frame.get(4..4 + len).ok_or_else(short)?;
-    let request: Request = record::decode(head)?;
+    let mut rest = frame.clone();
+    let request: Request = record::decode(&take_archive(&mut rest)?)?;
     let mut batches = Vec::new();
-    let mut at = 4 + len;
-    while at < frame.len() {
-        let header = frame[at..].first_chunk::<HEADER_LEN>().ok_or_else(short)?;
-        let header = BatchHeader::decode(header).map_err(|_| DecodeError::new("a batch header that is none"))?;
-        at += HEADER_LEN;
-        let end = at + header.payload_len as usize;
-        if end > frame.len() {
-            return Err(short());
-        }
-        batches.push(Batch {
-            header,
-            payload: frame.slice(at..end),
-        });
-        at = end;
+    while !rest.is_empty() {
+        batches.push(take_batch(&mut rest)?);
     }
     Ok((request, batches))
+}
+
+fn short() -> DecodeError {
+    DecodeError::new("a request that ends too early")
+}
+
+fn take(rest: &mut Bytes, len: u32) -> Result<Bytes, DecodeError> {
+    let len = len as usize;
+    (len <= rest.len()).then(|| rest.split_to(len)).ok_or_else(short)
+}
+
+/// Takes a length and so many bytes from the front of a frame.
+pub(super) fn take_archive(rest: &mut Bytes) -> Result<Bytes, DecodeError> {
+    let len = rest.try_get_u32_le().map_err(|_| short())?;
+    take(rest, len)
+}
+
+pub(super) fn take_batch(rest: &mut Bytes) -> Result<Batch, DecodeError> {
+    let header = rest.first_chunk::<HEADER_LEN>().ok_or_else(short)?;
+    let header = BatchHeader::decode(header).map_err(|_| DecodeError::new("a batch header that is none"))?;
+    rest.advance(HEADER_LEN);
+    let payload = take(rest, header.payload_len)?;
+    Ok(Batch { header, payload })
 }
 
 #[cfg(test)]

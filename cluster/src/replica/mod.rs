@@ -15,6 +15,8 @@
 pub mod call;
 mod comparison;
 pub mod follower;
+#[doc(hidden)]
+pub mod frames;
 pub mod leader;
 mod majority;
 pub mod message;

@@ -477,6 +477,8 @@ fn peer(data: &[u8]) {
         let again = replica::message::decode_request(&parts.concat().into()).expect("what was read can be written");
         assert_eq!((again.0, again.1.len()), (request, batches.len()));
     }
+    let _ = replica::frames::decode_requests(peer::VERSIONS.1, &Bytes::copy_from_slice(data));
+    let _ = replica::frames::decode_responses(peer::VERSIONS.1, data);
     let _ = metadata::record::decode::<replica::Answer>(data);
     let _ = metadata::record::decode::<peer::Hello>(data);
     let _ = metadata::record::decode::<peer::HelloAnswer>(data);
@@ -803,6 +805,8 @@ fn peer_seeds() -> Vec<Vec<u8>> {
     };
     vec![
         replica::message::encode_request(&request, &[]).concat(),
+        replica::frames::encode_requests(peer::VERSIONS.1, &[replica::frames::Shipment::new(request, Vec::new())])[0]
+            .concat(),
         metadata::record::encode(&hello),
     ]
 }

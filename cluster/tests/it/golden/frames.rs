@@ -4,11 +4,12 @@ use bytes::Bytes;
 use millrace_cluster::{
     metadata::{
         NodeId,
-        record::{decode, encode},
+        record::{DecodeError, decode, encode},
     },
     peer::{Hello, HelloAnswer, Introduction, StreamKind},
     replica::{
         call::{Call, CallKind, Refusal, Reply},
+        frames::{Shipment, decode_requests, decode_responses, encode_requests, encode_responses},
         message::{Answer, FollowerStatus, LogEnds, Order, Request, decode_request, encode_request},
     },
 };
@@ -172,6 +173,95 @@ fn replica_answer_1() {
         ("log start", answer(FollowerStatus::LogStart(Offset(100)))),
     ];
     check("replica-answer-1", &answers, encode, decode);
+}
+
+type Parts = (Request, Vec<(BatchHeader, Bytes)>);
+
+fn append(round: u32, payloads: &[&'static [u8]]) -> Parts {
+    let request = Request {
+        key: KEY.into(),
+        epoch: LeaderEpoch(11),
+        round,
+        high_watermark: Offset(900),
+        log_start: Offset(100),
+        order: Order::Append,
+    };
+    (request, payloads.iter().map(|payload| batch(1000, payload)).collect())
+}
+
+fn durable(round: u32) -> Answer {
+    Answer {
+        key: KEY.into(),
+        epoch: LeaderEpoch(11),
+        round,
+        status: FollowerStatus::Durable(Offset(1020)),
+    }
+}
+
+fn frames_of(version: u16, requests: &[Parts]) -> Vec<Vec<u8>> {
+    let shipments = requests.iter().cloned().map(|(request, batches)| {
+        let batches = batches.into_iter().map(|(header, payload)| Batch { header, payload });
+        Shipment::new(request, batches.collect())
+    });
+    let frames = encode_requests(version, &Vec::from_iter(shipments));
+    frames.iter().map(|parts| parts.concat()).collect()
+}
+
+fn requests_in(version: u16, frame: &[u8]) -> Result<Vec<Parts>, DecodeError> {
+    let parts = |one: Shipment| {
+        (
+            one.request,
+            one.batches.into_iter().map(|b| (b.header, b.payload)).collect(),
+        )
+    };
+    let shipments = decode_requests(version, &Bytes::copy_from_slice(frame))?;
+    Ok(shipments.into_iter().map(parts).collect())
+}
+
+#[test]
+fn replica_frames_5() {
+    let requests = vec![append(1, &[b"not aligned", b""]), append(2, &[]), append(3, &[b"last"])];
+    let frame = frames_of(5, &requests).concat();
+    assert!((0..frame.len()).all(|len| requests_in(5, &frame[..len]).is_err()));
+    assert!(requests_in(5, &[&frame[..], &[0]].concat()).is_err());
+    check(
+        "replica-requests-5",
+        &[("three", requests)],
+        |all| frames_of(5, all).concat(),
+        |frame| requests_in(5, frame),
+    );
+    check(
+        "replica-responses-5",
+        &[("two", vec![durable(1), durable(2)])],
+        |all| encode_responses(5, all)[0].concat(),
+        |frame| decode_responses(5, frame),
+    );
+}
+
+#[test]
+fn only_small_requests_share_a_frame_and_only_from_version_5() {
+    let mut requests = Vec::from_iter((0..1_000).map(|round| append(round, &[])));
+    requests[0] = append(0, &[b"a", &[1; 5_000], b"b"]);
+    requests[2] = append(2, &[&[2; 40_000]]);
+    let responses = Vec::from_iter((0..2_000).map(durable));
+    for version in [3, 4, 5] {
+        let frames = frames_of(version, &requests);
+        let read = Vec::from_iter(
+            frames
+                .iter()
+                .map(|frame| requests_in(version, frame).expect("requests")),
+        );
+        assert_eq!(read.concat(), requests);
+        assert_eq!(read[1].len(), 1);
+        assert_eq!(frames.len(), if version == 5 { 5 } else { requests.len() });
+        let frames = encode_responses(version, &responses);
+        let read = frames
+            .iter()
+            .flat_map(|parts| decode_responses(version, &parts[0]).expect("responses"));
+        assert_eq!(Vec::from_iter(read), responses);
+        assert_eq!(frames[0][0] == encode(&responses[0]), version < 5);
+    }
+    assert!(decode_responses(5, &encode(&responses)).is_err());
 }
 
 #[test]
