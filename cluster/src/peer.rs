@@ -13,7 +13,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use crate::metadata::NodeId;
 
 /// Smallest and largest version of the protocol between nodes that this build speaks.
-pub const VERSIONS: (u16, u16) = (1, 4);
+pub const VERSIONS: (u16, u16) = (1, 5);
 /// From this version on followers answer with their log start offset.
 pub const LOG_START_VERSION: u16 = 2;
 /// From this version on there are streams of [`StreamKind::Calls`].

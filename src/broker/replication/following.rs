@@ -1,22 +1,17 @@
 //! Carries out what leaders send to the followers on this shard. Each request gets a response; an
 //! append once it is durable.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::VecDeque,
-    rc::Rc,
-    time::Duration,
-};
+use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use millrace_cluster::{
     controller::leadership,
     metadata::{NodeId, record},
-    peer::{BUSY_VERSION, LOG_START_VERSION},
     replica::{
-        Answer, Request,
+        Request,
         follower::{self, Decision},
-        message::{self, FollowerStatus, Order},
+        frames::{self, Shipment},
+        message::{FollowerStatus, Order},
         repair_call::{self, RepairRequest},
     },
 };
@@ -24,7 +19,7 @@ use millrace_engine::{
     AppendError, Offset, PartitionKey, StorageError,
     format::batch::Batch,
     host::Host,
-    sync::{Permit, WaitList},
+    sync::{Permit, WaitList, concurrently},
 };
 use millrace_net::quic::LinkError;
 
@@ -33,8 +28,9 @@ use super::{
     calls::Channel,
     cuts,
     node_calls::{NodeCallError, call_node},
+    outbox::{Outbox, Owed},
     read_back,
-    services::{Platform, ReceiveFrames, SendFrames},
+    services::{Platform, ReceiveFrames},
     slot::Slot,
     streak::Streak,
 };
@@ -47,55 +43,6 @@ const TRANSFER: Duration = Duration::from_millis(50);
 /// How long a failed follower waits to be emptied before it logs why.
 const SILENT_WAIT: Duration = Duration::from_secs(3);
 
-/// Shortest time between two notices that this shard is busy, ms.
-const BUSY_NOTICE_MS: i64 = 200;
-
-/// Responses on their way to a leader.
-#[derive(Default)]
-struct Outbox {
-    /// The stream's version has [`FollowerStatus::LogStart`].
-    reports_log_start: bool,
-    /// The leader is not told before this time that the shard is busy.
-    next_notice_ms: Cell<i64>,
-    responses: RefCell<VecDeque<Bytes>>,
-    wake: WaitList,
-}
-
-impl Outbox {
-    fn push(&self, request: &Request, status: FollowerStatus) {
-        let response = Answer {
-            key: request.key,
-            epoch: request.epoch,
-            round: request.round,
-            status,
-        };
-        self.responses.borrow_mut().push_back(record::encode(&response).into());
-        self.wake.wake_all();
-    }
-
-    /// Tells the leader if load delays the responses, so that it does not take this follower for a straggler.
-    fn tell_if_busy<P: Platform>(&self, replication: &Replication<P>) {
-        let now_ms = replication.context.turn_ms();
-        if now_ms >= self.next_notice_ms.get() && replication.stragglers.borrow().is_busy(now_ms) {
-            self.next_notice_ms.set(now_ms + BUSY_NOTICE_MS);
-            self.responses.borrow_mut().push_back(Bytes::new());
-            self.wake.wake_all();
-        }
-    }
-
-    async fn send(&self, mut tx: impl SendFrames) -> LinkError {
-        loop {
-            self.wake
-                .wait(|| (!self.responses.borrow().is_empty()).then_some(()))
-                .await;
-            let responses: Vec<Vec<Bytes>> = self.responses.borrow_mut().drain(..).map(|a| vec![a]).collect();
-            if let Err(error) = tx.send(responses).await {
-                return error;
-            }
-        }
-    }
-}
-
 /// Serves the stream of node `from`, which leads partitions, until it ends.
 ///
 /// # Errors
@@ -107,36 +54,31 @@ pub async fn serve<P: Platform>(
     tx: P::Sender,
     mut rx: P::Receiver,
 ) -> Result<(), LinkError> {
-    let outbox = Rc::new(Outbox {
-        reports_log_start: version >= LOG_START_VERSION,
-        next_notice_ms: Cell::new(if version >= BUSY_VERSION { i64::MIN } else { i64::MAX }),
-        ..Outbox::default()
-    });
+    let outbox = Rc::new(Outbox::new(version));
     let handling = async {
         let mut streak = Streak::default();
         loop {
             let next = streak.next(replication, rx.next()).await;
             outbox.tell_if_busy(replication);
-            match next {
-                Ok(Some(frame)) => match message::decode_request(&frame) {
-                    Ok((request, batches)) => match request.order {
-                        // These can take as long as a pass of write-back, and other partitions wait
-                        // behind them. Their leader sends nothing more for this one meanwhile.
-                        Order::Truncate { .. } | Order::Restart { .. } => {
-                            let (replication, outbox) = (Rc::clone(replication), Rc::clone(&outbox));
-                            (replication.context.host.clone())
-                                .spawn(async move { handle(&replication, &outbox, from, request, batches).await });
-                        }
-                        _ => handle(replication, &outbox, from, request, batches).await,
-                    },
-                    Err(error) => return LinkError::Garbage(error.to_string()),
-                },
-                Ok(None) => return LinkError::Lost("the leader has closed it".into()),
-                Err(error) => return error,
+            let frame = next?.ok_or_else(|| LinkError::Lost("the leader has closed it".into()))?;
+            let shipments = frames::decode_requests(version, &frame).map_err(|e| LinkError::Garbage(e.to_string()))?;
+            streak.count(shipments.len());
+            for Shipment { request, batches, .. } in shipments {
+                match request.order {
+                    // These can take as long as a pass of write-back, and other partitions wait
+                    // behind them. Their leader sends nothing more for this one meanwhile.
+                    Order::Truncate { .. } | Order::Restart { .. } => {
+                        let replication = Rc::clone(replication);
+                        let outbox = Rc::clone(&outbox);
+                        (replication.context.host.clone())
+                            .spawn(async move { handle(&replication, &outbox, from, request, batches).await });
+                    }
+                    _ => handle(replication, &outbox, from, request, batches).await,
+                }
             }
         }
     };
-    Err(futures_lite::future::or(handling, outbox.send(tx)).await)
+    futures_lite::future::or(handling, async { Err(outbox.send(tx).await) }).await
 }
 
 async fn handle<P: Platform>(
@@ -243,7 +185,7 @@ async fn carry_out<P: Platform>(
     match decision {
         Decision::Answer(status) => Ok(Some(status)),
         Decision::Note => {
-            follow_log_start(replication, slot, request, outbox.reports_log_start.then_some(outbox));
+            follow_log_start(replication, slot, request, outbox.reports_log_start().then_some(outbox));
             Ok(None)
         }
         Decision::Truncate { to } => {
@@ -500,7 +442,7 @@ async fn append<P: Platform>(
     Ok(None)
 }
 
-/// Responds to a request once everything below `end` is durable.
+/// Responds to a request once everything below `end` is durable. Requests that arrive together share a task.
 fn answer_when_durable<P: Platform>(
     replication: &Rc<Replication<P>>,
     outbox: &Rc<Outbox>,
@@ -508,27 +450,32 @@ fn answer_when_durable<P: Platform>(
     request: &Request,
     end: Offset,
 ) {
-    let host = replication.context.host.clone();
-    let (replication, outbox, slot, request) = (
-        Rc::clone(replication),
-        Rc::clone(outbox),
-        Rc::clone(slot),
-        request.clone(),
-    );
-    host.spawn(async move {
-        let status = match slot.partition.wait_durable(end).await {
-            Ok(()) => FollowerStatus::Durable(end),
-            // The leader that ordered it has its response.
-            Err(StorageError::Truncated) => return,
-            Err(_) => FollowerStatus::Failed,
-        };
-        // More of the log is durable, so the high watermark may move further.
-        slot.update(&replication, |_, _| ());
-        if slot.replica().epoch() == request.epoch {
-            follow_log_start(&replication, &slot, &request, None);
-        }
-        // A leader whose producers wait for this disk sends no further request.
-        outbox.tell_if_busy(&replication);
-        outbox.push(&request, status);
-    });
+    let slot = Rc::clone(slot);
+    let request = request.clone();
+    if outbox.owe(Owed { slot, request, end }) {
+        let replication = Rc::clone(replication);
+        let outbox = Rc::clone(outbox);
+        replication.context.host.clone().spawn(async move {
+            let owed = outbox.take_owed();
+            concurrently(usize::MAX, owed.iter().map(|owed| respond(&replication, &outbox, owed))).await;
+        });
+    }
+}
+
+async fn respond<P: Platform>(replication: &Rc<Replication<P>>, outbox: &Outbox, owed: &Owed) {
+    let Owed { slot, request, end } = owed;
+    let status = match slot.partition.wait_durable(*end).await {
+        Ok(()) => FollowerStatus::Durable(*end),
+        // The leader that ordered it has its response.
+        Err(StorageError::Truncated) => return,
+        Err(_) => FollowerStatus::Failed,
+    };
+    // More of the log is durable, so the high watermark may move further.
+    slot.update(replication, |_, _| ());
+    if slot.replica().epoch() == request.epoch {
+        follow_log_start(replication, slot, request, None);
+    }
+    // A leader whose producers wait for this disk sends no further request.
+    outbox.tell_if_busy(replication);
+    outbox.push(request, status);
 }

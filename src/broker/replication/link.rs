@@ -8,13 +8,13 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use millrace_cluster::{
-    metadata::{NodeId, record},
+    metadata::NodeId,
     peer::{BUSY_VERSION, LOG_START_VERSION},
     replica::{
         Answer, Next, Request,
-        message::{self, FollowerStatus, Order},
+        frames::{self, Shipment},
+        message::{FollowerStatus, Order},
     },
 };
 use millrace_engine::{
@@ -375,6 +375,7 @@ impl<P: Platform> Link<P> {
 
     async fn send(self: &Rc<Self>, replication: &Rc<Replication<P>>, mut tx: P::Sender) -> Ended {
         let restarts = self.restarts.get();
+        let mut shipments = Vec::new();
         loop {
             let restarted = || self.restarts.get() != restarts;
             let due = || !self.due.borrow().is_empty();
@@ -384,7 +385,6 @@ impl<P: Platform> Link<P> {
             if restarted() {
                 return Ended::Failed(LinkError::Lost("the process of the other node has died".into()));
             }
-            let mut frames = Vec::new();
             let (mut bytes, mut looked_at) = (0, 0);
             while bytes < SEND_BYTES && looked_at < AT_ONCE {
                 let Some(key) = self.due.borrow_mut().pop_front() else {
@@ -392,15 +392,17 @@ impl<P: Platform> Link<P> {
                 };
                 looked_at += 1;
                 self.is_due.borrow_mut().remove(&key);
-                if let Some(frame) = self.frame(replication, key).await {
-                    bytes += frame.iter().map(Bytes::len).sum::<usize>();
-                    frames.push(frame);
+                if let Some(shipment) = self.next_shipment(replication, key).await {
+                    bytes += shipment.bytes();
+                    shipments.push(shipment);
                     // After the other partitions.
                     if replication.slot(&key).is_some_and(|slot| has_next(&slot, self.to.0)) {
                         self.push(key);
                     }
                 }
             }
+            let frames = frames::encode_requests(self.version.get(), &shipments);
+            shipments.clear();
             if !frames.is_empty()
                 && let Err(error) = tx.send(frames).await
             {
@@ -413,7 +415,7 @@ impl<P: Platform> Link<P> {
     }
 
     /// The next request for a partition, if one is due.
-    async fn frame(self: &Rc<Self>, replication: &Rc<Replication<P>>, key: PartitionKey) -> Option<Vec<Bytes>> {
+    async fn next_shipment(self: &Rc<Self>, replication: &Rc<Replication<P>>, key: PartitionKey) -> Option<Shipment> {
         let context = &replication.context;
         let (follower, _, lane) = self.to;
         let slot = replication.slot(&key)?;
@@ -442,7 +444,7 @@ impl<P: Platform> Link<P> {
                     Order::Restart { at } if slot.catalog().is_some() => slot.partition.retriable_below(at),
                     _ => Vec::new(),
                 };
-                return Some(message::encode_request(&request(round, order), &producers));
+                return Some(Shipment::new(request(round, order), producers));
             }
             Next::Batches { round, from } => (round, from),
         };
@@ -495,13 +497,11 @@ impl<P: Platform> Link<P> {
             leader.sent(follower, round, offsets, bytes);
             leader.high_watermark()
         })?;
-        Some(message::encode_request(
-            &Request {
-                high_watermark,
-                ..request(round, Order::Append)
-            },
-            &batches,
-        ))
+        let request = Request {
+            high_watermark,
+            ..request(round, Order::Append)
+        };
+        Some(Shipment::new(request, batches))
     }
 
     async fn receive(self: &Rc<Self>, replication: &Rc<Replication<P>>, mut rx: P::Receiver) -> Ended {
@@ -519,34 +519,42 @@ impl<P: Platform> Link<P> {
                 replication.note_load();
                 continue;
             }
-            let Ok(response) = record::decode::<Answer>(&frame) else {
+            let Ok(responses) = frames::decode_responses(self.version.get(), &frame) else {
                 return Ended::Failed(LinkError::Garbage("the answer of a follower does not decode".into()));
             };
-            let key = PartitionKey::from(response.key);
-            let Some(slot) = replication.slot(&key) else {
-                continue;
-            };
-            if !leading::is_leader_in(&slot, response.epoch) {
-                continue;
-            }
-            if let FollowerStatus::Elsewhere { shard } = response.status {
-                slot.shards.borrow_mut().insert(follower, shard);
-            }
-            leading::handle_response(replication, &slot, follower, response.round, response.status);
-            match response.status {
-                FollowerStatus::Log(_)
-                | FollowerStatus::Durable(_)
-                | FollowerStatus::LogStart(_)
-                | FollowerStatus::Elsewhere { .. } => {
-                    if has_next(&slot, follower) {
-                        to(replication, &slot, follower).push(key);
-                    }
+            streak.count(responses.len());
+            responses
+                .iter()
+                .for_each(|response| self.take_response(replication, response));
+        }
+    }
+
+    fn take_response(self: &Rc<Self>, replication: &Rc<Replication<P>>, response: &Answer) {
+        let follower = self.to.0;
+        let key = PartitionKey::from(response.key);
+        let Some(slot) = replication.slot(&key) else {
+            return;
+        };
+        if !leading::is_leader_in(&slot, response.epoch) {
+            return;
+        }
+        if let FollowerStatus::Elsewhere { shard } = response.status {
+            slot.shards.borrow_mut().insert(follower, shard);
+        }
+        leading::handle_response(replication, &slot, follower, response.round, response.status);
+        match response.status {
+            FollowerStatus::Log(_)
+            | FollowerStatus::Durable(_)
+            | FollowerStatus::LogStart(_)
+            | FollowerStatus::Elsewhere { .. } => {
+                if has_next(&slot, follower) {
+                    to(replication, &slot, follower).push(key);
                 }
-                FollowerStatus::NotYet => self.push_later(replication, key, NOT_YET),
-                // New metadata is on its way.
-                FollowerStatus::Stale => self.push_later(replication, key, FAILED),
-                FollowerStatus::Failed => self.push_later(replication, key, FAILED),
             }
+            FollowerStatus::NotYet => self.push_later(replication, key, NOT_YET),
+            // New metadata is on its way.
+            FollowerStatus::Stale => self.push_later(replication, key, FAILED),
+            FollowerStatus::Failed => self.push_later(replication, key, FAILED),
         }
     }
 }

@@ -21,6 +21,7 @@ mod incoming_calls;
 pub mod leading;
 mod link;
 pub mod node_calls;
+mod outbox;
 mod outgoing_calls;
 pub mod partition_operations;
 mod read_back;

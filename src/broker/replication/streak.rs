@@ -1,5 +1,5 @@
 //! Keeps a stream with a backlog from holding its shard. The window of a stream has room for tens of thousands of
-//! small frames, and urgent tasks cannot interrupt a task.
+//! small requests, and urgent tasks cannot interrupt a task.
 
 use std::{future::poll_fn, pin::pin, time::Instant};
 
@@ -7,25 +7,32 @@ use millrace_engine::host::Host;
 
 use super::{Replication, services::Platform};
 
-/// This takes a few milliseconds. Fewer frames would let clients add work faster than followers finish it.
-const FRAMES_MAX: usize = 1_024;
+/// This takes a few milliseconds. Fewer messages would let clients add work faster than followers finish it.
+const MESSAGES_MAX: usize = 1_024;
 
 /// The frames of a stream since it was last empty.
 #[derive(Default)]
 pub(super) struct Streak {
-    frames: usize,
+    /// Requests or responses since other tasks last ran.
+    messages: usize,
     first_yield: Option<Instant>,
 }
 
 impl Streak {
-    /// Waits for the next `frame`. Other tasks run after every [`FRAMES_MAX`], and a backlog that lasts counts as load.
+    /// Counts the messages of the last frame, which has counted as one so far.
+    pub(super) fn count(&mut self, messages: usize) {
+        self.messages += messages.saturating_sub(1);
+    }
+
+    /// Waits for the next `frame`. Other tasks run after every [`MESSAGES_MAX`], and a lasting backlog counts as load.
     pub(super) async fn next<P: Platform, T>(
         &mut self,
         replication: &Replication<P>,
         frame: impl Future<Output = T>,
     ) -> T {
-        self.frames += 1;
-        if self.frames.is_multiple_of(FRAMES_MAX) {
+        self.messages += 1;
+        if self.messages >= MESSAGES_MAX {
+            self.messages = 0;
             let host = &replication.context.host;
             let began = *self.first_yield.get_or_insert_with(|| host.now());
             host.yield_now().await;
