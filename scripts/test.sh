@@ -146,8 +146,9 @@ documentation() {
     check "documentation" linted test "${PACKAGES[@]}" --doc --quiet
 }
 
-cores_without_io() {
+fewer_features() {
   check "the cores without I/O" cargo check --quiet -p millrace-engine -p millrace-net -p millrace-client --no-default-features
+  check "millrace-bench without librdkafka" cargo check --quiet -p millrace-bench
 }
 
 # Rust tests
@@ -264,7 +265,7 @@ checks() { # PYTEST ARGUMENTS…
   lint
   clippy
   documentation
-  cores_without_io
+  fewer_features
   can_run "tests with the last release" python3 || return 0
   check "installing clients" tools clients
   select_client_tests "$@" --part=release
@@ -285,7 +286,7 @@ rust() {
   clippy
   rust_tests
   documentation
-  cores_without_io
+  fewer_features
   finish_background
 }
 

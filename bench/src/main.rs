@@ -21,6 +21,7 @@ mod floor_ring;
 mod floor_server;
 mod latency;
 mod load;
+mod machine;
 mod memory;
 mod metrics;
 mod payload;

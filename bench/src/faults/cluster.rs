@@ -13,12 +13,17 @@ use tempfile::TempDir;
 use super::{
     Options,
     cases::Case,
-    disk::Disk,
-    host::{self, Interrupt},
     network::{NODES, Network, address},
     producer::RECORD_BYTES,
 };
-use crate::{Outcome, target::kafka};
+use crate::{
+    Outcome,
+    machine::{
+        disk::Disk,
+        host::{self, Interrupt},
+    },
+    target::kafka,
+};
 
 const CLIENT_PORT: u16 = 9092;
 /// Millrace's port for other nodes, and Kafka's for its controllers.

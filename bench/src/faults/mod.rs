@@ -9,8 +9,6 @@
 
 mod cases;
 mod cluster;
-pub(crate) mod disk;
-pub(crate) mod host;
 mod network;
 mod producer;
 mod results;
@@ -22,9 +20,10 @@ use std::{fs, path::PathBuf};
 
 use clap::{ValueEnum, value_parser};
 
-use self::{cases::Case, cluster::Broker, host::Interrupt, results::Results};
+use self::{cases::Case, cluster::Broker, results::Results};
 use crate::{
     Outcome,
+    machine::host::{self, Interrupt},
     memory::Memory,
     target::{self, kafka},
 };

@@ -5,8 +5,7 @@ use std::{fs::File, net::Ipv4Addr, os::fd::AsFd, process::Command, thread};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::host;
-use crate::Outcome;
+use crate::{Outcome, machine::host};
 
 /// The ids of the nodes.
 pub(super) const NODES: [u8; 3] = [1, 2, 3];

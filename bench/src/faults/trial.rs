@@ -9,13 +9,15 @@ use super::{
     Options,
     cases::{Case, Fault},
     cluster::{Broker, Cluster},
-    host::{self, Interrupt},
     network::Network,
     producer::Producer,
     roles::{self, Roles},
     statistics::{self, Summary},
 };
-use crate::Outcome;
+use crate::{
+    Outcome,
+    machine::host::{self, Interrupt},
+};
 
 /// Longest wait for each step of a cluster's start.
 const START: Duration = Duration::from_secs(120);

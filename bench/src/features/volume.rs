@@ -13,9 +13,8 @@ use millrace_client::requests::wire;
 
 use super::{Common, Subject, plain_clients, quota::Quota};
 use crate::{
-    Outcome,
-    faults::{disk::Disk, host::Interrupt},
-    load,
+    Outcome, load,
+    machine::{disk::Disk, host::Interrupt},
     payload::{self, Codec},
     target::Target,
     workload::Workload,

@@ -1,4 +1,4 @@
-//! What `faults` needs of the host: root, other programs, and waits that a signal ends.
+//! What `faults` and `volume` need of the host: root, other programs, and waits that a signal ends.
 
 use std::{
     env,
@@ -26,10 +26,10 @@ const PROGRAMS: [(&str, &str); 6] = [
     ("fsfreeze", "util-linux"),
 ];
 /// How soon a wait notices a signal.
-pub(super) const POLL: Duration = Duration::from_millis(50);
+pub(crate) const POLL: Duration = Duration::from_millis(50);
 
 /// Fails unless this process is root and finds every program.
-pub(super) fn check(needs_java: bool) -> Outcome<()> {
+pub(crate) fn check(needs_java: bool) -> Outcome<()> {
     if !rustix::process::geteuid().is_root() {
         return Err("faults needs root, because it makes network namespaces and mounts loop devices".into());
     }
@@ -46,7 +46,7 @@ pub(super) fn check(needs_java: bool) -> Outcome<()> {
 }
 
 /// Runs a program to its end. It gets its own process group, so that Ctrl-C cannot end it halfway.
-pub(super) fn run(command: &mut Command) -> Outcome<()> {
+pub(crate) fn run(command: &mut Command) -> Outcome<()> {
     let output = command.process_group(0).output();
     let output = output.map_err(|e| format!("{command:?}: {e}"))?;
     match output.status.success() {
@@ -56,7 +56,7 @@ pub(super) fn run(command: &mut Command) -> Outcome<()> {
 }
 
 /// Prints the error of a cleanup step, so that the other steps still run.
-pub(super) fn warn(cleanup: Outcome<()>) {
+pub(crate) fn warn(cleanup: Outcome<()>) {
     use std::io::Write;
     if let Err(error) = cleanup {
         // `eprintln!` would panic if the terminal has closed.

@@ -100,13 +100,13 @@ impl Disk {
     }
 
     /// Makes every write wait.
-    pub(super) fn freeze(&mut self) -> Outcome<()> {
+    pub(crate) fn freeze(&mut self) -> Outcome<()> {
         self.fsfreeze("--freeze")?;
         self.is_frozen = true;
         Ok(())
     }
 
-    pub(super) fn thaw(&mut self) -> Outcome<()> {
+    pub(crate) fn thaw(&mut self) -> Outcome<()> {
         if self.is_frozen {
             self.fsfreeze("--unfreeze")?;
             self.is_frozen = false;
