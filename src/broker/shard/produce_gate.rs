@@ -11,8 +11,8 @@ use std::{
 use futures_lite::future;
 use millrace_engine::{PartitionKey, host::Host, sync::WaitList};
 
-/// The gate stays closed for a third of the clients' usual timeout. Earlier requests may be waiting for the followers of
-/// other partitions.
+/// The gate stays closed for a third of the clients' usual timeout. Earlier requests may be waiting for the followers
+/// of other partitions.
 const RETRIED: Limits = Limits {
     closed: Duration::from_secs(10),
     drain: Duration::from_secs(2),
