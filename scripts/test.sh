@@ -47,10 +47,11 @@ export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-none}
 # Clients that only tests use are not optimised: those in Go, and librdkafka, which takes a minute. It
 # goes by CFLAGS alone, all other C code by HOST_CFLAGS.
 export CFLAGS=${CFLAGS:-"-O0 -g0"} HOST_CFLAGS=${HOST_CFLAGS:-"-O1 -g0"} GOFLAGS=${GOFLAGS:-"'-gcflags=all=-N -l'"}
-# Rust tests whose subject is a time. Client tests of that kind have the marker `alone`.
+# Rust tests whose result depends on a time. Client tests of that kind have the marker `alone`.
 RUST_ALONE=(
   a_busy_task_that_yields_holds_up_neither_timers_nor_sockets
   background_tasks_get_a_small_part_of_a_busy_thread
+  produce_requests_allocate_and_read_the_clock_seldom
 )
 # Client tests that run side by side. One runs up to three brokers and a JVM but waits most of the
 # time, so two cores bear four.
