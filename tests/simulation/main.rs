@@ -93,7 +93,7 @@ const GROUP_SEEDS: u64 = 12;
 /// The same for histories of share groups, in few of which a lock expires.
 const SHARE_SEEDS: u64 = 16;
 /// The same for histories that mix everything: enough for each kind of fault to happen.
-const MIXED_SEEDS: u64 = 20;
+const MIXED_SEEDS: u64 = 30;
 /// The same for histories of one node, of five, of pinned cores, and of an upgrade.
 const SHAPE_SEEDS: u64 = 4;
 /// The same for histories of two clusters and a mirror: one for each ending.
