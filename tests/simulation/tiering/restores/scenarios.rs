@@ -179,7 +179,7 @@ fn an_inherited_backup_that_ends_in_a_page_is_replaced_although_the_first_upload
 fn deleted_topics_come_back_outlive_their_points_and_leave_nothing_when_they_are_deleted_again() {
     const SUFFIX: &str = "-again";
     expect(|| {
-        let mut site = Site::busy(plan().set(RETENTION, 60_000), 1_200)?;
+        let mut site = Site::busy(plan().set(RETENTION, 60_000), 1_800)?;
         let newest = |site: &Site| {
             Some(
                 *site.audits[0]
