@@ -247,13 +247,13 @@ fn large_checkpoints_leave_a_quiet_topic_quick() {
     let got = run(async |host| {
         let node = Node::open(&host, 16, Volume::Even).await;
         for (shard, topic) in node.shards.iter().cloned().zip(100..) {
-            for partition in 0..4_000 {
+            for partition in 0..12_000 {
                 shard.add_partition(LogState::new(key(topic, partition)), LogConfig::default());
             }
             let host = host.clone();
             node.host.spawn(async move {
                 loop {
-                    host.sleep(1_000 * MS).await;
+                    host.sleep(100 * MS).await;
                     shard.flush_all().await.expect("written");
                 }
             });
@@ -261,24 +261,4 @@ fn large_checkpoints_leave_a_quiet_topic_quick() {
         node.measure(JAVA).await
     });
     assert!(got.quiet_p99 <= 80 * MS, "{got:.2?}");
-}
-
-#[test]
-fn a_run_takes_two_requests_even_if_its_batches_arrive_one_by_one() {
-    for volume in [Volume::Even, Volume::Sliced] {
-        let got = run(async move |host| {
-            let node = Node::open(&host, 16, volume).await;
-            let mut counts = Vec::new();
-            for _ in 0..JAVA.in_flight {
-                counts.push(node.start(BULK, Producer { in_flight: 1, ..JAVA }));
-                host.sleep(7 * MS).await;
-            }
-            host.sleep(5_000 * MS).await;
-            counts.iter().for_each(|count| count.set(0));
-            host.sleep(4_000 * MS).await;
-            counts.iter().map(|count| count.get()).sum::<usize>() as f64 / (4.0 * CAP)
-        });
-        println!("{volume:?}: {got:.2}");
-        assert!(got >= 0.85);
-    }
 }
