@@ -206,7 +206,12 @@ impl DeviceUser {
 
     /// The share of work that belongs to no topic.
     pub(crate) fn for_upkeep(&self) -> Share<'_> {
-        Share::Of(self, Flow::Other)
+        Share::Segments(self, Flow::Other)
+    }
+
+    /// The share of the files beside the journals, and of the flushes that no append waits for.
+    pub(crate) fn for_journal_upkeep(&self) -> Share<'_> {
+        Share::Journals(self, Flow::Other)
     }
 
     /// Waits for the turn of a request for the first piece of so many bytes of a segment.
@@ -215,17 +220,6 @@ impl DeviceUser {
         let turn = budget.ask(host, &self.segment_timer, Request { lane, flow, bytes });
         turn.wait().await;
         turn
-    }
-
-    /// Flushes a segment at once: its writes have had their turns. The flush counts against later requests.
-    pub(crate) async fn flush<T>(&self, host: &impl Host, flow: Flow, flush: impl Future<Output = T>) -> T {
-        let request = Request {
-            lane: Lane::Bulk,
-            flow,
-            bytes: 0,
-        };
-        let turn = self.device.0.segments.ask(host, &self.segment_timer, request);
-        turn.run(0, flush).await
     }
 
     /// Queues for the turn of a write to a journal's file.

@@ -1,25 +1,43 @@
 //! The way to the disk for code that runs both in a shard and before any shard has started.
 
-use super::{DeviceUser, Flow, Lane, PIECE_MAX, Turn};
+use super::{DeviceUser, Flow, Lane, PIECE_MAX, Request, Turn};
 use crate::host::Host;
 
-/// The part of the segments' disk that a series of requests may use.
+/// The part of a disk that a series of requests may use.
 #[derive(Clone, Copy)]
 pub(crate) enum Share<'a> {
     /// Recovery and tools have the disk to themselves.
     Whole,
-    Of(&'a DeviceUser, Flow),
+    Segments(&'a DeviceUser, Flow),
+    Journals(&'a DeviceUser, Flow),
 }
 
 impl<'a> Share<'a> {
     /// Waits until the first piece of so many bytes may be read or written.
     pub(crate) async fn piece<H: Host>(self, host: &'a H, lane: Lane, bytes: u64) -> Piece<'a, H> {
-        let turn = match self {
-            Self::Whole => None,
-            Self::Of(disk, flow) => Some(disk.turn(host, lane, flow, bytes).await),
-        };
+        let turn = self.ask(host, lane, bytes);
+        if let Some(turn) = &turn {
+            turn.wait().await;
+        }
         let bytes = bytes.min(turn.as_ref().map_or(PIECE_MAX, Turn::piece));
         Piece { bytes, turn }
+    }
+
+    /// Flushes a file or a folder at once: its writes have had their turns. The flush counts against later requests.
+    pub(crate) async fn flush<T>(self, host: &'a impl Host, flush: impl Future<Output = T>) -> T {
+        let turn = self.ask(host, Lane::Bulk, 0);
+        Piece { bytes: 0, turn }.run(flush).await
+    }
+
+    fn ask<H: Host>(self, host: &'a H, lane: Lane, bytes: u64) -> Option<Turn<'a, H>> {
+        match self {
+            Self::Whole => None,
+            Self::Segments(disk, flow) => {
+                let request = Request { lane, flow, bytes };
+                Some(disk.device.0.segments.ask(host, &disk.segment_timer, request))
+            }
+            Self::Journals(disk, flow) => Some(disk.ask_for_journal(host, lane, flow, bytes)),
+        }
     }
 }
 

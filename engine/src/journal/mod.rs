@@ -30,7 +30,7 @@ use std::{
 use uuid::Uuid;
 
 use crate::{
-    device::{DeviceUser, Flow, IN_USE_MS, Lane, PIECE_MAX, Turn},
+    device::{IN_USE_MS, Lane, Share},
     error::StorageError,
     format::{
         batch::Batch,
@@ -250,14 +250,14 @@ impl<H: Host, C> Journal<H, C> {
             required: Cell::default(),
             stored: Cell::default(),
         };
-        journal.add_slot(None, 0, u64::MAX).await?;
+        journal.add_slot(Share::Whole, 0, u64::MAX).await?;
         Ok(journal)
     }
 
     /// Adds a file to the ring, with all its blocks written once; returns false if that takes more
     /// than `room` bytes. A file that is there with the right length and header is used as it is.
     /// It is flushed in any case: the process that wrote it may have been killed before it did.
-    async fn add_slot(&self, disk: Option<&DeviceUser>, slot: u32, room: u64) -> Result<bool, StorageError> {
+    async fn add_slot(&self, share: Share<'_>, slot: u32, room: u64) -> Result<bool, StorageError> {
         let path = slot_path(&self.config.dir, self.config.shard, slot);
         let fail = |operation| {
             let path = path.clone();
@@ -286,18 +286,18 @@ impl<H: Host, C> Journal<H, C> {
             if room < self.config.slot_bytes {
                 return Ok(false);
             }
-            if let Err(error) = self.prewrite(disk, &file, header).await {
+            if let Err(error) = self.prewrite(share, &file, header).await {
                 // Half a file is of no use, and takes disk space.
                 let _ = file.truncate(0).await;
                 return Err(fail("prewrite")(error));
             }
         }
-        file.flush().await.map_err(fail("flush"))?;
-        (self.host.sync_dir(&self.config.dir).await).map_err(fail("sync folder of"))?;
-        match tally::store(&self.host, &self.config, slot + 1)
-            .await
-            .map_err(fail("count"))
-        {
+        let flushed = share.flush(&self.host, file.flush()).await;
+        flushed.map_err(fail("flush"))?;
+        let synced = share.flush(&self.host, self.host.sync_dir(&self.config.dir)).await;
+        synced.map_err(fail("sync folder of"))?;
+        let counting = tally::store(&self.host, &self.config, slot + 1);
+        match share.flush(&self.host, counting).await.map_err(fail("count")) {
             // A broker without a journal cannot delete topics either.
             Err(error) if error.is_disk_full() => {}
             counted => counted?,
@@ -310,25 +310,18 @@ impl<H: Host, C> Journal<H, C> {
         Ok(true)
     }
 
-    async fn prewrite(&self, disk: Option<&DeviceUser>, file: &H::File, header: FileHeader) -> io::Result<()> {
+    async fn prewrite(&self, share: Share<'_>, file: &H::File, header: FileHeader) -> io::Result<()> {
         let mut at = 0;
         while at < self.config.slot_bytes {
             let left = self.config.slot_bytes - at;
-            // A journal that lacks files is soon full, as one whose write-back lags.
-            let turn = disk.map(|disk| disk.ask_for_journal(&self.host, Lane::Bulk, Flow::WriteBack, left));
-            if let Some(turn) = &turn {
-                turn.wait().await;
-            }
-            let len = left.min(turn.as_ref().map_or(PIECE_MAX, Turn::piece));
+            let piece = share.piece(&self.host, Lane::Bulk, left).await;
+            let len = piece.bytes;
             let mut buf = self.host.buffer(len as usize);
             buf.fill(0);
             if at == 0 {
                 header.encode(&mut buf);
             }
-            match turn {
-                Some(turn) => turn.run(len, file.write_at(buf, at)).await?,
-                None => file.write_at(buf, at).await?,
-            }
+            piece.run(file.write_at(buf, at)).await?;
             at += len;
         }
         Ok(())
@@ -347,13 +340,13 @@ impl<H: Host, C> Journal<H, C> {
     /// Any failure of the disk. The journal continues with the files it has; with only one it stops
     /// when that is full.
     pub async fn grow(&self, room: u64) -> Result<Grown, StorageError> {
-        self.grow_on(None, room).await
+        self.grow_on(Share::Whole, room).await
     }
 
     /// As [`grow`](Self::grow), within the budget of a disk.
-    pub(crate) async fn grow_on(&self, disk: Option<&DeviceUser>, room: u64) -> Result<Grown, StorageError> {
+    pub(crate) async fn grow_on(&self, share: Share<'_>, room: u64) -> Result<Grown, StorageError> {
         let slot = self.files.borrow().len() as u32;
-        if slot < self.config.slots && !self.add_slot(disk, slot, room).await? {
+        if slot < self.config.slots && !self.add_slot(share, slot, room).await? {
             return Ok(Grown::DiskFull);
         }
         Ok(match slot + 1 < self.config.slots {

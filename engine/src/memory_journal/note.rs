@@ -72,13 +72,20 @@ pub(crate) fn list_before<H: Host>(host: &H, dir: &Path, incarnation: u64) -> Re
 }
 
 /// Stores a note durably, in place of the shard's last one.
-pub(crate) async fn store<H: Host>(host: &H, dir: &Path, identity: Identity, note: &Note) -> Result<(), StorageError> {
+pub(crate) async fn store<H: Host>(
+    host: &H,
+    share: Share<'_>,
+    dir: &Path,
+    identity: Identity,
+    note: &Note,
+) -> Result<(), StorageError> {
     let temporary = dir.join(format!("{:04}.memory.new", identity.shard));
     let (header, packed) = (identity.file_header(FileKind::MemoryNote), Packed::new(note));
-    archive::store(host, Share::Whole, &temporary, header, &packed.of_format(FORMAT)).await?;
+    archive::store(host, share, &temporary, header, &packed.of_format(FORMAT)).await?;
     let path = path(dir, identity.shard, identity.incarnation);
     (host.replace(&temporary, &path).await).map_err(StorageError::io("rename", &temporary))?;
-    host.sync_dir(dir).await.map_err(StorageError::io("sync", dir))
+    let synced = share.flush(host, host.sync_dir(dir)).await;
+    synced.map_err(StorageError::io("sync", dir))
 }
 
 /// Reads a note; `None` if there is none.
@@ -155,7 +162,7 @@ mod tests {
         };
         let (host, dir) = (SimHost::new(), Path::new("/data/journal"));
         let found = host.run(async {
-            store(&host, dir, identity, &note).await?;
+            store(&host, Share::Whole, dir, identity, &note).await?;
             Ok::<_, StorageError>((lost(&host, dir, 9).await?, lost(&host, dir, 10).await?))
         });
         let (own, later) = found.expect("ends").expect("a disk without faults");

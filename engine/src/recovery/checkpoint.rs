@@ -406,7 +406,8 @@ pub(crate) async fn store_within<H: Host>(
     host.replace(&temporary, &path)
         .await
         .map_err(StorageError::io("rename", &temporary))?;
-    host.sync_dir(dir).await.map_err(StorageError::io("sync", dir))
+    let synced = share.flush(host, host.sync_dir(dir)).await;
+    synced.map_err(StorageError::io("sync", dir))
 }
 
 /// The checkpoints of the latest incarnation.

@@ -12,6 +12,7 @@ use rustc_hash::FxHashSet;
 
 use crate::{
     collections::lru::Lru,
+    device::{DeviceUser, Share},
     error::StorageError,
     format::layout::BLOCK,
     host::{Host, HostFile, OpenMode},
@@ -111,6 +112,8 @@ type SegmentKey = (PartitionKey, SegmentName);
 /// Open segment files of a shard. Above the limit the least recently used one is closed.
 pub struct FileCache<H: Host> {
     host: H,
+    /// `None` during recovery.
+    disk: Option<Rc<DeviceUser>>,
     logs: PathBuf,
     open: RefCell<Lru<SegmentKey, SharedSegment<H>>>,
     /// Files that a task is opening or creating: others wait for it, or they would write to a file
@@ -133,6 +136,7 @@ impl<H: Host> FileCache<H> {
     pub fn new(host: H, logs: PathBuf, limit: usize) -> Self {
         Self {
             host,
+            disk: None,
             logs,
             open: RefCell::new(Lru::new(limit.max(1))),
             opening: RefCell::default(),
@@ -141,6 +145,12 @@ impl<H: Host> FileCache<H> {
             unsynced: RefCell::default(),
             synced_dirs: RefCell::default(),
         }
+    }
+
+    /// Counts the flushes of folders in a disk's budget.
+    pub(crate) fn on(mut self, disk: Rc<DeviceUser>) -> Self {
+        self.disk = Some(disk);
+        self
     }
 
     /// Folder of all logs.
@@ -248,15 +258,20 @@ impl<H: Host> FileCache<H> {
         }
     }
 
+    async fn sync_dir(&self, dir: &Path) -> Result<(), StorageError> {
+        let share = self.disk.as_deref().map_or(Share::Whole, DeviceUser::for_upkeep);
+        let synced = share.flush(&self.host, self.host.sync_dir(dir)).await;
+        synced.map_err(StorageError::io("sync", dir))
+    }
+
     /// Makes the names in a partition's folder durable, and that of the folder itself.
     async fn sync_name(&self, key: PartitionKey, name: SegmentName) -> Result<(), StorageError> {
-        let dir = partition_dir(&self.logs, &key);
-        self.host.sync_dir(&dir).await.map_err(StorageError::io("sync", &dir))?;
+        self.sync_dir(&partition_dir(&self.logs, &key)).await?;
         if self.synced_dirs.borrow().contains(&key) {
             return Ok(());
         }
         for dir in [&topic_dir(&self.logs, &key), &self.logs] {
-            self.host.sync_dir(dir).await.map_err(StorageError::io("sync", dir))?;
+            self.sync_dir(dir).await?;
         }
         if !self.is_forgotten(key, name) {
             self.synced_dirs.borrow_mut().insert(key);

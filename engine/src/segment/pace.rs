@@ -54,7 +54,7 @@ impl Pace {
 
     /// The share for the checkpoint and the indexes of a pass.
     pub(crate) fn share(&self) -> Share<'_> {
-        Share::Of(&self.disk, self.flow())
+        Share::Segments(&self.disk, self.flow())
     }
 
     fn flow(&self) -> Flow {
@@ -130,7 +130,7 @@ impl<'a, H: Host> Writer<'a, H> {
     /// Runs a flush. That of appends follows their last write at once, or they would wait for another round.
     pub(crate) async fn flush<T>(&mut self, host: &'a H, flush: impl Future<Output = T>) -> T {
         if let Purpose::Appends(disk, flow) = self.purpose {
-            return disk.flush(host, flow, flush).await;
+            return Share::Segments(disk, flow).flush(host, flush).await;
         }
         self.wait_turn(host, 0).await;
         self.run(0, flush).await

@@ -41,10 +41,10 @@ pub use self::{
 pub use crate::config::ShardConfig;
 use crate::{
     collections::arena::{self, Arena},
-    device::{Device, DeviceUser, JournalPlace},
+    device::{Device, DeviceUser, Flow, JournalPlace, Lane, Share},
     error::StorageError,
     format::layout,
-    host::Host,
+    host::{Host, HostFile},
     journal::{Grown, Journal, JournalConfig, Position},
     log::{LogConfig, LogState, retention::ExpiryClock},
     segment::{FileCache, Pace, cache::ReadCache, index_cache::IndexCache},
@@ -103,11 +103,11 @@ impl<H: Host> Shard<H> {
             write_back: WriteBack::default(),
             small_segments: SmallSegments::default(),
             pace: Pace::on(Rc::clone(&disk)),
-            disk,
             disk_space: DiskSpace::new(&config, &host),
             expiry_clock: Cell::new(ExpiryClock::new(host.now_ms(), host.uptime())),
             clock_stepped: Cell::new(false),
-            files: FileCache::new(host.clone(), config.logs_dir(), config.open_files),
+            files: FileCache::new(host.clone(), config.logs_dir(), config.open_files).on(Rc::clone(&disk)),
+            disk,
             reaper,
             cleaner: CleanerTurn::default(),
             damage: DamageMarks::default(),
@@ -170,7 +170,9 @@ impl<H: Host> Shard<H> {
                 ..2 => inner.disk_space.free(),
                 _ => inner.disk_space.for_clients(),
             };
-            let reason = match inner.journal.grow_on(Some(&inner.disk), room).await {
+            // A journal that lacks files is soon full, as one whose write-back lags.
+            let share = Share::Journals(&inner.disk, Flow::WriteBack);
+            let reason = match inner.journal.grow_on(share, room).await {
                 Ok(Grown::Complete) => return,
                 Ok(Grown::Partly) => continue,
                 Ok(Grown::DiskFull) => "the disk has no room for more".to_owned(),
@@ -292,6 +294,31 @@ impl<H: Host> Shard<H> {
         self.0.small_segments.wake();
         self.0.replica_removal.wake();
         self.0.went_offline.wake_all();
+    }
+
+    /// Writes to a file of the caller's within the disk's budget. `position` is at the start of a block, and the last
+    /// block is padded with zeros.
+    ///
+    /// # Errors
+    /// Any failure of the disk.
+    pub async fn write_file(&self, file: &H::File, mut position: u64, mut bytes: &[u8]) -> std::io::Result<()> {
+        let host = &self.0.host;
+        while !bytes.is_empty() {
+            let piece = self
+                .0
+                .disk
+                .for_upkeep()
+                .piece(host, Lane::Bulk, bytes.len() as u64)
+                .await;
+            let (first, rest) = bytes.split_at(piece.bytes as usize);
+            let mut buffer = host.buffer(first.len().next_multiple_of(layout::BLOCK as usize));
+            buffer[..first.len()].copy_from_slice(first);
+            buffer[first.len()..].fill(0);
+            piece.run(file.write_at(buffer, position)).await?;
+            position += first.len() as u64;
+            bytes = rest;
+        }
+        Ok(())
     }
 
     /// Writes everything to segments and a checkpoint, so that the next start has nothing to

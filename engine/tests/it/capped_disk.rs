@@ -7,7 +7,7 @@ use millrace_engine::{
     LeaderEpoch, PartitionKey,
     device::{Device, JournalPlace, Runs},
     disk::sim::SimHost,
-    host::Host,
+    host::{Host, OpenMode},
     kafka_batch,
     log::{LogConfig, LogState},
     shard::{Shard, ShardConfig},
@@ -258,6 +258,23 @@ fn large_checkpoints_leave_a_quiet_topic_quick() {
                 }
             });
         }
+        node.measure(JAVA).await
+    });
+    assert!(got.quiet_p99 <= 80 * MS, "{got:.2?}");
+}
+
+#[test]
+fn a_large_file_of_the_broker_leaves_a_quiet_topic_quick() {
+    let got = run(async |host| {
+        let node = Node::open(&host, 1, Volume::Even).await;
+        let shard = node.shards[0].clone();
+        let file = host.open("/copy".as_ref(), OpenMode::Create).await.expect("created");
+        node.host.spawn(async move {
+            let bytes = vec![7; 8 << 20];
+            loop {
+                shard.write_file(&file, 0, &bytes).await.expect("written");
+            }
+        });
         node.measure(JAVA).await
     });
     assert!(got.quiet_p99 <= 80 * MS, "{got:.2?}");

@@ -139,14 +139,8 @@ async fn write(
             slot.set_aside_bytes_min.set(len);
             return Err(SetAsideError::Full { room });
         }
-        if rest.is_empty() {
-            continue;
-        }
-        let mut buffer = context.host.buffer(rest.len().next_multiple_of(BLOCK as usize));
-        let (batches, padding) = buffer.split_at_mut(rest.len());
-        batches.copy_from_slice(&rest);
-        padding.fill(0);
-        file.write_at(buffer, position).await.map_err(failed(path))?;
+        let written = context.engine.write_file(&file, position, &rest).await;
+        written.map_err(failed(path))?;
         let whole = rest.len() - rest.len() % BLOCK as usize;
         rest.drain(..whole);
         position += whole as u64;

@@ -96,7 +96,7 @@ impl<H: Host> Shard<H> {
         let name = partition.name_of(segment.meta.base);
         let path = name.path(self.0.files.logs(), &partition.key, Part::Index);
         let memory = self.0.read_memory.for_load().await;
-        let share = Share::Of(&self.0.disk, self.0.disk.flow_of(partition.key.topic));
+        let share = Share::Segments(&self.0.disk, self.0.disk.flow_of(partition.key.topic));
         let stored = SegmentIndex::load_within(&self.0.host, share, &path).await;
         drop(memory);
         if let Some(mut stored) = stored {

@@ -236,13 +236,16 @@ impl<H: Host> Shard<H> {
     async fn read_sound_start(&self, key: ChunkKey, until: usize, error: StorageError) -> Result<Bytes, StorageError> {
         let file = (self.0.files.get_named(key.key, self.name_of(key), Missing::Refuse)).await?;
         let mut sound = BytesMut::new();
-        while sound.len() < CHUNK as usize
-            && let Ok(block) = file
-                .read_at(key.index * CHUNK + sound.len() as u64, BLOCK as usize)
-                .await
-            && !block.is_empty()
-        {
-            sound.extend_from_slice(&block);
+        while sound.len() < CHUNK as usize {
+            let turn = self
+                .0
+                .read_turn(self.0.disk.flow_of(key.key.topic), BLOCK as usize)
+                .await;
+            let position = key.index * CHUNK + sound.len() as u64;
+            match turn.run(BLOCK, file.read_at(position, BLOCK as usize)).await {
+                Ok(block) if !block.is_empty() => sound.extend_from_slice(&block),
+                _ => break,
+            }
         }
         if sound.len() < until {
             Err(error)

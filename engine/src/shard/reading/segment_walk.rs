@@ -143,7 +143,9 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
             let mut read = turn.run(wanted as u64, file.read_at(start, wanted)).await;
             if read.as_ref().is_err_and(is_unreadable) {
                 self.has_failed_io = true;
-                read = read_around(file, start, wanted).await;
+                // Without bytes, the time of these reads does not count as a queue in the disk.
+                let turn = self.shard.0.read_turn(Flow::Other, 0).await;
+                read = turn.run(0, read_around(file, start, wanted)).await;
             }
             let bytes = read.as_ref().map_or(0, BytesMut::len);
             if !(self.pace)(bytes as u64).await {

@@ -77,7 +77,7 @@ impl<H: Host> Shard<H> {
                 continue;
             }
             timer.next.set(None);
-            if let Err(error) = inner.journal.flush().await {
+            if let Err(error) = inner.flush_journal().await {
                 return self.take_offline(&error);
             }
             // Not yet written, or written during the flush.

@@ -35,6 +35,7 @@ use crate::{
     config::ShardConfig,
     delays::Delays,
     device::{DeviceUser, Flow, JournalPlace, Lane, Turn},
+    error::StorageError,
     host::Host,
     journal::Journal,
     latencies::Latencies,
@@ -133,6 +134,14 @@ impl<H: Host> Inner<H> {
 
     pub(super) async fn read_turn(&self, flow: Flow, bytes: usize) -> Turn<'_, H> {
         self.disk.turn(&self.host, Lane::Read, flow, bytes as u64).await
+    }
+
+    /// Flushes the groups of the journal that were written without a flush.
+    pub(super) async fn flush_journal(&self) -> Result<(), StorageError> {
+        self.disk
+            .for_journal_upkeep()
+            .flush(&self.host, self.journal.flush())
+            .await
     }
 
     pub(super) fn check_disk_space(&self) {

@@ -174,7 +174,8 @@ impl<H: Host> Shard<H> {
         // A power cut must not bring the folders back under the next replicas.
         let logs = self.0.files.logs();
         for dir in some.iter().map(|key| topic_dir(logs, key)).collect::<BTreeSet<_>>() {
-            match self.0.host.sync_dir(&dir).await {
+            let host = &self.0.host;
+            match self.0.disk.for_upkeep().flush(host, host.sync_dir(&dir)).await {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     return Err(StorageError::io("sync", &dir)(error));
                 }

@@ -20,7 +20,6 @@ use std::{ops::Range, path::PathBuf};
 
 use crate::{
     compaction::{CleanError, output::Output},
-    device::Flow,
     error::StorageError,
     host::{Host, HostFile, OpenMode},
     late_writes,
@@ -99,7 +98,7 @@ impl<H: Host> RewriteJob<'_, H> {
         };
         let (output, replaced_below) = copy(&mut new).await?;
         let disk = &self.shard.0.disk;
-        let flushed = disk.flush(host, Flow::Other, new.file.flush()).await;
+        let flushed = disk.for_upkeep().flush(host, new.file.flush()).await;
         self.checked(flushed.map_err(StorageError::io("flush", &new.path)))?;
         let index = self.path(name, Part::Index);
         self.checked(
@@ -111,7 +110,8 @@ impl<H: Host> RewriteJob<'_, H> {
         let renamed = host.replace(&new.path, &self.path(name, Part::Segment)).await;
         self.checked(renamed.map_err(StorageError::io("rename", &new.path)))?;
         let dir = segment::partition_dir(self.shard.0.files.logs(), &key);
-        self.checked(host.sync_dir(&dir).await.map_err(StorageError::io("sync", &dir)))?;
+        let synced = disk.for_upkeep().flush(host, host.sync_dir(&dir)).await;
+        self.checked(synced.map_err(StorageError::io("sync", &dir)))?;
         Ok(Swap {
             segment: output.meta,
             generation: name.generation,

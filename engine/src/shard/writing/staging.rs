@@ -265,6 +265,7 @@ impl<H: Host> Shard<H> {
         note.topics.sort_unstable();
         note::store(
             &self.0.host,
+            self.0.disk.for_journal_upkeep(),
             &self.0.config.journal_dir(),
             self.memory_identity(id),
             &note,

@@ -160,7 +160,7 @@ impl<H: Host> Shard<H> {
         let replay_from = inner.journal.group_after(carried_from.unwrap_or(began));
         if inner.is_journal_apart() {
             // Then only an older snapshot of the journal ends before the checkpoint's position.
-            (inner.journal.flush().await).inspect_err(|error| self.take_offline(error))?;
+            (inner.flush_journal().await).inspect_err(|error| self.take_offline(error))?;
         }
         self.store_checkpoint(replay_from).await?;
         inner.write_back.carried.from.set(None);
