@@ -95,6 +95,7 @@ class Cluster:
         kafka, cluster = ports[:count], ports[count:]
         self.peers = ",".join(f"{n + 1}@127.0.0.1:{port}" for n, port in enumerate(cluster))
         settings = {"default.replication.factor": 3, "min.insync.replicas": 2, **(settings or {})}
+        settings = {name: value for name, value in settings.items() if value is not None}
         settings.setdefault("group.initial.rebalance.delay.ms", 0)
         self.nodes = [
             Node(n + 1, self.dir / str(n + 1), kafka[n], cluster[n], self.peers, settings, cores) for n in range(count)

@@ -39,6 +39,10 @@ pub(crate) struct Plan {
     pub(crate) founding: Vec<MetadataRecord>,
     /// Broker settings that replace those of [`Plan::settings`].
     pub(crate) overrides: Vec<(&'static str, String)>,
+    /// Broker settings that are not given at all.
+    pub(crate) unset: Vec<&'static str>,
+    /// Each node's `broker.rack`, if they have any.
+    pub(crate) racks: Vec<char>,
     pub(crate) storage: ShardConfig,
     pub(crate) buffers: Buffers,
     /// The clients of `clients.rs` and `groups.rs` each begin a request once in so many ms. They do not run
@@ -117,6 +121,8 @@ impl Plan {
             level: FEATURE_LEVELS.1,
             founding,
             overrides: Vec::new(),
+            unset: Vec::new(),
+            racks: Vec::new(),
             storage: storage(2),
             buffers: Buffers {
                 requests: 1 << 20,
@@ -344,7 +350,9 @@ impl Plan {
         let usual = usual.map(|(name, value)| (name, value.to_string()));
         let mut sources = Sources::default();
         for (name, value) in usual.iter().chain(&self.overrides) {
-            sources.set("--set", name, value).expect("a setting");
+            if !self.unset.contains(name) {
+                sources.set("--set", name, value).expect("a setting");
+            }
         }
         sources.finish().expect("valid settings")
     }

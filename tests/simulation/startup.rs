@@ -104,7 +104,10 @@ pub(crate) fn shared(node: usize, plan: &Plan, folder: Folder) -> Shared {
             name: LISTENER.into(),
             addresses: endpoints(node).addresses(),
         }],
-        static_settings: plan.settings(),
+        static_settings: match plan.racks.get(node) {
+            Some(rack) => plan.clone().set("broker.rack", rack).settings(),
+            None => plan.settings(),
+        },
         own_cluster_id: plan.cluster_id.into(),
         folder_is_new: folder.is_new(),
         node_id: NodeId(node as i32),

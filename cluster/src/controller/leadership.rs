@@ -17,6 +17,7 @@
 //! New replicas skip uploaded records, so any replica that a reassignment removes may have their last local copy.
 //! Such a reassignment ends only with the leader's *confirmation*: a proposal that changes nothing else.
 
+use super::safe_defaults;
 use crate::metadata::{
     ConfigResource, Image, NodeId, PartitionImage, PartitionOf, RECOVERY_LEVEL, TopicImage,
     tier::{Catalog, Role},
@@ -36,15 +37,25 @@ pub fn cap_min_insync(min_insync: usize, partition: &PartitionImage) -> usize {
 }
 
 /// How many replicas must be in sync for the high watermark to move: the topic's setting, else the
-/// cluster's default, else the static one of the leader, [capped](cap_min_insync).
+/// cluster's default, else the leader's, [capped](cap_min_insync).
 #[must_use]
 pub fn min_insync(image: &Image, topic: &TopicImage, partition: &PartitionImage) -> usize {
-    let of_topic = own_or_default(image, topic, MIN_INSYNC).and_then(|v| v.parse().ok());
-    let of_leader = || {
-        let leader = image.broker(partition.leader?)?;
-        Some(leader.registration.min_insync as usize)
-    };
-    cap_min_insync(of_topic.or_else(of_leader).unwrap_or(1), partition)
+    let of_leader = || min_insync_of_broker(image, partition.leader?);
+    cap_min_insync(
+        min_insync_of_topic(image, topic).or_else(of_leader).unwrap_or(1),
+        partition,
+    )
+}
+
+pub(crate) fn min_insync_of_topic(image: &Image, topic: &TopicImage) -> Option<usize> {
+    own_or_default(image, topic, MIN_INSYNC)?.parse().ok()
+}
+
+pub(crate) fn min_insync_of_broker(image: &Image, node: NodeId) -> Option<usize> {
+    match image.broker(node)?.registration.min_insync {
+        0 => safe_defaults::value(image, MIN_INSYNC)?.parse().ok(),
+        given => Some(given as usize),
+    }
 }
 
 /// Whether a replica that is not in sync may lead if no other can.

@@ -19,6 +19,8 @@ pub mod members;
 pub mod placement;
 pub mod racks;
 pub mod reassign;
+#[doc(hidden)]
+pub mod safe_defaults;
 pub mod size;
 pub mod slow_disks;
 pub mod topics;

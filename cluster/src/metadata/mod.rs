@@ -40,7 +40,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 18);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 19);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -77,3 +77,6 @@ pub const STAGES_LEVEL: u16 = 17;
 /// Since this level a journal can name runs: batches that share blocks on their way straight to a segment.
 #[doc(hidden)]
 pub const RUNS_LEVEL: u16 = 18;
+/// Since this level a cluster can choose its voters and move its replicas by itself.
+#[doc(hidden)]
+pub const UPKEEP_LEVEL: u16 = 19;

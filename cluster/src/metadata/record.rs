@@ -68,7 +68,7 @@ pub struct Registration {
     /// `broker.rack`: where the broker is, for the placement of replicas and for KIP-392.
     pub rack: Option<String>,
     /// Its `min.insync.replicas`, for topics without a value of their own. The controller counts
-    /// with it as the broker does when it leads.
+    /// with it as the broker does when it leads. It is 0 if none is set, which older builds read as 1.
     pub min_insync: u32,
     /// Number of this start on the data folder. If the cluster knows a higher one, the folder is an
     /// old copy.

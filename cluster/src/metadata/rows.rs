@@ -76,6 +76,9 @@ kinds! {
     /// A [`Skip`], by the term after it. Only snapshots have these, oldest first.
     pub(super) SKIPS: <(), u64, Tip> = "facts/skips", "";
 
+    /// Whether the cluster has had three nodes. Only clusters that were founded at level 19 or later have this row.
+    pub SAFE_DEFAULTS: <(), (), bool> = "cluster/defaults", "safe";
+
     /// The slots of a topic that has cores to itself (`cores/pins.rs`).
     pub(crate) PIN: <Uuid, (), Vec<u32>> = "cores/pins/", "slots";
     /// The core to which an operator has moved a node's replica.

@@ -1,11 +1,15 @@
 //! Broker settings that are stored in the metadata, and the topic settings that follow from them.
 //!
 //! As in Kafka, the first of these counts: the topic's own value, the dynamic value of the broker,
-//! the dynamic default of the cluster, the broker's static value, and the built-in default.
+//! the dynamic default of the cluster, the broker's static value, and the built-in default. A new
+//! cluster of three nodes replaces some built-in defaults ([`safe_defaults`]).
 
 use std::rc::Rc;
 
-use millrace_cluster::metadata::{ConfigResource, Image, MAJORITY_LEVEL, NodeId};
+use millrace_cluster::{
+    controller::safe_defaults,
+    metadata::{ConfigResource, Image, MAJORITY_LEVEL, NodeId},
+};
 
 use super::{
     choices::CommitQuorum,
@@ -22,23 +26,32 @@ pub(crate) fn dynamic_value<'a>(image: &'a Image, node: NodeId, name: &str) -> O
 }
 
 impl StaticSettings {
+    /// The value that the metadata gives a broker setting on `node`.
+    pub(crate) fn in_cluster<'a>(&self, image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
+        dynamic_value(image, node, name).or_else(|| self.safe_default(image, name))
+    }
+
+    pub(crate) fn safe_default(&self, image: &Image, name: &str) -> Option<&'static str> {
+        safe_defaults::value(image, name).filter(|_| !self.is_set(name))
+    }
+
     /// The settings that a topic without any of its own has on `node`.
     #[must_use]
     pub fn topic_defaults(&self, image: &Image, node: NodeId) -> TopicSettings {
-        self.topic_with_defaults(|_| None, |name| dynamic_value(image, node, name))
+        self.topic_with_defaults(|_| None, |name| self.in_cluster(image, node, name))
     }
 
     /// The text of one of those; `None` if topics have no such setting.
     pub(crate) fn topic_default_on<'a>(&'a self, image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
         let entry = super::registry::topic_settings().find(|entry| entry.name == name)?;
-        Some(self.topic_default(entry.name, |name| dynamic_value(image, node, name)))
+        Some(self.topic_default(entry.name, |name| self.in_cluster(image, node, name)))
     }
 
     /// As [`topic_defaults`](Self::topic_defaults), with the added settings.
     pub(crate) fn all_topic_defaults(&self, image: &Image, node: NodeId) -> AllTopicSettings {
         AllTopicSettings {
             released: Rc::new(self.topic_defaults(image, node)),
-            added: AddedTopicSettings::read(|name| self.topic_default(name, |name| dynamic_value(image, node, name))),
+            added: AddedTopicSettings::read(|name| self.topic_default(name, |name| self.in_cluster(image, node, name))),
         }
     }
 }

@@ -303,7 +303,7 @@ define_broker_settings! {
             delete_topic_enable: bool = "delete.topic.enable", Bool, "true";
             /// Default number of partitions for new topics.
             num_partitions: i32 = "num.partitions", Int(1, INT), "1";
-            /// Default replication factor for new topics.
+            /// Default replication factor for new topics. A new cluster of three or more nodes uses 3.
             default_replication_factor: i16 = "default.replication.factor", Int(1, 32767), "1";
         }
         "Consumer groups" {

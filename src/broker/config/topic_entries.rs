@@ -69,7 +69,8 @@ define_topic_settings! {
             flush: Duration =
                 "flush.ms", Long(0, MAX), "9223372036854775807", default in "log.flush.interval.ms";
             /// Minimum size of the ISR for producers with acks=all. With fewer replicas in sync
-            /// they get NOT_ENOUGH_REPLICAS.
+            /// they get NOT_ENOUGH_REPLICAS. A new cluster of three or more nodes uses 2. A partition never
+            /// needs more replicas than it has.
             min_insync_replicas: usize =
                 "min.insync.replicas", Int(1, INT), "1", default in "min.insync.replicas";
         }

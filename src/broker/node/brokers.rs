@@ -12,7 +12,7 @@ use millrace_cluster::{
         configs::DURABILITY,
         failed_replicas,
         members::{self, Joining},
-        reassign, size,
+        reassign, safe_defaults, size,
         unproven::{self, Report},
         yielding::{self, Yield},
     },
@@ -324,6 +324,7 @@ async fn register_once<P: NodePlatform>(
             // The node's address may have changed.
             records.extend(members::join(image, &at)?);
             records.extend(listeners(image, shared)?);
+            records.extend(safe_defaults::after_growth(image));
             Ok((records, Progress::Registered { is_part }))
         });
         match decided {

@@ -12,6 +12,7 @@ use std::{
 use millrace_cluster::{
     controller::{
         placement::Place,
+        safe_defaults::REPLICATION_FACTOR,
         size::{self, Room},
         topics::{self, Defaults, NewTopic},
     },
@@ -544,10 +545,16 @@ pub fn defaults<P: NodePlatform>(node: &Node<P>, image: &Image) -> Defaults {
         active: !b.fenced,
     });
     let (drained, brokers): (Vec<Place>, _) = places.partition(|p| NodeState::Draining.holds(image, p.node));
+    let safe_factor = node
+        .context
+        .shared
+        .static_settings
+        .safe_default(image, REPLICATION_FACTOR);
+    let safe_factor = safe_factor.and_then(|text| text.parse().ok());
     Defaults {
         brokers,
         draining: drained.iter().map(|p| p.node).collect(),
         partitions: settings.num_partitions,
-        replication_factor: settings.default_replication_factor,
+        replication_factor: safe_factor.unwrap_or(settings.default_replication_factor),
     }
 }

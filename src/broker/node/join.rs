@@ -17,6 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use millrace_cluster::{
+    controller::safe_defaults,
     group::GroupMemory,
     metadata::{Address, FEATURE_LEVELS, Member, MetadataRecord, NodeId, Registration},
     peer::Arrival,
@@ -307,6 +308,8 @@ async fn become_member(
             Ok(Some(Vec::new()))
         }
         Some(Arrival::Found(founders)) => {
+            let mut records = first_user;
+            records.push(safe_defaults::founding(founders.len()));
             let members = founders.into_iter().map(|(node, directory, address)| Member {
                 node,
                 directory,
@@ -314,7 +317,7 @@ async fn become_member(
                 address,
                 voter: true,
             });
-            let founding = raft::found(&own_id, members.collect(), FEATURE_LEVELS.1, first_user);
+            let founding = raft::found(&own_id, members.collect(), FEATURE_LEVELS.1, records);
             let stored = quorum::begin_log(&node.context.engine, founding).await?;
             identity.join(&own_id, 0)?;
             tracing::info!(target: LOG_TARGET, cluster_id = own_id, "founded a new cluster");

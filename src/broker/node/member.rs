@@ -9,6 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use millrace_cluster::{
+    controller::leadership::MIN_INSYNC,
     group::GroupMemory,
     metadata::{Address, FEATURE_LEVELS, NodeId, Registration},
 };
@@ -115,6 +116,7 @@ pub async fn register(
     power_loss: Option<PowerLoss>,
 ) -> Result<Option<Registration>, RegisterError> {
     let (context, shared) = (&node.context, &node.context.shared);
+    let given = &shared.static_settings;
     let registration = Registration {
         node: shared.node_id,
         incarnation: context.host.random_id().into_bytes(),
@@ -122,7 +124,11 @@ pub async fn register(
         clients,
         peers,
         rack: context.settings().broker_rack.clone(),
-        min_insync: shared.static_settings.topic(|_| None).min_insync_replicas as u32,
+        min_insync: if given.is_set(MIN_INSYNC) {
+            given.topic(|_| None).min_insync_replicas as u32
+        } else {
+            0
+        },
         start: context.start,
         levels: FEATURE_LEVELS,
     };

@@ -3,7 +3,7 @@
 use millrace_cluster::metadata::{
     ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, MAJORITY_LEVEL,
     MIRROR_LEVEL, PINS_LEVEL, POINTS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, RUNS_LEVEL,
-    SHARE_GROUPS_LEVEL, STAGES_LEVEL, TIERING_LEVEL, TRANSACTIONS_LEVEL,
+    SHARE_GROUPS_LEVEL, STAGES_LEVEL, TIERING_LEVEL, TRANSACTIONS_LEVEL, UPKEEP_LEVEL,
 };
 
 /// Each level above the first, with what it enables.
@@ -25,6 +25,7 @@ const CAPABILITIES: &[(u16, &str)] = &[
     (POINTS_LEVEL, "restore points"),
     (STAGES_LEVEL, "mirrors in stages"),
     (RUNS_LEVEL, "single writes of small batches"),
+    (UPKEEP_LEVEL, "automatic voters and balancing"),
 ];
 
 /// Maximum number of topics that a message names.

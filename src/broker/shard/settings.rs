@@ -9,6 +9,7 @@ use std::{
 };
 
 use millrace_cluster::{
+    controller::safe_defaults,
     group::settings::GroupSettings,
     metadata::{ConfigResource, Entries, Image, TopicImage},
 };
@@ -19,9 +20,7 @@ use super::{
     durability,
     topics::{InternalTopic, is_internal},
 };
-use crate::config::{
-    AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, dynamic_value,
-};
+use crate::config::{AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings};
 
 /// Typed settings of groups. Only groups with settings in the metadata have an entry, so the
 /// metadata's limit also bounds this map.
@@ -180,12 +179,13 @@ impl<H: Host> Context<H> {
             ConfigResource::Broker(Some(self.shared.node_id)),
             ConfigResource::Broker(None),
         ];
-        if resources.iter().all(|r| old.configs(r).eq(new.configs(r))) {
+        let has_same_defaults = safe_defaults::are_in_force(old) == safe_defaults::are_in_force(new);
+        if has_same_defaults && resources.iter().all(|r| old.configs(r).eq(new.configs(r))) {
             return false;
         }
         let (given, node) = (&self.shared.static_settings, self.shared.node_id);
-        *self.settings.borrow_mut() = Rc::new(given.broker(|name| dynamic_value(new, node, name)));
-        *self.added_settings.borrow_mut() = Rc::new(given.added(|name| dynamic_value(new, node, name)));
+        *self.settings.borrow_mut() = Rc::new(given.broker(|name| given.in_cluster(new, node, name)));
+        *self.added_settings.borrow_mut() = Rc::new(given.added(|name| given.in_cluster(new, node, name)));
         self.group_settings.take();
         let defaults = given.all_topic_defaults(new, node);
         let has_changed = defaults != *self.topic_defaults.borrow();

@@ -28,6 +28,7 @@ mod slow_nodes;
 mod steps;
 mod timeouts;
 mod transactions;
+mod upkeep;
 mod without_quorum;
 mod worker;
 mod writer;

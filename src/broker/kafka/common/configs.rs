@@ -4,7 +4,7 @@ use std::{rc::Rc, sync::Arc};
 
 use bytestring::ByteString;
 use millrace_cluster::{
-    controller::{ControllerError, cluster_defaults},
+    controller::{ControllerError, cluster_defaults, safe_defaults},
     metadata::{ConfigResource, Image, MetadataRecord, NodeId, NodeState},
 };
 use millrace_net::kafka::errors::ResponseError;
@@ -132,7 +132,8 @@ fn inherited(
         if settings.is_set(broker) {
             synonyms.push((broker, settings.get(broker).to_owned(), SOURCE_STATIC));
         }
-        synonyms.push((broker, entry.default.to_owned(), SOURCE_DEFAULT));
+        let default = safe_defaults::value(image, broker).unwrap_or(entry.default);
+        synonyms.push((broker, default.to_owned(), SOURCE_DEFAULT));
     }
     let (value, source) = match synonyms.first() {
         Some((_, value, source)) => (value.clone(), *source),
@@ -215,7 +216,8 @@ pub fn broker_entries(settings: &StaticSettings, image: &Image, node: Option<Nod
             if node.is_some() && NodeState::of_setting(entry.name).is_some() {
                 synonyms.retain(|(_, _, source)| *source == SOURCE_DYNAMIC_BROKER);
             }
-            synonyms.push((entry.name, settings.default_of(entry.name).to_owned(), SOURCE_DEFAULT));
+            let default = safe_defaults::value(image, entry.name).unwrap_or(settings.default_of(entry.name));
+            synonyms.push((entry.name, default.to_owned(), SOURCE_DEFAULT));
             let (_, value, source) = synonyms[0].clone();
             Effective {
                 entry,
