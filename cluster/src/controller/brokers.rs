@@ -141,10 +141,13 @@ pub fn unregister(image: &Image, node: NodeId) -> Result<Vec<MetadataRecord>, Co
             "node {node} is a voter of the metadata quorum: `millrace cluster remove-node {node}` ends that first"
         ));
     }
-    Ok(vec![
+    let mut records = vec![
         MetadataRecord::RemoveBroker { node },
         MetadataRecord::RemoveMember { node },
-    ])
+    ];
+    let vote = rows::CHOSEN_VOTE.at(node);
+    records.extend(image.has_row(&vote).then(|| vote.remove()));
+    Ok(records)
 }
 
 /// A broker that leads a partition leads it under a new epoch: whatever it sent under the one

@@ -25,6 +25,8 @@ pub mod size;
 pub mod slow_disks;
 pub mod topics;
 pub mod unproven;
+#[doc(hidden)]
+pub mod voters;
 pub mod yielding;
 
 use thiserror::Error;

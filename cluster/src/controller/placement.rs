@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::racks::Racks;
-use crate::metadata::NodeId;
+use crate::metadata::{Image, NodeId};
 
 /// A broker that can take replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,6 +17,18 @@ pub struct Place {
     pub rack: Option<String>,
     /// Whether it takes part; a fenced broker can lead nothing and joins no ISR until it is back.
     pub active: bool,
+}
+
+/// All registered brokers.
+#[doc(hidden)]
+#[must_use]
+pub fn places(image: &Image) -> Vec<Place> {
+    let places = image.brokers().map(|broker| Place {
+        node: broker.registration.node,
+        rack: broker.registration.rack.clone(),
+        active: !broker.fenced,
+    });
+    places.collect()
 }
 
 /// Brokers that take part, or those that do not, in an order in which neighbours stand in different

@@ -39,6 +39,11 @@ impl Racks {
         self.rack(a) == self.rack(b)
     }
 
+    /// How many of these brokers are in the rack of `node`.
+    pub(crate) fn count_beside(&self, others: &[NodeId], node: NodeId) -> usize {
+        others.iter().filter(|other| self.are_together(**other, node)).count()
+    }
+
     /// Whether a replica on another broker is in the rack of `node`.
     #[must_use]
     pub fn is_shared(&self, replicas: &[NodeId], node: NodeId) -> bool {

@@ -6,6 +6,7 @@ use super::leadership::MIN_INSYNC;
 use crate::metadata::{Image, MetadataRecord, NodeState, rows::SAFE_DEFAULTS};
 
 pub const REPLICATION_FACTOR: &str = "default.replication.factor";
+pub const AUTO_VOTERS: &str = "controller.quorum.auto.voters.enable";
 
 /// The fewest nodes of which a majority is left after the loss of one.
 pub(crate) const NODES_MIN: usize = 3;
@@ -33,6 +34,7 @@ pub fn are_in_force(image: &Image) -> bool {
 pub fn value(image: &Image, name: &str) -> Option<&'static str> {
     let value = match name {
         MIN_INSYNC => "2",
+        AUTO_VOTERS => "true",
         REPLICATION_FACTOR => {
             // A cluster that has shrunk must still create topics.
             let staying = image

@@ -78,6 +78,8 @@ kinds! {
 
     /// Whether the cluster has had three nodes. Only clusters that were founded at level 19 or later have this row.
     pub SAFE_DEFAULTS: <(), (), bool> = "cluster/defaults", "safe";
+    /// Whether an operator has given a node its vote, or has taken it. From feature level 19 on.
+    pub CHOSEN_VOTE: <(), NodeId, bool> = "cluster/votes", "";
 
     /// The slots of a topic that has cores to itself (`cores/pins.rs`).
     pub(crate) PIN: <Uuid, (), Vec<u32>> = "cores/pins/", "slots";

@@ -5,10 +5,11 @@ use millrace_cluster::{
         ControllerError,
         configs::{COMMIT_QUORUM, Registry},
         leadership::{MIN_INSYNC, UNCLEAN},
+        safe_defaults::AUTO_VOTERS,
     },
     metadata::{
         CLUSTER_WIDE_LEVEL, ConfigResource, Image, MAJORITY_LEVEL, MetadataRecord, PINS_LEVEL, POINTS_LEVEL,
-        TIERING_LEVEL,
+        TIERING_LEVEL, UPKEEP_LEVEL,
     },
 };
 
@@ -35,14 +36,15 @@ const OF_ALL_LEVELS: &[&str] = &[
 ];
 
 /// Dynamic settings that cannot be set for one broker. Elections rely on the first two, and a
-/// replica that alone is compacted lacks records when it becomes the leader. The last two must
+/// replica that alone is compacted lacks records when it becomes the leader. The others must
 /// not change with the leader of a partition or of the quorum.
-pub(super) const CLUSTER_WIDE: [&str; 5] = [
+pub(super) const CLUSTER_WIDE: [&str; 6] = [
     MIN_INSYNC,
     UNCLEAN,
     "log.cleanup.policy",
     COMMIT_QUORUM,
     BACKUP_RETENTION,
+    AUTO_VOTERS,
 ];
 
 pub(crate) const BACKUP_RETENTION: &str = "remote.storage.backup.retention.ms";
@@ -113,6 +115,7 @@ impl Registry for Alterable {
             true => 0,
             false if name == "auto.core.rebalance.enable" => PINS_LEVEL,
             false if name == BACKUP_RETENTION => POINTS_LEVEL,
+            false if name == AUTO_VOTERS => UPKEEP_LEVEL,
             false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
             false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
             false if name.starts_with("remote.log.manager.") => POINTS_LEVEL,

@@ -515,6 +515,11 @@ define_broker_settings! {
             /// writes keep taking a quarter of it for five times as long.
             broker_slow_disk_timeout: Duration = "broker.slow.disk.timeout.ms", Int(400, 3_600_000), "1000";
         }
+        "Voters and balancing" {
+            /// Makes nodes voters until there are three, and moves votes to racks that lack one. Votes that you
+            /// give or take stay as they are. A new cluster of three or more nodes uses true. Needs feature level 19.
+            auto_voters_enable: bool = "controller.quorum.auto.voters.enable", Bool, "false", dynamic;
+        }
         "Proofs before deletions" {
             /// After a crash, a replica or a voter whose log nobody can confirm leads once it has waited a few
             /// seconds for the nodes that are down. With false it waits until an in-sync or eligible replica,

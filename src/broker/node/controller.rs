@@ -11,7 +11,7 @@ use std::{
 
 use millrace_cluster::{
     controller::{
-        placement::Place,
+        placement::{self, Place},
         safe_defaults::REPLICATION_FACTOR,
         size::{self, Room},
         topics::{self, Defaults, NewTopic},
@@ -539,11 +539,7 @@ fn decide_part<I, T, E: From<BrokerError>>(
 #[must_use]
 pub fn defaults<P: NodePlatform>(node: &Node<P>, image: &Image) -> Defaults {
     let settings = node.context.settings();
-    let places = image.brokers().map(|b| Place {
-        node: b.registration.node,
-        rack: b.registration.rack.clone(),
-        active: !b.fenced,
-    });
+    let places = placement::places(image).into_iter();
     let (drained, brokers): (Vec<Place>, _) = places.partition(|p| NodeState::Draining.holds(image, p.node));
     let safe_factor = node
         .context

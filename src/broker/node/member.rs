@@ -27,6 +27,7 @@ use super::{
     quorum::{QuorumDriver, QuorumLink},
     services::{NodePlatform, Surroundings},
     state::{Coordinator, Node},
+    upkeep,
 };
 use crate::{
     coordinator::groups::GroupsDriver, data_dir::power_loss::PowerLoss, error::MetadataError, shard::view::View,
@@ -155,6 +156,7 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
     spawn_urgent(node, |n| async move { lease::run(&n).await });
     if node.peers.members().is_cluster() {
         spawn(node, |n| async move { clock::watch(&n).await });
+        spawn(node, |n| async move { upkeep::run(&n).await });
         spawn(node, |n| async move {
             let quorum = &n.coordinator().controller.quorum;
             quorum.watch_queue(&n.context.host, || n.context.is_stopping()).await;

@@ -8,6 +8,7 @@
 //! [`core_transfer`], [`balance`] and `pins.rs` move partitions between cores, and [`producer_ids`]
 //! hands out ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and
 //! `clock.rs` stops a broker whose clock is wrong. `promises.rs` stands in for the lease while the quorum is away.
+//! `upkeep.rs` chooses voters.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
@@ -30,6 +31,7 @@ pub mod services;
 pub(crate) mod slow_disk;
 mod state;
 pub mod suspicion;
+pub(crate) mod upkeep;
 mod wiring;
 
 pub use self::state::{Coordinator, Node};

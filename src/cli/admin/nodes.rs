@@ -119,10 +119,14 @@ fn remove_voter(client: &mut Connection, cluster: &Snapshot, node: i32) -> Resul
         // It was to vote once it had caught up, which it has not.
         return Ok(String::new());
     }
-    let left = quorum.voters.len() - 1;
+    let voters = Snapshot::take(client)?.quorum.voters;
+    let left = voters.len();
     let mut text = format!("node {node} is no longer a voter\n");
+    for new in voters.iter().filter(|new| !quorum.voters.contains(new)) {
+        text += &format!("node {new} votes in its place\n");
+    }
     if left.is_multiple_of(2) || left < 3 {
-        let failures = (left - 1) / 2;
+        let failures = left.saturating_sub(1) / 2;
         let next = quorum.learners.iter().find(|n| **n != node && cluster.is_up(**n));
         let advice = match next {
             Some(next) => format!("run: millrace cluster add-node {next}"),

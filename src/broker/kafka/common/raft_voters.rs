@@ -2,13 +2,16 @@
 
 use std::{rc::Rc, time::Duration};
 
-use millrace_cluster::{controller::members, metadata::NodeId};
+use millrace_cluster::{
+    controller::{members, voters},
+    metadata::NodeId,
+};
 use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
 use crate::{
     kafka::{errors::Failure, service::Service},
-    node::{controller::propose_on, services::NodePlatform},
+    node::{controller::propose_on, services::NodePlatform, upkeep},
 };
 
 /// Adds or removes a voter in the metadata. Raft's configuration follows later.
@@ -32,8 +35,13 @@ pub async fn record(
             format!("this is cluster {own_id}"),
         ));
     }
-    propose_on(&service.node, false, move |_, image| {
-        members::set_voter(image, voter, directory, votes).map_err(Failure::from)
+    propose_on(&service.node, false, move |node, image| {
+        let mut records = members::set_voter(image, voter, directory, votes)?;
+        records.extend(voters::choice(image, voter, votes));
+        if !votes && upkeep::keeps_voters(node, image) {
+            records.extend(voters::fill(&image.apply(&records)));
+        }
+        Ok(records)
     })
     .await
 }

@@ -1,13 +1,17 @@
 //! New clusters that look after themselves.
 
 mod defaults;
+mod voters;
 
-use millrace_cluster::controller::{leadership::MIN_INSYNC, safe_defaults};
+use millrace_cluster::{
+    controller::{leadership::MIN_INSYNC, safe_defaults},
+    metadata::{ConfigResource, NodeId, NodeState},
+};
 use millrace_engine::PartitionKey;
-use millrace_net::kafka::messages::{CreateTopicsRequest, create_topics::CreatableTopic};
+use millrace_net::kafka::messages::{CreateTopicsRequest, RemoveRaftVoterRequest, create_topics::CreatableTopic};
 
 use super::Scene;
-use crate::plan::Plan;
+use crate::{node::setting, plan::Plan};
 
 /// A new cluster with a node for each letter, which names its rack.
 fn plan(seed: u64, racks: &str, founders: usize) -> Plan {
@@ -62,4 +66,30 @@ fn replicas(scene: &Scene, key: PartitionKey) -> Vec<usize> {
     let image = scene.cluster.image();
     let partition = image.partition(&key.topic, key.partition).expect("it exists");
     partition.replicas.iter().map(|node| node.0 as usize).collect()
+}
+
+/// Raft's voters, as node 0 knows them.
+fn voters(scene: &Scene) -> Vec<i32> {
+    let member = scene.cluster.serving(0).expect("node 0 runs");
+    let (mut voters, _) = member.coordinator().controller.quorum.with(|quorum| quorum.members());
+    voters.sort_unstable();
+    voters.iter().map(|node| node.0).collect()
+}
+
+fn set_draining(scene: &mut Scene, node: i32, value: &str) {
+    let record = setting(
+        ConfigResource::Broker(Some(NodeId(node))),
+        NodeState::Draining.setting(),
+        value,
+    );
+    scene.stage.apply(0, vec![record]).expect("there is a quorum");
+}
+
+fn remove_voter(scene: &mut Scene, voter_id: i32) {
+    let request = RemoveRaftVoterRequest {
+        cluster_id: None,
+        voter_id,
+        ..Default::default()
+    };
+    assert_eq!(scene.request(0, 0, request).error_code, 0);
 }

@@ -1,0 +1,94 @@
+//! Keeps three voters, in as many racks as there are.
+//!
+//! Invariant: it never lowers the number of voters, and moves no vote that an operator has given or taken.
+
+use std::{cmp::Reverse, collections::BTreeSet};
+
+use super::{placement::places, racks::Racks, safe_defaults::NODES_MIN};
+use crate::metadata::{Image, Member, MetadataRecord, NodeId, NodeState, UPKEEP_LEVEL, rows::CHOSEN_VOTE};
+
+/// The record of an operator's choice. A vote that a drain takes may return when the drain is undone.
+#[must_use]
+pub fn choice(image: &Image, node: NodeId, votes: bool) -> Option<MetadataRecord> {
+    let row = CHOSEN_VOTE.at(node);
+    let choice = (votes || !NodeState::Draining.holds(image, node)).then_some(votes);
+    (image.feature_level >= UPKEEP_LEVEL && image.row(&row) != choice).then(|| row.set_or_remove(choice))
+}
+
+/// The records that give the cluster three voters. There are none if it can have only two, which fail more often than
+/// one.
+#[must_use]
+pub fn fill(image: &Image) -> Vec<MetadataRecord> {
+    let mut voters = of(image);
+    let mut records = Vec::new();
+    while voters.len() < NODES_MIN {
+        let Some(next) = candidate(image, &voters) else {
+            return Vec::new();
+        };
+        voters.push(next);
+        records.extend(vote(image, next, true));
+    }
+    records
+}
+
+/// The next change of the voters. `in_effect` are Raft's voters, and `gone` the nodes that are to be replaced.
+#[must_use]
+pub fn next_change(image: &Image, in_effect: &[NodeId], gone: &BTreeSet<NodeId>) -> Vec<MetadataRecord> {
+    let voters = of(image);
+    if voters.len() < NODES_MIN {
+        return fill(image);
+    }
+    // Raft may lack a voter for a moment during an exchange, so all others must be there.
+    let is_settled = in_effect.iter().all(|node| voters.contains(node))
+        && voters
+            .iter()
+            .all(|node| gone.contains(node) || in_effect.contains(node) && image.is_active(*node));
+    if !is_settled {
+        return Vec::new();
+    }
+    let racks = Racks::of(&places(image));
+    let mut movable = voters.clone();
+    movable.retain(|node| !image.has_row(&CHOSEN_VOTE.at(*node)));
+    movable.sort_by_key(|node| (!gone.contains(node), Reverse(*node)));
+    for old in movable {
+        let others = Vec::from_iter(voters.iter().copied().filter(|node| *node != old));
+        let is_better =
+            |new: &NodeId| gone.contains(&old) || racks.count_beside(&others, *new) < racks.count_beside(&others, old);
+        if let Some(new) = candidate(image, &others).filter(is_better) {
+            return vote(image, new, true)
+                .into_iter()
+                .chain(vote(image, old, false))
+                .collect();
+        }
+    }
+    Vec::new()
+}
+
+fn of(image: &Image) -> Vec<NodeId> {
+    image
+        .members()
+        .filter(|member| member.voter)
+        .map(|member| member.node)
+        .collect()
+}
+
+/// The learner whose rack has the fewest of these voters.
+fn candidate(image: &Image, voters: &[NodeId]) -> Option<NodeId> {
+    let racks = Racks::of(&places(image));
+    let is_fit = |node: &NodeId| {
+        image.is_active(*node)
+            && !voters.contains(node)
+            && !NodeState::Draining.holds(image, *node)
+            && !NodeState::SlowDisk.holds(image, *node)
+            && !image.has_row(&CHOSEN_VOTE.at(*node))
+    };
+    let learners = image.members().filter(|member| !member.voter).map(|member| member.node);
+    learners
+        .filter(is_fit)
+        .min_by_key(|node| (racks.count_beside(voters, *node), image.is_distant(*node)))
+}
+
+fn vote(image: &Image, node: NodeId, voter: bool) -> Option<MetadataRecord> {
+    let member = image.member(node)?.clone();
+    Some(MetadataRecord::Member(Member { voter, ..member }))
+}

@@ -1,0 +1,53 @@
+//! Carries out what a cluster does without an operator. It runs on the first shard.
+
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
+
+use millrace_cluster::{
+    controller::voters,
+    metadata::{Image, MetadataRecord, NodeId, UPKEEP_LEVEL},
+};
+
+use super::{services::NodePlatform, state::Node};
+use crate::{error::MetadataError, replication::after};
+
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
+    let context = &node.context;
+    loop {
+        after(context, PAUSE, &context.stop, || context.is_stop_wanted()).await;
+        if context.is_stop_wanted() {
+            return;
+        }
+        if let Err(error) = keep_voters(node, &BTreeSet::new()).await {
+            tracing::warn!(%error, "cannot change the voters");
+        }
+    }
+}
+
+pub(crate) fn keeps_voters(node: &Node<impl NodePlatform>, image: &Image) -> bool {
+    image.feature_level >= UPKEEP_LEVEL && node.context.added_settings().auto_voters_enable
+}
+
+async fn keep_voters(node: &Rc<Node<impl NodePlatform>>, gone: &BTreeSet<NodeId>) -> Result<(), MetadataError> {
+    let controller = &node.coordinator().controller;
+    let image = controller.quorum.image();
+    let (in_effect, _) = controller.quorum.with(|quorum| quorum.members());
+    if !controller.quorum.is_leader()
+        || !keeps_voters(node, &image)
+        || voters::next_change(&image, &in_effect, gone).is_empty()
+    {
+        return Ok(());
+    }
+    let decide = |image: &Image| {
+        let records = voters::next_change(image, &in_effect, gone);
+        (records.clone(), records)
+    };
+    for record in controller.change(node, decide).await? {
+        if let MetadataRecord::Member(member) = record {
+            let role = if member.voter { "voter" } else { "learner" };
+            tracing::info!("node {} becomes a {role} of the metadata quorum", member.node);
+        }
+    }
+    Ok(())
+}

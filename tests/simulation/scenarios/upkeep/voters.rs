@@ -1,0 +1,55 @@
+//! Who votes, as nodes join and leave.
+
+use millrace_cluster::controller::safe_defaults::AUTO_VOTERS;
+use millrace_net::kafka::messages::AddRaftVoterRequest;
+
+use super::{Scene, found, plan, remove_voter, set_draining, start, voters};
+
+fn settled(scene: &mut Scene) -> Vec<i32> {
+    scene.wait(3_000);
+    voters(scene)
+}
+
+#[test]
+fn a_growing_cluster_spreads_three_voters_over_its_racks() {
+    let scene = &mut found(plan(1, "aaabbc", 1));
+    for (node, expected) in (1..).zip([&[0][..], &[0, 1, 2], &[0, 1, 3], &[0, 1, 3], &[0, 3, 5]]) {
+        start(scene, node);
+        assert_eq!(settled(scene), expected, "with node {node}");
+    }
+    set_draining(scene, 5, "true");
+    remove_voter(scene, 5);
+    assert_eq!(voters(scene), [0, 1, 3]);
+    set_draining(scene, 5, "false");
+    assert_eq!(settled(scene), [0, 3, 5]);
+    remove_voter(scene, 5);
+    assert_eq!(settled(scene), [0, 1, 3], "the operator's choice stays");
+}
+
+#[test]
+fn a_chosen_voter_stays_and_no_vote_moves_while_a_voter_is_down() {
+    let scene = &mut found(plan(1, "aaab", 3));
+    let request = AddRaftVoterRequest {
+        cluster_id: None,
+        voter_id: 2,
+        ..Default::default()
+    };
+    assert_eq!(scene.request(0, 1, request).error_code, 0);
+    scene.kill(2);
+    scene.wait(2_000);
+    start(scene, 3);
+    assert_eq!(settled(scene), [0, 1, 2]);
+    start(scene, 2);
+    assert_eq!(settled(scene), [0, 2, 3]);
+}
+
+#[test]
+fn an_older_cluster_keeps_its_voters_unless_it_is_told_otherwise() {
+    for (is_new, given, count) in [(false, None, 1), (false, Some(true), 3), (true, Some(false), 1)] {
+        let mut plan = plan(1, "abc", 1);
+        plan.founding.retain(|_| is_new);
+        plan.overrides
+            .extend(given.map(|given| (AUTO_VOTERS, given.to_string())));
+        assert_eq!(settled(&mut Scene::new(plan)).len(), count);
+    }
+}
