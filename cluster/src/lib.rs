@@ -27,6 +27,8 @@ pub mod raft;
 mod record_fields;
 pub mod replica;
 pub mod share;
+#[doc(hidden)]
+pub mod survival;
 pub mod transaction;
 
 /// Whether a collection with this many items is checked as a whole after a change. Debug builds

@@ -52,6 +52,7 @@ COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
     "mirror.status": ("mirror", {"name": "", "action": "status"}),
     "limits": ("limits", {}),
     "set_aside": ("set_aside", {}),
+    "survival": ("survival", {}),
     "store": ("tier_status", {"topic": ""}),
     "topic t": ("tier_status", {"topic": "t"}),
     "topic secret": ("tier_status", {"topic": "secret"}),
@@ -60,8 +61,8 @@ RELEASED = {label: COMMANDS[label] for label in [*CHANGES, "mirror.status", "lim
 # One ACL, and the commands that it allows. Alter implies Describe.
 GRANTS = {
     "describe-configs --cluster": {"mirror.status", "limits", "set_aside"},
-    "describe --cluster": {"store", "cores"},
-    "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, "store", "cores"},
+    "describe --cluster": {"store", "cores", "survival"},
+    "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, "store", "cores", "survival"},
     "describe --topic t": {"topic t"},
 }
 MIXED = pytest.mark.parametrize(("ours", "theirs"), [(BINARY, PREVIOUS), (PREVIOUS, BINARY)], ids=["new-to-old", "old-to-new"])

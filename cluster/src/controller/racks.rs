@@ -29,6 +29,10 @@ impl Racks {
         Self { first, count }
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
     fn rack(&self, node: NodeId) -> NodeId {
         self.first.get(&node).copied().unwrap_or(node)
     }

@@ -6,6 +6,7 @@ use millrace_net::kafka::messages::AdminCommandRequest;
 use super::{
     cores::{self, CoresChange, CoresQuery},
     set_aside::SetAsideQuery,
+    survival::SurvivalQuery,
     tier_status::TierQuery,
     usage::LimitsQuery,
 };
@@ -29,6 +30,7 @@ pub enum AdminCommand {
     SetAside(SetAsideQuery),
     Cores(CoresQuery),
     ChangeCores(CoresChange),
+    Survival(SurvivalQuery),
 }
 
 impl AdminCommand {
@@ -46,6 +48,7 @@ impl AdminCommand {
             SetAsideQuery::NAME => Self::SetAside(serde_json::from_slice(json)?),
             CoresQuery::NAME => Self::Cores(serde_json::from_slice(json)?),
             CoresChange::NAME => Self::ChangeCores(serde_json::from_slice(json)?),
+            SurvivalQuery::NAME => Self::Survival(serde_json::from_slice(json)?),
             other => {
                 let name = other.chars().take(SHOWN_MAX).collect();
                 return Err(CommandError::Unknown { name });
@@ -94,6 +97,7 @@ impl AdminCommand {
             Self::Limits(_) => LimitsQuery::NAME,
             Self::SetAside(_) => SetAsideQuery::NAME,
             Self::Cores(_) => CoresQuery::NAME,
+            Self::Survival(_) => SurvivalQuery::NAME,
             Self::ChangeCores(change) => match change.action {
                 cores::Action::Pin { .. } => "cores.pin",
                 cores::Action::Unpin => "cores.unpin",

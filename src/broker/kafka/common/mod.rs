@@ -21,6 +21,8 @@ pub mod repeats;
 pub mod set_aside;
 pub mod share_offsets;
 #[doc(hidden)]
+pub mod survival;
+#[doc(hidden)]
 pub mod tier_status;
 pub mod topics;
 pub mod transactions;

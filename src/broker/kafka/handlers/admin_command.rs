@@ -10,7 +10,9 @@ use crate::{
     commands::{CommandError, Outcome, json},
     kafka::{
         access::{self, Ask},
-        common::{commands::AdminCommand, cores::NodeCores, set_aside::Listing, tier_status::TierStatus, usage},
+        common::{
+            commands::AdminCommand, cores::NodeCores, set_aside::Listing, survival, tier_status::TierStatus, usage,
+        },
         service::{Peer, Service},
     },
     mirror::api::Refusal,
@@ -104,5 +106,6 @@ async fn run<P: NodePlatform>(
         AdminCommand::SetAside(_) => json(&Listing::of_node(&service.context)?),
         AdminCommand::Cores(query) => json(&NodeCores::of(&service.node, query).await?),
         AdminCommand::ChangeCores(change) => json(&change.run(&service.node).await?),
+        AdminCommand::Survival(_) => json(&survival::of_cluster(&service.node).await?),
     })
 }

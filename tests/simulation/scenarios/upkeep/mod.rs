@@ -1,6 +1,7 @@
 //! New clusters that look after themselves.
 
 mod defaults;
+mod survival;
 mod voters;
 
 use millrace_cluster::{
