@@ -14,7 +14,7 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use millrace::{
     cli::{
         command_line::{
-            acl::Acl, backup::Backup, cert::Cert, chosen_cluster, cluster::Cluster, cluster_restore::Restore,
+            acl::Acl, backup::Backup, cert::Cert, chosen_cluster, cluster_restore::Restore, cluster_strict::Manage,
             cluster_wait::Wait, config::Config, consume::Consume, core::Core, core_pins::Pins, group::Group,
             mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota,
             support_bundle::SupportBundle, topic::Topic, topic_restore::TopicRestore, txn::Txn, user::User,
@@ -162,7 +162,7 @@ enum Command {
 #[derive(Subcommand)]
 enum ClusterCommand {
     #[command(flatten)]
-    Manage(Cluster),
+    Manage(Manage),
     /// Waits until the metadata quorum has a leader, all nodes are up, and all replicas are in sync,
     /// for example between the steps of a rolling restart. The exit code is 3 if the time runs out.
     Wait(Wait),

@@ -66,6 +66,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has set aside records that may have been acknowledged: `millrace cluster status` names them"
+      # A single broker is left out: it never survives its own loss.
+      - alert: MillraceSinglePointOfFailure
+        expr: min by (job, of) (millrace_cluster_survives_loss and on (job, instance) sum by (job, instance) (millrace_cluster_brokers) > 1) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the loss of one {{ $labels.of }} can interrupt the cluster: `millrace cluster status` says why"
       - alert: MillraceFullDisk
         expr: millrace_disk_free_bytes < 0.1 * millrace_disk_size_bytes
         for: 5m

@@ -12,6 +12,7 @@ use millrace_broker::{
     shard::view::View,
 };
 use millrace_cluster::metadata::NodeId;
+use millrace_cluster::survival::Survival;
 use millrace_engine::{PartitionMap, format::layout, shard::Traffic};
 use millrace_net::{kafka::errors::ResponseError, quic::PathStats};
 use prometheus_client::registry::Unit;
@@ -288,6 +289,14 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
     let brokers = [("active", active), ("fenced", all - active)];
     let brokers = brokers.map(|(state, count)| (vec![("state", state.to_owned())], count as f64));
     page.gauges("millrace_cluster_brokers", "Brokers of the cluster.", None, brokers);
+    let survival = Survival::of(&view.image, &coordinator.voters);
+    let losses = [("node", Some(survival.any_node)), ("rack", survival.any_rack)].into_iter();
+    page.gauges(
+        "millrace_cluster_survives_loss",
+        "1 if the cluster survives the loss of any one node, or of any one rack if it has several.",
+        None,
+        losses.filter_map(|(of, survives)| Some((vec![("of", of.to_owned())], f64::from(survives?)))),
+    );
     let topics = view.image.topic_count();
     page.gauges(
         "millrace_cluster_topics",

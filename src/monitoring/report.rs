@@ -7,6 +7,7 @@ use millrace_broker::{
     kafka::{
         common::{
             set_aside::Listing,
+            survival,
             usage::{self, LimitUsage},
         },
         service::{
@@ -162,6 +163,8 @@ pub(super) struct CoordinatorReport {
     pub has_slow_disk: bool,
     /// Entries in the folder `set-aside`; `None` if it cannot be listed.
     pub set_aside: Option<usize>,
+    /// None while the quorum has no leader.
+    pub voters: Vec<NodeId>,
 }
 
 /// What is wrong with this shard: for life only what a restart may mend. Takes as long however many
@@ -298,5 +301,6 @@ fn of_coordinator(node: &Node) -> CoordinatorReport {
         members,
         has_slow_disk: node.context.disk_health.is_slow(),
         set_aside: Listing::of_node(&node.context).ok().map(|listing| listing.count),
+        voters: survival::voters(node),
     }
 }

@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeMap, fmt, thread};
 
+use millrace_broker::kafka::common::survival::SurvivalQuery;
 use millrace_client::requests::{ClientError, Connection, Target, terminal};
 use millrace_cluster::{
     controller::{racks::Racks, slow_disks::SLOW_DISK},
     metadata::TIERING_LEVEL,
+    survival::Survival,
 };
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use serde::Serialize;
@@ -17,6 +19,7 @@ use super::{
     snapshot::{self, Snapshot},
     upgrade::Step,
 };
+use crate::admin_command;
 
 /// Maximum number of partitions that the text names for each kind of problem.
 const NAMED_MAX: usize = 20;
@@ -44,6 +47,8 @@ pub struct Status {
     limits: Limits,
     /// The feature level, and what waits for a higher one. `None` for Apache Kafka.
     features: Option<Step>,
+    /// `None` if the broker is too old, or the user lacks the right.
+    survives: Option<Survival>,
 }
 
 #[derive(Serialize)]
@@ -141,6 +146,7 @@ impl Status {
         let slow_disks = snapshot.quorum.marked(&mut client, SLOW_DISK).unwrap_or_default();
         let places = snapshot.places(&mut client)?;
         let features = Step::of(&mut client, &snapshot, None)?;
+        let survives = admin_command::send(&mut client, None, &SurvivalQuery {})?.ok();
         let staying = places.iter().filter(|place| !draining.contains(&place.node.0));
         let racks = Racks::of(&staying.cloned().collect::<Vec<_>>());
         let mut too_few_racks = Vec::new();
@@ -203,7 +209,13 @@ impl Status {
             damage,
             limits,
             features,
+            survives,
         })
+    }
+
+    /// Whether the cluster survives the loss of any node and any rack, if it has said so.
+    pub(crate) fn is_safe(&self) -> Option<bool> {
+        self.survives.as_ref().map(Survival::is_safe)
     }
 
     /// Whether the quorum has no leader, a node is down, a partition is offline, a replica is
@@ -285,7 +297,26 @@ impl fmt::Display for Status {
             writeln!(f, "node {node} was not checked for damaged replicas: {reason}")?;
         }
         write!(f, "{}", self.limits)?;
+        self.survives
+            .iter()
+            .try_for_each(|survival| write_survival(f, survival))?;
         self.features.as_ref().map_or(Ok(()), |step| step.write_waiting(f))
+    }
+}
+
+fn write_survival(f: &mut fmt::Formatter<'_>, survival: &Survival) -> fmt::Result {
+    writeln!(f, "{}", survival.summary())?;
+    for obstacle in &survival.obstacles {
+        writeln!(
+            f,
+            "- {}: {}",
+            terminal::escaped(&obstacle.problem),
+            terminal::escaped(&obstacle.remedy)
+        )?;
+    }
+    match survival.obstacle_count.saturating_sub(survival.obstacles.len()) {
+        0 => Ok(()),
+        more => writeln!(f, "- and {more} more"),
     }
 }
 

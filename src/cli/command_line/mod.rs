@@ -18,6 +18,8 @@ mod brokers;
 pub mod cert;
 pub mod cluster;
 pub mod cluster_restore;
+#[doc(hidden)]
+pub mod cluster_strict;
 pub mod cluster_wait;
 pub mod config;
 pub mod core;

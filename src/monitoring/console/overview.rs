@@ -7,6 +7,7 @@ use millrace_broker::{
     kafka::{
         common::{
             set_aside::Listing,
+            survival,
             usage::{self, LimitUsage, NearLimit},
         },
         service::Service,
@@ -16,6 +17,7 @@ use millrace_broker::{
 use millrace_cluster::{
     controller::slow_disks,
     metadata::{Broker, NodeId},
+    survival::Survival,
 };
 use serde::{Deserialize, Serialize};
 
@@ -144,6 +146,9 @@ struct Overview<'a> {
     viewer: Identity<'a>,
     /// Sentences; none if the cluster is healthy.
     problems: Vec<String>,
+    survives: Survival,
+    /// `survives` in one sentence.
+    survival_summary: &'static str,
     #[serde(flatten)]
     census: &'a Census,
     /// Of all replicas.
@@ -334,6 +339,14 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         .iter()
         .map(|(node, summary)| (node.0, &summary.near_limits[..]));
     problems.extend(NearLimit::among(tables).iter().map(ToString::to_string));
+    let voters = console
+        .monitor
+        .ask(|service| async move { survival::voters(&service.node) });
+    let mut survives = Survival::of(&view.image, &voters.await?);
+    let is_visible = |name: &String| viewer.topics().any(|topic| topic.name == *name);
+    survives
+        .obstacles
+        .retain(|obstacle| obstacle.topic.as_ref().is_none_or(is_visible));
     let principal = viewer.principal();
     json(&Overview {
         at_ms: gathered.at_ms,
@@ -348,6 +361,8 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
             is_restricted: viewer.is_restricted(),
         },
         problems,
+        survival_summary: survives.summary(),
+        survives,
         census: &census,
         bytes: nodes.iter().filter_map(|node| node.bytes).fold(0, u64::saturating_add),
         connections: nodes

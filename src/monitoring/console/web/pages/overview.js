@@ -64,6 +64,22 @@ function problems({ problems, offline, under_replicated }) {
     sort && h('p', {}, h('a', { href: href('topics', { sort, order: 'desc' }) }, 'Show the affected topics')))
 }
 
+/**
+ * @param {{
+ *   nodes: ClusterNode[],
+ *   survival_summary: string,
+ *   survives: { obstacles: { problem: string, remedy: string }[], obstacle_count: number },
+ * }} cluster
+ */
+function survival({ nodes, survival_summary, survives }) {
+  if (nodes.length === 1 || survives.obstacle_count === 0) return hint(sentence(survival_summary))
+  const more = survives.obstacle_count - survives.obstacles.length
+  return h('div', { class: 'notice warning', id: 'survival', 'data-key': 'survival' },
+    h('h2', {}, sentence(survival_summary)),
+    h('ul', {}, survives.obstacles.map(({ problem, remedy }) => h('li', {}, sentence(`${problem}: ${remedy}`)))),
+    more > 0 && h('p', {}, `Not shown: ${count(more, 'reason')}.`))
+}
+
 /** @param {any} cluster */
 function totals(cluster) {
   /** @type {ClusterNode[]} */
@@ -93,6 +109,7 @@ export async function overviewPage(_query, signal) {
       soft('cluster ', name(cluster.cluster_id), `, version ${cluster.version}`)),
     cluster.viewer.is_restricted && hint('You see what ACLs allow ', name(cluster.viewer.principal), ' to see.'),
     problems(cluster),
+    survival(cluster),
     totals(cluster),
     charts(throughputChart(history), latencyChart(history, 'produce'),
       groups.rows && lagChart('Lag of all groups', 'cluster', groups)),
