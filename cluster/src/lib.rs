@@ -21,6 +21,8 @@ pub mod lease;
 pub mod metadata;
 pub mod peer;
 #[doc(hidden)]
+pub mod planner;
+#[doc(hidden)]
 pub mod promises;
 mod quiet_period;
 pub mod raft;

@@ -13,6 +13,7 @@ mod group_transactions;
 mod images;
 mod majority;
 mod patterns;
+mod planner;
 mod quorum;
 mod removed_leader;
 mod replica;

@@ -1,0 +1,176 @@
+//! Plans for clusters of random sizes.
+
+use std::collections::BTreeSet;
+
+use millrace_cluster::{
+    controller::{
+        placement::{Place, spread},
+        racks::Racks,
+    },
+    metadata::NodeId,
+    planner::{Log, Move, Obstacle, Partition, Plan, Usage, Window},
+};
+use proptest::{collection::vec, prelude::*};
+
+const GIB: u64 = 1 << 30;
+
+/// One topic, in GiB.
+struct Cluster {
+    places: Vec<Place>,
+    capacities: Vec<u64>,
+    replicas: Vec<Vec<NodeId>>,
+    sizes: Vec<u64>,
+}
+
+impl Cluster {
+    /// The first `used` nodes have the replicas.
+    fn new(capacities: &[u64], racks: i32, used: usize, factor: usize, sizes: &[u64]) -> Self {
+        let place = |node: i32| Place {
+            node: NodeId(node),
+            rack: Some((node % racks).to_string()),
+            active: true,
+        };
+        let places = Vec::from_iter((0..capacities.len() as i32).map(place));
+        Self {
+            replicas: spread(&places[..used], 0, sizes.len(), factor),
+            places,
+            capacities: capacities.to_vec(),
+            sizes: sizes.to_vec(),
+        }
+    }
+
+    fn used(&self) -> Vec<u64> {
+        let mut used = vec![0; self.capacities.len()];
+        for (replicas, size) in self.replicas.iter().zip(&self.sizes) {
+            replicas.iter().for_each(|node| used[node.0 as usize] += size);
+        }
+        used
+    }
+
+    fn usage(&self) -> Usage {
+        let mut usage = Usage::default();
+        let free = self
+            .capacities
+            .iter()
+            .zip(self.used())
+            .map(|(capacity, used)| capacity.saturating_sub(used) * GIB);
+        usage.free_bytes = (0..).zip(free).collect();
+        let mut logs = vec![Log::default(); self.sizes.len()];
+        logs.iter_mut()
+            .zip(&self.sizes)
+            .for_each(|(log, size)| log.bytes = size * GIB);
+        usage.topics.insert("t".into(), logs);
+        usage
+    }
+
+    fn plan(&self, usage: &Usage) -> Plan {
+        let partitions = self.replicas.iter().cloned().map(Partition::on).collect();
+        Plan::new(self.places.clone(), vec![("t".into(), partitions)], usage)
+    }
+
+    fn apply(&mut self, plan: &Plan) -> Vec<Move> {
+        let moves = plan.moves();
+        moves
+            .iter()
+            .for_each(|one| self.replicas[one.partition as usize].clone_from(&one.to));
+        moves
+    }
+
+    fn balance(&mut self) -> Vec<Move> {
+        let mut plan = self.plan(&self.usage());
+        plan.balance();
+        self.apply(&plan)
+    }
+}
+
+#[test]
+fn equal_numbers_of_replicas_are_balanced_by_their_bytes() {
+    let mut cluster = Cluster::new(&[100; 3], 3, 3, 1, &[20, 0, 0].repeat(3));
+    assert_eq!(cluster.used(), [60, 0, 0]);
+    cluster.balance();
+    assert_eq!(cluster.used(), [20; 3]);
+    assert_eq!(cluster.balance(), []);
+}
+
+#[test]
+fn a_larger_disk_gets_more() {
+    let mut cluster = Cluster::new(&[100, 300], 1, 2, 1, &[10; 16]);
+    cluster.balance();
+    assert_eq!(cluster.used(), [40, 120]);
+}
+
+#[test]
+fn a_drain_goes_where_there_is_room_or_is_refused() {
+    for (capacities, expected, refused) in [([500, 20, 500], [0, 0, 100], 0), ([500, 30, 60], [25, 25, 50], 1)] {
+        let mut cluster = Cluster::new(&capacities, 1, 1, 1, &[25; 4]);
+        let mut plan = cluster.plan(&cluster.usage());
+        let refusals = plan.replace(|_, node| node == NodeId(0));
+        cluster.apply(&plan);
+        assert_eq!(cluster.used(), expected);
+        assert_eq!(refusals.len(), refused);
+        assert!(
+            refusals
+                .iter()
+                .all(|refusal| matches!(refusal.obstacle, Obstacle::NoRoom { .. }))
+        );
+    }
+}
+
+#[test]
+fn busy_partitions_get_different_leaders() {
+    let mut cluster = Cluster::new(&[100; 3], 3, 3, 3, &[1; 9]);
+    let mut usage = cluster.usage();
+    usage.at_ms = 1_000;
+    usage
+        .topics
+        .values_mut()
+        .flatten()
+        .step_by(3)
+        .for_each(|log| log.traffic = 10 << 20);
+    usage.compare_with(&cluster.usage());
+    let mut plan = cluster.plan(&usage);
+    plan.balance();
+    cluster.apply(&plan);
+    assert_eq!(
+        BTreeSet::from_iter(cluster.replicas.iter().step_by(3).map(|replicas| replicas[0])).len(),
+        3
+    );
+}
+
+#[test]
+fn a_node_receives_two_large_replicas_at_once_and_many_empty_ones() {
+    for (size, expected) in [(1, 4), (0, 20)] {
+        let mut cluster = Cluster::new(&[100; 3], 1, 1, 1, &[size; 30]);
+        let usage = cluster.usage();
+        let mut window = Window::new(&usage, []);
+        assert_eq!(
+            cluster.balance().iter().filter(|one| window.admit(one)).count(),
+            expected
+        );
+    }
+}
+
+proptest! {
+    #[test]
+    fn plans_fit_keep_racks_and_come_to_rest(
+        capacities in vec(200..3_000_u64, 4..10),
+        racks in 1..5,
+        factor in 1..=3_usize,
+        sizes in vec(0..20_u64, 1..80),
+    ) {
+        let mut cluster = Cluster::new(&capacities, racks, 4, factor, &sizes);
+        let racks = Racks::of(&cluster.places);
+        for _ in 0..8 {
+            let mut used = cluster.used();
+            for one in cluster.balance() {
+                prop_assert_eq!(BTreeSet::from_iter(&one.to).len(), factor);
+                prop_assert!(!racks.are_too_few(&one.to));
+                for node in one.receivers().map(|node| node.0 as usize) {
+                    used[node] += sizes[one.partition as usize];
+                    prop_assert!(10 * used[node] <= 9 * capacities[node]);
+                }
+            }
+        }
+        prop_assert_eq!(cluster.balance(), []);
+    }
+}
