@@ -53,6 +53,7 @@ COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
     "limits": ("limits", {}),
     "set_aside": ("set_aside", {}),
     "survival": ("survival", {}),
+    "usage": ("usage", {}),
     "store": ("tier_status", {"topic": ""}),
     "topic t": ("tier_status", {"topic": "t"}),
     "topic secret": ("tier_status", {"topic": "secret"}),
@@ -61,8 +62,8 @@ RELEASED = {label: COMMANDS[label] for label in [*CHANGES, "mirror.status", "lim
 # One ACL, and the commands that it allows. Alter implies Describe.
 GRANTS = {
     "describe-configs --cluster": {"mirror.status", "limits", "set_aside"},
-    "describe --cluster": {"store", "cores", "survival"},
-    "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, "store", "cores", "survival"},
+    "describe --cluster": {"store", "cores", "survival", "usage"},
+    "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, "store", "cores", "survival", "usage"},
     "describe --topic t": {"topic t"},
 }
 MIXED = pytest.mark.parametrize(("ours", "theirs"), [(BINARY, PREVIOUS), (PREVIOUS, BINARY)], ids=["new-to-old", "old-to-new"])

@@ -27,7 +27,7 @@ use super::{
     quorum::{QuorumDriver, QuorumLink},
     services::{NodePlatform, Surroundings},
     state::{Coordinator, Node},
-    upkeep,
+    upkeep, usage,
 };
 use crate::{
     coordinator::groups::GroupsDriver, data_dir::power_loss::PowerLoss, error::MetadataError, shard::view::View,
@@ -154,6 +154,7 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
         |n| async move { n.coordinator().controller.run_installs(&n).await },
     );
     spawn_urgent(node, |n| async move { lease::run(&n).await });
+    usage::serve(node);
     if node.peers.members().is_cluster() {
         spawn(node, |n| async move { clock::watch(&n).await });
         spawn(node, |n| async move { upkeep::run(&n).await });

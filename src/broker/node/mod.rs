@@ -32,6 +32,8 @@ pub(crate) mod slow_disk;
 mod state;
 pub mod suspicion;
 pub(crate) mod upkeep;
+#[doc(hidden)]
+pub mod usage;
 mod wiring;
 
 pub use self::state::{Coordinator, Node};

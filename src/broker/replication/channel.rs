@@ -60,6 +60,8 @@ channels! {
     Points = Scrub 2,
     /// To a node: a promise to keep a leader. Builds of feature level 17 that lack it refuse the call.
     Promise = Scrub 3,
+    /// To a node: its free space, and the sizes of logs. Builds of feature level 19 have it.
+    Usage = Scrub 4,
 }
 
 impl Channel {
@@ -122,6 +124,7 @@ mod tests {
             (Channel::Mirrors, 0, CallKind::Scrub, 1),
             (Channel::Points, 0, CallKind::Scrub, 2),
             (Channel::Promise, 0, CallKind::Scrub, 3),
+            (Channel::Usage, 0, CallKind::Scrub, 4),
         ] {
             assert_eq!(channel.write(key(index)), (kind, key(in_frame)));
             assert_eq!(Channel::read(kind, key(in_frame)), Some((channel, key(index))));

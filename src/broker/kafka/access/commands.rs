@@ -59,7 +59,9 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
         AdminCommand::TierStatus(query) => Right::Topic(Operation::Describe, &query.topic),
         AdminCommand::Limits(_) | AdminCommand::SetAside(_) => Right::Cluster(Operation::DescribeConfigs),
         // As DescribeLogDirs, which names the same partitions.
-        AdminCommand::Cores(_) | AdminCommand::Survival(_) => Right::Cluster(Operation::Describe),
+        AdminCommand::Cores(_) | AdminCommand::Survival(_) | AdminCommand::Usage(_) => {
+            Right::Cluster(Operation::Describe)
+        }
         AdminCommand::ChangeCores(change) => Right::Change("CORES", change.topic.clone()),
     }
 }

@@ -13,6 +13,7 @@ use super::{
 use crate::{
     commands::{ARGUMENTS_BYTES_MAX, Arguments, CommandError},
     mirror::api as mirror,
+    node::usage::UsageQuery,
     tiering::{commands::api as backup, restore::api as restore},
 };
 
@@ -31,6 +32,7 @@ pub enum AdminCommand {
     Cores(CoresQuery),
     ChangeCores(CoresChange),
     Survival(SurvivalQuery),
+    Usage(UsageQuery),
 }
 
 impl AdminCommand {
@@ -49,6 +51,7 @@ impl AdminCommand {
             CoresQuery::NAME => Self::Cores(serde_json::from_slice(json)?),
             CoresChange::NAME => Self::ChangeCores(serde_json::from_slice(json)?),
             SurvivalQuery::NAME => Self::Survival(serde_json::from_slice(json)?),
+            UsageQuery::NAME => Self::Usage(serde_json::from_slice(json)?),
             other => {
                 let name = other.chars().take(SHOWN_MAX).collect();
                 return Err(CommandError::Unknown { name });
@@ -98,6 +101,7 @@ impl AdminCommand {
             Self::SetAside(_) => SetAsideQuery::NAME,
             Self::Cores(_) => CoresQuery::NAME,
             Self::Survival(_) => SurvivalQuery::NAME,
+            Self::Usage(_) => UsageQuery::NAME,
             Self::ChangeCores(change) => match change.action {
                 cores::Action::Pin { .. } => "cores.pin",
                 cores::Action::Unpin => "cores.unpin",

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use millrace_cluster::access::acl::{Acls, CLUSTER, Operation, ResourceType};
+use millrace_engine::host::Host;
 use millrace_net::kafka::messages::AdminCommandRequest;
 
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
         service::{Peer, Service},
     },
     mirror::api::Refusal,
-    node::services::NodePlatform,
+    node::{self, services::NodePlatform},
     tiering::{
         commands as backup,
         restore::{self, RestoreError},
@@ -107,5 +108,13 @@ async fn run<P: NodePlatform>(
         AdminCommand::Cores(query) => json(&NodeCores::of(&service.node, query).await?),
         AdminCommand::ChangeCores(change) => json(&change.run(&service.node).await?),
         AdminCommand::Survival(_) => json(&survival::of_cluster(&service.node).await?),
+        AdminCommand::Usage(_) => {
+            let usage = node::usage::collect(&service.node, &service.context.view().image).await;
+            let usage = usage.map_err(|error| CommandError::Refused {
+                reason: error.to_string(),
+                is_passing: true,
+            })?;
+            service.context.host.spawn_blocking(move || json(&usage)).await
+        }
     })
 }
