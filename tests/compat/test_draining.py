@@ -95,3 +95,17 @@ def test_cores_that_clients_see_as_brokers_are_their_node_to_the_commands(make_c
     assert "has no replicas left" in done, done
     replicas = {n % 100_000 for t in ("t", "by-hand") for p in cluster.partitions(t).values() for n in p.replicas}
     assert replicas == {1, 2}
+
+
+def test_a_drain_avoids_a_full_disk_and_is_refused_if_nothing_else_is_left(make_cluster):
+    cluster = make_cluster(start=False)
+    cluster.node(2).settings = {**cluster.node(2).settings, "disk.free.bytes.min": 1 << 50}
+    cluster.start_all()
+    admin = cluster.admin()
+    admin.create_topics([NewTopic("t", 4, replica_assignment=[[3]] * 4)])["t"].result(10)
+    admin.create_topics([NewTopic("pair", 1, replica_assignment=[[3, 1]])])["pair"].result(10)
+    assert "on node 2, which has room for 0 MiB" in refused(cluster, "drain", 3)
+    assert [p.replicas for p in cluster.partitions("t").values()] == [[3]] * 4
+    admin.delete_topics(["pair"])["pair"].result(10)
+    cluster.command("drain", 3)
+    cluster.wait("node 1 has all", lambda: [p.replicas for p in cluster.partitions("t").values()] == [[1]] * 4)

@@ -5,6 +5,7 @@ import subprocess
 
 from cluster import Load
 from commands import refused
+from confluent_kafka import Producer
 from conftest import BINARY
 
 
@@ -87,3 +88,17 @@ def test_one_partition_is_moved(make_cluster):
     assert "it has 2" in refused(cluster, "reassign", "t-7", "--to", "1")
     wrong = subprocess.run([BINARY, "cluster", "reassign", "t", "--to", "1"], capture_output=True, text=True)
     assert wrong.returncode == 2 and "orders-3" in wrong.stderr
+
+
+def test_equal_numbers_of_replicas_are_balanced_by_their_bytes(make_cluster):
+    cluster = make_cluster()
+    cluster.create("t", 9, 1)
+    large = [index for index, partition in cluster.partitions("t").items() if partition.replicas == [1]]
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    for index in large * 4:
+        producer.produce("t", bytes(500_000), partition=index)
+    assert producer.flush(30) == 0
+    moves = json.loads(cluster.command("rebalance", "--output", "json"))["moves"]
+    assert 4_000_000 <= sum(move["bytes"] for move in moves) < 5_000_000
+    assert sorted(cluster.partitions("t")[index].replicas for index in large) == [[1], [2], [3]]
+    assert "nothing is to be moved" in cluster.command("rebalance")

@@ -1,10 +1,13 @@
 //! What `millrace cluster` does with the nodes of a running cluster.
 
 mod damage;
+mod draining;
 mod limits;
 mod moves;
 pub mod nodes;
+mod reassignments;
 pub mod replicas;
 mod snapshot;
 pub mod status;
+mod survey;
 pub mod upgrade;

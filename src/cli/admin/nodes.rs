@@ -6,14 +6,14 @@ use millrace_broker::{
     node::controller::DRAINING,
 };
 use millrace_client::requests::{ClientError, Connection, Target, tell};
-use millrace_cluster::controller::members::REPLACEABLE;
+use millrace_cluster::{controller::members::REPLACEABLE, metadata::NodeId};
 use millrace_net::kafka::messages::{
     AddRaftVoterRequest, DescribeClusterRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest,
     UnregisterBrokerRequest,
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
 };
 
-use super::{replicas, snapshot::Snapshot};
+use super::{draining, snapshot::Snapshot, survey::Survey};
 use crate::progress::Progress;
 
 /// Time for a new voter to catch up with the metadata log, ms.
@@ -153,8 +153,8 @@ pub fn drain(target: &Target, node: i32) -> Result<String, ClientError> {
 /// As [`drain`], with the number of replicas that were moved.
 pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, String), ClientError> {
     let mut client = Connection::to_any(target)?;
-    let running = replicas::running(&mut client)?;
-    let cluster = Snapshot::take(&mut client)?;
+    let mut survey = Survey::first(&mut client)?;
+    let cluster = &survey.cluster;
     if !cluster.quorum.has(node) {
         return Err(ClientError::Refused(format!(
             "node {node} is not in this cluster: `millrace cluster status` lists its nodes"
@@ -168,9 +168,10 @@ pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, Strin
     }
     // Both checks come before the first change.
     cluster.check_sources(node)?;
-    replicas::plan_without(&mut client, &cluster, &running, node, |n| !cluster.is_up(n))?;
+    let up = Vec::from_iter(cluster.nodes());
+    draining::plan(&mut survey, NodeId(node), |n| !up.contains(&n))?;
     set_draining(&mut client, node, true)?;
-    let total = match replicas::move_from(&mut client, node) {
+    let total = match draining::move_from(&mut client, node) {
         Ok(total) => total,
         Err(ClientError::Refused(reason)) => {
             set_draining(&mut client, node, false)?;

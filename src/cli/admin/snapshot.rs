@@ -45,6 +45,9 @@ impl Snapshot {
         metadata.brokers.iter_mut().for_each(|b| to_node(&mut b.node_id));
         metadata.brokers.sort_by_key(|b| b.node_id);
         metadata.brokers.dedup_by_key(|b| b.node_id);
+        for topic in &mut metadata.topics {
+            topic.partitions.sort_by_key(|partition| partition.partition_index);
+        }
         for partition in metadata.topics.iter_mut().flat_map(|t| &mut t.partitions) {
             to_node(&mut partition.leader_id);
             partition.replica_nodes.iter_mut().for_each(to_node);
@@ -81,6 +84,14 @@ impl Snapshot {
             places.insert(node, place);
         }
         Ok(places.into_values().collect())
+    }
+
+    /// The nodes that take new replicas when they are up: those that are not being drained.
+    pub(super) fn staying(&self, client: &mut Connection) -> Result<Vec<Place>, ClientError> {
+        let draining = self.quorum.draining(client)?;
+        let mut places = self.places(client)?;
+        places.retain(|place| !draining.contains(&place.node.0));
+        Ok(places)
     }
 
     /// Number of replicas of each node.
@@ -136,6 +147,10 @@ impl Snapshot {
 /// Node ids as the protocol has them.
 pub(super) fn nodes(ids: &[i32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId).collect()
+}
+
+pub(super) fn numbers(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
 }
 
 /// The names of partitions, such as orders-3.
