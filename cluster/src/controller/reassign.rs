@@ -25,7 +25,7 @@ pub struct Reassignment {
 }
 
 /// Replicas that a partition would have if nothing were being exchanged.
-fn settled(partition: &PartitionImage) -> Vec<NodeId> {
+pub(crate) fn settled(partition: &PartitionImage) -> Vec<NodeId> {
     let mut replicas = partition.replicas.clone();
     replicas.retain(|n| !partition.adding.contains(n));
     replicas

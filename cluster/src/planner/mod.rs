@@ -6,6 +6,7 @@
 //! - A move for balance narrows the gap between two nodes, so the same sizes never ask for its reverse.
 
 mod balance;
+mod balancer;
 mod scale;
 mod usage;
 mod window;
@@ -15,6 +16,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use self::scale::Scale;
 pub use self::{
     balance::even_out,
+    balancer::{Absences, Balancer, Hindrance},
     usage::{Log, Usage},
     window::Window,
 };

@@ -38,16 +38,20 @@ const OF_ALL_LEVELS: &[&str] = &[
 /// Dynamic settings that cannot be set for one broker. Elections rely on the first two, and a
 /// replica that alone is compacted lacks records when it becomes the leader. The others must
 /// not change with the leader of a partition or of the quorum.
-pub(super) const CLUSTER_WIDE: [&str; 6] = [
+pub(super) const CLUSTER_WIDE: [&str; 8] = [
     MIN_INSYNC,
     UNCLEAN,
     "log.cleanup.policy",
     COMMIT_QUORUM,
     BACKUP_RETENTION,
     AUTO_VOTERS,
+    AUTO_REBALANCE,
+    REPLACEMENT_TIMEOUT,
 ];
 
 pub(crate) const BACKUP_RETENTION: &str = "remote.storage.backup.retention.ms";
+const AUTO_REBALANCE: &str = "auto.replica.rebalance.enable";
+const REPLACEMENT_TIMEOUT: &str = "broker.replacement.timeout.ms";
 
 const COMPACTION_LAGS: [&str; 2] = ["log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"];
 
@@ -115,7 +119,7 @@ impl Registry for Alterable {
             true => 0,
             false if name == "auto.core.rebalance.enable" => PINS_LEVEL,
             false if name == BACKUP_RETENTION => POINTS_LEVEL,
-            false if name == AUTO_VOTERS => UPKEEP_LEVEL,
+            false if [AUTO_VOTERS, AUTO_REBALANCE, REPLACEMENT_TIMEOUT].contains(&name) => UPKEEP_LEVEL,
             false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
             false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
             false if name.starts_with("remote.log.manager.") => POINTS_LEVEL,

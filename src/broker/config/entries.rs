@@ -519,6 +519,14 @@ define_broker_settings! {
             /// Makes nodes voters until there are three, and moves votes to racks that lack one. Votes that you
             /// give or take stay as they are. A new cluster of three or more nodes uses true. Needs feature level 19.
             auto_voters_enable: bool = "controller.quorum.auto.voters.enable", Bool, "false", dynamic;
+            /// Lets the cluster move replicas by itself: off nodes that are drained or have been down for long, and
+            /// as `millrace cluster rebalance` does. Needs feature level 19.
+            auto_replica_rebalance_enable: bool = "auto.replica.rebalance.enable", Bool, "false", dynamic;
+            /// With `auto.replica.rebalance.enable`, other nodes take over the replicas and the vote of a node that
+            /// has been down for this long.
+            replacement_timeout: Duration = "broker.replacement.timeout.ms", Long(1_000, MAX), "900000", dynamic;
+            /// How often the cluster compares the disks and the traffic of its nodes.
+            replica_check_interval: Duration = "replica.imbalance.check.interval.ms", Int(1_000, 3_600_000), "30000";
         }
         "Proofs before deletions" {
             /// After a crash, a replica or a voter whose log nobody can confirm leads once it has waited a few

@@ -8,7 +8,7 @@
 //! [`core_transfer`], [`balance`] and `pins.rs` move partitions between cores, and [`producer_ids`]
 //! hands out ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and
 //! `clock.rs` stops a broker whose clock is wrong. `promises.rs` stands in for the lease while the quorum is away.
-//! `upkeep.rs` chooses voters.
+//! `upkeep.rs` chooses voters, and `rebalancing.rs` moves replicas between nodes.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
@@ -27,6 +27,7 @@ mod pins;
 pub mod producer_ids;
 mod promises;
 pub mod quorum;
+mod rebalancing;
 pub mod services;
 pub(crate) mod slow_disk;
 mod state;

@@ -5,21 +5,43 @@ use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use millrace_cluster::{
     controller::voters,
     metadata::{Image, MetadataRecord, NodeId, UPKEEP_LEVEL},
+    planner::Absences,
 };
+use millrace_engine::host::Host;
 
-use super::{services::NodePlatform, state::Node};
+use super::{rebalancing::Rebalancing, services::NodePlatform, state::Node};
 use crate::{error::MetadataError, replication::after};
 
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
     let context = &node.context;
+    let quorum = &node.coordinator().controller.quorum;
+    let mut absences = Absences::default();
+    let mut rebalancing = Rebalancing::default();
     loop {
         after(context, PAUSE, &context.stop, || context.is_stop_wanted()).await;
         if context.is_stop_wanted() {
             return;
         }
-        if let Err(error) = keep_voters(node, &BTreeSet::new()).await {
+        if quorum.is_lost() {
+            // Other nodes may have returned unseen.
+            absences = Absences::default();
+            continue;
+        }
+        let image = quorum.image();
+        let settings = context.added_settings();
+        let is_automatic = settings.auto_replica_rebalance_enable && image.feature_level >= UPKEEP_LEVEL;
+        let timeout = if is_automatic {
+            settings.replacement_timeout
+        } else {
+            Duration::MAX
+        };
+        let gone = absences.observe(&image, context.host.uptime(), timeout);
+        if is_automatic && quorum.is_leader() {
+            rebalancing.step(node, &image, &gone).await;
+        }
+        if let Err(error) = keep_voters(node, &gone).await {
             tracing::warn!(%error, "cannot change the voters");
         }
     }

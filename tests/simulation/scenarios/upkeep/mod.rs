@@ -1,5 +1,6 @@
 //! New clusters that look after themselves.
 
+mod balancing;
 mod defaults;
 mod survival;
 mod voters;

@@ -1,0 +1,220 @@
+//! Runs the planner without an operator, on the quorum's leader.
+//!
+//! Invariants:
+//! - No move begins while a partition is offline, or after its partition or any node has changed since the plan.
+//! - Within [`MEMORY`], balancing returns no replica or leadership to a node from which this balancer has taken it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use millrace_engine::PartitionKey;
+
+use super::{Move, Partition, Plan, Refusal, Usage, Window};
+use crate::{
+    controller::{
+        placement::{self, Place},
+        reassign::{self, Reassignment},
+    },
+    metadata::{Image, MetadataRecord, NodeId, NodeState, PartitionImage, TopicImage},
+};
+
+/// Sizes and traffic often follow the time of day.
+const MEMORY: Duration = Duration::from_hours(24);
+
+/// Since when each fenced broker has been down. Every node keeps this, so that a new leader of the quorum knows it.
+#[derive(Default, Debug)]
+pub struct Absences(BTreeMap<NodeId, Duration>);
+
+impl Absences {
+    /// Returns the nodes that are *gone*: down for at least `timeout`.
+    pub fn observe(&mut self, image: &Image, now: Duration, timeout: Duration) -> BTreeSet<NodeId> {
+        let fenced = image
+            .brokers()
+            .filter(|broker| broker.fenced)
+            .map(|broker| broker.registration.node);
+        self.0 = fenced
+            .map(|node| (node, self.0.get(&node).copied().unwrap_or(now)))
+            .collect();
+        self.0
+            .iter()
+            .filter(|(_, since)| now - **since >= timeout)
+            .map(|(node, _)| *node)
+            .collect()
+    }
+}
+
+/// Why the balancer does less than it should.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Hindrance {
+    #[error("no replica moves while {partition} is offline")]
+    Offline { partition: String },
+    #[error("node {node} is down, so balancing waits for its return or its replacement")]
+    Down { node: NodeId },
+    #[error("the disk of node {node} has filled up, so the moves to it are cancelled")]
+    Full { node: NodeId },
+    #[error("a replica of node {} cannot be replaced: {}", .0.node, .0)]
+    Refused(Refusal),
+}
+
+/// Call order: [`plan`](Self::plan) at intervals. While it [is busy](Self::is_busy), [`admit`](Self::admit), commit the
+/// [`records`](Self::records), and [`note_begun`](Self::note_begun).
+#[derive(Default)]
+pub struct Balancer {
+    /// What the waiting moves were planned on.
+    image: Image,
+    usage: Usage,
+    waiting: Vec<Move>,
+    /// The nodes that each partition has left, and when.
+    left: BTreeMap<PartitionKey, BTreeMap<NodeId, Duration>>,
+}
+
+impl Balancer {
+    /// Replaces the moves that have not begun. There may be some in spite of a hindrance.
+    pub fn plan(
+        &mut self,
+        image: &Image,
+        mut usage: Usage,
+        gone: &BTreeSet<NodeId>,
+        now: Duration,
+    ) -> Option<Hindrance> {
+        let has_rates = !self.usage.free_bytes.is_empty();
+        usage.compare_with(&self.usage);
+        self.usage = usage;
+        self.image = image.clone();
+        self.waiting.clear();
+        self.left.retain(|_, nodes| {
+            nodes.retain(|_, at| now - *at < MEMORY);
+            !nodes.is_empty()
+        });
+        if let Some(hindrance) = offline(image).or_else(|| self.cancel_moves_to_full_disks()) {
+            return Some(hindrance);
+        }
+        let mut places = places(image);
+        places.retain(|place| place.active || !gone.contains(&place.node));
+        let staying = BTreeSet::from_iter(places.iter().map(|place| place.node));
+        let topics = image.topics().map(|topic| (topic.name.clone(), self.partitions(topic)));
+        let mut plan = Plan::new(places, topics.collect(), &self.usage);
+        let refusal = plan.replace(|_, node| !staying.contains(&node)).into_iter().next();
+        let down = staying.into_iter().find(|node| !image.is_active(*node));
+        // Replacements have the window to themselves. A running move would distort the capacities.
+        if down.is_none() && has_rates && plan.moves().is_empty() && running(image).is_empty() {
+            plan.balance();
+        }
+        self.waiting = plan.moves();
+        refusal
+            .map(Hindrance::Refused)
+            .or(down.map(|node| Hindrance::Down { node }))
+    }
+
+    fn cancel_moves_to_full_disks(&mut self) -> Option<Hindrance> {
+        let mut hindrance = None;
+        for mut one in running(&self.image) {
+            let full = one.receivers().find(|node| self.usage.free(*node) == Some(0));
+            if let Some(node) = full {
+                hindrance = Some(Hindrance::Full { node });
+                one.to.clone_from(&one.from);
+                self.waiting.push(one);
+            }
+        }
+        hindrance
+    }
+
+    fn partitions(&self, topic: &TopicImage) -> Vec<Partition> {
+        let partitions = topic.enumerate().map(|(_, index, state)| Partition {
+            target: reassign::target(state),
+            avoided: self
+                .left
+                .get(&topic.key(index))
+                .into_iter()
+                .flat_map(BTreeMap::keys)
+                .copied()
+                .collect(),
+            ..Partition::on(reassign::settled(state))
+        });
+        partitions.collect()
+    }
+
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Takes the moves that may begin now. It looks at all partitions.
+    pub fn admit(&mut self, image: &Image) -> Vec<Move> {
+        if offline(image).is_some() || places(image) != places(&self.image) {
+            self.waiting.clear();
+        }
+        let planned = BTreeSet::from_iter(self.waiting.iter().map(|one| (&one.topic, one.partition)));
+        let mut others = running(image);
+        others.retain(|one| !planned.contains(&(&one.topic, one.partition)));
+        let mut window = Window::new(&self.usage, &others);
+        self.waiting.extract_if(.., |one| window.admit(one)).collect()
+    }
+
+    /// The records that begin admitted moves.
+    #[must_use]
+    pub fn records(&self, image: &Image, moves: &[Move]) -> Vec<MetadataRecord> {
+        if places(image) != places(&self.image) {
+            return Vec::new();
+        }
+        let record = |one: &Move| {
+            let topic = self.image.topic(&one.topic)?.id;
+            let then = self.image.partition(&topic, one.partition)?;
+            let is_same = |now: &&PartitionImage| {
+                now.leader.is_some()
+                    && now.replicas == then.replicas
+                    && now.adding == then.adding
+                    && now.removing == then.removing
+            };
+            image.partition(&topic, one.partition).filter(is_same)?;
+            let reassignment = Reassignment {
+                topic,
+                partition: one.partition,
+                replicas: Some(one.to.clone()),
+            };
+            reassign::alter(image, &reassignment).ok()?
+        };
+        moves.iter().filter_map(record).collect()
+    }
+
+    /// Remembers the nodes that these moves leave.
+    pub fn note_begun(&mut self, moves: &[Move], now: Duration) {
+        for one in moves {
+            let Some(topic) = self.image.topic(&one.topic) else {
+                continue;
+            };
+            let leaves = |node: &&NodeId| !one.to.contains(node) || one.from[0] == **node && one.to[0] != **node;
+            let left = self.left.entry(topic.key(one.partition)).or_default();
+            left.extend(one.from.iter().filter(leaves).map(|node| (*node, now)));
+        }
+    }
+}
+
+/// The brokers that are not being drained. One with a slow disk takes no replicas, as if it were down.
+fn places(image: &Image) -> Vec<Place> {
+    let mut places = placement::places(image);
+    places.retain(|place| !NodeState::Draining.holds(image, place.node));
+    for place in &mut places {
+        place.active &= !NodeState::SlowDisk.holds(image, place.node);
+    }
+    places
+}
+
+fn offline(image: &Image) -> Option<Hindrance> {
+    let (topic, index, _) = image.partitions().find(|of| image.serving_leader(*of).is_none())?;
+    Some(Hindrance::Offline {
+        partition: format!("{}-{index}", topic.name),
+    })
+}
+
+fn running(image: &Image) -> Vec<Move> {
+    let moving = image
+        .partitions()
+        .filter(|(.., state)| !state.adding.is_empty() || !state.removing.is_empty());
+    moving
+        .map(|(topic, index, state)| Move::new(&topic.name, index, reassign::settled(state), reassign::target(state)))
+        .collect()
+}
