@@ -12,6 +12,8 @@ pub mod access;
 pub mod brokers;
 pub mod cluster_defaults;
 pub mod configs;
+#[doc(hidden)]
+pub mod crowding;
 pub mod deletions;
 pub mod failed_replicas;
 pub mod leadership;

@@ -80,6 +80,8 @@ kinds! {
     pub SAFE_DEFAULTS: <(), (), bool> = "cluster/defaults", "safe";
     /// Whether an operator has given a node its vote, or has taken it. From feature level 19 on.
     pub CHOSEN_VOTE: <(), NodeId, bool> = "cluster/votes", "";
+    /// Present while a node's disk is nearly full. From feature level 19 on.
+    pub CROWDED: <(), NodeId, True> = "cluster/crowded", "";
 
     /// The slots of a topic that has cores to itself (`cores/pins.rs`).
     pub(crate) PIN: <Uuid, (), Vec<u32>> = "cores/pins/", "slots";

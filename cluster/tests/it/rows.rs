@@ -71,6 +71,7 @@ fn rows_keep_the_text_of_the_releases() {
         (rows::OWNED_ACL.of("dr").at(acl.clone()).set(Owned), owned),
         (rows::SAFE_DEFAULTS.set(true), "cluster/defaults safe true"),
         (rows::CHOSEN_VOTE.at(NodeId(4)).set(false), "cluster/votes 4 false"),
+        (rows::CROWDED.at(NodeId(4)).set(True), "cluster/crowded 4 true"),
         (
             rows::ADOPTED_ACL.of("dr").at(acl.clone()).set(false),
             r#"mirrors/adopted/dr [[2,4,3,2],"o\"","User:ann","*"] false"#,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millrace_cluster::{
-    controller::voters,
+    controller::{crowding, voters},
     metadata::{Image, MetadataRecord, NodeId, UPKEEP_LEVEL},
     planner::Absences,
 };
@@ -19,6 +19,7 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
     let quorum = &node.coordinator().controller.quorum;
     let mut absences = Absences::default();
     let mut rebalancing = Rebalancing::default();
+    let mut disk_checked = context.host.uptime();
     loop {
         after(context, PAUSE, &context.stop, || context.is_stop_wanted()).await;
         if context.is_stop_wanted() {
@@ -31,6 +32,10 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
         }
         let image = quorum.image();
         let settings = context.added_settings();
+        if context.host.uptime() - disk_checked >= settings.replica_check_interval {
+            disk_checked = context.host.uptime();
+            mark_disk(node, &image).await;
+        }
         let is_automatic = settings.auto_replica_rebalance_enable && image.feature_level >= UPKEEP_LEVEL;
         let timeout = if is_automatic {
             settings.replacement_timeout
@@ -44,6 +49,23 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
         if let Err(error) = keep_voters(node, &gone).await {
             tracing::warn!(%error, "cannot change the voters");
         }
+    }
+}
+
+async fn mark_disk(node: &Rc<Node<impl NodePlatform>>, image: &Image) {
+    let shared = &node.context.shared;
+    let host = &node.context.host;
+    let Ok(total) = host.total_space(&shared.data_dir) else {
+        return;
+    };
+    let Ok(free) = host.free_space(&shared.data_dir) else {
+        return;
+    };
+    let mark = |image: &Image| Vec::from_iter(crowding::mark(image, shared.node_id, free, total));
+    if !mark(image).is_empty()
+        && let Err(error) = node.coordinator().controller.change_in_parts(node, mark).await
+    {
+        tracing::warn!(%error, "cannot tell the cluster how full this disk is");
     }
 }
 

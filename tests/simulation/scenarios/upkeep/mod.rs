@@ -2,6 +2,7 @@
 
 mod balancing;
 mod defaults;
+mod placement;
 mod survival;
 mod voters;
 
