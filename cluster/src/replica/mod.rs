@@ -14,6 +14,8 @@
 
 pub mod call;
 mod comparison;
+#[doc(hidden)]
+pub mod cuts;
 pub mod follower;
 #[doc(hidden)]
 pub mod frames;

@@ -4,6 +4,7 @@ mod assignors;
 mod catalog;
 mod comparison;
 mod cores;
+mod cuts;
 mod elections;
 mod fixtures;
 mod golden;

@@ -1,15 +1,14 @@
 //! What a replica does before it drops records for its leader, or for the object store.
-//!
-//! Invariant: it drops a record only with proof that the record was never committed or that the leader has it,
-//! or after it has set the record aside. A topic whose settings accept a loss of records is exempt.
+//! `cluster/src/replica/cuts.rs` decides.
 
-use std::{ops::Range, sync::Arc};
+use std::ops::Range;
 
 use millrace_cluster::{
-    metadata::{Image, NodeId, TopicImage, tier::Catalog},
+    metadata::{Image, NodeId, tier::Catalog},
     replica::{
         Request,
-        follower::{self, Decision},
+        cuts::{self, Action, Cut, Evidence},
+        follower::Decision,
         message::Order,
     },
 };
@@ -52,34 +51,13 @@ pub(super) async fn before_order<P: Platform>(
     decision: Decision,
 ) -> Result<(), Kept> {
     let status = slot.partition.status();
-    let (whole, is_restart) = (
-        status.log_start..status.log_end,
-        matches!(decision, Decision::Restart { .. }),
-    );
-    if is_restart && is_unchecked(replication, slot) && !is_uploaded(slot) && !has_expired(replication, slot, request) {
-        // The leader's log starts too late to show which of these records it has ever had.
-        set_aside(replication, slot, leader, whole, false).await?;
-    } else if let Some(dropped) = follower::dropped_of(decision, whole) {
-        let checkpoint = replication.checkpoints.recall(slot).unwrap_or_default();
-        let (committed_end, epoch) =
-            (slot.partition).with_state(|log| (log.known_committed_end(), log.epochs.epoch_of(dropped.start)));
-        let is_committed = dropped.start < committed_end.max(checkpoint);
-        let view = replication.context.view();
-        let is_unproven = view
-            .image
-            .last_unproven_election(&slot.key)
-            .max(view.image.facts(&slot.key).presumed)
-            > epoch;
-        let found = view.image.find(&slot.key.topic, slot.key.partition);
-        let is_counted_on =
-            found.is_some_and(|(topic, p)| p.isr.contains(&view.me) && !may_lose(&replication.context, topic));
-        // The leader only suspects that this log is stale. Its next order will drop nothing that it lacks.
-        if is_restart && is_committed && !is_unproven && is_counted_on {
-            return Err(Kept::InSync);
+    match decision {
+        Decision::Truncate { to } => prepare(replication, slot, leader, Cut::Truncate(to)).await?,
+        Decision::Restart { at } => {
+            let leader_start = request.log_start;
+            prepare(replication, slot, leader, Cut::Restart { at, leader_start }).await?;
         }
-        if is_committed || is_unproven {
-            set_aside(replication, slot, leader, dropped, is_committed).await?;
-        }
+        _ => {}
     }
     let is_prefix = match (decision, request.order) {
         (Decision::Answer(_), _) => false,
@@ -99,24 +77,6 @@ pub(super) async fn before_order<P: Platform>(
 pub(super) fn is_unchecked<P: Platform>(replication: &Replication<P>, slot: &Slot) -> bool {
     let checked_in = slot.checked_in.get().max(slot.partition.status().latest_epoch);
     replication.context.view().image.facts(&slot.key).doubted() > Some(checked_in)
-}
-
-/// Whether retention has moved the leader's log start past this log. Records that the leader never had are older than
-/// those that it has deleted at their offsets.
-fn has_expired<P: Platform>(replication: &Replication<P>, slot: &Slot, request: &Request) -> bool {
-    let (view, log_end) = (replication.context.view(), slot.partition.status().log_end);
-    let has_only_retention =
-        |topic: &Arc<TopicImage>| !is_internal(&topic.name) && !replication.context.is_compact(topic);
-    request.log_start >= log_end
-        && request.log_start > view.image.facts(&slot.key).log_start
-        && slot.catalog().is_none()
-        && view.image.topic_by_id(&slot.key.topic).is_some_and(has_only_retention)
-}
-
-/// Whether the object store has the log's last record, and so all earlier ones.
-fn is_uploaded(slot: &Slot) -> bool {
-    let status = slot.partition.status();
-    (slot.catalog()).is_some_and(|catalog| catalog.epoch_of(status.log_end - 1) == Some(status.latest_epoch))
 }
 
 /// Whether a replica that `next` removes from this shard may have the only copy of acknowledged records.
@@ -144,9 +104,9 @@ pub(super) async fn before_rebuild<P: Platform>(
     slot: &Slot,
     leader: NodeId,
 ) -> Result<(), Kept> {
-    let (status, epoch) = (slot.partition.status(), slot.replica().epoch());
+    let epoch = slot.replica().epoch();
     if is_unchecked(replication, slot) {
-        set_aside(replication, slot, leader, status.log_start..status.log_end, false).await?;
+        prepare(replication, slot, leader, Cut::Rebuild).await?;
         slot.checked_in.set(epoch);
     }
     Ok(())
@@ -162,17 +122,13 @@ pub(super) async fn before_refill<P: Platform>(
     slot: &Slot,
     catalog: &Catalog,
 ) -> Result<(), Kept> {
-    let (status, me) = (slot.partition.status(), replication.context.shared.node_id);
-    let last_shared = status.log_end.min(catalog.end) - 1;
-    let own =
-        (slot.partition.with_state(|log| log.epochs.epoch_of(last_shared))).filter(|_| last_shared >= status.log_start);
-    match own
-        .zip(catalog.epoch_of(last_shared))
-        .is_some_and(|(own, stored)| own != stored)
-    {
-        true => set_aside(replication, slot, me, status.log_start..status.log_end, false).await,
-        false => Ok(()),
-    }
+    prepare(
+        replication,
+        slot,
+        replication.context.shared.node_id,
+        Cut::Refill(catalog),
+    )
+    .await
 }
 
 /// Prepares that a log is emptied whose objects were read back. `leader` lacks their records.
@@ -188,32 +144,72 @@ pub(super) async fn after_read_back<P: Platform>(
     let Verdict::Damaged { from, cause } = verdict else {
         return Ok(());
     };
-    set_aside(replication, slot, leader, from..slot.partition.status().log_end, true).await?;
+    prepare(replication, slot, leader, Cut::Release(from)).await?;
     tracing::error!(partition = %slot.key, %from, "{cause}, so the records that are set aside may be the only copy");
     Ok(())
+}
+
+fn decide<P: Platform>(replication: &Replication<P>, slot: &Slot, cut: Cut<'_>) -> Option<(String, Action)> {
+    let context = &replication.context;
+    let view = context.view();
+    let topic = view.image.topic_by_id(&slot.key.topic)?;
+    let partition = view.image.partition(&slot.key.topic, slot.key.partition);
+    let checkpoint = replication.checkpoints.recall(slot).unwrap_or_default();
+    let catalog = slot.catalog();
+    let action = slot.partition.with_state(|log| {
+        let evidence = Evidence {
+            offsets: log.log_start()..log.log_end(),
+            epochs: &log.epochs,
+            committed_end: log.known_committed_end().max(checkpoint),
+            checked_in: slot.checked_in.get(),
+            facts: view.image.facts(&slot.key),
+            unproven: view.image.last_unproven_election(&slot.key),
+            catalog: catalog.as_deref(),
+            is_in_sync: partition.is_some_and(|partition| partition.isr.contains(&view.me)),
+            has_only_retention: !is_internal(&topic.name) && !context.is_compact(topic),
+            may_lose: may_lose(context, topic),
+        };
+        cuts::decide(cut, &evidence)
+    });
+    Some((topic.name.clone(), action))
+}
+
+async fn prepare<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    leader: NodeId,
+    cut: Cut<'_>,
+) -> Result<(), Kept> {
+    let Some((topic, action)) = decide(replication, slot, cut) else {
+        return Ok(());
+    };
+    match action {
+        Action::Drop => Ok(()),
+        Action::Refuse => Err(Kept::InSync),
+        Action::Lose(offsets) => {
+            tracing::error!(
+                partition = %slot.key, from = %offsets.start, last = %(offsets.end - 1), %leader,
+                "committed records are lost: the leader lacks them, after an unclean election or a loss of unflushed records"
+            );
+            Ok(())
+        }
+        Action::SetAside { offsets, is_committed } => {
+            set_aside(replication, slot, &topic, leader, offsets, is_committed).await
+        }
+    }
 }
 
 async fn set_aside<P: Platform>(
     replication: &Replication<P>,
     slot: &Slot,
+    topic: &str,
     leader: NodeId,
     offsets: Range<Offset>,
     is_committed: bool,
 ) -> Result<(), Kept> {
-    let (view, first, last) = (replication.context.view(), offsets.start, offsets.end - 1);
-    let Some(topic) = view.image.topic_by_id(&slot.key.topic).filter(|_| first <= last) else {
-        return Ok(());
-    };
-    if may_lose(&replication.context, topic) {
-        if is_committed {
-            tracing::error!(
-                partition = %slot.key, from = %first, %last, %leader,
-                "committed records are lost: the leader lacks them, after an unclean election or a loss of unflushed records"
-            );
-        }
-        return Ok(());
-    }
-    let copied = setting_aside::copy(replication, slot, &topic.name, offsets).await;
+    let first = offsets.start;
+    let last = offsets.end - 1;
+    let copied = setting_aside::copy(replication, slot, topic, offsets).await;
     if let Some(entry) = copied.map_err(|source| Kept::NotSetAside { first, last, source })? {
         let what = match is_committed {
             true => "some of which were committed",

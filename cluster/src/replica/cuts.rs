@@ -1,0 +1,126 @@
+//! Decides what a replica must do before it drops records. `src/broker/replication/cuts.rs` carries that out.
+//!
+//! Invariant: a record is dropped only with proof that it was never committed, that its deletion was, or that the
+//! leader has had it. Any other is set aside first, unless the topic's settings accept a loss of records.
+
+use std::ops::Range;
+
+use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
+
+use crate::metadata::{Facts, tier::Catalog};
+
+/// Why records are to go.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Cut<'a> {
+    /// The leader has other records from this offset on.
+    Truncate(Offset),
+    /// The log is emptied, and continues at `at`.
+    Restart { at: Offset, leader_start: Offset },
+    /// A failed log is emptied without a comparison.
+    Rebuild,
+    /// An elected replica's log is emptied for the records of this catalog.
+    Refill(&'a Catalog),
+    /// The log is emptied although the store's copy is damaged from this offset on.
+    Release(Offset),
+}
+
+/// What a replica knows. It is exhaustive so that no caller can leave a part out.
+#[derive(Clone, Debug)]
+pub struct Evidence<'a> {
+    pub offsets: Range<Offset>,
+    pub epochs: &'a EpochCache,
+    /// The records below this offset are known to be committed.
+    pub committed_end: Offset,
+    /// The last leader epoch in which the log was found to be a prefix of the leader's.
+    pub checked_in: LeaderEpoch,
+    pub facts: Facts,
+    /// The last unproven or unclean election, which lower feature levels know too.
+    pub unproven: Option<LeaderEpoch>,
+    pub catalog: Option<&'a Catalog>,
+    pub is_in_sync: bool,
+    /// Nothing but retention and DeleteRecords moves the log start.
+    pub has_only_retention: bool,
+    /// The topic's settings accept a loss of records.
+    pub may_lose: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Action {
+    Drop,
+    /// Drop committed records, as the topic's settings allow.
+    Lose(Range<Offset>),
+    SetAside {
+        offsets: Range<Offset>,
+        is_committed: bool,
+    },
+    /// Keep the log until the replica has left the ISR.
+    Refuse,
+}
+
+#[must_use]
+pub fn decide(cut: Cut<'_>, log: &Evidence<'_>) -> Action {
+    let Range { start, end } = log.offsets;
+    let mut is_committed = false;
+    let from = match cut {
+        // The leader's log starts too late to show which of these records it has ever had.
+        Cut::Restart { leader_start, .. }
+            if log.is_unchecked() && !log.is_uploaded() && !log.has_expired(leader_start) =>
+        {
+            start
+        }
+        Cut::Truncate(at) | Cut::Restart { at, .. } => {
+            let from = at.max(start);
+            let is_unproven = log.unproven.max(log.facts.presumed) > log.epochs.epoch_of(from);
+            is_committed = from < log.committed_end.min(end);
+            // The leader only suspects that this log is stale. Its next order will drop nothing that it lacks.
+            if matches!(cut, Cut::Restart { .. }) && is_committed && !is_unproven && log.is_in_sync && !log.may_lose {
+                return Action::Refuse;
+            }
+            if is_committed || is_unproven { from } else { end }
+        }
+        Cut::Rebuild if log.is_unchecked() => start,
+        Cut::Refill(catalog) if log.differs_from(catalog) => start,
+        Cut::Rebuild | Cut::Refill(_) => end,
+        Cut::Release(from) => {
+            is_committed = true;
+            from
+        }
+    };
+    let offsets = from..end;
+    if offsets.is_empty() || log.may_lose && !is_committed {
+        Action::Drop
+    } else if log.may_lose {
+        Action::Lose(offsets)
+    } else {
+        Action::SetAside { offsets, is_committed }
+    }
+}
+
+impl Evidence<'_> {
+    /// Whether the log may have records that a leader without proof lacks.
+    fn is_unchecked(&self) -> bool {
+        self.facts.doubted() > self.epochs.latest().max(Some(self.checked_in))
+    }
+
+    /// Whether the object store has the log's last record, and so all earlier ones.
+    fn is_uploaded(&self) -> bool {
+        let stored = self.catalog.and_then(|catalog| catalog.epoch_of(self.offsets.end - 1));
+        stored.is_some() && stored == self.epochs.latest()
+    }
+
+    /// Whether retention has moved the leader's log start past this log. Records that the leader never had are older
+    /// than those that it has deleted at their offsets.
+    fn has_expired(&self, leader_start: Offset) -> bool {
+        leader_start >= self.offsets.end
+            && leader_start > self.facts.log_start
+            && self.catalog.is_none()
+            && self.has_only_retention
+    }
+
+    fn differs_from(&self, catalog: &Catalog) -> bool {
+        let last_shared = self.offsets.end.min(catalog.end) - 1;
+        let both = self.epochs.epoch_of(last_shared).zip(catalog.epoch_of(last_shared));
+        last_shared >= self.offsets.start && both.is_some_and(|(own, stored)| own != stored)
+    }
+}

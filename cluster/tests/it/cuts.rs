@@ -1,0 +1,64 @@
+//! What a replica does before each kind of cut.
+
+use millrace_cluster::{
+    metadata::Facts,
+    replica::cuts::{Action, Cut, Evidence, decide},
+};
+use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
+
+/// The log has the offsets 10 to 99, of epoch 2 from offset 50 on. It knows that those below 60 are committed.
+fn check(cut: Cut<'_>, circumstances: &str, expected: &Action) {
+    let mut epochs = EpochCache::default();
+    epochs.note(LeaderEpoch(1), Offset(10));
+    epochs.note(LeaderEpoch(2), Offset(50));
+    let has = |word: &str| circumstances.split(' ').any(|other| other == word);
+    let mut facts = Facts::default();
+    facts.presumed = has("doubted").then_some(LeaderEpoch(3));
+    facts.log_start = Offset(if has("purged") { 150 } else { 0 });
+    let evidence = Evidence {
+        offsets: Offset(10)..Offset(100),
+        epochs: &epochs,
+        committed_end: Offset(60),
+        checked_in: LeaderEpoch(if has("checked") { 3 } else { -1 }),
+        facts,
+        unproven: None,
+        catalog: None,
+        is_in_sync: has("isr"),
+        has_only_retention: !has("compacted"),
+        may_lose: has("lossy"),
+    };
+    assert_eq!(decide(cut, &evidence), *expected, "{cut:?} if {circumstances}");
+}
+
+#[test]
+fn records_are_dropped_only_with_proof() {
+    let truncate = |to| Cut::Truncate(Offset(to));
+    let restart = |at| Cut::Restart {
+        at: Offset(at),
+        leader_start: Offset(at),
+    };
+    let aside = |from, is_committed| Action::SetAside {
+        offsets: Offset(from)..Offset(100),
+        is_committed,
+    };
+    for (cut, circumstances, expected) in [
+        (truncate(60), "", Action::Drop),
+        (truncate(59), "isr", aside(59, true)),
+        (truncate(59), "lossy", Action::Lose(Offset(59)..Offset(100))),
+        (truncate(60), "doubted", aside(60, false)),
+        (truncate(60), "doubted lossy", Action::Drop),
+        (truncate(100), "doubted", Action::Drop),
+        (restart(0), "isr", Action::Refuse),
+        (restart(0), "", aside(10, true)),
+        (restart(150), "purged", Action::Drop),
+        (restart(150), "doubted", Action::Drop),
+        (restart(150), "doubted purged", aside(10, false)),
+        (restart(150), "doubted compacted", aside(10, false)),
+        (restart(150), "doubted purged checked", Action::Drop),
+        (Cut::Rebuild, "", Action::Drop),
+        (Cut::Rebuild, "doubted", aside(10, false)),
+        (Cut::Release(Offset(70)), "", aside(70, true)),
+    ] {
+        check(cut, circumstances, &expected);
+    }
+}
