@@ -16,6 +16,8 @@ pub mod configs;
 pub mod crowding;
 pub mod deletions;
 pub mod failed_replicas;
+#[doc(hidden)]
+pub mod history;
 pub mod leadership;
 pub mod members;
 pub mod placement;

@@ -69,6 +69,11 @@ kinds! {
 
     /// What the quorum has decided about a partition.
     pub(super) FACTS: <Uuid, u32, Facts> = "facts/", "";
+    /// The ends of the last leader epochs whose records DeleteRecords has deleted. From feature level 19 on.
+    pub PURGED: <Uuid, u32, Vec<(i32, i64)>> = "history/", "purged/";
+    /// The ends of the last leader epochs that were committed again after an election without proof, by the epoch of
+    /// that election. From feature level 19 on.
+    pub CONFIRMED: <PartitionKey, LeaderEpoch, Vec<(i32, i64)>> = "history/", "confirmed/";
     /// A deleted topic. Only snapshots have these, oldest first.
     pub(super) DELETED: <(), Uuid, ()> = "facts/deleted", "";
     /// Whether a broker takes long leases (`distance.rs`).

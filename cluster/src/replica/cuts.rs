@@ -7,7 +7,10 @@ use std::ops::Range;
 
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
-use crate::metadata::{Facts, tier::Catalog};
+use crate::{
+    controller::history::{EpochEnds, shared_end},
+    metadata::{Facts, tier::Catalog},
+};
 
 /// Why records are to go.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +38,10 @@ pub struct Evidence<'a> {
     /// The last leader epoch in which the log was found to be a prefix of the leader's.
     pub checked_in: LeaderEpoch,
     pub facts: Facts,
+    /// The records whose deletion was committed.
+    pub purged: EpochEnds,
+    /// The records that have outlasted the last election without proof.
+    pub confirmed: EpochEnds,
     /// The last unproven or unclean election, which lower feature levels know too.
     pub unproven: Option<LeaderEpoch>,
     pub catalog: Option<&'a Catalog>,
@@ -60,14 +67,16 @@ pub enum Action {
 
 #[must_use]
 pub fn decide(cut: Cut<'_>, log: &Evidence<'_>) -> Action {
-    let Range { start, end } = log.offsets;
+    let end = log.offsets.end;
+    let start = log.offsets.start.max(shared_end(&log.purged, log.epochs, end));
+    let confirmed_end = shared_end(&log.confirmed, log.epochs, end);
     let mut is_committed = false;
     let from = match cut {
         // The leader's log starts too late to show which of these records it has ever had.
-        Cut::Restart { leader_start, .. }
+        Cut::Restart { at, leader_start }
             if log.is_unchecked() && !log.is_uploaded() && !log.has_expired(leader_start) =>
         {
-            start
+            confirmed_end.min(at).max(start)
         }
         Cut::Truncate(at) | Cut::Restart { at, .. } => {
             let from = at.max(start);
@@ -79,7 +88,7 @@ pub fn decide(cut: Cut<'_>, log: &Evidence<'_>) -> Action {
             }
             if is_committed || is_unproven { from } else { end }
         }
-        Cut::Rebuild if log.is_unchecked() => start,
+        Cut::Rebuild if log.is_unchecked() => confirmed_end.max(start),
         Cut::Refill(catalog) if log.differs_from(catalog) => start,
         Cut::Rebuild | Cut::Refill(_) => end,
         Cut::Release(from) => {

@@ -12,6 +12,14 @@ fn check(cut: Cut<'_>, circumstances: &str, expected: &Action) {
     epochs.note(LeaderEpoch(1), Offset(10));
     epochs.note(LeaderEpoch(2), Offset(50));
     let has = |word: &str| circumstances.split(' ').any(|other| other == word);
+    let ends = |prefix: &str| {
+        let pairs = circumstances
+            .split(' ')
+            .filter_map(|word| word.strip_prefix(prefix)?.split_once(':'));
+        pairs
+            .map(|(epoch, end)| (epoch.parse().expect("an epoch"), end.parse().expect("an offset")))
+            .collect()
+    };
     let mut facts = Facts::default();
     facts.presumed = has("doubted").then_some(LeaderEpoch(3));
     facts.log_start = Offset(if has("purged") { 150 } else { 0 });
@@ -21,6 +29,8 @@ fn check(cut: Cut<'_>, circumstances: &str, expected: &Action) {
         committed_end: Offset(60),
         checked_in: LeaderEpoch(if has("checked") { 3 } else { -1 }),
         facts,
+        purged: ends("deleted="),
+        confirmed: ends("confirmed="),
         unproven: None,
         catalog: None,
         is_in_sync: has("isr"),
@@ -55,6 +65,20 @@ fn records_are_dropped_only_with_proof() {
         (restart(150), "doubted purged", aside(10, false)),
         (restart(150), "doubted compacted", aside(10, false)),
         (restart(150), "doubted purged checked", Action::Drop),
+        (restart(150), "doubted purged deleted=2:120", Action::Drop),
+        (
+            restart(150),
+            "doubted purged deleted=2:70 deleted=3:150",
+            aside(70, false),
+        ),
+        (restart(150), "doubted purged deleted=1:150", aside(50, false)),
+        (restart(150), "doubted purged deleted=3:150", aside(10, false)),
+        (restart(150), "doubted compacted confirmed=2:100", Action::Drop),
+        (restart(150), "doubted compacted confirmed=2:80", aside(80, false)),
+        (restart(20), "doubted confirmed=2:100", aside(20, false)),
+        (truncate(70), "doubted confirmed=2:100", aside(70, false)),
+        (truncate(20), "deleted=1:40", aside(40, true)),
+        (Cut::Rebuild, "doubted confirmed=2:100", Action::Drop),
         (Cut::Rebuild, "", Action::Drop),
         (Cut::Rebuild, "doubted", aside(10, false)),
         (Cut::Release(Offset(70)), "", aside(70, true)),

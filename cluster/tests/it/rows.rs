@@ -73,6 +73,20 @@ fn rows_keep_the_text_of_the_releases() {
         (rows::CHOSEN_VOTE.at(NodeId(4)).set(false), "cluster/votes 4 false"),
         (rows::CROWDED.at(NodeId(4)).set(True), "cluster/crowded 4 true"),
         (
+            rows::PURGED.of(ID).at(0_u32).set(vec![(1, 50)]),
+            "history/ID purged/0 [[1,50]]",
+        ),
+        (
+            rows::CONFIRMED
+                .of(PartitionKey {
+                    topic: ID,
+                    partition: 0,
+                })
+                .at(LeaderEpoch(3))
+                .set(vec![(1, 50), (2, 70)]),
+            "history/ID/0 confirmed/3 [[1,50],[2,70]]",
+        ),
+        (
             rows::ADOPTED_ACL.of("dr").at(acl.clone()).set(false),
             r#"mirrors/adopted/dr [[2,4,3,2],"o\"","User:ann","*"] false"#,
         ),

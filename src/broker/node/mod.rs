@@ -16,6 +16,7 @@ pub mod admission;
 pub mod balance;
 pub mod brokers;
 pub(crate) mod clock;
+mod confirmations;
 pub mod controller;
 pub mod core_transfer;
 pub mod join;

@@ -9,7 +9,7 @@ use millrace_cluster::{
 };
 use millrace_engine::host::Host;
 
-use super::{rebalancing::Rebalancing, services::NodePlatform, state::Node};
+use super::{confirmations, rebalancing::Rebalancing, services::NodePlatform, state::Node};
 use crate::{error::MetadataError, replication::after};
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,6 +30,7 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
             absences = Absences::default();
             continue;
         }
+        confirmations::store(node).await;
         let image = quorum.image();
         let settings = context.added_settings();
         if context.host.uptime() - disk_checked >= settings.replica_check_interval {

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use millrace_cluster::{
+    controller::history,
     metadata::{Image, NodeId, tier::Catalog},
     replica::{
         Request,
@@ -95,7 +96,7 @@ pub(crate) fn may_be_last_copy<P: Platform>(replication: &Replication<P>, key: P
 }
 
 /// Prepares that a failed log is emptied. A failed log is not compared with its leader's, so an
-/// [unchecked](is_unchecked) one is set aside whole.
+/// [unchecked](is_unchecked) one is set aside, as far as no leader has confirmed it.
 ///
 /// # Errors
 /// [`Kept`]: the log must stay as it is.
@@ -163,6 +164,8 @@ fn decide<P: Platform>(replication: &Replication<P>, slot: &Slot, cut: Cut<'_>) 
             committed_end: log.known_committed_end().max(checkpoint),
             checked_in: slot.checked_in.get(),
             facts: view.image.facts(&slot.key),
+            purged: history::purged(&view.image, slot.key),
+            confirmed: history::confirmed(&view.image, slot.key).unwrap_or_default(),
             unproven: view.image.last_unproven_election(&slot.key),
             catalog: catalog.as_deref(),
             is_in_sync: partition.is_some_and(|partition| partition.isr.contains(&view.me)),

@@ -1,12 +1,12 @@
 //! Removes the recovered logs that the metadata no longer assigns to this node.
 //!
 //! Invariant: a log is deleted only if the metadata proves that its topic was deleted, or that every leader since
-//! its last record had all committed records. Any other log is set aside.
+//! its last record had all committed records, or all of this log. Any other log is set aside.
 
 use std::collections::HashMap;
 
 use millrace_cluster::{
-    controller::leadership,
+    controller::{history, leadership},
     metadata::{Image, PROOF_LEVEL},
 };
 use millrace_engine::{
@@ -27,7 +27,14 @@ use super::{
 
 /// Whether a log that the metadata does not assign to this node may have the only copy of acknowledged records.
 pub(crate) fn may_be_last_copy(image: &Image, log: &LogState) -> bool {
-    log.log_start() < log.log_end()
+    let known = [
+        history::purged(image, log.key),
+        history::confirmed(image, log.key).unwrap_or_default(),
+    ]
+    .concat();
+    log.log_start()
+        .max(history::shared_end(&known, &log.epochs, log.log_end()))
+        < log.log_end()
         && match image.find(&log.key.topic, log.key.partition) {
             Some((topic, _)) => {
                 image.facts(&log.key).doubted() > log.epochs.latest() && !leadership::unclean_allowed(image, topic)

@@ -8,7 +8,10 @@ use std::{
 };
 
 use millrace_cluster::{
-    controller::deletions,
+    controller::{
+        deletions,
+        history::{self, EpochEnds},
+    },
     metadata::{Image, PROOF_LEVEL},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
@@ -129,6 +132,14 @@ struct Deletion {
     to: Offset,
 }
 
+/// A [`Deletion`] on its way to the controller.
+struct Proposal {
+    key: PartitionKey,
+    epoch: LeaderEpoch,
+    to: Offset,
+    ends: EpochEnds,
+}
+
 fn check(
     node: &Node<impl NodePlatform>,
     key: PartitionKey,
@@ -159,16 +170,25 @@ async fn decide(node: &Rc<Node<impl NodePlatform>>, wanted: &mut [Result<Deletio
             && slot.has_followers()
             && slot.catalog().is_none()
         {
-            items.push((slot.key, *epoch, *to));
+            let ends = slot.partition.with_state(|log| history::ends_below(&log.epochs, *to));
+            items.push(Proposal {
+                key: slot.key,
+                epoch: *epoch,
+                to: *to,
+                ends,
+            });
             results.push(result);
         }
     }
     if items.is_empty() {
         return;
     }
-    let decide = |_: &_, image: &Image, &(key, epoch, to): &_| {
-        let records = deletions::delete_below(image, key, epoch, to);
-        Ok::<_, Failure>((records.ok_or(BrokerError::NotLeader)?, ()))
+    let decide = |_: &_, image: &Image, one: &Proposal| {
+        let mut records = deletions::delete_below(image, one.key, one.epoch, one.to).ok_or(BrokerError::NotLeader)?;
+        if !records.is_empty() {
+            records.extend(history::note_purged(image, one.key, &one.ends));
+        }
+        Ok::<_, Failure>((records, ()))
     };
     let decided = controller::propose_each(node, items, false, decide).await;
     for (result, decided) in results.into_iter().zip(decided) {

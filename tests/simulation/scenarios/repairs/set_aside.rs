@@ -130,14 +130,45 @@ fn go_on_without_node_1() -> Scene {
 }
 
 #[test]
-fn a_late_node_sets_its_log_aside_if_the_leaders_starts_after_it() {
+fn a_late_node_sets_aside_what_the_leader_never_had_although_its_offsets_are_deleted() {
     let scene = &mut go_on_without_node_1();
     let (leader, to) = (To::Leader(TRIPLE.key), Offset(COUNT + 1));
     let deleted = scene.run(async move |wire| requests::delete_records(wire, leader, (TRIPLE.name, 0), to).await);
     assert_eq!(deleted, Some(to));
     start(scene, &[1]);
     TRIPLE.wait_for_isr(scene, ALL);
-    assert_set_aside(scene, TRIPLE, 1, 0..COUNT);
+    assert_set_aside(scene, TRIPLE, 1, COPIED..COUNT);
+}
+
+#[test]
+fn a_late_node_with_a_prefix_of_the_log_sets_nothing_aside_after_a_purge_or_a_move() {
+    for is_moved in [false, true] {
+        let scene = &mut Scene::new(plan(1, &[TRIPLE]));
+        TRIPLE.write(scene, 0..COPIED);
+        kill_all(scene);
+        start(scene, &[0, 2]);
+        TRIPLE.wait_for_isr(scene, &[0, 2]);
+        TRIPLE.write(scene, LATER);
+        assert!(scene.cluster.image().facts(&TRIPLE.key).doubted().is_some());
+        if is_moved {
+            scene.wait(2_000);
+            scene
+                .admin
+                .reassign(&scene.cluster.serving(0).expect("it runs"), TRIPLE.key, &[0, 2]);
+            poll(scene, "the replica is removed", |scene| {
+                TRIPLE.partition(scene).replicas.len() == 2
+            });
+        } else {
+            let to = Offset(COPIED + 1);
+            let deleted = scene.run(async move |wire| {
+                requests::delete_records(wire, To::Leader(TRIPLE.key), (TRIPLE.name, 0), to).await
+            });
+            assert_eq!(deleted, Some(to));
+        }
+        start(scene, &[1]);
+        scene.until("all are in sync", |world| world.cluster.is_healthy());
+        assert!(!has_logged(scene, 1, "are set aside"));
+    }
 }
 
 #[test]
