@@ -16,7 +16,7 @@ use millrace::{
         command_line::{
             acl::Acl, backup::Backup, cert::Cert, chosen_cluster, cluster_restore::Restore, cluster_strict::Manage,
             cluster_wait::Wait, config::Config, consume::Consume, core::Core, core_pins::Pins, group::Group,
-            mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota,
+            mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota, set_aside::SetAside,
             support_bundle::SupportBundle, topic::Topic, topic_restore::TopicRestore, txn::Txn, user::User,
         },
         exposure, node_id_of,
@@ -106,6 +106,9 @@ enum Command {
     /// Lists, checks and takes the restore points in the object store.
     #[command(subcommand)]
     Backup(Backup),
+    /// Lists, shows and dismisses the records that nodes have set aside after a crash.
+    #[command(subcommand)]
+    SetAside(SetAside),
     /// Manages users: who may log in.
     #[command(subcommand)]
     User(User),
@@ -342,6 +345,7 @@ fn main() -> ExitCode {
             Err(error) => fail(error),
         },
         Command::Quota(quota) => finish(quota.run()),
+        Command::SetAside(command) => finish(command.run()),
         Command::Config(config) => finish(config.run()),
         Command::Cluster(ClusterCommand::Restore(restore)) => finish(restore.run()),
         Command::Cluster(ClusterCommand::Wait(wait)) => match wait.run() {

@@ -4,6 +4,7 @@ and commands and brokers of different releases."""
 import contextlib
 import functools
 import json
+import pathlib
 import re
 import subprocess
 
@@ -52,6 +53,9 @@ COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
     "mirror.status": ("mirror", {"name": "", "action": "status"}),
     "limits": ("limits", {}),
     "set_aside": ("set_aside", {}),
+    "set_aside.list": ("set_aside_entries", {"list": {"after": ""}}),
+    "set_aside.read": ("set_aside_entries", {"read": {"topic": "secret", "path": "x", "file": 0, "chunk": 0}}),
+    "set_aside.dismiss": ("set_aside_entries", {"dismiss": {"path": "x"}}),
     "survival": ("survival", {}),
     "usage": ("usage", {}),
     "store": ("tier_status", {"topic": ""}),
@@ -61,9 +65,9 @@ COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
 RELEASED = {label: COMMANDS[label] for label in [*CHANGES, "mirror.status", "limits", "store", "topic t", "topic secret"]}
 # One ACL, and the commands that it allows. Alter implies Describe.
 GRANTS = {
-    "describe-configs --cluster": {"mirror.status", "limits", "set_aside"},
+    "describe-configs --cluster": {"mirror.status", "limits", "set_aside", "set_aside.list"},
     "describe --cluster": {"store", "cores", "survival", "usage"},
-    "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, "store", "cores", "survival", "usage"},
+    "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, "set_aside.dismiss", "store", "cores", "survival", "usage"},
     "describe --topic t": {"topic t"},
 }
 MIXED = pytest.mark.parametrize(("ours", "theirs"), [(BINARY, PREVIOUS), (PREVIOUS, BINARY)], ids=["new-to-old", "old-to-new"])
@@ -246,3 +250,19 @@ def test_the_status_has_the_limits_of_the_other_release(make_in_form, ours, thei
     status = run(ours, broker, "cluster", "status")
     assert "transactional_id_bytes" in [limit["name"] for limit in status["near_limits"]]
     assert status["unchecked_limits"] == []
+
+
+def test_only_listed_entries_of_the_named_topic_are_read_or_dismissed(make_broker):
+    broker = make_broker()
+    folder = pathlib.Path(broker.data_dir)
+    path = f"set-aside/secret/{0:020}.0.0.0.4.{7:032}.txt"
+    (folder / path).parent.mkdir(parents=True)
+    for name in (path, "notes"):
+        (folder / name).write_text("text")
+    with connect(broker) as client:
+        def read(topic, path):
+            return send(client, "set_aside_entries", {"read": {"topic": topic, "path": path, "file": 0, "chunk": 0}})
+
+        assert read("secret", path) == OK != read("t", path)
+        for other in ("notes", "set-aside/secret/../../notes", str(folder / "notes")):
+            assert OK not in (read("secret", other), send(client, "set_aside_entries", {"dismiss": {"path": other}}))

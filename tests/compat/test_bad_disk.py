@@ -121,6 +121,10 @@ def test_a_leader_waits_for_the_only_replica_that_can_confirm_its_log(make_clust
     assert read_to_end(cluster) == written
 
 
+def set_aside(cluster, *arguments, code=0):
+    return millrace("set-aside", *arguments, "--bootstrap", cluster.bootstrap, code=code)[0]
+
+
 def drop_an_acknowledged_write(cluster):
     """Nodes 1 and 2 acknowledge records. Node 1 returns without them, beside node 3, which never had them."""
     create(cluster, "t", [1, 2, 3])
@@ -174,7 +178,12 @@ def test_records_that_a_leader_has_lost_are_set_aside_reported_exported_and_dism
     assert all(value in saved.read_bytes() for _, value in records(end, 10))
     start(second)
     assert status(cluster)["set_aside"] == [of_node]
-    (second.folder / entry["path"]).unlink()
+    assert json.loads(set_aside(cluster, "list", "--output", "json")) == [{"node": 2, **entry}]
+    lines = [json.loads(line) for line in set_aside(cluster, "show", "2", entry["path"]).splitlines()]
+    assert [(line["offset"], line["value"].encode()) for line in lines] == list(enumerate((value for _, value in records(end, 10)), end))
+    set_aside(cluster, "dismiss", "2", entry["path"], "typo", code=1)
+    assert status(cluster)["set_aside"] == [of_node]
+    set_aside(cluster, "dismiss", "2", entry["path"])
     assert status(cluster)["set_aside"] == []
 
 
@@ -203,6 +212,15 @@ def test_a_topic_that_the_quorum_has_lost_is_set_aside_and_exported(make_cluster
     assert 'create topic "lost"' in changes.read_text()
     (saved,) = (tmp_path / "saved/set-aside").glob("*/*/*.log")
     assert len(written) == 10 and all(value in saved.read_bytes() for _, value in records(0, 10))
+
+    start(second)
+    replica, text = sorted((entry["path"] for entry in of_node["entries"]), key=lambda path: path.endswith(".txt"))
+    assert set_aside(cluster, "show", "2", text) == changes.read_bytes()
+    set_aside(cluster, "show", "2", replica, "--to", tmp_path / "copy")
+    millrace("log", "export", "--data-dir", tmp_path / "copy" / replica, "--to", tmp_path / "exported")
+    assert [path.read_bytes() for path in (tmp_path / "exported").glob("*/*.log")] == [saved.read_bytes()]
+    set_aside(cluster, "dismiss", "2", "--all")
+    assert status(cluster)["set_aside"] == []
 
 
 @pytest.mark.parametrize("damage", ["body", "header", "zeros"])

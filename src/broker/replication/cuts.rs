@@ -221,7 +221,7 @@ async fn set_aside<P: Platform>(
         tracing::error!(
             partition = %slot.key, %leader, file = %entry.path().display(),
             "offsets {first} to {last} are set aside: the leader cannot prove that it has these records, {what}. \
-             `millrace log export` reads them; delete the file to dismiss them"
+             `millrace set-aside` shows and dismisses them"
         );
     }
     Ok(())

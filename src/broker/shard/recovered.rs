@@ -109,7 +109,7 @@ impl<H: Host> Context<H> {
         tracing::error!(
             partition = %key, folder = %entry.path().display(),
             "offsets {} to {} are set aside: the metadata has no such replica on this node, and no proof that these \
-             records were deleted or copied. `millrace log export` reads them; delete the folder to dismiss them",
+             records were deleted or copied. `millrace set-aside` saves and dismisses them",
             entry.offsets.start, entry.offsets.end - 1
         );
         Ok(())

@@ -1,7 +1,7 @@
 //! The folder `set-aside`: records that this node gave up without proof that they were never committed.
 //!
-//! An entry's name says what it holds, so a listing opens no file. The broker never changes or deletes an
-//! entry; the operator dismisses one by deleting it.
+//! An entry's name says what it holds, so a listing opens no file. The broker never changes an entry, and
+//! deletes one only when an operator dismisses it.
 //!
 //! ```text
 //! set-aside/TOPIC/FIRST.LAST.PARTITION.EPOCH.BYTES.TOPIC_ID.log        Kafka batches
@@ -17,9 +17,10 @@ use std::{
 
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
-    format::layout::BLOCK,
+    format::layout::{BLOCK, logs_dir},
     host::{Host, HostFile, OpenMode},
     late_writes,
+    segment::partition_dir,
 };
 
 const FOLDER: &str = "set-aside";
@@ -103,6 +104,41 @@ pub fn list(host: &impl Host, data_dir: &Path) -> io::Result<Vec<Entry>> {
         entries.extend(names.iter().filter_map(|name| Entry::parse(&topic, name)));
     }
     Ok(entries)
+}
+
+/// The files of an entry, and its folders from the innermost on. The paths are below the data folder.
+fn contents(host: &impl Host, data_dir: &Path, entry: &Entry) -> io::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
+    let path = entry.path();
+    if entry.form != Form::Replica {
+        return Ok((vec![path], Vec::new()));
+    }
+    let innermost = partition_dir(&logs_dir(&path), &entry.key);
+    let files = host
+        .list(&data_dir.join(&innermost))?
+        .into_iter()
+        .map(|name| innermost.join(name));
+    let folders = innermost.ancestors().take_while(|folder| folder.starts_with(&path));
+    Ok((files.collect(), folders.map(Path::to_owned).collect()))
+}
+
+/// The files of an entry, below the data folder.
+pub(crate) fn files(host: &impl Host, data_dir: &Path, entry: &Entry) -> io::Result<Vec<PathBuf>> {
+    Ok(contents(host, data_dir, entry)?.0)
+}
+
+/// Deletes an entry durably. It stays listed until all of it is gone.
+pub(crate) async fn remove(host: &impl Host, data_dir: &Path, entry: &Entry) -> io::Result<()> {
+    let (files, folders) = contents(host, data_dir, entry)?;
+    for file in files {
+        host.remove_file(&data_dir.join(file)).await?;
+    }
+    for folder in folders {
+        match host.remove_dir(&data_dir.join(folder)).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+    }
+    host.sync_dir(&data_dir.join(folder_of(&entry.topic))).await
 }
 
 /// The bytes of these entries together.

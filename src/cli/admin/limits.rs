@@ -118,7 +118,7 @@ impl fmt::Display for Limits {
             writeln!(
                 f,
                 "the cluster went on without the records that are set aside, which may have been acknowledged. \
-                 `millrace log export` reads them; delete an entry from the node's data folder to dismiss it"
+                 `millrace set-aside` lists, shows and dismisses them"
             )?;
         }
         for near in &self.near_limits {

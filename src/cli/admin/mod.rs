@@ -7,7 +7,7 @@ mod moves;
 pub mod nodes;
 mod reassignments;
 pub mod replicas;
-mod snapshot;
+pub(crate) mod snapshot;
 pub mod status;
 mod survey;
 pub mod upgrade;

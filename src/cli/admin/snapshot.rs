@@ -221,6 +221,12 @@ impl Quorum {
     }
 }
 
+/// All nodes, also those that are down.
+pub(crate) fn members(client: &mut Connection) -> Result<Vec<i32>, ClientError> {
+    let quorum = quorum(client)?;
+    Ok([quorum.voters, quorum.learners].concat())
+}
+
 fn quorum(client: &mut Connection) -> Result<Quorum, ClientError> {
     let topic = QuorumTopic {
         topic_name: ByteString::from_static("__cluster_metadata"),

@@ -32,6 +32,8 @@ mod partitions;
 pub mod profile;
 mod question;
 pub mod quota;
+#[doc(hidden)]
+pub mod set_aside;
 mod steps;
 pub mod support_bundle;
 pub mod topic;

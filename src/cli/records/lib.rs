@@ -9,4 +9,5 @@ pub mod offline;
 pub mod produce;
 mod record_json;
 mod signals;
+pub mod stored_batches;
 pub mod text;

@@ -59,6 +59,28 @@ fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(field: D) -> Result<O
 }
 
 impl<'a> JsonRecord<'a> {
+    pub(crate) fn of_stored(topic: &'a str, partition: i32, offset: i64, record: &'a millrace_records::Record) -> Self {
+        let (key, key_base64) = encode(record.key.as_deref());
+        let (value, value_base64) = encode(record.value.as_deref());
+        let headers = record
+            .headers
+            .iter()
+            .map(|(name, value)| JsonHeader::of((name, value.as_deref())));
+        Self {
+            topic: Some(topic.into()),
+            partition: Some(partition),
+            offset: Some(offset),
+            timestamp: Some(record.timestamp),
+            key,
+            key_base64,
+            value: Some(value),
+            value_base64,
+            headers: Some(headers.collect()),
+            _key_decoded: None,
+            _value_decoded: None,
+        }
+    }
+
     pub(crate) fn of(record: &Record<'a>) -> Self {
         let (key, key_base64) = encode(record.key());
         let (value, value_base64) = encode(record.value());

@@ -6,7 +6,7 @@ use millrace_cluster::access::acl::{Operation, ResourceType};
 use super::{Ask, CLUSTER, Guard, Restricted};
 use crate::{
     commands::{CommandError, json},
-    kafka::common::{commands::AdminCommand, tier_status::TierStatus},
+    kafka::common::{commands::AdminCommand, set_aside::Command as SetAside, tier_status::TierStatus},
     mirror::api::Action as Mirror,
     remote::HIDDEN_PROBLEM,
     tiering::{commands::api::Command as Backup, restore::api::Action as Restore},
@@ -17,8 +17,12 @@ enum Right<'a> {
     Topic(Operation, &'a str),
     /// Alter on the cluster. The audit log names the kind and the name of what is changed.
     Change(&'static str, String),
-    /// Alter on the cluster, and Read on the first topic, whose records the second one gets.
-    Copy(&'a str, &'a str),
+    /// As [`Change`](Self::Change), and Read on the topic whose records the client gets.
+    Copy {
+        kind: &'static str,
+        name: &'a str,
+        topic: &'a str,
+    },
 }
 
 #[deny(clippy::wildcard_enum_match_arm, reason = "no command may get a right by default")]
@@ -53,11 +57,24 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
             Backup::List { .. } | Backup::Await { .. } | Backup::Problems => Right::Cluster(Operation::Describe),
             // Both cause many requests to the store.
             Backup::Verify { .. } | Backup::Request => Right::Change("BACKUP", ask.shard.store_url().to_owned()),
-            Backup::Topic { name, new_name, .. } => Right::Copy(name, new_name),
+            Backup::Topic { name, new_name, .. } => Right::Copy {
+                kind: "RESTORE",
+                name: new_name,
+                topic: name,
+            },
         },
         AdminCommand::TierStatus(query) if query.topic.is_empty() => Right::Cluster(Operation::Describe),
         AdminCommand::TierStatus(query) => Right::Topic(Operation::Describe, &query.topic),
         AdminCommand::Limits(_) | AdminCommand::SetAside(_) => Right::Cluster(Operation::DescribeConfigs),
+        AdminCommand::SetAsideEntries(command) => match command {
+            SetAside::List { .. } => Right::Cluster(Operation::DescribeConfigs),
+            SetAside::Read { topic, path, .. } => Right::Copy {
+                kind: "SET_ASIDE_READ",
+                name: path,
+                topic,
+            },
+            SetAside::Dismiss { path } => Right::Change("SET_ASIDE", path.clone()),
+        },
         // As DescribeLogDirs, which names the same partitions.
         AdminCommand::Cores(_) | AdminCommand::Survival(_) | AdminCommand::Usage(_) => {
             Right::Cluster(Operation::Describe)
@@ -82,10 +99,10 @@ impl Restricted for AdminCommand {
                     CommandError::ClusterDenied { wanted },
                 )
             }
-            Right::Copy(old, new) => match ask.part_of_cluster(Operation::Alter, "RESTORE", [new.to_owned()]) {
+            Right::Copy { kind, name, topic } => match ask.part_of_cluster(Operation::Alter, kind, [name.to_owned()]) {
                 true => {
                     let wanted = Operation::Read;
-                    (ask.topic(wanted, old), CommandError::TopicDenied { wanted })
+                    (ask.topic(wanted, topic), CommandError::TopicDenied { wanted })
                 }
                 false => (
                     false,

@@ -5,7 +5,7 @@ use millrace_net::kafka::messages::AdminCommandRequest;
 
 use super::{
     cores::{self, CoresChange, CoresQuery},
-    set_aside::SetAsideQuery,
+    set_aside::{self, SetAsideQuery},
     survival::SurvivalQuery,
     tier_status::TierQuery,
     usage::LimitsQuery,
@@ -29,6 +29,7 @@ pub enum AdminCommand {
     TierStatus(TierQuery),
     Limits(LimitsQuery),
     SetAside(SetAsideQuery),
+    SetAsideEntries(set_aside::Command),
     Cores(CoresQuery),
     ChangeCores(CoresChange),
     Survival(SurvivalQuery),
@@ -48,6 +49,7 @@ impl AdminCommand {
             TierQuery::NAME => Self::TierStatus(serde_json::from_slice(json)?),
             LimitsQuery::NAME => Self::Limits(serde_json::from_slice(json)?),
             SetAsideQuery::NAME => Self::SetAside(serde_json::from_slice(json)?),
+            set_aside::Command::NAME => Self::SetAsideEntries(serde_json::from_slice(json)?),
             CoresQuery::NAME => Self::Cores(serde_json::from_slice(json)?),
             CoresChange::NAME => Self::ChangeCores(serde_json::from_slice(json)?),
             SurvivalQuery::NAME => Self::Survival(serde_json::from_slice(json)?),
@@ -99,6 +101,11 @@ impl AdminCommand {
             Self::TierStatus(_) => TierQuery::NAME,
             Self::Limits(_) => LimitsQuery::NAME,
             Self::SetAside(_) => SetAsideQuery::NAME,
+            Self::SetAsideEntries(command) => match command {
+                set_aside::Command::List { .. } => "set_aside.list",
+                set_aside::Command::Read { .. } => "set_aside.read",
+                set_aside::Command::Dismiss { .. } => "set_aside.dismiss",
+            },
             Self::Cores(_) => CoresQuery::NAME,
             Self::Survival(_) => SurvivalQuery::NAME,
             Self::Usage(_) => UsageQuery::NAME,

@@ -105,6 +105,7 @@ async fn run<P: NodePlatform>(
         AdminCommand::TierStatus(query) => json(&TierStatus::of_node(service, &query.topic).await?),
         AdminCommand::Limits(_) => json(&usage::of_node(service).await?),
         AdminCommand::SetAside(_) => json(&Listing::of_node(&service.context)?),
+        AdminCommand::SetAsideEntries(command) => command.run(&service.context).await?,
         AdminCommand::Cores(query) => json(&NodeCores::of(&service.node, query).await?),
         AdminCommand::ChangeCores(change) => json(&change.run(&service.node).await?),
         AdminCommand::Survival(_) => json(&survival::of_cluster(&service.node).await?),
