@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
-use imbl::{GenericHashMap, OrdMap, shared_ptr::DefaultSharedPtr};
+use imbl::{GenericHashMap, OrdMap, OrdSet, shared_ptr::DefaultSharedPtr};
 use millrace_engine::{LeaderEpoch, PartitionKey, collections::cow_vec::CowVec};
 use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
@@ -106,6 +106,7 @@ pub struct Image {
     catalogs: Catalogs,
     facts: facts::Table,
     pins: OrdMap<Uuid, Vec<u32>>,
+    closed: OrdSet<Uuid>,
 }
 
 impl Image {
@@ -365,6 +366,8 @@ impl Image {
             Row::Distant(node, true) => _ = self.facts.distant.insert(node),
             Row::Distant(node, false) => _ = self.facts.distant.remove(&node),
             Row::Skip(skip) => self.facts.note_skip(skip),
+            Row::Closed(id, true) => _ = self.closed.insert(id),
+            Row::Closed(id, false) => _ = self.closed.remove(&id),
             Row::Catalog(key, catalog) => {
                 self.catalogs.set(key, catalog);
                 delta.note(key);
@@ -390,6 +393,13 @@ impl Image {
                 }
             }
         }
+    }
+
+    /// The deleted topics that wait for their restore point, and take no more records.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn closed_topics(&self) -> &OrdSet<Uuid> {
+        &self.closed
     }
 
     /// The leader epochs that every partition has skipped, at most.
@@ -561,6 +571,7 @@ impl Image {
             self.mirrored.set_mirror(*id, None);
             self.catalogs.remove_topic(*id);
             self.pins.remove(id);
+            self.closed.remove(id);
             for (_, index, _) in topic.enumerate() {
                 self.facts.set(topic.key(index), Facts::default());
             }

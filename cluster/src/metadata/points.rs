@@ -15,6 +15,16 @@ pub struct PointId {
     pub time_ms: i64,
 }
 
+/// A deleted topic, and the point that has all its records. The names of the fields are the stored form.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DeletedTopic {
+    pub name: String,
+    pub point: PointId,
+    pub partitions: usize,
+    /// The offsets between the starts and the ends of all partitions.
+    pub offsets: i64,
+}
+
 /// A restore point that is complete in the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredPoint {

@@ -10,7 +10,7 @@ use super::{
     link::{Link, Missing, Moved},
     mirror::WriteGuard,
     node_id::NodeId,
-    points::{Loan, PointId, StoredPoint, Tail},
+    points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
     restore::{Access, Origin, Topic, TopicOrigin},
     skip::Tip,
     tier::{Catalog, ObjectId, Part, Role},
@@ -59,7 +59,7 @@ codecs! {
     () => |_nothing| String::new(), |text| text.is_empty().then_some(());
     bool, u32, u64, i64, usize, String => |value| value.to_string(), |text| text.parse().ok();
     NodeId, LeaderEpoch => |value| value.0.to_string(), |text| text.parse().ok().map(Self);
-    Link, Missing, Moved, Origin, Topic, TopicOrigin, Vec<i64>, Vec<u32>, Vec<(i32, i64)> =>
+    DeletedTopic, Link, Missing, Moved, Origin, Topic, TopicOrigin, Vec<i64>, Vec<u32>, Vec<(i32, i64)> =>
         |value| serde_json::to_string(value).expect("texts and numbers are JSON"),
         |text| serde_json::from_str(text).ok();
     Vec<String> => |ids| ids.join(","), |text| Some(text.split(',').map(str::to_owned).collect());

@@ -30,7 +30,7 @@ use super::{
     link::{Link, Missing, Moved},
     mirror::WriteGuard,
     node_id::NodeId,
-    points::{Loan, PointId, StoredPoint, Tail},
+    points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
     record::{ConfigResource, DecodeError, MetadataRecord},
     restore::{Access, Origin, Topic, TopicOrigin},
     skip::{Skip, Tip},
@@ -160,6 +160,10 @@ kinds! {
     pub LOANS: <(), PartitionKey, Vec<Loan>> = "tiering/loans", "";
     /// The topic and the restore point that a topic was restored from.
     pub TOPIC_ORIGIN: <Uuid, (), TopicOrigin> = "tiering/topics/", "origin";
+    /// Present from a topic's deletion until a restore point has all its records. From feature level 19 on.
+    pub CLOSED: <Uuid, (), True> = "tiering/topics/", "closed";
+    /// A topic that was deleted in that way. The row goes with its restore point.
+    pub DELETED_TOPIC: <(), Uuid, DeletedTopic> = "tiering/deleted", "";
 }
 
 /// The rows with values of type `V`, one for each owner `O` and key `K`. Either is `()` if the kind has none, or
@@ -260,6 +264,7 @@ pub(super) enum Row {
     Guard(String, Option<WriteGuard>),
     Mirror(Uuid, Option<String>),
     Pin(Uuid, Option<Vec<u32>>),
+    Closed(Uuid, bool),
     /// It is parsed each time that it is read.
     Unindexed,
 }
@@ -296,6 +301,8 @@ impl Row {
             Self::Mirror(topic, mirror)
         } else if let Some((topic, (), slots)) = PIN.read(stored) {
             Self::Pin(topic, slots)
+        } else if let Some((topic, (), closed)) = CLOSED.read(stored) {
+            Self::Closed(topic, closed.is_some())
         } else {
             is_of_any_kind(stored).then_some(Self::Unindexed)?
         })

@@ -7,7 +7,7 @@ use millrace_cluster::{
     metadata::{
         ConfigResource, Image, MetadataRecord, NodeId, PINS_LEVEL, PartitionImage,
         link::{Link, Phase, Spec},
-        points::{Loan, PointId, StoredPoint, Tail},
+        points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
         restore::Access,
         rows::{self, Owned, True},
         tier::{Catalog, Role},
@@ -72,6 +72,16 @@ fn rows_keep_the_text_of_the_releases() {
         (rows::SAFE_DEFAULTS.set(true), "cluster/defaults safe true"),
         (rows::CHOSEN_VOTE.at(NodeId(4)).set(false), "cluster/votes 4 false"),
         (rows::CROWDED.at(NodeId(4)).set(True), "cluster/crowded 4 true"),
+        (rows::CLOSED.of(ID).set(True), "tiering/topics/ID closed true"),
+        (
+            rows::DELETED_TOPIC.at(ID).set(DeletedTopic {
+                name: text("t"),
+                point: PointId { version: 1, time_ms: 2 },
+                partitions: 3,
+                offsets: 4,
+            }),
+            r#"tiering/deleted ID {"name":"t","point":{"version":1,"time_ms":2},"partitions":3,"offsets":4}"#,
+        ),
         (
             rows::PURGED.of(ID).at(0_u32).set(vec![(1, 50)]),
             "history/ID purged/0 [[1,50]]",

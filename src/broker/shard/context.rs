@@ -189,6 +189,11 @@ impl<H: Host> Context<H> {
         self.view.borrow().image.mirrored().guard_of(topic)
     }
 
+    /// Whether a topic is deleted, and waits for its restore point.
+    pub(crate) fn is_closed(&self, topic: &Uuid) -> bool {
+        self.view.borrow().image.closed_topics().contains(topic)
+    }
+
     /// Has `listener` called at every new view, with the one before and the new one.
     pub fn on_new_view(&self, listener: impl Fn(&View, &View) + 'static) {
         self.view_listeners.borrow_mut().push(Box::new(listener));

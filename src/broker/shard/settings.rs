@@ -11,7 +11,7 @@ use std::{
 use millrace_cluster::{
     controller::safe_defaults,
     group::settings::GroupSettings,
-    metadata::{ConfigResource, Entries, Image, TopicImage},
+    metadata::{ConfigResource, Entries, Image, TopicImage, tier::Role},
 };
 use millrace_engine::{PartitionKey, host::Host, log::LogConfig};
 
@@ -124,6 +124,17 @@ impl<H: Host> Context<H> {
         !is_internal(&topic.name)
             && !added.remote_storage_enable
             && (added.remote_storage_backup).covers(&topic.name, self.is_compact(topic), level)
+    }
+
+    /// What a topic's settings ask of the object store.
+    pub(crate) fn tiering_role(&self, topic: &TopicImage) -> Role {
+        if self.all_topic_settings(topic).added.remote_storage_enable {
+            Role::Tier
+        } else if self.wants_backup(topic) {
+            Role::Backup
+        } else {
+            Role::Off
+        }
     }
 
     /// Settings of the logs of a topic's partitions.

@@ -21,6 +21,7 @@ mod check;
 mod claim;
 pub mod commands;
 mod commits;
+pub(crate) mod deletion;
 mod error;
 mod garbage;
 mod history;

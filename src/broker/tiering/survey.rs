@@ -15,7 +15,7 @@ use millrace_engine::{LeaderEpoch, Offset, host::Host};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
-    node::{Node, services::NodePlatform},
+    node::{Node, controller::CaughtUp, services::NodePlatform},
     replication::{
         calls::{Channel, PAYLOAD_MAX},
         node_calls,
@@ -142,6 +142,10 @@ async fn respond<P: NodePlatform>(tiering: &Tiering<P>, Request { cut, call }: R
                     .contains(&true)
             {
                 return Err(Refusal::NotUploaded);
+            }
+            // No leader may take records for a topic that the steward has seen closed.
+            if may_upload && node.coordinator().controller.catch_up(node).await != CaughtUp::Yes {
+                return Err(Refusal::Interrupted);
             }
             // The steward's `Resume` may have overtaken this call.
             drop(session()?);

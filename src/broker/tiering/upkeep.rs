@@ -103,11 +103,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
 
 /// What the objects of a topic's partitions are to be for.
 pub(super) fn role<P: NodePlatform>(tiering: &Tiering<P>, topic: &TopicImage) -> Role {
-    match tiering.context.all_topic_settings(topic).added.remote_storage_enable {
-        true => Role::Tier,
-        false if tiering.context.wants_backup(topic) => Role::Backup,
-        false => Role::Off,
-    }
+    tiering.context.tiering_role(topic)
 }
 
 impl<P: NodePlatform> Led<P> {

@@ -1,6 +1,6 @@
 //! DeleteTopics, versions 1 to 6; by id from version 6.
 
-use std::rc::Rc;
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use bytestring::ByteString;
 use millrace_cluster::{
@@ -20,7 +20,14 @@ use crate::{
         service::{Peer, Service, quotas::TOO_MANY_CHANGES},
     },
     node::{controller::propose_each, services::NodePlatform},
+    tiering::deletion,
 };
+
+/// Longest wait for the restore point of a deletion. Clients give a request 30 s.
+const POINT_PATIENCE: Duration = Duration::from_secs(25);
+const STILL_CLOSED: &str = "The topic takes no more records, and is deleted once a restore point has them all. \
+    `millrace backup list` says what that waits for. To give the last records up, set remote.storage.backup=false, or \
+    remote.log.copy.disable=true if the topic is tiered, and delete it again.";
 
 /// Handles a request.
 pub async fn handle(
@@ -42,6 +49,10 @@ pub async fn handle(
             .map(|n| (Some(n.to_string()), Uuid::nil()))
             .collect()
     };
+    // A topic, or a retention of restore points, may be newer than this node's metadata.
+    if service.context.added_settings().remote_storage_url.is_some() {
+        _ = service.node.share_store.catch_up().await;
+    }
     let known = service.context.view();
     let its_partitions = |(name, id): &(Option<String>, Uuid)| {
         find(&known.image, name.as_deref(), *id).map_or(0, |topic| topic.partitions.len())
@@ -52,6 +63,15 @@ pub async fn handle(
     let asked: Vec<_> = asked.filter(|(times, _)| *times != Named::Again).collect();
     let given: Vec<_> = asked.iter().map(|(_, named)| named.clone()).collect();
     let is_enabled = service.context.settings().delete_topic_enable;
+    let found = given
+        .iter()
+        .filter_map(|(name, id)| find(&known.image, name.as_deref(), *id).ok());
+    let closing = BTreeSet::from_iter(
+        found
+            .filter(|topic| deletion::needs_point(&service.context, &known.image, topic))
+            .map(|topic| topic.id),
+    );
+    let awaited = closing.clone();
     let delete = move |_: &_, image: &Image, (times, (name, id)): &(Named, (Option<String>, Uuid))| {
         if *times != Named::Once {
             return Err(Failure::new(
@@ -66,11 +86,26 @@ pub async fn handle(
             ));
         }
         let topic = find(image, name.as_deref(), *id)?;
-        Ok((topics::delete(topic.id), (topic.name.clone(), topic.id)))
+        let records = if closing.contains(&topic.id) {
+            deletion::close(image, topic.id)
+        } else {
+            topics::delete(topic.id)
+        };
+        Ok((records, (topic.name.clone(), topic.id)))
     };
     let deleted = propose_each(&service.node, asked, false, delete).await;
+    let timeout = u64::try_from(request.timeout_ms)
+        .ok()
+        .filter(|ms| *ms > 0)
+        .map_or(POINT_PATIENCE, Duration::from_millis);
+    deletion::wait(&service.context, &awaited, timeout.min(POINT_PATIENCE)).await;
     let responses = given.into_iter().zip(deleted).map(|((name, id), deleted)| {
         let (name, id, failure) = match deleted {
+            Ok((name, id)) if service.context.is_closed(&id) => (
+                Some(name),
+                id,
+                Some(Failure::new(ResponseError::RequestTimedOut, STILL_CLOSED)),
+            ),
             Ok((name, id)) => (Some(name), id, None),
             Err(failure) => (name, id, Some(failure)),
         };

@@ -288,6 +288,10 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
             // The guard is newer than the request's metadata. The retry gets the error that explains it.
             _ if guard.is_some_and(|guard| content.is_stopped_by(guard, slot)) => Err(BrokerError::NotLeader),
             Content::Mirrored(..) | Content::MirrorAbort(_) if guard.is_none() => Err(BrokerError::NotLeader),
+            // The producer retries until the topic is gone. Markers still end its transactions.
+            Content::Batches(..) | Content::Mirrored(..) if replication.context.is_closed(&key.topic) => {
+                Err(BrokerError::NotLeader)
+            }
             Content::Mirrored(offsets, batches) => Ok(engine.append_mirrored(key, epoch, offsets, batches, permit)?),
             Content::Marker(marker) | Content::MirrorAbort(marker) => {
                 Ok(engine.append_marker(key, epoch, marker, permit)?)

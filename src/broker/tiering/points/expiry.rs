@@ -31,8 +31,13 @@ pub(in crate::tiering) fn points(image: &Image) -> Vec<Listed> {
 ///
 /// The newest [`KEPT`] always stay. Of older kept ones, the first of every five minutes stays for a day, and then the
 /// first of every hour. A point expires once a later one has reached the retention, so every time within the retention
-/// has a point before it.
-pub(super) fn expired(all: &[Listed], now_ms: i64, retention_ms: impl Fn(&StoredPoint) -> u64) -> Vec<PointId> {
+/// has a point before it. The `spared` points go only by their age.
+pub(super) fn expired(
+    all: &[Listed],
+    spared: &BTreeSet<PointId>,
+    now_ms: i64,
+    retention_ms: impl Fn(&StoredPoint) -> u64,
+) -> Vec<PointId> {
     assert!(all.is_sorted_by_key(|(id, _)| *id), "points are in their order");
     let (mut expired, mut spans, mut aged) = (Vec::new(), BTreeSet::new(), 0);
     for (at, (id, point)) in all.iter().enumerate().take(all.len().saturating_sub(KEPT)) {
@@ -48,7 +53,7 @@ pub(super) fn expired(all: &[Listed], now_ms: i64, retention_ms: impl Fn(&Stored
         if !point.is_kept()
             || limit_ms == 0
             || is_over
-            || !spans.insert((span_ms, id.time_ms / span_ms)) && at + UNTHINNED < all.len()
+            || !spans.insert((span_ms, id.time_ms / span_ms)) && at + UNTHINNED < all.len() && !spared.contains(id)
         {
             expired.push(*id);
         }
@@ -78,7 +83,7 @@ mod tests {
         for version in 0..3_000 {
             now_ms += rng.i64(1..5 * MINUTE_MS);
             all.push(point(version, now_ms, 3 * DAY_MS));
-            let expired = expired(&all, now_ms, |point| point.retention_ms);
+            let expired = expired(&all, &BTreeSet::new(), now_ms, |point| point.retention_ms);
             all.retain(|(id, _)| !expired.contains(id));
             let age_ms = rng.i64(0..=3 * DAY_MS);
             if let Some(time_ms) = Some(now_ms - age_ms).filter(|ms| *ms > 5 * MINUTE_MS) {
@@ -100,21 +105,33 @@ mod tests {
     fn without_a_retention_only_two_points_stay() {
         let all = [0, DAY_MS, 0, 0].into_iter().zip(0..).map(|(ms, n)| point(n, 0, ms));
         let all = Vec::from_iter(all);
-        assert_eq!(expired(&all, 0, |point| point.retention_ms), [all[0].0]);
-        assert_eq!(expired(&all, 0, |_| 0), [all[0].0, all[1].0]);
+        assert_eq!(
+            expired(&all, &BTreeSet::new(), 0, |point| point.retention_ms),
+            [all[0].0]
+        );
+        assert_eq!(expired(&all, &BTreeSet::new(), 0, |_| 0), [all[0].0, all[1].0]);
     }
 
     #[test]
     fn the_last_point_of_a_longer_retention_expires_too() {
         let all = [point(0, 0, DAY_MS), point(1, DAY_MS, 0), point(2, DAY_MS, 0)];
-        assert_eq!(expired(&all, DAY_MS - 1, |point| point.retention_ms), []);
-        assert_eq!(expired(&all, DAY_MS, |point| point.retention_ms), [all[0].0]);
+        assert_eq!(
+            expired(&all, &BTreeSet::new(), DAY_MS - 1, |point| point.retention_ms),
+            []
+        );
+        assert_eq!(
+            expired(&all, &BTreeSet::new(), DAY_MS, |point| point.retention_ms),
+            [all[0].0]
+        );
     }
 
     #[test]
     fn a_clock_that_is_far_ahead_ends_few_points_at_once() {
         let all = Vec::from_iter((0..20).map(|n| point(n, n.cast_signed() * HOUR_MS, DAY_MS)));
-        assert_eq!(expired(&all, 900 * DAY_MS, |point| point.retention_ms).len(), AGED_MAX);
+        assert_eq!(
+            expired(&all, &BTreeSet::new(), 900 * DAY_MS, |point| point.retention_ms).len(),
+            AGED_MAX
+        );
     }
 
     #[test]
@@ -122,6 +139,21 @@ mod tests {
         let now_ms = 100 * DAY_MS;
         let times = [now_ms + 900 * DAY_MS, now_ms - HOUR_MS, 0, now_ms - 2, now_ms - 1];
         let all = Vec::from_iter(times.into_iter().zip(0..).map(|(ms, n)| point(n, ms, DAY_MS)));
-        assert_eq!(expired(&all, now_ms, |point| point.retention_ms), [all[0].0]);
+        assert_eq!(
+            expired(&all, &BTreeSet::new(), now_ms, |point| point.retention_ms),
+            [all[0].0]
+        );
+    }
+
+    #[test]
+    fn the_point_of_a_deletion_is_not_thinned_out() {
+        let stored = StoredPoint {
+            bytes: 1,
+            retention_ms: 1_000,
+        };
+        let all = Vec::from_iter((0..UNTHINNED as u64 + 3).map(|version| (PointId { version, time_ms: 0 }, stored)));
+        let spared = BTreeSet::from([all[1].0]);
+        assert_eq!(expired(&all, &spared, 0, |point| point.retention_ms), [all[2].0]);
+        assert!(expired(&all, &spared, 1_000, |point| point.retention_ms).contains(&all[1].0));
     }
 }

@@ -21,7 +21,7 @@ use crate::{
     node::{controller::CaughtUp, services::NodePlatform},
     shard::topics::is_internal,
     tiering::{
-        Tiering, backup,
+        Tiering, backup, deletion,
         error::{CutError, Refusal, TierError},
         garbage::Holder,
         survey::{self, Call, Survey},
@@ -90,7 +90,8 @@ impl Taker {
     /// Does what is due. Returns whether an operator waits for the next backup.
     pub(in crate::tiering) async fn step<P: NodePlatform>(&mut self, tiering: &Rc<Tiering<P>>, is_due: bool) -> bool {
         let (settings, now) = (&tiering.settings, tiering.context.host.uptime());
-        let was_wanted = tiering.context.view().image.has_row(&rows::POINT_WANTED);
+        let image = &tiering.context.view().image;
+        let was_wanted = image.has_row(&rows::POINT_WANTED) || !image.closed_topics().is_empty();
         let longest = settings.upload_interval.max(settings.backup_interval);
         let error = match self.advance(tiering, is_due, was_wanted).await {
             Ok(None) => return false,
@@ -160,6 +161,7 @@ impl Taker {
 async fn make_cut<P: NodePlatform>(tiering: &Rc<Tiering<P>>, may_upload: bool) -> Result<Cut, TierError> {
     let (node, context, role_of) = (&tiering.node, &tiering.context, |topic: &_| role_of(tiering, topic));
     let (before, time_ms) = (context.view().image.clone(), context.wall_ms().max(0));
+    let may_upload = may_upload || !before.closed_topics().is_empty();
     if let Some((topic, key, _)) = cut::required(&before, &role_of).find(|(.., epoch)| epoch.is_none()) {
         let partition = format!("{}-{}", topic.name, key.partition);
         return Err(CutError::NoLeader { partition }.into());
@@ -238,7 +240,9 @@ async fn commit<P: NodePlatform>(
     // A move to another store and a restore change what the names of objects mean.
     let store_of = |image: &Image| (image.row(&rows::CLAIM), image.row(&rows::ANCESTORS));
     let (cluster, store) = (cut.before.cluster_id.clone(), store_of(&cut.before));
+    let before = cut.before.clone();
     let point = context.host.spawn_blocking(move || cut.into_point()).await;
+    let deleted = deletion::completed(&before, id, &point.image);
     let bytes = format::write(tiering, &format::folder(&cluster), id, point).await?;
     // Older points may go now, so this one is read back first.
     format::read(tiering, &cluster, id, bytes).await?;
@@ -253,8 +257,9 @@ async fn commit<P: NodePlatform>(
         let retention_of = |point: &StoredPoint| set.unwrap_or(point.retention_ms.max(retention_ms));
         let added = rows::POINT.at(id).set(stored);
         let all = expiry::points(&image.apply(std::slice::from_ref(&added)));
-        let expired = expiry::expired(&all, context.engine.expiry_ms(), retention_of);
+        let expired = expiry::expired(&all, &deletion::spared(image), context.engine.expiry_ms(), retention_of);
         let mut records = vec![added];
+        records.extend(deletion::finish(image, &deleted, stored.is_kept(), &expired));
         records.extend(expired.into_iter().map(|id| rows::POINT.at(id).remove()));
         let is_met = image.row(&rows::POINT_WANTED).is_some_and(|wanted| wanted < id.version);
         records.extend(is_met.then(|| rows::POINT_WANTED.remove()));

@@ -15,6 +15,7 @@
 
 mod audit;
 mod clients;
+mod deletions;
 pub(crate) mod history;
 mod ledger;
 mod operator;

@@ -31,7 +31,7 @@ const BACKUP_MS: i64 = 300;
 /// The longest pause of commits, ms.
 const PAUSE_MS: i64 = 2_000;
 
-fn plan() -> Plan {
+pub(super) fn plan() -> Plan {
     with_topics(Plan::new(1), false)
         .set("remote.storage.upload.interval.ms", 60)
         .set("remote.storage.backup.interval.ms", BACKUP_MS)
