@@ -7,6 +7,7 @@ import logins
 import pytest
 import streams_smoke
 from faults import start_cluster
+from group_requests import APIS
 from kafka_tools import needs_java
 from restoring import COMPACT, SMALL, Site, ends, has_all, has_note, visible_values
 from tiering import LATEST, REMOTE_ONLY, TIERED, Store, Topic
@@ -374,3 +375,44 @@ def test_the_restore_of_a_topic_needs_the_right_to_read_it(make_broker, store):
     for command in (["topic", "restore", "other"], ["backup", "now"], ["backup", "verify"], ["backup", "list"]):
         assert "on the cluster" in site.run(*command, code=1)[1]
     assert site.topics() == []
+
+
+def test_a_deleted_topic_is_listed_told_from_its_successors_and_restored_with_its_offsets(make_site):
+    site = make_site(KEPT | ON_REQUEST)
+    first = Topic.create(site.served, BACKED_UP | {"retention.ms": 86_400_000}, name="orders")
+    first.add(10)
+    assert site.commit("billing", "orders", 7) == OK
+    site.delete("orders")
+    Topic.create(site.served, BACKED_UP, name="orders").add(3)
+    take_point(site)
+    assert [(topic["name"], topic["offsets"]) for topic in site.shown("backup", "list")["deleted_topics"]] == [("orders", 10)]
+
+    restore = ("topic", "restore", "orders", "--as", "back")
+    assert has_all(site.run(*restore)[0], "a deleted topic", "--with-offsets", "billing")
+    assert Topic(site.served, "back").read() == first.values[0]
+    site.run(*restore, "--with-offsets")
+    assert site.committed("billing", "back") == 7
+    assert site.commit("billing", "back", 9) == OK
+    assert "keeps the offsets" in site.run(*restore, "--with-offsets")[0]
+    assert site.committed("billing", "back") == 9
+    assert "under another name" in site.run(*restore, "--no-retention", code=1)[1]
+
+    site.delete("orders")
+    choices = site.run("topic", "restore", "orders", code=1)[1].split()
+    site.run("topic", "restore", "orders", "--at", choices[choices.index("(10") - 1])
+    assert Topic(site.served, "orders").read() == first.values[0]
+
+
+def test_a_deletion_that_is_held_up_ends_later_or_without_the_backup(make_site):
+    site = make_site(KEPT | ON_REQUEST)
+    for name in ("held", "patient", "urgent"):
+        Topic.create(site.served, BACKED_UP, name=name).add(1)
+    holder = Writer(site, 2).started()
+    assert holder.write("held", 0, "open") == OK
+    response = site.ask_any(APIS["DeleteTopics"], 5, TopicNames=["patient", "urgent"], TimeoutMs=300)
+    assert ["remote.storage.backup=false" in result.ErrorMessage for result in response.Responses] == [True] * 2
+    site.run("config", "set", "topic", "urgent", "remote.storage.backup=false")
+    site.delete("urgent")
+    assert site.topics() == ["held", "patient"]
+    assert holder.end(COMMIT) == OK
+    wait("the deletion ends", lambda: site.topics() == ["held"])

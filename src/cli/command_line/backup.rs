@@ -30,7 +30,7 @@ use crate::output::{Output, show, table};
 #[derive(Subcommand)]
 #[non_exhaustive]
 pub enum Backup {
-    /// Lists the restore points, oldest first.
+    /// Lists the restore points and the deleted topics, oldest first.
     List {
         /// The cluster whose points to list [default: this one, or the only one in the store]
         #[arg(long, value_name = "ID", value_parser = argument, allow_hyphen_values = true)]
@@ -172,6 +172,24 @@ fn list_text(points: &Points) -> String {
                 table(["RESTORE-POINT", "KEEPS-DELETED"], &Vec::from_iter(rows))
             )
         }
+    }
+    if !points.deleted_topics.is_empty() {
+        let rows = points.deleted_topics.iter().map(|topic| {
+            [
+                topic.name.clone(),
+                topic.partitions.to_string(),
+                topic.offsets.to_string(),
+                exact_time_text(topic.point.time_ms),
+            ]
+        });
+        _ = write!(
+            text,
+            "\n{}",
+            table(
+                ["DELETED-TOPIC", "PARTITIONS", "OFFSETS", "RESTORE-POINT"],
+                &Vec::from_iter(rows)
+            )
+        );
     }
     lines(text, &points.notes)
 }

@@ -2,7 +2,7 @@
 
 mod list;
 mod modern;
-mod seek;
+pub(super) mod seek;
 
 use std::collections::{BTreeMap, BTreeSet};
 

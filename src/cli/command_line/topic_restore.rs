@@ -1,6 +1,9 @@
 //! `millrace topic restore`: brings one topic back from a restore point.
 
-use std::{collections::BTreeSet, fmt::Write};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+};
 
 use millrace_broker::{
     config::units::exact_time_text,
@@ -9,11 +12,12 @@ use millrace_broker::{
         restore::api::Waiting,
     },
 };
-use millrace_client::requests::{ClientError, terminal::escaped};
+use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
 
 use super::{
-    At, backup_check,
+    At, backup_check, brokers,
     cluster_restore::{argument, partitions_table},
+    group::seek,
     place::past_time,
     steps::Session,
 };
@@ -25,8 +29,8 @@ pub struct TopicRestore {
     /// The topic's name at the restore point.
     #[arg(value_parser = argument)]
     name: String,
-    /// Take the last restore point up to this time, such as 2026-01-31T12:00:00Z or 2h [default: the last one that
-    /// has a topic of this name]
+    /// Take the last restore point up to this time, such as 2026-01-31T12:00:00Z or 2h [default: that of the
+    /// topic's deletion, or else the last one that has it]
     #[arg(long = "at", value_name = "TIME", value_parser = past_time, allow_hyphen_values = true)]
     at_ms: Option<i64>,
     /// Give the topic another name.
@@ -35,6 +39,9 @@ pub struct TopicRestore {
     /// Set retention.ms and retention.bytes to -1. Otherwise records that are too old by now expire at once.
     #[arg(long)]
     no_retention: bool,
+    /// Give groups the offsets that they had at the point, unless they have others by now. Stop their consumers first.
+    #[arg(long)]
+    with_offsets: bool,
     /// Restore what is left although objects are missing or altered.
     #[arg(long)]
     skip_damaged: bool,
@@ -99,7 +106,39 @@ impl TopicRestore {
             found.origin = find(&mut session, None)?.origin;
         }
         drop(session);
-        Ok(show(self.output, &*found, |found| self.text(found)))
+        let mut failures = Vec::new();
+        if self.with_offsets && !self.dry_run {
+            failures = self.restore_offsets(&mut found)?;
+        }
+        brokers::complete(
+            show(self.output, &*found, |found| self.text(found)),
+            "offsets",
+            &failures,
+        )
+    }
+
+    /// Returns why some groups have not got their offsets.
+    fn restore_offsets(&self, found: &mut FoundTopic) -> Result<Vec<String>, ClientError> {
+        let mut cluster = Cluster::connect(&self.at.target()?)?;
+        let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for at in &found.groups {
+            groups
+                .entry((&*at.group, at.is_share_group))
+                .or_default()
+                .insert(at.partition.cast_signed(), at.offset);
+        }
+        let topic = found.origin.topic.name.as_str().into();
+        let mut failures = Vec::new();
+        for ((group, is_shared), offsets) in groups {
+            match seek::fill_in(&mut cluster, &group.into(), is_shared, &topic, offsets) {
+                Ok(false) => found.notes.push(format!("Group {group} has its offsets again.")),
+                Ok(true) => found.notes.push(format!(
+                    "Group {group} keeps the offsets that it has committed since the restore."
+                )),
+                Err(error) => failures.push(format!("{}, and then repeat this command", escaped(&error.to_string()))),
+            }
+        }
+        Ok(failures)
     }
 
     fn text(&self, found: &FoundTopic) -> String {
@@ -113,13 +152,14 @@ impl TopicRestore {
         let mut text = format!("{verb} {name} as {new_name}, from the restore point of {time}\n\n");
         text += &partitions_table(std::slice::from_ref(&origin.topic));
         let groups = BTreeSet::from_iter(found.groups.iter().map(|at| &*at.group));
-        let groups = (!groups.is_empty()).then(|| {
+        let groups = (!groups.is_empty() && !self.with_offsets).then(|| {
             let list = Vec::from_iter(groups).join(", ");
-            format!(
-                "No group has offsets in it. --output json has those of the point, for `millrace group seek`: {list}."
-            )
+            format!("Repeat the command with --with-offsets to restore the offsets of these groups: {list}.")
         });
-        let expiry = "Records beyond the topic's retention expire now. --no-retention prevents that.".to_owned();
+        let expiry =
+            "Records beyond the topic's retention expire at once. To keep them, restore it with --no-retention, \
+                      under a name that is free."
+                .to_owned();
         let expiry = (!found.exists && !self.no_retention).then_some(expiry);
         for note in found.notes.iter().chain(&groups).chain(&expiry) {
             _ = write!(text, "\n{}", escaped(note));

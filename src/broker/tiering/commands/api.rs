@@ -1,7 +1,7 @@
 //! The steps of `millrace backup` and `millrace topic restore`, and their responses, as JSON.
 
 pub use millrace_cluster::metadata::{
-    points::PointId,
+    points::{DeletedTopic, PointId},
     restore::{ChosenPoint, Extent, TopicOrigin},
 };
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,8 @@ impl Arguments for Command {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TopicStep {
-    /// [`Search`]: the point at a time, or else the newest one `before` another that has the topic.
+    /// [`Search`]: the point at a time, or that of the topic's deletion, or else the newest one `before` another that
+    /// has the topic.
     Find {
         at_ms: Option<i64>,
         before: Option<PointId>,
@@ -85,6 +86,8 @@ pub struct GroupOffset {
     pub group: String,
     pub partition: u32,
     pub offset: i64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_share_group: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -94,6 +97,9 @@ pub struct Points {
     pub backup_ms: i64,
     /// Oldest first.
     pub points: Vec<ListedPoint>,
+    /// Oldest first.
+    #[serde(default)]
+    pub deleted_topics: Vec<DeletedTopic>,
     /// Newer backups that are damaged.
     pub notes: Vec<String>,
 }

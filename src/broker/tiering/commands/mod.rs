@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use self::api::{Command, Cursor, Damage, ListedPoint, Points, Problems, Taken, Verified};
 use super::{
-    Tiering, backup, check,
+    Tiering, backup, check, deletion,
     points::{expiry, format},
     restore::{RestoreError, api::Choice, json, sources},
 };
@@ -72,7 +72,14 @@ async fn list<P: NodePlatform>(tiering: &Tiering<P>, wanted: Option<String>) -> 
             id,
             keeps_deleted: point.is_kept(),
         });
+    // The newest backup may lack a deletion of the last minute.
+    let here = &tiering.context.view().image;
     Ok(Points {
+        deleted_topics: deletion::list(if here.cluster_id == cluster_id {
+            here
+        } else {
+            &backup.image
+        }),
         cluster_id,
         backup_ms: backup.time_ms,
         points: points.collect(),

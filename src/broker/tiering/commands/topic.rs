@@ -26,11 +26,11 @@ use super::{
     check_level,
 };
 use crate::{
-    config::{self, Alterable},
+    config::{self, Alterable, units::exact_time_text},
     node::{Node, controller, services::NodePlatform},
     shard::topics::is_internal,
     tiering::{
-        Tiering, check,
+        Tiering, check, deletion,
         points::{
             expiry,
             format::{self, Point},
@@ -46,6 +46,9 @@ const SEARCH_TIME: Duration = Duration::from_secs(5);
 const PARTITIONS_MAX: usize = 2_400;
 /// Offsets of groups that a report has.
 const OFFSETS_MAX: usize = 10_000;
+const RETENTIONS: [&str; 2] = ["retention.ms", "retention.bytes"];
+/// Deleted topics of one name that an error names.
+const CHOICES_MAX: usize = 10;
 
 /// What the command asks for.
 #[derive(Clone)]
@@ -94,6 +97,12 @@ pub(super) async fn run<P: NodePlatform>(
                 };
                 let old = read(tiering, &here, point).await?.image;
                 propose(tiering, old, wanted, false).await?;
+            } else if keeps_records
+                && RETENTIONS
+                    .iter()
+                    .any(|name| here.config(&ConfigResource::Topic(new_name.clone()), name) != Some("-1"))
+            {
+                return Err(RestoreError::OtherRetention { topic: new_name });
             }
             let id = tiering.context.view().image.topic(&new_name).map(|topic| topic.id);
             if skips_damage && id.is_some() {
@@ -161,17 +170,30 @@ async fn find<P: NodePlatform>(
         if at_ms.is_some() && !is_resumed && points.next().is_none_or(|(id, _)| id != origin.point.id) {
             return Err(RestoreError::NameTaken { topic: new_name });
         }
-        let (exists, groups, notes) = (true, Vec::new(), Vec::new());
+        let mut notes = Vec::new();
+        let groups = match read(tiering, here, origin.point.id).await {
+            Ok(point) => groups_of(&point, topic_in(&point.image, &name, origin.point.id)?.id, &mut notes),
+            Err(error @ (RestoreError::PointExpired { .. } | RestoreError::PointDamaged { .. })) => {
+                notes.push(format!("The offsets of groups are unknown: {error}."));
+                Vec::new()
+            }
+            Err(error) => return Err(error),
+        };
         return Ok(Search::Found(Box::new(FoundTopic {
             origin,
-            exists,
+            exists: true,
             groups,
             notes,
         })));
     }
     let (oldest, _) = all.first().ok_or(RestoreError::NoKeptPoint)?;
     let until = tiering.context.host.uptime() + SEARCH_TIME;
-    for (id, _) in points {
+    let deleted_at = if at_ms.is_none() {
+        deletion_of(here, &name)?
+    } else {
+        None
+    };
+    for (id, _) in points.filter(|(id, _)| deleted_at.is_none_or(|deleted_at| *id == deleted_at)) {
         let point = read(tiering, here, id).await?;
         if at_ms.is_some() || point.image.topic(&name).is_some() {
             let wanted = Wanted {
@@ -192,6 +214,50 @@ async fn find<P: NodePlatform>(
     })
 }
 
+/// The point at which a topic of this name was deleted. Clients that keep running create the name again, so the last
+/// topic is not always the wanted one.
+fn deletion_of(here: &Image, name: &str) -> Result<Option<PointId>, RestoreError> {
+    let mut deleted = deletion::list(here);
+    deleted.retain(|topic| topic.name == name && topic.offsets > 0);
+    if deleted.len() < 2 {
+        return Ok(deleted.pop().map(|topic| topic.point));
+    }
+    let choices = deleted.iter().rev().take(CHOICES_MAX).map(|topic| {
+        format!(
+            "--at {} ({} offsets)",
+            exact_time_text(topic.point.time_ms),
+            topic.offsets
+        )
+    });
+    Err(RestoreError::SeveralDeleted {
+        topic: name.into(),
+        choices: Vec::from_iter(choices).join(", "),
+    })
+}
+
+fn groups_of(point: &Point, topic: Uuid, notes: &mut Vec<String>) -> Vec<GroupOffset> {
+    let mut groups = Vec::new();
+    for (is_share_group, all) in [(false, &point.groups), (true, &point.shares)] {
+        for (group, positions) in all {
+            let of_topic = positions.iter().filter(|at| at.key().topic == topic);
+            groups.extend(of_topic.map(|at| GroupOffset {
+                group: group.clone(),
+                partition: at.key().partition,
+                offset: at.offset,
+                is_share_group,
+            }));
+        }
+    }
+    if groups.len() > OFFSETS_MAX {
+        notes.push(format!(
+            "Only {OFFSETS_MAX} of {} offsets of groups are listed.",
+            groups.len()
+        ));
+        groups.truncate(OFFSETS_MAX);
+    }
+    groups
+}
+
 async fn describe<P: NodePlatform>(
     tiering: &Tiering<P>,
     here: &Image,
@@ -200,22 +266,14 @@ async fn describe<P: NodePlatform>(
 ) -> Result<FoundTopic, RestoreError> {
     propose(tiering, point.image.clone(), wanted.clone(), true).await?;
     let topic = topic_in(&point.image, &wanted.name, wanted.point)?;
-    let mut groups = Vec::new();
-    for (group, positions) in point.groups.iter().chain(&point.shares) {
-        let of_topic = positions.iter().filter(|at| at.key().topic == topic.id);
-        groups.extend(of_topic.map(|at| GroupOffset {
-            group: group.clone(),
-            partition: at.key().partition,
-            offset: at.offset,
-        }));
-    }
     let mut notes = Vec::new();
-    if groups.len() > OFFSETS_MAX {
-        notes.push(format!(
-            "Only {OFFSETS_MAX} of {} offsets of groups are listed.",
-            groups.len()
-        ));
-        groups.truncate(OFFSETS_MAX);
+    let groups = groups_of(&point, topic.id, &mut notes);
+    match here.topic(&topic.name) {
+        Some(now) if now.id == topic.id => {
+            notes.push("This is the topic that exists now. An earlier one of this name needs --at.".into())
+        }
+        Some(_) => notes.push("This is a deleted topic. `--at now` chooses the one that has its name now.".into()),
+        None => {}
     }
     if !point.marks.contains_key(&topic.key(0)) {
         notes.push("The topic's uploads were off or delayed, so it has only what the store had at the point.".into());
@@ -307,9 +365,7 @@ fn create(
         return Err(RestoreError::NotInStore { topic: name });
     }
     let origin = outcome(old, here, (topic, id), wanted, defaults.brokers.len());
-    let unlimited = ["retention.ms", "retention.bytes"]
-        .into_iter()
-        .filter(|_| wanted.keeps_records);
+    let unlimited = RETENTIONS.into_iter().filter(|_| wanted.keeps_records);
     let resource = ConfigResource::Topic(name);
     let own = (old.configs(&resource))
         .filter(|(name, _)| !plan::is_throttle(name) && !unlimited.clone().any(|other| other == *name));

@@ -118,10 +118,19 @@ pub(crate) enum RestoreError {
     NotInPoint { topic: String, time_ms: i64 },
     #[error("no restore point since {} has a topic {topic}: check its name", exact_time_text(*oldest_ms))]
     InNoPoint { topic: String, oldest_ms: i64 },
-    #[error("topic {topic} was neither tiered nor backed up, so the store has none of its records")]
+    #[error(
+        "topic {topic} was neither tiered nor backed up, so the store has none of its records. An earlier \
+         topic of this name needs --at"
+    )]
     NotInStore { topic: String },
     #[error("topic {topic} exists, and is not overwritten: choose another name with --as")]
     NameTaken { topic: String },
+    #[error("several topics named {topic} were deleted, so choose one: {choices}")]
+    SeveralDeleted { topic: String, choices: String },
+    #[error(
+        "an earlier command has restored {topic} with its retention: restore it again under another name, with --as"
+    )]
+    OtherRetention { topic: String },
     #[error("{topic} is an internal topic: name a topic of your own")]
     Internal { topic: String },
     #[error("topic {topic} was deleted during its restore: repeat this command")]

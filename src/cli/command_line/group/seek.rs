@@ -1,6 +1,7 @@
 //! `millrace group seek`: sets a group's offsets to a place, or to those of another group.
 
 use std::{
+    collections::BTreeMap,
     io::{self, IsTerminal},
     sync::mpsc,
     thread,
@@ -174,6 +175,29 @@ pub(super) fn seek(
         partitions,
         shows_topics: matches!(to, Destination::Group(..)),
     })
+}
+
+/// Gives a group these offsets where it has none. Returns whether it keeps different ones.
+pub(in crate::command_line) fn fill_in(
+    cluster: &mut Cluster,
+    group: &ByteString,
+    is_shared: bool,
+    topic: &ByteString,
+    mut offsets: BTreeMap<i32, i64>,
+) -> Result<bool, ClientError> {
+    let own = find(cluster, group)?.and_then(|mut found| found.positions.remove(topic));
+    let mut keeps_others = false;
+    for (partition, position) in own.unwrap_or_default() {
+        ClientError::check(position.error_code, None)?;
+        if let Some(own) = position.offset {
+            keeps_others |= offsets.remove(&partition).is_some_and(|wanted| wanted != own);
+        }
+    }
+    if !offsets.is_empty() {
+        let set = if is_shared { modern::set_starts } else { commit };
+        set(cluster, group, &ByPartition::from([(topic.clone(), offsets)]))?;
+    }
+    Ok(keeps_others)
 }
 
 /// The offsets of the group that is copied. Fails if it has none, or lacks a `named` partition.
