@@ -416,3 +416,18 @@ def test_a_deletion_that_is_held_up_ends_later_or_without_the_backup(make_site):
     assert site.topics() == ["held", "patient"]
     assert holder.end(COMMIT) == OK
     wait("the deletion ends", lambda: site.topics() == ["held"])
+
+
+def test_topics_without_a_backup_are_named_and_one_setting_backs_up_all(make_site):
+    site = make_site(KEPT)
+    plain = Topic.create(site.served, {"retention.ms": -1}, name="plain")
+    plain.add(10)
+    Topic.create(site.served, {"remote.storage.backup": "false"}, name="private")
+    take_point(site)
+    assert "have no backup: plain, private." in site.run("backup", "verify")[0]
+    site.run("config", "set", "broker", "default", "log.remote.storage.backup=true")
+    take_point(site)
+    assert site.shown("backup", "verify")["without_backup"] == ["private"]
+    site.delete("plain")
+    site.run("topic", "restore", "plain")
+    assert Topic(site.served, "plain").read() == plain.values[0]

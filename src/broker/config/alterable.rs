@@ -17,7 +17,9 @@ use super::{
     kafka_names::{Meaning, meaning},
     registry::{Scope, find_broker_setting, find_group_setting, find_topic_setting},
     static_settings::StaticSettings,
-    suggestions, tiering_rules,
+    suggestions,
+    tiering::DEFAULT_BACKUP,
+    tiering_rules,
 };
 
 /// Prefixes of the dynamic settings that need no feature level: every build that has such a setting
@@ -38,7 +40,7 @@ const OF_ALL_LEVELS: &[&str] = &[
 /// Dynamic settings that cannot be set for one broker. Elections rely on the first two, and a
 /// replica that alone is compacted lacks records when it becomes the leader. The others must
 /// not change with the leader of a partition or of the quorum.
-pub(super) const CLUSTER_WIDE: [&str; 8] = [
+pub(super) const CLUSTER_WIDE: [&str; 9] = [
     MIN_INSYNC,
     UNCLEAN,
     "log.cleanup.policy",
@@ -47,6 +49,7 @@ pub(super) const CLUSTER_WIDE: [&str; 8] = [
     AUTO_VOTERS,
     AUTO_REBALANCE,
     REPLACEMENT_TIMEOUT,
+    DEFAULT_BACKUP,
 ];
 
 pub(crate) const BACKUP_RETENTION: &str = "remote.storage.backup.retention.ms";
@@ -119,7 +122,7 @@ impl Registry for Alterable {
             true => 0,
             false if name == "auto.core.rebalance.enable" => PINS_LEVEL,
             false if name == BACKUP_RETENTION => POINTS_LEVEL,
-            false if [AUTO_VOTERS, AUTO_REBALANCE, REPLACEMENT_TIMEOUT].contains(&name) => UPKEEP_LEVEL,
+            false if [AUTO_VOTERS, AUTO_REBALANCE, REPLACEMENT_TIMEOUT, DEFAULT_BACKUP].contains(&name) => UPKEEP_LEVEL,
             false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
             false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
             false if name.starts_with("remote.log.manager.") => POINTS_LEVEL,
@@ -196,6 +199,7 @@ pub(crate) fn check_defaults(
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
     tiering_rules::check_default_policy(given, image, records)?;
+    tiering_rules::check_default_backup(given, image, records)?;
     let changed = records.iter().find_map(|record| match record {
         MetadataRecord::Config { resource, name, .. } if COMPACTION_LAGS.contains(&&**name) => Some(resource),
         _ => None,

@@ -11,6 +11,7 @@ pub(super) const ENABLE: &str = "remote.storage.enable";
 /// The topic setting that says whether a topic that is not tiered is backed up.
 #[doc(hidden)]
 pub const BACKUP: &str = "remote.storage.backup";
+pub(super) const DEFAULT_BACKUP: &str = "log.remote.storage.backup";
 /// The value of `local.retention.*` that stands for `retention.*`.
 pub(super) const AS_TOTAL: i64 = -2;
 /// The value of `remote.copy.lag.*` that stands for the local retention.

@@ -12,7 +12,7 @@ use super::{
     kafka_names::elements,
     object_store::URL,
     static_settings::StaticSettings,
-    tiering::{AS_TOTAL, BACKUP, ENABLE, backs_up, is_tiered},
+    tiering::{AS_TOTAL, BACKUP, DEFAULT_BACKUP, ENABLE, backs_up, is_tiered},
 };
 
 const POLICY: &str = "cleanup.policy";
@@ -61,7 +61,8 @@ pub(crate) fn check_topic(
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
     let has_store = || given.added(|_| None).remote_storage_url.is_some();
-    check_backup(image, topic, is_internal, records, has_store)?;
+    let default_backup = given.in_force(DEFAULT_BACKUP, |name| given.in_cluster(image, node, name));
+    check_backup(image, topic, is_internal, records, default_backup, has_store)?;
     let was_tiered = is_tiered(image, topic);
     let is_enabled = changes(records).any(|change| change == (ENABLE, Some("true")));
     // A new default may have broken a rule. That must not block other changes, such as the throttles of a move.
@@ -112,6 +113,7 @@ fn check_backup(
     topic: &str,
     is_internal: bool,
     records: &[MetadataRecord],
+    default: &str,
     has_store: impl Fn() -> bool,
 ) -> Result<(), ControllerError> {
     let resource = ConfigResource::Topic(topic.into());
@@ -121,7 +123,7 @@ fn check_backup(
             changed.map_or(image.config(&resource, name), |(_, value)| value)
         });
         backs_up(
-            backup.unwrap_or("auto"),
+            backup.unwrap_or(default),
             topic,
             policy.is_some_and(compacts),
             image.feature_level,
@@ -178,6 +180,23 @@ pub(crate) fn check_mirrored(image: &Image, topic: &str, records: &[MetadataReco
         true => refuse_compaction(topic),
         false => Ok(()),
     }
+}
+
+/// Checks that the cluster can back up all topics, if a change of broker settings asks for that.
+pub(super) fn check_default_backup(
+    given: &StaticSettings,
+    image: &Image,
+    records: &[MetadataRecord],
+) -> Result<(), ControllerError> {
+    if !changes(records).any(|change| change == (DEFAULT_BACKUP, Some("true"))) {
+        return Ok(());
+    }
+    if given.added(|_| None).remote_storage_url.is_none() {
+        return refuse(format!(
+            "{DEFAULT_BACKUP}=true needs an object store: set {URL} on all brokers, and restart them"
+        ));
+    }
+    size::check_room_for_rows(image)
 }
 
 /// Checks that a change of broker settings makes no tiered topic compacted.

@@ -144,7 +144,8 @@ define_topic_settings! {
             /// Whether a topic that is not tiered is backed up to the object store, for a restore. `auto` backs
             /// up compacted topics, and the repartition and subscription topics of Kafka Streams. `false` also
             /// deletes an existing backup. Needs feature level 16.
-            remote_storage_backup: Backup = "remote.storage.backup", OneOf(Backup::WORDS), "auto";
+            remote_storage_backup: Backup =
+                "remote.storage.backup", OneOf(Backup::WORDS), "auto", default in "log.remote.storage.backup";
             /// Uploaded segments are deleted from the brokers' disks when their latest record is older than
             /// this. -2 uses `retention.ms`, which is also the maximum; -1 disables the limit.
             local_retention_ms: i64 =

@@ -209,14 +209,16 @@ fn verify_text(verified: &Verified, is_quick: bool, is_sound: bool) -> String {
     for damage in &checked.damage {
         _ = writeln!(text, "damaged: {}", backup_check::damage_text(damage));
     }
-    lines(
-        text,
-        verified
-            .notes
-            .iter()
-            .map(String::as_str)
-            .chain(is_sound.then_some("Nothing is missing.")),
-    )
+    let last = if verified.without_backup.is_empty() {
+        is_sound.then(|| "Nothing is missing.".to_owned())
+    } else {
+        Some(format!(
+            "These topics have no backup: {}. `millrace config set broker default log.remote.storage.backup=true` \
+             backs up all topics.",
+            verified.without_backup.join(", ")
+        ))
+    };
+    lines(text, verified.notes.iter().chain(&last))
 }
 
 fn taken_text(taken: &Taken) -> String {

@@ -120,6 +120,9 @@ pub struct Verified {
     /// Newer backups and points that are damaged.
     pub notes: Vec<String>,
     pub checked: Checked,
+    /// The topics that a restore would bring back empty.
+    #[serde(default)]
+    pub without_backup: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 pub mod api;
 mod topic;
 
-use millrace_cluster::metadata::{Image, POINTS_LEVEL, rows};
+use millrace_cluster::metadata::{Image, POINTS_LEVEL, rows, tier::Role};
 use millrace_engine::PartitionKey;
 use serde_json::Value;
 
@@ -111,7 +111,17 @@ async fn verify<P: NodePlatform>(
             ));
         }
     }
+    let is_stored = |key: PartitionKey| {
+        image
+            .catalogs()
+            .get(&key)
+            .is_some_and(|catalog| catalog.role != Role::Off)
+    };
+    let bare = image
+        .topics()
+        .filter(|topic| from.is_none() && !is_internal(&topic.name) && !is_stored(topic.key(0)));
     Ok(Verified {
+        without_backup: bare.map(|topic| topic.name.clone()).collect(),
         cluster_id,
         backup_ms: source.newest.time_ms,
         point: source.point,
