@@ -45,6 +45,7 @@ def test_teams_move_one_by_one_and_all_move_back(main, make_cluster):
     assert standby.group_offset("billing", "orders") == 11
     status = standby.status()
     assert (status["state"], status["moved"], len(status["topics"])) == ("copying", ["orders", "payments"], 2)
+    assert status["switched"] == standby.mirror("promote", "dr", "--topic", "orders,payments")["topics"]
 
     assert standby.mirror("verify", "dr")["moved"] == ["orders", "payments"]
 

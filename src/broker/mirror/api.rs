@@ -139,6 +139,9 @@ pub struct Status {
     /// What the topics never got from the source. `None` from a broker of release 0.2.
     #[serde(default)]
     pub missing: Option<Vec<String>>,
+    /// The topics that are promoted, with their switch offsets.
+    #[serde(default)]
+    pub switched: Vec<TopicEnds>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, rc::Rc};
 use millrace_cluster::{metadata::rows, raft::Quorum};
 
 use super::{
-    api::{Status, TopicStatus},
+    api::{Status, TopicEnds, TopicStatus},
     calls::{self, Kind, Results},
     error::{MirrorError, abridged},
     missing,
     reports::{self, Report},
     state::{Mirror, Mirrors},
-    stored::{self, Copied, Link},
+    stored::{self, Copied, Link, Phase},
 };
 use crate::node::services::NodePlatform;
 
@@ -102,7 +102,16 @@ async fn one<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) -> 
         others => format!("{first} and {others} more: {problem}"),
     }));
     let image = &mirrors.context.view().image;
+    let promoted = match link.phase {
+        Phase::Promoted => Copied::with_moved(image, name),
+        _ => Copied::moved(image, name),
+    };
+    let ends = |topic: Copied| TopicEnds {
+        name: topic.name().into(),
+        end_offsets: topic.switch_offsets,
+    };
     Status {
+        switched: promoted.into_iter().map(ends).collect(),
         name: name.into(),
         state: link.phase.name().into(),
         source: link.spec.brokers.clone(),

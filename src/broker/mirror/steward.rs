@@ -203,7 +203,7 @@ async fn watch<P: NodePlatform>(
         if end > *switch {
             errors.push(MirrorError::refused(format!(
                 "{topic}-{index} has grown at the source beyond the switch: move its producers here, and copy the \
-                 records from offset {switch} on by hand"
+                 records from offset {switch} on by hand. If you copy records back to the source, ignore this"
             )));
         }
     }

@@ -37,7 +37,7 @@ pub(super) struct Options {
     #[command(flatten)]
     source: Source,
     /// Copy this topic. Can be given more than once.
-    #[arg(long = "topic", value_name = "TOPIC", group = "selection")]
+    #[arg(long = "topic", value_name = "TOPIC", value_delimiter = ',', group = "selection")]
     topics: Vec<String>,
     /// Copy the topics whose whole names match this regular expression, also new ones. Can be given
     /// more than once.

@@ -80,7 +80,7 @@ enum Command {
         #[command(flatten)]
         mirror: Named,
         /// Compare only this topic. Can be given more than once.
-        #[arg(long = "topic", value_name = "TOPIC")]
+        #[arg(long = "topic", value_name = "TOPIC", value_delimiter = ',')]
         topics: Vec<String>,
         /// How long to wait for copies that lag.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]

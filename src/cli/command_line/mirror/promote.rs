@@ -16,7 +16,7 @@ use crate::output::show;
 pub(super) struct Options {
     /// Promote only this topic, with its groups. The others stay copies. Can be given more than once
     /// [default: all topics].
-    #[arg(long = "topic", value_name = "TOPIC")]
+    #[arg(long = "topic", value_name = "TOPIC", value_delimiter = ',')]
     topics: Vec<String>,
     /// Let this group move though it also has offsets in other copies. Can be given more than once.
     #[arg(long = "split-group", value_name = "GROUP", requires = "topics")]
