@@ -19,6 +19,8 @@ use crate::output::show;
 
 /// Partitions in one request.
 const CURSORS_MAX: usize = 16;
+/// Rounds without a failure, after which a round compares one more partition.
+const WIDENING_ROUNDS: usize = 8;
 /// Time between two looks at copies that lag.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -152,12 +154,28 @@ impl Verified {
         mut waiting: VecDeque<Cursor>,
     ) -> Result<Vec<(Cursor, bool)>, ClientError> {
         let mut rests = Vec::new();
+        let mut width = CURSORS_MAX;
+        let mut quick_rounds = 0;
         while !waiting.is_empty() {
             let (all, batches) = (self.partitions, self.equal_batches);
             let done = all - waiting.len() - rests.len();
             (session.progress).describe(&format!("{done} of {all} partitions compared, {batches} batches equal"));
-            let asked: Vec<Cursor> = waiting.drain(..waiting.len().min(CURSORS_MAX)).collect();
-            let steps: Vec<Compared> = session.ask(Action::Verify { cursors: asked.clone() })?;
+            let asked: Vec<Cursor> = waiting.drain(..waiting.len().min(width)).collect();
+            let action = || Action::Verify { cursors: asked.clone() };
+            let steps: Vec<Compared> = if let Ok(steps) = session.ask_for(action(), Duration::ZERO)? {
+                quick_rounds += 1;
+                width = CURSORS_MAX.min(width + usize::from(quick_rounds % WIDENING_ROUNDS == 0));
+                steps
+            } else {
+                // Under a quota the source holds back one of many fetches, and with it the whole round.
+                width = 1;
+                quick_rounds = 0;
+                if asked.len() > 1 {
+                    asked.into_iter().rev().for_each(|cursor| waiting.push_front(cursor));
+                    continue;
+                }
+                session.ask(action())?
+            };
             if steps.len() != asked.len() {
                 return Err(ClientError::Response("it does not have each partition".to_owned()));
             }
