@@ -100,7 +100,7 @@ async fn exchange(client: HttpClient, request: HttpRequest) -> Result<HttpRespon
         return Ok(HttpResponse::from_parts(head, without_secrets(&request, &text).into()));
     }
     if text.trim_start().starts_with(['{', '[']) {
-        check_numbers(&body)?;
+        check_lifetimes(&body)?;
     }
     let content_type = head.headers.get(CONTENT_TYPE);
     if content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"multipart/")) {
@@ -145,6 +145,15 @@ fn without_secrets(request: &HttpRequest, text: &str) -> String {
         let decoded = percent_decode_str(secret).decode_utf8_lossy();
         text.replace(secret, "…").replace(&*decoded, "…")
     })
+}
+
+/// Other fields may have any digits, as the names of roles do.
+fn check_lifetimes(json: &[u8]) -> Result<(), Malformed> {
+    let Ok(serde_json::Value::Object(fields)) = serde_json::from_slice(json) else {
+        return check_numbers(json);
+    };
+    let mut lifetimes = fields.iter().filter(|(name, _)| name.starts_with("expires"));
+    lifetimes.try_for_each(|(_, value)| check_numbers(value.to_string().as_bytes()))
 }
 
 fn check_numbers(text: &[u8]) -> Result<(), Malformed> {
@@ -193,6 +202,15 @@ fn check_deleted_keys(request: &str, response: &str) -> Result<(), Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_lifetime_is_refused_for_its_digits() {
+        let check = |json: &str| check_lifetimes(json.replace('N', &u64::MAX.to_string()).as_bytes());
+        assert_eq!(check(r#"{"RoleArn": "role/task-N", "expires_in": 60}"#), Ok(()));
+        for json in [r#"{"expires_in": N}"#, r#"{"expires_on": "N"}"#, r#"["token", N]"#] {
+            assert_eq!(check(json), Err(Malformed::LargeNumber));
+        }
+    }
 
     #[test]
     fn an_error_of_a_deletion_must_name_a_requested_key_in_the_plain_form() {
