@@ -18,7 +18,7 @@ use ureq::{Agent, tls::TlsConfig};
 const REQUEST: Duration = Duration::from_secs(5);
 /// Time for which a failure is kept, or a token without a stated lifetime, so that connections share one request.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Longest time for which a token is used for new logins.
+/// Longest time until a token is renewed.
 const KEPT_MAX: Duration = Duration::from_secs(3_600);
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
@@ -33,8 +33,39 @@ pub(super) struct Provider {
     url: String,
     authorization: String,
     scope: Option<String>,
-    /// The outcome of the last request, and until when it counts.
-    last: Mutex<Option<(Result<String, String>, Instant)>>,
+    last: Mutex<Option<Kept>>,
+}
+
+/// The token for new logins, or why there is none.
+struct Kept {
+    outcome: Result<String, String>,
+    renew_at: Instant,
+    expires_at: Instant,
+}
+
+impl Kept {
+    /// What is kept after a request. A token that is still valid outlasts a failed one.
+    fn after(last: Option<Self>, response: Result<(String, Option<Duration>), String>, now: Instant) -> Self {
+        match response {
+            // Connections log in again at 85 % of what their token has left, and must get a newer one then.
+            Ok((token, lifetime)) => Self {
+                outcome: Ok(token),
+                renew_at: now + lifetime.map_or(PAUSE, |lifetime| (lifetime / 2).min(KEPT_MAX)),
+                expires_at: now + lifetime.unwrap_or_default().min(2 * KEPT_MAX),
+            },
+            Err(reason) => {
+                let renew_at = now + PAUSE;
+                match last.filter(|last| renew_at + PAUSE < last.expires_at) {
+                    Some(last) => Self { renew_at, ..last },
+                    None => Self {
+                        outcome: Err(reason),
+                        renew_at,
+                        expires_at: now,
+                    },
+                }
+            }
+        }
+    }
 }
 
 impl Tokens {
@@ -65,16 +96,11 @@ impl Provider {
 
     fn get(&self) -> Result<String, String> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((outcome, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
-            return outcome.clone();
+        if let Some(kept) = last.as_ref().filter(|kept| Instant::now() < kept.renew_at) {
+            return kept.outcome.clone();
         }
-        let outcome = self.request();
-        // Connections log in again at 85 % of what their token has left, and must get a newer one then.
-        let lifetime = outcome.as_ref().ok().and_then(|(_, lifetime)| *lifetime);
-        let kept = lifetime.map_or(PAUSE, |lifetime| (lifetime / 2).min(KEPT_MAX));
-        let outcome = outcome.map(|(token, _)| token);
-        *last = Some((outcome.clone(), Instant::now() + kept));
-        outcome
+        let kept = Kept::after(last.take(), self.request(), Instant::now());
+        last.insert(kept).outcome.clone()
     }
 
     /// A new token, with its lifetime.
@@ -106,5 +132,20 @@ impl Provider {
         // Some providers send the number as a string.
         let seconds = (body["expires_in"].as_u64()).or_else(|| body["expires_in"].as_str()?.parse().ok());
         Ok((token.into(), seconds.map(Duration::from_secs)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_outlasts_failed_renewals_until_it_expires() {
+        let start = Instant::now();
+        let mut kept = Kept::after(None, Ok(("token".into(), Some(60 * PAUSE))), start);
+        for (seconds, is_valid) in [(30, true), (57, true), (59, false)] {
+            kept = Kept::after(Some(kept), Err("down".into()), start + seconds * PAUSE);
+            assert_eq!(kept.outcome.is_ok(), is_valid);
+        }
     }
 }
