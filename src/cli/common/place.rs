@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chrono::DateTime;
 use indicatif::HumanDuration;
 use millrace_broker::{
     config::units::{UnitError, parse_duration},
@@ -12,6 +13,19 @@ use thiserror::Error;
 
 /// How far the clock that a time comes from may be ahead of this machine's.
 pub const CLOCK_MARGIN_MS: i64 = 60_000;
+/// A smaller number is more likely a time in seconds, or an offset, than one before 2001.
+const MILLISECONDS_MIN: i64 = 1_000_000_000_000;
+/// Beside RFC 3339: without seconds, with short zones, and as `date` and `date -R` print them.
+const TIME_FORMS: [&str; 8] = [
+    "%FT%T%.f %#z",
+    "%F %T%.f %#z",
+    "%FT%R %#z",
+    "%F %R %#z",
+    "%Y%m%dT%H%M%S%#z",
+    "%a %b %e %T %#z %Y",
+    "%a %b %e %r %#z %Y",
+    "%a, %d %b %Y %T %#z",
+];
 
 /// Why a text is not a valid position.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -39,9 +53,13 @@ pub fn place(text: &str) -> Result<Place, PlaceError> {
     place_at(text, now_ms())
 }
 
-/// A time that has passed, ms since 1970: what [`place`] reads, without offsets.
+/// A time that has passed, ms since 1970: what [`place`] reads, with Kafka's milliseconds in place of offsets.
 pub fn past_time(text: &str) -> Result<i64, String> {
-    match place(text) {
+    let place = place(text).map(|place| match place {
+        Place::Offset(ms @ MILLISECONDS_MIN..) => Place::Time(ms),
+        other => other,
+    });
+    match place {
         Ok(Place::Time(ms)) if ms > now_ms() + CLOCK_MARGIN_MS => {
             Err("it is in the future by this machine's clock: check its time zone (Z is UTC)".into())
         }
@@ -60,6 +78,14 @@ fn place_at(text: &str, now_ms: i64) -> Result<Place, PlaceError> {
     let completed = |rest: &str| format!("{text}{rest}").parse::<Place>().ok();
     if let Some(place) = completed("").or_else(|| completed("T00:00:00Z")) {
         return Ok(place);
+    }
+    let with_offset = text.replace("UTC", "+0000").replace("GMT", "+0000");
+    let time = TIME_FORMS
+        .iter()
+        .find_map(|form| DateTime::parse_from_str(&with_offset, form).ok());
+    // A year of two digits would be read as one of the first century.
+    if let Some(ms @ 0..) = time.map(|time| time.timestamp_millis()) {
+        return Ok(Place::Time(ms));
     }
     if text == "now" {
         return Ok(Place::Time(now_ms));
@@ -98,6 +124,32 @@ pub fn warn_of_future(option: &str, place: Place, effect: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_is_read_in_every_spelling_that_names_its_zone() {
+        for text in [
+            "2020-01-02T18:56Z",
+            "2020-01-02 18:56:00 UTC",
+            "2020-01-02T19:56:00+0100",
+            "2020-01-02 19:56:00.000+01",
+            "2020-01-02 13:56 -05:00",
+            "20200102T185600Z",
+            "Thu Jan  2 18:56:00 UTC 2020",
+            "Thu Jan  2 06:56:00 PM UTC 2020",
+            "Thu, 02 Jan 2020 18:56:00 GMT",
+            "1577991360000",
+        ] {
+            assert_eq!(past_time(text), Ok(1_577_991_360_000), "{text}");
+        }
+        for text in [
+            "Thu Jan  2 18:56:00 CST 2020",
+            "2020-01-02 18:56 UTC+1",
+            "20-01-02 18:56Z",
+            "1577991360",
+        ] {
+            assert!(past_time(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn durations_count_back_from_now_and_numbers_stay_offsets() {
