@@ -1,6 +1,7 @@
 """A data folder with a missing file: the broker refuses to start, and says which file and what to
 do."""
 
+import pathlib
 import shutil
 import subprocess
 import threading
@@ -64,3 +65,9 @@ def test_records_are_saved_without_checkpoints(killed, tmp_path):
         [BINARY, "log", "export", "--data-dir", killed.data_dir, "--to", tmp_path / "saved"], capture_output=True, text=True, env=clean_environment()
     )
     assert f"{RECORDS} records" in exported.stdout, exported
+
+
+def test_a_damaged_checkpoint_is_named_with_a_remedy(killed):
+    for path in pathlib.Path(killed.data_dir, "checkpoint").iterdir():
+        path.write_bytes(path.read_bytes()[:4104] + b"flip" + path.read_bytes()[4108:])
+    assert "empty the data folder and start this node again" in refusal(killed)

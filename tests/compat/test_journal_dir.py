@@ -4,6 +4,7 @@ import json
 import pathlib
 import shutil
 import subprocess
+import tempfile
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -194,3 +195,8 @@ def test_this_build_and_the_last_release_find_the_journal_where_the_other_has_pu
         broker.kill()
         broker.process_options["executable"], broker.settings["journal.dir"] = build, folder(tmp_path, place)
         assert_has(broker.start(), *values)
+
+
+def test_a_journal_on_a_tmpfs_gets_a_warning():
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as memory, tempfile.TemporaryDirectory(dir=BINARY.parent) as disk:
+        assert "journal.dir is on a tmpfs" in run("doctor", "--data-dir", disk, "--set", f"journal.dir={memory}").stdout

@@ -244,8 +244,13 @@ impl<P: NodePlatform> FirstShard<P> {
         if !setup.shared.folder_is_new {
             recovery::check_served(&host, &setup.storage(0, 0))?;
         }
-        recovery::check_journals(&host, &setup.storage(0, 0)).await?;
-        let recovered = recovery::recover(&host, &setup.storage(0, 0), setup.shared.shards as u32).await?;
+        let explain = |error| with_remedy(error, &setup.storage(0, 0));
+        recovery::check_journals(&host, &setup.storage(0, 0))
+            .await
+            .map_err(explain)?;
+        let recovered = recovery::recover(&host, &setup.storage(0, 0), setup.shared.shards as u32)
+            .await
+            .map_err(explain)?;
         for (path, position) in &recovered.torn {
             tracing::warn!(
                 target: super::LOG_TARGET, file = %path.display(), position,
@@ -449,4 +454,15 @@ async fn wait_and_stop<P: NodePlatform>(
     }
     tracing::info!(target: super::LOG_TARGET, shard = context.shard, "stopped");
     Ok(())
+}
+
+/// Says what to do about a damaged checkpoint.
+fn with_remedy(mut error: StorageError, config: &ShardConfig) -> StorageError {
+    if let StorageError::Corrupt { path, reason, .. } = &mut error
+        && path.parent() == Some(&config.checkpoint_dir())
+    {
+        *reason += ". Save the records with `millrace log export`. If other nodes have replicas of all partitions, \
+                    empty the data folder and start this node again";
+    }
+    error
 }

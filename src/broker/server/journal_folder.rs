@@ -51,7 +51,8 @@ pub(super) fn open(
         setting: "journal.dir",
         reason,
     };
-    match setting.as_deref().and_then(lack_of_direct_io) {
+    let data_dir = settings.broker(|_| None).data_dir;
+    match setting.as_deref().and_then(|dir| shortcoming(dir, &data_dir)) {
         Some(lack) if lack.level == Level::Fatal => return Err(refused(lack.text).into()),
         Some(lack) => tracing::warn!("{}", lack.text),
         None => {}
@@ -75,6 +76,24 @@ pub(super) fn open(
 fn lack_of_direct_io(dir: &Path) -> Option<Finding> {
     let tried = dir.is_dir().then(|| doctor::direct_io_in(dir, "journal.dir"))?;
     (tried.level != Level::Good).then(|| finding("journal", tried.level, tried.text))
+}
+
+/// What makes a folder a poor place for the journal.
+fn shortcoming(dir: &Path, data_dir: &Path) -> Option<Finding> {
+    let lack = lack_of_direct_io(dir);
+    let is_fatal = lack.as_ref().is_some_and(|lack| lack.level == Level::Fatal);
+    if is_fatal || !is_on_tmpfs(dir) || is_on_tmpfs(data_dir) {
+        return lack;
+    }
+    let text = "journal.dir is on a tmpfs, so a reboot loses acknowledged records: choose a folder on a disk";
+    Some(finding("journal", Level::Warning, text.to_owned()))
+}
+
+/// A folder that does not exist yet will be on the file system of its parent.
+fn is_on_tmpfs(dir: &Path) -> bool {
+    let dir = std::path::absolute(dir).unwrap_or_default();
+    let found = dir.ancestors().find_map(|folder| rustix::fs::statfs(folder).ok());
+    found.is_some_and(|found| found.f_type == libc::TMPFS_MAGIC)
 }
 
 /// Fails if the contents of the data folder and of the journal folder `dir` are from different times.
@@ -138,7 +157,7 @@ pub fn examine(settings: &StaticSettings, data_dir: &Path) -> Option<Finding> {
     let journal_bytes_max = volumes::journal_bytes_max(settings, data_dir, sizing.shards);
     let sizes = journal_sizes(&Sizes::new(&broker, sizing.shards, journal_bytes_max), sizing.shards);
     let setting = settings.added(|_| None).journal_dir;
-    let lack = setting.as_deref().and_then(lack_of_direct_io);
+    let lack = setting.as_deref().and_then(|dir| shortcoming(dir, data_dir));
     if lack.as_ref().is_some_and(|lack| lack.level == Level::Fatal) {
         return lack;
     }
