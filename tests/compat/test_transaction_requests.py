@@ -111,6 +111,20 @@ def test_transactions_follow_each_other_without_a_pause(client, topic, writer):
     assert writer.epoch - first_epoch == (30 if writer.protocol == 2 else 0)
 
 
+@pytest.mark.parametrize("values", [["a"], ["a", "b"]], ids=["same-length", "longer"])
+def test_a_sequence_number_of_an_aborted_transaction_is_not_a_retry(client, topic, is_kafka, values):
+    """librdkafka reuses the numbers of a batch that was waiting for a retry when it aborted."""
+    if is_kafka:
+        pytest.skip("Kafka compares only the sequence numbers")
+    writer = Writer(client, 1).started()
+    assert [copy(writer).write(topic, 0, "aborted"), writer.end(ABORT)] == [OK, OK]
+    assert writer.write(topic, 0, *values) == "OUT_OF_ORDER_SEQUENCE_NUMBER"
+    assert [writer.end(ABORT), writer.init()] == [OK, OK]
+    # A retry within a transaction is still recognized after a marker.
+    assert [copy(writer).write(topic, 0, *values), writer.write(topic, 0, *values), writer.end(COMMIT)] == [OK] * 3
+    assert client.settled(topic) == values
+
+
 def test_a_repeated_batch_is_appended_once(client, topic, writer):
     again = copy(writer)
     assert [writer.write(topic, 0, "a"), again.write(topic, 0, "a"), writer.end(COMMIT)] == [OK] * 3

@@ -537,6 +537,32 @@ impl ProducerStates {
         self.last_marker(id).map(|marker| marker.coordinator_epoch)
     }
 
+    /// Fails if a batch begins with the same sequence number as one before its producer's last marker.
+    ///
+    /// When librdkafka aborts, it drops the batches that wait for a retry and reuses their numbers,
+    /// although the log may have them. Taken for a retry, the new batch would be acknowledged and lost.
+    ///
+    /// # Errors
+    /// [`AppendError::OutOfOrderSequence`].
+    #[doc(hidden)]
+    pub fn check_not_reused(&self, batch: &BatchInfo) -> Result<(), AppendError> {
+        let producer_id = batch.producer_id;
+        let sequence = batch.base_sequence;
+        if batch.is_transactional()
+            && let Some(marker) = self.last_marker(producer_id)
+            && let Some(entry) = self.get(producer_id)
+            && entry.epoch == batch.producer_epoch
+            && (entry.window.iter()).any(|b| b.first_sequence == sequence && b.last_offset < marker.offset)
+        {
+            return Err(AppendError::OutOfOrderSequence {
+                producer_id,
+                expected: add_sequence(entry.last_sequence(), 1),
+                got: sequence,
+            });
+        }
+        Ok(())
+    }
+
     /// Number of producers with an open transaction.
     #[must_use]
     pub fn held(&self) -> usize {

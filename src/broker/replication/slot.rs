@@ -256,6 +256,12 @@ impl Slot {
             .with_state(|log| (self.replica.borrow_mut()).check_sequence(&log.producers, infos, now_ms))
     }
 
+    /// Fails if a batch has the sequence number of one whose transaction has ended.
+    pub(super) fn check_not_reused(&self, batches: &[(BatchInfo, Bytes)]) -> Result<(), AppendError> {
+        let mut infos = batches.iter().map(|(info, _)| info);
+        (self.partition).with_state(|log| infos.try_for_each(|info| log.producers.check_not_reused(info)))
+    }
+
     /// Fails unless a producer that the log does not know begins with sequence number 0, as
     /// transactions of protocol version 2 must (KIP-890). Call it after
     /// [`check_sequence`](Self::check_sequence), which has the producer retry while its first batch

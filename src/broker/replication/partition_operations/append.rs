@@ -298,6 +298,7 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
             }
             Content::Batches(batches, Origin::Coordinator) => Ok(engine.append_own(key, epoch, batches, permit)?),
             Content::Batches(batches, origin) => {
+                slot.check_not_reused(&batches)?;
                 slot.check_sequence(now, &batches)?;
                 if origin == Origin::StrictClient {
                     slot.check_first_sequence(&batches)?;
