@@ -11,7 +11,10 @@ use millrace_cluster::cores::{
 use millrace_engine::{PartitionMap, host::Host, shard::Partition};
 
 use super::{services::NodePlatform, state::Node};
-use crate::{replication::after, shard::topics::OFFSETS_TOPIC};
+use crate::{
+    replication::after,
+    shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC},
+};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::coordinator::balance";
@@ -98,13 +101,15 @@ async fn totals(node: &Rc<Node<impl NodePlatform>>) -> Vec<Load> {
     for core in 0..node.router.shards() {
         let here = node.router.call(node, core, move |n| async move {
             let view = n.context.view();
+            // A transfer interrupts the coordinator, which ends a librdkafka producer that aborts meanwhile.
+            let transactions = view.image.topic(TRANSACTIONS_TOPIC).map(|topic| topic.id);
             let load = |p: &Rc<Partition>| {
                 view.placement.contains_key(&p.key).then(|| Load {
                     key: p.key,
                     core,
                     work: p.traffic().work(),
-                    // The transfer would fail.
-                    movable: !p.is_damaged() && p.check_healthy().is_ok(),
+                    // The transfer of a damaged replica would fail.
+                    movable: !p.is_damaged() && p.check_healthy().is_ok() && Some(p.key.topic) != transactions,
                 })
             };
             let mut loads = Vec::new();
