@@ -411,6 +411,7 @@ def test_a_deletion_that_is_held_up_ends_later_or_without_the_backup(make_site):
     assert holder.write("held", 0, "open") == OK
     response = site.ask_any(APIS["DeleteTopics"], 5, TopicNames=["patient", "urgent"], TimeoutMs=300)
     assert ["remote.storage.backup=false" in result.ErrorMessage for result in response.Responses] == [True] * 2
+    assert holder.write("patient", 0, "late") == "POLICY_VIOLATION"
     site.run("config", "set", "topic", "urgent", "remote.storage.backup=false")
     site.delete("urgent")
     assert site.topics() == ["held", "patient"]
@@ -431,3 +432,12 @@ def test_topics_without_a_backup_are_named_and_one_setting_backs_up_all(make_sit
     site.delete("plain")
     site.run("topic", "restore", "plain")
     assert Topic(site.served, "plain").read() == plain.values[0]
+
+
+def test_a_deleted_topic_whose_uploads_are_delayed_comes_back_whole(make_site):
+    site = make_site(KEPT | ON_REQUEST)
+    late = Topic.create(site.served, TIERED | {"remote.copy.lag.ms": 3_600_000}, name="late")
+    late.add(10)
+    site.delete("late")
+    site.run("topic", "restore", "late")
+    assert Topic(site.served, "late").read() == late.values[0]

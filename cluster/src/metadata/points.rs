@@ -15,7 +15,7 @@ pub struct PointId {
     pub time_ms: i64,
 }
 
-/// A deleted topic, and the point that has all its records. The names of the fields are the stored form.
+/// A deleted topic, and the last point before its deletion. The names of the fields are the stored form.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DeletedTopic {
     pub name: String,

@@ -162,7 +162,7 @@ kinds! {
     pub TOPIC_ORIGIN: <Uuid, (), TopicOrigin> = "tiering/topics/", "origin";
     /// Present from a topic's deletion until a restore point has all its records. From feature level 19 on.
     pub CLOSED: <Uuid, (), True> = "tiering/topics/", "closed";
-    /// A topic that was deleted in that way. The row goes with its restore point.
+    /// A deleted topic that a kept point has. The row goes with its restore point.
     pub DELETED_TOPIC: <(), Uuid, DeletedTopic> = "tiering/deleted", "";
 }
 

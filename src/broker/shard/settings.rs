@@ -20,7 +20,9 @@ use super::{
     durability,
     topics::{InternalTopic, is_internal},
 };
-use crate::config::{AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings};
+use crate::config::{
+    AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, TopicTiering,
+};
 
 /// Typed settings of groups. Only groups with settings in the metadata have an entry, so the
 /// metadata's limit also bounds this map.
@@ -124,6 +126,15 @@ impl<H: Host> Context<H> {
         !is_internal(&topic.name)
             && !added.remote_storage_enable
             && (added.remote_storage_backup).covers(&topic.name, self.is_compact(topic), level)
+    }
+
+    /// A topic's settings for its uploads. Those of a deleted topic are not delayed.
+    pub(crate) fn topic_tiering(&self, topic: &TopicImage) -> TopicTiering {
+        let mut tiering = self.all_topic_settings(topic).tiering();
+        if self.is_closed(&topic.id) {
+            tiering.copy_lag = Some(Duration::ZERO);
+        }
+        tiering
     }
 
     /// What a topic's settings ask of the object store.

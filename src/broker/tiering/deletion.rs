@@ -1,7 +1,7 @@
 //! The deletion of a topic while restore points are kept.
 //!
 //! The topic is first *closed*, and takes no more records. The next point then has all of them, and the change that
-//! commits the point removes the topic.
+//! commits the point removes the topic. If the settings have changed so that the point lacks them, it opens again.
 //!
 //! Invariant: a topic is removed only with a point whose surveys began after every leader had seen it closed.
 
@@ -19,7 +19,7 @@ use millrace_cluster::{
 use millrace_engine::host::Host;
 use uuid::Uuid;
 
-use super::survey;
+use super::points::{expiry, format::Point};
 use crate::shard::context::Context;
 
 /// Topics that one point removes, so that they fit into one change of the metadata.
@@ -34,7 +34,10 @@ pub(crate) fn needs_point(context: &Context<impl Host>, image: &Image, topic: &T
         && !context.added_settings().backup_retention.is_zero()
         && (image.has_row(&rows::CLAIM) || context.added_settings().remote_storage_url.is_some())
         && !image.has_row(&rows::RESTORING)
-        && survey::is_covered(context, topic, context.tiering_role(topic))
+        && match context.tiering_role(topic) {
+            Role::Tier => !context.topic_tiering(topic).is_copy_disabled,
+            role => role == Role::Backup,
+        }
 }
 
 /// The records that begin a deletion.
@@ -53,33 +56,52 @@ pub(crate) async fn wait(context: &Context<impl Host>, topics: &BTreeSet<Uuid>, 
     }
 }
 
-/// The topics that a point completes: those that were closed `before` its surveys.
-pub(super) fn completed(before: &Image, point: PointId, at_point: &Image) -> Vec<(Uuid, Option<DeletedTopic>)> {
-    let describe = |id: &Uuid| {
-        let topic = at_point.topic_by_id(id)?;
-        let offsets = topic.enumerate().filter_map(|(_, index, _)| {
-            let key = topic.key(index);
-            let catalog = at_point
-                .catalogs()
-                .get(&key)
-                .filter(|catalog| catalog.role != Role::Off)?;
-            let end = at_point
-                .row(&rows::TAIL.of(key))
-                .map_or(catalog.next_offset(), |tail| tail.end);
-            Some(end - catalog.start)
-        });
-        Some(DeletedTopic {
-            name: topic.name.clone(),
-            point,
-            partitions: topic.partitions.len(),
-            offsets: offsets.reduce(i64::saturating_add)?,
-        })
+/// The records of a deletion that waits for no point. An earlier point may still have a part of the topic.
+pub(crate) fn at_once(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> {
+    let mut records = topics::delete(topic.id);
+    if image.feature_level >= UPKEEP_LEVEL
+        && image
+            .catalogs()
+            .get(&topic.key(0))
+            .is_some_and(|catalog| catalog.role != Role::Off)
+        && let Some((point, _)) = expiry::points(image).pop().filter(|(_, point)| point.is_kept())
+    {
+        records.push(rows::DELETED_TOPIC.at(topic.id).set(describe(image, topic, point)));
+    }
+    records
+}
+
+fn describe(image: &Image, topic: &TopicImage, point: PointId) -> DeletedTopic {
+    let offsets = topic.enumerate().filter_map(|(_, index, _)| {
+        let key = topic.key(index);
+        let catalog = image.catalogs().get(&key)?;
+        let end = image
+            .row(&rows::TAIL.of(key))
+            .map_or(catalog.next_offset(), |tail| tail.end);
+        Some(end - catalog.start)
+    });
+    DeletedTopic {
+        name: topic.name.clone(),
+        point,
+        partitions: topic.partitions.len(),
+        offsets: offsets.fold(0, i64::saturating_add),
+    }
+}
+
+/// The topics that were closed `before` a point's surveys, each with its row if the point has all its records.
+pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<(Uuid, Option<DeletedTopic>)> {
+    let row = |topic: &Uuid| {
+        let topic = point.image.topic_by_id(topic)?;
+        let is_whole = topic
+            .enumerate()
+            .all(|(_, index, _)| point.marks.contains_key(&topic.key(index)));
+        is_whole.then(|| describe(&point.image, topic, id))
     };
     before
         .closed_topics()
         .iter()
         .take(REMOVED_MAX)
-        .map(|id| (*id, describe(id)))
+        .map(|topic| (*topic, row(topic)))
         .collect()
 }
 
@@ -99,14 +121,13 @@ pub(super) fn finish(
         over.take(2 * REMOVED_MAX)
             .map(|(id, _)| rows::DELETED_TOPIC.at(id).remove()),
     );
-    for (id, topic) in completed {
-        records.extend(topics::delete(*id));
-        records.extend(
-            topic
-                .iter()
-                .filter(|_| is_kept)
-                .map(|topic| rows::DELETED_TOPIC.at(*id).set(topic)),
-        );
+    for (id, topic) in completed.iter().filter(|(id, _)| image.closed_topics().contains(id)) {
+        if let Some(topic) = topic.as_ref().filter(|_| is_kept) {
+            records.extend(topics::delete(*id));
+            records.push(rows::DELETED_TOPIC.at(*id).set(topic));
+        } else {
+            records.push(rows::CLOSED.of(*id).remove());
+        }
     }
     records
 }

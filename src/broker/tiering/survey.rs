@@ -89,7 +89,7 @@ pub(super) struct Session {
 
 /// Whether restore points wait for a topic that has this role. They do not if its settings hold uploads back.
 pub(super) fn is_covered(context: &Context<impl Host>, topic: &TopicImage, role: Role) -> bool {
-    let settings = context.all_topic_settings(topic).tiering();
+    let settings = context.topic_tiering(topic);
     let is_prompt = settings.copy_lag == Some(Duration::ZERO) || settings.copy_lag_bytes == Some(0);
     role == Role::Backup || role == Role::Tier && is_prompt && !settings.is_copy_disabled
 }

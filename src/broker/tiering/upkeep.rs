@@ -195,7 +195,7 @@ impl<P: NodePlatform> Led<P> {
         (self.slot.check_leads(self.progress.epoch)).map_err(|_| TierError::Superseded)?;
         let wanted = Wanted {
             role: role(&self.tiering, topic),
-            tiering: context.all_topic_settings(topic).tiering(),
+            tiering: context.topic_tiering(topic),
             total: context.untiered_log_config(topic),
         };
         let tail = view.image.row(&rows::TAIL.of(self.slot.key));

@@ -3,10 +3,7 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use bytestring::ByteString;
-use millrace_cluster::{
-    controller::topics,
-    metadata::{Image, TopicImage},
-};
+use millrace_cluster::metadata::{Image, TopicImage};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{DeleteTopicsRequest, DeleteTopicsResponse, delete_topics::DeletableTopicResult},
@@ -26,8 +23,11 @@ use crate::{
 /// Longest wait for the restore point of a deletion. Clients give a request 30 s.
 const POINT_PATIENCE: Duration = Duration::from_secs(25);
 const STILL_CLOSED: &str = "The topic takes no more records, and is deleted once a restore point has them all. \
-    `millrace backup list` says what that waits for. To give the last records up, set remote.storage.backup=false, or \
-    remote.log.copy.disable=true if the topic is tiered, and delete it again.";
+    `millrace backup list` says what that waits for.";
+const REOPENED: &str = "The topic is not deleted, because no restore point keeps all its records. It is still being \
+    restored, or its settings have changed or differ between the nodes.";
+const WAY_OUT: &str = "To give its records up, set remote.storage.backup=false, or remote.log.copy.disable=true if \
+    it is tiered, and delete it again.";
 
 /// Handles a request.
 pub async fn handle(
@@ -50,9 +50,8 @@ pub async fn handle(
             .collect()
     };
     // A topic, or a retention of restore points, may be newer than this node's metadata.
-    if service.context.added_settings().remote_storage_url.is_some() {
-        _ = service.node.share_store.catch_up().await;
-    }
+    let has_store = service.context.added_settings().remote_storage_url.is_some();
+    let is_current = !has_store || service.node.share_store.catch_up().await.is_ok();
     let known = service.context.view();
     let its_partitions = |(name, id): &(Option<String>, Uuid)| {
         find(&known.image, name.as_deref(), *id).map_or(0, |topic| topic.partitions.len())
@@ -86,10 +85,16 @@ pub async fn handle(
             ));
         }
         let topic = find(image, name.as_deref(), *id)?;
+        if has_store && !(is_current && known.image.topic_by_id(&topic.id).is_some()) {
+            return Err(Failure::new(
+                ResponseError::RequestTimedOut,
+                "This broker's metadata is out of date: try again.",
+            ));
+        }
         let records = if closing.contains(&topic.id) {
             deletion::close(image, topic.id)
         } else {
-            topics::delete(topic.id)
+            deletion::at_once(image, topic)
         };
         Ok((records, (topic.name.clone(), topic.id)))
     };
@@ -101,12 +106,7 @@ pub async fn handle(
     deletion::wait(&service.context, &awaited, timeout.min(POINT_PATIENCE)).await;
     let responses = given.into_iter().zip(deleted).map(|((name, id), deleted)| {
         let (name, id, failure) = match deleted {
-            Ok((name, id)) if service.context.is_closed(&id) => (
-                Some(name),
-                id,
-                Some(Failure::new(ResponseError::RequestTimedOut, STILL_CLOSED)),
-            ),
-            Ok((name, id)) => (Some(name), id, None),
+            Ok((name, id)) => (Some(name), id, unfinished(&service.context.view().image, &id)),
             Err(failure) => (name, id, Some(failure)),
         };
         let mut response = DeletableTopicResult {
@@ -134,6 +134,16 @@ pub async fn handle(
         throttle_time_ms: excess.pause_ms,
         responses: responses.chain(throttled).collect(),
     }
+}
+
+/// Why a topic still exists after its deletion has begun.
+fn unfinished(image: &Image, id: &Uuid) -> Option<Failure> {
+    image.topic_by_id(id)?;
+    Some(if image.closed_topics().contains(id) {
+        Failure::new(ResponseError::RequestTimedOut, format!("{STILL_CLOSED} {WAY_OUT}"))
+    } else {
+        Failure::new(ResponseError::PolicyViolation, format!("{REOPENED} {WAY_OUT}"))
+    })
 }
 
 /// Finds the topic that a request names.

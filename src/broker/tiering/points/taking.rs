@@ -242,7 +242,7 @@ async fn commit<P: NodePlatform>(
     let (cluster, store) = (cut.before.cluster_id.clone(), store_of(&cut.before));
     let before = cut.before.clone();
     let point = context.host.spawn_blocking(move || cut.into_point()).await;
-    let deleted = deletion::completed(&before, id, &point.image);
+    let deleted = deletion::completed(&before, id, &point);
     let bytes = format::write(tiering, &format::folder(&cluster), id, point).await?;
     // Older points may go now, so this one is read back first.
     format::read(tiering, &cluster, id, bytes).await?;

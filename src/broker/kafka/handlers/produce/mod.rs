@@ -343,6 +343,13 @@ async fn prepare_one(
             "a request with a transactional batch must name its transactional id",
         )));
     }
+    // The deletion waits for the transaction, so its producer must abort rather than retry.
+    if info.is_transactional() && view.image.closed_topics().contains(&topic.id) {
+        return Err(Refused::from(Failure::new(
+            ResponseError::PolicyViolation,
+            "the topic is being deleted",
+        )));
+    }
     let image = &topic.partitions[resolved.key.partition as usize];
     let (info, mut batch) = check::batch(service, info, batch, settings, asked.now).await?;
     check::fits_followers(batch.len(), image.replicas.len())?;
