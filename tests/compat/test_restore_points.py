@@ -241,7 +241,7 @@ def test_points_are_listed_and_verified(make_site, make_broker, store):
     assert site.shown("backup", "now")["left_out"] == ["plain"]
     time = take_point(site)
     assert [time, "yes"] in [line.split() for line in site.run("backup", "list")[0].splitlines()]
-    assert has_all(site.run("backup", "verify", "--at", time)[0], f"restore point of {time}", "read 1 objects", "Nothing")
+    assert has_all(site.run("backup", "verify", "--at", time)[0], f"restore point of {time}", "read 1 objects", "no backup: plain.")
     assert " old." in site.run("backup", "verify", "--at", time, "--max-age", "1ms", code=3)[0]
     assert "oldest restore point is from 20" in site.run("backup", "verify", "--at", "2020-01-01", code=1)[1]
     assert "in the future" in site.run("backup", "verify", "--at", "2999-01-01", code=2)[1]
@@ -429,6 +429,8 @@ def test_topics_without_a_backup_are_named_and_one_setting_backs_up_all(make_sit
     site.run("config", "set", "broker", "default", "log.remote.storage.backup=true")
     take_point(site)
     assert site.shown("backup", "verify")["without_backup"] == ["private"]
+    with pytest.raises(RuntimeError, match="same on all nodes"):
+        make_site({"log.remote.storage.backup": "true"})
     site.delete("plain")
     site.run("topic", "restore", "plain")
     assert Topic(site.served, "plain").read() == plain.values[0]

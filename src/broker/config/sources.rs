@@ -15,6 +15,7 @@ use super::{
     registry::{Entry, find_broker_setting},
     static_settings::StaticSettings,
     suggestions,
+    tiering::DEFAULT_BACKUP,
 };
 
 /// Kafka's setting that turns tiered storage on. Here `remote.storage.url` does.
@@ -138,6 +139,15 @@ impl Sources {
     /// [`ConfigError::Invalid`], for example for a value under one of Kafka's names that would be
     /// dangerous to ignore.
     pub fn finish(mut self) -> Result<StaticSettings, ConfigError> {
+        // A leader without the value would delete the backups of its partitions.
+        if let Some(given) = self.ours.get(DEFAULT_BACKUP).filter(|given| given.value != "auto") {
+            return Err(ConfigError::Invalid {
+                origin: given.origin.clone(),
+                reason: format!(
+                    "{DEFAULT_BACKUP} must be the same on all nodes: set it with `millrace config set broker default`"
+                ),
+            });
+        }
         let of_kafka = std::mem::take(&mut self.of_kafka);
         let mut candidates: BTreeMap<&'static str, Vec<Candidate<'_>>> = BTreeMap::new();
         let mut ignored = Vec::new();

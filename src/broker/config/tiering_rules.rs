@@ -4,7 +4,7 @@
 
 use millrace_cluster::{
     controller::{ControllerError, size},
-    metadata::{ConfigResource, Image, MetadataRecord, NodeId},
+    metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionOf},
 };
 
 use super::{
@@ -19,6 +19,8 @@ const POLICY: &str = "cleanup.policy";
 const DEFAULT_POLICY: &str = "log.cleanup.policy";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+/// The usual size of a partition's catalog.
+const CATALOG_BYTES: usize = 650;
 /// Total retention, local retention and copy lag, by time and by size.
 const LIMITS: [[&str; 3]; 2] = [
     ["retention.ms", "local.retention.ms", "remote.copy.lag.ms"],
@@ -196,7 +198,15 @@ pub(super) fn check_default_backup(
             "{DEFAULT_BACKUP}=true needs an object store: set {URL} on all brokers, and restart them"
         ));
     }
-    size::check_room_for_rows(image)
+    let is_new = |(topic, index, _): &PartitionOf<'_>| image.catalogs().get(&topic.key(*index)).is_none();
+    let count = image.partitions().filter(is_new).count();
+    let room = size::ROWS_BYTES_MAX.saturating_sub(image.row_bytes()) / CATALOG_BYTES;
+    if count > room {
+        return refuse(format!(
+            "The metadata has room for the backups of {room} more partitions, not of {count}: set {BACKUP} on topics"
+        ));
+    }
+    Ok(())
 }
 
 /// Checks that a change of broker settings makes no tiered topic compacted.
