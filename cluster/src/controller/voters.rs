@@ -38,7 +38,7 @@ pub fn next_change(image: &Image, in_effect: &[NodeId], gone: &BTreeSet<NodeId>)
     if voters.len() < NODES_MIN {
         return fill(image);
     }
-    // Raft may lack a voter for a moment during an exchange, so all others must be there.
+    // An exchange needs majorities of both the old and the new voters.
     let is_settled = in_effect.iter().all(|node| voters.contains(node))
         && voters
             .iter()

@@ -22,6 +22,7 @@ use crate::{
 
 /// Sizes and traffic often follow the time of day.
 const MEMORY: Duration = Duration::from_hours(24);
+const SLOW: Duration = Duration::from_hours(1);
 
 /// Since when each fenced broker has been down. Every node keeps this, so that a new leader of the quorum knows it.
 #[derive(Default, Debug)]
@@ -57,6 +58,8 @@ pub enum Hindrance {
     Full { node: NodeId },
     #[error("a replica of node {} cannot be replaced: {}", .0.node, .0)]
     Refused(Refusal),
+    #[error("the move of {partition} has run for over an hour, and balancing waits for it")]
+    Slow { partition: String },
 }
 
 /// Call order: [`plan`](Self::plan) at intervals. While it [is busy](Self::is_busy), [`admit`](Self::admit), commit the
@@ -67,6 +70,8 @@ pub struct Balancer {
     image: Image,
     usage: Usage,
     waiting: Vec<Move>,
+    /// When each running move was first seen, by the name of its partition.
+    running_since: BTreeMap<String, Duration>,
     /// The nodes that each partition has left, and when.
     left: BTreeMap<PartitionKey, BTreeMap<NodeId, Duration>>,
 }
@@ -89,6 +94,8 @@ impl Balancer {
             nodes.retain(|_, at| now - *at < MEMORY);
             !nodes.is_empty()
         });
+        let since = |one: &Move| (one.name(), self.running_since.get(&one.name()).copied().unwrap_or(now));
+        self.running_since = running(image).iter().map(since).collect();
         if let Some(hindrance) = offline(image).or_else(|| self.cancel_moves_to_full_disks()) {
             return Some(hindrance);
         }
@@ -100,13 +107,17 @@ impl Balancer {
         let refusal = plan.replace(|_, node| !staying.contains(&node)).into_iter().next();
         let down = staying.into_iter().find(|node| !image.is_active(*node));
         // Replacements have the window to themselves. A running move would distort the capacities.
-        if down.is_none() && has_rates && plan.moves().is_empty() && running(image).is_empty() {
+        if down.is_none() && has_rates && plan.moves().is_empty() && self.running_since.is_empty() {
             plan.balance();
         }
         self.waiting = plan.moves();
+        let slow = self.running_since.iter().find(|(_, since)| now - **since > SLOW);
         refusal
             .map(Hindrance::Refused)
             .or(down.map(|node| Hindrance::Down { node }))
+            .or(slow.map(|(name, _)| Hindrance::Slow {
+                partition: name.clone(),
+            }))
     }
 
     fn cancel_moves_to_full_disks(&mut self) -> Option<Hindrance> {

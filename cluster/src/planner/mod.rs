@@ -102,8 +102,8 @@ pub enum Obstacle {
     #[error("has a replica on every node that is up: add a node first, or give the topic fewer replicas")]
     NoNode,
     #[error(
-        "needs a replica on node {node} to span as many racks as it can, and that node is down. Start it and try \
-         again, or choose the nodes with `millrace cluster reassign`"
+        "needs a replica on node {node} to span as many racks as it can, and that node is down or slow. Try again \
+         later, or choose the nodes with `millrace cluster reassign`"
     )]
     RackIsDown { node: NodeId },
     #[error(
@@ -138,6 +138,8 @@ impl Plan {
         for (name, partitions) in &mut topics {
             for (partition, index) in partitions.iter_mut().zip(0..) {
                 partition.log = usage.log(name, index);
+                // A copy would stop at the damage.
+                partition.is_fixed |= partition.log.is_damaged;
                 partition.planned.clone_from(&partition.target);
             }
         }
@@ -209,6 +211,7 @@ impl Plan {
 /// What the nodes have after the planned moves. A node's *capacity* is the bytes of its replicas plus its free space.
 struct Disks {
     bytes: Scale,
+    running: Vec<NodeId>,
     replica_counts: BTreeMap<NodeId, usize>,
     /// The bytes that each node may still receive, where that is known.
     room: BTreeMap<NodeId, u64>,
@@ -240,6 +243,7 @@ impl Disks {
             .fold(SMALL_BYTES, |small, bytes| small.min(bytes.div_ceil(1_000)));
         let mut disks = Self {
             bytes: Scale::new(capacities, small),
+            running: usage.free_bytes.keys().copied().map(NodeId).collect(),
             replica_counts: BTreeMap::new(),
             room,
         };
@@ -285,6 +289,14 @@ impl Disks {
             self.rank(partition, node)
         });
         let best = best.filter(|_| has_other).ok_or(Obstacle::NoNode)?;
+        // A lost copy is better replaced in any rack than not at all.
+        if !self.running.contains(&leaving) && !self.fits(partition, best.node) {
+            let others = places.iter().filter(|place| place.active).map(|place| place.node);
+            let fitting = others.filter(|node| !partition.planned.contains(node) && self.fits(partition, *node));
+            if let Some(node) = fitting.min_by_key(|node| self.rank(partition, *node)) {
+                return Ok(node);
+            }
+        }
         if !best.active {
             return Err(Obstacle::RackIsDown { node: best.node });
         }

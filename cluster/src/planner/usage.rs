@@ -26,6 +26,7 @@ pub struct Log {
     /// Bytes that were produced and read. Two counts can be compared within a leader epoch.
     pub traffic: u64,
     pub epoch: i32,
+    pub is_damaged: bool,
     /// Traffic per second.
     #[serde(skip)]
     pub rate: u64,

@@ -86,6 +86,11 @@ pub(super) fn next_step(image: &Image, current: &ConfState, me: u64, known: impl
         if rest().filter(|n| **n == me || known(**n).alive).count() * 2 <= rest().count() {
             continue;
         }
+        // In an exchange of votes, a sound voter waits for its successor.
+        let is_sound = wanted.contains(id) && (*id == me || known(*id).alive);
+        if is_sound && rest().count() < voters.len() {
+            continue;
+        }
         if *id == me {
             hands_over = true;
             continue;

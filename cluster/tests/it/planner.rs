@@ -117,6 +117,17 @@ fn a_drain_goes_where_there_is_room_or_is_refused() {
 }
 
 #[test]
+fn only_a_dead_node_is_replaced_in_another_rack_if_its_own_is_full() {
+    for is_dead in [false, true] {
+        let cluster = Cluster::new(&[100, 100, 5, 100], 2, 2, 2, &[10]);
+        let mut usage = cluster.usage();
+        usage.free_bytes.retain(|node, _| *node != 0 || !is_dead);
+        let mut plan = cluster.plan(&usage);
+        assert_eq!(plan.replace(|_, node| node == NodeId(0)).is_empty(), is_dead);
+    }
+}
+
+#[test]
 fn busy_partitions_get_different_leaders() {
     let mut cluster = Cluster::new(&[100; 3], 3, 3, 3, &[1; 9]);
     let mut usage = cluster.usage();

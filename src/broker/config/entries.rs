@@ -522,8 +522,8 @@ define_broker_settings! {
             /// Lets the cluster move replicas by itself: off nodes that are drained or have been down for long, and
             /// as `millrace cluster rebalance` does. Needs feature level 19.
             auto_replica_rebalance_enable: bool = "auto.replica.rebalance.enable", Bool, "false", dynamic;
-            /// With `auto.replica.rebalance.enable`, other nodes take over the replicas and the vote of a node that
-            /// has been down for this long.
+            /// With `auto.replica.rebalance.enable`, other nodes take over the replicas of a node that has been down
+            /// for this long, and with `controller.quorum.auto.voters.enable` also its vote.
             replacement_timeout: Duration = "broker.replacement.timeout.ms", Long(1_000, MAX), "900000", dynamic;
             /// How often the cluster compares the disks and the traffic of its nodes.
             replica_check_interval: Duration = "replica.imbalance.check.interval.ms", Int(1_000, 3_600_000), "30000";

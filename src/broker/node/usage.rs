@@ -150,6 +150,7 @@ fn log(context: &Context<impl Host>, key: &PartitionKey) -> Option<Log> {
     let traffic = partition.traffic();
     let mut log = Log::default();
     log.bytes = partition.size_bytes();
+    log.is_damaged = partition.is_damaged();
     log.traffic = traffic.produced_bytes + traffic.read_bytes;
     log.epoch = context
         .view()
@@ -166,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_report_keeps_the_form_of_level_19() {
-        let text = r#"{"free_bytes":9,"logs":[{"bytes":1,"traffic":2,"epoch":3}]}"#;
+        let text = r#"{"free_bytes":9,"logs":[{"bytes":1,"traffic":2,"epoch":3,"is_damaged":false}]}"#;
         assert_eq!(json(&serde_json::from_str::<Report>(text).expect("it parses")), text);
     }
 }

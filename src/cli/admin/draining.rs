@@ -59,7 +59,7 @@ pub(super) fn plan(survey: &mut Survey, node: NodeId, is_down: impl Fn(i32) -> b
     let is_leaving = |partition: &Partition, replica: NodeId| {
         let is_stuck = |other: &NodeId| partition.is_adding(*other) && (*other == node || is_down(other.0));
         let is_here = partition.settled.contains(&node) || partition.target.contains(&node);
-        let may_change = !partition.is_fixed || partition.target.iter().any(is_stuck);
+        let may_change = partition.settled == partition.target || partition.target.iter().any(is_stuck);
         is_here && may_change && (replica == node || is_stuck(&replica))
     };
     let mut plan = survey.plan();

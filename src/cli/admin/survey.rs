@@ -1,7 +1,7 @@
 //! All that a command needs to plan moves, and to carry them out a few at a time.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     thread,
     time::{Duration, Instant},
 };
@@ -123,6 +123,8 @@ impl Survey {
 
     /// Takes the moves that may begin now.
     fn admit(&self, waiting: &mut Vec<Move>) -> Result<Vec<Move>, ClientError> {
+        let topics: HashSet<&str> = self.cluster.partitions().map(|(topic, _)| topic).collect();
+        waiting.retain(|one| topics.contains(&*one.topic));
         if let Some(name) = self.first_other(waiting, |one| &one.from) {
             return Err(outdated(&format!("{name} has been reassigned by someone else")));
         }

@@ -1,6 +1,9 @@
 //! Who votes, as nodes join and leave.
 
-use millrace_cluster::controller::safe_defaults::AUTO_VOTERS;
+use millrace_cluster::{
+    controller::{safe_defaults::AUTO_VOTERS, voters::next_change},
+    metadata::NodeId,
+};
 use millrace_net::kafka::messages::AddRaftVoterRequest;
 
 use super::{Scene, found, plan, remove_voter, set_draining, start, voters};
@@ -52,4 +55,16 @@ fn an_older_cluster_keeps_its_voters_unless_it_is_told_otherwise() {
             .extend(given.map(|given| (AUTO_VOTERS, given.to_string())));
         assert_eq!(settled(&mut Scene::new(plan)).len(), count);
     }
+}
+
+#[test]
+fn a_voter_keeps_its_vote_while_its_successor_is_down() {
+    let scene = &mut Scene::new(plan(1, "aaab", 3).set(AUTO_VOTERS, false));
+    let exchange = next_change(&scene.cluster.image(), &[0, 1, 2].map(NodeId), &Default::default());
+    scene.kill(3);
+    scene.wait(1_000);
+    scene.stage.apply(0, exchange).expect("there is a quorum");
+    assert_eq!(settled(scene), [0, 1, 2]);
+    start(scene, 3);
+    assert_eq!(settled(scene), [0, 1, 3]);
 }
