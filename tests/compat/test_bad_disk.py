@@ -217,8 +217,8 @@ def test_a_topic_that_the_quorum_has_lost_is_set_aside_and_exported(make_cluster
     replica, text = sorted((entry["path"] for entry in of_node["entries"]), key=lambda path: path.endswith(".txt"))
     assert set_aside(cluster, "show", "2", text) == changes.read_bytes()
     set_aside(cluster, "show", "2", replica, "--to", tmp_path / "copy")
-    millrace("log", "export", "--data-dir", tmp_path / "copy" / replica, "--to", tmp_path / "exported")
-    assert [path.read_bytes() for path in (tmp_path / "exported").glob("*/*.log")] == [saved.read_bytes()]
+    millrace("log", "export", "--data-dir", tmp_path / "copy", "--to", tmp_path / "exported")
+    assert [path.read_bytes() for path in (tmp_path / "exported").glob("set-aside/*/*/*.log")] == [saved.read_bytes()]
     set_aside(cluster, "dismiss", "2", "--all")
     assert status(cluster)["set_aside"] == []
 

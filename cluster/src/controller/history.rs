@@ -68,15 +68,13 @@ pub fn note_purged(image: &Image, key: PartitionKey, ends: &[(i32, i64)]) -> Opt
     has_room(image).then(|| PURGED.of(key.topic).at(key.partition).set(all))
 }
 
-/// The partitions of a leader that have had an election without proof, and whose absent replicas lack a confirmation.
+/// The partitions of a leader that have had an election without proof, and no confirmation since.
 pub fn unconfirmed(image: &Image, leader: NodeId) -> impl Iterator<Item = PartitionKey> {
     let led = image
         .partitions()
         .take_while(|_| has_room(image))
         .filter(move |of| image.serving_leader(*of) == Some(leader));
-    let incomplete = led.filter(|(.., state)| state.replicas.iter().any(|node| !image.is_active(*node)));
-    incomplete
-        .map(|(topic, index, _)| topic.key(index))
+    led.map(|(topic, index, _)| topic.key(index))
         .filter(|key| image.facts(key).doubted().is_some() && confirmed(image, *key).is_none())
 }
 

@@ -15,6 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use millrace_cluster::controller::topics;
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     format::layout::{BLOCK, logs_dir},
@@ -97,13 +98,32 @@ pub(crate) fn folder_of(topic: &str) -> PathBuf {
 pub fn list(host: &impl Host, data_dir: &Path) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for topic in host.list(&data_dir.join(FOLDER))? {
-        let names = match host.list(&data_dir.join(folder_of(&topic))) {
-            Err(error) if error.kind() == io::ErrorKind::NotADirectory => continue,
-            names => names?,
-        };
-        entries.extend(names.iter().filter_map(|name| Entry::parse(&topic, name)));
+        entries.extend(list_topic(host, data_dir, &topic)?);
     }
     Ok(entries)
+}
+
+fn list_topic(host: &impl Host, data_dir: &Path, topic: &str) -> io::Result<Vec<Entry>> {
+    match host.list(&data_dir.join(folder_of(topic))) {
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(Vec::new()),
+        names => Ok(names?.iter().filter_map(|name| Entry::parse(topic, name)).collect()),
+    }
+}
+
+/// The entry with a path that a client has given. That path only chooses among listed entries, and is never opened.
+pub(crate) fn find(host: &impl Host, data_dir: &Path, path: &str) -> io::Result<Option<Entry>> {
+    let Some(topic) = path.split('/').nth(1).filter(|topic| topics::check_name(topic).is_ok()) else {
+        return Ok(None);
+    };
+    Ok(list_topic(host, data_dir, topic)?
+        .into_iter()
+        .find(|entry| entry.path() == Path::new(path)))
+}
+
+/// Whether a folder has nothing but entries, as one that `set-aside show --to` has made.
+pub fn is_copy(dir: &Path) -> bool {
+    dir.read_dir()
+        .is_ok_and(|names| names.flatten().map(|name| name.file_name()).eq([FOLDER]))
 }
 
 /// The files of an entry, and its folders from the innermost on. The paths are below the data folder.

@@ -1,6 +1,6 @@
 //! What a node tells commands of the records that it has set aside, and how it dismisses them.
 
-use std::{fmt, io, path::Path};
+use std::{fmt, io};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
@@ -116,15 +116,14 @@ impl Command {
     pub(crate) async fn run(self, context: &Context<impl Host>) -> Result<Bytes, CommandError> {
         let host = &context.host;
         let data_dir = &context.shared.data_dir;
-        let all = set_aside::list(host, data_dir)?;
-        // A client's path only chooses among the listed entries, and is never opened.
-        let find = |path: &str| all.iter().find(|entry| entry.path() == Path::new(path));
+        let find = |path: &str| set_aside::find(host, data_dir, path);
         let unknown = || CommandError::Refused {
             reason: "the node has no such entry: `millrace set-aside list` shows them".into(),
             is_passing: false,
         };
         match self {
             Self::List { after } => {
+                let all = set_aside::list(host, data_dir)?;
                 let mut later = Vec::from_iter(all.iter().map(Listed::of).filter(|entry| entry.path > after));
                 later.sort_unstable_by(|a, b| a.path.cmp(&b.path));
                 later.truncate(PAGE_MAX);
@@ -137,7 +136,7 @@ impl Command {
                 chunk,
             } => {
                 // The right to read was checked for `topic`.
-                let entry = find(&path).filter(|entry| entry.topic == topic).ok_or_else(unknown)?;
+                let entry = &find(&path)?.filter(|entry| entry.topic == topic).ok_or_else(unknown)?;
                 let files = set_aside::files(host, data_dir, entry)?;
                 let Some(path) = files.get(file) else {
                     return Ok(json(&()));
@@ -152,7 +151,7 @@ impl Command {
                 }))
             }
             Self::Dismiss { path } => {
-                let entry = find(&path).ok_or_else(unknown)?;
+                let entry = &find(&path)?.ok_or_else(unknown)?;
                 set_aside::remove(host, data_dir, entry).await?;
                 tracing::warn!("an operator has dismissed {}", Listed::of(entry));
                 Ok(json(&()))

@@ -278,7 +278,8 @@ fn read<W>(data_dir: &Path, work: W) -> Result<Read, OfflineError>
 where
     W: AsyncFnOnce(&mut Reader) -> Result<String, OfflineError> + 'static,
 {
-    let _lock = identity::lock(data_dir)?;
+    let is_copy = shard::set_aside::is_copy(data_dir);
+    let _lock = (!is_copy).then(|| identity::lock(data_dir)).transpose()?;
     let (_journal_lock, missing) = match journal_dir::lock_for_reading(data_dir) {
         Ok(lock) => (lock, None),
         Err(error @ JournalDirError::Missing { .. }) => {
@@ -305,6 +306,11 @@ where
         let mut reader = Reader::open(host, &dir).await?;
         drop(progress);
         reader.damage.extend(missing);
+        if is_copy {
+            // The copy lacks journals, checkpoints and metadata on purpose.
+            reader.damage.clear();
+            reader.notes.clear();
+        }
         let text = work(&mut reader).await?;
         Ok(Read {
             text,
