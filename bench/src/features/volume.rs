@@ -4,7 +4,10 @@
 //! does not fill. So the rate of such a broker is what the cap allows for the bytes that reach the device.
 
 use std::{
-    fs, thread,
+    fs,
+    io::Write,
+    process::{Command, Stdio},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -27,6 +30,7 @@ const RAMP: Duration = Duration::from_secs(6);
 /// The offered load, as a multiple of the cap.
 const OFFERED: f64 = 2.0;
 const RECORD_BYTES: usize = 1_000;
+const DRAINED_PARTITIONS: i32 = 24;
 /// Figures of Millrace, each with the text that its brokers log.
 const EVENTS: [(&str, &str); 2] = [
     ("slow disks", "the disk hangs or crawls"),
@@ -69,6 +73,9 @@ pub(crate) struct Options {
     /// Each node's cap on write requests per second.
     #[arg(long, default_value_t = 480, value_parser = clap::value_parser!(u32).range(1..))]
     iops: u32,
+    /// Instead, measure a topic's producers before and while a node is drained. It needs four nodes, and --no-kafka.
+    #[arg(long)]
+    drain: bool,
 }
 
 struct Volume {
@@ -97,6 +104,9 @@ pub(crate) fn run(mut options: Options) -> Outcome<()> {
 impl Volume {
     fn measure(&self, subject: &mut Subject) -> Outcome<()> {
         let quiet = subject.create_topic(self.options.common.choice.nodes().into())?;
+        if self.options.drain {
+            self.fill(subject)?;
+        }
         // A new broker first writes the files of its journals.
         loop {
             let written = self.disk.written_bytes()?;
@@ -109,6 +119,9 @@ impl Volume {
         let bytes_per_s = u64::from(self.options.mb_per_s) * 1_000_000;
         let cap = |pid: &u32| Quota::of_writes(*pid, &device, bytes_per_s, self.options.iops);
         let _quotas = subject.broker.pids.iter().map(cap).collect::<Outcome<Vec<_>>>()?;
+        if self.options.drain {
+            return self.measure_drain(subject);
+        }
         for bulk in (0..self.options.common.rounds).flat_map(|_| &LOADS) {
             self.interrupt.check()?;
             let topic = subject.create_topic(bulk.partitions)?;
@@ -121,6 +134,74 @@ impl Volume {
                 );
             }
             subject.delete_topic(&topic)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a topic whose drain outlasts a measurement. Each of three nodes receives a quarter of it.
+    fn fill(&self, subject: &Subject) -> Outcome<()> {
+        if self.options.common.choice.nodes() != 4 {
+            return Err("--drain needs --nodes 4".into());
+        }
+        let topic = subject.create_topic(DRAINED_PARTITIONS)?;
+        let batch = payload::batch(&[0; 990], RECORD_BYTES, &[b'x'; RECORD_BYTES], Codec::None)?;
+        let megabytes = 4 * u64::from(self.options.mb_per_s) * (self.options.common.time().as_secs() + 3);
+        let mut response = Vec::new();
+        for (leader, led) in wire::leaders(&subject.broker.address, &topic)? {
+            let mut stream = wire::connect(&leader)?;
+            let request = wire::produce(&topic, -1, led.iter().map(|index| (*index, batch.clone())).collect())?;
+            for _ in 0..megabytes / DRAINED_PARTITIONS as u64 {
+                stream.write_all(&request)?;
+                wire::answer(&mut stream, &mut response)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The producers write to a topic of their own, whose leaders stay.
+    fn measure_drain(&self, subject: &mut Subject) -> Outcome<()> {
+        let Target::Millrace { binary, .. } = &subject.target else {
+            return Err("--drain needs --no-kafka".into());
+        };
+        let binary = binary.clone();
+        let address = subject.broker.address.clone();
+        let cluster = |arguments: &[&str]| {
+            Command::new(&binary)
+                .arg("cluster")
+                .args(arguments)
+                .args(["--bootstrap", &address])
+                .stdout(Stdio::null())
+                .spawn()
+        };
+        let topic = subject.create_topic(1)?;
+        if !cluster(&["reassign", &format!("{topic}-0"), "--to", "1,2,3"])?
+            .wait()?
+            .success()
+        {
+            return Err("the producers' topic cannot be placed".into());
+        }
+        let workload = Workload {
+            rate: 100,
+            record_bytes: 20 * RECORD_BYTES,
+            partitions: 1,
+            ..self.options.common.workload()
+        };
+        let before = load::run(&subject.broker, &topic, &workload, || ())?;
+        let began = Instant::now();
+        let mut drain = cluster(&["drain", "4"])?;
+        let during = load::run(&subject.broker, &topic, &workload, || ());
+        let was_running = drain.try_wait()?.is_none();
+        if !drain.wait()?.success() || !was_running {
+            return Err("the drain has failed, or has ended before the measurement".into());
+        }
+        subject.note("drain, s", began.elapsed().as_secs_f64());
+        for (when, latencies) in [("before", before), ("during", during?)] {
+            for percentile in [50.0, 99.0] {
+                subject.note(
+                    &format!("p{percentile} {when} the drain, ms"),
+                    latencies.produce.value_at_percentile(percentile) as f64 / 1e6,
+                );
+            }
         }
         Ok(())
     }
