@@ -13,11 +13,9 @@ use crate::metadata::{
     Image, MetadataRecord, NodeId, UPKEEP_LEVEL,
     rows::{CONFIRMED, PURGED},
 };
+use crate::replica::cuts::EpochEnds;
 
 const EPOCHS_MAX: usize = 8;
-
-/// Leader epochs in their order, each with the offset after its last record.
-pub type EpochEnds = Vec<(i32, i64)>;
 
 /// The last epochs of a log's records below an offset.
 #[must_use]
@@ -33,16 +31,6 @@ pub fn ends_below(epochs: &EpochCache, limit: Offset) -> EpochEnds {
 fn last_of(ends: impl Iterator<Item = (i32, i64)>) -> EpochEnds {
     let mut ends = Vec::from_iter(BTreeMap::from_iter(ends));
     ends.split_off(ends.len().saturating_sub(EPOCHS_MAX))
-}
-
-/// The offset below which a log has the records that these ends describe.
-#[must_use]
-pub fn shared_end(ends: &[(i32, i64)], epochs: &EpochCache, log_end: Offset) -> Offset {
-    let shared = ends.iter().filter_map(|&(epoch, end)| {
-        let (_, own_end) = epochs.end_offset(LeaderEpoch(epoch), log_end)?;
-        Some(own_end.min(Offset(end))).filter(|end| end.0 > 0 && epochs.epoch_of(*end - 1) == Some(LeaderEpoch(epoch)))
-    });
-    shared.max().unwrap_or_default()
 }
 
 #[must_use]

@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 
 use super::racks::Racks;
 use crate::metadata::{Image, NodeId};
-#[doc(inline)]
-pub use crate::planner::even_out;
 
 /// A broker that can take replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -127,6 +125,116 @@ pub fn spread_over_racks(places: &[Place], replicas: &mut [NodeId], load: &mut B
         let from = std::mem::replace(&mut replicas[at], to);
         load.entry(from).and_modify(|count| *count -= 1);
         *load.entry(to).or_default() += 1;
+    }
+}
+
+/// Evens out the replicas of brokers, and then their preferred leaderships, with few moves: first
+/// those of each topic, then those of all topics together. `topics` has the replicas of each
+/// partition, preferred leaders first. Before that, partitions are spread over the racks that they
+/// lack. Otherwise replicas stay on brokers that are fenced or not in `places`, and no partition
+/// gets into fewer racks.
+pub fn even_out(places: &[Place], topics: &mut [Vec<Vec<NodeId>>]) {
+    let mut load = BTreeMap::new();
+    for node in topics.iter().flatten().flatten() {
+        *load.entry(*node).or_default() += 1;
+    }
+    let racks = Racks::of(places);
+    for replicas in topics
+        .iter_mut()
+        .flatten()
+        .filter(|replicas| racks.are_too_few(replicas))
+    {
+        spread_over_racks(places, replicas, &mut load);
+    }
+    even_out_by(topics, Vec::len, |replicas, at, counts| {
+        let from = replicas[at];
+        let to = better_place(places, &racks, replicas, from, counts)?;
+        replicas[at] = to;
+        Some((from, to))
+    });
+    // Only the order of replicas changes.
+    let leader = |replicas: &Vec<NodeId>| replicas.len().min(1);
+    even_out_by(topics, leader, |replicas, _, counts| {
+        let least = (0..replicas.len()).min_by_key(|at| counts.of(replicas[*at]))?;
+        let (from, to) = (replicas[0], replicas[least]);
+        if !counts.is_worth_a_move(from, to) {
+            return None;
+        }
+        replicas.swap(0, least);
+        Some((from, to))
+    });
+}
+
+/// The broker that should have the replica of `from` in its stead, if there is one.
+fn better_place(places: &[Place], racks: &Racks, replicas: &[NodeId], from: NodeId, counts: &Counts) -> Option<NodeId> {
+    let active = || places.iter().filter(|p| p.active).map(|p| p.node);
+    if !active().any(|node| node == from) {
+        return None;
+    }
+    let keeps_racks =
+        |to| racks.is_shared(replicas, from) || !racks.is_shared(replicas, to) || racks.are_together(from, to);
+    let to = active()
+        .filter(|n| !replicas.contains(n) && keeps_racks(*n))
+        .min_by_key(|n| (counts.of(*n), *n))?;
+    counts.is_worth_a_move(from, to).then_some(to)
+}
+
+/// Calls `step` for the replicas that count, the first `counted` of each partition, until it moves
+/// none any more. It returns from where to where it has moved one.
+fn even_out_by(
+    topics: &mut [Vec<Vec<NodeId>>],
+    counted: impl Fn(&Vec<NodeId>) -> usize,
+    mut step: impl FnMut(&mut [NodeId], usize, &Counts) -> Option<(NodeId, NodeId)>,
+) {
+    let count = |partitions: &[Vec<NodeId>], into: &mut BTreeMap<NodeId, usize>| {
+        for node in partitions.iter().flat_map(|replicas| &replicas[..counted(replicas)]) {
+            *into.entry(*node).or_default() += 1;
+        }
+    };
+    let mut counts = Counts::default();
+    topics.iter().for_each(|topic| count(topic, &mut counts.all));
+    // Each move lowers the sum of the squares of a topic's counts, or keeps it and lowers that of
+    // all counts: so there is an end.
+    let mut is_changed = true;
+    while std::mem::take(&mut is_changed) {
+        for topic in topics.iter_mut() {
+            counts.here.clear();
+            count(topic, &mut counts.here);
+            for replicas in topic {
+                for at in 0..counted(replicas) {
+                    if let Some((from, to)) = step(replicas, at, &counts) {
+                        counts.note_move(from, to);
+                        is_changed = true;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// How much brokers have of one topic, and of all.
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub(crate) here: BTreeMap<NodeId, usize>,
+    pub(crate) all: BTreeMap<NodeId, usize>,
+}
+
+impl Counts {
+    pub(crate) fn of(&self, node: NodeId) -> (usize, usize) {
+        let count = |counts: &BTreeMap<NodeId, usize>| counts.get(&node).copied().unwrap_or(0);
+        (count(&self.here), count(&self.all))
+    }
+
+    pub(crate) fn is_worth_a_move(&self, from: NodeId, to: NodeId) -> bool {
+        let ((here_from, all_from), (here_to, all_to)) = (self.of(from), self.of(to));
+        here_from > here_to + 1 || (here_from == here_to + 1 && all_from > all_to + 1)
+    }
+
+    pub(crate) fn note_move(&mut self, from: NodeId, to: NodeId) {
+        for counts in [&mut self.here, &mut self.all] {
+            *counts.entry(from).or_default() -= 1;
+            *counts.entry(to).or_default() += 1;
+        }
     }
 }
 

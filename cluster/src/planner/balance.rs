@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Disks, Partition, Plan, Topics, Usage, scale::Scale};
+use super::{Disks, Partition, Plan, Topics, scale::Scale};
 use crate::{
-    controller::{placement::Place, racks::Racks},
+    controller::{placement::Counts, racks::Racks},
     metadata::NodeId,
 };
 
@@ -13,23 +13,9 @@ const QUIET_RATE: u64 = 100_000;
 /// Moves by weight change the numbers, and the reverse. The two take at most so many turns.
 const ROUNDS_MAX: usize = 8;
 
-/// Evens out the replicas of brokers, and then their preferred leaderships, with few moves: first
-/// those of each topic, then those of all topics together. `topics` has the replicas of each
-/// partition, preferred leaders first. Before that, partitions are spread over the racks that they
-/// lack. Otherwise replicas stay on brokers that are fenced or not in `places`, and no partition
-/// gets into fewer racks.
-pub fn even_out(places: &[Place], topics: &mut [Vec<Vec<NodeId>>]) {
-    let unnamed = |topic: &Vec<Vec<NodeId>>| (String::new(), topic.iter().cloned().map(Partition::on).collect());
-    let mut plan = Plan::new(places.to_vec(), topics.iter().map(unnamed).collect(), &Usage::default());
-    plan.balance();
-    let partitions = plan.topics.into_iter().flat_map(|(_, partitions)| partitions);
-    for (replicas, partition) in topics.iter_mut().flatten().zip(partitions) {
-        *replicas = partition.planned;
-    }
-}
-
 impl Plan {
-    /// As [`even_out`], but large replicas go by the fill of the disks, and busy leaders by their traffic.
+    /// Spreads partitions over racks, and then evens out replicas and preferred leaders. Large replicas go by the fill of
+    /// the disks, busy leaders by their traffic, and the others by their number.
     pub fn balance(&mut self) {
         let racks = Racks::of(&self.places);
         self.spread_over_racks(&racks);
@@ -213,32 +199,6 @@ fn even_out_counts(
                     }
                 }
             }
-        }
-    }
-}
-
-/// How much brokers have of one topic, and of all.
-#[derive(Default)]
-struct Counts {
-    here: BTreeMap<NodeId, usize>,
-    all: BTreeMap<NodeId, usize>,
-}
-
-impl Counts {
-    fn of(&self, node: NodeId) -> (usize, usize) {
-        let count = |counts: &BTreeMap<NodeId, usize>| counts.get(&node).copied().unwrap_or(0);
-        (count(&self.here), count(&self.all))
-    }
-
-    fn is_worth_a_move(&self, from: NodeId, to: NodeId) -> bool {
-        let ((here_from, all_from), (here_to, all_to)) = (self.of(from), self.of(to));
-        here_from > here_to + 1 || (here_from == here_to + 1 && all_from > all_to + 1)
-    }
-
-    fn note_move(&mut self, from: NodeId, to: NodeId) {
-        for counts in [&mut self.here, &mut self.all] {
-            *counts.entry(from).or_default() -= 1;
-            *counts.entry(to).or_default() += 1;
         }
     }
 }

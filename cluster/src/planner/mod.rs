@@ -15,7 +15,6 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use self::scale::Scale;
 pub use self::{
-    balance::even_out,
     balancer::{Absences, Balancer, Hindrance},
     usage::{Log, Usage},
     window::Window,

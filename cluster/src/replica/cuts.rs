@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
-use crate::{
-    controller::history::{EpochEnds, shared_end},
-    metadata::{Facts, tier::Catalog},
-};
+use crate::metadata::{Facts, tier::Catalog};
+
+/// Leader epochs in their order, each with the offset after its last record.
+pub type EpochEnds = Vec<(i32, i64)>;
 
 /// Why records are to go.
 #[derive(Clone, Copy, Debug)]
@@ -104,6 +104,16 @@ pub fn decide(cut: Cut<'_>, log: &Evidence<'_>) -> Action {
     } else {
         Action::SetAside { offsets, is_committed }
     }
+}
+
+/// The offset below which a log has the records that these ends describe.
+#[must_use]
+pub fn shared_end(ends: &[(i32, i64)], epochs: &EpochCache, log_end: Offset) -> Offset {
+    let shared = ends.iter().filter_map(|&(epoch, end)| {
+        let (_, own_end) = epochs.end_offset(LeaderEpoch(epoch), log_end)?;
+        Some(own_end.min(Offset(end))).filter(|end| end.0 > 0 && epochs.epoch_of(*end - 1) == Some(LeaderEpoch(epoch)))
+    });
+    shared.max().unwrap_or_default()
 }
 
 impl Evidence<'_> {

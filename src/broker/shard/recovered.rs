@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use millrace_cluster::{
     controller::{history, leadership},
     metadata::{Image, PROOF_LEVEL},
+    replica::cuts::shared_end,
 };
 use millrace_engine::{
     LeaderEpoch, PartitionKey, StorageError,
@@ -32,9 +33,7 @@ pub(crate) fn may_be_last_copy(image: &Image, log: &LogState) -> bool {
         history::confirmed(image, log.key).unwrap_or_default(),
     ]
     .concat();
-    log.log_start()
-        .max(history::shared_end(&known, &log.epochs, log.log_end()))
-        < log.log_end()
+    log.log_start().max(shared_end(&known, &log.epochs, log.log_end())) < log.log_end()
         && match image.find(&log.key.topic, log.key.partition) {
             Some((topic, _)) => {
                 image.facts(&log.key).doubted() > log.epochs.latest() && !leadership::unclean_allowed(image, topic)

@@ -21,7 +21,6 @@ mod check;
 mod claim;
 pub mod commands;
 mod commits;
-pub(crate) mod deletion;
 mod error;
 mod garbage;
 mod history;
@@ -45,6 +44,7 @@ use millrace_cluster::metadata::{Image, rows};
 use millrace_engine::host::Host;
 
 pub(crate) use self::commits::{delete_records, wait_for_upload};
+pub(crate) use self::points::deletion;
 pub use self::state::{PartitionStats, Stats, Tiering};
 use crate::node::services::NodePlatform;
 

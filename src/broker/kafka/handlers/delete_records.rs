@@ -8,11 +8,9 @@ use std::{
 };
 
 use millrace_cluster::{
-    controller::{
-        deletions,
-        history::{self, EpochEnds},
-    },
+    controller::{deletions, history},
     metadata::{Image, PROOF_LEVEL},
+    replica::cuts::EpochEnds,
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 use millrace_net::kafka::{

@@ -10,6 +10,7 @@
 //! - The store has all that a point names for as long as a backup has the point's row.
 
 mod cut;
+pub(crate) mod deletion;
 pub(super) mod expiry;
 pub(super) mod format;
 pub(super) mod select;

@@ -14,14 +14,14 @@ use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
     cut::{self, Cut},
-    expiry, format,
+    deletion, expiry, format,
 };
 use crate::{
     config::BACKUP_RETENTION,
     node::{controller::CaughtUp, services::NodePlatform},
     shard::topics::is_internal,
     tiering::{
-        Tiering, backup, deletion,
+        Tiering, backup,
         error::{CutError, Refusal, TierError},
         garbage::Holder,
         survey::{self, Call, Survey},

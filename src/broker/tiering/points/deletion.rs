@@ -19,7 +19,7 @@ use millrace_cluster::{
 use millrace_engine::host::Host;
 use uuid::Uuid;
 
-use super::points::{expiry, format::Point};
+use super::{expiry, format::Point};
 use crate::shard::context::Context;
 
 /// Topics that one point removes, so that they fit into one change of the metadata.
@@ -133,7 +133,7 @@ pub(super) fn finish(
 }
 
 /// The deleted topics that can be restored, oldest first.
-pub(super) fn list(image: &Image) -> Vec<DeletedTopic> {
+pub(in crate::tiering) fn list(image: &Image) -> Vec<DeletedTopic> {
     let all = image.rows(&rows::DELETED_TOPIC).into_iter().map(|(_, topic)| topic);
     let mut all = Vec::from_iter(all.filter(|topic| image.has_row(&rows::POINT.at(topic.point))));
     all.sort_by_key(|topic| topic.point);
