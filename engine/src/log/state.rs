@@ -461,6 +461,7 @@ impl LogState {
             Truncation::Truncate { to, .. } => self.segments.partition_point(|s| s.base < *to),
             Truncation::Restart { .. } => 0,
         };
+        let keeps_offsets = self.log_start == end && self.log_end == end;
         let gone = self.segments.split_off(keep);
         self.log_end = end;
         self.durable_end = self.durable_end.min(end);
@@ -481,7 +482,11 @@ impl LogState {
             }
             Truncation::Restart { at } => {
                 self.epochs = EpochCache::default();
-                self.producers = ProducerStates::default();
+                // Each new leader restarts the followers whose records are all in the object store. Such a follower
+                // stays in sync, and may be elected before it has stored that leader's producers.
+                if !keeps_offsets || self.producers.held() > 0 {
+                    self.producers = ProducerStates::default();
+                }
                 self.transactions = Transactions::default();
                 self.cleaning.restart();
                 (self.log_start, self.high_watermark, self.durable_end) = (*at, *at, *at);
