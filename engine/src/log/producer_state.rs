@@ -537,6 +537,12 @@ impl ProducerStates {
         self.last_marker(id).map(|marker| marker.coordinator_epoch)
     }
 
+    /// Whether a marker has ended the transaction of a producer's batch.
+    pub(crate) fn has_ended(&self, id: ProducerId, batch: &WrittenBatch) -> bool {
+        self.last_marker(id)
+            .is_some_and(|marker| batch.last_offset < marker.offset)
+    }
+
     /// Fails if a batch begins with the same sequence number as one before its producer's last marker.
     ///
     /// When librdkafka aborts, it drops the batches that wait for a retry and reuses their numbers,
@@ -549,10 +555,9 @@ impl ProducerStates {
         let producer_id = batch.producer_id;
         let sequence = batch.base_sequence;
         if batch.is_transactional()
-            && let Some(marker) = self.last_marker(producer_id)
             && let Some(entry) = self.get(producer_id)
             && entry.epoch == batch.producer_epoch
-            && (entry.window.iter()).any(|b| b.first_sequence == sequence && b.last_offset < marker.offset)
+            && (entry.window.iter()).any(|b| b.first_sequence == sequence && self.has_ended(producer_id, b))
         {
             return Err(AppendError::OutOfOrderSequence {
                 producer_id,

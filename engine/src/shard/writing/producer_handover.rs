@@ -23,8 +23,11 @@ impl Partition {
     #[must_use]
     pub fn retriable_below(&self, offset: Offset) -> Vec<Batch> {
         let mut headers = Vec::new();
-        for (producer_id, entry) in self.state.borrow().producers.iter() {
+        let producers = &self.state.borrow().producers;
+        for (producer_id, entry) in producers.iter() {
+            // The follower gets no markers, so it would take the reused number of an aborted batch for a retry.
             let last = entry.window.iter().rev().take(IN_FLIGHT);
+            let last = last.filter(|batch| !producers.has_ended(producer_id, batch));
             headers.extend(
                 last.filter(|batch| batch.last_offset < offset)
                     .map(|batch| BatchHeader {

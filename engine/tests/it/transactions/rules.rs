@@ -406,3 +406,14 @@ fn a_replica_that_skips_batches_knows_their_retries_also_after_a_power_cut() {
     });
     assert_eq!(retried, Some(vec![(0, true), (2, true), (1, true), (3, false)]));
 }
+
+#[test]
+fn the_batches_of_an_ended_transaction_are_not_handed_over_as_retriable() {
+    run(async |host| {
+        let leader = Log::sole(host).await;
+        leader.write((1, 0, 0)).await.expect("offset 0");
+        assert_eq!(leader.partition.retriable_below(Offset(1)).len(), 1);
+        leader.end(marker(1, 0, Abort)).await.expect("offset 1");
+        assert_eq!(leader.partition.retriable_below(Offset(2)).len(), 0);
+    });
+}
