@@ -250,7 +250,8 @@ fn turns_double_the_rate_of_small_batches_at_3000_iops_and_cost_nothing_on_a_fas
                 batch_bytes: 1_000,
                 ..LIBRDKAFKA
             },
-            bytes: 16 << 20,
+            // The final write-back takes about 350 requests with or without turns.
+            bytes: 32 << 20,
             ..SIXTEEN
         };
         let [with, without] = [true, false].map(|has_budget| Load { has_budget, ..load }.rate());
