@@ -1,5 +1,7 @@
 //! The way to the disk for code that runs both in a shard and before any shard has started.
 
+use std::{io, path::Path};
+
 use super::{DeviceUser, Flow, Lane, PIECE_MAX, Request, Turn};
 use crate::host::Host;
 
@@ -27,6 +29,11 @@ impl<'a> Share<'a> {
     pub(crate) async fn flush<T>(self, host: &'a impl Host, flush: impl Future<Output = T>) -> T {
         let turn = self.ask(host, Lane::Bulk, 0);
         Piece { bytes: 0, turn }.run(flush).await
+    }
+
+    /// As [`Host::sync_dir`], as a [flush](Self::flush).
+    pub(crate) async fn sync_dir(self, host: &'a impl Host, dir: &Path) -> io::Result<()> {
+        self.flush(host, host.sync_dir(dir)).await
     }
 
     fn ask<H: Host>(self, host: &'a H, lane: Lane, bytes: u64) -> Option<Turn<'a, H>> {

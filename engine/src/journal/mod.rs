@@ -294,7 +294,7 @@ impl<H: Host, C> Journal<H, C> {
         }
         let flushed = share.flush(&self.host, file.flush()).await;
         flushed.map_err(fail("flush"))?;
-        let synced = share.flush(&self.host, self.host.sync_dir(&self.config.dir)).await;
+        let synced = share.sync_dir(&self.host, &self.config.dir).await;
         synced.map_err(fail("sync folder of"))?;
         let counting = tally::store(&self.host, &self.config, slot + 1);
         match share.flush(&self.host, counting).await.map_err(fail("count")) {

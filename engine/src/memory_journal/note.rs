@@ -84,7 +84,7 @@ pub(crate) async fn store<H: Host>(
     archive::store(host, share, &temporary, header, &packed.of_format(FORMAT)).await?;
     let path = path(dir, identity.shard, identity.incarnation);
     (host.replace(&temporary, &path).await).map_err(StorageError::io("rename", &temporary))?;
-    let synced = share.flush(host, host.sync_dir(dir)).await;
+    let synced = share.sync_dir(host, dir).await;
     synced.map_err(StorageError::io("sync", dir))
 }
 

@@ -406,7 +406,7 @@ pub(crate) async fn store_within<H: Host>(
     host.replace(&temporary, &path)
         .await
         .map_err(StorageError::io("rename", &temporary))?;
-    let synced = share.flush(host, host.sync_dir(dir)).await;
+    let synced = share.sync_dir(host, dir).await;
     synced.map_err(StorageError::io("sync", dir))
 }
 

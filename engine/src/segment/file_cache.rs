@@ -260,7 +260,7 @@ impl<H: Host> FileCache<H> {
 
     async fn sync_dir(&self, dir: &Path) -> Result<(), StorageError> {
         let share = self.disk.as_deref().map_or(Share::Whole, DeviceUser::for_upkeep);
-        let synced = share.flush(&self.host, self.host.sync_dir(dir)).await;
+        let synced = share.sync_dir(&self.host, dir).await;
         synced.map_err(StorageError::io("sync", dir))
     }
 

@@ -301,6 +301,7 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// Any failure of the disk.
+    #[doc(hidden)]
     pub async fn write_file(&self, file: &H::File, mut position: u64, mut bytes: &[u8]) -> std::io::Result<()> {
         let host = &self.0.host;
         while !bytes.is_empty() {

@@ -9,5 +9,6 @@ pub mod offline;
 pub mod produce;
 mod record_json;
 mod signals;
+#[doc(hidden)]
 pub mod stored_batches;
 pub mod text;

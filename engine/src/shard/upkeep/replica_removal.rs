@@ -175,7 +175,7 @@ impl<H: Host> Shard<H> {
         let logs = self.0.files.logs();
         for dir in some.iter().map(|key| topic_dir(logs, key)).collect::<BTreeSet<_>>() {
             let host = &self.0.host;
-            match self.0.disk.for_upkeep().flush(host, host.sync_dir(&dir)).await {
+            match self.0.disk.for_upkeep().sync_dir(host, &dir).await {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     return Err(StorageError::io("sync", &dir)(error));
                 }

@@ -110,7 +110,7 @@ impl<H: Host> RewriteJob<'_, H> {
         let renamed = host.replace(&new.path, &self.path(name, Part::Segment)).await;
         self.checked(renamed.map_err(StorageError::io("rename", &new.path)))?;
         let dir = segment::partition_dir(self.shard.0.files.logs(), &key);
-        let synced = disk.for_upkeep().flush(host, host.sync_dir(&dir)).await;
+        let synced = disk.for_upkeep().sync_dir(host, &dir).await;
         self.checked(synced.map_err(StorageError::io("sync", &dir)))?;
         Ok(Swap {
             segment: output.meta,
