@@ -8,8 +8,7 @@ use millrace_cluster::{
     metadata::{Image, MetadataRecord, STAGES_LEVEL, rows},
 };
 use millrace_engine::host::Host;
-use millrace_net::kafka::messages::DescribeClientQuotasRequest;
-use millrace_net::kafka::messages::list_groups::ListedGroup;
+use millrace_net::kafka::messages::{DescribeClientQuotasRequest, list_groups::ListedGroup};
 
 use super::{
     acls::Listed,
@@ -157,13 +156,11 @@ async fn plan<P: NodePlatform>(
         (plan.notes).push("the mirror's user lacks Describe on the cluster, so it finds only some groups".into());
     }
     let topics = plan.topics.iter().cloned().collect();
-    let (readers, unread) = groups::readers(source, (&plan.cluster_id, &selection), &topics).await?;
+    let listed = groups::list(source, &plan.cluster_id, &selection).await?;
+    let (readers, unread) = groups::readers_among(source, &listed, &topics).await;
     (plan.groups, plan.bundles) = (readers.len(), stages::bundles(&topics, &readers));
     errors.extend(unread);
-    plan.notes.extend(streams_note(
-        &groups::list(source, &plan.cluster_id, &selection).await?,
-        &readers,
-    ));
+    plan.notes.extend(streams_note(&listed, &readers));
     for claim in claims(mirrors, name, &readers).await {
         // A mirror that exists must stay changeable.
         match claim {

@@ -161,9 +161,17 @@ pub(super) async fn readers(
     (cluster_id, selection): (&str, &Selection),
     topics: &BTreeSet<String>,
 ) -> Result<(Readers, Vec<MirrorError>), MirrorError> {
-    let (groups, is_wanted) = (list(source, cluster_id, selection).await?, |topic: &str| {
-        topics.contains(topic)
-    });
+    let groups = list(source, cluster_id, selection).await?;
+    Ok(readers_among(source, &groups, topics).await)
+}
+
+/// As [`readers`], of groups that are listed already.
+pub(super) async fn readers_among(
+    source: &Source,
+    groups: &[(i32, ListedGroup)],
+    topics: &BTreeSet<String>,
+) -> (Readers, Vec<MirrorError>) {
+    let is_wanted = |topic: &str| topics.contains(topic);
     let found = concurrently(
         AT_ONCE,
         groups.iter().map(|group| read(source, group, &is_wanted, false)),
@@ -180,7 +188,7 @@ pub(super) async fn readers(
             readers.entry(group.group_id.to_string()).or_default().insert(topic);
         }
     }
-    Ok((readers, errors))
+    (readers, errors)
 }
 
 /// The topics that a group's members read at the source; `None` during a rebalance, or if the source does not tell.
