@@ -78,6 +78,13 @@ impl<H: Host> Remote<H> {
         self.chunks.note_use(self.chunk_key(key, chunk), reader, is_done, now);
     }
 
+    /// Holds the chunk of an offset for a reader that has not used all records that it has read.
+    pub(crate) fn hold(&self, key: PartitionKey, offset: Offset, reader: &Reader) {
+        if let Some(loaded) = self.cached(key, offset) {
+            self.note_use(key, &loaded.0, reader, false);
+        }
+    }
+
     fn cached(&self, key: PartitionKey, offset: Offset) -> Option<Loaded> {
         let history = self.histories.get();
         let ((of, from, _), loaded) = self.chunks.first_from((key, history, offset))?;

@@ -46,7 +46,7 @@ impl Archive {
         let ((), ms) = self.timed(client)?;
         let downloaded = self.downloaded() - before;
         assert!(
-            (all..all + all / 8).contains(&downloaded),
+            (all..all + all / 32).contains(&downloaded),
             "{downloaded} bytes for {all}"
         );
         Ok(ms)

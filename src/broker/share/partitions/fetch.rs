@@ -334,6 +334,11 @@ impl<P: Platform> Fetching<'_, P> {
         };
         let now_ms = replication.context.monotonic_ms();
         let acquired = instance.change(|state| state.acquire(now_ms, demand, &batches.supply));
+        if instance.slot.catalog().is_some()
+            && let Some((next, _)) = instance.acquirable()
+        {
+            replication.remote.hold(read.key, next, &reader);
+        }
         let Some(acquired) = acquired.filter(|acquired| !acquired.is_empty()) else {
             return Ok(None);
         };
