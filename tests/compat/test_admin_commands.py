@@ -134,6 +134,8 @@ def test_each_command_takes_its_right_in_both_forms(make_broker, tmp_path, grant
         assert allowed(alice) == GRANTS[grant]
         assert allowed_released(alice) == GRANTS[grant] & RELEASED.keys()
     wait_for_audit(secured.audit, principal="User:alice", operation="ALTER", resource="MIRROR", name="dr", allowed=False)
+    for resource in ("SET_ASIDE", "SET_ASIDE_READ"):
+        wait_for_audit(secured.audit, principal="User:alice", resource=resource, allowed=False)
 
 
 def test_the_cause_of_a_problem_of_the_store_takes_describe_on_the_cluster(make_broker, tmp_path):

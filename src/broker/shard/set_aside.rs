@@ -15,7 +15,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use millrace_cluster::controller::topics;
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     format::layout::{BLOCK, logs_dir},
@@ -112,7 +111,11 @@ fn list_topic(host: &impl Host, data_dir: &Path, topic: &str) -> io::Result<Vec<
 
 /// The entry with a path that a client has given. That path only chooses among listed entries, and is never opened.
 pub(crate) fn find(host: &impl Host, data_dir: &Path, path: &str) -> io::Result<Option<Entry>> {
-    let Some(topic) = path.split('/').nth(1).filter(|topic| topics::check_name(topic).is_ok()) else {
+    let topics = host.list(&data_dir.join(FOLDER))?;
+    let Some(topic) = topics
+        .iter()
+        .find(|topic| Path::new(path).starts_with(folder_of(topic)))
+    else {
         return Ok(None);
     };
     Ok(list_topic(host, data_dir, topic)?

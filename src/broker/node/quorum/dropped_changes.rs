@@ -33,7 +33,7 @@ impl QuorumDriver {
                         target: LOG_TARGET, file = %entry.path().display(),
                         "the other voters have gone on without the last changes of the metadata that this node has, \
                          which may or may not have been acknowledged. The file lists them: repeat those of topics, \
-                         settings and ACLs that are missing, and delete it"
+                         settings and ACLs that are missing, and dismiss it"
                     );
                     self.quorum.borrow_mut().note_changes_saved();
                 }
