@@ -77,9 +77,10 @@ def test_producers_of_a_partition_that_is_named_many_times(make_broker):
 def test_long_answers_that_nobody_reads(make_broker):
     broker = make_broker(args=["--memory", MEMORY], settings={"cores": 1})
     probe = Probe(broker)
-    partitions = struct.pack(">i", 1) + text("wide") + struct.pack(">ihii", 9_000, 1, 0, 0)
-    asked(broker, request(19, 2, partitions + struct.pack(">i?", 60_000, False)))
-    length = len(asked(broker, metadata(["wide"])))
+    # Long names make a long response for little CPU time: a reader waits until 300 of these are built.
+    asked(broker, create([f"{number:0249}" for number in range(850)]))
+    all_topics = request(3, 1, struct.pack(">i", -1))
+    length = len(asked(broker, all_topics))
     assert length > 200_000
     before, waiting = broker.rss_mib(), []
     for _ in range(300):
@@ -87,12 +88,12 @@ def test_long_answers_that_nobody_reads(make_broker):
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
         connection.settimeout(10)
         connection.connect(("127.0.0.1", broker.port))
-        connection.sendall(metadata(["wide"]) * 2)
+        connection.sendall(all_topics * 2)
         waiting.append(connection)
     peak, longest = 0, 0
     for _ in range(10):
         began = time.monotonic()
-        assert len(asked(broker, metadata(["wide"]))) == length, "whoever reads is answered"
+        assert len(asked(broker, all_topics)) == length, "whoever reads is answered"
         longest = max(longest, time.monotonic() - began)
         peak = max(peak, broker.rss_mib())
         time.sleep(0.2)

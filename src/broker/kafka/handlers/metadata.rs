@@ -56,6 +56,8 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Time between two checks for a new leader.
 const LOOK: Duration = Duration::from_millis(5);
+/// About the bytes of a partition in a response.
+const PARTITION_BYTES: usize = 32;
 
 /// Handles a request.
 pub async fn handle(
@@ -111,15 +113,15 @@ pub async fn handle(
         request.include_cluster_authorized_operations,
     );
     let mut topics: Vec<MetadataResponseTopic> = if all {
-        let partitions = view.image.topics().map(|t| t.partitions.len()).sum();
+        let elements = view.image.topics().map(|t| elements_of(t)).sum();
         let describe = |t: &Arc<TopicImage>| describe(&view, &endpoints, &down, t, version);
         service
             .long_responses
-            .build(partitions, view.image.topics(), describe)
+            .build(elements, view.image.topics(), describe)
             .await
     } else {
         let known = wanted.iter().filter_map(|t| find(&view, t));
-        let elements = known.map(|t| t.partitions.len()).sum::<usize>().max(wanted.len());
+        let elements = known.map(|t| elements_of(t)).sum::<usize>().max(wanted.len());
         let one = |topic| one(&view, &endpoints, &down, topic, version, may_create, &refused);
         service.long_responses.build(elements, wanted, one).await
     };
@@ -157,6 +159,11 @@ pub async fn handle(
         response.cluster_authorized_operations = operations::told(of_cluster, OF_CLUSTERS);
     }
     response
+}
+
+/// The length of a topic in a response, in partitions.
+fn elements_of(topic: &TopicImage) -> usize {
+    topic.partitions.len() + topic.name.len() / PARTITION_BYTES
 }
 
 /// Says which core owns each partition that this node leads, so that a local client can use that
