@@ -388,7 +388,7 @@ def test_a_deleted_topic_is_listed_told_from_its_successors_and_restored_with_it
     assert [(topic["name"], topic["offsets"]) for topic in site.shown("backup", "list")["deleted_topics"]] == [("orders", 10)]
 
     restore = ("topic", "restore", "orders", "--as", "back")
-    assert has_all(site.run(*restore)[0], "a deleted topic", "--with-offsets", "billing")
+    assert has_all(site.run(*restore)[0], "a deleted topic", "has 10 offsets", "--with-offsets", "billing")
     assert Topic(site.served, "back").read() == first.values[0]
     site.run(*restore, "--with-offsets")
     assert site.committed("billing", "back") == 7
@@ -417,6 +417,57 @@ def test_a_deletion_that_is_held_up_ends_later_or_without_the_backup(make_site):
     assert site.topics() == ["held", "patient"]
     assert holder.end(COMMIT) == OK
     wait("the deletion ends", lambda: site.topics() == ["held"])
+
+
+@pytest.mark.parametrize("settings", [BACKED_UP, TIERED], ids=["backed-up", "tiered"])
+def test_a_transaction_that_commits_during_a_deletion_comes_back(make_site, settings):
+    site = make_site(KEPT | ON_REQUEST)
+    stop_unrequested_points(site)
+    Topic.create(site.served, settings, name="orders")
+    writer = Writer(site, 2).started()
+    assert writer.write("orders", 0, "late") == OK
+    site.ask_any(APIS["DeleteTopics"], 5, TopicNames=["orders"], TimeoutMs=300)
+    wait("a point waits for the transaction", lambda: "orders-0" in site.run("backup", "list")[0])
+    assert writer.end(COMMIT) == OK
+    wait("the deletion ends", lambda: "orders" not in site.topics())
+    site.run("topic", "restore", "orders")
+    assert visible_values(Topic(site.served, "orders"), 0) == ["late"]
+
+
+def test_a_deleted_topic_opens_again_if_no_point_will_have_its_records(make_site):
+    site = make_site(KEPT | ON_REQUEST)
+    topic = Topic.create(site.served, BACKED_UP, name="orders")
+    writer = Writer(site, 2).started()
+    assert writer.write("orders", 0, "before") == OK
+    site.ask_any(APIS["DeleteTopics"], 5, TopicNames=["orders"], TimeoutMs=300)
+    site.run("config", "set", "topic", "orders", "remote.storage.backup=false")
+    assert writer.end(COMMIT) == OK
+    topic.add(1)
+    assert visible_values(topic, 0)[0] == "before"
+
+
+def test_a_restored_offset_is_not_beyond_the_restored_records(make_site):
+    site = make_site(KEPT | ON_REQUEST)
+    topic = Topic.create(site.served, TIERED, name="orders")
+    topic.add(4)
+    take_point(site)
+    site.run("config", "set", "topic", "orders", "remote.copy.lag.ms=3600000")
+    topic.add(6)
+    assert site.commit("billing", "orders", 9) == OK
+    take_point(site)
+    site.run("topic", "restore", "orders", "--as", "back", "--with-offsets")
+    assert site.committed("billing", "back") == len(Topic(site.served, "back").read()) == 4
+
+
+def test_more_offsets_are_restored_than_a_report_lists(make_site):
+    site = make_site(KEPT | ON_REQUEST)
+    Topic.create(site.served, TIERED, 300, name="wide")
+    groups = [f"group-{number}" for number in range(35)]
+    for group in groups:
+        site.run("group", "seek", group, "--topic", "wide", "--to", "beginning")
+    take_point(site)
+    assert "10000 of 10500" in site.run("topic", "restore", "wide", "--as", "back", "--with-offsets")[0]
+    assert [len(site.shown("group", "describe", group)["partitions"]) for group in groups] == [600] * 35
 
 
 def test_topics_without_a_backup_are_named_and_one_setting_backs_up_all(make_site):

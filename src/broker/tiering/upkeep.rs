@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use millrace_cluster::metadata::{
-    TIERING_LEVEL, TopicImage, rows,
+    TIERING_LEVEL, rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::{Offset, host::Host, log::LogConfig};
@@ -59,7 +59,9 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
                     continue;
                 };
                 let (role, epoch) = (
-                    roles.entry(topic.id).or_insert_with(|| role(&tiering, topic)),
+                    roles
+                        .entry(topic.id)
+                        .or_insert_with(|| tiering.context.tiering_role(topic)),
                     partition.leader_epoch,
                 );
                 let has_role = view
@@ -99,11 +101,6 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
             _ = tiering.check_store().await;
         }
     }
-}
-
-/// What the objects of a topic's partitions are to be for.
-pub(super) fn role<P: NodePlatform>(tiering: &Tiering<P>, topic: &TopicImage) -> Role {
-    tiering.context.tiering_role(topic)
 }
 
 impl<P: NodePlatform> Led<P> {
@@ -194,7 +191,7 @@ impl<P: NodePlatform> Led<P> {
             .ok_or(TierError::Superseded)?;
         (self.slot.check_leads(self.progress.epoch)).map_err(|_| TierError::Superseded)?;
         let wanted = Wanted {
-            role: role(&self.tiering, topic),
+            role: self.tiering.context.tiering_role(topic),
             tiering: context.topic_tiering(topic),
             total: context.untiered_log_config(topic),
         };

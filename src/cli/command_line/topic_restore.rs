@@ -8,7 +8,7 @@ use std::{
 use millrace_broker::{
     config::units::exact_time_text,
     tiering::{
-        commands::api::{Command, FoundTopic, Search, TopicStep},
+        commands::api::{Command, FoundTopic, GroupOffset, OFFSETS_MAX, Search, TopicStep},
         restore::api::Waiting,
     },
 };
@@ -105,10 +105,19 @@ impl TopicRestore {
             // The topic has its id now.
             found.origin = find(&mut session, None)?.origin;
         }
+        let restores_offsets = self.with_offsets && !self.dry_run;
+        let mut unlisted = Vec::new();
+        let mut page_len = found.groups.len();
+        while restores_offsets && page_len == OFFSETS_MAX {
+            let after = found.groups.len() + unlisted.len();
+            let page: Vec<GroupOffset> = session.step(&command(TopicStep::Offsets { point, after }))?;
+            page_len = page.len();
+            unlisted.extend(page);
+        }
         drop(session);
         let mut failures = Vec::new();
-        if self.with_offsets && !self.dry_run {
-            failures = self.restore_offsets(&mut found)?;
+        if restores_offsets {
+            failures = self.restore_offsets(&mut found, &unlisted)?;
         }
         brokers::complete(
             show(self.output, &*found, |found| self.text(found)),
@@ -118,14 +127,17 @@ impl TopicRestore {
     }
 
     /// Returns why some groups have not got their offsets.
-    fn restore_offsets(&self, found: &mut FoundTopic) -> Result<Vec<String>, ClientError> {
+    fn restore_offsets(&self, found: &mut FoundTopic, unlisted: &[GroupOffset]) -> Result<Vec<String>, ClientError> {
         let mut cluster = Cluster::connect(&self.at.target()?)?;
         let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for at in &found.groups {
+        for at in found.groups.iter().chain(unlisted) {
+            // A topic with delayed uploads ends early, and a group beyond its end would skip new records.
+            let restored = found.origin.topic.partitions.get(at.partition as usize);
+            let offset = restored.map_or(at.offset, |partition| at.offset.min(partition.end_offset));
             groups
                 .entry((&*at.group, at.is_share_group))
                 .or_default()
-                .insert(at.partition.cast_signed(), at.offset);
+                .insert(at.partition.cast_signed(), offset);
         }
         let topic = found.origin.topic.name.as_str().into();
         let mut failures = Vec::new();

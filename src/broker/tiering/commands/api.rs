@@ -60,6 +60,8 @@ pub enum TopicStep {
     },
     /// What the topic waits for; `null` once it serves.
     Wait,
+    /// The next [`GroupOffset`]s after so many. There are none at the end.
+    Offsets { point: PointId, after: usize },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -80,6 +82,9 @@ pub struct FoundTopic {
     pub groups: Vec<GroupOffset>,
     pub notes: Vec<String>,
 }
+
+/// Offsets of groups in one response.
+pub const OFFSETS_MAX: usize = 10_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct GroupOffset {

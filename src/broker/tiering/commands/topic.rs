@@ -22,7 +22,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{
-    api::{ChosenPoint, Extent, FoundTopic, GroupOffset, Search, TopicOrigin, TopicStep},
+    api::{ChosenPoint, Extent, FoundTopic, GroupOffset, OFFSETS_MAX, Search, TopicOrigin, TopicStep},
     check_level,
 };
 use crate::{
@@ -44,8 +44,6 @@ use crate::{
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 /// Partitions of a topic. Each has four records, and a change of the metadata at most 10,000.
 const PARTITIONS_MAX: usize = 2_400;
-/// Offsets of groups that a report has.
-const OFFSETS_MAX: usize = 10_000;
 const RETENTIONS: [&str; 2] = ["retention.ms", "retention.bytes"];
 /// Deleted topics of one name that an error names.
 const CHOICES_MAX: usize = 10;
@@ -109,6 +107,11 @@ pub(super) async fn run<P: NodePlatform>(
                 refills::skip_damage(tiering, id).await?;
             }
             Ok(Value::Null)
+        }
+        TopicStep::Offsets { point, after } => {
+            let old = read(tiering, &here, point).await?;
+            let all = offsets_in(&old, topic_in(&old.image, &name, point)?.id);
+            Ok(json(Vec::from_iter(all.into_iter().skip(after).take(OFFSETS_MAX))))
         }
         TopicStep::Wait => {
             let topic = here.topic(&new_name).ok_or(RestoreError::Deleted { topic: new_name })?;
@@ -229,13 +232,14 @@ fn deletion_of(here: &Image, name: &str) -> Result<Option<PointId>, RestoreError
             topic.offsets
         )
     });
+    let more = (deleted.len() > CHOICES_MAX).then(|| "or an earlier time from `millrace backup list`".to_owned());
     Err(RestoreError::SeveralDeleted {
         topic: name.into(),
-        choices: Vec::from_iter(choices).join(", "),
+        choices: Vec::from_iter(choices.chain(more)).join(", "),
     })
 }
 
-fn groups_of(point: &Point, topic: Uuid, notes: &mut Vec<String>) -> Vec<GroupOffset> {
+fn offsets_in(point: &Point, topic: Uuid) -> Vec<GroupOffset> {
     let mut groups = Vec::new();
     for (is_share_group, all) in [(false, &point.groups), (true, &point.shares)] {
         for (group, positions) in all {
@@ -248,6 +252,12 @@ fn groups_of(point: &Point, topic: Uuid, notes: &mut Vec<String>) -> Vec<GroupOf
             }));
         }
     }
+    groups
+}
+
+/// The offsets for a report.
+fn groups_of(point: &Point, topic: Uuid, notes: &mut Vec<String>) -> Vec<GroupOffset> {
+    let mut groups = offsets_in(point, topic);
     if groups.len() > OFFSETS_MAX {
         notes.push(format!(
             "Only {OFFSETS_MAX} of {} offsets of groups are listed.",
@@ -266,7 +276,9 @@ async fn describe<P: NodePlatform>(
 ) -> Result<FoundTopic, RestoreError> {
     propose(tiering, point.image.clone(), wanted.clone(), true).await?;
     let topic = topic_in(&point.image, &wanted.name, wanted.point)?;
-    let mut notes = Vec::new();
+    // End offsets do not show that retention has emptied a topic.
+    let offsets = deletion::describe(&point.image, topic, wanted.point).offsets;
+    let mut notes = vec![format!("The point has {offsets} offsets of the topic.")];
     let groups = groups_of(&point, topic.id, &mut notes);
     match here.topic(&topic.name) {
         Some(now) if now.id == topic.id => {

@@ -3,7 +3,8 @@
 //! The topic is first *closed*, and takes no more records. The next point then has all of them, and the change that
 //! commits the point removes the topic. If the settings have changed so that the point lacks them, it opens again.
 //!
-//! Invariant: a topic is removed only with a point whose surveys began after every leader had seen it closed.
+//! Invariant: a topic is removed only with a point whose surveys began after every leader had seen it closed, and
+//! after its last transaction had ended.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -71,7 +72,7 @@ pub(crate) fn at_once(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> 
     records
 }
 
-fn describe(image: &Image, topic: &TopicImage, point: PointId) -> DeletedTopic {
+pub(in crate::tiering) fn describe(image: &Image, topic: &TopicImage, point: PointId) -> DeletedTopic {
     let offsets = topic.enumerate().filter_map(|(_, index, _)| {
         let key = topic.key(index);
         let catalog = image.catalogs().get(&key)?;
@@ -88,6 +89,16 @@ fn describe(image: &Image, topic: &TopicImage, point: PointId) -> DeletedTopic {
     }
 }
 
+/// A restore would abort such a transaction, although it may commit. So its topic waits for the next point.
+fn has_open_transaction(point: &Point, topic: &Uuid) -> bool {
+    let is_open = |key| {
+        let tail = point.image.row(&rows::TAIL.of(key));
+        tail.is_some_and(|tail| point.marks.get(&key).is_some_and(|mark| mark.stable < tail.end))
+    };
+    let topic = point.image.topic_by_id(topic);
+    topic.is_some_and(|topic| topic.enumerate().any(|(_, index, _)| is_open(topic.key(index))))
+}
+
 /// The topics that were closed `before` a point's surveys, each with its row if the point has all its records.
 pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<(Uuid, Option<DeletedTopic>)> {
     let row = |topic: &Uuid| {
@@ -100,6 +111,7 @@ pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<(Uuid
     before
         .closed_topics()
         .iter()
+        .filter(|topic| !has_open_transaction(point, topic))
         .take(REMOVED_MAX)
         .map(|topic| (*topic, row(topic)))
         .collect()

@@ -25,7 +25,6 @@ use crate::{
         error::{CutError, Refusal, TierError},
         garbage::Holder,
         survey::{self, Call, Survey},
-        upkeep,
     },
 };
 
@@ -57,7 +56,7 @@ pub(in crate::tiering) struct Taker {
 }
 
 fn role_of<P: NodePlatform>(tiering: &Tiering<P>, topic: &TopicImage) -> Role {
-    let role = upkeep::role(tiering, topic);
+    let role = tiering.context.tiering_role(topic);
     match !is_internal(&topic.name) && survey::is_covered(&tiering.context, topic, role) {
         true => role,
         false => Role::Off,
