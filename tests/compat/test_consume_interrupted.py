@@ -126,7 +126,9 @@ def test_a_topic_that_is_created_again_is_followed_in_all_its_partitions(make_br
 def test_offsets_of_a_deleted_topic_are_not_committed_for_the_next_one(make_broker, consume, follows):
     broker = make_broker()
     run(broker, "topic", "create", "t", "--partitions", 1)
-    run(broker, "produce", "t", input=lines(0, 4000))
+    # With batches of at most 500 lines, the first fetch has more lines than are read below.
+    for first in range(0, 4000, 500):
+        run(broker, "produce", "t", input=lines(first, first + 500))
     process = consume(broker, "t", "--group", "g", *["--follow"] * follows)
     assert process.stdout.readline() == lines(0, 1)
     run(broker, "topic", "delete", "t")

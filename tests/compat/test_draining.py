@@ -37,6 +37,11 @@ def draining(node):
     return ConfigResource(ResourceType.BROKER, str(node), incremental_configs=[entry])
 
 
+def named_brokers(node):
+    """A new client asks only its bootstrap broker."""
+    return AdminClient({"bootstrap.servers": f"127.0.0.1:{node.port}"}).list_topics(timeout=20).brokers
+
+
 def test_the_only_copies_of_a_dead_node_are_named_and_the_rest_is_moved(make_cluster):
     cluster = make_cluster()
     cluster.create("t")
@@ -45,7 +50,8 @@ def test_the_only_copies_of_a_dead_node_are_named_and_the_rest_is_moved(make_clu
     admin.create_topics([NewTopic("single", 3, replica_assignment=[[3], [3], [4]])])["single"].result(10)
     admin.create_topics([NewTopic("moving", 1, replica_assignment=[[1, 2, 4]])])["moving"].result(10)
     cluster.node(3).kill()
-    cluster.wait("nobody is told of it", lambda: 3 not in admin.list_topics(timeout=20).brokers)
+    for number in (1, 2, 4):
+        cluster.wait("nobody is told of it", lambda number=number: 3 not in named_brokers(cluster.node(number)))
     with contextlib.closing(KafkaAdminClient(bootstrap_servers=f"127.0.0.1:{cluster.node(1).port}")) as client:
         topic, = client.describe_topics(["single"])
         # It waits for a new replica on the dead node.
