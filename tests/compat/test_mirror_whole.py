@@ -98,6 +98,16 @@ def test_verify_fails_for_a_short_copy_and_waits_for_one_that_catches_up(main, s
     assert "lacks the source's 1 offsets from 13 on" in standby.run("mirror", "verify", "dr", code=1)[1]
 
 
+def test_verify_gets_through_a_quota_at_the_source(main, standby):
+    main.create(16, name="wide")
+    for partition in [*range(16)] * 6:
+        assert main.write("wide", "x" * 100_000, partition=partition) == OK
+    standby.follow(main)
+    standby.mirror("verify", "dr", "--wait", "100s")
+    main.run("quota", "set", "--client-id", "millrace-mirror", "--consume", "512KiB")
+    assert standby.mirror("verify", "dr")["equal_batches"] == 96
+
+
 def test_each_site_has_its_settings_and_its_kept_records_after_two_switches_and_back(main, standby):
     main.run("topic", "create", "clicks", "--partitions", 1, "--config", "retention.ms=1h", "--config", "retention.bytes=1000000")
     main.fill("plain", "dropped")

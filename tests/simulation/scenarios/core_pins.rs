@@ -1,5 +1,6 @@
 //! The balancer of a node's cores, manual moves that it leaves alone, and topics with cores to themselves.
 
+use millrace_broker::shard::topics::TRANSACTIONS_TOPIC;
 use millrace_cluster::{
     cores::pins,
     metadata::{ConfigResource, MetadataRecord, NodeId},
@@ -100,6 +101,23 @@ fn manual_moves_outlast_a_restart_and_the_balancer_evens_out_what_is_released_wh
     scene.wait(2_900);
     assert_eq!(leaders(scene, 0), [2, 2, 2]);
     load.finish(scene);
+}
+
+#[test]
+fn the_balancer_moves_no_transaction_coordinator() {
+    let plan = Plan {
+        shards: 3,
+        ..Plan::new(1)
+    }
+    .with(node::topic(WIDE, TRANSACTIONS_TOPIC, 18, &[]))
+    .set("core.imbalance.check.interval.seconds", 1);
+    let scene = &mut Scene::new(plan);
+    let led = Vec::from_iter((0..18).step_by(NODES).map(wide));
+    move_to_cores(scene, 0, &Vec::from_iter(led.iter().map(|key| (*key, 1))));
+    let image = scene.cluster.image();
+    commit(scene, led.iter().flat_map(|key| pins::release(&image, *key)).collect());
+    scene.wait(3_500);
+    assert_eq!(leaders(scene, 0), [0, 6, 0]);
 }
 
 /// Whether the pinned topic is on a node's last core, and no other is.

@@ -154,15 +154,17 @@ fn moves_to_a_disk_that_fills_up_are_cancelled() {
     assert!(keys.iter().all(|key| replicas(scene, *key).len() == 3));
 }
 
-/// One of the first `nodes` crashes, pauses or is cut off, at some time within a round of the balancer.
-fn strike(scene: &mut Scene, nodes: usize) {
+/// One of these nodes crashes, pauses or is cut off, at some time within a round of the balancer.
+fn strike(scene: &mut Scene, nodes: &[usize]) {
     scene.wait(scene.wire.below(1_500) as i64);
-    let victim = scene.wire.below(nodes as u64) as usize;
+    let victim = nodes[scene.wire.below(nodes.len() as u64) as usize];
     let ms = scene.wire.below(1_500) as i64;
     match scene.wire.below(3) {
         0 => scene.crash(victim),
         1 => scene.pause(victim, ms),
-        _ => (0..nodes).for_each(|other| scene.cluster.network.cut_for(victim, other, ms)),
+        _ => nodes
+            .iter()
+            .for_each(|other| scene.cluster.network.cut_for(victim, *other, ms)),
     }
     scene.wait(ms);
     start(scene, victim);
@@ -187,7 +189,7 @@ fn grow_and_shrink(seed: u64) -> Result<(), String> {
     fill(scene, &keys[3..]);
     for node in 3..9 {
         start(scene, node);
-        strike(scene, node + 1);
+        strike(scene, &Vec::from_iter(0..=node));
         settle(scene, |scene| held(scene, node) > 0);
     }
     scene.wait(3_000);
@@ -196,9 +198,12 @@ fn grow_and_shrink(seed: u64) -> Result<(), String> {
     scene.wait(3_000);
     assert_eq!(layout(scene), before, "the moves come to an end");
     assert_eq!(Vec::from_iter((0..9).map(|node| held(scene, node))), [2; 9]);
-    for node in (3..9).rev() {
+    let mut members = Vec::from_iter(0..9);
+    // Nodes 1 and 2 are voters.
+    for node in [8, 1, 6, 2, 7, 3] {
         set_draining(scene, node as i32, "true");
-        strike(scene, node + 1);
+        strike(scene, &members);
+        members.retain(|member| *member != node);
         settle(scene, |scene| held(scene, node) == 0);
         remove_voter(scene, node as i32);
         scene.kill(node);
