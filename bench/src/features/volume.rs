@@ -196,7 +196,7 @@ impl Volume {
         }
         subject.note("drain, s", began.elapsed().as_secs_f64());
         for (when, latencies) in [("before", before), ("during", during?)] {
-            for percentile in [50.0, 99.0] {
+            for percentile in [50.0, 90.0, 99.0] {
                 subject.note(
                     &format!("p{percentile} {when} the drain, ms"),
                     latencies.produce.value_at_percentile(percentile) as f64 / 1e6,

@@ -56,6 +56,11 @@ const CUT_OFF_MS: i64 = 2_000;
 /// Bytes of one partition that one follower may be sent before it has answered that earlier ones
 /// are durable.
 pub const IN_FLIGHT_BYTES: usize = 4 << 20;
+/// The same at first for a replica that a reassignment adds. A disk's budget needs about a second of load to find a
+/// cap. Until then the copy queues in the disk, in front of the writes of producers.
+const FIRST_IN_FLIGHT_BYTES: usize = 256 << 10;
+/// That limit grows by one byte for so many that the new replica has made durable.
+const GROWTH_DIVISOR: usize = 16;
 
 /// What a follower is to be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -147,6 +152,8 @@ struct Follower {
     is_checked: bool,
     /// Its last order was a restart, which tells it about the producers of earlier records.
     has_restarted: bool,
+    /// The bytes of batches that it has made durable in this epoch.
+    acknowledged_bytes: usize,
     catch_up: CatchUp,
 }
 
@@ -290,6 +297,7 @@ impl Leader {
                 refused_ms: None,
                 is_checked: false,
                 has_restarted: false,
+                acknowledged_bytes: 0,
                 catch_up: CatchUp::default(),
             });
         }
@@ -463,6 +471,7 @@ impl Leader {
 
     /// What to send to a follower now, if anything. Call it until it returns `None`.
     pub fn next(&mut self, node: NodeId) -> Option<Next> {
+        let in_flight_max = self.in_flight_max(node);
         let follower = self.followers.get_mut(&node)?;
         match &follower.progress {
             Progress::Due(order) => {
@@ -486,7 +495,7 @@ impl Leader {
                 // A new log start offset goes first: there are always more batches for a busy
                 // follower.
                 let has_new_log_start = has_note && follower.lacks_log_start(self.log_start);
-                if !has_new_log_start && *next < self.log_end && takes_batches(unacked) {
+                if !has_new_log_start && *next < self.log_end && in_flight(unacked) < in_flight_max {
                     return Some(Next::Batches {
                         round: follower.round,
                         from: *next,
@@ -526,9 +535,21 @@ impl Leader {
                 Progress::Ordered => false,
                 Progress::Following { next, unacked } => {
                     follower.owes_note && takes_note(*next, self.isr.contains(&node), self.epoch_start)
-                        || *next < self.log_end && takes_batches(unacked)
+                        || *next < self.log_end && in_flight(unacked) < self.in_flight_max(node)
                 }
             })
+    }
+
+    /// A follower is sent batches while it has fewer bytes in flight.
+    fn in_flight_max(&self, node: NodeId) -> usize {
+        if self.adding.contains(&node)
+            && !self.isr.contains(&node)
+            && let Some(follower) = self.followers.get(&node)
+        {
+            IN_FLIGHT_BYTES.min(FIRST_IN_FLIGHT_BYTES + follower.acknowledged_bytes / GROWTH_DIVISOR)
+        } else {
+            IN_FLIGHT_BYTES
+        }
     }
 
     /// Has [`next`](Self::next) give an [`Order::Note`] if an idle follower was not told the high
@@ -703,6 +724,7 @@ impl Leader {
                 }
                 while let Some((_, bytes)) = unacked.pop_front_if(|(e, _)| *e <= end) {
                     self.acknowledged_bytes += bytes;
+                    follower.acknowledged_bytes += bytes;
                 }
                 follower.moved_to(end, log_end, now_ms);
                 match self.isr.contains(&node) {
@@ -779,9 +801,9 @@ impl Follower {
     }
 }
 
-/// Whether a follower that has these requests to answer may be sent more batches.
-fn takes_batches(unacked: &VecDeque<(Offset, usize)>) -> bool {
-    unacked.iter().map(|(_, bytes)| bytes).sum::<usize>() < IN_FLIGHT_BYTES
+/// The bytes of the batches in these requests.
+fn in_flight(unacked: &VecDeque<(Offset, usize)>) -> usize {
+    unacked.iter().map(|(_, bytes)| bytes).sum()
 }
 
 /// Whether a follower that has been sent the log up to `next` may get a note. An in-sync follower

@@ -501,3 +501,39 @@ fn a_follower_that_begins_inside_a_batch_is_sent_more_once_it_has_answered() {
     leader.sent(NodeId(1), round, Offset(200)..Offset(300), 1);
     assert_eq!(leader.next(NodeId(1)), from(300));
 }
+
+#[test]
+fn the_copy_to_an_added_replica_starts_slowly_and_reaches_the_full_window() {
+    const BATCH_BYTES: usize = 256 << 10;
+    let batches_per_round_trip = |is_added: bool| {
+        let epochs = EpochCache::default();
+        let end = Offset(10_000);
+        let mut image = image(1, 1, &[0]);
+        image.adding.extend(is_added.then_some(NodeId(1)));
+        let mut leader = Leader::new(NodeId(0), LeaderEpoch(1), Offset(0), end, LAG_MS);
+        leader.committed(&image, 1, 0);
+        leader.local(Offset(0), end, end);
+        let Some(Next::Order { round, .. }) = leader.next(NodeId(1)) else {
+            panic!("it is probed first");
+        };
+        let mut status = FollowerStatus::Log(LogEnds {
+            log_end: Offset(0),
+            durable_end: Offset(0),
+            last_epoch: LeaderEpoch::NONE,
+        });
+        Vec::from_iter((0..60).map(|_| {
+            leader.answered(NodeId(1), round, status, &epochs, Offset(0), 0);
+            let mut count = 0;
+            while let Some(Next::Batches { from, .. }) = leader.next(NodeId(1)) {
+                leader.sent(NodeId(1), round, from..from + 1, BATCH_BYTES);
+                status = FollowerStatus::Durable(from + 1);
+                count += 1;
+            }
+            assert!(!leader.has_next(NodeId(1)));
+            count
+        }))
+    };
+    assert_eq!(batches_per_round_trip(false), [16; 60]);
+    let added = batches_per_round_trip(true);
+    assert!(added.starts_with(&[1, 2, 2]) && added.ends_with(&[16; 10]), "{added:?}");
+}
