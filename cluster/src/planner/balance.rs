@@ -14,8 +14,8 @@ const QUIET_RATE: u64 = 100_000;
 const ROUNDS_MAX: usize = 8;
 
 impl Plan {
-    /// Spreads partitions over racks, and then evens out replicas and preferred leaders. Large replicas go by the fill of
-    /// the disks, busy leaders by their traffic, and the others by their number.
+    /// Spreads partitions over racks, and then evens out replicas and preferred leaders. Large replicas go by the fill
+    /// of the disks, busy leaders by their traffic, and the others by their number.
     pub fn balance(&mut self) {
         let racks = Racks::of(&self.places);
         self.spread_over_racks(&racks);

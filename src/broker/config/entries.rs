@@ -523,7 +523,8 @@ define_broker_settings! {
             /// as `millrace cluster rebalance` does. Needs feature level 19.
             auto_replica_rebalance_enable: bool = "auto.replica.rebalance.enable", Bool, "false", dynamic;
             /// With `auto.replica.rebalance.enable`, other nodes take over the replicas of a node that has been down
-            /// for this long, and with `controller.quorum.auto.voters.enable` also its vote.
+            /// for this long, and with `controller.quorum.auto.voters.enable` also its vote, unless `cluster add-node`
+            /// has given that vote.
             replacement_timeout: Duration = "broker.replacement.timeout.ms", Long(1_000, MAX), "900000", dynamic;
             /// How often the cluster compares the disks and the traffic of its nodes.
             replica_check_interval: Duration = "replica.imbalance.check.interval.ms", Int(1_000, 3_600_000), "30000";

@@ -60,7 +60,10 @@ impl Rebalancing {
         match controller.change_for_client(node, decide).await {
             Ok(0) => {}
             Ok(count) => {
-                tracing::info!(from = ?first.from, to = ?first.to, "automatic balancing moves {} and {} more partitions", first.name(), count - 1);
+                tracing::info!(
+                    from = ?first.from, to = ?first.to,
+                    "automatic balancing moves {} and {} more partitions", first.name(), count - 1
+                );
                 self.balancer.note_begun(&moves, host.uptime());
             }
             Err(error) => self.warn(host.uptime(), error.to_string()),
