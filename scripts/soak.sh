@@ -7,6 +7,7 @@ usage: scripts/soak.sh [MINUTES]
        scripts/soak.sh api | client | model | nodes | stutters
        scripts/soak.sh abuse | seeds [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
+       scripts/soak.sh containers [PYTEST ARGUMENTS…]
 
 The first form runs all parts, and one round of `programs`. Each part also runs alone:
 
@@ -15,6 +16,8 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
   model      checks the models of replication with large bounds
   nodes      simulates 100 nodes through a start, the loss of a rack and a rolling restart, and runs 50 real ones
   stutters   simulates a disk that stutters for an hour
+  containers runs the image with Podman, and installs the Helm chart in a real API server of Kubernetes.
+             It needs root, apt-get and micromamba
   abuse      scripts/abuse.py: malformed, oversized and abandoned requests to a broker of its own on
              loopback, beside a producer and a consumer. It takes 10 minutes unless stated
   seeds      looks for seeds that fail in the engine's crash tests and in the simulations. It
@@ -45,6 +48,12 @@ if [ "${1:-}" = programs ] && [[ ${2:-5} =~ ^[1-9][0-9]*$ ]]; then
   scripts/test-tools.sh "$tools" s3
   export MILLRACE_TEST_WEED=$tools/seaweedfs/bin/weed
   exec scripts/test.sh clients -m soak "${@:3}"
+fi
+if [ "${1:-}" = containers ]; then
+  tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/test-tools")
+  scripts/test-tools.sh "$tools" containers
+  export MILLRACE_TEST_CONTAINERS=$tools
+  exec scripts/test.sh clients -m containers "${@:2}"
 fi
 
 abuse() { # MINUTES
@@ -83,7 +92,7 @@ seeds() { # MINUTES
 }
 
 if [[ $* =~ ^[0-9]*$ ]]; then
-  for part in api client model nodes stutters abuse; do
+  for part in api client model nodes stutters containers abuse; do
     scripts/soak.sh "$part"
   done
   scripts/soak.sh programs 1

@@ -2,7 +2,7 @@
 # Installs what scripts/test.sh needs into a folder, and for root by apt-get. What is there already
 # stays. What this machine cannot have is left out, and its tests are skipped.
 #
-# usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [api] [model] [s3]
+# usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [api] [model] [s3] [containers]
 #        scripts/test-tools.sh FOLDER has:PROGRAM | check:PART_OF_TEST_SH
 set -euo pipefail
 WORK=$(realpath -m "$1")
@@ -11,15 +11,20 @@ cd "$(dirname "$0")/.."
 mkdir -p "$WORK"
 CARGO_DENY=0.19.0
 SEAWEEDFS=4.18
+HELM=4.2.0
+KUBERNETES=1.34.3
+ETCD=3.4.16
 # Each version reads the rustdoc JSON of only a few versions of Rust. This one reads that of 1.95.
 CARGO_SEMVER_CHECKS=0.51.0
 # Programs and files that the part `clients` installs by apt-get.
 FOR_CLIENTS=(kcat /usr/share/dictd/gcide.dict.dz curl jq faketime openssl /usr/sbin/ip /usr/sbin/nft chromium)
+FOR_CONTAINERS=(runc podman /usr/lib/podman/{netavark,aardvark-dns} catatonit iptables debootstrap /usr/sbin/ip)
 # Debian's packages, where they are not named like the program.
 declare -A PACKAGE_OF=(
   [/usr/share/dictd/gcide.dict.dz]=dict-gcide [/usr/sbin/ip]=iproute2 [/usr/sbin/nft]=nftables
   [cc]="gcc libc6-dev" [c++]=g++ [mvn]=maven
   [promtool]=prometheus [systemd-analyze]=systemd [dpkg-deb]=dpkg
+  [/usr/lib/podman/netavark]=netavark [/usr/lib/podman/aardvark-dns]=aardvark-dns
 )
 
 # Whether the first number that a command prints is at least this one.
@@ -56,6 +61,7 @@ missing() { # PROGRAMS OR FILES…
       go) echo "  go, $(sed -n 's/^go //p' tests/compat/go/go.mod) or later: install it from https://go.dev/dl" ;;
       javac) echo "  javac, 17 or later: apt-get install default-jdk-headless" ;;
       node) echo "  node, 20 or later: install it from https://nodejs.org" ;;
+      helm) echo "  helm: install it from https://helm.sh, or install micromamba, with which this script fetches it" ;;
       openssl) echo "  openssl, 3 or later: apt-get install openssl" ;;
       *) echo "  $program: apt-get install ${PACKAGE_OF[$program]:-$program}" ;;
     esac
@@ -84,6 +90,7 @@ check() { # PART OF test.sh
   if [[ $1 =~ all|tests|clients ]]; then
     optional+=(mvn javac go node npm systemd-analyze dpkg-deb)
     can_install || optional+=("${FOR_CLIENTS[@]}" promtool)
+    has micromamba || optional+=(helm)
   fi
   lines=$(missing "${optional[@]}")
   [ -z "$lines" ] || printf 'test-tools.sh: some tests are skipped without these:\n%s\n' "$lines" >&2
@@ -233,6 +240,7 @@ clients() {
   has python3 || return 0
   for program in "${FOR_CLIENTS[@]}"; do install_package "$program"; done
   unpack_promtool
+  conda_package kubernetes-helm "$HELM"
   python_clients
   [ -z "${MILLRACE_TEST_SOAK:-}" ] || kafka_python_suite
   # The test of the package has no network, and its list of licences reads crates that no build needs.
@@ -243,16 +251,42 @@ clients() {
   if has node && has npm; then npm_packages tests/compat/js "$WORK/js"; fi
 }
 
-seaweedfs() {
-  if compgen -G "$WORK/seaweedfs/conda-meta/seaweedfs-$SEAWEEDFS-*" >/dev/null; then
+# Installs it in a folder of its name.
+conda_package() { # PACKAGE, VERSION
+  if compgen -G "$WORK/$1/conda-meta/$1-$2-*" >/dev/null; then
     return
   fi
-  if ! command -v micromamba >/dev/null; then
-    echo "test-tools.sh: SeaweedFS comes from conda-forge; install micromamba to run its tests" >&2
+  if ! has micromamba; then
+    echo "test-tools.sh: $1 comes from conda-forge; install micromamba to run its tests" >&2
     return
   fi
-  rm -rf "$WORK/seaweedfs"
-  micromamba create -q -y -p "$WORK/seaweedfs" -c conda-forge "seaweedfs=$SEAWEEDFS"
+  rm -rf "${WORK:?}/$1"
+  micromamba create -q -y -p "$WORK/$1" -c conda-forge "$1=$2"
+}
+
+# It stands in for Debian's image, so that the tests need no registry.
+base_image() {
+  local root="$WORK/base-image"
+  if [ -e "$root.tar" ] || ! can_install; then
+    return
+  fi
+  echo "test-tools.sh: making the base image" >&2
+  rm -rf "$root"
+  # In a namespace, so that an interrupted run leaves nothing mounted.
+  unshare --mount debootstrap --variant=minbase --include=ca-certificates stable "$root" >/dev/null
+  tar -C "$root" --exclude='./var/cache/apt/archives/*.deb' --exclude='./var/lib/apt/lists/*_*' -cf "$root.new" .
+  mv "$root.new" "$root.tar"
+  rm -r "$root"
+}
+
+containers() {
+  local program
+  for program in "${FOR_CONTAINERS[@]}"; do install_package "$program"; done
+  base_image
+  conda_package kubernetes-helm "$HELM"
+  conda_package kubernetes-server "$KUBERNETES"
+  conda_package kubernetes-client "$KUBERNETES"
+  conda_package etcd "$ETCD"
 }
 
 for part in "$@"; do
@@ -262,9 +296,10 @@ for part in "$@"; do
     clients) clients ;;
     api) semver_checks ;;
     model) install_package spin ;;
-    s3) seaweedfs ;;
+    s3) conda_package seaweedfs "$SEAWEEDFS" ;;
+    containers) containers ;;
     has:*) has "${part#*:}" ;;
     check:*) check "${part#*:}" ;;
-    *) echo "test-tools.sh: there are lint, python, clients, api, model and s3, and no $part" >&2; exit 2 ;;
+    *) echo "test-tools.sh: there are lint, python, clients, api, model, s3 and containers, and no $part" >&2; exit 2 ;;
   esac
 done

@@ -219,7 +219,7 @@ run_pytest() ( # ARGUMENTS…
   timeout=$((${MILLRACE_TEST_SOAK:-0} > 0 ? 600 * MILLRACE_TEST_SOAK : 300))
   # The timeout's signal cannot interrupt a client library's native code, so faulthandler ends the
   # process a little later. Exit code 5: the arguments select no test of this part.
-  PATH="$PATH:$WORK/promtool" "$WORK/venv/bin/python" -m pytest -q -W ignore -rfE --color=no --strict-markers \
+  PATH="$WORK/kubernetes-helm/bin:$PATH:$WORK/promtool" "$WORK/venv/bin/python" -m pytest -q -W ignore -rfE --color=no --strict-markers \
     --timeout "$timeout" -o "faulthandler_timeout=$((timeout + 30))" -o faulthandler_exit_on_timeout=true \
     -o "cache_dir=$WORK/pytest" --costs-to="$CLIENT_COSTS" "${test_files[@]}" "$@" || [ $? = 5 ]
 )
