@@ -236,7 +236,13 @@ fn check_empty(dir: &Path) -> Result<(), IdentityError> {
     if layout::checkpoint_dir(dir).exists() || layout::journal_dir(dir).exists() {
         return Err(IdentityError::Missing { path: dir.join(FILE) });
     }
-    let is_ours = |name: &str| matches!(name, LOCK | HALF_WRITTEN | "lost+found");
+    // Testcontainers writes zookeeper.properties to the working directory of the image.
+    let is_ours = |name: &str| {
+        matches!(
+            name,
+            LOCK | HALF_WRITTEN | "lost+found" | ".gitkeep" | "zookeeper.properties"
+        )
+    };
     let mut names = fs::read_dir(dir).map_err(|source| IdentityError::Io {
         path: dir.to_owned(),
         source,

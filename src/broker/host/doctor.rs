@@ -319,6 +319,21 @@ fn direct_io_on(file_system: Option<u64>, dir: &Path, option: &str) -> Finding {
                 dir.display()
             ),
         ),
+        Err(e)
+            if e.kind() == ErrorKind::PermissionDenied
+                && let Ok(found) = rustix::fs::stat(nearest_folder(dir)) =>
+        {
+            let uid = rustix::process::geteuid().as_raw();
+            let text = format!(
+                "{} cannot be written: {e}. This process has uid {uid}, and {} has owner {} and mode {:o}: run as its \
+                 owner, `chown -R {uid}` it, or choose another folder with {option}",
+                dir.display(),
+                nearest_folder(dir).display(),
+                found.st_uid,
+                found.st_mode & 0o7777
+            );
+            finding(DIRECT_IO, Level::Fatal, text)
+        }
         Err(e) => finding(
             DIRECT_IO,
             Level::Fatal,

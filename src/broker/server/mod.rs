@@ -321,6 +321,13 @@ pub fn run(
 
 /// Fails if the host lacks what a broker needs, and logs what makes its I/O slower.
 fn check_host(data_dir: &Path, settings: &StaticSettings) -> Result<(), ServeError> {
+    if data_dir.join("meta.properties").exists() && identity::node_id(data_dir).is_none() {
+        return Err(ServeError::Host(format!(
+            "{} has Kafka's data, which Millrace cannot read and has left unchanged: use an empty folder or volume, \
+             and copy the topics from a running Kafka with `millrace mirror create`",
+            data_dir.display()
+        )));
+    }
     let findings = doctor::examine_for_start(data_dir, settings);
     if let Some(fatal) = findings.iter().find(|found| found.level == doctor::Level::Fatal) {
         return Err(ServeError::Host(format!("{}: {}", fatal.what, fatal.text)));
