@@ -38,6 +38,8 @@ define_broker_settings! {
             /// Number of shards. Each is a thread with its own core, partitions and connections. 0
             /// uses all available cores except one, which is left for the kernel's disk and network
             /// work, but at most one shard per 64MiB of `memory`. `shard.cpus` chooses the CPUs too.
+            /// The container image uses at most two, unless it has a CPU limit, `memory` is set, or its data folder
+            /// has had more.
             cores: usize = "cores", Int(0, 1024), "0";
             /// Whether each shard is pinned to its core. With `auto`, a shard may move if other
             /// programs use its core while other cores are idle.
@@ -544,6 +546,12 @@ define_broker_settings! {
             /// Disk space for the records that replicas have set aside because their leader lacks them. At
             /// this limit a replica keeps such records in its log, and stays out of the ISR.
             set_aside_max_bytes: ByteSize = "set.aside.max.bytes", Long(0, MAX), "10737418240";
+        }
+        "Nodes without certificates" {
+            /// Lets nodes form a cluster without `cluster.tls.ca` and their certificates. Whoever reaches
+            /// `cluster.listen` can then join, and read, change and delete everything. The container image turns it
+            /// on for Kafka's voters if all listeners are PLAINTEXT and there is no authorizer.
+            cluster_tls_anonymous: bool = "cluster.tls.anonymous", Bool, "false";
         }
         "CPUs of shards" {
             /// The CPUs that shards are pinned to, one shard each, as `taskset -c` takes them: `2-5,8`, or

@@ -18,6 +18,7 @@ use super::{
     tiering::DEFAULT_BACKUP,
 };
 
+pub(super) const ANONYMOUS: &str = "cluster.tls.anonymous";
 /// Kafka's setting that turns tiered storage on. Here `remote.storage.url` does.
 const TIERING_SWITCH: &str = "remote.log.storage.system.enable";
 const STORE_PLUG_IN: &str = "remote.log.storage.manager.class.name";
@@ -110,7 +111,21 @@ impl Sources {
         Ok(())
     }
 
-    fn put(&mut self, origin: Origin, name: &str, value: &str) -> Result<(), ConfigError> {
+    /// The value that counts so far under exactly this name.
+    pub(super) fn get(&self, name: &str) -> Option<&Given> {
+        self.ours.get(name).or_else(|| self.of_kafka.get(name))
+    }
+
+    pub(super) fn remove(&mut self, name: &str) -> Option<Given> {
+        self.ours.remove(name).or_else(|| self.of_kafka.remove(name))
+    }
+
+    /// Notes why a value is ignored.
+    pub(super) fn warn(&mut self, reason: String) {
+        self.invalid.push(reason);
+    }
+
+    pub(super) fn put(&mut self, origin: Origin, name: &str, value: &str) -> Result<(), ConfigError> {
         // The controller cannot know each node's static value, so `restrictions.rs` judges it.
         if let Some(entry) = find_broker_setting(name).filter(|_| name != UNCLEAN) {
             let given = match check(entry, origin, value) {
@@ -146,6 +161,15 @@ impl Sources {
                 reason: format!(
                     "{DEFAULT_BACKUP} must be the same on all nodes: set it with `millrace config set broker default`"
                 ),
+            });
+        }
+        let is_certificate = |name: &&&str| name.starts_with("cluster.tls.") && **name != ANONYMOUS;
+        if let Some(given) = self.ours.get(ANONYMOUS).filter(|given| given.value == "true")
+            && let Some(other) = self.ours.keys().find(is_certificate)
+        {
+            return Err(ConfigError::Invalid {
+                origin: given.origin.clone(),
+                reason: format!("{ANONYMOUS} contradicts {other}: leave one of them"),
             });
         }
         let of_kafka = std::mem::take(&mut self.of_kafka);
@@ -365,7 +389,7 @@ pub(super) fn check(entry: &Entry, origin: Origin, value: &str) -> Result<Given,
 /// `millrace` or `millrace-…`: `SERVICE_HOST`, `SERVICE_PORT`, `SERVICE_PORT_NAME`, `PORT` with an
 /// address, `PORT_9092_TCP`, `PORT_9092_TCP_ADDR`, `EXTERNAL_SERVICE_HOST` (kubernetes.io,
 /// "Environment variables" of Services).
-fn is_of_kubernetes_service(rest: &str, value: &str) -> bool {
+pub(super) fn is_of_kubernetes_service(rest: &str, value: &str) -> bool {
     let words: Vec<&str> = rest.split('_').collect();
     (0..words.len()).any(|end_of_name| match &words[end_of_name..] {
         ["SERVICE", "HOST"] | ["SERVICE", "PORT", ..] => true,

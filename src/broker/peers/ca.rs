@@ -26,11 +26,13 @@ use x509_parser::{parse_x509_certificate, parse_x509_crl};
 use super::credentials::{CredentialsError, io, part, read_part, replace, write_new};
 
 /// Validity of a CA certificate, days.
-const CA_DAYS: u32 = 3_650;
+pub(super) const CA_DAYS: u32 = 3_650;
 /// Default validity of a node's certificate, days.
 pub const NODE_DAYS: u32 = 730;
 /// Certificates are valid from this long before they were issued, since clocks differ.
 const CLOCK_SKEW: Duration = Duration::from_hours(1);
+/// What precedes the 32 bytes of a private key (RFC 8410, section 7).
+const ED25519_PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 fn make(error: rcgen::Error) -> CredentialsError {
     CredentialsError::Make(error.to_string())
@@ -66,17 +68,28 @@ impl Ca {
     /// # Errors
     /// [`CredentialsError::Make`].
     pub fn new() -> Result<Self, CredentialsError> {
-        let key = KeyPair::generate().map_err(make)?;
-        let mut params = CertificateParams::new(Vec::new()).map_err(make)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         // Each CA has a name of its own: nodes that trust two of them find the revocation list of a
         // certificate by its issuer's name.
         let id = &Uuid::new_v4().simple().to_string()[..8];
-        let name = format!("Millrace cluster CA {id}");
+        Self::with_key(
+            &format!("Millrace cluster CA {id}"),
+            &KeyPair::generate().map_err(make)?,
+        )
+    }
+
+    /// The CA of nodes that do not authenticate each other, which QUIC cannot do without. Its key is all zeros.
+    pub(super) fn anonymous() -> Result<Self, CredentialsError> {
+        let key = KeyPair::try_from([ED25519_PKCS8_PREFIX, &[0; 32]].concat()).map_err(make)?;
+        Self::with_key("Millrace anonymous CA", &key)
+    }
+
+    fn with_key(name: &str, key: &KeyPair) -> Result<Self, CredentialsError> {
+        let mut params = CertificateParams::new(Vec::new()).map_err(make)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         (params.not_before, params.not_after) = valid_for(CA_DAYS);
-        let certificate = params.self_signed(&key).map_err(make)?;
+        let certificate = params.self_signed(key).map_err(make)?;
         Ok(Self {
             certificate: certificate.pem(),
             key: key.serialize_pem(),

@@ -24,7 +24,7 @@ use x509_parser::{parse_x509_certificate, time::ASN1Time};
 
 use super::{
     Members,
-    ca::{Ca, NODE_DAYS},
+    ca::{CA_DAYS, Ca},
 };
 use crate::config::BrokerSettings;
 
@@ -233,6 +233,25 @@ impl NodeCredentials {
         })
     }
 
+    /// The credentials with `cluster.tls.anonymous`. They have no files, and so are never loaded again.
+    pub(crate) fn anonymous(
+        settings: &BrokerSettings,
+        members: &Members,
+        node: NodeId,
+    ) -> Result<Self, CredentialsError> {
+        tracing::warn!(
+            "the nodes do not authenticate each other: whoever reaches cluster.listen can read, change and delete all \
+             topics. See \"Certificates\" in docs/operations.md"
+        );
+        let load = || issued_by(&Ca::anonymous()?, Path::new("cluster.tls.anonymous"), node);
+        Ok(Self {
+            settings: settings.clone(),
+            members: members.clone(),
+            node,
+            loaded: Reloaded::new("certificates for other nodes", Vec::new(), load)?,
+        })
+    }
+
     /// The present ones. Reads files, and is for helper threads.
     #[must_use]
     pub fn current(&self) -> Arc<Loaded> {
@@ -399,15 +418,7 @@ fn load(settings: &BrokerSettings, members: &Members, node: NodeId) -> Result<Lo
             ca = %path.display(),
             "no certificates are configured; all nodes are on this machine, so this user's development CA is used"
         );
-        let ca = development_ca(&path)?;
-        let advice = "remove it, and start all nodes again: the first makes a new one";
-        let first_to_end = check_validity(&path, ca.certificate.as_bytes(), advice)?;
-        let (certificate, key) = ca.issue(node, NODE_DAYS)?;
-        let (ca, certificate) = (ca.certificate.as_bytes(), certificate.as_bytes());
-        return Ok(Loaded {
-            credentials: Credentials::from_pem(ca, certificate, key.as_bytes(), None)?,
-            first_to_end,
-        });
+        return issued_by(&development_ca(&path)?, &path, node);
     }
     let [Some(ca_path), Some(certificate_path), Some(key_path)] = files else {
         return Err(CredentialsError::Missing);
@@ -423,6 +434,18 @@ fn load(settings: &BrokerSettings, members: &Members, node: NodeId) -> Result<Lo
     Ok(Loaded {
         credentials: Credentials::from_pem(&ca, &certificate, &key, revoked.as_deref())?,
         first_to_end: if of_ca.at < of_node.at { of_ca } else { of_node },
+    })
+}
+
+/// New credentials from a CA whose key this node has.
+fn issued_by(ca: &Ca, path: &Path, node: NodeId) -> Result<Loaded, CredentialsError> {
+    let advice = "remove it, and start all nodes again: the first makes a new one";
+    let first_to_end = check_validity(path, ca.certificate.as_bytes(), advice)?;
+    // Nothing renews this certificate, so it lasts as long as the CA, whose end is announced.
+    let (certificate, key) = ca.issue(node, CA_DAYS)?;
+    Ok(Loaded {
+        credentials: Credentials::from_pem(ca.certificate.as_bytes(), certificate.as_bytes(), key.as_bytes(), None)?,
+        first_to_end,
     })
 }
 

@@ -206,10 +206,16 @@ pub fn run(
     let connections_by_ip = security::connections_by_ip(&settings)?;
     let dir = dir.canonicalize().unwrap_or(dir);
     let members = Members::parse(&settings, identity.node_id)?;
-    let credentials = if members.is_cluster() {
-        Some(Arc::new(NodeCredentials::new(&settings, &members, identity.node_id)?))
-    } else {
+    let credentials = if !members.is_cluster() {
         None
+    } else if static_settings.added(|_| None).cluster_tls_anonymous {
+        Some(Arc::new(NodeCredentials::anonymous(
+            &settings,
+            &members,
+            identity.node_id,
+        )?))
+    } else {
+        Some(Arc::new(NodeCredentials::new(&settings, &members, identity.node_id)?))
     };
     let ports = ports::bind(&settings, &members, identity.node_id, cpus.len())?;
     let hangups = Hangups::start()
