@@ -25,7 +25,7 @@ use millrace::{
         settings_of, store_check, tune,
     },
     client::{tell, terminal},
-    config::{self, BrokerSettings, ConfigError, LogFormat, Sources, StaticSettings},
+    config::{self, BrokerSettings, ConfigError, LogFormat, StaticSettings, Surroundings},
     host::{doctor, memory},
     logging::{self, AuditFile},
     server,
@@ -265,7 +265,7 @@ struct Serve {
 
 impl Serve {
     fn settings(&self) -> Result<StaticSettings, ConfigError> {
-        let mut sources = settings_of(self.config.as_deref(), &self.sets)?;
+        let mut surroundings = settings_of(self.config.as_deref(), &self.sets)?;
         for (option, name, value) in [
             ("--data-dir", "data.dir", &self.data_dir),
             ("--kafka-listen", "kafka.listen", &self.kafka_listen),
@@ -278,10 +278,10 @@ impl Serve {
             ("--peers", "peers", &self.peers),
         ] {
             if let Some(value) = value {
-                sources.set(option, name, value)?;
+                surroundings.sources.set(option, name, value)?;
             }
         }
-        sources.finish()
+        surroundings.finish()
     }
 }
 
@@ -301,7 +301,7 @@ fn main() -> ExitCode {
             data_dir,
             output,
         } => {
-            let settings = match settings_of(config.as_deref(), &sets).and_then(Sources::finish) {
+            let settings = match settings_of(config.as_deref(), &sets).and_then(Surroundings::finish) {
                 Ok(settings) => settings,
                 Err(error) => return fail(error),
             };
@@ -358,10 +358,12 @@ fn main() -> ExitCode {
         },
         Command::Core(CoreCommand::Place(core)) => finish(core.run()),
         Command::Core(CoreCommand::Pin(pins)) => finish(pins.run()),
-        Command::SupportBundle(bundle) => match settings_of(bundle.config.as_deref(), &[]).and_then(Sources::finish) {
-            Ok(settings) => finish(bundle.run(&settings)),
-            Err(error) => fail(error),
-        },
+        Command::SupportBundle(bundle) => {
+            match settings_of(bundle.config.as_deref(), &[]).and_then(Surroundings::finish) {
+                Ok(settings) => finish(bundle.run(&settings)),
+                Err(error) => fail(error),
+            }
+        }
         Command::ManPages { dir, output } => finish(man_pages(&dir, output)),
         Command::Settings { toml: false, output } => print(
             &report(output, &config::as_json(), config::for_terminal()),

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, env, ffi::OsString, path::Path};
 
 use millrace_broker::{
-    config::{ConfigError, Sources, StaticSettings},
+    config::{ConfigError, StaticSettings, Surroundings},
     data_dir::identity,
 };
 use millrace_cli_common::at::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};
@@ -13,11 +13,7 @@ use millrace_cluster::metadata::NodeId;
 ///
 /// # Errors
 /// The file cannot be read, or a setting is unknown or invalid.
-pub fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Sources, ConfigError> {
-    let mut sources = Sources::default();
-    if let Some(file) = file {
-        sources.load_file(file)?;
-    }
+pub fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Surroundings, ConfigError> {
     let text = |text: OsString| text.to_string_lossy().into_owned();
     let mut variables: BTreeMap<_, _> = env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
     // These choose the cluster of other commands, and are no settings.
@@ -26,11 +22,11 @@ pub fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Sou
     if let Some(levels) = variables.remove("MILLRACE_LOG") {
         variables.entry("MILLRACE_LOGGING_LEVEL".to_owned()).or_insert(levels);
     }
-    sources.load_environment(variables.into_iter())?;
+    let mut surroundings = Surroundings::load(file, variables)?;
     for (name, value) in sets {
-        sources.set("--set", name, value)?;
+        surroundings.sources.set("--set", name, value)?;
     }
-    Ok(sources)
+    Ok(surroundings)
 }
 
 /// The id that a broker takes: the configured one, or else that of its data folder. `None` if the

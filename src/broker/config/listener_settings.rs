@@ -14,8 +14,8 @@ use super::{
 
 pub(super) const LISTENERS: &str = "listeners";
 pub(super) const ADVERTISED: &str = "advertised.listeners";
-const PROTOCOLS: &str = "listener.security.protocol.map";
-const OF_CONTROLLERS: &str = "controller.listener.names";
+pub(super) const PROTOCOLS: &str = "listener.security.protocol.map";
+pub(super) const OF_CONTROLLERS: &str = "controller.listener.names";
 const REAUTH: &str = "connections.max.reauth.ms";
 const REAUTH_OVERRIDES: &str = "connections.max.reauth.ms.overrides";
 

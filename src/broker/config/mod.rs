@@ -13,7 +13,7 @@
 //! change while the broker runs. `dynamic.rs` applies those changes. `restrictions.rs` has the values
 //! that must not be ignored, and `tls.rs` makes stores of the `ssl.…` settings. [`units`] reads and
 //! prints times and sizes, and `cpu_list.rs` reads lists of CPUs. What clients need too is in
-//! [`millrace_net::settings`].
+//! [`millrace_net::settings`]. `image/` has what only the container image reads.
 //!
 //! Tiered storage has `object_store.rs` for the store's place and credentials, `tiering.rs` for its other
 //! settings, and `tiering_rules.rs` for what a tiered topic's settings must keep together.
@@ -27,6 +27,7 @@ mod errors;
 mod files;
 mod group_entries;
 mod groups;
+mod image;
 mod kafka_names;
 mod listener_settings;
 mod listeners;
@@ -61,9 +62,12 @@ pub use errors::{ConfigError, Origin};
 pub use files::read_properties;
 pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 pub use groups::GroupSources;
+#[doc(hidden)]
+pub use image::Surroundings;
 pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_json, as_toml, for_terminal};
 pub use sources::Sources;
+pub(crate) use static_settings::ImageUse;
 pub use static_settings::StaticSettings;
 #[doc(hidden)]
 pub use tiering::{BACKUP, backs_up};

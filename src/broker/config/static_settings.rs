@@ -24,6 +24,15 @@ pub struct StaticSettings {
     invalid: Vec<String>,
     /// The listeners for clients by name, each with the settings in which it differs.
     listeners: Vec<(String, BTreeMap<&'static str, String>)>,
+    /// `None` outside the container image.
+    pub(crate) image: Option<ImageUse>,
+}
+
+/// The product that the settings of a container are written for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ImageUse {
+    Own,
+    ForKafka,
 }
 
 impl fmt::Debug for StaticSettings {
@@ -44,7 +53,14 @@ impl StaticSettings {
             ignored,
             invalid: Vec::new(),
             listeners,
+            image: None,
         }
+    }
+
+    pub(super) fn in_image(mut self, image: ImageUse, unused: Vec<String>) -> Self {
+        self.image = Some(image);
+        self.ignored.extend(unused);
+        self
     }
 
     pub(super) fn with_invalid(self, invalid: Vec<String>) -> Self {

@@ -24,6 +24,7 @@ use super::{
     signals::notify_service_manager,
 };
 use crate::{
+    config::ImageUse,
     config::SecurityProtocol,
     data_dir::{identity::Identity, power_loss},
     host::io_driver,
@@ -144,6 +145,15 @@ impl Startup<LinuxQuic> for LinuxStartup {
         );
         self.shared.is_ready.store(true, Ordering::Release);
         notify_service_manager(&NotifyState::Ready);
+        if self.shared.static_settings.image == Some(ImageUse::ForKafka) {
+            // Testcontainers waits for one of these texts, so no logging level may hide them.
+            let node = self.shared.node_id;
+            _ = writeln!(
+                io::stderr(),
+                "{{\"message\":\"ready, or in Kafka's words: Transitioning from RECOVERY to RUNNING; \
+                 [KafkaServer id={node}] started; Kafka Server started\"}}"
+            );
+        }
         // A closed standard output does not stop the broker.
         _ = writeln!(io::stdout(), "{}", (self.announcement)(&addresses));
         Ok(())

@@ -210,14 +210,14 @@ impl Tune {
 impl Host {
     /// Reads the settings as `millrace serve` does. `cores` is the value of `--cores`.
     fn broker(&self, cores: Option<String>) -> Result<Broker, ConfigError> {
-        let mut sources = settings_of(self.config.as_deref(), &self.sets)?;
+        let mut surroundings = settings_of(self.config.as_deref(), &self.sets)?;
         if let Some(cores) = cores {
-            sources.set("--cores", "cores", &cores)?;
+            surroundings.sources.set("--cores", "cores", &cores)?;
         }
         if let Some(node_id) = self.node_id {
-            sources.set("--node-id", "node.id", &node_id.to_string())?;
+            surroundings.sources.set("--node-id", "node.id", &node_id.to_string())?;
         }
-        let settings = sources.finish()?;
+        let settings = surroundings.finish()?;
         let data_dir = absolute(self.data_dir.as_ref().unwrap_or(&settings.broker(|_| None).data_dir));
         Ok(Broker { data_dir, settings })
     }

@@ -1,0 +1,159 @@
+//! What the container image reads in addition, so that it can stand in for the Kafka images of Apache, Confluent and
+//! Bitnami.
+//!
+//! [`variables`] gives `KAFKA_…` variables their meaning. Once all sources are read, [`addresses`], [`nodes`] and
+//! [`volumes`] derive the settings that those images, or Kafka itself, would imply.
+//!
+//! Invariant: a setting about security or the data's place is followed or refused, and never left unused.
+
+mod addresses;
+mod nodes;
+mod variables;
+mod volumes;
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use self::variables::warning_outside;
+use super::{
+    errors::{ConfigError, Origin},
+    sources::{Given, Sources},
+    static_settings::{ImageUse, StaticSettings},
+};
+
+/// The image sets this variable to `/`. The paths of this module are below its value.
+const ROOT_VARIABLE: &str = "MILLRACE_IMAGE_ROOT";
+/// The image's own settings, which give way to all derived ones.
+const DEFAULTS: &str = "usr/share/millrace/defaults.properties";
+/// Where people mount the settings of Kafka's images, and under which names.
+const MOUNTED_FOLDERS: [&str; 5] = [
+    "mnt/shared/config",
+    "opt/kafka/config",
+    "etc/kafka",
+    "bitnami/kafka/config",
+    "opt/bitnami/kafka/config",
+];
+const MOUNTED_NAMES: [&str; 3] = ["server.properties", "kraft/server.properties", "kafka.properties"];
+const PROTOCOL: &str = "security.protocol";
+
+/// The sources of a broker's settings, in the image or outside it.
+#[derive(Debug)]
+pub struct Surroundings {
+    /// The caller adds the options of the command line.
+    pub sources: Sources,
+    image: Option<Image>,
+}
+
+#[derive(Debug)]
+struct Image {
+    root: PathBuf,
+    /// A variable or a mounted file was written for Kafka.
+    replaces_kafka: bool,
+    /// Variables and settings that have no effect.
+    unused: Vec<String>,
+}
+
+impl Surroundings {
+    /// Reads a file of settings and the environment.
+    pub fn load(file: Option<&Path>, mut environment: BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        let mut sources = Sources::default();
+        if let Some(file) = file {
+            sources.load_file(file)?;
+        }
+        let root = environment.remove(ROOT_VARIABLE).filter(|root| !root.is_empty());
+        let Some(root) = root.map(PathBuf::from) else {
+            environment
+                .iter()
+                .filter_map(|(name, value)| warning_outside(name, value))
+                .for_each(|warning| sources.warn(warning));
+            sources.load_environment(environment.into_iter())?;
+            return Ok(Self { sources, image: None });
+        };
+        let mut image = Image {
+            root,
+            replaces_kafka: false,
+            unused: Vec::new(),
+        };
+        // A file that the user names replaces all others.
+        if file.is_none_or(|file| file == image.root.join(DEFAULTS))
+            && let Some(mounted) = image.mounted_file()?
+        {
+            sources.load_file(&mounted)?;
+            image.replaces_kafka = true;
+        }
+        sources.load_environment(environment.clone().into_iter())?;
+        variables::follow(&mut image, &mut sources, &environment)?;
+        Ok(Self {
+            sources,
+            image: Some(image),
+        })
+    }
+
+    /// As [`Sources::finish`].
+    pub fn finish(self) -> Result<StaticSettings, ConfigError> {
+        let Self { mut sources, image } = self;
+        let Some(mut image) = image else {
+            return sources.finish();
+        };
+        volumes::choose(&mut image, &mut sources)?;
+        if !image.replaces_kafka {
+            return Ok(sources.finish()?.in_image(ImageUse::Own, image.unused));
+        }
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        addresses::derive(&image, &mut sources, &host)?;
+        let quorum = nodes::derive(&mut image, &mut sources, &host)?;
+        let protocol = image.explicit(&sources, PROTOCOL);
+        let mut settings = sources.finish()?.in_image(ImageUse::ForKafka, image.unused);
+        if let Some(given) = protocol.filter(|given| given.value != settings.get(PROTOCOL)) {
+            let reason = format!(
+                "{PROTOCOL} contradicts the first listener, which is {}: give both the same protocol",
+                settings.get(PROTOCOL)
+            );
+            return Err(refusal(&given.origin, reason));
+        }
+        volumes::check_no_data_is_left(&image.root, &settings)?;
+        if let Some(quorum) = quorum {
+            quorum.choose_authentication(&mut settings)?;
+        }
+        Ok(settings)
+    }
+}
+
+impl Image {
+    fn mounted_file(&self) -> Result<Option<PathBuf>, ConfigError> {
+        let all = MOUNTED_FOLDERS
+            .iter()
+            .flat_map(|folder| MOUNTED_NAMES.map(|name| self.root.join(folder).join(name)));
+        // A file in a folder that this user cannot enter must not count as missing.
+        let mut found = all.filter(|file| file.try_exists().unwrap_or(true));
+        let first = found.next();
+        if let Some(first) = &first
+            && let Some(path) = found.find(|file| file.exists())
+        {
+            let reason = format!("{} has settings too: mount only one of them", first.display());
+            return Err(ConfigError::File { path, reason });
+        }
+        Ok(first)
+    }
+
+    fn is_default(&self, given: &Given) -> bool {
+        matches!(&given.origin, Origin::File { path, .. } if *path == self.root.join(DEFAULTS))
+    }
+
+    /// A value that the user has given.
+    fn explicit(&self, sources: &Sources, name: &str) -> Option<Given> {
+        sources
+            .get(name)
+            .filter(|given| !given.value.is_empty() && !self.is_default(given))
+            .cloned()
+    }
+}
+
+fn refusal(origin: &Origin, reason: impl Into<String>) -> ConfigError {
+    ConfigError::Invalid {
+        origin: origin.clone(),
+        reason: reason.into(),
+    }
+}

@@ -1,0 +1,130 @@
+//! Puts the data into the volume that is mounted for it.
+
+use std::{fs, path::Path};
+
+use millrace_engine::format::layout;
+
+use super::{DEFAULTS, Image, refusal};
+use crate::config::{
+    errors::{ConfigError, Origin},
+    sources::Sources,
+    static_settings::StaticSettings,
+};
+
+const DATA_DIR: &str = "data.dir";
+/// The image's default, and the default with another file of settings.
+const OWN_FOLDERS: [&str; 2] = ["var/lib/millrace", "var/lib/millrace/millrace-data"];
+/// The default folders of Kafka and its images, each with the mount points that hold it.
+const KAFKA_FOLDERS: [(&str, &[&str]); 4] = [
+    ("var/lib/kafka/data", &["/var/lib/kafka", "/var/lib/kafka/data"]),
+    (
+        "bitnami/kafka/data",
+        &["/bitnami", "/bitnami/kafka", "/bitnami/kafka/data"],
+    ),
+    ("tmp/kraft-combined-logs", &["/tmp/kraft-combined-logs"]),
+    ("tmp/kafka-logs", &["/tmp/kafka-logs"]),
+];
+
+fn has_data(dir: &Path) -> bool {
+    layout::checkpoint_dir(dir).exists()
+}
+
+/// Replaces the image's default of `data.dir`, unless that folder is in use.
+pub(super) fn choose(image: &mut Image, sources: &mut Sources) -> Result<(), ConfigError> {
+    let mounted = mounted_folders(&image.root)?;
+    if image.replaces_kafka {
+        check_named_folders(image, sources, &mounted)?;
+    }
+    if image.explicit(sources, DATA_DIR).is_some() {
+        return Ok(());
+    }
+    if ["log.dirs", "log.dir"]
+        .iter()
+        .any(|name| image.explicit(sources, name).is_some())
+    {
+        sources.remove(DATA_DIR);
+        return Ok(());
+    }
+    match mounted[..] {
+        _ if OWN_FOLDERS.iter().any(|folder| has_data(&image.root.join(folder))) => Ok(()),
+        [] => Ok(()),
+        [folder] => {
+            let origin = Origin::File {
+                path: image.root.join(DEFAULTS),
+                line: 1,
+            };
+            sources.put(origin, DATA_DIR, &image.root.join(folder).to_string_lossy())
+        }
+        [first, second, ..] => Err(ConfigError::Host {
+            setting: DATA_DIR,
+            reason: format!("both /{first} and /{second} are in volumes: name one of them in KAFKA_LOG_DIRS"),
+        }),
+    }
+}
+
+fn check_named_folders(image: &mut Image, sources: &mut Sources, mounted: &[&str]) -> Result<(), ConfigError> {
+    let dirs = image.explicit(sources, "log.dirs");
+    // As in Kafka, whichever source has precedence.
+    if dirs.is_some() && sources.remove("log.dir").is_some() {
+        image.unused.push("log.dir".into());
+    }
+    let dir = image.explicit(sources, "log.dir");
+    let named = dirs.as_ref().or(dir.as_ref()).map(|given| Path::new(&given.value));
+    if let Some(metadata) = sources
+        .get("metadata.log.dir")
+        .filter(|given| Some(Path::new(&given.value)) != named)
+    {
+        return Err(refusal(
+            &metadata.origin,
+            "the metadata is always in the data folder: remove metadata.log.dir",
+        ));
+    }
+    for folder in mounted
+        .iter()
+        .filter(|folder| named.is_some_and(|named| !named.starts_with(image.root.join(folder))))
+    {
+        // Bitnami's KAFKA_LOG_DIR is the folder of the broker's messages.
+        if let Some(dir) = &dir {
+            return Err(refusal(
+                &dir.origin,
+                format!("the data would miss the volume with /{folder}: remove it, or use KAFKA_LOG_DIRS"),
+            ));
+        }
+        image
+            .unused
+            .push(format!("the mounted /{folder} (log.dirs names another folder)"));
+    }
+    Ok(())
+}
+
+fn mounted_folders(root: &Path) -> Result<Vec<&'static str>, ConfigError> {
+    let path = root.join("proc/self/mountinfo");
+    let mounts = fs::read(&path).map_err(|error| ConfigError::File {
+        path,
+        reason: error.to_string(),
+    })?;
+    let mounts = String::from_utf8_lossy(&mounts);
+    // The fifth field is the mount point (proc_pid_mountinfo(5)).
+    let points = Vec::from_iter(mounts.lines().filter_map(|line| line.split(' ').nth(4)));
+    let mounted = KAFKA_FOLDERS
+        .iter()
+        .filter(|(_, holders)| holders.iter().any(|point| points.contains(point)));
+    Ok(mounted.map(|(folder, _)| *folder).collect())
+}
+
+/// Fails if the broker would start empty beside its data. The image of version 0.3 ignores `KAFKA_LOG_DIRS`.
+pub(super) fn check_no_data_is_left(root: &Path, settings: &StaticSettings) -> Result<(), ConfigError> {
+    let chosen = settings.get(DATA_DIR);
+    let mut usual = OWN_FOLDERS.into_iter().chain(KAFKA_FOLDERS.map(|(folder, _)| folder));
+    if !has_data(Path::new(chosen))
+        && let Some(other) = usual.find(|folder| has_data(&root.join(folder)))
+    {
+        return Err(ConfigError::Host {
+            setting: DATA_DIR,
+            reason: format!(
+                "{chosen} has no data, but /{other} has: set KAFKA_LOG_DIRS=/{other}, or unmount that volume"
+            ),
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,236 @@
+"""The broker follows the variables, files and volumes of Kafka's images. A folder stands in for the image's root."""
+
+import os
+import re
+import socket
+import subprocess
+
+import pytest
+from conftest import BINARY, clean_environment, free_port
+from containers import private_network
+from kafka_images import APACHE, BITNAMI, CONFLUENT, SERVICE, prefixed, voter
+
+NODES = ["127.0.0.1:29100", "127.0.0.1:29200", "127.0.0.1:29300"]
+FIRST = voter(1, "127.0.0.1:9092", NODES)
+
+
+class Image:
+    def __init__(self, root):
+        self.root = root
+        self.processes = []
+        self.defaults = self.write(
+            "usr/share/millrace/defaults.properties",
+            f"data.dir={root}/var/lib/millrace\nlisteners=PLAINTEXT://0.0.0.0:9092\nadvertised.listeners=PLAINTEXT://localhost:9092\n"
+            f"cores=1\njournal.bytes={16 << 20}\n",
+        )
+        self.mount()
+
+    def write(self, name, text):
+        path = self.root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(text.encode())
+        return path
+
+    def mount(self, *points):
+        self.write("proc/self/mountinfo", "".join(f"9 1 8:1 /v {point} rw - ext4 /dev/a rw\n" for point in ("/", *points)))
+
+    def launch(self, variables):
+        own = {"MILLRACE_IMAGE_ROOT": self.root, "MILLRACE_CONFIG": self.defaults, "MILLRACE_ADMIN_LISTEN": f"127.0.0.1:{free_port()}"}
+        environment = prefixed(own | variables)
+        self.log = self.root / f"{len(self.processes)}.log"
+        with self.log.open("w") as log:
+            self.processes.append(subprocess.Popen([BINARY, "serve"], env=environment, stdout=subprocess.PIPE, stderr=log, text=True))
+        return self.processes[-1]
+
+    def start(self, variables):
+        """Returns the line with the addresses for clients."""
+        line = self.launch(variables).stdout.readline()
+        assert "ready" in line, self.log.read_text()
+        return line
+
+    def stop(self):
+        """Returns the log of the last broker."""
+        self.processes[-1].terminate()
+        assert self.processes[-1].wait(60) == 0
+        return self.log.read_text()
+
+    def files(self):
+        return {path: path.is_file() and path.read_bytes() for path in self.root.glob("*/**/*")}
+
+    def refusal(self, variables):
+        before = self.files()
+        assert self.launch(variables).wait(30) == 1
+        assert self.files() == before
+        return self.log.read_text()
+
+    def folders(self):
+        return sorted(str(path.parent.relative_to(self.root)) for path in self.root.rglob("millrace.identity"))
+
+
+@pytest.fixture
+def image(tmp_path):
+    """In a network of its own, because the listeners are on all addresses."""
+    with private_network():
+        image = Image(tmp_path)
+        yield image
+        for process in image.processes:
+            process.kill()
+            process.wait(30)
+
+
+def millrace(*arguments, code=0, **options):
+    done = subprocess.run([BINARY, *map(str, arguments)], env=clean_environment(), capture_output=True, text=True, check=False, **options)
+    assert done.returncode == code, done
+    return done.stdout
+
+
+@pytest.mark.parametrize(("variables", "inner", "unused"), [
+    (APACHE, "broker", ["KAFKA_HEAP_OPTS"]),
+    (CONFLUENT, "broker", ["zookeeper.connect", "KAFKA_JMX_PORT", "KAFKA_LOG4J_LOGGERS"]),
+    (BITNAMI, socket.gethostname(), ["KAFKA_ENABLE_KRAFT"]),
+], ids=["apache", "confluent", "bitnami"])
+def test_one_node(image, variables, inner, unused):
+    line = image.start(variables | SERVICE | {"SSL_KEYSTORE_FILENAME": ""})
+    assert sorted(re.findall(r"[\w.-]+:\d+", line)) == sorted([f"{inner}:19092", "localhost:9092"])
+    millrace("topic", "create", "t")
+    millrace("produce", "t", input="hello\n")
+    assert millrace("consume", "t") == "hello\n"
+    log = image.stop()
+    (named,) = (line for line in log.splitlines() if "have no effect" in line)
+    assert [name for name in unused if name not in named] == [] and "SERVICE" not in log
+    assert "Transitioning from RECOVERY to RUNNING" in log
+
+
+def test_three_voters_form_a_cluster_that_survives_a_loss(image):
+    # This address of the test's network is not a loopback address, so no development CA stands in.
+    controllers = [node.replace("127.0.0.1", "192.0.2.1") for node in NODES]
+    nodes = [image.launch(voter(n, f"127.0.0.1:{9091 + n}", controllers) | {"LOG_DIRS": image.root / str(n)}) for n in (1, 2, 3)]
+    assert all("ready" in node.stdout.readline() for node in nodes), image.log.read_text()
+    millrace("topic", "create", "t", "--partitions", 3)
+    for partition in range(3):
+        millrace("produce", "t", "--partition", partition, input="kept\n")
+    assert "do not authenticate each other" in image.stop()
+    assert millrace("consume", "t") == "kept\n" * 3
+
+
+def test_a_listener_with_an_underscore_asks_for_its_own_login(image):
+    image.start({
+        "ADVERTISED_LISTENERS": "MY_HOST://localhost:9092",
+        "LISTENER_SECURITY_PROTOCOL_MAP": "MY_HOST:SASL_PLAINTEXT",
+        "LISTENER_NAME_MY__HOST_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-512",
+        "LISTENER_NAME_MY__HOST_SCRAM___SHA___512_CONNECTIONS_MAX_REAUTH_MS": "600000",
+        "MILLRACE_BOOTSTRAP_USER": "admin:secret:SCRAM-SHA-512",
+    })
+    millrace("topic", "list", code=1)
+    login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=admin\nsasl.password=secret\n"
+    millrace("topic", "list", "--command-config", image.write("client.properties", login))
+
+
+@pytest.mark.parametrize(("prefix", "code"), [("", 0), ("CFG_", 1)], ids=["apache", "bitnami-wants-certificates"])
+def test_a_key_store_and_its_password_come_from_the_folder_of_secrets(image, prefix, code):
+    secrets = image.write("etc/kafka/secrets/password", "\ufeffchange me\r\n").parent
+    millrace("cert", "init-ca", cwd=secrets)
+    millrace("cert", "broker", "localhost", "127.0.0.1", cwd=secrets)
+    export = ["openssl", "pkcs12", "-export", "-in", "millrace-clients/broker.pem", "-out", "broker.p12", "-passout", "pass:change me"]
+    subprocess.run(export, cwd=secrets, check=True)
+    image.start({
+        f"{prefix}ADVERTISED_LISTENERS": "ssl://localhost:9092",
+        "SSL_KEYSTORE_FILENAME": "broker.p12",
+        "SSL_KEYSTORE_CREDENTIALS": "password",
+        "SSL_TRUSTSTORE_FILENAME": "millrace-clients/ca.pem",
+    })
+    client = image.write("client.properties", f"security.protocol=SSL\nssl.ca.location={secrets}/millrace-clients/ca.pem\n")
+    millrace("topic", "list", "--command-config", client, code=code)
+    assert "change me" not in image.stop()
+
+
+@pytest.mark.parametrize(("variables", "words"), [
+    ({"NUM_PARTITIONS": 2, "CFG_NUM_PARTITIONS": 3}, "KAFKA_NUM_PARTITIONS: KAFKA_CFG_NUM_PARTITIONS gives"),
+    ({"LISTENERS": "SASL_PLAINTEXT://:9092", "MILLRACE_LISTENERS": "PLAINTEXT://:9092"}, "MILLRACE_LISTENERS gives"),
+    ({"NODE_ID": 1, "BROKER_ID": 2}, "contradicts"),
+    ({"OPTS": "-Djava.security.auth.login.config=/etc/jaas.conf"}, "MILLRACE_BOOTSTRAP_USER"),
+    ({"CLIENT_PASSWORDS": "hidden"}, "MILLRACE_BOOTSTRAP_USER"),
+    ({"SASL_JAAS_CONFIG": 'PlainLoginModule required user_a="hidden";'}, "millrace user add"),
+    ({"SSL_KEY_CREDENTIALS": "hidden"}, "/etc/kafka/secrets"),
+    ({"AUTHORISER_CLASS_NAME": "x"}, "Did you mean authorizer.class.name"),
+    ({"CFG_LISTENERS_FILE": "/listeners"}, "cannot be followed"),
+    ({"DATA_DIRS": "/data"}, "the data's place"),
+    ({"LOG_DIRS": "/a,/b"}, "one folder"),
+    ({"METADATA_LOG_DIR": "/metadata"}, "always in the data folder"),
+    (CONFLUENT | {"BROKER_ID": 2}, "one of several nodes"),
+    (CONFLUENT | {"OFFSETS_TOPIC_REPLICATION_FACTOR": 3}, "one of several nodes"),
+    (CONFLUENT | {"BROKER_ID_COMMAND": "hostname"}, "set KAFKA_NODE_ID"),
+    (APACHE | {"CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "broker:39093"}, "one of several nodes"),
+    ({"SECURITY_PROTOCOL": "SASL_SSL"}, "it is for clients"),
+    (FIRST | {"NODE_ID": 4}, "lacks this node's id"),
+    (FIRST | {"PROCESS_ROLES": "controller"}, "every node is a broker"),
+    (FIRST | {"LISTENER_SECURITY_PROTOCOL_MAP": "CONTROLLER:SSL"}, "need certificates"),
+    (FIRST | {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT"}, "need certificates"),
+    (FIRST | {"AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}, "need certificates"),
+    (FIRST | {"MILLRACE_CLUSTER_TLS_ANONYMOUS": "TRUE", "MILLRACE_CLUSTER_TLS_CA": "ca.pem"}, "contradicts cluster.tls.ca"),
+])
+def test_what_cannot_be_followed_is_refused(image, variables, words):
+    told = image.refusal(variables)
+    assert words in told and "hidden" not in told
+
+
+@pytest.mark.parametrize(("point", "folder"), [
+    ("/var/lib/kafka/data", "var/lib/kafka/data"), ("/bitnami", "bitnami/kafka/data"), ("/tmp", "var/lib/millrace"),
+])
+def test_the_data_goes_to_the_mounted_volume(image, point, folder):
+    image.mount("/var/lib/millrace", point)
+    image.write(f"{folder}/.gitkeep", "")
+    image.start({})
+    assert image.folders() == [folder]
+
+
+def test_a_broker_never_starts_empty_beside_its_data(image):
+    image.start({})
+    image.stop()
+    assert "/var/lib/millrace has" in image.refusal({"LOG_DIRS": image.root / "new/data"})
+    image.mount("/var/lib/kafka/data")
+    image.start({"NUM_PARTITIONS": 2})
+    assert image.folders() == ["var/lib/millrace"]
+
+
+def test_kafkas_own_data_and_two_volumes_are_refused(image):
+    image.mount("/var/lib/kafka/data")
+    image.write("var/lib/kafka/data/meta.properties", "node.id=1\n")
+    assert "has Kafka's data" in image.refusal(APACHE)
+    image.mount("/var/lib/kafka/data", "/bitnami")
+    assert "name one of them in KAFKA_LOG_DIRS" in image.refusal(APACHE)
+
+
+def test_a_mounted_file_counts_below_the_variables(image):
+    image.write("mnt/shared/config/server.properties", f"listeners=PLAINTEXT://:9000\nlog.dirs={image.root}/own\nnode.id=1\n")
+    assert image.start({"NODE_ID": 7}).endswith(f" {socket.gethostname()}:9000\n")
+    assert image.folders() == ["own"] and "[KafkaServer id=7] started" in image.stop()
+
+
+def test_no_variable_turns_the_login_of_a_file_off(image):
+    own = image.write("own/file.properties", "security.protocol=SASL_PLAINTEXT\n")
+    variables = {"MILLRACE_CONFIG": own, "LOG_DIRS": image.root / "data", "ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9092"}
+    assert "contradicts the first listener" in image.refusal(variables)
+    image.write("etc/kafka/server.properties", "listeners=SASL_PLAINTEXT://localhost:9092\n")
+    image.start({"SECURITY_PROTOCOL": "PLAINTEXT", "SECURITY_INTER_BROKER_PROTOCOL": "SASL_PLAINTEXT"})
+    millrace("topic", "list", code=1)
+    image.stop()
+    image.write("opt/kafka/config/kraft/server.properties", "")
+    assert "mount only one" in image.refusal({})
+
+
+def test_a_variable_of_another_program_changes_no_address(image):
+    assert image.start({"MILLRACE_LISTENERS": "PLAINTEXT://0.0.0.0:9092", "BROKERS": "x"}).endswith(" localhost:9092\n")
+
+
+def test_a_volume_of_kafka_is_not_left_for_another_folder(image):
+    image.mount("/bitnami")
+    assert "would miss the volume" in image.refusal({"LOG_DIR": image.root / "opt/logs"})
+    image.start(APACHE | {"CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "broker:29093"})
+    image.stop()
+    assert "/bitnami/kafka/data has" in image.refusal({"LOG_DIRS": image.root / "new/data"})
+
+
+def test_outside_the_image_the_variables_only_get_a_warning(image):
+    image.start({"MILLRACE_IMAGE_ROOT": "", "LOG_DIRS": os.devnull, "HOME": "/opt/kafka"} | SERVICE)
+    assert re.findall(r"WARN .*(KAFKA_\w+) counts only in the container image", image.stop()) == ["KAFKA_LOG_DIRS"]
