@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use millrace_engine::format::layout;
+
 use super::{
     container::{Limit, MEMORY_DEFAULT},
     cpu_plan,
@@ -13,6 +15,20 @@ use crate::config::{MEMORY_MIN, StaticSettings};
 const SHARD_MEMORY: u64 = 256 << 20;
 /// With less memory than this, a shard's journal is below 8 MiB and its read cache below 6 MiB.
 const SHARD_MEMORY_TIGHT: u64 = MEMORY_MIN / 2;
+/// A container without limits is usually one of many on its host, as in a test.
+const UNLIMITED_CONTAINER_SHARDS: usize = 2;
+
+/// The shards that have a checkpoint in a data folder, as `START-SHARD.checkpoint`.
+fn earlier_shards(data_dir: &Path) -> usize {
+    let shard = |name: &str| name.strip_suffix(".checkpoint")?.split_once('-')?.1.parse::<u16>().ok();
+    let files = layout::checkpoint_dir(data_dir)
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten();
+    let shards = files.filter_map(|file| shard(file.file_name().to_str()?));
+    shards.max().map_or(0, |last| usize::from(last) + 1)
+}
 
 /// The number of shards and the memory of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +54,12 @@ impl Sizing {
             0 => settings.cores,
             listed => listed,
         };
-        Self::choose(cpu_plan::default_shards(topology), cores, memory, limit)
+        let mut default_shards = cpu_plan::default_shards(topology);
+        let has_cpu_limit = topology.quota.is_some() || topology.allowed.len() < topology.online.len();
+        if given.image.is_some() && !has_cpu_limit && memory.is_none() {
+            default_shards = default_shards.min(UNLIMITED_CONTAINER_SHARDS.max(earlier_shards(&settings.data_dir)));
+        }
+        Self::choose(default_shards, cores, memory, limit)
     }
 
     /// `cores` and `memory` are the settings: 0 and `None` if they were not given.
@@ -80,6 +101,31 @@ impl Sizing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_container_without_limits_has_two_shards_unless_its_folder_has_had_more() {
+        let dir = tempfile::tempdir().expect("temporary folder");
+        let mut host = Topology::read(dir.path());
+        host.online = Vec::from_iter(0..64);
+        host.allowed = host.online.clone();
+        let limit = Limit {
+            bytes: 64 << 30,
+            by: String::new(),
+        };
+        let mut given = StaticSettings::default();
+        given.set_host_default("data.dir", &dir.path().to_string_lossy());
+        assert_eq!(Sizing::on(&host, &given, Some(&limit)).shards, 63);
+        given.image = Some(crate::config::ImageUse::Own);
+        let shards = |host: &Topology| Sizing::on(host, &given, Some(&limit)).shards;
+        assert_eq!(shards(&host), 2);
+        host.quota = Some(8.0);
+        assert_eq!(shards(&host), 7);
+        host.quota = None;
+        let checkpoints = layout::checkpoint_dir(dir.path());
+        std::fs::create_dir(&checkpoints).expect("created");
+        std::fs::write(checkpoints.join("0000000003-0062.checkpoint"), "").expect("written");
+        assert_eq!(shards(&host), 63);
+    }
 
     #[test]
     fn memory_follows_the_shards_and_the_shards_follow_the_memory() {
