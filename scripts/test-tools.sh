@@ -2,7 +2,7 @@
 # Installs what scripts/test.sh needs into a folder, and for root by apt-get. What is there already
 # stays. What this machine cannot have is left out, and its tests are skipped.
 #
-# usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [api] [model] [s3] [containers]
+# usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [api] [model] [s3] [containers] [arm64]
 #        scripts/test-tools.sh FOLDER has:PROGRAM | check:PART_OF_TEST_SH
 set -euo pipefail
 WORK=$(realpath -m "$1")
@@ -14,6 +14,8 @@ SEAWEEDFS=4.18
 HELM=4.2.0
 KUBERNETES=1.34.3
 ETCD=3.4.16
+COMPOSE=5.5.1
+ACTIONLINT=1.7.12
 # Each version reads the rustdoc JSON of only a few versions of Rust. This one reads that of 1.95.
 CARGO_SEMVER_CHECKS=0.51.0
 # Programs and files that the part `clients` installs by apt-get.
@@ -25,6 +27,8 @@ declare -A PACKAGE_OF=(
   [cc]="gcc libc6-dev" [c++]=g++ [mvn]=maven
   [promtool]=prometheus [systemd-analyze]=systemd [dpkg-deb]=dpkg
   [/usr/lib/podman/netavark]=netavark [/usr/lib/podman/aardvark-dns]=aardvark-dns
+  [aarch64-linux-gnu-gcc]=gcc-aarch64-linux-gnu [/usr/aarch64-linux-gnu/lib/libc.a]=libc6-dev-arm64-cross
+  [qemu-aarch64]=qemu-user
 )
 
 # Whether the first number that a command prints is at least this one.
@@ -287,6 +291,18 @@ containers() {
   conda_package kubernetes-server "$KUBERNETES"
   conda_package kubernetes-client "$KUBERNETES"
   conda_package etcd "$ETCD"
+  conda_package docker-compose "$COMPOSE"
+  conda_package actionlint "$ACTIONLINT"
+  local modules=testcontainers-modules
+  jars $modules
+  python_packages "$WORK/$modules/python" tests/compat/$modules/requirements.txt
+  go build -C tests/compat/$modules -buildvcs=false -o "$WORK/$modules/start-go" .
+}
+
+arm64() {
+  local program
+  for program in aarch64-linux-gnu-gcc /usr/aarch64-linux-gnu/lib/libc.a qemu-aarch64; do install_package $program; done
+  rustup --quiet target add aarch64-unknown-linux-gnu
 }
 
 for part in "$@"; do
@@ -298,8 +314,9 @@ for part in "$@"; do
     model) install_package spin ;;
     s3) conda_package seaweedfs "$SEAWEEDFS" ;;
     containers) containers ;;
+    arm64) arm64 ;;
     has:*) has "${part#*:}" ;;
     check:*) check "${part#*:}" ;;
-    *) echo "test-tools.sh: there are lint, python, clients, api, model, s3 and containers, and no $part" >&2; exit 2 ;;
+    *) echo "test-tools.sh: there are lint, python, clients, api, model, s3, containers and arm64, and no $part" >&2; exit 2 ;;
   esac
 done

@@ -113,6 +113,7 @@ class Podman:
         with tempfile.TemporaryDirectory(dir=self.folder) as name:
             context = pathlib.Path(name)
             shutil.copytree(ROOT / "scripts/container", context / "scripts/container")
+            shutil.copy(ROOT / ".dockerignore", context)
             (context / "target/release").mkdir(parents=True)
             shutil.copy(BINARY, context / "target/release/millrace")
             self("build", "--pull-never", "--network=none", "--layers=false", "--tag", IMAGE, *options,
@@ -148,7 +149,7 @@ def private_podman():
         podman = Podman(pathlib.Path(folder), holder.pid)
         podman("import", "--change", "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", base, BASE_IMAGE)
         podman("network", "create", "--subnet", SUBNET, NETWORK)
-        podman.build_image()
+        podman.build_image("--build-arg", "PROGRAM=given")
         yield podman
 
 

@@ -1,0 +1,10 @@
+"""Starts an image with Testcontainers, prints its address, and stops it at the end of the input."""
+
+import sys
+
+from testcontainers.community.kafka import KafkaContainer
+
+container = KafkaContainer(sys.argv[-1])
+with container.with_kraft() if sys.argv[1] == "kraft" else container as kafka:
+    print(kafka.get_bootstrap_server(), flush=True)
+    sys.stdin.read()
