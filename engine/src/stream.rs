@@ -4,6 +4,7 @@
 //! first fetch the buffer's old cache lines, and displace data that is needed next.
 
 /// Shorter copies are faster with ordinary stores.
+#[cfg(any(target_arch = "x86_64", test))]
 const STREAMED_MIN: usize = 2 << 10;
 
 /// Copies `from` to `to`, which have the same length.
