@@ -9,6 +9,7 @@
 
 pub mod greeting;
 #[cfg(target_os = "linux")]
+#[cfg_attr(all(test, millrace_loom), path = "ring/loom_memory.rs")]
 mod memory;
 #[cfg(target_os = "linux")]
 mod ring;

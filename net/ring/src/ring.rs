@@ -1,16 +1,16 @@
 //! A byte stream in each direction through shared memory.
 
+#[cfg(not(all(test, millrace_loom)))]
+use std::sync::atomic::{AtomicU32, fence};
 use std::{
     io::{self, IoSlice},
     mem::MaybeUninit,
     os::fd::{AsFd, OwnedFd},
-    sync::atomic::{
-        AtomicU32,
-        Ordering::{Acquire, Relaxed, Release, SeqCst},
-        fence,
-    },
+    sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst},
 };
 
+#[cfg(all(test, millrace_loom))]
+use loom::sync::atomic::{AtomicU32, fence};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
@@ -243,7 +243,10 @@ impl Ring {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, millrace_loom))]
+mod orderings;
+
+#[cfg(all(test, not(millrace_loom)))]
 mod tests {
     use std::{
         io::ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, WouldBlock},

@@ -58,7 +58,7 @@ pub fn receive_welcome(socket: impl AsFd, proof: &Proof) -> io::Result<Option<Ri
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(millrace_loom)))]
 mod tests {
     use std::{io::Write, os::unix::net::UnixStream};
 
