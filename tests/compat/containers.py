@@ -143,7 +143,8 @@ def private_podman():
     with (
         private_network(),
         tempfile.TemporaryDirectory(dir=DISK, prefix="millrace-test-") as folder,
-        subprocess.Popen(unshare, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as holder,
+        # In its own session, so that it outlives Ctrl-C and the containers can be removed.
+        subprocess.Popen(unshare, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True) as holder,
     ):
         assert holder.stdout.readline() == "ready\n"
         podman = Podman(pathlib.Path(folder), holder.pid)
