@@ -1,0 +1,108 @@
+#!/bin/sh
+# What runs in a broker's pod. The StatefulSet sets the variables.
+set -eu
+host=$POD_NAME.$SERVICE.$POD_NAMESPACE.svc
+tls=/etc/millrace-tls
+users=/etc/millrace-users
+
+fail() {
+  echo "pod.sh: $1" >&2
+  exit 1
+}
+
+need() { # FILE, REMEDY
+  [ -s "$1" ] || fail "$1 is missing or empty: $2"
+}
+
+set_cluster() {
+  export MILLRACE_NODE_ID="$node"
+  export MILLRACE_BROKER_RACK="${POD_ZONE:-$POD_NAME}"
+  export MILLRACE_CLUSTER_TLS_CA=/etc/millrace/ca.pem
+  export MILLRACE_CLUSTER_TLS_CERT="/etc/millrace/node-$node.pem"
+  export MILLRACE_CLUSTER_TLS_KEY="/etc/millrace/node-$node.key"
+  need "$MILLRACE_CLUSTER_TLS_CERT" \
+    "add nodes with 'helm upgrade', or put the files of 'millrace cluster issue --node-id $node' in your Secret"
+  # A later node joins through the founders.
+  case ,$MILLRACE_PEERS in
+    *,$node@*) ;;
+    *) MILLRACE_PEERS=$MILLRACE_PEERS,$node@$POD_NAME.$SERVICE:9192 ;;
+  esac
+}
+
+set_listeners() {
+  case $POD_IP in
+    *:*) any='[::]' ;;
+    *) any=0.0.0.0 ;;
+  esac
+  export MILLRACE_CLUSTER_LISTEN="$any:9192"
+  export MILLRACE_ADMIN_LISTEN="$any:9644"
+  export MILLRACE_LISTENERS="$PROTOCOL://$any:9092"
+  export MILLRACE_ADVERTISED_LISTENERS="$PROTOCOL://$host:9092"
+  [ -n "${OUTSIDE_HOST:-}" ] || return 0
+  outside=$(echo "$OUTSIDE_HOST" | sed "s/{n}/$ordinal/g"):${OUTSIDE_PORT:-$((FIRST_NODE_PORT + ordinal))}
+  export MILLRACE_LISTENER_SECURITY_PROTOCOL_MAP="$PROTOCOL:$PROTOCOL,OUTSIDE:$PROTOCOL"
+  MILLRACE_LISTENERS=$MILLRACE_LISTENERS,OUTSIDE://$any:9094
+  MILLRACE_ADVERTISED_LISTENERS=$MILLRACE_ADVERTISED_LISTENERS,OUTSIDE://$outside
+}
+
+set_certificate() {
+  for key in tls.crt tls.key ca.crt; do
+    need $tls/$key "add the key $key to the Secret that secrets.tls names"
+  done
+  # The broker reloads a renewed certificate only from a file that also has the key.
+  if [ -s $tls/tls-combined.pem ]; then
+    export MILLRACE_SSL_KEYSTORE_LOCATION=$tls/tls-combined.pem
+  else
+    MILLRACE_SSL_KEYSTORE_KEY=$(cat $tls/tls.key)
+    MILLRACE_SSL_KEYSTORE_CERTIFICATE_CHAIN=$(cat $tls/tls.crt)
+    export MILLRACE_SSL_KEYSTORE_KEY MILLRACE_SSL_KEYSTORE_CERTIFICATE_CHAIN
+  fi
+}
+
+set_first_user() {
+  need $users/admin "add the key admin, with a password, to the Secret that secrets.users names"
+  password=$(cat $users/admin)
+  case $password in
+    ' '* | *' ' | *[[:cntrl:]]*)
+      fail "no client file can hold the password of admin: remove its outer spaces and control characters" ;;
+  esac
+  export MILLRACE_BOOTSTRAP_USER="admin:$password:SCRAM-SHA-256"
+}
+
+serve() {
+  ordinal=${POD_NAME##*-}
+  node=$((ordinal + 1))
+  set_cluster
+  set_listeners
+  [ "$PROTOCOL" = PLAINTEXT ] || set_certificate
+  [ "$PROTOCOL" != SASL_SSL ] || set_first_user
+  exec millrace serve "$@"
+}
+
+client_settings() {
+  echo "security.protocol=$PROTOCOL"
+  [ "$PROTOCOL" = PLAINTEXT ] || echo "ssl.ca.location=$tls/ca.crt"
+  [ "$PROTOCOL" = SASL_SSL ] || return 0
+  printf 'sasl.mechanism=SCRAM-SHA-256\nsasl.username=admin\nsasl.password='
+  sed 's/\\/&&/g' $users/admin
+}
+
+admin() {
+  millrace "$@" --bootstrap "$host:9092" --command-config /dev/fd/3 3<<END
+$(client_settings)
+END
+}
+
+add_users() {
+  [ "$PROTOCOL" = SASL_SSL ] || return 0
+  for file in "$users"/*; do
+    [ "$file" = $users/admin ] || admin user add "${file##*/}" --password-file "$file"
+  done
+}
+
+case ${1:-} in
+  serve | admin) "$@" ;;
+  add-users) add_users ;;
+  finish-start) admin cluster wait --timeout 5s; add_users ;;
+  *) echo "usage: pod.sh admin COMMAND… | add-users | serve [OPTIONS…] | finish-start" >&2; exit 2 ;;
+esac

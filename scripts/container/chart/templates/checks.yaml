@@ -1,0 +1,70 @@
+{{- /* Refuses values that contradict each other. The schema could, but without naming a remedy. */}}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" .Release.Name) }}
+  {{- fail "the release's name becomes a host name: begin it with a letter, and use no dot and at most 52 characters" }}
+{{- end }}
+
+{{- /* An upgrade that forgets the values would otherwise open the cluster to everybody. */}}
+{{- $protocol := include "millrace.protocol" . }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+  {{- range (first .spec.template.spec.containers).env }}
+    {{- if and (eq .name "PROTOCOL") (ne .value $protocol) }}
+      {{- $cause := printf "clients use %s, and these values would change that to %s" .value $protocol }}
+      {{- fail (print $cause ": keep secrets.tls and secrets.users, or first delete the StatefulSet, whose volumes stay") }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- with .Values }}
+{{- $settings := .settings | default dict }}
+{{- if and .secrets.users (not .secrets.tls) }}
+  {{- fail "logins need TLS: set secrets.tls beside secrets.users" }}
+{{- end }}
+{{- if and .secrets.users .prometheus.podMonitor (not .prometheus.loginSecret) }}
+  {{- fail "with secrets.users, metrics need a password: set prometheus.loginSecret" }}
+{{- end }}
+{{- if and .secrets.users (not (get $settings "sasl.enabled.mechanisms" | default "SCRAM-SHA-256" | contains "SCRAM-SHA-256")) }}
+  {{- fail "the pods log in with SCRAM-SHA-256: add it to sasl.enabled.mechanisms" }}
+{{- end }}
+{{- if hasKey (.podLabels | default dict) "app" }}
+  {{- fail "the label app selects the pods: remove it from podLabels" }}
+{{- end }}
+
+{{- if .outside.host }}
+  {{- if not .secrets.users }}
+    {{- fail "outside.host would let anyone read and delete all topics: set secrets.tls and secrets.users" }}
+  {{- end }}
+  {{- if and (eq .outside.type "LoadBalancer") (gt (int .replicas) 1) (not (contains "{n}" .outside.host)) }}
+    {{- fail "each pod's load balancer needs its own name: put {n} in outside.host, as in kafka-{n}.example.org" }}
+  {{- end }}
+  {{- if and (eq .outside.type "NodePort") .outside.sourceRanges }}
+    {{- fail "only a load balancer enforces outside.sourceRanges: remove them, or set outside.type=LoadBalancer" }}
+  {{- end }}
+  {{- if eq (get $settings "core.endpoints" | toString) "true" }}
+    {{- fail "a pod has only one port to the outside: remove core.endpoints from settings, or remove outside.host" }}
+  {{- end }}
+{{- end }}
+
+{{- $owners := dict
+  `(node|broker)\.id|peers|cluster\.listen` "replicas"
+  `cluster\.tls\.(ca|cert|key)` "secrets.nodes"
+  `data\.dir|log\.dirs?|journal\.dir` "data and journal"
+  `(advertised\.)?listeners|advertise|(kafka|admin)\.listen|listener\.security\.protocol\.map` "secrets.tls and outside"
+  `(admin\.)?security\.protocol|ssl\.keystore\..*|ssl\.client\.auth|authorizer\.class\.name` "secrets.tls and secrets.users"
+}}
+{{- $places := dict }}
+{{- range keys $settings }}{{ $_ := set $places . "settings" }}{{ end }}
+{{- range .env }}
+  {{- if eq (toString .name) "MILLRACE_CONFIG" }}
+    {{- fail "the chart would override the listeners and security of MILLRACE_CONFIG: remove it from env, and use settings" }}
+  {{- else if hasPrefix "MILLRACE_" (toString .name) }}
+    {{- $_ := set $places (trimPrefix "MILLRACE_" .name | lower | replace "_" ".") "env" }}
+  {{- end }}
+{{- end }}
+{{- range $name, $place := $places }}
+  {{- range $pattern, $owner := $owners }}
+    {{- if regexMatch (printf "^(%s)$" $pattern) $name }}
+      {{- fail (printf "the pods' probes, ports and volumes depend on %s: remove it from %s, and use %s" $name $place $owner) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}

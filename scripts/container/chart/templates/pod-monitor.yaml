@@ -1,0 +1,35 @@
+{{- if .Values.prometheus.podMonitor -}}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{ toJson .Values.prometheus.labels }}
+spec:
+  selector:
+    matchLabels: {app: {{ .Release.Name }}}
+  podMetricsEndpoints:
+    {{- range $job, $path := dict "millrace" "/metrics" "millrace-partitions" "/metrics/partitions" }}
+    - port: metrics
+      path: {{ $path }}
+      {{- if eq $job "millrace-partitions" }}
+      interval: 1m
+      {{- end }}
+      relabelings:
+        # The alerts in scripts/observability expect this job.
+        - {targetLabel: job, replacement: {{ $job }}}
+        # A pod's address changes with each restart.
+        - {targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+      {{- with $.Values.secrets.tls }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ $.Release.Name }}.{{ $.Release.Namespace }}.svc
+        ca:
+          secret: {name: {{ quote . }}, key: ca.crt}
+      {{- end }}
+      {{- if $.Values.secrets.users }}
+      basicAuth:
+        username: {name: {{ quote $.Values.prometheus.loginSecret }}, key: username}
+        password: {name: {{ quote $.Values.prometheus.loginSecret }}, key: password}
+      {{- end }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,89 @@
+# docs/kubernetes.md has examples. All objects are named after the release, here NAME.
+
+# Push the image to your registry, and name it here.
+image: millrace
+imagePullSecrets: []
+
+# The number of nodes. Pod NAME-0 is node 1. Drain a node before you take it away.
+replicas: 3
+
+# With the static CPU manager, a pod with whole CPUs has them for itself.
+resources:
+  requests: {cpu: "2", memory: 2Gi}
+  limits: {cpu: "2", memory: 2Gi}
+
+# Each node's volumes. An empty storageClass is the default one.
+data:
+  size: 100Gi
+  storageClass: ""
+journal:
+  # Without a size, the journal is on the data volume.
+  size: ""
+  storageClass: ""
+
+# A seccomp profile that allows io_uring, as a path below /var/lib/kubelet/seccomp on every host.
+# Without one, the brokers run on epoll, which is slower.
+seccompProfile: ""
+
+# Names of Secrets that you make.
+secrets:
+  # For TLS between the nodes: ca.pem, node-N.pem and node-N.key. If it is empty, the chart makes them.
+  nodes: ""
+  # For TLS to clients: tls.crt, tls.key and ca.crt.
+  tls: ""
+  # For logins and ACLs: each key is a user, and its value the password. `admin` must be one of them.
+  users: ""
+  # Files for /etc/millrace-keys. If it is empty, NAME-keys is used if that exists.
+  keys: ""
+
+# A Service for each pod, for clients outside Kubernetes. It needs secrets.users.
+outside:
+  # What those clients connect to. {n} is the number of the pod. Without a host there is no access.
+  host: ""
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The port of each load balancer.
+  port: 9094
+  # With NodePort, pod n has this port plus n.
+  firstNodePort: 30940
+  # The networks that a load balancer admits, or all.
+  sourceRanges: []
+  # Their values may have {n}, too.
+  annotations: {}
+
+objectStore:
+  # s3://, gs:// or az://, with the bucket and a prefix.
+  url: ""
+  region: ""
+  endpoint: ""
+  # `file` is the key `store` of secrets.keys, `workload` the pod's role, and `instance` the host's.
+  credentials: file
+
+prometheus:
+  # It needs the Prometheus operator.
+  podMonitor: false
+  labels: {}
+  # With secrets.users: a Secret with the `username` and `password` of a user who may describe the cluster.
+  loginSecret: ""
+
+# Lets Kubernetes evict only one pod at a time.
+disruptionBudget: true
+# Turn it off only for a trial on fewer hosts than nodes.
+onePodPerHost: true
+# Whether a pod waits, rather than run in a zone that has more pods than another.
+requireEvenZones: false
+
+# Other settings of the brokers, such as `num.partitions: 8`.
+settings: {}
+
+# The pods' user and the volumes' group. With null, the platform chooses, as OpenShift does.
+uid: 10001
+
+# These go into the pods as they are.
+env: []
+nodeSelector: {}
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+serviceAccountName: ""
+tolerations: []
