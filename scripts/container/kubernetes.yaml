@@ -1,7 +1,11 @@
-# Three brokers in Kubernetes: clients in the cluster connect to millrace.NAMESPACE.svc:9092.
+# @generated from the chart by `scripts/container/manifest.sh > scripts/container/kubernetes.yaml`.
 #
-# Before, once: the certificates of the nodes, and the seccomp profile on every host, in
-# /var/lib/kubelet/seccomp/millrace.json (the default profiles forbid io_uring).
+# Three brokers in Kubernetes: clients in the cluster connect to millrace.NAMESPACE.svc:9092, and
+# whoever reaches that port may do anything. For TLS, users and access from outside, use the chart
+# (docs/kubernetes.md), because the probes must change with them.
+#
+# Before you apply this file, push the image to your registry and name it below. Copy seccomp.json to
+# /var/lib/kubelet/seccomp/millrace.json on every host, and make the certificates of the nodes:
 #
 #   millrace cluster init-ca && for n in 1 2 3; do millrace cluster issue --node-id $n; done
 #   kubectl create secret generic millrace-nodes --from-file=millrace-ca/ca.pem \
@@ -11,11 +15,136 @@
 # file and a mirror's client file. For the role of a pod, see docs/object-stores.md.
 #
 #   kubectl create secret generic millrace-keys --from-file=store=CREDENTIALS-FILE
-#
-# The brokers advertise names that resolve only in this Kubernetes cluster. A client or a standby's mirror
-# outside it needs another listener, with an address for each pod (docs/security.md).
-#
-# Whoever reaches port 9092 may do anything: see docs/security.md for users, TLS and ACLs.
+---
+# Source: millrace/templates/disruption-budget.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: millrace
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: millrace}
+
+---
+# Source: millrace/templates/script.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: millrace-script
+data:
+  pod.sh: |
+    #!/bin/sh
+    # What runs in a broker's pod. The StatefulSet sets the variables.
+    set -eu
+    host=$POD_NAME.$SERVICE.$POD_NAMESPACE.svc
+    tls=/etc/millrace-tls
+    users=/etc/millrace-users
+
+    fail() {
+      echo "pod.sh: $1" >&2
+      exit 1
+    }
+
+    need() { # FILE, REMEDY
+      [ -s "$1" ] || fail "$1 is missing or empty: $2"
+    }
+
+    set_cluster() {
+      export MILLRACE_NODE_ID="$node"
+      export MILLRACE_BROKER_RACK="${POD_ZONE:-$POD_NAME}"
+      export MILLRACE_CLUSTER_TLS_CA=/etc/millrace/ca.pem
+      export MILLRACE_CLUSTER_TLS_CERT="/etc/millrace/node-$node.pem"
+      export MILLRACE_CLUSTER_TLS_KEY="/etc/millrace/node-$node.key"
+      need "$MILLRACE_CLUSTER_TLS_CERT" \
+        "add nodes with 'helm upgrade', or put the files of 'millrace cluster issue --node-id $node' in your Secret"
+      # A later node joins through the founders.
+      case ,$MILLRACE_PEERS in
+        *,$node@*) ;;
+        *) MILLRACE_PEERS=$MILLRACE_PEERS,$node@$POD_NAME.$SERVICE:9192 ;;
+      esac
+    }
+
+    set_listeners() {
+      case $POD_IP in
+        *:*) any='[::]' ;;
+        *) any=0.0.0.0 ;;
+      esac
+      export MILLRACE_CLUSTER_LISTEN="$any:9192"
+      export MILLRACE_ADMIN_LISTEN="$any:9644"
+      export MILLRACE_LISTENERS="$PROTOCOL://$any:9092"
+      export MILLRACE_ADVERTISED_LISTENERS="$PROTOCOL://$host:9092"
+      [ -n "${OUTSIDE_HOST:-}" ] || return 0
+      outside=$(echo "$OUTSIDE_HOST" | sed "s/{n}/$ordinal/g"):${OUTSIDE_PORT:-$((FIRST_NODE_PORT + ordinal))}
+      export MILLRACE_LISTENER_SECURITY_PROTOCOL_MAP="$PROTOCOL:$PROTOCOL,OUTSIDE:$PROTOCOL"
+      MILLRACE_LISTENERS=$MILLRACE_LISTENERS,OUTSIDE://$any:9094
+      MILLRACE_ADVERTISED_LISTENERS=$MILLRACE_ADVERTISED_LISTENERS,OUTSIDE://$outside
+    }
+
+    set_certificate() {
+      for key in tls.crt tls.key ca.crt; do
+        need $tls/$key "add the key $key to the Secret that secrets.tls names"
+      done
+      # The broker reloads a renewed certificate only from a file that also has the key.
+      if [ -s $tls/tls-combined.pem ]; then
+        export MILLRACE_SSL_KEYSTORE_LOCATION=$tls/tls-combined.pem
+      else
+        MILLRACE_SSL_KEYSTORE_KEY=$(cat $tls/tls.key)
+        MILLRACE_SSL_KEYSTORE_CERTIFICATE_CHAIN=$(cat $tls/tls.crt)
+        export MILLRACE_SSL_KEYSTORE_KEY MILLRACE_SSL_KEYSTORE_CERTIFICATE_CHAIN
+      fi
+    }
+
+    set_first_user() {
+      need $users/admin "add the key admin, with a password, to the Secret that secrets.users names"
+      password=$(cat $users/admin)
+      case $password in
+        ' '* | *' ' | *[[:cntrl:]]*)
+          fail "no client file can hold the password of admin: remove its outer spaces and control characters" ;;
+      esac
+      export MILLRACE_BOOTSTRAP_USER="admin:$password:SCRAM-SHA-256"
+    }
+
+    serve() {
+      ordinal=${POD_NAME##*-}
+      node=$((ordinal + 1))
+      set_cluster
+      set_listeners
+      [ "$PROTOCOL" = PLAINTEXT ] || set_certificate
+      [ "$PROTOCOL" != SASL_SSL ] || set_first_user
+      exec millrace serve "$@"
+    }
+
+    client_settings() {
+      echo "security.protocol=$PROTOCOL"
+      [ "$PROTOCOL" = PLAINTEXT ] || echo "ssl.ca.location=$tls/ca.crt"
+      [ "$PROTOCOL" = SASL_SSL ] || return 0
+      printf 'sasl.mechanism=SCRAM-SHA-256\nsasl.username=admin\nsasl.password='
+      sed 's/\\/&&/g' $users/admin
+    }
+
+    admin() {
+      millrace "$@" --bootstrap "$host:9092" --command-config /dev/fd/3 3<<END
+    $(client_settings)
+    END
+    }
+
+    add_users() {
+      [ "$PROTOCOL" = SASL_SSL ] || return 0
+      for file in "$users"/*; do
+        [ "$file" = $users/admin ] || admin user add "${file##*/}" --password-file "$file"
+      done
+    }
+
+    case ${1:-} in
+      serve | admin) "$@" ;;
+      add-users) add_users ;;
+      finish-start) admin cluster wait --timeout 5s; add_users ;;
+      *) echo "usage: pod.sh admin COMMAND… | add-users | serve [OPTIONS…] | finish-start" >&2; exit 2 ;;
+    esac
+
+---
+# Source: millrace/templates/service.yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -28,16 +157,9 @@ spec:
   ports:
     - {name: kafka, port: 9092}
     - {name: metrics, port: 9644}
+
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: millrace
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app: millrace}
----
+# Source: millrace/templates/statefulset.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -46,46 +168,52 @@ spec:
   serviceName: millrace
   replicas: 3
   podManagementPolicy: Parallel
+  # A node that was taken away without a drain may have the only copy of a record.
+  persistentVolumeClaimRetentionPolicy: {whenScaled: Retain, whenDeleted: Retain}
   selector:
     matchLabels: {app: millrace}
   template:
     metadata:
-      labels: {app: millrace}
+      labels:
+        app: millrace
+      annotations:
+        # Another script restarts the pods.
+        checksum/script: "af15b368ea2fbd73f245a856ad82191ce1bb942b5dcac8a9e5b0549c1d3703c6"
     spec:
       # It includes preStop. The stop then moves leaderships away and writes everything to segments.
       terminationGracePeriodSeconds: 240
       # Variables of Services called millrace-… would look like settings.
       enableServiceLinks: false
+      automountServiceAccountToken: false
       securityContext:
-        runAsUser: 10001
         runAsNonRoot: true
+        runAsUser: 10001
         fsGroup: 10001
         # Otherwise each start of a pod first changes the group and mode of every segment.
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: Localhost, localhostProfile: millrace.json}
+        seccompProfile: {type: Localhost, localhostProfile: "millrace.json"}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: millrace}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: millrace}
       containers:
         - name: millrace
-          # Push the image to your registry, and name it here.
-          image: millrace
-          command: [sh, -c]
+          image: "millrace"
+          command: [/chart/pod.sh]
           args:
-            - |
-              node=$((${HOSTNAME##*-} + 1))
-              case $POD_IP in *:*)
-                export MILLRACE_LISTENERS='PLAINTEXT://[::]:9092'
-                export MILLRACE_CLUSTER_LISTEN='[::]:9192' MILLRACE_ADMIN_LISTEN='[::]:9644'
-              esac
-              exec millrace serve --node-id $node --set broker.rack=$HOSTNAME \
-                --set advertised.listeners=PLAINTEXT://$HOSTNAME.millrace.$POD_NAMESPACE.svc:9092 \
-                --set cluster.tls.cert=/etc/millrace/node-$node.pem \
-                --set cluster.tls.key=/etc/millrace/node-$node.key
+            - serve
           env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
             # Clients in other namespaces can resolve a broker's name only with its namespace.
             - name: POD_NAMESPACE
               valueFrom:
@@ -94,11 +222,14 @@ spec:
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
-            - {name: MILLRACE_CLUSTER_LISTEN, value: "0.0.0.0:9192"}
+            # Kubernetes 1.35 and later copy this label from the host (KEP-4742).
+            - name: POD_ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            - {name: SERVICE, value: millrace}
+            - {name: PROTOCOL, value: PLAINTEXT}
             - name: MILLRACE_PEERS
               value: 1@millrace-0.millrace:9192,2@millrace-1.millrace:9192,3@millrace-2.millrace:9192
-            - {name: MILLRACE_CLUSTER_TLS_CA, value: /etc/millrace/ca.pem}
-            - {name: MILLRACE_ADMIN_LISTEN, value: "0.0.0.0:9644"}
             - {name: MILLRACE_DEFAULT_REPLICATION_FACTOR, value: "3"}
             - {name: MILLRACE_MIN_INSYNC_REPLICAS, value: "2"}
           ports:
@@ -106,39 +237,50 @@ spec:
             - {name: cluster, containerPort: 9192, protocol: UDP}
             - {name: liveness, containerPort: 9192, protocol: TCP}
             - {name: metrics, containerPort: 9644}
+          # A new pod is not ready until all replicas are in sync, which holds back the next restart
+          # or eviction. It serves meanwhile, and is never killed for taking long.
+          startupProbe:
+            exec:
+              command: [/chart/pod.sh, finish-start]
+            periodSeconds: 5
+            timeoutSeconds: 120
+            failureThreshold: 2147483647
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: /readyz, port: metrics, scheme: HTTP}
           livenessProbe:
-            httpGet: {path: /livez, port: metrics}
-            # Recovery reads the journal.
-            initialDelaySeconds: 60
+            httpGet: {path: /livez, port: metrics, scheme: HTTP}
             # For preStop and the stop together, when a shard hangs or a disk has failed.
             terminationGracePeriodSeconds: 150
           lifecycle:
             preStop:
               exec:
-                # The replicas of the pod that was restarted before may still have to catch up. Clients
-                # that log in need --command-config here, too. `timeout` also ends a request to a node
-                # that hangs, so that the rest of the grace period is left for the stop.
-                command: [timeout, 90s, millrace, cluster, wait, --timeout, 85s]
+                # A replica may also have fallen behind without a restart. `timeout` leaves the rest
+                # of the grace period for the stop.
+                command: [timeout, 90s, /chart/pod.sh, admin, cluster, wait, --timeout, 85s]
           resources:
-            # With the static CPU manager, a pod with whole CPUs has them for itself.
-            requests: {cpu: "2", memory: 2Gi}
-            limits: {cpu: "2", memory: 2Gi}
+            limits:
+              cpu: "2"
+              memory: 2Gi
+            requests:
+              cpu: "2"
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          # Without subPath, so that a change of a Secret reaches the running broker.
           volumeMounts:
             - {name: data, mountPath: /var/lib/millrace}
+            - {name: script, mountPath: /chart, readOnly: true}
             - {name: certificates, mountPath: /etc/millrace, readOnly: true}
-            # Without subPath, so that a change of the Secret reaches the running broker.
             - {name: keys, mountPath: /etc/millrace-keys, readOnly: true}
       volumes:
-        - name: keys
-          secret: {secretName: millrace-keys, optional: true, defaultMode: 0440}
+        - name: script
+          configMap: {name: millrace-script, defaultMode: 0555}
         - name: certificates
-          secret: {secretName: millrace-nodes, defaultMode: 0440}
+          secret: {secretName: "millrace-nodes", defaultMode: 0440}
+        - name: keys
+          secret: {secretName: "millrace-keys", optional: true, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data

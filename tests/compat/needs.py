@@ -15,7 +15,7 @@ import subprocess
 import pytest
 
 TOOLS_SCRIPT = pathlib.Path(__file__).resolve().parents[2] / "scripts/test-tools.sh"
-OPTIONAL = {"curl", "ip", "java", "jq", "kcat", "keytool", "node", "openssl", "promtool", "unshare"}
+OPTIONAL = {"curl", "helm", "ip", "java", "jq", "kcat", "keytool", "node", "openssl", "promtool", "unshare"}
 # The same on all architectures.
 IO_URING_SETUP = 425
 IO_URING_PARAMS_BYTES = 120

@@ -1,4 +1,4 @@
-"""The systemd unit, the image and the Kubernetes manifest follow the rules of their platforms."""
+"""The systemd unit and the image follow the rules of their platforms."""
 
 import os
 import pathlib
@@ -6,16 +6,14 @@ import re
 import shutil
 import subprocess
 import tempfile
-import textwrap
 
 import pytest
-from conftest import BINARY, ROOT, clean_environment, free_port
+from conftest import ROOT, free_port
 from pki import millrace, refusal
 from store_doctor import URL, doctor
 
 UNIT = (ROOT / "scripts/systemd/millrace.service").read_text()
 IMAGE = (ROOT / "scripts/container/Containerfile").read_text()
-MANIFEST = (ROOT / "scripts/container/kubernetes.yaml").read_text()
 OWN_GROUP = "admits only the broker's own group"
 
 
@@ -66,10 +64,6 @@ def test_the_image_has_root_certificates_and_exposes_only_ports_that_can_be_reac
     assert re.search(r"(?m)^EXPOSE (.*)", IMAGE)[1].split() == re.findall(r"0\.0\.0\.0:(\d+)", defaults)
 
 
-def start_script():
-    return textwrap.dedent(re.search(r"(?s)args:\n +- \|\n(.*?)\n +env:", MANIFEST)[1])
-
-
 def test_doctor_warns_of_a_store_that_the_unit_makes_read_only(tmp_path):
     units, data, store = tmp_path / "units", tmp_path / "data", tmp_path / "old records"
     for made in (units / "millrace.service.d", data, store):
@@ -86,29 +80,6 @@ def test_doctor_warns_of_a_store_that_the_unit_makes_read_only(tmp_path):
     assert warnings(f"ReadWritePaths={data}\n{advice}") == []
     assert warnings(f"{advice}\nReadWritePaths=\nReadWritePaths=-{data}") == [warning]
     assert warnings(f"ReadWritePaths={data}\nProtectSystem=full") == []
-
-
-@pytest.mark.parametrize(("address", "expected"), [("10.0.0.1", []), ("fd00::1", ["PLAINTEXT://[::]:9092", "[::]:9192", "[::]:9644"])])
-def test_a_pod_with_an_ipv6_address_listens_on_ipv6(address, expected):
-    assert re.search(r"name: POD_IP\s+valueFrom:\s+fieldRef: \{fieldPath: status.podIP\}", MANIFEST)
-    script = start_script().partition("exec millrace")[0] + "printenv MILLRACE_LISTENERS MILLRACE_CLUSTER_LISTEN MILLRACE_ADMIN_LISTEN || :"
-    assert subprocess.check_output(["sh", "-c", script], env={"HOSTNAME": "millrace-0", "POD_IP": address}, text=True).split() == expected
-
-
-def test_a_pod_advertises_a_name_that_resolves_in_other_namespaces():
-    assert re.search(r"name: POD_NAMESPACE\s+valueFrom:\s+fieldRef: \{fieldPath: metadata.namespace\}", MANIFEST)
-    script = start_script().replace("exec millrace", "echo")
-    words = subprocess.check_output(["sh", "-c", script], env={"HOSTNAME": "millrace-2", "POD_NAMESPACE": "shop"}, text=True)
-    assert "--node-id 3 " in words and "advertised.listeners=PLAINTEXT://millrace-2.millrace.shop.svc:9092 " in words
-
-
-def test_pre_stop_leaves_a_minute_of_every_grace_period_for_the_stop(make_broker):
-    command = re.search(r"(?s)preStop:.*?command: \[(.*?)\]", MANIFEST)[1].split(", ")
-    assert command[0] == "timeout"
-    periods = [int(seconds) for seconds in re.findall(r"terminationGracePeriodSeconds: (\d+)", MANIFEST)]
-    assert int(command[1].removesuffix("s")) + 60 <= min(periods)
-    environment = clean_environment() | {"MILLRACE_BOOTSTRAP": make_broker(settings={"cores": 1}).bootstrap}
-    subprocess.run([BINARY if word == "millrace" else word for word in command], env=environment, check=True)
 
 
 def test_ports_of_cores_that_reach_the_cluster_port_are_refused_before_the_node_joins(tmp_path):

@@ -1,0 +1,191 @@
+"""What the Helm chart renders and refuses. test_chart_cluster.py runs it."""
+
+import base64
+import os
+import re
+import subprocess
+
+import pytest
+import yaml
+from chart import CHART, MANIFEST, RELEASED_MANIFEST, ZONE, command_of, container_of, environment_for, helm, objects_in, variables_of
+from conftest import BINARY, ROOT, VERSION
+from needs import need
+
+TLS = {"secrets": {"tls": "tls"}}
+USERS = {"secrets": {"tls": "tls", "users": "users"}}
+OUTSIDE = USERS | {"outside": {"host": "kafka-{n}.example.org"}}
+TLS_FILES = ["millrace-tls/tls.crt", "millrace-tls/tls.key", "millrace-tls/ca.crt"]
+FILES = ["millrace/node-5.pem", "millrace-users/admin", *TLS_FILES]
+
+
+def render(values):
+    done = helm("template", "--namespace=shop", "kafka", values=values)
+    assert done.returncode == 0, done.stderr
+    return objects_in(done.stdout)
+
+
+def pod_of(objects):
+    return objects["StatefulSet/kafka"]["spec"]["template"]
+
+
+def start_fifth_pod(folder, objects, address="10.0.0.1", zone="", files=FILES, text="secret"):
+    """With `folder` for /etc, and a `millrace` that prints its variables and arguments."""
+    for name in files:
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_text(text)
+    (folder / "bin").mkdir()
+    (folder / "bin/millrace").write_text('#!/bin/sh\nenv\nprintf "%s\\n" "$@"\n')
+    (folder / "bin/millrace").chmod(0o755)
+    script = objects["ConfigMap/kafka-script"]["data"]["pod.sh"].replace("/etc/", f"{folder}/")
+    pod = pod_of(objects) | {"metadata": {"name": "kafka-4", "namespace": "shop", "labels": {ZONE: zone}}}
+    variables = variables_of(pod, address) | {"PATH": f"{folder}/bin:{os.defpath}"}
+    return subprocess.run(["sh", "-c", script, *command_of(pod, variables)], env=variables, check=False, capture_output=True, text=True)
+
+
+def settings_of(started):
+    assert started.returncode == 0, started.stderr
+    found = re.findall(r"(?m)^(?:MILLRACE_|--set=)(.*?)=(.*)", started.stdout)
+    return {name.lower().replace("_", "."): value for name, value in found}
+
+
+@pytest.fixture(scope="module")
+def default():
+    return render({})
+
+
+@pytest.fixture(scope="module")
+def secure():
+    return render(OUTSIDE | {
+        "replicas": 5,
+        "journal": {"size": "2Gi"},
+        "objectStore": {"url": "s3://logs/shop", "region": "eu-west-1"},
+        "prometheus": {"podMonitor": True, "loginSecret": "scraper"},
+        "settings": {"log.retention.bytes": 10**12, "auto.create.topics.enable": False, "super.users": "User:$(SERVICE)"},
+    })
+
+
+def test_the_manifest_is_current():
+    need("helm")
+    printed = subprocess.check_output([ROOT / "scripts/container/manifest.sh"], env=environment_for(), text=True)
+    assert printed == MANIFEST.read_text(), "run scripts/container/manifest.sh > scripts/container/kubernetes.yaml"
+
+
+def test_the_manifest_keeps_what_a_running_cluster_depends_on():
+    def fixed_parts(manifest):
+        objects = objects_in(manifest.read_text())
+        objects.pop("ConfigMap/millrace-script", None)
+        spec = objects.pop("StatefulSet/millrace")["spec"]
+        immutable = [spec[field] for field in ("serviceName", "selector", "podManagementPolicy", "volumeClaimTemplates")]
+        pod = spec["template"]["spec"]
+        secrets = {volume["name"]: volume["secret"] for volume in pod["volumes"] if "secret" in volume}
+        return objects, immutable, secrets, pod["securityContext"]
+
+    assert fixed_parts(MANIFEST) == fixed_parts(RELEASED_MANIFEST)
+
+
+def test_the_chart_has_the_version_of_the_broker():
+    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
+    assert chart["version"] == chart["appVersion"] == VERSION
+
+
+def test_the_documented_values_render():
+    examples = re.findall(r"(?s)```yaml\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text())
+    assert {"Service/kafka-0", "PodMonitor/kafka"} <= render(yaml.safe_load("".join(examples))).keys()
+
+
+def test_no_values_need_nothing_on_the_hosts_and_publish_nothing(default):
+    assert pod_of(default)["spec"]["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+    assert [found["spec"].get("clusterIP") for found in default.values() if found["kind"] == "Service"] == ["None"]
+
+
+def test_more_nodes_get_certificates_and_restart_no_pod(default):
+    objects = render({"replicas": 5})
+    assert pod_of(objects) == pod_of(default)
+    keys = [name for name, text in objects["Secret/kafka-nodes"]["data"].items() if b"PRIVATE KEY" in base64.b64decode(text)]
+    assert keys == [f"node-{node}.key" for node in range(1, 6)]
+
+
+def test_the_probes_follow_the_clients_to_tls(default, secure):
+    for objects, scheme in [(default, "HTTP"), (render(TLS), "HTTPS"), (secure, "HTTPS")]:
+        for probe in ("readinessProbe", "livenessProbe"):
+            assert container_of(pod_of(objects))[probe]["httpGet"]["scheme"] == scheme
+
+
+def test_prometheus_logs_in_over_tls(secure):
+    endpoints = secure["PodMonitor/kafka"]["spec"]["podMetricsEndpoints"]
+    found = [(endpoint["path"], endpoint["scheme"], endpoint["basicAuth"]["password"]["name"]) for endpoint in endpoints]
+    assert found == [("/metrics", "https", "scraper"), ("/metrics/partitions", "https", "scraper")]
+
+
+def test_pre_stop_leaves_a_minute_of_every_grace_period_for_the_stop(default):
+    pod = pod_of(default)
+    program, limit, *_ = container_of(pod)["lifecycle"]["preStop"]["exec"]["command"]
+    assert program == "timeout"
+    for owner in (pod["spec"], container_of(pod)["livenessProbe"]):
+        assert int(limit.removesuffix("s")) + 60 <= owner["terminationGracePeriodSeconds"]
+
+
+@pytest.mark.parametrize(("pod", "expected"), [
+    ({}, {"node.id": "5", "peers": "1@kafka-0.kafka:9192,2@kafka-1.kafka:9192,3@kafka-2.kafka:9192,5@kafka-4.kafka:9192"}),
+    ({}, {"advertised.listeners": "PLAINTEXT://kafka-4.kafka.shop.svc:9092", "broker.rack": "kafka-4"}),
+    ({"zone": "east"}, {"broker.rack": "east"}),
+    ({"address": "fd00::1"}, {"listeners": "PLAINTEXT://[::]:9092", "cluster.listen": "[::]:9192", "admin.listen": "[::]:9644"}),
+])
+def test_a_pod_derives_its_settings_from_its_place(default, tmp_path, pod, expected):
+    assert expected.items() <= settings_of(start_fifth_pod(tmp_path, default, **pod)).items()
+
+
+def test_values_become_settings_that_the_broker_knows(secure, tmp_path):
+    settings = settings_of(start_fifth_pod(tmp_path, secure, files=[*FILES, "millrace-tls/tls-combined.pem"]))
+    assert settings.items() >= {
+        ("advertised.listeners", "SASL_SSL://kafka-4.kafka.shop.svc:9092,OUTSIDE://kafka-4.example.org:9094"),
+        ("ssl.keystore.location", f"{tmp_path}/millrace-tls/tls-combined.pem"),
+        ("remote.storage.url", "s3://logs/shop"),
+        ("remote.storage.credentials.file", "/etc/millrace-keys/store"),
+        ("log.retention.bytes", "1000000000000"),
+        ("auto.create.topics.enable", "false"),
+        ("super.users", "User:admin;User:$(SERVICE)"),
+    }
+    known = set(re.findall(r"\w[\w.]*", subprocess.check_output([BINARY, "settings"], text=True)))
+    assert settings.keys() - known <= {"bootstrap.user", "listeners", "advertised.listeners", "listener.security.protocol.map"}
+
+
+@pytest.mark.parametrize("missing", FILES)
+def test_a_pod_names_the_key_that_a_secret_lacks(secure, tmp_path, missing):
+    started = start_fifth_pod(tmp_path, secure, files=set(FILES) - {missing})
+    assert (started.returncode, started.stdout) == (1, "")
+    assert f"{missing} is missing or empty: add " in started.stderr
+
+
+@pytest.mark.parametrize("password", [" secret", "secret \n", "secret\r\n", "two\nlines"])
+def test_no_cluster_is_founded_with_a_password_that_its_pods_cannot_use(secure, tmp_path, password):
+    started = start_fifth_pod(tmp_path, secure, text=password)
+    assert (started.returncode, started.stdout) == (1, "") and "remove its outer spaces" in started.stderr
+
+
+@pytest.mark.parametrize(("values", "message"), [
+    ({"replicas": 0}, "replicas"),
+    ({"replicaCount": 3}, "replicaCount"),
+    ({"secrets": {"user": "users"}}, "user"),
+    ({"data": {"size": "100GB"}}, "size"),
+    ({"settings": {"num": {"partitions": 8}}}, "num"),
+    ({"settings": {"security.protocol": "SSL"}}, "remove it from settings, and use secrets.tls"),
+    ({"settings": {"log.dirs": "/data"}}, "remove it from settings, and use data"),
+    ({"env": [{"name": "MILLRACE_SECURITY_PROTOCOL", "value": "SSL"}]}, "remove it from env, and use secrets.tls"),
+    ({"env": [{"name": "MILLRACE_CONFIG", "value": "/file"}]}, "remove it from env, and use settings"),
+    ({"podLabels": {"app": "other"}}, "remove it from podLabels"),
+    ({"secrets": {"users": "users"}}, "set secrets.tls"),
+    (OUTSIDE | TLS, "would let anyone"),
+    (OUTSIDE | {"settings": {"core.endpoints": True}}, "remove core.endpoints"),
+    (USERS | {"outside": {"host": "kafka.example.org"}}, "put {n} in outside.host"),
+    (USERS | {"outside": {"host": "example.org", "type": "NodePort", "sourceRanges": ["192.0.2.0/24"]}}, "only a load balancer"),
+    (USERS | {"prometheus": {"podMonitor": True}}, "set prometheus.loginSecret"),
+    (USERS | {"settings": {"sasl.enabled.mechanisms": "PLAIN"}}, "add it to sasl.enabled.mechanisms"),
+])
+def test_wrong_values_are_refused(values, message):
+    refused = helm("template", "kafka", values=values)
+    assert (refused.returncode, refused.stdout) == (1, "") and message in refused.stderr, refused.stderr
+
+
+def test_a_release_whose_name_is_no_host_name_is_refused():
+    assert "use no dot" in helm("template", "kafka.shop", values={}).stderr
