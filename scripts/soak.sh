@@ -4,7 +4,7 @@ set -euo pipefail
 usage() {
   cat <<'HELP'
 usage: scripts/soak.sh [MINUTES]
-       scripts/soak.sh api | client | model | nodes | stutters
+       scripts/soak.sh api | arm64 | client | model | nodes | stutters
        scripts/soak.sh abuse | seeds [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
        scripts/soak.sh containers [PYTEST ARGUMENTS…]
@@ -12,12 +12,14 @@ usage: scripts/soak.sh [MINUTES]
 The first form runs all parts, and one round of `programs`. Each part also runs alone:
 
   api        scripts/check-api.sh
+  arm64      builds the broker for arm64, and runs the main job with it under qemu-user. It also checks
+             the memory orderings of the shared ring with loom
   client     builds the client's packages, and tests its POSIX backend
   model      checks the models of replication with large bounds
   nodes      simulates 100 nodes through a start, the loss of a rack and a rolling restart, and runs 50 real ones
   stutters   simulates a disk that stutters for an hour
   containers runs the image with Podman, and installs the Helm chart in a real API server of Kubernetes.
-             It needs root, apt-get and micromamba
+             It also checks the workflow for GitHub. It needs root, apt-get, micromamba, Go and Maven
   abuse      scripts/abuse.py: malformed, oversized and abandoned requests to a broker of its own on
              loopback, beside a producer and a consumer. It takes 10 minutes unless stated
   seeds      looks for seeds that fail in the engine's crash tests and in the simulations. It
@@ -52,6 +54,7 @@ fi
 if [ "${1:-}" = containers ]; then
   tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/test-tools")
   scripts/test-tools.sh "$tools" containers
+  "$tools/actionlint/bin/actionlint"
   export MILLRACE_TEST_CONTAINERS=$tools
   exec scripts/test.sh clients -m containers "${@:2}"
 fi
@@ -61,6 +64,16 @@ abuse() { # MINUTES
   scripts/test-tools.sh "$target/test-tools" python
   cargo build --quiet --release --bin millrace
   "$target/test-tools/venv/bin/python" scripts/abuse.py --binary "$target/release/millrace" --minutes "$1"
+}
+
+arm64() {
+  local target
+  target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+  scripts/test-tools.sh "$target/test-tools" arm64
+  RUSTFLAGS='--cfg millrace_loom' cargo test --quiet -p millrace-ring --lib --target-dir "$target/loom" orderings
+  CARGO_PROFILE_DEV_DEBUG=none CARGO_INCREMENTAL=0 CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
+    cargo build --quiet --target aarch64-unknown-linux-gnu --bin millrace
+  MILLRACE_TEST_ARM64=$target/aarch64-unknown-linux-gnu/debug/millrace scripts/test.sh clients tests/compat/test_main_job.py -k arm64
 }
 
 nodes() {
@@ -92,7 +105,7 @@ seeds() { # MINUTES
 }
 
 if [[ $* =~ ^[0-9]*$ ]]; then
-  for part in api client model nodes stutters containers abuse; do
+  for part in api arm64 client model nodes stutters containers abuse; do
     scripts/soak.sh "$part"
   done
   scripts/soak.sh programs 1
@@ -104,6 +117,7 @@ elif [[ $* =~ ^seeds( [0-9]+)?$ ]]; then
 else
   case "$*" in
     api) scripts/check-api.sh ;;
+    arm64) arm64 ;;
     client) scripts/check-client.sh package; scripts/check-client.sh portable ;;
     model) scripts/test-tools.sh "${CARGO_TARGET_DIR:-target}/test-tools" model; scripts/check-model.sh large ;;
     nodes) nodes ;;

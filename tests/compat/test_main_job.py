@@ -4,6 +4,7 @@ everything back."""
 import collections
 import gzip
 import hashlib
+import os
 import pathlib
 import subprocess
 import threading
@@ -17,6 +18,8 @@ from needs import need
 CORPUS = pathlib.Path("/usr/share/dictd/gcide.dict.dz")  # Debian: dict-gcide
 KEYS = 61
 CHUNK = 5_000  # lines
+# The program that `scripts/soak.sh arm64` has built.
+ARM64 = os.environ.get("MILLRACE_TEST_ARM64")
 
 
 def corpus_lines():
@@ -38,10 +41,23 @@ def feed(stdin, lines, killed):
 
 @pytest.mark.parametrize("runtime", ["auto", pytest.param("glommio", marks=pytest.mark.soak(only=True))])
 def test_a_corpus_survives_a_kill_and_is_read_once_in_order_per_key(make_broker, runtime):
+    run_main_job(make_broker(settings={"runtime": runtime}))
+
+
+if ARM64:
+    def test_arm64_continues_in_the_folder_of_a_killed_native_broker(make_broker, tmp_path):
+        emulated = tmp_path / "millrace"
+        emulated.write_text(f'#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu "{ARM64}" "$@"\n')
+        emulated.chmod(0o755)
+        broker = make_broker()
+        broker.process_options["executable"] = emulated
+        run_main_job(broker)
+
+
+def run_main_job(broker):
     need(CORPUS, "kcat")
     lines = corpus_lines()
     assert len(lines) >= 1_000_000
-    broker = make_broker(settings={"runtime": runtime})
     topic = "corpus"
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
     admin.create_topics([NewTopic(topic, 8)])[topic].result(10)
