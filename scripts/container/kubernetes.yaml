@@ -66,6 +66,11 @@ data:
     }
 
     set_listeners() {
+      # `kubectl apply` keeps variables that were added by hand, and these two may be what asks for TLS or a login.
+      defaults=/usr/share/millrace/defaults.properties
+      if [ -n "${MILLRACE_LISTENERS:-}" ] || [ "${MILLRACE_CONFIG:-$defaults}" != $defaults ]; then
+        fail "this would override MILLRACE_LISTENERS or MILLRACE_CONFIG: remove them, and use the chart's secrets and settings"
+      fi
       case $POD_IP in
         *:*) any='[::]' ;;
         *) any=0.0.0.0 ;;
@@ -178,7 +183,7 @@ spec:
         app: millrace
       annotations:
         # Another script restarts the pods.
-        checksum/script: "af15b368ea2fbd73f245a856ad82191ce1bb942b5dcac8a9e5b0549c1d3703c6"
+        checksum/script: "79a24294a3f5dfe105ea95fc3388daa7f725340cbf75abeed116824cf849fae8"
     spec:
       # It includes preStop. The stop then moves leaderships away and writes everything to segments.
       terminationGracePeriodSeconds: 240

@@ -28,7 +28,7 @@ def pod_of(objects):
     return objects["StatefulSet/kafka"]["spec"]["template"]
 
 
-def start_fifth_pod(folder, objects, address="10.0.0.1", zone="", files=FILES, text="secret"):
+def start_fifth_pod(folder, objects, address="10.0.0.1", zone="", files=FILES, text="secret", **added):
     """With `folder` for /etc, and a `millrace` that prints its variables and arguments."""
     for name in files:
         (folder / name).parent.mkdir(exist_ok=True)
@@ -38,7 +38,7 @@ def start_fifth_pod(folder, objects, address="10.0.0.1", zone="", files=FILES, t
     (folder / "bin/millrace").chmod(0o755)
     script = objects["ConfigMap/kafka-script"]["data"]["pod.sh"].replace("/etc/", f"{folder}/")
     pod = pod_of(objects) | {"metadata": {"name": "kafka-4", "namespace": "shop", "labels": {ZONE: zone}}}
-    variables = variables_of(pod, address) | {"PATH": f"{folder}/bin:{os.defpath}"}
+    variables = variables_of(pod, address) | added | {"PATH": f"{folder}/bin:{os.defpath}"}
     return subprocess.run(["sh", "-c", script, *command_of(pod, variables)], env=variables, check=False, capture_output=True, text=True)
 
 
@@ -103,6 +103,12 @@ def test_more_nodes_get_certificates_and_restart_no_pod(default):
     assert pod_of(objects) == pod_of(default)
     keys = [name for name, text in objects["Secret/kafka-nodes"]["data"].items() if b"PRIVATE KEY" in base64.b64decode(text)]
     assert keys == [f"node-{node}.key" for node in range(1, 6)]
+
+
+@pytest.mark.parametrize("added", [{"MILLRACE_LISTENERS": "SASL_SSL://:9092"}, {"MILLRACE_CONFIG": "/own.properties"}])
+def test_a_pod_that_was_secured_by_hand_does_not_start_open(default, tmp_path, added):
+    started = start_fifth_pod(tmp_path, default, **added)
+    assert started.returncode == 1 and "would override" in started.stderr
 
 
 def test_the_probes_follow_the_clients_to_tls(default, secure):

@@ -30,6 +30,11 @@ set_cluster() {
 }
 
 set_listeners() {
+  # `kubectl apply` keeps variables that were added by hand, and these two may be what asks for TLS or a login.
+  defaults=/usr/share/millrace/defaults.properties
+  if [ -n "${MILLRACE_LISTENERS:-}" ] || [ "${MILLRACE_CONFIG:-$defaults}" != $defaults ]; then
+    fail "this would override MILLRACE_LISTENERS or MILLRACE_CONFIG: remove them, and use the chart's secrets and settings"
+  fi
   case $POD_IP in
     *:*) any='[::]' ;;
     *) any=0.0.0.0 ;;
