@@ -25,7 +25,7 @@ trap 'rm -rf "$context"' EXIT
 mkdir -p "$context/target/release" "$context/scripts"
 cp -r "$checkout/scripts/container" "$context/scripts"
 tar --extract --file "$to/$archive.tar.gz" --directory "$context/target/release" --strip-components 2 "$archive/bin/millrace"
-podman build --build-arg PROGRAM=given --tag "$image" --file "$context/scripts/container/Containerfile" "$context"
+podman build --target given --tag "$image" --file "$context/scripts/container/Containerfile" "$context"
 podman run --rm --interactive --network none "$image" bash -s millrace <"$checkout/scripts/check-program.sh"
 podman save "$image" | gzip >"$to/millrace-$version-image-$(uname -m).tar.gz"
 helm package --version "$version" --app-version "$version" --destination "$to" "$checkout/scripts/container/chart"

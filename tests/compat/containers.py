@@ -150,7 +150,7 @@ def private_podman():
         podman = Podman(pathlib.Path(folder), holder.pid)
         podman("import", "--change", "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", base, BASE_IMAGE)
         podman("network", "create", "--subnet", SUBNET, NETWORK)
-        podman.build_image("--build-arg", "PROGRAM=given")
+        podman.build_image("--target=given")
         yield podman
 
 
