@@ -138,7 +138,8 @@ mod tests {
         assert_eq!(planned(&[1, 2, 3, 4], &[1, 2, 3], None, 1), Some(vec![vec![4, 2, 3]]));
         assert_eq!(planned(&[1, 2, 3], &[1, 2, 3], None, 1), None, "no other node");
         // It is moving from 1 to 4.
-        let (all, running) = ([4, 2, 3, 1], Some((&[4, 2, 3][..], &[4][..])));
+        let all = [4, 2, 3, 1];
+        let running = Some((&[4, 2, 3][..], &[4][..]));
         assert_eq!(planned(&[1, 2, 3, 4, 5], &all, running, 1), nothing, "4 is up");
         assert_eq!(planned(&[1, 2, 3, 5], &all, running, 1), Some(vec![vec![5, 2, 3]]));
         assert_eq!(planned(&[1, 2, 3], &all, running, 1), nothing, "4 may return");
