@@ -36,6 +36,24 @@ def test_a_new_node_gets_its_share_under_load(make_cluster):
     assert counts(cluster, "wide")[4] == 0, "a drained node stays empty"
 
 
+def test_new_topics_avoid_the_node_that_leads_the_traffic(make_cluster):
+    cluster = make_cluster(settings={"replica.imbalance.check.interval.ms": 3_000})
+    cluster.create("busy", 1, 1)
+    busy = cluster.partitions("busy")[0].leader
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    leaders = []
+
+    def is_avoided():
+        producer.produce("busy", bytes(500_000))
+        assert producer.flush(30) == 0
+        name = f"t{len(leaders)}"
+        cluster.create(name, 1, 1)
+        leaders.append(cluster.partitions(name)[0].leader)
+        return len(leaders) >= 25 and busy not in leaders[-25:]
+
+    cluster.wait("new topics go to the other nodes", is_avoided, timeout=120)
+
+
 def test_preferred_leaders_lead_again_after_a_restart(make_cluster):
     cluster = make_cluster()
     cluster.create("t", 6)

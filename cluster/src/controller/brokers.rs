@@ -147,8 +147,7 @@ pub fn unregister(image: &Image, node: NodeId) -> Result<Vec<MetadataRecord>, Co
     ];
     let vote = rows::CHOSEN_VOTE.at(node);
     records.extend(image.has_row(&vote).then(|| vote.remove()));
-    let crowded = rows::CROWDED.at(node);
-    records.extend(image.has_row(&crowded).then(|| crowded.remove()));
+    records.extend(super::load::forget(image, node));
     Ok(records)
 }
 

@@ -12,13 +12,13 @@ pub mod access;
 pub mod brokers;
 pub mod cluster_defaults;
 pub mod configs;
-#[doc(hidden)]
-pub mod crowding;
 pub mod deletions;
 pub mod failed_replicas;
 #[doc(hidden)]
 pub mod history;
 pub mod leadership;
+#[doc(hidden)]
+pub mod load;
 pub mod members;
 pub mod placement;
 pub mod racks;

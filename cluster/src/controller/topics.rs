@@ -1,15 +1,13 @@
 //! Topics: creation, deletion, growth.
 
-use std::ops::Range;
-
 use millrace_engine::LeaderEpoch;
 use uuid::Uuid;
 
 use super::{
     ControllerError, PARTITIONS_MAX,
     configs::{Registry, read_value},
-    crowding,
-    placement::{Place, spread},
+    load,
+    placement::Place,
     size,
 };
 use crate::metadata::{ConfigResource, Facts, Image, MetadataRecord, NodeId, PartitionImage};
@@ -230,7 +228,7 @@ pub fn create(
         })?;
         check_factor(factor, defaults)?;
         check_room(image, count)?;
-        place(image, defaults, id, 0..count, factor)
+        load::place(image, &defaults.brokers, id, count, factor)
     } else {
         if topic.partitions != -1 || topic.replication_factor != -1 {
             return Err(ControllerError::InvalidRequest {
@@ -268,19 +266,6 @@ pub fn create(
     size::check(&records)?;
     size::check_configs(image, &records)?;
     Ok(records)
-}
-
-/// The replicas of a topic's new partitions.
-fn place(image: &Image, defaults: &Defaults, topic: Uuid, indexes: Range<usize>, factor: usize) -> Vec<Vec<NodeId>> {
-    // Each topic begins at a random broker, so that small topics spread too, also where each
-    // new one replaces an old one.
-    let first = usize::from(topic.as_u128() as u16) + indexes.start;
-    spread(
-        &crowding::with_room(image, &defaults.brokers, factor),
-        first,
-        indexes.len(),
-        factor,
-    )
 }
 
 /// Deletes a topic.
@@ -337,7 +322,7 @@ pub fn grow(
         }
         None => {
             check_factor(factor, defaults)?;
-            place(image, defaults, topic.id, have..want, factor)
+            load::place(image, &defaults.brokers, topic.id, want - have, factor)
         }
     };
     // The quorum may have lost an earlier partition with the same index, of which a late node has records.

@@ -11,6 +11,8 @@ pub(crate) mod facts;
 pub mod image;
 #[doc(hidden)]
 pub mod link;
+#[doc(hidden)]
+pub mod load;
 mod lookups;
 pub mod mirror;
 mod node_id;

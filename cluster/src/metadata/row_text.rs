@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::{
     facts::Facts,
     link::{Link, Missing, Moved},
+    load::Load,
     mirror::WriteGuard,
     node_id::NodeId,
     points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
@@ -73,6 +74,9 @@ codecs! {
     StoredPoint =>
         |point| format!("{} {}", point.bytes, point.retention_ms),
         |text| pair(text, ' ').map(|(bytes, retention_ms)| Self { bytes, retention_ms });
+    Load =>
+        |load| format!("{} {}", load.free_percent, load.rate),
+        |text| pair(text, ' ').map(|(free_percent, rate)| Self { free_percent, rate });
     Loan =>
         |loan| format!("{}@{}", loan.lender, loan.generation),
         |text| pair(text, '@').map(|(lender, generation)| Self { lender, generation });

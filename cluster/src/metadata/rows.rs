@@ -28,6 +28,7 @@ pub use super::row_text::{Codec, Owned, True};
 use super::{
     facts::Facts,
     link::{Link, Missing, Moved},
+    load::Load,
     mirror::WriteGuard,
     node_id::NodeId,
     points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
@@ -85,7 +86,9 @@ kinds! {
     pub SAFE_DEFAULTS: <(), (), bool> = "cluster/defaults", "safe";
     /// Whether an operator has given a node its vote, or has taken it. From feature level 19 on.
     pub CHOSEN_VOTE: <(), NodeId, bool> = "cluster/votes", "";
-    /// Present while a node's disk is nearly full. From feature level 19 on.
+    /// A node's free space and traffic. From feature level 19 on.
+    pub LOAD: <(), NodeId, Load> = "cluster/load", "";
+    /// Stored metadata of level 19 may have this mark of a full disk. It has no effect.
     pub CROWDED: <(), NodeId, True> = "cluster/crowded", "";
 
     /// The slots of a topic that has cores to itself (`cores/pins.rs`).

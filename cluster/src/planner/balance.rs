@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 
 use super::{Disks, Partition, Plan, Topics, scale::Scale};
 use crate::{
-    controller::{placement::Counts, racks::Racks},
+    controller::{load::QUIET_RATE, placement::Counts, racks::Racks},
     metadata::NodeId,
 };
 
-/// Leaders with less traffic are spread by their number, bytes per second.
-const QUIET_RATE: u64 = 100_000;
 /// Moves by weight change the numbers, and the reverse. The two take at most so many turns.
 const ROUNDS_MAX: usize = 8;
 

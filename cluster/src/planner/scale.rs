@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::NodeId;
-
-/// A node may differ from the mean by this part before a move is needed.
-const TOLERANCE: f64 = 0.1;
+use crate::{controller::load::TOLERANCE, metadata::NodeId};
 
 #[derive(Clone, Copy, Default)]
 struct Load {

@@ -7,6 +7,7 @@ use millrace_cluster::{
     metadata::{
         ConfigResource, Image, MetadataRecord, NodeId, PINS_LEVEL, PartitionImage,
         link::{Link, Phase, Spec},
+        load::Load,
         points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
         restore::Access,
         rows::{self, Owned, True},
@@ -71,6 +72,10 @@ fn rows_keep_the_text_of_the_releases() {
         (rows::OWNED_ACL.of("dr").at(acl.clone()).set(Owned), owned),
         (rows::SAFE_DEFAULTS.set(true), "cluster/defaults safe true"),
         (rows::CHOSEN_VOTE.at(NodeId(4)).set(false), "cluster/votes 4 false"),
+        (
+            rows::LOAD.at(NodeId(4)).set(Load::new(37, 1_000)),
+            "cluster/load 4 37 1000",
+        ),
         (rows::CROWDED.at(NodeId(4)).set(True), "cluster/crowded 4 true"),
         (rows::CLOSED.of(ID).set(True), "tiering/topics/ID closed true"),
         (

@@ -23,6 +23,7 @@ pub mod join;
 pub mod lease;
 mod linux;
 pub mod liveness;
+mod load;
 pub mod member;
 mod pins;
 pub mod producer_ids;

@@ -3,13 +3,13 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millrace_cluster::{
-    controller::{crowding, voters},
+    controller::voters,
     metadata::{Image, MetadataRecord, NodeId, UPKEEP_LEVEL},
     planner::Absences,
 };
 use millrace_engine::host::Host;
 
-use super::{confirmations, rebalancing::Rebalancing, services::NodePlatform, state::Node};
+use super::{confirmations, load::LoadMeter, rebalancing::Rebalancing, services::NodePlatform, state::Node};
 use crate::{error::MetadataError, replication::after};
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -19,7 +19,8 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
     let quorum = &node.coordinator().controller.quorum;
     let mut absences = Absences::default();
     let mut rebalancing = Rebalancing::default();
-    let mut disk_checked = context.host.uptime();
+    let mut load_meter = LoadMeter::default();
+    let mut load_measured = context.host.uptime();
     loop {
         after(context, PAUSE, &context.stop, || context.is_stop_wanted()).await;
         if context.is_stop_wanted() {
@@ -33,9 +34,9 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
         confirmations::store(node).await;
         let image = quorum.image();
         let settings = context.added_settings();
-        if context.host.uptime() - disk_checked >= settings.replica_check_interval {
-            disk_checked = context.host.uptime();
-            mark_disk(node, &image).await;
+        if context.host.uptime() - load_measured >= settings.replica_check_interval {
+            load_measured = context.host.uptime();
+            load_meter.publish(node, &image).await;
         }
         let is_automatic = settings.auto_replica_rebalance_enable && image.feature_level >= UPKEEP_LEVEL;
         let timeout = if is_automatic {
@@ -50,23 +51,6 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
         if let Err(error) = keep_voters(node, &gone).await {
             tracing::warn!(%error, "cannot change the voters");
         }
-    }
-}
-
-async fn mark_disk(node: &Rc<Node<impl NodePlatform>>, image: &Image) {
-    let shared = &node.context.shared;
-    let host = &node.context.host;
-    let Ok(total) = host.total_space(&shared.data_dir) else {
-        return;
-    };
-    let Ok(free) = host.free_space(&shared.data_dir) else {
-        return;
-    };
-    let mark = |image: &Image| Vec::from_iter(crowding::mark(image, shared.node_id, free, total));
-    if !mark(image).is_empty()
-        && let Err(error) = node.coordinator().controller.change_in_parts(node, mark).await
-    {
-        tracing::warn!(%error, "cannot tell the cluster how full this disk is");
     }
 }
 

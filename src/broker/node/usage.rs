@@ -49,6 +49,15 @@ struct Report {
 }
 
 pub(crate) async fn collect(node: &Rc<Node<impl NodePlatform>>, image: &Image) -> Result<Usage, UsageError> {
+    collect_from(node, image, image.active().collect()).await
+}
+
+/// The partitions of other nodes than `leaders` appear empty.
+pub(super) async fn collect_from(
+    node: &Rc<Node<impl NodePlatform>>,
+    image: &Image,
+    leaders: Vec<NodeId>,
+) -> Result<Usage, UsageError> {
     let host = &node.context.host;
     let mut usage = Usage::default();
     if image
@@ -59,7 +68,7 @@ pub(crate) async fn collect(node: &Rc<Node<impl NodePlatform>>, image: &Image) -
     }
     usage.at_ms = host.uptime().as_millis() as u64;
     let copy = image.clone();
-    let led = host.spawn_blocking(move || by_leader(&copy)).await;
+    let led = host.spawn_blocking(move || by_leader(&copy, leaders)).await;
     let reports = concurrently(NODES_AT_ONCE, led.iter().map(|(leader, keys)| ask(node, *leader, keys))).await;
     let image = image.clone();
     host.spawn_blocking(move || {
@@ -80,8 +89,8 @@ pub(crate) async fn collect(node: &Rc<Node<impl NodePlatform>>, image: &Image) -
     .await
 }
 
-fn by_leader(image: &Image) -> BTreeMap<NodeId, Vec<PartitionKey>> {
-    let mut led = BTreeMap::from_iter(image.active().map(|node| (node, Vec::new())));
+fn by_leader(image: &Image, leaders: Vec<NodeId>) -> BTreeMap<NodeId, Vec<PartitionKey>> {
+    let mut led = BTreeMap::from_iter(leaders.into_iter().map(|node| (node, Vec::new())));
     for (topic, index, partition) in image.partitions() {
         if let Some(keys) = partition.leader.and_then(|leader| led.get_mut(&leader)) {
             keys.push(topic.key(index));
