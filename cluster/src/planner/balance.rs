@@ -16,39 +16,21 @@ impl Plan {
     /// of the disks, busy leaders by their traffic, and the others by their number.
     pub fn balance(&mut self) {
         let racks = Racks::of(&self.places);
-        self.spread_over_racks(&racks);
+        let active = self.active();
+        let partitions = self.topics.iter_mut().flat_map(|(_, partitions)| partitions);
+        for partition in partitions.filter(|partition| !partition.is_fixed) {
+            spread_over_racks(&mut self.disks, &racks, &active, partition);
+        }
         self.balance_replicas(&racks);
         self.balance_leaders();
     }
 
-    fn active(&self) -> Vec<NodeId> {
+    pub(super) fn active(&self) -> Vec<NodeId> {
         self.places
             .iter()
             .filter(|place| place.active)
             .map(|place| place.node)
             .collect()
-    }
-
-    fn spread_over_racks(&mut self, racks: &Racks) {
-        let active = self.active();
-        for partition in self.topics.iter_mut().flat_map(|(_, partitions)| partitions) {
-            while !partition.is_fixed && racks.are_too_few(&partition.planned) {
-                let replicas = &partition.planned;
-                let rank = |node: NodeId| self.disks.rank(partition, node);
-                // A replica that is down moves first, and the preferred leader last.
-                let spare = (0..replicas.len()).filter(|at| racks.is_shared(replicas, replicas[*at]));
-                let at = spare.max_by_key(|at| (!active.contains(&replicas[*at]), *at > 0, rank(replicas[*at])));
-                let is_elsewhere =
-                    |node: &NodeId| racks.count_beside(replicas, *node) == 0 && self.disks.fits(partition, *node);
-                let to = active
-                    .iter()
-                    .copied()
-                    .filter(is_elsewhere)
-                    .min_by_key(|node| rank(*node));
-                let Some((at, to)) = at.zip(to) else { break };
-                self.disks.transfer(partition, at, to);
-            }
-        }
     }
 
     fn balance_replicas(&mut self, racks: &Racks) {
@@ -115,6 +97,24 @@ impl Plan {
                 return;
             }
         }
+    }
+}
+
+pub(super) fn spread_over_racks(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: &mut Partition) {
+    while racks.are_too_few(&partition.planned) {
+        let replicas = &partition.planned;
+        let rank = |node: NodeId| disks.rank(partition, node);
+        // A replica that is down moves first, and the preferred leader last.
+        let spare = (0..replicas.len()).filter(|at| racks.is_shared(replicas, replicas[*at]));
+        let at = spare.max_by_key(|at| (!active.contains(&replicas[*at]), *at > 0, rank(replicas[*at])));
+        let is_elsewhere = |node: &NodeId| racks.count_beside(replicas, *node) == 0 && disks.fits(partition, *node);
+        let to = active
+            .iter()
+            .copied()
+            .filter(is_elsewhere)
+            .min_by_key(|node| rank(*node));
+        let Some((at, to)) = at.zip(to) else { break };
+        disks.transfer(partition, at, to);
     }
 }
 

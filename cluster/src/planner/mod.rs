@@ -1,12 +1,13 @@
 //! Plans moves of replicas between nodes, by racks, bytes, load and numbers. It does no I/O.
 //!
 //! Invariants:
-//! - A plan keeps each partition's number of replicas.
+//! - Only [`Plan::resize`] changes a partition's number of replicas.
 //! - Its moves fit the disks in any order, because the space that they free does not count.
 //! - A move for balance narrows the gap between two nodes, so the same sizes never ask for its reverse.
 
 mod balance;
 mod balancer;
+mod resize;
 mod scale;
 mod usage;
 mod window;
@@ -16,6 +17,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use self::scale::Scale;
 pub use self::{
     balancer::{Absences, Balancer, Hindrance},
+    resize::ResizeError,
     usage::{Log, Usage},
     window::Window,
 };
@@ -40,6 +42,8 @@ pub struct Partition {
     pub is_fixed: bool,
     /// Balancing gives these nodes neither a replica nor the leadership.
     pub avoided: Vec<NodeId>,
+    /// The replicas that are offline or out of sync. A resize drops them first.
+    pub lagging: Vec<NodeId>,
     planned: Vec<NodeId>,
     log: Log,
 }
@@ -157,7 +161,7 @@ impl Plan {
                 if !is_leaving(partition, node) {
                     continue;
                 }
-                match self.disks.substitute(&self.places, partition, node) {
+                match self.disks.substitute(&self.places, partition, Some(node)) {
                     Ok(to) => self.disks.transfer(partition, at, to),
                     Err(obstacle) => refusals.push(Refusal {
                         partition: format!("{name}-{index}"),
@@ -280,16 +284,14 @@ impl Disks {
         }
     }
 
-    fn substitute(&self, places: &[Place], partition: &Partition, leaving: NodeId) -> Result<NodeId, Obstacle> {
+    fn substitute(&self, places: &[Place], partition: &Partition, leaving: Option<NodeId>) -> Result<NodeId, Obstacle> {
         let has_other = places
             .iter()
             .any(|place| place.active && !partition.planned.contains(&place.node));
-        let best = best_place(places, &partition.planned, Some(leaving), |node| {
-            self.rank(partition, node)
-        });
+        let best = best_place(places, &partition.planned, leaving, |node| self.rank(partition, node));
         let best = best.filter(|_| has_other).ok_or(Obstacle::NoNode)?;
         // A lost copy is better replaced in any rack than not at all.
-        if !self.running.contains(&leaving) && !self.fits(partition, best.node) {
+        if leaving.is_some_and(|node| !self.running.contains(&node)) && !self.fits(partition, best.node) {
             let others = places.iter().filter(|place| place.active).map(|place| place.node);
             let fitting = others.filter(|node| !partition.planned.contains(node) && self.fits(partition, *node));
             if let Some(node) = fitting.min_by_key(|node| self.rank(partition, *node)) {
@@ -313,14 +315,18 @@ impl Disks {
         }
     }
 
+    fn remove(&mut self, partition: &Partition, node: NodeId) {
+        self.bytes.remove(node, partition.log.bytes);
+        self.replica_counts.entry(node).and_modify(|count| *count -= 1);
+    }
+
     fn transfer(&mut self, partition: &mut Partition, at: usize, to: NodeId) {
         assert!(
             !partition.planned.contains(&to) && self.fits(partition, to),
             "node {to} cannot take {partition:?}"
         );
         let from = std::mem::replace(&mut partition.planned[at], to);
-        self.bytes.remove(from, partition.log.bytes);
-        self.replica_counts.entry(from).and_modify(|count| *count -= 1);
+        self.remove(partition, from);
         self.add(partition, to);
     }
 }

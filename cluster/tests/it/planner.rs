@@ -185,3 +185,33 @@ proptest! {
         prop_assert_eq!(cluster.balance(), []);
     }
 }
+
+#[test]
+fn a_resize_adds_replicas_where_they_fit_and_drops_them_from_the_fullest_disk() {
+    let mut cluster = Cluster::new(&[100, 5, 50, 1_000], 4, 1, 1, &[10, 10]);
+    for (count, used) in [(3, [20, 0, 20, 20]), (2, [20, 0, 0, 20])] {
+        let mut plan = cluster.plan(&cluster.usage());
+        plan.resize("t", count).expect("there is room");
+        cluster.apply(&plan);
+        assert_eq!(cluster.used(), used);
+    }
+    let error = cluster
+        .plan(&cluster.usage())
+        .resize("t", 4)
+        .expect_err("node 1 is too small");
+    assert!(
+        matches!(error.obstacle, Obstacle::NoRoom { node: NodeId(1), .. }),
+        "{error}"
+    );
+}
+
+#[test]
+fn no_replica_in_sync_is_dropped_for_one_that_is_down() {
+    // Nodes 0 and 3 share a rack.
+    let places = Cluster::new(&[1; 4], 3, 4, 4, &[]).places;
+    let mut partition = Partition::on((0..4).map(NodeId).collect());
+    partition.lagging = vec![NodeId(1), NodeId(2)];
+    let mut plan = Plan::new(places, vec![("t".into(), vec![partition])], &Usage::default());
+    let error = plan.resize("t", 2).expect_err("one sound copy would be left");
+    assert_eq!(error.obstacle, Obstacle::RackIsDown { node: NodeId(1) });
+}

@@ -2,18 +2,14 @@
 
 pub(crate) mod in_sync;
 
-use std::{collections::BTreeMap, thread, time::Duration};
+use std::{thread, time::Duration};
 
 use bytestring::ByteString;
 use millrace_broker::kafka::service::endpoints::node_of;
 use millrace_client::requests::{ClientError, Cluster, Connection, Target, tell};
 use millrace_cluster::{
-    controller::{
-        placement::{self, Place},
-        racks::Racks,
-    },
-    metadata::NodeId,
-    planner::Move,
+    controller::racks::Racks,
+    planner::{Move, Obstacle},
 };
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -188,121 +184,26 @@ fn elect_preferred(client: &mut Connection) -> Result<usize, ClientError> {
 pub fn set_count(target: &Target, topic: &str, count: usize) -> Result<String, ClientError> {
     let mut cluster = Cluster::connect(target)?;
     cluster.topic(&ByteString::from(topic))?;
-    let survey = Survey::first(cluster.any())?;
+    let mut survey = Survey::first(cluster.any())?;
+    // The plan replaces the topic's running moves, so it chooses among both their old and their new replicas.
+    survey.running.retain(|_, one| one.topic != topic);
     let mut plan = survey.plan();
-    let mut load = survey.cluster.load();
-    let mut wanted = Vec::new();
-    for (_, partition) in survey.cluster.partitions().filter(|(name, _)| *name == topic) {
-        let replicas = with_count(&survey.places, partition, count, &mut load)
-            .map_err(|reason| ClientError::Refused(format!("{topic}-{}: {reason}", partition.partition_index)))?;
-        let one = Move::new(
-            topic,
-            partition.partition_index.cast_unsigned(),
-            nodes(&partition.replica_nodes),
-            replicas,
-        );
-        if one.to != one.from {
-            plan.reserve(&one, &survey.usage).map_err(refused)?;
-            wanted.push(one);
-        }
-    }
+    plan.resize(topic, count).map_err(|error| match error.obstacle {
+        Obstacle::NoNode => ClientError::Refused(format!(
+            "{}: {count} replicas need {count} nodes that are up: add nodes first",
+            error.partition
+        )),
+        _ => refused(error),
+    })?;
+    let wanted = plan.moves();
     if !wanted.is_empty() {
         carry_out(cluster.any(), &wanted)?;
     }
     Ok(format!("each partition of topic {topic} has {count} replicas\n"))
 }
 
-/// Why a partition cannot get another replica, or lose one.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum Obstacle {
-    #[error("{count} replicas need {count} nodes that are up: add nodes first")]
-    TooFewNodes { count: usize },
-    #[error(
-        "it needs a replica on node {node} to span as many racks as it can, and that node is down or not in sync. \
-         Start it and try again, or choose the nodes with `millrace cluster reassign`"
-    )]
-    RackIsDown { node: NodeId },
-}
-
-impl Obstacle {
-    /// Why a partition that is to have `count` replicas finds no substitute.
-    fn of(places: &[Place], replicas: &[NodeId], count: usize) -> Self {
-        let has_other = places.iter().any(|p| p.active && !replicas.contains(&p.node));
-        match placement::best_place(places, replicas, None, |_| 0) {
-            Some(best) if has_other => Self::RackIsDown { node: best.node },
-            _ => Self::TooFewNodes { count },
-        }
-    }
-}
-
-/// The replicas that a partition is to have if it gets `count` of them. Keeps `load` up to date.
-fn with_count(
-    places: &[Place],
-    partition: &MetadataResponsePartition,
-    count: usize,
-    load: &mut BTreeMap<NodeId, usize>,
-) -> Result<Vec<NodeId>, Obstacle> {
-    let racks = Racks::of(places);
-    let is_in_sync = |n: NodeId| partition.isr_nodes.contains(&n.0) && !partition.offline_replicas.contains(&n.0);
-    let mut replicas = nodes(&partition.replica_nodes);
-    let mut loses_one_in_sync = false;
-    while replicas.len() > count {
-        // Replicas are kept in this order: alone in a rack, in sync, the preferred leader, least
-        // loaded.
-        let last_to_stay = |i: &usize| {
-            let node = replicas[*i];
-            (
-                racks.is_shared(&replicas, node),
-                !is_in_sync(node),
-                *i > 0,
-                load.get(&node).copied(),
-            )
-        };
-        let gone = (0..replicas.len()).max_by_key(last_to_stay);
-        let gone = replicas.remove(gone.expect("it has more than count"));
-        load.entry(gone).and_modify(|n| *n -= 1);
-        loses_one_in_sync |= is_in_sync(gone);
-    }
-    if let Some(node) = replicas.iter().copied().find(|n| loses_one_in_sync && !is_in_sync(*n)) {
-        return Err(Obstacle::RackIsDown { node });
-    }
-    while replicas.len() < count {
-        let next = placement::substitute(places, &replicas, None, |n| load.get(&n).copied().unwrap_or(0));
-        let next = next.ok_or_else(|| Obstacle::of(places, &replicas, count))?;
-        *load.entry(next).or_default() += 1;
-        replicas.push(next);
-    }
-    placement::spread_over_racks(places, &mut replicas, load);
-    match racks.are_too_few(&replicas) {
-        true => Err(Obstacle::of(places, &replicas, count)),
-        false => Ok(replicas),
-    }
-}
-
 /// Node ids, separated by commas.
 #[must_use]
 pub fn ids(all: &[i32]) -> String {
     all.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_replica_in_sync_is_dropped_for_one_that_is_down() {
-        let place = |(node, rack): (i32, &str)| Place {
-            node: NodeId(node),
-            rack: Some(rack.to_owned()),
-            active: rack == "a",
-        };
-        let places: Vec<Place> = (1..).zip(["a", "a", "b", "c"]).map(place).collect();
-        let partition = MetadataResponsePartition {
-            replica_nodes: vec![1, 2, 3, 4],
-            isr_nodes: vec![1, 2],
-            ..Default::default()
-        };
-        let planned = with_count(&places, &partition, 2, &mut BTreeMap::new());
-        assert_eq!(planned, Err(Obstacle::RackIsDown { node: NodeId(3) }));
-    }
 }

@@ -94,15 +94,6 @@ impl Snapshot {
         Ok(places)
     }
 
-    /// Number of replicas of each node.
-    pub(super) fn load(&self) -> BTreeMap<NodeId, usize> {
-        let mut load = BTreeMap::new();
-        for replica in self.partitions().flat_map(|(_, p)| &p.replica_nodes) {
-            *load.entry(NodeId(*replica)).or_default() += 1;
-        }
-        load
-    }
-
     pub(super) fn is_up(&self, node: i32) -> bool {
         self.nodes().any(|n| n == node)
     }

@@ -11,7 +11,7 @@ use millrace_client::requests::{ClientError, Connection, tell};
 use millrace_cluster::{
     controller::placement::Place,
     metadata::NodeId,
-    planner::{Move, Partition, Plan, Refusal, Usage, Window},
+    planner::{Move, Partition, Plan, Usage, Window},
 };
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 
@@ -78,6 +78,8 @@ impl Survey {
     fn partition(&self, topic: &str, state: &MetadataResponsePartition) -> Partition {
         let mut partition = Partition::on(nodes(&state.replica_nodes));
         partition.is_fixed = state.leader_id < 0;
+        let lags = |node: &NodeId| !state.isr_nodes.contains(&node.0) || state.offline_replicas.contains(&node.0);
+        partition.lagging = partition.settled.iter().copied().filter(lags).collect();
         if let Some(running) = self.running.get(&format!("{topic}-{}", state.partition_index)) {
             partition.settled.clone_from(&running.from);
             partition.target.clone_from(&running.to);
@@ -151,7 +153,7 @@ impl Survey {
     }
 }
 
-pub(super) fn refused(refusal: Refusal) -> ClientError {
+pub(super) fn refused(refusal: impl std::error::Error) -> ClientError {
     ClientError::Refused(refusal.to_string())
 }
 

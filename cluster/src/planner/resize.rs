@@ -1,0 +1,69 @@
+//! The moves that give a topic more replicas, or fewer.
+
+use super::{Disks, Obstacle, Partition, Plan, balance::spread_over_racks};
+use crate::controller::{placement::Place, racks::Racks};
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{partition} {obstacle}")]
+#[non_exhaustive]
+pub struct ResizeError {
+    pub partition: String,
+    pub obstacle: Obstacle,
+}
+
+impl Plan {
+    /// Gives each partition of a topic `count` replicas, in as many racks as it can span.
+    pub fn resize(&mut self, topic: &str, count: usize) -> Result<(), ResizeError> {
+        let racks = Racks::of(&self.places);
+        let active = self.active();
+        let mut order = self.largest_first(|log| log.bytes, 0);
+        order.retain(|(at, _)| self.topics[*at].0 == topic);
+        for (at, index) in order {
+            let partition = &mut self.topics[at].1[index];
+            let error = |obstacle| ResizeError {
+                partition: format!("{topic}-{index}"),
+                obstacle,
+            };
+            shrink(&mut self.disks, &racks, partition, count).map_err(error)?;
+            grow(&mut self.disks, &self.places, partition, count).map_err(error)?;
+            spread_over_racks(&mut self.disks, &racks, &active, partition);
+            if racks.are_too_few(&partition.planned) {
+                let obstacle = self.disks.substitute(&self.places, partition, None).err();
+                return Err(error(obstacle.unwrap_or(Obstacle::NoNode)));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn shrink(disks: &mut Disks, racks: &Racks, partition: &mut Partition, count: usize) -> Result<(), Obstacle> {
+    let mut drops_one_in_sync = false;
+    while partition.planned.len() > count {
+        // Replicas are kept in this order: alone in a rack, in sync, the preferred leader, on the emptiest disk.
+        let at = (0..partition.planned.len()).max_by_key(|at| {
+            let node = partition.planned[*at];
+            (
+                racks.is_shared(&partition.planned, node),
+                partition.lagging.contains(&node),
+                *at > 0,
+                disks.rank(partition, node),
+            )
+        });
+        let node = partition.planned.remove(at.expect("there is a replica"));
+        disks.remove(partition, node);
+        drops_one_in_sync |= !partition.lagging.contains(&node);
+    }
+    match partition.planned.iter().find(|node| partition.lagging.contains(node)) {
+        Some(&node) if drops_one_in_sync => Err(Obstacle::RackIsDown { node }),
+        _ => Ok(()),
+    }
+}
+
+fn grow(disks: &mut Disks, places: &[Place], partition: &mut Partition, count: usize) -> Result<(), Obstacle> {
+    while partition.planned.len() < count {
+        let node = disks.substitute(places, partition, None)?;
+        disks.add(partition, node);
+        partition.planned.push(node);
+    }
+    Ok(())
+}
