@@ -403,6 +403,20 @@ def test_a_deleted_topic_is_listed_told_from_its_successors_and_restored_with_it
     assert Topic(site.served, "orders").read() == first.values[0]
 
 
+def test_a_dry_run_has_the_start_offset_and_counts_the_offsets_that_have_expired(make_site):
+    site = make_site(KEPT | ON_REQUEST | {"log.retention.check.interval.ms": 3_600_000})
+    topic = Topic.create(site.served, {"retention.ms": 86_400_000}, name="orders")
+    topic.add(10, timestamp_ms=1_000)
+    # A running backup would keep the deleted records while a point is being taken.
+    assert topic.delete_records(3) == 3
+    topic.configure(BACKED_UP)
+    take_point(site)
+    topic.add(5)
+    site.delete("orders")
+    shown = site.run("topic", "restore", "orders", "--dry-run")[0]
+    assert has_all(shown, "has 12 offsets", "start offset is 3 in partition 0", "At least 7 offsets are beyond"), shown
+
+
 def test_a_deletion_that_is_held_up_ends_later_or_without_the_backup(make_site):
     site = make_site(KEPT | ON_REQUEST)
     for name in ("held", "patient", "urgent"):

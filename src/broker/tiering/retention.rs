@@ -35,7 +35,7 @@ struct Limits {
 }
 
 /// As for a segment: the largest timestamp, if there is one.
-fn newest_ms(object: &Part) -> i64 {
+pub(super) fn newest_ms(object: &Part) -> i64 {
     if object.max_timestamp >= 0 {
         object.max_timestamp
     } else {

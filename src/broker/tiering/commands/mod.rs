@@ -1,6 +1,7 @@
 //! What a broker does for `millrace backup`, and for the restore of one [`topic`].
 
 pub mod api;
+mod offsets;
 mod topic;
 
 use millrace_cluster::metadata::{Image, POINTS_LEVEL, rows, tier::Role};

@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use super::{
     api::{ChosenPoint, Extent, FoundTopic, GroupOffset, OFFSETS_MAX, Search, TopicOrigin, TopicStep},
-    check_level,
+    check_level, offsets,
 };
 use crate::{
     config::{self, Alterable, units::exact_time_text},
@@ -279,6 +279,14 @@ async fn describe<P: NodePlatform>(
     // End offsets do not show that retention has emptied a topic.
     let offsets = deletion::describe(&point.image, topic, wanted.point).offsets;
     let mut notes = vec![format!("The point has {offsets} offsets of the topic.")];
+    let context = &tiering.context;
+    let old = plan::keep_retention(&point.image, here, &context.shared.static_settings, &mut Vec::new());
+    let defaults = context
+        .shared
+        .static_settings
+        .all_topic_defaults(here, context.shared.node_id);
+    let settings = defaults.with_own(old.configs(&ConfigResource::Topic(topic.name.clone())));
+    notes.extend(offsets::notes(&old, topic, &settings.released, context.wall_ms()));
     let groups = groups_of(&point, topic.id, &mut notes);
     match here.topic(&topic.name) {
         Some(now) if now.id == topic.id => {
