@@ -22,7 +22,7 @@ use millrace::{
         exposure, node_id_of,
         offline::{Log, Stored},
         output::{Output, report},
-        settings_of, store_check, tune,
+        store_check, surroundings_of, tune,
     },
     client::{tell, terminal},
     config::{self, BrokerSettings, ConfigError, LogFormat, StaticSettings, Surroundings},
@@ -265,7 +265,7 @@ struct Serve {
 
 impl Serve {
     fn settings(&self) -> Result<StaticSettings, ConfigError> {
-        let mut surroundings = settings_of(self.config.as_deref(), &self.sets)?;
+        let mut surroundings = surroundings_of(self.config.as_deref(), &self.sets)?;
         for (option, name, value) in [
             ("--data-dir", "data.dir", &self.data_dir),
             ("--kafka-listen", "kafka.listen", &self.kafka_listen),
@@ -301,7 +301,7 @@ fn main() -> ExitCode {
             data_dir,
             output,
         } => {
-            let settings = match settings_of(config.as_deref(), &sets).and_then(Surroundings::finish) {
+            let settings = match surroundings_of(config.as_deref(), &sets).and_then(Surroundings::finish) {
                 Ok(settings) => settings,
                 Err(error) => return fail(error),
             };
@@ -359,7 +359,7 @@ fn main() -> ExitCode {
         Command::Core(CoreCommand::Place(core)) => finish(core.run()),
         Command::Core(CoreCommand::Pin(pins)) => finish(pins.run()),
         Command::SupportBundle(bundle) => {
-            match settings_of(bundle.config.as_deref(), &[]).and_then(Surroundings::finish) {
+            match surroundings_of(bundle.config.as_deref(), &[]).and_then(Surroundings::finish) {
                 Ok(settings) => finish(bundle.run(&settings)),
                 Err(error) => fail(error),
             }

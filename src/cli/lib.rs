@@ -18,4 +18,4 @@ pub use millrace_cli_common::output;
 use millrace_cli_common::progress;
 pub use millrace_cli_records::offline;
 #[doc(hidden)]
-pub use settings::{node_id_of, settings_of};
+pub use settings::{node_id_of, settings_of, surroundings_of};

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, env, ffi::OsString, path::Path};
 
 use millrace_broker::{
-    config::{ConfigError, StaticSettings, Surroundings},
+    config::{ConfigError, Sources, StaticSettings, Surroundings},
     data_dir::identity,
 };
 use millrace_cli_common::at::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};
@@ -13,7 +13,15 @@ use millrace_cluster::metadata::NodeId;
 ///
 /// # Errors
 /// The file cannot be read, or a setting is unknown or invalid.
-pub fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Surroundings, ConfigError> {
+pub fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Sources, ConfigError> {
+    Ok(surroundings_of(file, sets)?.sources)
+}
+
+/// As [`settings_of`], with what a container's image adds.
+///
+/// # Errors
+/// The file cannot be read, or a setting is unknown or invalid.
+pub fn surroundings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Surroundings, ConfigError> {
     let text = |text: OsString| text.to_string_lossy().into_owned();
     let mut variables: BTreeMap<_, _> = env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
     // These choose the cluster of other commands, and are no settings.

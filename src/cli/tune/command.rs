@@ -19,7 +19,7 @@ use super::{
 use crate::{
     output::{Output, show},
     progress::Progress,
-    settings::settings_of,
+    settings::surroundings_of,
 };
 
 /// The subcommands of `millrace tune`.
@@ -210,7 +210,7 @@ impl Tune {
 impl Host {
     /// Reads the settings as `millrace serve` does. `cores` is the value of `--cores`.
     fn broker(&self, cores: Option<String>) -> Result<Broker, ConfigError> {
-        let mut surroundings = settings_of(self.config.as_deref(), &self.sets)?;
+        let mut surroundings = surroundings_of(self.config.as_deref(), &self.sets)?;
         if let Some(cores) = cores {
             surroundings.sources.set("--cores", "cores", &cores)?;
         }
