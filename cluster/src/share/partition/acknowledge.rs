@@ -6,7 +6,7 @@ use millrace_engine::Offset;
 use thiserror::Error;
 
 use super::{
-    Counts, Holder, Limits, SharePartition,
+    Counts, Holder, Limits, SharePartition, Waits,
     runs::{Run, State},
 };
 use crate::share::dead_letters::Cause;
@@ -107,7 +107,13 @@ impl SharePartition {
             }
             Verdict::Release => {
                 counts.released += run.len() as u64;
-                unlock(run, limits, counts);
+                unlock(
+                    run,
+                    self.waits.after_failure(now_ms, run.delivery_count),
+                    limits,
+                    counts,
+                );
+                self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(run.state.deadline_ms()).min();
             }
             Verdict::Reject => {
                 counts.rejected += run.len() as u64;
@@ -144,11 +150,21 @@ impl SharePartition {
 
     /// Releases all records of a session that has ended. The delivery still counts, because one of
     /// the records may have crashed the worker.
+    pub fn release_at(&mut self, now_ms: i64, holder: Holder) {
+        self.release_with(now_ms, holder, self.waits);
+    }
+
+    /// As [`release_at`](Self::release_at), without a backoff.
     pub fn release(&mut self, holder: Holder) {
+        self.release_with(0, holder, Waits::default());
+    }
+
+    fn release_with(&mut self, now_ms: i64, holder: Holder, waits: Waits) {
         let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
         let release = |run: &mut Run| {
             counts.released += run.len() as u64;
-            unlock(run, limits, counts);
+            unlock(run, waits.after_failure(now_ms, run.delivery_count), limits, counts);
+            self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(run.state.deadline_ms()).min();
         };
         self.runs.change_where(|run| is_held_by(run, holder), release);
     }
@@ -159,35 +175,40 @@ impl SharePartition {
         self.next_expiry_ms
     }
 
-    /// Releases the records whose locks have expired.
+    /// Releases the records whose locks have expired, and ends the waits that are over.
     pub fn expire(&mut self, now_ms: i64) {
-        let deadline = |run: &Run| match run.state {
-            State::Acquired { until_ms, .. } => Some(until_ms),
-            _ => None,
-        };
+        let deadline = |run: &Run| run.state.deadline_ms();
         debug_assert!(
             self.runs
                 .iter()
                 .filter_map(deadline)
                 .all(|ms| self.next_expiry_ms.is_some_and(|next| next <= ms)),
-            "a lock expires before the timer in {self:?}"
+            "a lock or a backoff ends before the timer in {self:?}"
         );
+        self.end_backoffs(now_ms);
+        self.delay.until_ms.take_if(|until_ms| *until_ms <= now_ms);
         let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
         let expire = |run: &mut Run| {
             counts.expired += run.len() as u64;
-            unlock(run, limits, counts);
+            unlock(
+                run,
+                self.waits.after_failure(now_ms, run.delivery_count),
+                limits,
+                counts,
+            );
         };
         let is_due = |run: &Run| deadline(run).is_some_and(|until_ms| until_ms <= now_ms);
         self.runs.change_where(is_due, expire);
-        self.next_expiry_ms = self.runs.iter().filter_map(deadline).min();
+        self.next_expiry_ms = self.runs.iter().filter_map(deadline).chain(self.delay.until_ms).min();
     }
 
     /// Gives up available records that have reached the delivery limit, for example after the limit
     /// was lowered.
     pub(super) fn give_up_exhausted(&mut self) {
         let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
-        let is_exhausted = |run: &Run| run.state == State::Available && run.delivery_count >= limits.deliveries_max;
-        self.runs.change_where(is_exhausted, |run| unlock(run, limits, counts));
+        let is_exhausted = |run: &Run| run.state.is_pending() && run.delivery_count >= limits.deliveries_max;
+        self.runs
+            .change_where(is_exhausted, |run| unlock(run, State::Available, limits, counts));
     }
 }
 
@@ -195,9 +216,10 @@ fn is_held_by(run: &Run, by: Holder) -> bool {
     matches!(run.state, State::Acquired { holder, .. } if holder == by)
 }
 
-fn unlock(run: &mut Run, limits: &Limits, counts: &mut Counts) {
+/// `retry` is the state of records that have deliveries left.
+fn unlock(run: &mut Run, retry: State, limits: &Limits, counts: &mut Counts) {
     if run.delivery_count < limits.deliveries_max {
-        return run.set(State::Available);
+        return run.set(retry);
     }
     counts.exhausted += run.len() as u64;
     give_up(run, Cause::DeliveryLimit, limits);

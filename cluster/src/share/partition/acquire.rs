@@ -81,7 +81,7 @@ impl SharePartition {
     #[must_use]
     pub fn acquirable(&self) -> Option<(Offset, usize)> {
         let (free_locks, free_runs) = self.room();
-        let count = self.runs.tally().available + free_locks.min(free_runs);
+        let count = self.runs.tally().available + free_locks.min(free_runs).min(self.likely_due());
         (count > 0).then(|| (self.runs.available_from(self.runs.start()).first, count))
     }
 

@@ -1,9 +1,9 @@
 //! One partition as one share group sees it (KIP-932): which records are available, locked by a
 //! worker, or finished.
 //!
-//! `runs.rs` stores that, `acquire.rs` locks records, `acknowledge.rs` unlocks them, and
-//! `writes.rs` tracks what the share coordinator has committed. The broker's `share` module drives
-//! it on the shard that leads the partition.
+//! `runs.rs` stores that, `acquire.rs` locks records, `acknowledge.rs` unlocks them, `waits.rs`
+//! holds them back, and `writes.rs` tracks what the share coordinator has committed. The broker's
+//! `share` module drives it on the shard that leads the partition.
 //!
 //! # Invariants
 //!
@@ -19,6 +19,7 @@
 mod acknowledge;
 mod acquire;
 mod runs;
+mod waits;
 mod writes;
 
 use std::{cell::RefCell, rc::Rc};
@@ -28,10 +29,12 @@ use millrace_engine::Offset;
 pub use self::{
     acknowledge::{AcknowledgeError, Acknowledgement, Verdict},
     acquire::{Acquired, Demand, Supply},
+    waits::Waits,
     writes::{Version, Write},
 };
 use self::{
     runs::{Run, Runs, State},
+    waits::Delay,
     writes::Writes,
 };
 use super::{
@@ -93,7 +96,9 @@ pub struct SharePartition {
     runs: Runs,
     writes: Writes,
     limits: Limits,
-    /// No lock expires before this.
+    waits: Waits,
+    delay: Delay,
+    /// No lock or wait ends before this.
     next_expiry_ms: Option<i64>,
     counts: Rc<RefCell<Counts>>,
 }
@@ -130,6 +135,8 @@ impl SharePartition {
             runs: Runs::new(start, runs),
             writes: Writes::default(),
             limits,
+            waits: Waits::default(),
+            delay: Delay::default(),
             next_expiry_ms: None,
             counts,
         };
@@ -167,18 +174,19 @@ impl SharePartition {
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         let tally = self.runs.tally();
-        tally.locked == 0 && tally.archiving == 0 && self.committed() >= self.version()
+        let has_waits = tally.waiting > 0 || self.delay.until_ms.is_some();
+        !has_waits && tally.locked == 0 && tally.archiving == 0 && self.committed() >= self.version()
     }
 
     /// Archives the available records that the log no longer has. Locked ones may still be
     /// acknowledged; call this again after they were released.
     pub fn skip_below(&mut self, log_start: Offset) {
         let start = self.runs.start();
-        if log_start <= start || self.runs.available_from(start).first >= log_start {
+        if log_start <= start || self.in_backoff() == 0 && self.runs.available_from(start).first >= log_start {
             return;
         }
         self.runs.change(&[(start..log_start, ())], |run, ()| {
-            if run.state == State::Available {
+            if run.state.is_pending() {
                 run.set(State::Archived);
             }
         });

@@ -17,10 +17,29 @@ pub(super) enum State {
         holder: Holder,
         until_ms: i64,
     },
+    /// In backoff. It is stored as available.
+    Waiting {
+        until_ms: i64,
+    },
     /// Given up, and a dead letter is due.
     Archiving(Cause),
     Acknowledged,
     Archived,
+}
+
+impl State {
+    /// Whether the records are unlocked, and will be delivered now or later.
+    pub(super) fn is_pending(self) -> bool {
+        matches!(self, Self::Available | Self::Waiting { .. })
+    }
+
+    /// When the lock or the backoff ends.
+    pub(super) fn deadline_ms(self) -> Option<i64> {
+        match self {
+            Self::Acquired { until_ms, .. } | Self::Waiting { until_ms } => Some(until_ms),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +87,7 @@ impl Run {
     pub(super) fn set(&mut self, state: State) {
         self.state = state;
         self.is_unwritten = true;
-        if state != State::Available {
+        if !state.is_pending() {
             self.delivery_size = 0;
         }
     }
@@ -84,10 +103,12 @@ impl Run {
             (State::Acquired { holder, .. }, State::Acquired { holder: next, .. }) => holder == next,
             (State::Acquired { .. }, _) | (State::Archiving(_), State::Archived) => true,
             (State::Available, next) => next != State::Acknowledged,
+            (State::Waiting { .. }, next) => !matches!(next, State::Acquired { .. } | State::Acknowledged),
             (state, next) => state == next,
         };
-        // Only locks are not stored.
-        let needs_write = next.state != self.state && !matches!(next.state, State::Acquired { .. });
+        // Only locks and backoffs are not stored.
+        let is_stored_alike = next.state == self.state || self.state.is_pending() && next.state.is_pending();
+        let needs_write = !is_stored_alike && !matches!(next.state, State::Acquired { .. });
         is_allowed
             && next.delivery_count == self.delivery_count + i16::from(is_delivery)
             && (next.is_unwritten || !needs_write)
@@ -98,6 +119,7 @@ impl Run {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct Tally {
     pub(super) available: usize,
+    pub(super) waiting: usize,
     pub(super) locked: usize,
     pub(super) archiving: usize,
     pub(super) finished_runs: usize,
@@ -105,13 +127,14 @@ pub(super) struct Tally {
 
 impl Tally {
     pub(super) fn unfinished(&self) -> usize {
-        self.available + self.locked + self.archiving
+        self.available + self.waiting + self.locked + self.archiving
     }
 
     /// The sum that a run counts in, and the amount that the run adds.
     fn entry(&mut self, run: &Run) -> (&mut usize, usize) {
         match run.state {
             State::Available => (&mut self.available, run.len()),
+            State::Waiting { .. } => (&mut self.waiting, run.len()),
             State::Acquired { .. } => (&mut self.locked, run.len()),
             State::Archiving(_) => (&mut self.archiving, run.len()),
             State::Acknowledged | State::Archived => (&mut self.finished_runs, 1),

@@ -119,7 +119,7 @@ impl SharePartition {
 /// A run as it is stored; `None` for records that no finished delivery has touched.
 fn stored(run: &Run) -> Option<StateBatch> {
     let (state, delivery_count) = match run.state {
-        State::Available => (DeliveryState::Available, run.delivery_count),
+        State::Available | State::Waiting { .. } => (DeliveryState::Available, run.delivery_count),
         State::Acquired { .. } => (DeliveryState::Available, run.delivery_count - 1),
         State::Archiving(_) => (DeliveryState::Archiving, run.delivery_count),
         State::Acknowledged => (DeliveryState::Acknowledged, run.delivery_count),

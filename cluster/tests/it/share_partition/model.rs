@@ -8,7 +8,7 @@ use std::{
 };
 
 use millrace_cluster::share::{
-    partition::{Acknowledgement, Demand, Holder, Limits, SharePartition, Supply, Verdict, Version, Write},
+    partition::{Acknowledgement, Demand, Holder, Limits, SharePartition, Supply, Verdict, Version, Waits, Write},
     state::{DeliveryState, StateBatch},
 };
 use millrace_engine::Offset;
@@ -26,6 +26,7 @@ const STEPS: usize = 300;
 enum Fate {
     Free,
     Held(Holder, i64),
+    Waits(i64),
     Letter,
     Done,
 }
@@ -73,6 +74,7 @@ impl Store {
 struct World {
     rng: TestRng,
     limits: Limits,
+    waits: Waits,
     now_ms: i64,
     state: SharePartition,
     /// Fate and delivery count of each offset of the log.
@@ -96,9 +98,13 @@ impl World {
             has_dead_letters: seed.is_multiple_of(2),
             ..LIMITS
         };
+        let mut waits = Waits::default();
+        waits.backoff_ms = (seed % 3) as i64 * 15;
+        waits.backoff_max_ms = 70;
         Self {
             rng: TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4)),
             limits,
+            waits,
             now_ms: 0,
             state: SharePartition::load(Offset(0), &[], limits, Rc::default()),
             model: Vec::new(),
@@ -136,10 +142,11 @@ impl World {
         let given_up = self.given_up();
         for (offset, (fate, count)) in self.model.iter_mut().enumerate() {
             if is_meant(offset, *fate) {
-                *fate = if *count < self.limits.deliveries_max {
-                    Fate::Free
-                } else {
-                    given_up
+                let wait_ms = (self.waits.backoff_ms << (*count - 1)).min(self.waits.backoff_max_ms);
+                *fate = match wait_ms {
+                    _ if *count >= self.limits.deliveries_max => given_up,
+                    0 => Fate::Free,
+                    _ => Fate::Waits((self.now_ms + wait_ms) / 20 * 20 + 20),
                 };
             }
         }
@@ -159,7 +166,7 @@ impl World {
             37..65 => self.acknowledge(),
             65..68 => {
                 let holder = self.holder();
-                self.state.release(holder);
+                self.state.release_at(self.now_ms, holder);
                 self.unlock(|_, fate| matches!(fate, Fate::Held(by, _) if by == holder));
             }
             68..74 => {
@@ -273,6 +280,11 @@ impl World {
         if self.state.next_expiry_ms().is_some_and(|due_ms| due_ms <= now_ms) {
             self.state.expire(now_ms);
         }
+        for (fate, _) in &mut self.model {
+            if matches!(*fate, Fate::Waits(until_ms) if until_ms <= now_ms) {
+                *fate = Fate::Free;
+            }
+        }
         self.unlock(|_, fate| matches!(fate, Fate::Held(_, until_ms) if until_ms <= now_ms));
     }
 
@@ -321,6 +333,11 @@ impl World {
     /// What the driver does after each change, and what must hold then.
     fn check(&mut self) {
         self.state.skip_below(Offset(self.log_start));
+        self.state.set_waits(self.waits);
+        let waiting = self.model[self.log_start as usize..]
+            .iter()
+            .filter(|entry| matches!(entry.0, Fate::Waits(_)));
+        assert_eq!(self.state.in_backoff(), waiting.count());
         let committed = self.state.committed();
         for (_, offset) in self.unconfirmed.extract_if(.., |(version, _)| *version <= committed) {
             assert_ne!(
@@ -333,7 +350,7 @@ impl World {
         let held = self.model.iter().filter(|entry| matches!(entry.0, Fate::Held(..)));
         assert_eq!(self.state.locked(), held.count());
         let is_open = |offset: &i64| match self.model[*offset as usize].0 {
-            Fate::Free => self.has_record(*offset),
+            Fate::Free | Fate::Waits(_) => self.has_record(*offset),
             fate => fate != Fate::Done,
         };
         assert_eq!(
@@ -346,6 +363,7 @@ impl World {
     /// Without faults, and with workers that accept everything, the group reaches the log's end.
     fn finish(&mut self) {
         self.pass(self.limits.lock_ms);
+        self.pass(2 * self.waits.backoff_max_ms);
         for _ in 0..10 * self.model.len() + 100 {
             self.check();
             if self.state.is_at_rest() && self.store.start == self.model.len() as i64 {

@@ -1,0 +1,136 @@
+//! Records that wait: for a growing *backoff* between two deliveries, or for a fixed *delay* before the first.
+//!
+//! Neither wait is stored. The next leader finds records in backoff available, and computes the delay again from their
+//! timestamps. Delayed records stay in the log, so they cost one deadline however many they are.
+
+use millrace_engine::Offset;
+
+use super::{
+    SharePartition, Supply,
+    runs::{Run, State},
+};
+
+/// Waits end at multiples of this, so that neighbouring records share a run, a timer and a read.
+const TICK_MS: i64 = 20;
+
+/// A group's settings for waits. The default has none.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub struct Waits {
+    /// The age at which a record is first delivered.
+    pub delay_ms: i64,
+    /// The wait after the first failed delivery. It doubles with each further one.
+    pub backoff_ms: i64,
+    /// The backoff does not grow beyond this.
+    pub backoff_max_ms: i64,
+}
+
+impl Waits {
+    /// The state of a record whose delivery with this number has just failed.
+    pub(super) fn after_failure(&self, now_ms: i64, delivery_count: i16) -> State {
+        if self.backoff_ms == 0 {
+            return State::Available;
+        }
+        let doubled = self.backoff_ms.saturating_mul(1 << (delivery_count - 1).clamp(0, 62));
+        let until_ms = deadline(now_ms, doubled.min(self.backoff_max_ms).max(self.backoff_ms));
+        State::Waiting { until_ms }
+    }
+}
+
+fn deadline(now_ms: i64, wait_ms: i64) -> i64 {
+    now_ms.saturating_add(wait_ms).saturating_add(TICK_MS) / TICK_MS * TICK_MS
+}
+
+/// Holds back the records that were never delivered.
+#[derive(Default, Debug)]
+pub(super) struct Delay {
+    /// When the first of these records is due, if a read has found it too young.
+    pub(super) until_ms: Option<i64>,
+    /// Offsets that were due in the last read.
+    last_due: usize,
+    /// All records below `seen_end` were in the log at `seen_ms`. That bounds the wait of a record whose timestamp is
+    /// missing or lies in the future, and so of the records behind it.
+    seen_end: Offset,
+    seen_ms: i64,
+}
+
+impl SharePartition {
+    /// Applies changed settings. A shorter backoff ends the running ones.
+    pub fn set_waits(&mut self, waits: Waits) {
+        let before = std::mem::replace(&mut self.waits, waits);
+        if waits.delay_ms != before.delay_ms {
+            self.delay.until_ms = None;
+        }
+        if waits.backoff_ms < before.backoff_ms || waits.backoff_max_ms < before.backoff_max_ms {
+            self.end_backoffs(i64::MAX);
+        }
+    }
+
+    /// The number of records that wait for their next delivery.
+    #[must_use]
+    pub fn in_backoff(&self) -> usize {
+        self.runs.tally().waiting
+    }
+
+    /// The first offset that is known to wait for the delay. All later ones wait too.
+    #[must_use]
+    pub fn delayed_from(&self) -> Option<Offset> {
+        self.delay.until_ms.map(|_| self.runs.end())
+    }
+
+    /// Returns the offset at which a supply must end before it is [acquired](Self::acquire), because the next batch is
+    /// younger than the delay. `ages_ms` has the age of each batch's latest timestamp, if it has one.
+    pub fn due_end(
+        &mut self,
+        now_ms: i64,
+        supply: &Supply,
+        ages_ms: impl Iterator<Item = Option<i64>>,
+        log_end: Offset,
+    ) -> Offset {
+        let first_new = self.runs.end();
+        let delay = &mut self.delay;
+        let mut end = supply.offsets.end;
+        if self.waits.delay_ms == 0 {
+            return end;
+        }
+        if first_new >= delay.seen_end {
+            delay.seen_end = log_end;
+            delay.seen_ms = now_ms;
+        }
+        for (batch, age_ms) in supply
+            .batches
+            .iter()
+            .zip(ages_ms)
+            .filter(|(batch, _)| batch.end > first_new)
+        {
+            let is_seen = batch.start < delay.seen_end;
+            let seen_for_ms = if is_seen { now_ms - delay.seen_ms } else { 0 };
+            let left_ms = self.waits.delay_ms - age_ms.unwrap_or(0).max(seen_for_ms);
+            if left_ms > 0 {
+                end = batch.start.max(first_new);
+                // A worker may take only some of the due records, so only the very next batch sets the deadline.
+                delay.until_ms = (end == first_new).then(|| deadline(now_ms, left_ms));
+                break;
+            }
+        }
+        if end > first_new {
+            delay.last_due = (end - first_new) as usize;
+        }
+        self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(delay.until_ms).min();
+        end
+    }
+
+    /// How many new records are worth reading. Behind a delay, most of a long read would be too young.
+    pub(super) fn likely_due(&self) -> usize {
+        match self.delay.until_ms {
+            Some(_) => 0,
+            None if self.waits.delay_ms > 0 => self.delay.last_due.saturating_mul(2).max(1),
+            None => usize::MAX,
+        }
+    }
+
+    pub(super) fn end_backoffs(&mut self, now_ms: i64) {
+        let is_due = |run: &Run| matches!(run.state, State::Waiting { until_ms } if until_ms <= now_ms);
+        self.runs.change_where(is_due, |run| run.state = State::Available);
+    }
+}
