@@ -353,6 +353,21 @@ fn share_groups_finish_each_record_and_deliver_none_after_its_acknowledgement() 
     assert_happened(&tallies, &in_ten_histories);
 }
 
+#[test]
+fn share_groups_that_wait_deliver_no_record_early_and_finish_all() {
+    let Some(tallies) = histories(3, |seed| share_groups::run_with_waits(Plan::new(seed))) else {
+        return;
+    };
+    assert_happened(
+        &tallies,
+        &[
+            ("confirmed acknowledgements", 2_000),
+            ("dead letters at the limit", 20),
+            ("elections", 100),
+        ],
+    );
+}
+
 fn with_real_clients(seed: u64) -> Result<real_clients::Outcome, String> {
     real_clients::run(Plan::new(seed), real_clients::Mistake::None)
 }

@@ -5,7 +5,7 @@ use std::{collections::HashSet, fmt};
 use super::{ControllerError, brokers, cluster_defaults, size};
 use crate::metadata::{
     CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeState,
-    POINTS_LEVEL, SHARE_GROUPS_LEVEL, TIERING_LEVEL,
+    POINTS_LEVEL, SHARE_GROUPS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
 };
 
 /// The topic setting that says when a record is acknowledged.
@@ -106,6 +106,10 @@ pub(super) fn read_value(
         ConfigResource::Broker(_) => (registry.read_broker(name, value)?, registry.broker_level(name)),
         ConfigResource::Group(_) if name.starts_with("consumer.") => {
             (registry.read_group(name, value)?, CONSUMER_GROUPS_LEVEL)
+        }
+        // An older leader would deliver the records early.
+        ConfigResource::Group(_) if name.starts_with("share.retry.") || name == "share.delivery.delay.ms" => {
+            (registry.read_group(name, value)?, UPKEEP_LEVEL)
         }
         ConfigResource::Group(_) => (registry.read_group(name, value)?, SHARE_GROUPS_LEVEL),
     };

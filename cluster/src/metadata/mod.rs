@@ -79,6 +79,6 @@ pub const STAGES_LEVEL: u16 = 17;
 /// Since this level a journal can name runs: batches that share blocks on their way straight to a segment.
 #[doc(hidden)]
 pub const RUNS_LEVEL: u16 = 18;
-/// Since this level a cluster can choose its voters and move its replicas by itself.
+/// Since this level a cluster can choose its voters and move its replicas by itself, and share groups can wait.
 #[doc(hidden)]
 pub const UPKEEP_LEVEL: u16 = 19;

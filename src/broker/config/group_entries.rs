@@ -5,7 +5,7 @@ use millrace_cluster::{controller::topics::check_name, group::settings::OffsetRe
 use super::{
     entries::INT,
     registry::{Entry, Scope, optional},
-    value::Kind::{Bool, Int, OneOf, Text},
+    value::Kind::{Bool, Int, Long, OneOf, Text},
 };
 
 /// The group setting that names its dead-letter topic.
@@ -13,6 +13,8 @@ pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The group setting with which dead letters have their records' keys and values.
 pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
+/// The longest delay or backoff: 30 days.
+const WAIT_MS_MAX: i64 = 30 * 24 * 3_600_000;
 
 /// Each row has a description, name, type and default, and at its end the broker setting that can
 /// replace the default.
@@ -74,6 +76,17 @@ pub(super) const GROUP: &[Entry] = entries! {
         /// Minimum time between two assignments of the group. Changes in between are assigned
         /// together.
         "share.assignment.interval.ms", Int(0, INT), "1000", default in "group.share.assignment.interval.ms";
+    }
+    "Retries and delays of share groups (feature level 19)" {
+        /// Time that a record waits after its first failed delivery. The wait doubles with each
+        /// further failure. With 0, a record is delivered again at once.
+        "share.retry.backoff.ms", Long(0, WAIT_MS_MAX), "0";
+        /// The wait between deliveries does not grow beyond this time. It is never shorter than
+        /// `share.retry.backoff.ms`.
+        "share.retry.backoff.max.ms", Long(0, WAIT_MS_MAX), "300000";
+        /// Time from a record's timestamp to its first delivery. Keep it well below the retention
+        /// of the group's topics.
+        "share.delivery.delay.ms", Long(0, WAIT_MS_MAX), "0";
     }
 };
 

@@ -11,6 +11,7 @@ use millrace_cluster::{
         },
     },
     metadata::{Entries, Image, NodeId},
+    share::partition::Waits,
 };
 
 use super::{
@@ -94,6 +95,14 @@ impl<'a> GroupSources<'a> {
                 }),
             },
         }
+    }
+
+    pub(crate) fn waits(self) -> Waits {
+        let mut waits = Waits::default();
+        waits.delay_ms = self.read("share.delivery.delay.ms");
+        waits.backoff_ms = self.read("share.retry.backoff.ms");
+        waits.backoff_max_ms = self.read("share.retry.backoff.max.ms");
+        waits
     }
 
     /// The group's own value, brought within this broker's bounds. A value that this version does not

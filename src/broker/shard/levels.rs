@@ -25,7 +25,10 @@ const CAPABILITIES: &[(u16, &str)] = &[
     (POINTS_LEVEL, "restore points"),
     (STAGES_LEVEL, "mirrors in stages"),
     (RUNS_LEVEL, "single writes of small batches"),
-    (UPKEEP_LEVEL, "automatic voters and balancing"),
+    (
+        UPKEEP_LEVEL,
+        "automatic voters and balancing, and waits in share groups",
+    ),
 ];
 
 /// Maximum number of topics that a message names.

@@ -12,6 +12,7 @@ use millrace_cluster::{
     controller::safe_defaults,
     group::settings::GroupSettings,
     metadata::{ConfigResource, Entries, Image, TopicImage, tier::Role},
+    share::partition::Waits,
 };
 use millrace_engine::{PartitionKey, host::Host, log::LogConfig};
 
@@ -28,9 +29,16 @@ use crate::config::{
 /// metadata's limit also bounds this map.
 #[derive(Default)]
 pub(super) struct KnownGroups {
-    defaults: Option<Arc<GroupSettings>>,
+    defaults: Option<AllGroupSettings>,
     /// By group id, each with what it was read from.
-    configured: BTreeMap<String, (Arc<Entries>, Arc<GroupSettings>)>,
+    configured: BTreeMap<String, (Arc<Entries>, AllGroupSettings)>,
+}
+
+/// Both structs of a group's settings. A clone allocates nothing.
+#[derive(Clone)]
+pub(crate) struct AllGroupSettings {
+    pub(crate) released: Arc<GroupSettings>,
+    pub(crate) waits: Waits,
 }
 
 impl<H: Host> Context<H> {
@@ -87,6 +95,10 @@ impl<H: Host> Context<H> {
     /// `Arc`.
     #[must_use]
     pub fn group_settings(&self, group: &str) -> Arc<GroupSettings> {
+        self.all_group_settings(group).released
+    }
+
+    pub(crate) fn all_group_settings(&self, group: &str) -> AllGroupSettings {
         let (view, mut known) = (self.view.borrow(), self.group_settings.borrow_mut());
         let read = |own| {
             let sources = GroupSources {
@@ -95,16 +107,19 @@ impl<H: Host> Context<H> {
                 node: self.shared.node_id,
                 own,
             };
-            Arc::new(sources.settings())
+            AllGroupSettings {
+                released: Arc::new(sources.settings()),
+                waits: sources.waits(),
+            }
         };
         let Some(own) = view.image.group_configs(group) else {
-            return Arc::clone(known.defaults.get_or_insert_with(|| read(None)));
+            return known.defaults.get_or_insert_with(|| read(None)).clone();
         };
         if let Some((_, settings)) = known.configured.get(group) {
-            return Arc::clone(settings);
+            return settings.clone();
         }
         let settings = read(Some(own));
-        (known.configured).insert(group.to_owned(), (Arc::clone(own), Arc::clone(&settings)));
+        (known.configured).insert(group.to_owned(), (Arc::clone(own), settings.clone()));
         settings
     }
 

@@ -23,6 +23,7 @@ mod overload;
 mod quotas;
 mod repairs;
 mod share_fetches;
+mod share_waits;
 mod slow_links;
 mod slow_nodes;
 mod steps;

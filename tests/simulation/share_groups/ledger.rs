@@ -79,6 +79,8 @@ struct Fate {
     /// The highest of its deliveries.
     delivery_count: i16,
     lock: Option<Lock>,
+    /// The least backoff after the last delivery.
+    backoff: Option<Lock>,
     /// Verdicts that a broker has received and not refused.
     accepts: usize,
     rejects: usize,
@@ -102,6 +104,8 @@ pub(super) struct Ledger {
     pub(super) deleted_below: BTreeMap<PartitionKey, Offset>,
     /// All start offsets were seen at the log ends.
     pub(super) is_drained: bool,
+    /// The delay and the first backoff.
+    pub(super) wait_ms: i64,
     pub(super) tally: Tally,
 }
 
@@ -149,6 +153,8 @@ impl Ledger {
                     _ if fate.confirmed.is_some_and(is_after) => Some("after a confirmed acknowledgement"),
                     _ if self.is_drained => Some("below the stored start offset"),
                     _ if fate.lock.is_some_and(is_locked) => Some("while a worker has its lock"),
+                    _ if fate.backoff.is_some_and(is_locked) => Some("within its backoff"),
+                    Some(record) if now < record.timestamp + self.wait_ms => Some("before its delay"),
                     _ if !(1..=DELIVERY_LIMIT).contains(&run.delivery_count) => Some("beyond the delivery limit"),
                     None if request.key != TABLE => Some("as a marker or without its bytes"),
                     Some(record) if request.group == COMMITTED && is_aborted(record) => Some("although it is aborted"),
@@ -166,6 +172,10 @@ impl Ledger {
                     Some(_) => self.tally.add("locks dropped by new leaders", 1),
                     None => {}
                 }
+                fate.backoff = is_current.then_some(Lock {
+                    until: request.at + (self.wait_ms << (run.delivery_count - 1)),
+                    ..request.lock()
+                });
                 fate.delivery_count = fate.delivery_count.max(run.delivery_count);
                 fate.value = record.and_then(|record| record.value.clone()).or(fate.value.take());
             }

@@ -10,6 +10,7 @@
 //! 2. No record is delivered while a worker has its lock, and that worker's acknowledgement is not
 //!    refused. A new leader drops the locks.
 //! 3. No marker is delivered, and no aborted record to the group that reads committed ones.
+//! 4. With waits, no record is delivered before its delay, nor by the same leader within its backoff.
 //!
 //! And in the end: the start offsets reach the log ends, and stay there through a crash of all
 //! brokers. Every record was accepted, rejected or delivered as often as allowed. The last two
@@ -60,6 +61,8 @@ const LETTERS: PartitionKey = PartitionKey {
 const LETTERS_NAME: &str = "dlq.letters";
 /// Partitions of the state topic. The offsets topic has one.
 const STATE_PARTITIONS: u32 = 2;
+/// The delay and the first backoff of [`run_with_waits`].
+const WAIT_MS: i64 = 150;
 /// Time with faults, ms.
 const FAULTS_MS: i64 = 6_000;
 
@@ -124,10 +127,25 @@ impl Shared {
 /// # Errors
 /// The check that failed.
 pub(crate) fn run(plan: Plan) -> Result<Tally, String> {
+    run_with(plan, Ledger::default())
+}
+
+/// As [`run`], with a delay and a backoff in both groups.
+pub(crate) fn run_with_waits(plan: Plan) -> Result<Tally, String> {
+    let settings = GROUPS.into_iter().flat_map(|group| {
+        ["share.delivery.delay.ms", "share.retry.backoff.ms"]
+            .map(|name| node::setting(ConfigResource::Group(group.into()), name, WAIT_MS))
+    });
+    let mut ledger = Ledger::default();
+    ledger.wait_ms = WAIT_MS;
+    run_with(plan.with(settings.collect()), ledger)
+}
+
+fn run_with(plan: Plan, ledger: Ledger) -> Result<Tally, String> {
     let mut stage = Stage::new(plan.with(founding()));
     let shared = Rc::new(Shared {
         wire: Rc::clone(&stage.wire),
-        ledger: RefCell::default(),
+        ledger: RefCell::new(ledger),
     });
     stage.heal()?;
     let producers = producers::start(&shared, FAULTS_MS);

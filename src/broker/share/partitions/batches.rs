@@ -83,6 +83,15 @@ impl Batches {
         Ok(batches)
     }
 
+    /// The latest timestamp of each batch of the supply.
+    pub(super) fn timestamps(&self) -> impl Iterator<Item = Option<i64>> {
+        let headers = self
+            .places
+            .iter()
+            .map(|place| kafka_batch::header(&self.bytes[place.clone()]));
+        headers.map(|header| Some(header.ok()?.max_timestamp).filter(|timestamp| *timestamp >= 0))
+    }
+
     /// `None` if there are only holes.
     pub(super) fn sizes(&self) -> Option<Sizes> {
         let offsets: i64 = self.supply.batches.iter().map(|batch| batch.end - batch.start).sum();

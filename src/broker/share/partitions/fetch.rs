@@ -319,7 +319,7 @@ impl<P: Platform> Fetching<'_, P> {
             self.bytes_left = 0;
             return Ok(None);
         }
-        let batches = Batches::of(offset, given).map_err(BrokerError::from)?;
+        let mut batches = Batches::of(offset, given).map_err(BrokerError::from)?;
         instance.sizes.set(batches.sizes().unwrap_or(instance.sizes.get()));
         self.has_claimed = self.has_claimed || !self.ticket.is_claimed.swap(true, Ordering::AcqRel);
         if !self.has_claimed {
@@ -333,7 +333,15 @@ impl<P: Platform> Fetching<'_, P> {
             has_other_records: !at_least_one,
         };
         let now_ms = replication.context.monotonic_ms();
-        let acquired = instance.change(|state| state.acquire(now_ms, demand, &batches.supply));
+        let acquired = instance.change(|state| {
+            if instance.waits.get().delay_ms > 0 {
+                // The expiry clock ignores a step forward, which would end all delays at once.
+                let wall_ms = replication.context.engine.expiry_ms();
+                let ages_ms = batches.timestamps().map(|timestamp| Some(wall_ms - timestamp?));
+                batches.supply.offsets.end = state.due_end(now_ms, &batches.supply, ages_ms, instance.visible_end());
+            }
+            state.acquire(now_ms, demand, &batches.supply)
+        });
         if instance.slot.catalog().is_some()
             && let Some((next, _)) = instance.acquirable()
         {

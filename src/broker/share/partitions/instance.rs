@@ -17,7 +17,7 @@ use std::{
 
 use millrace_cluster::{
     group::settings::IsolationLevel,
-    share::partition::{Limits, RUNS_MAX, SharePartition, Version},
+    share::partition::{Limits, RUNS_MAX, SharePartition, Version, Waits},
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
@@ -55,6 +55,7 @@ pub(super) struct Instance<P: Platform> {
     state: RefCell<Option<SharePartition>>,
     ended: Cell<Option<End>>,
     pub(super) isolation: Cell<Isolation>,
+    pub(super) waits: Cell<Waits>,
     /// The wait list of each queued fetch, by the fetch's number.
     queue: RefCell<BTreeMap<u64, Rc<WaitList>>>,
     /// Of the workers that have found nothing to acquire.
@@ -70,7 +71,7 @@ pub(super) struct Instance<P: Platform> {
     /// The state's committed version. It stays known after the instance has ended.
     pub(super) committed: Cell<Version>,
     pub(super) commits: ThresholdList<Version>,
-    /// When a fetch last left the queue.
+    /// When a fetch last left the queue, or a lock or a wait ended.
     pub(super) used_ms: Cell<i64>,
     pub(super) sizes: Cell<Sizes>,
     all_memory: Rc<Budget>,
@@ -109,6 +110,7 @@ impl<P: Platform> Instance<P> {
             state: RefCell::default(),
             ended: Cell::new(None),
             isolation: Cell::new(Isolation::Committed),
+            waits: Cell::default(),
             queue: RefCell::default(),
             marks: Marks::default(),
             is_calling: Cell::new(false),
@@ -147,8 +149,9 @@ impl<P: Platform> Instance<P> {
 
     /// Applies the group's current settings.
     pub(super) fn refresh_limits(&self) -> Limits {
-        let settings = self.replication.context.group_settings(&self.group);
-        let share = &settings.share;
+        let settings = self.replication.context.all_group_settings(&self.group);
+        let share = &settings.released.share;
+        self.waits.set(settings.waits);
         self.isolation.set(match share.isolation_level {
             IsolationLevel::ReadUncommitted => Isolation::Uncommitted,
             IsolationLevel::ReadCommitted => Isolation::Committed,
@@ -187,6 +190,7 @@ impl<P: Platform> Instance<P> {
         let state = borrowed.as_mut()?;
         let expiry_before = state.next_expiry_ms();
         state.set_limits(self.refresh_limits());
+        state.set_waits(self.waits.get());
         let result = change(state);
         state.skip_below(self.slot.log_start());
         let bytes = INSTANCE_BYTES + (self.group.len() + state.memory_bytes()) as u64;
@@ -213,9 +217,14 @@ impl<P: Platform> Instance<P> {
     /// As [`SharePartition::acquirable`], if the log has something at that offset that the group may
     /// see.
     pub(super) fn acquirable(&self) -> Option<(Offset, usize)> {
-        let limit = self.slot.partition.with_state(|log| self.isolation.get().limit(log));
+        let limit = self.visible_end();
         self.with_state(SharePartition::acquirable)?
             .filter(|(next, _)| *next < limit)
+    }
+
+    /// The end of the records that the group may see.
+    pub(super) fn visible_end(&self) -> Offset {
+        self.slot.partition.with_state(|log| self.isolation.get().limit(log))
     }
 
     /// Whether its state is loaded, and can be stored.

@@ -261,7 +261,7 @@ impl<P: Platform> SharePartitions<P> {
     pub fn release(&self, group: &str, holder: Holder) {
         let of_group = self.by_group.borrow().get(group).cloned().unwrap_or_default();
         for instance in of_group.values() {
-            instance.change(|state| state.release(holder));
+            instance.change(|state| state.release_at(self.replication.context.monotonic_ms(), holder));
         }
     }
 

@@ -235,7 +235,7 @@ async fn send_dead_letters<P: Platform>(shares: &SharePartitions<P>, instance: &
     }
 }
 
-/// Expires locks with one timer, and returns when the instance is idle.
+/// Ends locks and waits with one timer, and returns when the instance is idle.
 async fn keep_time<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> End {
     let context = &shares.replication.context;
     let next_expiry_ms = || instance.with_state(SharePartition::next_expiry_ms).flatten();
@@ -243,6 +243,8 @@ async fn keep_time<P: Platform>(shares: &SharePartitions<P>, instance: &Instance
         let now_ms = context.monotonic_ms();
         if next_expiry_ms().is_some_and(|due_ms| due_ms <= now_ms) {
             instance.change(|state| state.expire(now_ms));
+            // A worker is on its way, and a new instance would delay records without timestamps again.
+            instance.used_ms.set(now_ms);
         }
         let mut idle_ms = instance.used_ms.get() + IDLE_MS;
         if idle_ms <= now_ms {
