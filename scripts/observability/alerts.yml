@@ -18,6 +18,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "group {{ $labels.group }} is {{ $value }} records behind, and its lag grows"
+      - alert: MillraceJobsGivenUp
+        expr: increase(millrace_share_exhausted_records_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "a share group has given up jobs on {{ $labels.instance }}: the console and the log name it"
+      - alert: MillraceJobsWaiting
+        expr: avg_over_time(millrace_share_waiting_records{reason="backoff"}[5m]) > 50
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "jobs of share groups keep failing on {{ $labels.instance }}, and wait for a retry"
       - alert: MillraceDroppedDeadLetters
         expr: increase(millrace_share_dropped_dead_letters_total[15m]) > 0
         labels: {severity: warning}

@@ -566,6 +566,7 @@ mod tests {
             evicted_ids: 0,
             limits: Vec::new(),
             shares: Default::default(),
+            jobs: millrace_broker::share::partitions::jobs::Jobs::default(),
             share_sessions: 0,
             cleaner: Default::default(),
             scrubber: Default::default(),

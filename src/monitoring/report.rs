@@ -20,7 +20,7 @@ use millrace_broker::{
     node::Node,
     replication::Replication,
     shard::{cleaner_stats::CleanerStats, topics::METADATA_KEY, view::View},
-    share::partitions,
+    share::partitions::{self, jobs::Jobs},
     tiering,
 };
 use millrace_cluster::{controller::slow_disks, metadata::NodeId, transaction::Totals};
@@ -85,6 +85,8 @@ pub(super) struct ShardReport {
     pub limits: Vec<LimitUsage>,
     /// What its share partitions hold and have done.
     pub shares: partitions::Totals,
+    /// The records that wait in its share partitions.
+    pub jobs: Jobs,
     /// Share sessions of the whole node.
     pub share_sessions: usize,
     /// What its cleaner has done, and has left to do.
@@ -250,6 +252,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         evicted_ids: service.node.transactions.evicted(),
         limits: usage::of_shard(&service),
         shares: service.node.shares.totals(),
+        jobs: Jobs::sum(&service.node.shares.jobs(|_| true)),
         share_sessions: service.clients.share_sessions.count(),
         cleaner: service.context.cleaner_stats.get(),
         scrubber: ScrubberReport::of(&service.context),

@@ -105,6 +105,17 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
         None,
         by_type.map(|(name, count)| (vec![("type", name.to_owned())], count)),
     );
+    let jobs = || reports.iter().flatten().map(|report| report.jobs);
+    let by_reason = [
+        ("backoff", jobs().map(|jobs| jobs.in_backoff).sum::<u64>()),
+        ("delay", jobs().map(|jobs| jobs.delayed).sum()),
+    ];
+    page.gauges(
+        "millrace_share_waiting_records",
+        "Records that wait for their group's backoff or delay.",
+        None,
+        by_reason.map(|(reason, count)| (vec![("reason", reason.to_owned())], count as f64)),
+    );
     // Every shard reports the count of the whole node.
     let sessions = reports.iter().flatten().next().map_or(0, |r| r.share_sessions);
     page.gauges(

@@ -22,6 +22,8 @@ pub enum CommandError {
     ClusterDenied { wanted: Operation },
     #[error("Topic authorization failed: an ACL must allow {wanted:?} on the topic, see `millrace acl add --help`")]
     TopicDenied { wanted: Operation },
+    #[error("Group authorization failed: an ACL must allow {wanted:?} on the group, see `millrace acl add --help`")]
+    GroupDenied { wanted: Operation },
     #[error("there is no such topic or partition")]
     UnknownTopic,
     #[error(transparent)]

@@ -53,6 +53,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         "set_aside {}",
         r#"set_aside_entries {"read":{"topic":"t","path":"set-aside/t/0.log","file":0,"chunk":1}}"#,
         "survival {}",
+        r#"jobs {"group":"g"}"#,
         "usage {}",
         r#"cores {"has_load":true}"#,
         r#"change_cores {"topic":"t","action":"pin","cores":2}"#,

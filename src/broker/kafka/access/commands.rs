@@ -15,6 +15,7 @@ use crate::{
 enum Right<'a> {
     Cluster(Operation),
     Topic(Operation, &'a str),
+    Group(Operation, &'a str),
     /// Alter on the cluster. The audit log names the kind and the name of what is changed.
     Change(&'static str, String),
     /// As [`Change`](Self::Change), and Read on the topic whose records the client gets.
@@ -79,6 +80,8 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
         AdminCommand::Cores(_) | AdminCommand::Survival(_) | AdminCommand::Usage(_) => {
             Right::Cluster(Operation::Describe)
         }
+        // The handler leaves out the topics that the client may not describe.
+        AdminCommand::Jobs(query) => Right::Group(Operation::Describe, &query.group),
         AdminCommand::ChangeCores(change) => Right::Change("CORES", change.topic.clone()),
     }
 }
@@ -92,6 +95,7 @@ impl Restricted for AdminCommand {
         let (may, denial) = match right(self, ask) {
             Right::Cluster(wanted) => (ask.cluster(wanted), CommandError::ClusterDenied { wanted }),
             Right::Topic(wanted, name) => (ask.topic(wanted, name), CommandError::TopicDenied { wanted }),
+            Right::Group(wanted, id) => (ask.group(wanted, id), CommandError::GroupDenied { wanted }),
             Right::Change(kind, name) => {
                 let wanted = Operation::Alter;
                 (

@@ -14,6 +14,7 @@ use crate::{
     commands::{ARGUMENTS_BYTES_MAX, Arguments, CommandError},
     mirror::api as mirror,
     node::usage::UsageQuery,
+    share::partitions::jobs::JobsQuery,
     tiering::{commands::api as backup, restore::api as restore},
 };
 
@@ -34,6 +35,7 @@ pub enum AdminCommand {
     ChangeCores(CoresChange),
     Survival(SurvivalQuery),
     Usage(UsageQuery),
+    Jobs(JobsQuery),
 }
 
 impl AdminCommand {
@@ -54,6 +56,7 @@ impl AdminCommand {
             CoresChange::NAME => Self::ChangeCores(serde_json::from_slice(json)?),
             SurvivalQuery::NAME => Self::Survival(serde_json::from_slice(json)?),
             UsageQuery::NAME => Self::Usage(serde_json::from_slice(json)?),
+            JobsQuery::NAME => Self::Jobs(serde_json::from_slice(json)?),
             other => {
                 let name = other.chars().take(SHOWN_MAX).collect();
                 return Err(CommandError::Unknown { name });
@@ -109,6 +112,7 @@ impl AdminCommand {
             Self::Cores(_) => CoresQuery::NAME,
             Self::Survival(_) => SurvivalQuery::NAME,
             Self::Usage(_) => UsageQuery::NAME,
+            Self::Jobs(_) => JobsQuery::NAME,
             Self::ChangeCores(change) => match change.action {
                 cores::Action::Pin { .. } => "cores.pin",
                 cores::Action::Unpin => "cores.unpin",

@@ -18,6 +18,7 @@ use crate::{
     },
     mirror::api::Refusal,
     node::{self, services::NodePlatform},
+    share::partitions::jobs::TopicJobs,
     tiering::{
         commands as backup,
         restore::{self, RestoreError},
@@ -59,7 +60,9 @@ pub(crate) async fn handle(
     };
     let outcome = match &done {
         Ok(_) => "done",
-        Err(CommandError::ClusterDenied { .. } | CommandError::TopicDenied { .. }) => "denied",
+        Err(
+            CommandError::ClusterDenied { .. } | CommandError::TopicDenied { .. } | CommandError::GroupDenied { .. },
+        ) => "denied",
         Err(error) if error.is_passing() => "not_yet",
         Err(_) => "failed",
     };
@@ -109,6 +112,17 @@ async fn run<P: NodePlatform>(
         AdminCommand::Cores(query) => json(&NodeCores::of(&service.node, query).await?),
         AdminCommand::ChangeCores(change) => json(&change.run(&service.node).await?),
         AdminCommand::Survival(_) => json(&survival::of_cluster(&service.node).await?),
+        AdminCommand::Jobs(query) => {
+            let mut all = Vec::new();
+            for shard in 0..service.router.shards() {
+                let wanted = query.group.clone();
+                let look = |service: Rc<Service<P>>| async move { service.node.shares.jobs(|group| group == wanted) };
+                all.extend(service.router.call(service, shard, look).await?);
+            }
+            let mut topics = TopicJobs::merge(all);
+            topics.retain(|jobs| Ask::new(service, peer).topic(Operation::Describe, &jobs.topic));
+            json(&topics)
+        }
         AdminCommand::Usage(_) => {
             let usage = node::usage::collect(&service.node, &service.context.view().image).await;
             let usage = usage.map_err(|error| CommandError::Refused {

@@ -335,6 +335,7 @@ impl<P: Platform> Fetching<'_, P> {
         let now_ms = replication.context.monotonic_ms();
         let acquired = instance.change(|state| {
             if instance.waits.get().delay_ms > 0 {
+                self.shares.warn_of_late_delay(instance);
                 // The expiry clock ignores a step forward, which would end all delays at once.
                 let wall_ms = replication.context.engine.expiry_ms();
                 let ages_ms = batches.timestamps().map(|timestamp| Some(wall_ms - timestamp?));

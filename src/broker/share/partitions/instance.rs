@@ -25,7 +25,7 @@ use millrace_engine::{
     watch::{Mark, Marks},
 };
 
-use super::batches::Sizes;
+use super::{batches::Sizes, given_up::GivenUp};
 use crate::{
     error::BrokerError,
     replication::{Replication, partition_operations::Isolation, services::Platform, slot::Slot},
@@ -76,6 +76,7 @@ pub(super) struct Instance<P: Platform> {
     pub(super) sizes: Cell<Sizes>,
     all_memory: Rc<Budget>,
     memory: RefCell<Permit>,
+    given_up: Rc<GivenUp>,
 }
 
 /// The replica and leader epoch of a partition that this shard leads.
@@ -99,6 +100,7 @@ impl<P: Platform> Instance<P> {
         slot: Rc<Slot>,
         epoch: LeaderEpoch,
         all_memory: &Rc<Budget>,
+        given_up: &Rc<GivenUp>,
     ) -> Self {
         let mut memory = all_memory.nothing();
         memory.resize(INSTANCE_BYTES + group.len() as u64);
@@ -123,6 +125,7 @@ impl<P: Platform> Instance<P> {
             sizes: Cell::default(),
             all_memory: Rc::clone(all_memory),
             memory: RefCell::new(memory),
+            given_up: Rc::clone(given_up),
         }
     }
 
@@ -197,6 +200,8 @@ impl<P: Platform> Instance<P> {
         let committed = state.committed();
         let needs_upkeep = state.has_write() || state.next_expiry_ms() != expiry_before;
         drop(borrowed);
+        self.given_up
+            .attribute(&self.group, self.slot.key, || self.replication.context.monotonic_ms());
         self.memory.borrow_mut().resize(bytes);
         let has_advanced = self.committed.replace(committed) < committed;
         if has_advanced {

@@ -5,7 +5,7 @@
 //! `instance.rs` has its state and its queue of waiting fetches, `upkeep.rs` the task that loads
 //! and writes it, `start.rs` the offset at which a new group begins, `truncation.rs` the check of a
 //! stored state against the log, `fetch.rs` what a fetch does here, and `batches.rs` the records
-//! that it sends.
+//! that it sends. `jobs.rs` reports the records that wait, with the counts of `given_up.rs`.
 //!
 //! Invariants:
 //! - A new leader loads a share partition only after all in-sync followers have responded, because
@@ -18,7 +18,10 @@
 
 mod batches;
 mod fetch;
+mod given_up;
 mod instance;
+#[doc(hidden)]
+pub mod jobs;
 mod start;
 mod truncation;
 mod upkeep;
@@ -42,7 +45,10 @@ use millrace_engine::{
 use thiserror::Error;
 
 pub use self::fetch::{Deliveries, Delivery, Fetch, Ticket};
-use self::instance::{End, INSTANCE_BYTES, Instance};
+use self::{
+    given_up::GivenUp,
+    instance::{End, INSTANCE_BYTES, Instance},
+};
 use super::{dead_letters::DeadLetters, store::Store};
 use crate::{
     error::BrokerError,
@@ -124,11 +130,13 @@ pub struct SharePartitions<P: Platform = LinuxQuic> {
     /// Counts the partitions of the fetches that wait on this shard for their marks.
     waiting: Rc<Budget>,
     counts: Rc<RefCell<Counts>>,
+    given_up: Rc<GivenUp>,
     /// The counters of writes and dead letters.
     totals: RefCell<Totals>,
     store_failures: LogRateLimiter,
     no_state: LogRateLimiter,
     no_room: LogRateLimiter,
+    late_delays: LogRateLimiter,
 }
 
 impl<P: Platform> SharePartitions<P> {
@@ -136,6 +144,7 @@ impl<P: Platform> SharePartitions<P> {
     #[must_use]
     pub fn new(replication: &Rc<Replication<P>>, store: &Rc<Store<P>>, dead_letters: &Rc<DeadLetters<P>>) -> Rc<Self> {
         let context = &replication.context;
+        let counts = Rc::default();
         let shares = Rc::new(Self {
             replication: Rc::clone(replication),
             store: Rc::clone(store),
@@ -147,15 +156,19 @@ impl<P: Platform> SharePartitions<P> {
             time_lookup: Budget::new(1),
             fetches: Cell::new(0),
             waiting: Budget::new(u64::MAX),
-            counts: Rc::default(),
+            given_up: Rc::new(GivenUp::new(&counts)),
+            counts,
             totals: RefCell::default(),
             store_failures: LogRateLimiter::default(),
             no_state: LogRateLimiter::default(),
             no_room: LogRateLimiter::default(),
+            late_delays: LogRateLimiter::default(),
         });
         let weak = Rc::downgrade(&shares);
         store.on_reset(move |group, key| {
-            if let Some(instance) = weak.upgrade().and_then(|shares| shares.find(group, key)) {
+            let Some(shares) = weak.upgrade() else { return };
+            shares.given_up.forget(group, key);
+            if let Some(instance) = shares.find(group, key) {
                 instance.end(End::Superseded);
             }
         });
@@ -178,7 +191,14 @@ impl<P: Platform> SharePartitions<P> {
             }
             return Err(ShareError::NoRoom);
         }
-        let instance = Rc::new(Instance::new(&self.replication, group, slot, epoch, &self.memory));
+        let instance = Rc::new(Instance::new(
+            &self.replication,
+            group,
+            slot,
+            epoch,
+            &self.memory,
+            &self.given_up,
+        ));
         let mut by_group = self.by_group.borrow_mut();
         (by_group.entry(Arc::clone(group)).or_default()).insert(key, Rc::clone(&instance));
         drop(by_group);
