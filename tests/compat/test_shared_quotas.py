@@ -146,3 +146,10 @@ def test_new_connections_get_no_time_on_credit(broker):
             if not all(list(pool.map(is_served, range(64)))):
                 break
     wait("a request is refused", lambda: "the quota request_percentage" in broker.log_text())
+
+
+def test_a_request_percentage_keeps_its_fraction(broker):
+    for percent in ["0.5", "12.3456", "50"]:
+        limit(broker, "--requests", percent)
+        assert [str(quota["requests"]) for quota in shown(broker, "quota", "list")] == [percent]
+        assert f"{percent} %" in run(broker, "quota", "list")

@@ -7,7 +7,20 @@ use std::collections::BTreeMap;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Whom one part of a quota is for.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(
+    Archive,
+    Serialize,
+    Deserialize,
+    Clone,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Debug,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub enum QuotaName {
     /// Everybody who has no quota of its own.
     Default,
@@ -16,7 +29,21 @@ pub enum QuotaName {
 }
 
 /// Whom a quota is for: a user, a client id, or both; or an address.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[derive(
+    Archive,
+    Serialize,
+    Deserialize,
+    Clone,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Debug,
+    Default,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct QuotaEntity {
     /// Name of the user, without `User:`.
     pub user: Option<QuotaName>,
@@ -70,6 +97,16 @@ impl QuotaKey {
     }
 }
 
+/// The quota that applies to a client.
+pub(crate) struct Found {
+    /// Its position in the order of precedence.
+    rank: usize,
+    /// Whom it was set for, which may be a default.
+    pub(crate) entity: QuotaEntity,
+    pub(crate) sharing: QuotaEntity,
+    pub(crate) limit: u64,
+}
+
 /// All quotas of a cluster. Each limit has the unit of its [`QuotaKey`].
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Quotas(BTreeMap<QuotaEntity, BTreeMap<QuotaKey, u64>>);
@@ -116,12 +153,17 @@ impl Quotas {
     /// first name's applies.
     #[must_use]
     pub fn find_for_names(&self, key: QuotaKey, names: &[&str], client_id: &str) -> Option<(QuotaEntity, u64)> {
-        let found = names.iter().filter_map(|user| self.closest(key, user, client_id));
-        found.min_by_key(|(rank, _)| *rank).map(|(_, found)| found)
+        self.closest_for_names(key, names, client_id)
+            .map(|found| (found.sharing, found.limit))
     }
 
-    /// The most specific quota of one name, with its rank in the order of precedence.
-    fn closest(&self, key: QuotaKey, user: &str, client_id: &str) -> Option<(usize, (QuotaEntity, u64))> {
+    pub(crate) fn closest_for_names(&self, key: QuotaKey, names: &[&str], client_id: &str) -> Option<Found> {
+        let found = names.iter().filter_map(|user| self.closest(key, user, client_id));
+        found.min_by_key(|found| found.rank)
+    }
+
+    /// The most specific quota of one name.
+    fn closest(&self, key: QuotaKey, user: &str, client_id: &str) -> Option<Found> {
         let names = |name: &str| [Some(QuotaName::Is(name.to_owned())), Some(QuotaName::Default)];
         let [own, any] = names(user);
         let [client, any_client] = names(client_id);
@@ -147,7 +189,12 @@ impl Quotas {
                 client_id: of_client.as_ref().and(client.clone()),
                 ip: None,
             };
-            Some((rank, (sharing, limit)))
+            Some(Found {
+                rank,
+                entity,
+                sharing,
+                limit,
+            })
         })
     }
 

@@ -159,8 +159,17 @@ pub fn set_quota(
         };
         return invalid(format!("{} is not a quota of {whose}", key.name()));
     }
+    let exact = image
+        .request_time_record(entity, limit)
+        .filter(|_| key == QuotaKey::RequestPercentage);
     let limit = match limit {
         None => None,
+        Some(percent) if exact.is_some() && percent > 0.0 && percent < u64::MAX as f64 => Some(percent.ceil() as u64),
+        Some(percent) if exact.is_some() => {
+            return invalid(format!(
+                "Quota request_percentage must be above 0 and below 2^64, and not {percent}"
+            ));
+        }
         Some(limit) if limit >= 1.0 && limit < u64::MAX as f64 => Some(limit as u64),
         Some(limit) => return invalid(format!("Quota {} must be at least 1, and not {limit}", key.name())),
     };
@@ -172,11 +181,12 @@ pub fn set_quota(
             ),
         });
     }
-    Ok(vec![MetadataRecord::Quota {
+    let whole = MetadataRecord::Quota {
         entity: entity.clone(),
         key,
         limit,
-    }])
+    };
+    Ok(exact.into_iter().chain([whole]).collect())
 }
 
 #[cfg(test)]
@@ -242,5 +252,29 @@ mod tests {
             delete_credential(&gone, "a", mechanism),
             Err(ControllerError::UnknownCredential)
         );
+    }
+
+    #[test]
+    fn a_percentage_keeps_its_fraction_once_all_nodes_can_read_it() {
+        let key = QuotaKey::RequestPercentage;
+        let entity = QuotaEntity {
+            user: Some(QuotaName::Default),
+            ..QuotaEntity::default()
+        };
+        assert!(set_quota(&image(), &entity, key, Some(0.5)).is_err());
+        let mut image = image().apply(&[MetadataRecord::FeatureLevel {
+            level: crate::metadata::UPKEEP_LEVEL,
+        }]);
+        for (percent, time_us) in [(0.5, 5_000), (1.0, 10_000), (1e-9, 1)] {
+            image = image.apply(&set_quota(&image, &entity, key, Some(percent)).expect("valid"));
+            assert_eq!(
+                image.request_time_us(&["alice"], "").map(|found| found.1),
+                Some(time_us)
+            );
+            assert_eq!(image.quotas().find(key, "alice", "").map(|found| found.1), Some(1));
+        }
+        for percent in [0.0, -0.5, f64::NAN, f64::INFINITY] {
+            assert!(set_quota(&image, &entity, key, Some(percent)).is_err());
+        }
     }
 }

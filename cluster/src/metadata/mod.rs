@@ -20,6 +20,7 @@ mod node_state;
 #[doc(hidden)]
 pub mod points;
 pub mod record;
+mod request_time;
 #[doc(hidden)]
 pub mod restore;
 mod row_text;

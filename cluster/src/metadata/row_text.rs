@@ -16,7 +16,10 @@ use super::{
     skip::Tip,
     tier::{Catalog, ObjectId, Part, Role},
 };
-use crate::access::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use crate::access::{
+    acl::{Acl, Operation, PatternType, Permission, ResourceType},
+    quota::QuotaEntity,
+};
 
 /// A type with a stored form. Every value must read back as it was written.
 pub trait Codec: Sized {
@@ -60,7 +63,7 @@ codecs! {
     () => |_nothing| String::new(), |text| text.is_empty().then_some(());
     bool, u32, u64, i64, usize, String => |value| value.to_string(), |text| text.parse().ok();
     NodeId, LeaderEpoch => |value| value.0.to_string(), |text| text.parse().ok().map(Self);
-    DeletedTopic, Link, Missing, Moved, Origin, Topic, TopicOrigin, Vec<i64>, Vec<u32>, Vec<(i32, i64)> =>
+    DeletedTopic, Link, Missing, Moved, Origin, QuotaEntity, Topic, TopicOrigin, Vec<i64>, Vec<u32>, Vec<(i32, i64)> =>
         |value| serde_json::to_string(value).expect("texts and numbers are JSON"),
         |text| serde_json::from_str(text).ok();
     Vec<String> => |ids| ids.join(","), |text| Some(text.split(',').map(str::to_owned).collect());

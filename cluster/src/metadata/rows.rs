@@ -37,7 +37,7 @@ use super::{
     skip::{Skip, Tip},
     tier::Catalog,
 };
-use crate::access::acl::Acl;
+use crate::access::{acl::Acl, quota::QuotaEntity};
 
 /// Characters of a value that an error quotes.
 const QUOTED_MAX: usize = 200;
@@ -90,6 +90,9 @@ kinds! {
     pub LOAD: <(), NodeId, Load> = "cluster/load", "";
     /// Stored metadata of level 19 may have this mark of a full disk. It has no effect.
     pub CROWDED: <(), NodeId, True> = "cluster/crowded", "";
+
+    /// The µs a second of a `request_percentage` with a fraction. From feature level 19 on.
+    pub REQUEST_TIME: <(), QuotaEntity, u64> = "cluster/request.time", "";
 
     /// The slots of a topic that has cores to itself (`cores/pins.rs`).
     pub(crate) PIN: <Uuid, (), Vec<u32>> = "cores/pins/", "slots";

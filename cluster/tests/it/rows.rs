@@ -2,6 +2,7 @@
 
 use millrace_cluster::{
     access::acl::{Acl, Operation, PatternType, Permission, ResourceType},
+    access::quota::{QuotaEntity, QuotaName},
     controller::{ControllerError, size},
     cores::pins::{self, Reserved},
     metadata::{
@@ -75,6 +76,16 @@ fn rows_keep_the_text_of_the_releases() {
         (
             rows::LOAD.at(NodeId(4)).set(Load::new(37, 1_000)),
             "cluster/load 4 37 1000",
+        ),
+        (
+            rows::REQUEST_TIME
+                .at(QuotaEntity {
+                    user: Some(QuotaName::Is("a".into())),
+                    client_id: Some(QuotaName::Default),
+                    ip: None,
+                })
+                .set(5_000),
+            r#"cluster/request.time {"user":{"Is":"a"},"client_id":"Default","ip":null} 5000"#,
         ),
         (rows::CROWDED.at(NodeId(4)).set(True), "cluster/crowded 4 true"),
         (rows::CLOSED.of(ID).set(True), "tiering/topics/ID closed true"),

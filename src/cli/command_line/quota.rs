@@ -12,7 +12,7 @@ use millrace_net::kafka::messages::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest,
     alter_client_quotas::{EntityData, EntryData, OpData},
 };
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::{
     At,
@@ -87,9 +87,9 @@ pub struct Limits {
     /// What it may consume a second.
     #[arg(long, value_name = "SIZE")]
     consume: Option<ByteSize>,
-    /// How much time its requests may take, in percent of one core.
+    /// How much time its requests may take, in percent of one core, for example 0.5.
     #[arg(long, value_name = "PERCENT")]
-    requests: Option<u64>,
+    requests: Option<f64>,
     /// Partitions that it may create and delete a second.
     #[arg(long, value_name = "NUMBER")]
     changes: Option<u64>,
@@ -99,13 +99,16 @@ pub struct Limits {
 }
 
 impl Limits {
-    fn by_key(&self) -> [(QuotaKey, Option<u64>); QuotaKey::ALL.len()] {
+    fn by_key(&self) -> [(QuotaKey, Option<f64>); QuotaKey::ALL.len()] {
         [
-            (QuotaKey::ProducerByteRate, self.produce.map(|size| size.0)),
-            (QuotaKey::ConsumerByteRate, self.consume.map(|size| size.0)),
+            (QuotaKey::ProducerByteRate, self.produce.map(|size| size.0 as f64)),
+            (QuotaKey::ConsumerByteRate, self.consume.map(|size| size.0 as f64)),
             (QuotaKey::RequestPercentage, self.requests),
-            (QuotaKey::ControllerMutationRate, self.changes),
-            (QuotaKey::ConnectionCreationRate, self.connections),
+            (QuotaKey::ControllerMutationRate, self.changes.map(|rate| rate as f64)),
+            (
+                QuotaKey::ConnectionCreationRate,
+                self.connections.map(|rate| rate as f64),
+            ),
         ]
     }
 }
@@ -143,11 +146,21 @@ struct Known {
     produce: Option<u64>,
     consume: Option<u64>,
     /// Percent of one core.
-    requests: Option<u64>,
+    #[serde(serialize_with = "serialize_percent")]
+    requests: Option<f64>,
     /// Partitions a second.
     changes: Option<u64>,
     /// Connections a second.
     connections: Option<u64>,
+}
+
+/// Writes a whole percentage without `.0`, because programs may read it as an integer.
+#[allow(clippy::ref_option, reason = "serde passes a reference to the field")]
+fn serialize_percent<S: Serializer>(percent: &Option<f64>, serializer: S) -> Result<S::Ok, S::Error> {
+    match percent {
+        Some(whole) if whole.fract() == 0.0 => serializer.serialize_u64(*whole as u64),
+        other => other.serialize(serializer),
+    }
 }
 
 impl Quota {
@@ -166,7 +179,7 @@ impl Quota {
                 let ops = limits.by_key().into_iter().filter_map(|(key, limit)| {
                     Some(OpData {
                         key: ByteString::from_static(key.name()),
-                        value: limit? as f64,
+                        value: limit?,
                         remove: false,
                     })
                 });
@@ -262,17 +275,18 @@ fn list(at: &At) -> Result<Vec<Known>, ClientError> {
                     .map_or_else(|| "*".to_owned(), ToString::to_string)
             })
         };
-        let limit = |key: QuotaKey| {
+        let exact = |key: QuotaKey| {
             let value = entry.values.iter().find(|v| v.key.as_str() == key.name());
-            value.map(|v| v.value as u64)
+            value.map(|v| v.value)
         };
+        let limit = |key| exact(key).map(|value| value as u64);
         Known {
             user: name(USER),
             client_id: name(CLIENT_ID),
             ip: name(IP),
             produce: limit(QuotaKey::ProducerByteRate),
             consume: limit(QuotaKey::ConsumerByteRate),
-            requests: limit(QuotaKey::RequestPercentage),
+            requests: exact(QuotaKey::RequestPercentage),
             changes: limit(QuotaKey::ControllerMutationRate),
             connections: limit(QuotaKey::ConnectionCreationRate),
         }

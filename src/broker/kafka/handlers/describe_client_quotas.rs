@@ -59,7 +59,7 @@ pub fn handle(
         values: (limits.iter())
             .map(|(key, limit)| ValueData {
                 key: ByteString::from_static(key.name()),
-                value: *limit as f64,
+                value: view.image.exact_quota(entity, *key, *limit),
             })
             .collect(),
     });

@@ -39,8 +39,6 @@ const SELDOM: Tolerance = Tolerance {
 /// What a client is told that changes more partitions than it may.
 pub const TOO_MANY_CHANGES: &str = "The controller mutation quota is exceeded: try again after the throttle time";
 
-/// One percent of a second, µs.
-const PERCENT_US: u64 = 10_000;
 /// Longest throttle time in a response. The fetches under one quota together return at most what
 /// the quota allows in this time.
 const TOLD_MAX: Duration = Duration::from_secs(10);
@@ -172,7 +170,10 @@ impl ClientQuotas {
         let alias = peer.access.granting_alias();
         let principals = [&*client.0].into_iter().chain(alias.as_deref());
         let names: Vec<&str> = principals.map(|p| p.strip_prefix("User:").unwrap_or(p)).collect();
-        let find = |key| quotas.find_for_names(key, &names, &client.1);
+        let find = |key| match key {
+            QuotaKey::RequestPercentage => view.image.request_time_us(&names, &client.1),
+            _ => quotas.find_for_names(key, &names, &client.1),
+        };
         let keys = [
             QuotaKey::ProducerByteRate,
             QuotaKey::ConsumerByteRate,
@@ -184,10 +185,7 @@ impl ClientQuotas {
             found.map(|found| {
                 found.map(|(key, entity, rate)| {
                     let bucket = service.buckets.get(now(&service), key, entity, rate);
-                    match key {
-                        QuotaKey::RequestPercentage => Limit::new(bucket, rate.saturating_mul(PERCENT_US)),
-                        _ => Limit::new(bucket, rate),
-                    }
+                    Limit::new(bucket, rate)
                 })
             })
         });

@@ -15,7 +15,7 @@ use millrace_cluster::{
         topics::Defaults,
     },
     metadata::{
-        ConfigResource, Image, MetadataRecord, PartitionImage, TopicImage,
+        ConfigResource, Image, MetadataRecord, PartitionImage, TopicImage, UPKEEP_LEVEL,
         points::Tail,
         restore::{Access, Extent},
         rows,
@@ -425,7 +425,15 @@ impl Step {
         Ok(match self {
             _ if !progress::is_running(here) => Vec::new(),
             Self::Acl(acl) => access::create_acl(here, acl)?,
-            Self::Quotas(entity, records) if !here.quotas().has(entity) => records.clone(),
+            Self::Quotas(entity, records) if !here.quotas().has(entity) => {
+                let row = rows::REQUEST_TIME.at(entity.clone());
+                let exact_us = old.row(&row).filter(|_| here.feature_level >= UPKEEP_LEVEL);
+                records
+                    .iter()
+                    .cloned()
+                    .chain(exact_us.map(|time_us| row.set(time_us)))
+                    .collect()
+            }
             Self::User(user) if !has_user(here, user) => {
                 let record = |mechanism| {
                     Some(MetadataRecord::Credential {
