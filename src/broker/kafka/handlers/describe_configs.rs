@@ -145,9 +145,9 @@ fn show(e: Effective, version: i16, request: &DescribeConfigsRequest) -> Describ
     }
     if version >= 3 {
         out.config_type = e.entry.kind.code();
-        if request.include_documentation {
-            out.documentation = Some(ByteString::from_static(e.entry.doc));
-        }
+        out.documentation = request
+            .include_documentation
+            .then(|| ByteString::from_static(e.entry.doc));
     }
     out
 }
