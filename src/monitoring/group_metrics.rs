@@ -46,14 +46,14 @@ fn totals(page: &mut Page, all: &[GroupReport]) -> usize {
     let labels = |group: &GroupReport| vec![("group", group.id.to_string())];
     page.gauges(
         "millrace_group_total_lag",
-        "Records behind all committed offsets of a group, of partitions with a replica on this broker.",
+        "A group's lag in the partitions with a replica on this broker. Assigned ones without a commit count in full.",
         None,
         shown.iter().map(|group| (labels(group), group.lag as f64)),
     );
     let in_part = shown.iter().filter(|group| group.offsets_without_lag > 0);
     page.gauges(
         "millrace_group_offsets_without_lag",
-        "Committed offsets that a group's total lacks, because their partitions have no replica on this broker.",
+        "Partitions that a group's total lacks, because they have no replica on this broker.",
         None,
         in_part.map(|group| (labels(group), group.offsets_without_lag as f64)),
     );

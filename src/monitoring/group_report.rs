@@ -5,6 +5,7 @@ use std::{
     cell::RefCell,
     cmp::Reverse,
     collections::{BTreeMap, HashSet},
+    ops::Range,
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -12,7 +13,10 @@ use std::{
 
 use millrace_broker::kafka::service::Service;
 use millrace_cluster::{
-    group::{classic::Group, modern::GroupType},
+    group::{
+        classic::Group,
+        modern::{GroupType, decode_assignment},
+    },
     metadata::{Image, TopicImage},
     share::state::{StateError, Summary},
 };
@@ -33,8 +37,8 @@ const SHARED_AT_ONCE: usize = 16;
 /// Timeout for all these calls, so that a missing share coordinator does not hide the other groups.
 const SHARED_PATIENCE: Duration = Duration::from_secs(1);
 
-/// High watermarks of the partitions with a replica on this broker.
-pub(super) type Ends = PartitionMap<Offset>;
+/// From the log start to the high watermark, of the partitions with a replica on this broker.
+pub(super) type Ends = PartitionMap<Range<Offset>>;
 
 /// The ids of the topics that count in a group's lag, or `None` for all topics.
 pub(super) struct Counted(pub Option<HashSet<Uuid>>);
@@ -70,13 +74,29 @@ pub(super) struct GroupReport {
     pub members: usize,
     /// Number of committed offsets.
     pub offsets: usize,
-    /// The lag behind those offsets, in partitions with a replica on this broker.
+    /// Number of partitions of its assigned topics that have no commit.
+    uncommitted: usize,
+    /// The lag of both kinds, in partitions with a replica on this broker.
     pub lag: i64,
     /// Offsets of other partitions, and share states that are not known: `lag` lacks them.
     pub offsets_without_lag: usize,
     /// If there are any: for each topic of which it has committed every partition, the sum of the
     /// offsets.
     pub sums: Vec<(String, i64)>,
+}
+
+impl GroupReport {
+    /// Counts all records of the partitions without a commit, or a new group that is stuck would seem to have no lag.
+    fn add_uncommitted(&mut self, topic: &TopicImage, committed: &[Position<'_>], ends: &Ends) {
+        let committed: HashSet<u32> = committed.iter().map(|at| at.partition.cast_unsigned()).collect();
+        for index in (0..topic.partitions.len() as u32).filter(|index| !committed.contains(index)) {
+            self.uncommitted += 1;
+            match ends.get(&topic.key(index)) {
+                Some(log) => self.lag = self.lag.saturating_add((log.end.0 - log.start.0).max(0)),
+                None => self.offsets_without_lag += 1,
+            }
+        }
+    }
 }
 
 /// A committed offset.
@@ -111,7 +131,7 @@ impl Position<'_> {
     }
 
     fn lag(&self, ends: &Ends, topic: &TopicImage) -> Option<i64> {
-        let end = ends.get(&topic.key(u32::try_from(self.partition).ok()?))?;
+        let end = ends.get(&topic.key(u32::try_from(self.partition).ok()?))?.end;
         // Clients may commit any offset.
         Some(end.0.saturating_sub(self.done()).max(0))
     }
@@ -201,7 +221,9 @@ pub(super) async fn of_node(service: Rc<Service>, ends: Ends, counted: Counted) 
         let report = groups.look_at(&view.image, &id, |group| {
             of_group(group, &view.image, &ends, &shares, &counted)
         });
-        looked_at += 1 + report.as_ref().map_or(0, |report| report.offsets);
+        looked_at += 1 + report
+            .as_ref()
+            .map_or(0, |report| report.offsets + report.uncommitted + report.members);
         reports.extend(report.map(|report| (id, report)));
         if looked_at >= LOOKED_AT_ONCE {
             looked_at = 0;
@@ -245,12 +267,14 @@ fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, cou
         state: group.state_name(),
         members: group.member_count(),
         offsets: 0,
+        uncommitted: 0,
         lag: 0,
         offsets_without_lag: shares.missing(group, image, counted),
         sums: Vec::new(),
     };
     let offsets: Vec<_> = shares.positions(group, image).collect();
     report.offsets = offsets.len();
+    let mut assigned = assigned_topics(group, image);
     for of_topic in offsets.chunk_by(|one, other| one.topic == other.topic) {
         // A deleted topic has no lag.
         let Some(topic) = image.topic(of_topic[0].topic).filter(|topic| counted.has(&topic.id)) else {
@@ -264,14 +288,40 @@ fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, cou
             }
             sum = sum.saturating_add(position.done());
         }
+        let is_assigned = assigned.remove(&topic.id);
         if of_topic.len() == topic.partitions.len() {
             report.sums.push((topic.name.clone(), sum));
+        } else if is_assigned {
+            report.add_uncommitted(topic, of_topic, ends);
         }
+    }
+    for topic in assigned
+        .iter()
+        .filter(|id| counted.has(id))
+        .filter_map(|id| image.topic_by_id(id))
+    {
+        report.add_uncommitted(topic, &[], ends);
     }
     if report.offsets_without_lag == 0 {
         report.sums = Vec::new();
     }
     report
+}
+
+/// The topics of which members have partitions; none for a share group, which does not commit.
+fn assigned_topics(group: &Group, image: &Image) -> HashSet<Uuid> {
+    let mut topics = HashSet::new();
+    if group.group_type() == GroupType::Share {
+        return topics;
+    }
+    if let Some(modern) = group.modern() {
+        topics.extend(modern.members().flat_map(|member| member.topic_ids()));
+    } else if group.protocol_type.as_deref() == Some("consumer") {
+        for member in group.members.iter() {
+            topics.extend(decode_assignment(&member.assignment, image).unwrap_or_default().keys());
+        }
+    }
+    topics
 }
 
 /// The id of a group, for metrics and the console: clients choose ids of up to 32,767 bytes, and they

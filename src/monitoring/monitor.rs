@@ -85,7 +85,7 @@ impl Monitor {
     /// Has the first shard compare committed offsets with the ends that the shards have reported.
     pub(super) async fn groups(&self, reports: &Reports, counted: Counted) -> Option<Groups> {
         metrics::coordinator(reports)?;
-        let ends = metrics::partitions(reports).map(|p| (p.key, p.status.high_watermark));
+        let ends = metrics::partitions(reports).map(|p| (p.key, p.log_start..p.status.high_watermark));
         let ends = ends.collect();
         let work = move |node| group_report::of_node(node, ends, counted);
         let reported = self.services.call_elsewhere(0, work);

@@ -144,17 +144,17 @@ def test_a_group_shows_members_and_lag_by_partition(site, group, kind):
     app = f"{group}-app"
     for node in site.admin_ports:
         shown = site.whole("group", id=group, at=node)
-        assert columns([shown], "type", "state", "lag", "members_total") == [(kind, "Stable", 167, 1)]
+        assert columns([shown], "type", "state", "lag", "members_total") == [(kind, "Stable", 467, 1)]
         assignment = [{"topic": "orders", "partitions": [0, 1, 2]}, {"topic": "salaries", "partitions": [0]}]
         assert columns(shown["members"], "client_id", "host", "assignment") == [(app, "127.0.0.1", assignment)]
         assert columns(shown["rows"], "topic", "partition", "committed", "end", "lag", "client_id") == [
-            ("orders", 0, 90, 100, 10, app), ("orders", 1, 50, 200, 150, app), ("orders", 2, None, 300, None, app),
+            ("orders", 0, 90, 100, 10, app), ("orders", 1, 50, 200, 150, app), ("orders", 2, None, 300, 300, app),
             ("salaries", 0, 3, 10, 7, app),
         ]
         assert {row["member"] for row in shown["rows"]} == {shown["members"][0]["id"]}
-        assert columns(shown["topics"], "topic", "lag") == [("orders", 160), ("salaries", 7)]
+        assert columns(shown["topics"], "topic", "lag") == [("orders", 460), ("salaries", 7)]
     shown = site.whole("group", id=group, sort="lag", order="desc", members_offset=1)
-    assert [row["lag"] for row in shown["rows"]] == [150, 10, 7, None] and shown["members"] == []
+    assert [row["lag"] for row in shown["rows"]] == [300, 150, 10, 7] and shown["members"] == []
 
 
 def test_the_lag_of_a_share_group_leaves_out_finished_records(site):
@@ -251,15 +251,15 @@ def test_acls_hide_groups_and_topics_from_lists_and_sums(site):
         shown = site.whole("groups")
         rows, total = by_id(shown), shown["total"]
         assert columns([rows["idle-00"], rows["old"], rows["new"]], "may_describe", "members", "topics", "lag") == [
-            (False, None, None, None), (True, 1, 1, 160), (True, None, 1, 160),
+            (False, None, None, None), (True, 1, 1, 460), (True, None, 1, 460),
         ]
         assert shown["lag"] == sum(row["lag"] or 0 for row in shown["rows"])
         assert "idle-00" not in by_id(site.whole("groups", topic="orders"))
         assert "an ACL must allow" in site.refusal(403, "group", id="idle-00")
         assert "an ACL must allow" in site.refusal(403, "groups", topic="salaries")
-        old, new = (site.until("group", lambda shown: shown["lag"] == 160, id=group) for group in ["old", "new"])
+        old, new = (site.until("group", lambda shown: shown["lag"] == 460, id=group) for group in ["old", "new"])
         assert "salaries" not in json.dumps([old, new]) and old["total"] == 3 and len(old["members"]) == 1
-        assert (new["members_total"], new["members"], new["lag"]) == (None, [], 160) and "new-app" not in json.dumps(new)
+        assert (new["members_total"], new["members"], new["lag"]) == (None, [], 460) and "new-app" not in json.dumps(new)
         assert "members are hidden" in new["warnings"][0]
     with denied(site, (ResourceType.GROUP, "idle-00"), (ResourceType.BROKER, "kafka-cluster")):
         assert "idle-00" not in by_id(site.whole("groups", lambda shown: shown["total"] == total - 1))

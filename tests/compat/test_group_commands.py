@@ -5,9 +5,10 @@ import json
 import subprocess
 import sys
 
+import pytest
 from browser import CHROMIUM, console_tab
 from commands import rows, run, shown
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer
 from conftest import free_port
 from group_requests import LEAVE, GroupClient, Member, settle
 from monitoring import get, samples
@@ -138,3 +139,17 @@ def test_a_share_group(make_broker):
     assert shown(broker, "group", "describe", "workers")["partitions"][0]["lag"] == lag() == 3
     run(broker, "group", "delete", "workers")
     assert shown(broker, "group", "list") == []
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_an_assigned_partition_without_a_commit_lags_by_all_its_records(make_broker, protocol):
+    broker, port = monitored_broker(make_broker, "orders", 2)
+    run(broker, "topic", "trim", "orders", "--partition", 0, "--before", 3)
+    conf = {"group.id": "new", "group.protocol": protocol, "enable.auto.commit": False}
+    with contextlib.closing(Consumer({"bootstrap.servers": broker.bootstrap, **conf})) as consumer:
+        consumer.subscribe(["orders"])
+        wait("it has both partitions", lambda: consumer.poll(0.05) is None and len(consumer.assignment()) == 2)
+        partitions = shown(broker, "group", "describe", "new")["partitions"]
+        assert [(p["committed_offset"], p["lag"]) for p in partitions] == [(None, 7), (None, 0)]
+        assert samples(port, "/metrics/partitions")["millrace_group_total_lag", ("group", "new")] == 7
+        wait("the console agrees", lambda: json.loads(get(port, "/console/groups")[1])["lag"] == 7)

@@ -13,7 +13,7 @@ use millrace_client::requests::{
     attempts::Attempts,
     committed,
     error::explain,
-    offsets::{self, LATEST, Place},
+    offsets::{self, EARLIEST, LATEST, Place},
     terminal::escaped,
 };
 use millrace_net::kafka::{
@@ -344,12 +344,23 @@ fn partitions(
                 ends
             }
         };
+        // A partition without a commit counts as unread, or a new group that is stuck would seem to have no lag.
+        let has_commit = |partition: &i32| positions.get(&topic).is_some_and(|all| all.contains_key(partition));
+        let uncommitted: BTreeSet<i32> = ends.keys().copied().filter(|p| !has_commit(p)).collect();
+        let starts = if is_shared || uncommitted.is_empty() {
+            BTreeMap::new()
+        } else {
+            match offsets::list_within(cluster, &topic, &uncommitted, EARLIEST, &mut attempts) {
+                Err(ClientError::UnknownTopic(_)) => BTreeMap::new(),
+                starts => starts?,
+            }
+        };
         for (partition, members) in members {
             let position = positions.get(&topic).and_then(|t| t.get(&partition));
             let Position { offset, lag, .. } = position.copied().unwrap_or_default();
             let log_end_offset = ends.get(&partition).copied();
             let behind = log_end_offset
-                .zip(offset)
+                .zip(offset.or_else(|| starts.get(&partition).copied()))
                 .map(|(end, at)| end.saturating_sub(at).max(0));
             partitions.push(Partition {
                 topic: topic.to_string(),

@@ -93,7 +93,11 @@ impl Collected {
     /// Encodes a response that was computed from these replicas.
     pub(super) fn answer(&self, found: impl Serialize) -> Reply {
         let silent_cores = self.silent_cores.clone();
-        json(&Partial { found, silent_cores })
+        json(&Partial {
+            found,
+            silent_cores,
+            log_starts: Ends::new(),
+        })
     }
 }
 
@@ -102,6 +106,9 @@ impl Collected {
 pub(super) struct Partial<T> {
     pub found: T,
     silent_cores: Vec<usize>,
+    /// These come only with high watermarks. They are outside `found`, whose form older nodes rely on.
+    #[serde(default, skip_serializing_if = "Ends::is_empty")]
+    log_starts: Ends,
 }
 
 impl<T> Gathered<Partial<T>> {
@@ -261,12 +268,13 @@ async fn copy_logs(service: Rc<Service>, mut replicas: Vec<Replica>) -> (Instant
     (Instant::now(), replicas)
 }
 
-/// Partitions with their high watermarks, by topic id.
+/// Partitions with an offset each, by topic id.
 pub(super) type Ends = BTreeMap<u128, Vec<(u32, i64)>>;
 
 /// The high watermarks of the partitions whose leaders have responded.
 pub(super) struct HighWatermarks {
     known: PartitionMap<i64>,
+    log_starts: PartitionMap<i64>,
     pub unanswered: Vec<Unanswered>,
     _memory: Vec<Permit>,
 }
@@ -275,6 +283,24 @@ impl HighWatermarks {
     pub(super) fn get(&self, key: &PartitionKey) -> Option<i64> {
         self.known.get(key).copied()
     }
+
+    /// `None` also if the leader has an older build, which does not report it.
+    pub(super) fn log_start(&self, key: &PartitionKey) -> Option<i64> {
+        self.log_starts.get(key).copied()
+    }
+}
+
+/// The highest offset of each partition, because during an election two nodes may respond for it.
+fn highest_offsets<'a>(answers: impl Iterator<Item = &'a Ends>) -> PartitionMap<i64> {
+    let mut known = PartitionMap::default();
+    for (topic, offsets) in answers.flatten() {
+        let topic = Uuid::from_u128(*topic);
+        for &(partition, offset) in offsets {
+            let highest = known.entry(PartitionKey { topic, partition }).or_insert(offset);
+            *highest = offset.max(*highest);
+        }
+    }
+    known
 }
 
 /// Asks all leaders for their high watermarks.
@@ -283,17 +309,9 @@ pub(super) async fn high_watermarks(console: &Rc<Console>, view: &View) -> Rc<Hi
         let gathered: Gathered<Partial<Ends>> = console
             .ask_all(view, Channel::ConsoleState, &Question::HighWatermarks)
             .await;
-        let mut known = PartitionMap::default();
-        for (topic, ends) in gathered.answers.iter().flat_map(|(_, answer)| &answer.found) {
-            let topic = Uuid::from_u128(*topic);
-            for &(partition, end) in ends {
-                // During an election two nodes may respond for one partition.
-                let highest = known.entry(PartitionKey { topic, partition }).or_insert(end);
-                *highest = end.max(*highest);
-            }
-        }
         HighWatermarks {
-            known,
+            known: highest_offsets(gathered.answers.iter().map(|(_, answer)| &answer.found)),
+            log_starts: highest_offsets(gathered.answers.iter().map(|(_, answer)| &answer.log_starts)),
             unanswered: gathered.gaps(),
             _memory: gathered.memory,
         }
@@ -305,11 +323,17 @@ pub(super) async fn high_watermarks(console: &Rc<Console>, view: &View) -> Rc<Hi
 pub(super) async fn own_high_watermarks(console: &Console, view: &View) -> Reply {
     let all = all(console, view).await?;
     let mut ends = Ends::new();
+    let mut log_starts = Ends::new();
     for (Replica { key, .. }, log) in all
         .logs()
         .filter(|(replica, log)| replica.is_leader && log.is_end_known)
     {
         (ends.entry(key.topic.as_u128()).or_default()).push((key.partition, log.high_watermark));
+        (log_starts.entry(key.topic.as_u128()).or_default()).push((key.partition, log.log_start));
     }
-    all.answer(ends)
+    json(&Partial {
+        found: ends,
+        silent_cores: all.silent_cores.clone(),
+        log_starts,
+    })
 }

@@ -4,7 +4,7 @@
 //! as if they did not exist.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     iter::Sum,
 };
 
@@ -111,8 +111,31 @@ impl<'a> VisibleTopics<'a> {
                 lags.insert(name.as_str(), each.sum());
             }
         }
+        for (name, lag) in &mut lags {
+            if let Some(topic) = self.get(name) {
+                let unread = without_commit(group, topic, ends).into_iter();
+                *lag = unread
+                    .map(|at| Lag::at(at, ends.get(&topic.key(at.0))))
+                    .chain([*lag])
+                    .sum();
+            }
+        }
         lags
     }
+}
+
+/// The partitions of an assigned topic in which a group has no commit, each at its log start. They count as unread,
+/// or a new group that is stuck would seem to have no lag.
+pub(super) fn without_commit(group: &GroupCopy, topic: &TopicImage, ends: &HighWatermarks) -> Vec<Position> {
+    if group.is(GroupType::Share) || group.assigned.binary_search(&topic.name).is_err() {
+        return Vec::new();
+    }
+    let of_topic = group.positions.iter().filter(|(name, _)| *name == topic.name);
+    let committed: HashSet<u32> = of_topic.flat_map(|(_, all)| all).map(|at| at.0).collect();
+    (0..topic.partitions.len() as u32)
+        .filter(|index| !committed.contains(index))
+        .map(|index| Position(index, ends.log_start(&topic.key(index)), 0))
+        .collect()
 }
 
 /// The nodes that have not reported their groups or their end offsets, each once.

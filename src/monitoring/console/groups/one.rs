@@ -132,7 +132,7 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
         topics: lags.iter().map(|(&topic, &lag)| TopicLag { topic, lag }).collect(),
         members_total: details.map(|details| details.members.len()),
         members: shown.collect(),
-        page: list.page(rows(group, members, &mut visible, &ends), keep, key),
+        page: list.page(rows(group, members, &lags, &mut visible, &ends), keep, key),
     })
 }
 
@@ -164,9 +164,11 @@ fn without_coordinator(reason: &str) -> Failure {
 fn rows<'a>(
     group: &'a GroupCopy,
     members: &'a [MemberCopy],
+    lags: &BTreeMap<&'a str, Lag>,
     visible: &mut VisibleTopics<'a>,
     ends: &HighWatermarks,
 ) -> Vec<Row<'a>> {
+    let topics: Vec<_> = lags.keys().filter_map(|name| visible.get(name)).collect();
     let mut rows = BTreeMap::new();
     let mut update = |name: &'a str, partition: u32, update: &dyn Fn(&mut Row<'a>)| {
         if let Some(topic) = visible.get(name) {
@@ -183,6 +185,11 @@ fn rows<'a>(
             update(topic, position.0, &|row| {
                 (row.committed, row.lag) = (position.1, Lag::at(*position, row.end).lag);
             });
+        }
+    }
+    for topic in topics {
+        for position in lag::without_commit(group, topic, ends) {
+            update(&topic.name, position.0, &|row| row.lag = Lag::at(position, row.end).lag);
         }
     }
     for member in members {
