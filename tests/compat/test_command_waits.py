@@ -14,6 +14,7 @@ from commands import run, start
 from conftest import Broker
 from timing import wait
 
+DESCRIBE_GROUPS = 15
 LIST_GROUPS = 16
 
 
@@ -31,13 +32,14 @@ class Relay(socketserver.BaseRequestHandler):
                 if source is client and self.server.drops and int.from_bytes(data[4:6], "big") == LIST_GROUPS:
                     self.server.dropped.append(data)
                 else:
-                    (broker if source is client else client).sendall(data)
+                    (broker if source is client else client).sendall(self.server.rewrite(data))
 
 
 @pytest.fixture
 def relay():
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
         server.daemon_threads, server.drops, server.dropped = True, True, []
+        server.rewrite = lambda data: data
         server.bootstrap = f"127.0.0.1:{server.server_address[1]}"
         server.broker = Broker({"cores": 1, "advertised.listeners": f"PLAINTEXT://{server.bootstrap}"})
         port = server.broker.port
@@ -81,3 +83,20 @@ def test_the_waits_for_leaders_that_hang_do_not_add_up(make_cluster):
     for number in (1, 2):
         cluster.node(number).signal(signal.SIGSTOP)
     assert [p["end_offset"] for p in partitions() if p["leader"] != 3] == [None, None]
+
+
+def test_describe_shows_the_offsets_of_a_streams_group(relay):
+    def as_streams_group(data):
+        """Kafka lists such a group, but DescribeGroups does not find it."""
+        if int.from_bytes(data[4:6], "big") == DESCRIBE_GROUPS:
+            data = data.replace(b"counts", b"absent")
+        return data.replace(b"classic", b"streams").replace(b"Classic", b"Streams")
+
+    relay.drops = False
+    run(relay, "topic", "create", "t", "--partitions", 1)
+    run(relay, "group", "seek", "counts", "--topic", "t", "--to", "end")
+    run(relay, "produce", "t", input="a\nb\n")
+    relay.rewrite = as_streams_group
+    lines = run(relay, "group", "describe", "counts").splitlines()
+    assert lines[0] == "group counts: Empty, members: -, type: streams"
+    assert lines[-1].split() == ["t", "0", "0", "2", "2", "-"]

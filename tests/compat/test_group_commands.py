@@ -63,6 +63,7 @@ def test_a_group_with_the_consumer_protocol(make_broker):
     assert classic == {"group": "classic", "state": "Empty", "protocol_type": ""}
     assert modern == {"group": "modern", "state": "Stable", "protocol_type": "consumer", "group_type": "consumer"}
     assert ["modern", "Stable", "consumer", "(KIP-848)"] in rows(run(broker, "group", "list"))
+    assert ["classic", "Empty", "classic"] in rows(run(broker, "group", "list"))
     text = run(broker, "group", "describe", "modern")
     assert text.startswith(f"group modern: Stable, members: 1, type: consumer, epoch: {member.epoch}, assignor: range\n")
     assert rows(text)[-2:] == [["orders", "0", "4", "10", "6", member.id], ["orders", "1", "0", "0", "0", member.id]]

@@ -125,7 +125,8 @@ struct Described {
     state: String,
     /// The assignor that its members share.
     assignor: String,
-    members: Vec<Member>,
+    /// `None` for a streams group.
+    members: Option<Vec<Member>>,
     partitions: Vec<Partition>,
 }
 
@@ -265,7 +266,11 @@ fn describe_classic(cluster: &mut Cluster, group: &ByteString) -> Result<Option<
 
 fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, ClientError> {
     let Some(found) = describe_classic(cluster, group)? else {
-        for describe in [modern::describe_consumers, modern::describe_shared] {
+        for describe in [
+            modern::describe_consumers,
+            modern::describe_shared,
+            modern::describe_streams,
+        ] {
             if let Some(described) = describe(cluster, group)? {
                 return Ok(described);
             }
@@ -287,7 +292,7 @@ fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, Clie
         epoch: None,
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
-        members: members.collect(),
+        members: Some(members.collect()),
         partitions: partitions(cluster, &positions, assigned, false)?,
     })
 }
@@ -383,15 +388,19 @@ impl Described {
             "group {}: {}, members: {}",
             escaped(&self.group),
             self.state,
-            self.members.len()
+            or_dash(self.members.as_ref().map(Vec::len))
         );
-        if let Some((group_type, epoch)) = self.group_type.zip(self.epoch) {
-            text += &format!(", type: {group_type}, epoch: {epoch}, assignor: {}", self.assignor);
+        if let Some(group_type) = self.group_type {
+            text += &format!(", type: {group_type}");
+        }
+        if let Some(epoch) = self.epoch {
+            text += &format!(", epoch: {epoch}, assignor: {}", self.assignor);
         }
         text.push('\n');
-        if !self.members.is_empty() {
+        let members = self.members.as_deref().unwrap_or_default();
+        if !members.is_empty() {
             let row = |m: &Member| [m.member.clone(), m.client_id.clone(), m.host.clone()];
-            let rows: Vec<_> = self.members.iter().map(row).collect();
+            let rows: Vec<_> = members.iter().map(row).collect();
             text += &format!("\n{}", table(["member", "client id", "host"], &rows));
         }
         if !self.partitions.is_empty() {

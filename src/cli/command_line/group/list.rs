@@ -38,10 +38,12 @@ pub(super) struct Listing {
 pub(super) fn to_text(groups: &[Listed]) -> String {
     let row = |listed: &Listed| {
         let shown_type = match listed.group_type.as_deref() {
-            Some(CONSUMER) => "consumer (KIP-848)",
-            _ => &listed.protocol_type,
+            Some(CONSUMER) => "consumer (KIP-848)".to_owned(),
+            Some(other) => other.to_owned(),
+            None if ["", CONSUMER].contains(&listed.protocol_type.as_str()) => "classic".to_owned(),
+            None => format!("classic ({})", listed.protocol_type),
         };
-        [listed.group.clone(), listed.state.clone(), shown_type.to_owned()]
+        [listed.group.clone(), listed.state.clone(), shown_type]
     };
     table(["group", "state", "type"], &groups.iter().map(row).collect::<Vec<_>>())
 }

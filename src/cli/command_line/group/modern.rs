@@ -1,4 +1,5 @@
-//! The requests for groups with the consumer protocol (KIP-848) and for share groups (KIP-932).
+//! The requests for groups with the consumer protocol (KIP-848) and for share groups (KIP-932), and
+//! what can be shown of Kafka's streams groups (KIP-1071).
 
 use std::collections::BTreeMap;
 
@@ -7,8 +8,8 @@ use millrace_client::requests::{ClientError, Cluster};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        AlterShareGroupOffsetsRequest, ConsumerGroupDescribeRequest, DescribeShareGroupOffsetsRequest, Request,
-        ShareGroupDescribeRequest,
+        AlterShareGroupOffsetsRequest, ConsumerGroupDescribeRequest, DescribeShareGroupOffsetsRequest,
+        ListGroupsRequest, Request, ShareGroupDescribeRequest,
         alter_share_group_offsets::{AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic},
         consumer_group_describe,
         describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup,
@@ -20,6 +21,7 @@ use super::{Assigned, ByPartition, Described, Member, Position, assign, committe
 
 pub(super) const CONSUMER: &str = "consumer";
 pub(super) const SHARE: &str = "share";
+const STREAMS: &str = "streams";
 
 fn is_absent(code: i16) -> bool {
     [ResponseError::GroupIdNotFound, ResponseError::UnsupportedVersion]
@@ -65,7 +67,7 @@ macro_rules! described {
             epoch: Some($found.group_epoch),
             state: $found.group_state.to_string(),
             assignor: $found.assignor_name.to_string(),
-            members: members.collect(),
+            members: Some(members.collect()),
             partitions: partitions($cluster, &$positions, assigned, $group_type == SHARE)?,
         }
     }};
@@ -117,6 +119,25 @@ pub(super) fn describe_shared(cluster: &mut Cluster, group: &ByteString) -> Resu
     };
     let positions = start_positions(cluster, group)?;
     Ok(Some(described!(cluster, found, SHARE, positions)))
+}
+
+/// `None` if there is no such streams group. Its members stay unknown, because only StreamsGroupDescribe has them.
+pub(super) fn describe_streams(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Described>, ClientError> {
+    let response = cluster.ask_coordinator(group, 5, &ListGroupsRequest::default(), |r| r.error_code)?;
+    let found = response.groups.iter().find(|listed| listed.group_id == *group);
+    let Some(found) = found.filter(|listed| listed.group_type.eq_ignore_ascii_case(STREAMS)) else {
+        return Ok(None);
+    };
+    let positions = committed_positions(cluster, group)?;
+    Ok(Some(Described {
+        group: group.to_string(),
+        group_type: Some(STREAMS),
+        epoch: None,
+        state: found.group_state.to_string(),
+        assignor: String::new(),
+        members: None,
+        partitions: partitions(cluster, &positions, Assigned::new(), false)?,
+    }))
 }
 
 /// A share group's start offsets, with their lag.
