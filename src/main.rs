@@ -17,7 +17,8 @@ use millrace::{
             acl::Acl, backup::Backup, cert::Cert, chosen_cluster, cluster_restore::Restore, cluster_strict::Manage,
             cluster_wait::Wait, config::Config, consume::Consume, core::Core, core_pins::Pins, group::Group,
             mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota, set_aside::SetAside,
-            support_bundle::SupportBundle, topic::Topic, topic_restore::TopicRestore, txn::Txn, user::User,
+            support_bundle::SupportBundle, topic_options::ManageTopic, topic_restore::TopicRestore, txn::Txn,
+            user::User,
         },
         exposure, node_id_of,
         offline::{Log, Stored},
@@ -178,7 +179,7 @@ enum ClusterCommand {
 #[derive(Subcommand)]
 enum TopicCommand {
     #[command(flatten)]
-    Manage(Topic),
+    Manage(ManageTopic),
     /// Brings a topic back from a restore point, such as one that was deleted. It needs
     /// remote.storage.backup.retention.ms, overwrites nothing, and can be repeated after an interruption.
     Restore(TopicRestore),

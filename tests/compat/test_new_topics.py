@@ -2,7 +2,7 @@
 
 import struct
 
-from commands import run
+from commands import run, shown
 from frames import asked, compact, flexible
 
 METADATA = 3
@@ -30,3 +30,13 @@ def test_a_topic_that_is_created_again_has_a_higher_leader_epoch(make_broker):
         epochs.append(epoch)
         run(broker, "topic", "delete", "again")
     assert 0 < epochs[0] < epochs[1]
+
+
+def test_if_not_exists_leaves_a_topic_as_it_is(make_broker):
+    broker = make_broker()
+    create = ["topic", "create", "t", "--if-not-exists"]
+    run(broker, *create, "--replicas", 3, code=1)
+    assert shown(broker, *create, "--partitions", 2) == {"name": "t", "partitions": 2, "replicas": 1}
+    assert shown(broker, *create, "--partitions", 5) == {"name": "t", "partitions": None, "replicas": None, "existed": True}
+    assert len(shown(broker, "topic", "describe", "t")["partitions"]) == 2
+    assert "exists" in run(broker, "topic", "create", "t", code=1)

@@ -38,6 +38,8 @@ mod steps;
 pub mod support_bundle;
 pub mod topic;
 #[doc(hidden)]
+pub mod topic_options;
+#[doc(hidden)]
 pub mod topic_restore;
 pub mod txn;
 pub mod user;

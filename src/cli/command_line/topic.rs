@@ -19,10 +19,13 @@ use millrace_client::requests::{
     terminal::escaped,
 };
 use millrace_cluster::{controller::configs::DURABILITY, metadata::POINTS_LEVEL};
-use millrace_net::kafka::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest,
-    create_partitions::CreatePartitionsTopic,
-    create_topics::{CreatableTopic, CreatableTopicConfig},
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{
+        CreatePartitionsRequest, CreateTopicsRequest,
+        create_partitions::CreatePartitionsTopic,
+        create_topics::{CreatableTopic, CreatableTopicConfig},
+    },
 };
 use serde::Serialize;
 use serde_json::json;
@@ -233,6 +236,11 @@ impl Topic {
     /// # Errors
     /// [`ClientError`].
     pub fn run(self) -> Result<String, ClientError> {
+        self.run_with(false)
+    }
+
+    /// With `may_exist`, it is no error to create a topic that exists.
+    pub(crate) fn run_with(self, may_exist: bool) -> Result<String, ClientError> {
         match self {
             Self::Create {
                 name,
@@ -253,7 +261,14 @@ impl Topic {
                     configs: config::without_units(configs)?.into_iter().map(config).collect(),
                     ..Default::default()
                 };
-                let created = create(&mut Cluster::connect(&at.target()?)?, topic)?;
+                let Some(created) = create(&mut Cluster::connect(&at.target()?)?, topic, may_exist)? else {
+                    let facts = json!({ "name": name, "partitions": null, "replicas": null, "existed": true });
+                    return Ok(report(
+                        output,
+                        &facts,
+                        format!("topic {name} exists, and is unchanged\n"),
+                    ));
+                };
                 Ok(show(output, &created, Created::to_text))
             }
             Self::List { output, at } => {
@@ -371,7 +386,8 @@ impl Created {
     }
 }
 
-fn create(cluster: &mut Cluster, topic: CreatableTopic) -> Result<Created, ClientError> {
+/// `None` if the topic exists and `may_exist` allows that.
+fn create(cluster: &mut Cluster, topic: CreatableTopic, may_exist: bool) -> Result<Option<Created>, ClientError> {
     let request = CreateTopicsRequest {
         topics: vec![topic],
         timeout_ms: TIMEOUT_MS,
@@ -379,14 +395,17 @@ fn create(cluster: &mut Cluster, topic: CreatableTopic) -> Result<Created, Clien
     };
     let topic = cluster.any().call(7, &request)?.topics.pop();
     let topic = topic.ok_or_else(|| ClientError::Response("it does not have the topic".to_owned()))?;
+    if may_exist && topic.error_code == ResponseError::TopicAlreadyExists.code() {
+        return Ok(None);
+    }
     let name = topic.name.to_string();
     ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
     let is_known = topic.num_partitions > 0;
-    Ok(Created {
+    Ok(Some(Created {
         name,
         partitions: is_known.then_some(topic.num_partitions),
         replicas: is_known.then_some(topic.replication_factor),
-    })
+    }))
 }
 
 fn list(cluster: &mut Cluster) -> Result<Vec<Listed>, ClientError> {
