@@ -40,3 +40,13 @@ def test_if_not_exists_leaves_a_topic_as_it_is(make_broker):
     assert shown(broker, *create, "--partitions", 5) == {"name": "t", "partitions": None, "replicas": None, "existed": True}
     assert len(shown(broker, "topic", "describe", "t")["partitions"]) == 2
     assert "exists" in run(broker, "topic", "create", "t", code=1)
+
+
+def test_an_unknown_setting_brings_the_one_that_was_meant(make_broker):
+    broker = make_broker()
+    for name, meant in [
+        ("retention.sm", "retention.ms"), ("log.retention.hours", "retention.ms"), ("log.roll.ms", "segment.ms"),
+        ("retention", "retention.ms"), ("retention.size", "retention.bytes"), ("cleanup", "cleanup.policy"),
+    ]:
+        assert f'did you mean "{meant}"' in run(broker, "topic", "create", "t", "--config", f"{name}=1", code=1)
+    assert "did you mean" not in run(broker, "topic", "create", "t", "--config", "colour=1", code=1)

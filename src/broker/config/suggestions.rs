@@ -26,7 +26,26 @@ pub(super) fn for_broker(name: &str) -> Option<&'static str> {
 
 /// A topic setting with a name similar to this unknown one.
 pub(super) fn for_topic(name: &str) -> Option<&'static str> {
-    nearest(name, topic_settings().map(|e| e.name))
+    // Names are often copied from a broker's file, where they are the defaults of topic settings.
+    let of_default =
+        topic_settings().find(|e| matches!(e.scope, Scope::Topic { broker: Some(broker) } if broker == name));
+    of_default
+        .map(|e| e.name)
+        .or_else(|| nearest(name, topic_settings().map(|e| e.name)))
+        .or_else(|| with_same_stem(name.strip_prefix("log.").unwrap_or(name)))
+}
+
+/// The topic setting for a name whose end is missing or is another unit, which is too far off for [`nearest`].
+fn with_same_stem(name: &str) -> Option<&'static str> {
+    let prefix = match name.rsplit_once('.') {
+        Some((stem, "seconds" | "minutes" | "hours" | "days" | "time")) => format!("{stem}.ms"),
+        Some((stem, "size" | "kb" | "mb" | "gb")) => format!("{stem}.bytes"),
+        _ => format!("{name}."),
+    };
+    topic_settings()
+        .map(|e| e.name)
+        .filter(|known| known.starts_with(&prefix))
+        .min_by_key(|known| known.len())
 }
 
 /// A group setting with a name similar to this unknown one.
