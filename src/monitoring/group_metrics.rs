@@ -64,7 +64,7 @@ fn totals(page: &mut Page, all: &[GroupReport]) -> usize {
     });
     page.gauges(
         "millrace_group_topic_committed_offsets",
-        "Sum of such a group's offsets, for each topic of which it has committed every partition.",
+        "Sum of a group's offsets in a topic, if all partitions have a commit and the group's total is incomplete.",
         None,
         sums,
     );

@@ -237,7 +237,7 @@ fn peers(page: &mut Page, reports: &Reports) {
     let labels = |node: &NodeId| vec![("node", node.to_string())];
     page.gauges(
         "millrace_follower_lag",
-        "Records that a follower lacks, of the partition of which it lacks most.",
+        "Records that a follower lacks in the partition where it is furthest behind.",
         None,
         lags.iter().map(|(node, lag)| (labels(node), *lag as f64)),
     );
@@ -331,7 +331,7 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
     );
     page.gauges(
         "millrace_slow_disk",
-        "1 from a hang or a crawl of this broker's disk until it has been healthy for a while.",
+        "1 if this broker's disk hangs or is very slow, and until it has been healthy for a while.",
         None,
         one(f64::from(coordinator.has_slow_disk)),
     );

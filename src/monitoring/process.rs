@@ -52,7 +52,7 @@ pub(super) fn add(page: &mut Page) {
     let open = fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as f64);
     page.gauges("process_open_fds", "Open file descriptors.", None, one(open));
     let most = getrlimit(Resource::Nofile).current.map(|most| most as f64);
-    page.gauges("process_max_fds", "Most open file descriptors.", None, one(most));
+    page.gauges("process_max_fds", "Limit of open file descriptors.", None, one(most));
     let started = STARTED.get().copied();
     page.gauges(
         "process_start_time",

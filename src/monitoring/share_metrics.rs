@@ -35,15 +35,17 @@ const MEMORY: [Metric; 2] = [
         "Memory of the partitions of share groups.",
         |t| t.memory_bytes,
     ),
-    ("millrace_share_memory_limit", "Memory that they may take.", |t| {
-        t.memory_limit_bytes
-    }),
+    (
+        "millrace_share_memory_limit",
+        "Memory that the partitions of share groups may take.",
+        |t| t.memory_limit_bytes,
+    ),
 ];
 
 const COUNTERS: [Metric; 8] = [
     (
         "millrace_share_deliveries",
-        "Records that were delivered to share groups, each time.",
+        "Deliveries of records to share groups, including repeated ones.",
         |t| t.records.delivered,
     ),
     (
