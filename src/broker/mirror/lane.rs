@@ -39,6 +39,8 @@ use crate::{
     tiering,
 };
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_broker::mirror::lane";
 /// Time between two looks for work.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// The source responds after this time if it has no records.
@@ -224,7 +226,15 @@ impl<P: NodePlatform> Lane<P> {
                 && let Some(before) = self.mirrors.warnings.note()
             {
                 let (mirror, topic, partition) = (&self.mirror.name, &*asked.topic, asked.key.partition);
-                tracing::warn!(mirror, topic, partition, before, %problem, "a partition is not being copied");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    mirror,
+                    topic,
+                    partition,
+                    before,
+                    %problem,
+                    "a partition is not being copied"
+                );
             }
         });
     }
@@ -523,6 +533,7 @@ impl<P: NodePlatform> Lane<P> {
             let (from, finding) = missing::place(asked.position.end.0, is_due_all, starts[&named]..ends[&named], since);
             if let Some(Finding::Deleted(offsets)) = &finding {
                 tracing::warn!(
+                    target: LOG_TARGET,
                     mirror = self.mirror.name,
                     topic = &*asked.topic,
                     partition = key.partition,
@@ -665,7 +676,14 @@ impl<P: NodePlatform> Lane<P> {
             });
         // Otherwise the next fetch finds the same fault.
         if noted.await.is_empty() {
-            tracing::error!(mirror = name, topic = &*asked.topic, partition = key.partition, %error, "a copy has failed");
+            tracing::error!(
+                target: LOG_TARGET,
+                mirror = name,
+                topic = &*asked.topic,
+                partition = key.partition,
+                %error,
+                "a copy has failed"
+            );
         }
         error
     }

@@ -28,6 +28,8 @@ use super::{
 };
 use crate::{coordinator::groups::partition_of, node::services::NodePlatform, shard::topics::OFFSETS_TOPIC};
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_broker::mirror::stale_offsets";
 /// Bytes of one response. It may have 1 MiB, and an escape in JSON takes up to six bytes.
 const PAGE_BYTES: usize = 128 << 10;
 
@@ -124,6 +126,7 @@ pub(super) async fn remove<P: NodePlatform>(
     for ((_, (group, topics)), is_deleted) in due.iter().zip(outcomes) {
         match is_deleted.map_err(|error| error.about(format!("group {group}")))? {
             true => tracing::info!(
+                target: LOG_TARGET,
                 mirror = name,
                 group,
                 ?topics,

@@ -30,6 +30,8 @@ use super::{
 };
 use crate::node::services::NodePlatform;
 
+/// The name by which `logging.level` filters the lines of this module.
+const LOG_TARGET: &str = "millrace_broker::mirror::steward";
 /// Time between two rounds.
 const PAUSE: Duration = Duration::from_secs(5);
 /// Longest time between two looks for a source that has not responded since the promotion.
@@ -64,7 +66,7 @@ pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirr
         let problems = abridged(errors.iter().map(ToString::to_string).collect());
         let before = mirror.problems.replace(problems.clone());
         for problem in problems.iter().filter(|problem| !before.contains(problem)) {
-            tracing::warn!(mirror = name, problem, "a mirror has a problem");
+            tracing::warn!(target: LOG_TARGET, mirror = name, problem, "a mirror has a problem");
         }
         context.sleep(PAUSE).await;
     }
@@ -97,7 +99,12 @@ impl Watcher {
         self.is_connected = found.is_ok();
         found.unwrap_or_else(|error| {
             if since.is_none() {
-                tracing::info!(mirror = mirror.name, %error, "the source of a promoted mirror cannot be watched");
+                tracing::info!(
+                    target: LOG_TARGET,
+                    mirror = mirror.name,
+                    %error,
+                    "the source of a promoted mirror cannot be watched"
+                );
             }
             let since = since.unwrap_or(now);
             self.absence = Some((since, now + ((now - since) / 4).min(ABSENT_PAUSE)));
