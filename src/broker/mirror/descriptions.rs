@@ -8,11 +8,7 @@
 //! - Only a text with the hash in its key is written, so the source replaces and deletes nothing.
 //! - Nothing is written while a [`stranger`] may read the topic here. No ACL is created.
 
-use std::{
-    collections::BTreeSet,
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use millrace_client::ResponseError;
@@ -33,7 +29,6 @@ use millrace_records::{
     stored,
     writer::{BatchWriter, NO_PRODUCER},
 };
-use uuid::Uuid;
 
 use super::{
     calls::{self, Kind, Results},
@@ -41,7 +36,7 @@ use super::{
     reports,
     selection::Selection,
     source::{self, Source, Wanted},
-    state::Mirrors,
+    state::{Mirrors, Progress},
     steward,
     stored::{Link, Spec},
 };
@@ -70,18 +65,6 @@ const SETTINGS: [(&str, &str); 3] = [
     ("compression.type", "uncompressed"),
     ("segment.bytes", "1048576"),
 ];
-
-/// How far a shard has read the source's topic. Another shard or node starts from the beginning, and
-/// compaction removes what it repeats.
-#[derive(Default)]
-pub(super) struct Progress {
-    /// The topic's ids at the source and here.
-    topic_ids: (Uuid, Uuid),
-    offset: i64,
-    /// Without this, two clusters that mirror each other would pass a description back and forth.
-    written: BTreeSet<[u8; 8]>,
-    denied_at: Option<Instant>,
-}
 
 /// An ACL that covers the topic.
 struct Rule {

@@ -16,9 +16,9 @@ use millrace_engine::{
     PartitionKey,
     sync::{Budget, WaitList},
 };
+use uuid::Uuid;
 
 use super::{
-    descriptions::Progress,
     error::MirrorError,
     source::Source,
     stored::{self, Link, Phase},
@@ -43,6 +43,18 @@ const LOGIN_PAUSE: Duration = Duration::from_secs(5);
 pub(crate) struct AccessControl {
     pub is_on: bool,
     pub allows_without_acl: bool,
+}
+
+/// How far a shard has read the source's topic of descriptions. Another shard or node starts from
+/// the beginning, and compaction removes what it repeats.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The topic's ids at the source and here.
+    pub topic_ids: (Uuid, Uuid),
+    pub offset: i64,
+    /// Without this, two clusters that mirror each other would pass a description back and forth.
+    pub written: BTreeSet<[u8; 8]>,
+    pub denied_at: Option<Instant>,
 }
 
 /// One mirror on one shard.
