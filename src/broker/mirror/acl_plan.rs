@@ -18,9 +18,11 @@ use millrace_cluster::{
 use super::{
     acl_patterns::{Index, covered, described, is_any, is_wide, only_for, rights_to, within},
     acls::{self, Change, Listed, Scope, is_placeholder},
-    error::MirrorError,
+    model::{
+        error::MirrorError,
+        stored::{self, Copied},
+    },
     moved_rights,
-    stored::{self, Copied},
 };
 use crate::shard::topics::is_internal;
 

@@ -25,9 +25,8 @@ use millrace_net::kafka::messages::{
 
 use super::{
     acl_patterns::{Index, covered, covers, only_for, spans},
-    error::MirrorError,
+    model::{error::MirrorError, stored},
     source::Source,
-    stored,
 };
 
 /// A filter's number for any value.

@@ -9,7 +9,10 @@ use millrace_engine::{PartitionKey, sync::concurrently};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::{api::Refusal, error::MirrorError, state::Mirrors, stored::Phase};
+use super::{
+    model::{api::Refusal, error::MirrorError, stored::Phase},
+    state::Mirrors,
+};
 use crate::{
     error::BrokerError,
     node::services::NodePlatform,

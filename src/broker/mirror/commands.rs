@@ -12,15 +12,16 @@ use serde_json::Value;
 
 use super::{
     acls::{self, Change},
-    api::{Action, Command, Refusal},
-    create,
-    error::MirrorError,
-    failover, freeze, promote, reverse,
-    selection::Selection,
+    create, failover, freeze,
+    model::{
+        api::{Action, Command, Refusal},
+        error::MirrorError,
+        selection::Selection,
+        stored::{self, Copied, Link, Phase, Spec},
+    },
+    promote, reverse,
     state::Mirrors,
-    status, steward,
-    stored::{self, Copied, Link, Phase, Spec},
-    switch,
+    status, steward, switch,
     topics::Survey,
     verify,
 };

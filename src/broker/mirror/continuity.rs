@@ -13,7 +13,7 @@ use millrace_engine::{host::Host, shard::FetchedBatch};
 use millrace_net::kafka::messages::{FetchRequest, fetch::PartitionData};
 
 use super::{
-    error::MirrorError,
+    model::error::MirrorError,
     position::{Fingerprint, Likeness},
     session::{self, Entry},
     source::{self, Source},

@@ -12,19 +12,19 @@ use millrace_net::kafka::messages::{DescribeClientQuotasRequest, list_groups::Li
 
 use super::{
     acls::Listed,
-    api::{Bundle, Plan},
     calls::{self, Kind, Results},
-    descriptions,
-    error::{MirrorError, abridged},
-    groups,
-    keep::Keeps,
-    lockouts,
-    selection::Selection,
+    descriptions, groups, lockouts,
+    model::{
+        api::{Bundle, Plan},
+        error::{MirrorError, abridged},
+        keep::Keeps,
+        selection::Selection,
+        stages::{self, Readers},
+        stored::{self, Copied, Link, Phase, Spec},
+    },
     source::Source,
-    stages::{self, Readers},
     state::Mirrors,
     steward,
-    stored::{self, Copied, Link, Phase, Spec},
     topics::{Original, Survey},
 };
 use crate::node::{controller, producer_ids, services::NodePlatform};

@@ -32,13 +32,15 @@ use millrace_records::{
 
 use super::{
     calls::{self, Kind, Results},
-    error::MirrorError,
+    model::{
+        error::MirrorError,
+        selection::Selection,
+        stored::{Link, Spec},
+    },
     reports,
-    selection::Selection,
     source::{self, Source, Wanted},
     state::{Mirrors, Progress},
     steward,
-    stored::{Link, Spec},
 };
 use crate::{
     config::Alterable,

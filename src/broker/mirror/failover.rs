@@ -6,14 +6,16 @@ use millrace_engine::PartitionKey;
 
 use super::{
     aborts,
-    api::Switch,
-    error::MirrorError,
     missing::{self, Finding},
+    model::{
+        api::Switch,
+        error::MirrorError,
+        stored::{Copied, Link, Phase},
+    },
     readiness::{FREEZE_LAG_MS, check_closed, check_settled},
     reports::{self, Report},
     rights,
     state::Mirrors,
-    stored::{Copied, Link, Phase},
     switch::{store_switch_offsets, switch_of, wait_for},
 };
 use crate::node::services::NodePlatform;

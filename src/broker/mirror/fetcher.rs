@@ -7,11 +7,13 @@ use millrace_engine::host::Host;
 use millrace_net::kafka::messages::metadata::MetadataResponseTopic;
 
 use super::{
-    error::MirrorError,
     lane::{self, TICK},
+    model::{
+        error::MirrorError,
+        stored::{Copied, Link, Phase},
+    },
     source,
     state::{Mirror, Mirrors},
-    stored::{Copied, Link, Phase},
     surplus::Reversal,
     track::Track,
 };

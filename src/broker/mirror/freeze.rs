@@ -9,12 +9,14 @@ use millrace_cluster::metadata::{Image, STAGES_LEVEL, mirror::WriteGuard, rows};
 use uuid::Uuid;
 
 use super::{
-    api::TopicEnds,
-    error::MirrorError,
+    model::{
+        api::TopicEnds,
+        error::MirrorError,
+        stored::{self, Copied, Link, Phase, Spec},
+    },
     readiness::{check_closed, ends_of},
     source::{self, Source},
     state::Mirrors,
-    stored::{self, Copied, Link, Phase, Spec},
     switch::{forget_moved, wait_for},
 };
 use crate::node::services::NodePlatform;

@@ -19,12 +19,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     calls::{self, Key, Kind, Results, Subject},
-    error::MirrorError,
-    selection::Selection,
+    model::{
+        error::MirrorError,
+        selection::Selection,
+        stages::Readers,
+        stored::{Link, Phase},
+    },
     source::{Named, Source},
-    stages::Readers,
     state::Mirrors,
-    stored::{Link, Phase},
 };
 use crate::{
     coordinator::groups::{RequestedOffset, partition_of},

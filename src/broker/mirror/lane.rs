@@ -18,14 +18,16 @@ use uuid::Uuid;
 
 use super::{
     continuity::LastBatch,
-    error::MirrorError,
     missing::{self, Finding},
+    model::{
+        error::MirrorError,
+        stored::{Link, Phase},
+    },
     pieces::{self, Piece},
     position::{Fault, Position, Step},
     session::{self, Entry, Session},
     source::{self, Source, Wanted},
     state::{Mirror, Mirrors},
-    stored::{Link, Phase},
     track::Track,
     window::{self, Window},
 };

@@ -13,7 +13,12 @@ use millrace_net::kafka::messages::{
 };
 
 use super::{
-    acl_plan::Site, acls::Listed, api::Bundle, error::abridged, source::Source, state::Mirrors, steward, stored::Spec,
+    acl_plan::Site,
+    acls::Listed,
+    model::{api::Bundle, error::abridged, stored::Spec},
+    source::Source,
+    state::Mirrors,
+    steward,
     topics::DEFAULT,
 };
 use crate::{config::dynamic_value, node::services::NodePlatform};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use millrace_engine::Offset;
 
 use super::{
-    error::MirrorError,
+    model::error::MirrorError,
     position::{self, Batch, Likeness},
     rewritten::{Pair, Verdict},
 };

@@ -14,9 +14,11 @@ use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
 use super::{
-    error::{MirrorError, abridged},
+    model::{
+        error::{MirrorError, abridged},
+        stored::{Copied, Link},
+    },
     state::Mirrors,
-    stored::{Copied, Link},
 };
 use crate::node::services::NodePlatform;
 

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::{
     acl_patterns::{Index, all_rights, covered, is_any, matching, rights_to},
-    stages::Readers,
+    model::stages::Readers,
 };
 use crate::shard::topics::is_internal;
 

@@ -13,22 +13,23 @@ use futures_lite::future;
 use millrace_engine::host::Host;
 
 use super::{
-    api::{Action, Bundle, Command, Stage, Switch, TopicEnds},
-    descriptions,
-    error::{MirrorError, abridged},
-    freeze,
+    descriptions, freeze,
     groups::{self, Ends},
     lockouts,
+    model::{
+        api::{Action, Bundle, Command, Stage, Switch, TopicEnds},
+        error::{MirrorError, abridged},
+        selection::Selection,
+        stages::{self, Readers},
+        stored::{self, Copied, Link, Part, Phase},
+    },
     readiness::{FREEZE_LAG_MS, check_none, check_sound, check_whole, each},
     reports::{self, Report},
     rights,
-    selection::Selection,
     source::{self, Source, Wanted},
-    stages::{self, Readers},
     stale_offsets,
     state::Mirrors,
     steward,
-    stored::{self, Copied, Link, Part, Phase},
     switch::{store_switch_offsets, switch_of, wait_for},
 };
 use crate::node::services::NodePlatform;

@@ -1,6 +1,9 @@
 //! Whether copies are ready for a switch, by the reports of their leaders.
 
-use super::{api::TopicEnds, error::MirrorError, reports::Report, stored::Copied};
+use super::{
+    model::{api::TopicEnds, error::MirrorError, stored::Copied},
+    reports::Report,
+};
 
 /// A source is frozen only if no copy lags by more, since its producers wait from then on.
 pub(super) const FREEZE_LAG_MS: u64 = 2_000;

@@ -11,11 +11,13 @@ use millrace_engine::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    api::Refusal,
     calls::{self, Kind, Results},
-    error::MirrorError,
+    model::{
+        api::Refusal,
+        error::MirrorError,
+        stored::{Copied, Part, Phase},
+    },
     state::Mirrors,
-    stored::{Copied, Part, Phase},
     track::Track,
 };
 use crate::{

@@ -11,17 +11,18 @@ use millrace_layout::TOPIC as DESCRIPTIONS;
 use uuid::Uuid;
 
 use super::{
-    aborts,
-    api::{Action, Command, Cursor, History, Switch, TopicEnds},
-    create,
-    error::{MirrorError, abridged},
+    aborts, create,
     freeze::{admit, freeze},
-    keep::{self, Keeps},
+    model::{
+        api::{Action, Command, Cursor, History, Switch, TopicEnds},
+        error::{MirrorError, abridged},
+        keep::{self, Keeps},
+        selection::Selection,
+        stored::{Copied, Link, Phase, Spec},
+    },
     reports, rights,
-    selection::Selection,
     source::{self, Source},
     state::Mirrors,
-    stored::{Copied, Link, Phase, Spec},
     surplus::{self, Reversal},
     switch::switch_of,
     verify,

@@ -8,7 +8,7 @@ use millrace_engine::{
 };
 use millrace_net::kafka::compression;
 
-use super::{error::MirrorError, position::Batch};
+use super::{model::error::MirrorError, position::Batch};
 use crate::shard::context::Context;
 
 /// What the copy has in the place of a batch of its source.

@@ -11,17 +11,18 @@ use millrace_cluster::{
 };
 
 use super::{
-    acls,
-    api::Bundle,
-    error::MirrorError,
-    groups,
+    acls, groups,
+    model::{
+        api::Bundle,
+        error::MirrorError,
+        selection::Selection,
+        stages::Readers,
+        stored::{Copied, Link, Part, Spec},
+    },
     moved_rights::Moving,
-    selection::Selection,
     source::Source,
-    stages::Readers,
     state::Mirrors,
     steward,
-    stored::{Copied, Link, Part, Spec},
 };
 use crate::node::services::NodePlatform;
 

@@ -9,9 +9,11 @@ use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
     calls::{self, Kind, Subject},
-    create, descriptions, fetcher, groups, reports, stale_offsets,
+    create, descriptions, fetcher, groups,
+    model::stored,
+    reports, stale_offsets,
     state::{Mirror, Mirrors},
-    steward, stored, verify,
+    steward, verify,
 };
 use crate::{node::services::NodePlatform, replication::calls::Channel};
 

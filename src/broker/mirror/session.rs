@@ -14,7 +14,7 @@ use millrace_net::kafka::messages::{
 };
 use uuid::Uuid;
 
-use super::error::MirrorError;
+use super::model::error::MirrorError;
 
 /// The id of no session.
 const NO_ID: i32 = 0;

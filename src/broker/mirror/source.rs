@@ -28,8 +28,10 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::{
-    api::{Action, Command, Refusal, Spec},
-    error::MirrorError,
+    model::{
+        api::{Action, Command, Refusal, Spec},
+        error::MirrorError,
+    },
     relay::{Job, Relay},
     session::{self, Entry},
 };

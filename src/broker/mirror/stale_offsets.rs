@@ -18,13 +18,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     calls::{self, Kind, Results, Subject},
-    error::{MirrorError, abridged},
     groups::{self, AT_ONCE, Origin},
-    selection::Selection,
+    model::{
+        error::{MirrorError, abridged},
+        selection::Selection,
+        stages::Readers,
+        stored::{Link, Part},
+    },
     source::Source,
-    stages::Readers,
     state::Mirrors,
-    stored::{Link, Part},
 };
 use crate::{coordinator::groups::partition_of, node::services::NodePlatform, shard::topics::OFFSETS_TOPIC};
 

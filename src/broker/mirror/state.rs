@@ -19,9 +19,11 @@ use millrace_engine::{
 use uuid::Uuid;
 
 use super::{
-    error::MirrorError,
+    model::{
+        error::MirrorError,
+        stored::{self, Link, Phase},
+    },
     source::Source,
-    stored::{self, Link, Phase},
     track::Track,
 };
 use crate::{

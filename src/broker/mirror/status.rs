@@ -5,13 +5,15 @@ use std::{collections::BTreeMap, rc::Rc};
 use millrace_cluster::{metadata::rows, raft::Quorum};
 
 use super::{
-    api::{Status, TopicEnds, TopicStatus},
     calls::{self, Kind, Results},
-    error::{MirrorError, abridged},
     missing,
+    model::{
+        api::{Status, TopicEnds, TopicStatus},
+        error::{MirrorError, abridged},
+        stored::{self, Copied, Link, Phase},
+    },
     reports::{self, Report},
     state::{Mirror, Mirrors},
-    stored::{self, Copied, Link, Phase},
 };
 use crate::node::services::NodePlatform;
 

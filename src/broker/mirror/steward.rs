@@ -16,16 +16,18 @@ use millrace_engine::host::Host;
 use super::{
     acl_plan::{Found, Plan, Site},
     acls::{Change, Listed},
-    api::{Action, Command, Status},
     descriptions,
-    error::{MirrorError, abridged},
     groups::{self, Ends, GroupOffset},
+    model::{
+        api::{Action, Command, Status},
+        error::{MirrorError, abridged},
+        selection::Selection,
+        stored::{self, Copied, Link, Part, Phase, Spec},
+    },
     moved_rights,
     reports::{self, OfTopic, Report},
-    selection::Selection,
     source::{self, Source, Wanted as WantedOffset},
     state::{Mirror, Mirrors},
-    stored::{self, Copied, Link, Part, Phase, Spec},
     topics::{Original, Survey},
 };
 use crate::node::services::NodePlatform;

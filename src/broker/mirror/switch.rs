@@ -6,13 +6,15 @@ use millrace_cluster::metadata::rows;
 use uuid::Uuid;
 
 use super::{
-    api::{Switch, TopicEnds},
-    error::MirrorError,
     missing,
+    model::{
+        api::{Switch, TopicEnds},
+        error::MirrorError,
+        stored::{Copied, Link, Part},
+    },
     readiness::{Reports, ends_of},
     reports,
     state::Mirrors,
-    stored::{Copied, Link, Part},
 };
 use crate::node::services::NodePlatform;
 

@@ -20,11 +20,13 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use super::{
-    error::MirrorError,
-    keep,
-    selection::Selection,
+    model::{
+        error::MirrorError,
+        keep,
+        selection::Selection,
+        stored::{Copied, Link},
+    },
     source::{self, Source},
-    stored::{Copied, Link},
 };
 use crate::{
     config::{Alterable, BACKUP, check_mirrored, registry::find_topic_setting},

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_engine::{LeaderEpoch, Offset};
 use uuid::Uuid;
 
-use super::{continuity::LastBatch, error::MirrorError, position::Position, surplus::Reversal};
+use super::{continuity::LastBatch, model::error::MirrorError, position::Position, surplus::Reversal};
 
 /// Time from a partition's error to its next fetch.
 const RETRY_MS: i64 = 250;

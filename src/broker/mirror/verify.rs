@@ -9,17 +9,19 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     aborts,
-    api::{Compared, Cursor, Uncopied},
     calls::{self, Kind},
-    error::MirrorError,
     missing,
+    model::{
+        api::{Compared, Cursor, Uncopied},
+        error::MirrorError,
+        selection::Selection,
+        stored::{self, Copied, Phase},
+    },
     position::{self, Likeness},
     reports,
     rewritten::{self, Pair, Verdict},
-    selection::Selection,
     source::{self, Wanted},
     state::Mirrors,
-    stored::{self, Copied, Phase},
 };
 use crate::{node::services::NodePlatform, shard::topics::is_internal};
 

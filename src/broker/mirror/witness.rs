@@ -6,8 +6,7 @@
 use std::{collections::BTreeSet, rc::Rc};
 
 use super::{
-    api::Cursor,
-    error::MirrorError,
+    model::{api::Cursor, error::MirrorError},
     reports,
     state::Mirrors,
     verify::{self, CURSORS_MAX},

@@ -9,7 +9,7 @@ use std::{
 
 use millrace_cluster::controller::topics;
 pub use millrace_cluster::metadata::link::Spec;
-pub(super) use millrace_cluster::metadata::link::{Link, Moved, Phase};
+pub(in crate::mirror) use millrace_cluster::metadata::link::{Link, Moved, Phase};
 use millrace_cluster::metadata::{Image, MetadataRecord, TopicImage, mirror, rows};
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
@@ -21,19 +21,22 @@ const MIRRORS_MAX: usize = 16;
 const NAME_MAX: usize = 64;
 
 /// The names of some topics of a mirror; `None` for all.
-pub(super) type Part<'a> = Option<&'a BTreeSet<String>>;
+pub(in crate::mirror) type Part<'a> = Option<&'a BTreeSet<String>>;
 
 /// The names of the topics that have left a mirror in stages. It never copies them again.
-pub(super) fn moved_names(image: &Image, mirror: &str) -> BTreeSet<String> {
+pub(in crate::mirror) fn moved_names(image: &Image, mirror: &str) -> BTreeSet<String> {
     BTreeSet::from_iter(image.row_keys(&rows::MOVED.of(mirror)))
 }
 
-pub(super) fn names(image: &Image) -> Vec<String> {
+pub(in crate::mirror) fn names(image: &Image) -> Vec<String> {
     image.row_keys(&rows::LINK)
 }
 
 /// A check that an image has this link under `name`.
-pub(super) fn check_for(name: &str, link: &Link) -> impl Fn(&Image) -> Result<(), MirrorError> + Send + use<> {
+pub(in crate::mirror) fn check_for(
+    name: &str,
+    link: &Link,
+) -> impl Fn(&Image) -> Result<(), MirrorError> + Send + use<> {
     let (name, link, equal) = (name.to_owned(), link.clone(), RefCell::new(String::new()));
     let row = rows::LINK.at(&name);
     move |image| {
@@ -48,7 +51,7 @@ pub(super) fn check_for(name: &str, link: &Link) -> impl Fn(&Image) -> Result<()
 }
 
 /// Fails unless there can be a new mirror of this name.
-pub(super) fn check_room(image: &Image, name: &str) -> Result<(), MirrorError> {
+pub(in crate::mirror) fn check_room(image: &Image, name: &str) -> Result<(), MirrorError> {
     if name.len() > NAME_MAX || topics::check_name(name).is_err() {
         return Err(MirrorError::refused(format!(
             "a mirror's name has from 1 to {NAME_MAX} ASCII letters, digits, '.', '_' and '-'"
@@ -63,14 +66,14 @@ pub(super) fn check_room(image: &Image, name: &str) -> Result<(), MirrorError> {
 }
 
 /// The records that store a mirror, or remove it. They belong into one change.
-pub(super) fn records(name: &str, link: Option<&Link>) -> Vec<MetadataRecord> {
+pub(in crate::mirror) fn records(name: &str, link: Option<&Link>) -> Vec<MetadataRecord> {
     let guard = link.and_then(|link| link.phase.guard());
     vec![rows::LINK.at(name).set_or_remove(link), mirror::guard(name, guard)]
 }
 
 /// A topic of a mirror.
 #[derive(Clone, Debug)]
-pub(super) struct Copied {
+pub(in crate::mirror) struct Copied {
     pub image: Arc<TopicImage>,
     /// Its id in the other cluster; nil in a frozen topic, and if that cluster has no ids.
     pub source_id: Uuid,
@@ -83,7 +86,7 @@ pub(super) struct Copied {
 }
 
 impl Copied {
-    pub(super) fn of(image: &Image, topic: &Arc<TopicImage>) -> Self {
+    pub(in crate::mirror) fn of(image: &Image, topic: &Arc<TopicImage>) -> Self {
         Self {
             image: Arc::clone(topic),
             source_id: image.row(&rows::SOURCE_ID.of(topic.id)).unwrap_or_default(),
@@ -94,7 +97,7 @@ impl Copied {
     }
 
     /// The topics of a mirror, by name.
-    pub(super) fn all(image: &Image, mirror: &str) -> Vec<Self> {
+    pub(in crate::mirror) fn all(image: &Image, mirror: &str) -> Vec<Self> {
         let topics = image.mirrored().topics_of(mirror);
         let mut all: Vec<Self> = (topics.filter_map(|id| Some(Self::of(image, image.topic_by_id(&id)?)))).collect();
         all.sort_unstable_by(|a, b| a.name().cmp(b.name()));
@@ -102,14 +105,14 @@ impl Copied {
     }
 
     /// Those of them that are in `part`.
-    pub(super) fn of_part(image: &Image, mirror: &str, part: Part<'_>) -> Vec<Self> {
+    pub(in crate::mirror) fn of_part(image: &Image, mirror: &str, part: Part<'_>) -> Vec<Self> {
         let mut all = Self::all(image, mirror);
         all.retain(|topic| part.is_none_or(|names| names.contains(topic.name())));
         all
     }
 
     /// The topics that have left a mirror in stages, unless they were deleted or have joined a mirror since.
-    pub(super) fn moved(image: &Image, mirror: &str) -> Vec<Self> {
+    pub(in crate::mirror) fn moved(image: &Image, mirror: &str) -> Vec<Self> {
         let still_here = |(_, moved): (String, Moved)| {
             let topic = image.topic_by_id(&Uuid::from_u128(moved.id))?;
             image.mirrored().mirror_of(&topic.id).is_none().then(|| Self {
@@ -123,19 +126,19 @@ impl Copied {
     }
 
     /// The topics of a mirror, and those that have [moved](Self::moved), by name.
-    pub(super) fn with_moved(image: &Image, mirror: &str) -> Vec<Self> {
+    pub(in crate::mirror) fn with_moved(image: &Image, mirror: &str) -> Vec<Self> {
         let mut all = Self::all(image, mirror);
         all.extend(Self::moved(image, mirror));
         all.sort_unstable_by(|a, b| a.name().cmp(b.name()));
         all
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(in crate::mirror) fn name(&self) -> &str {
         &self.image.name
     }
 
     /// A topic of a mirror, by the name that a user has given.
-    pub(super) fn named(image: &Image, mirror: &str, name: &str) -> Result<Self, MirrorError> {
+    pub(in crate::mirror) fn named(image: &Image, mirror: &str, name: &str) -> Result<Self, MirrorError> {
         let topic = image
             .topic(name)
             .filter(|topic| image.mirrored().mirror_of(&topic.id) == Some(mirror));
@@ -146,12 +149,12 @@ impl Copied {
         })
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = PartitionKey> {
+    pub(in crate::mirror) fn keys(&self) -> impl Iterator<Item = PartitionKey> {
         (0..self.image.partitions.len() as u32).map(|index| self.image.key(index))
     }
 
     /// The records that take a topic out of its mirror.
-    pub(super) fn leave(image: &Image, topic: &Uuid) -> Vec<MetadataRecord> {
+    pub(in crate::mirror) fn leave(image: &Image, topic: &Uuid) -> Vec<MetadataRecord> {
         [
             image.removals(&rows::CURRENT_MS.of(*topic)),
             image.removals(&rows::FAILED.of(*topic)),
@@ -165,7 +168,13 @@ impl Copied {
     }
 
     /// The records that put a topic into a mirror, without what it had of an earlier one.
-    pub(super) fn join(image: &Image, topic: &Uuid, mirror: &str, source_id: Uuid, now_ms: i64) -> Vec<MetadataRecord> {
+    pub(in crate::mirror) fn join(
+        image: &Image,
+        topic: &Uuid,
+        mirror: &str,
+        source_id: Uuid,
+        now_ms: i64,
+    ) -> Vec<MetadataRecord> {
         let mut records = Self::leave(image, topic);
         records.extend(image.removals(&rows::MISSING.of(*topic)));
         records.extend([
@@ -184,7 +193,7 @@ mod tests {
     use super::*;
 
     /// Lines of `RESOURCE NAME VALUE`, as feature level 11 stores them. Lines may be added.
-    const GOLDEN: &str = include_str!("golden/level_11.txt");
+    const GOLDEN: &str = include_str!("../golden/level_11.txt");
 
     #[test]
     fn the_entries_of_level_11_are_read() {

@@ -17,7 +17,7 @@ use crate::{error::BrokerError, replication::node_calls::NodeCallError, router::
 const LISTED_MAX: usize = 20;
 
 #[derive(Clone, Debug, Error)]
-pub(super) enum MirrorError {
+pub(in crate::mirror) enum MirrorError {
     #[error(
         "{what} need feature level {needed}, and the cluster has {level}: upgrade all brokers, and run \
          `millrace cluster upgrade`"
@@ -125,31 +125,31 @@ fn explain(error: &millrace_client::Error) -> String {
 }
 
 impl MirrorError {
-    pub(super) fn not_yet(reason: impl ToString) -> Self {
+    pub(in crate::mirror) fn not_yet(reason: impl ToString) -> Self {
         let reason = reason.to_string();
         Self::NotYet { reason }
     }
 
-    pub(super) fn refused(reason: impl ToString) -> Self {
+    pub(in crate::mirror) fn refused(reason: impl ToString) -> Self {
         let reason = reason.to_string();
         Self::Refused { reason }
     }
 
     /// Fails if the cluster's feature `level` is below the one that `what` needs, which is a plural.
-    pub(super) fn check_level(level: u16, needed: u16, what: &'static str) -> Result<(), Self> {
+    pub(in crate::mirror) fn check_level(level: u16, needed: u16, what: &'static str) -> Result<(), Self> {
         (level >= needed)
             .then_some(())
             .ok_or(Self::Level { what, needed, level })
     }
 
     /// The error of a command that does not fit a mirror's phase.
-    pub(super) fn in_phase(name: &str, link: &Link, next: &'static str) -> Self {
+    pub(in crate::mirror) fn in_phase(name: &str, link: &Link, next: &'static str) -> Self {
         let (name, phase) = (name.to_owned(), link.phase.name());
         Self::Phase { name, phase, next }
     }
 
     /// The error of a partition that only a resync mends.
-    pub(super) fn failed(mirror: &str, topic: &str, reason: &str) -> Self {
+    pub(in crate::mirror) fn failed(mirror: &str, topic: &str, reason: &str) -> Self {
         Self::refused(format!(
             "{reason}. The copy is kept: read what you need from it, and run `millrace mirror resync {mirror} --topic {topic}`"
         ))
@@ -161,17 +161,17 @@ impl MirrorError {
     }
 
     /// Says what the error is about.
-    pub(super) fn about(self, subject: impl Display) -> Self {
+    pub(in crate::mirror) fn about(self, subject: impl Display) -> Self {
         self.reworded(format!("{subject}: {self}"))
     }
 
     /// Adds a sentence.
-    pub(super) fn with_note(self, note: &str) -> Self {
+    pub(in crate::mirror) fn with_note(self, note: &str) -> Self {
         self.reworded(format!("{self}. {note}"))
     }
 
     /// Makes a failure to connect final, for a command that was just given the address.
-    pub(super) fn unless_connected(self) -> Self {
+    pub(in crate::mirror) fn unless_connected(self) -> Self {
         match &self {
             Self::Source(error) if error.code().is_none() => Self::refused(self),
             _ => self,
@@ -179,7 +179,7 @@ impl MirrorError {
     }
 
     /// Fails if a response of the source has an error code.
-    pub(super) fn check(code: i16, about: impl FnOnce() -> String) -> Result<(), Self> {
+    pub(in crate::mirror) fn check(code: i16, about: impl FnOnce() -> String) -> Result<(), Self> {
         match code {
             0 => Ok(()),
             _ => Err(millrace_client::Error::broker(code, about(), None).into()),
@@ -187,7 +187,11 @@ impl MirrorError {
     }
 
     /// Fails unless a broker of the source offers one of the `needed` versions of an API.
-    pub(super) fn check_offered(all: &ApiVersionsResponse, api: Api, needed: RangeInclusive<i16>) -> Result<(), Self> {
+    pub(in crate::mirror) fn check_offered(
+        all: &ApiVersionsResponse,
+        api: Api,
+        needed: RangeInclusive<i16>,
+    ) -> Result<(), Self> {
         let found = all.api_keys.iter().find(|served| served.api_key == api as i16);
         match found.map(|served| served.min_version..=served.max_version) {
             Some(offered) if offered.start() <= needed.end() && needed.start() <= offered.end() => Ok(()),
@@ -196,7 +200,7 @@ impl MirrorError {
     }
 
     /// Whether the same attempt may succeed soon.
-    pub(super) fn is_passing(&self) -> bool {
+    pub(in crate::mirror) fn is_passing(&self) -> bool {
         match self {
             Self::Source(error) => error.is_retriable(),
             Self::Overtaken { .. } | Self::Node { .. } | Self::NotYet { .. } => true,
@@ -205,7 +209,7 @@ impl MirrorError {
     }
 
     /// Fails with all of these errors as one, if there are any.
-    pub(super) fn all(errors: &[Self]) -> Result<(), Self> {
+    pub(in crate::mirror) fn all(errors: &[Self]) -> Result<(), Self> {
         let reason = || abridged(errors.iter().map(ToString::to_string).collect()).join("; ");
         match errors.iter().all(Self::is_passing) {
             _ if errors.is_empty() => Ok(()),
@@ -248,7 +252,7 @@ impl From<MirrorError> for Refusal {
 }
 
 /// The first different texts of a list, and the number of the others.
-pub(super) fn abridged(mut texts: Vec<String>) -> Vec<String> {
+pub(in crate::mirror) fn abridged(mut texts: Vec<String>) -> Vec<String> {
     texts.dedup();
     if texts.len() > LISTED_MAX {
         let others = texts.split_off(LISTED_MAX).len();

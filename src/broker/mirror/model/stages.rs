@@ -15,10 +15,10 @@ use super::{
 const TOPICS_MAX: usize = 1_000;
 
 /// Each group with the copies in which it has offsets at the source.
-pub(super) type Readers = BTreeMap<String, BTreeSet<String>>;
+pub(in crate::mirror) type Readers = BTreeMap<String, BTreeSet<String>>;
 
 /// Divides topics into the smallest sets that split no group.
-pub(super) fn bundles(topics: &BTreeSet<String>, readers: &Readers) -> Vec<Bundle> {
+pub(in crate::mirror) fn bundles(topics: &BTreeSet<String>, readers: &Readers) -> Vec<Bundle> {
     let mut groups_of = BTreeMap::<&str, Vec<&String>>::from_iter(topics.iter().map(|topic| (&**topic, Vec::new())));
     for (group, topic) in (readers.iter()).flat_map(|(group, topics)| topics.iter().map(move |topic| (group, topic))) {
         groups_of.entry(topic).or_default().push(group);
@@ -42,7 +42,7 @@ pub(super) fn bundles(topics: &BTreeSet<String>, readers: &Readers) -> Vec<Bundl
 }
 
 /// The topics of a stage that are still in the mirror.
-pub(super) fn unmoved(image: &Image, mirror: &str, stage: &Stage) -> Result<BTreeSet<String>, MirrorError> {
+pub(in crate::mirror) fn unmoved(image: &Image, mirror: &str, stage: &Stage) -> Result<BTreeSet<String>, MirrorError> {
     MirrorError::check_level(image.feature_level, STAGES_LEVEL, "stages")?;
     if !(1..=TOPICS_MAX).contains(&stage.topics.len()) {
         return Err(MirrorError::refused(format!(
@@ -55,7 +55,7 @@ pub(super) fn unmoved(image: &Image, mirror: &str, stage: &Stage) -> Result<BTre
 }
 
 /// The stage of these topics with its groups. It fails if one of those also reads other copies, and is not `split`.
-pub(super) fn choose(
+pub(in crate::mirror) fn choose(
     topics: &BTreeSet<String>,
     split: &BTreeSet<String>,
     readers: &Readers,
@@ -80,7 +80,7 @@ pub(super) fn choose(
 }
 
 /// The one change that takes copies out of a sealed mirror, and lets it go on with the others.
-pub(super) fn records<'a>(
+pub(in crate::mirror) fn records<'a>(
     image: &Image,
     (mirror, sealed): (&str, &Link),
     topics: impl Iterator<Item = (&'a Uuid, &'a TopicEnds)>,

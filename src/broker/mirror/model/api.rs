@@ -170,7 +170,7 @@ pub struct TopicEnds {
 
 /// What a promoted mirror knows of its source.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct History {
+pub(in crate::mirror) struct History {
     /// Its `keep_ms` is the longer one of `keeps`, for a broker that does not know those.
     pub spec: Spec,
     #[serde(default)]

@@ -15,14 +15,14 @@ use crate::shard::context::Context;
 
 /// The `--keep` of both clusters of a mirror, in ms.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Keeps {
+pub(in crate::mirror) struct Keeps {
     pub own: Option<i64>,
     pub source: Option<i64>,
 }
 
 impl Keeps {
     /// `None` if the mirror has one value for both clusters.
-    pub(super) fn of(link: &Link) -> Option<Self> {
+    pub(in crate::mirror) fn of(link: &Link) -> Option<Self> {
         link.source_keep_ms.map(|ms| Self {
             own: link.spec.keep_ms,
             source: (ms >= 0).then_some(ms),
@@ -30,7 +30,7 @@ impl Keeps {
     }
 
     /// Puts them into a link. Below their feature level both clusters get the longer one, which deletes nothing.
-    pub(super) fn store(self, image: &Image, mut link: Link) -> Link {
+    pub(in crate::mirror) fn store(self, image: &Image, mut link: Link) -> Link {
         (link.spec.keep_ms, link.source_keep_ms) = match image.feature_level >= STAGES_LEVEL {
             true => (self.own, Some(self.source.unwrap_or(-1))),
             false => (self.own.max(self.source), None),
@@ -60,7 +60,7 @@ fn retention(source: Retention, own: Option<Retention>, link: &Link) -> Retentio
 }
 
 /// Turns the settings of a source's topic into those that its copy gets. The copy keeps any that is not listed.
-pub(super) fn adjust<H: Host>(
+pub(in crate::mirror) fn adjust<H: Host>(
     context: &Context<H>,
     link: &Link,
     (topic, settings): (&str, &mut BTreeMap<String, Option<String>>),
@@ -94,7 +94,7 @@ pub(super) fn adjust<H: Host>(
 }
 
 /// What `--keep` means for a cluster that has just become the copy.
-pub(super) fn note(image: &Image, link: &Link) -> Option<String> {
+pub(in crate::mirror) fn note(image: &Image, link: &Link) -> Option<String> {
     let keep_ms = Keeps::of(link).map_or(link.spec.keep_ms, |keeps| keeps.source)?;
     Some(match image.feature_level >= STAGES_LEVEL {
         true => format!(
@@ -111,7 +111,7 @@ pub(super) fn note(image: &Image, link: &Link) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirror::stored::{Phase, Spec};
+    use crate::mirror::model::stored::{Phase, Spec};
 
     const MAIN: Retention = [1, 1_000];
     const STANDBY: Retention = [7, -1];

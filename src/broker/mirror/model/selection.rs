@@ -12,7 +12,7 @@ const PATTERNS_MAX: usize = 64;
 /// Bytes of a compiled pattern.
 const COMPILED_MAX: usize = 256 << 10;
 
-pub(super) struct Selection {
+pub(in crate::mirror) struct Selection {
     pub named: BTreeSet<String>,
     is_all: bool,
     patterns: Vec<Regex>,
@@ -45,7 +45,7 @@ fn matches(patterns: &[Regex], name: &str) -> bool {
 }
 
 impl Selection {
-    pub(super) fn of(spec: &Spec) -> Result<Self, MirrorError> {
+    pub(in crate::mirror) fn of(spec: &Spec) -> Result<Self, MirrorError> {
         Ok(Self {
             named: spec.topics.iter().cloned().collect(),
             is_all: spec.is_all,
@@ -58,37 +58,37 @@ impl Selection {
     }
 
     /// Leaves out the topics that have moved.
-    pub(super) fn without(mut self, moved: BTreeSet<String>) -> Self {
+    pub(in crate::mirror) fn without(mut self, moved: BTreeSet<String>) -> Self {
         self.named.retain(|name| !moved.contains(name));
         Self { moved, ..self }
     }
 
-    /// Leaves out the topic of [descriptions](super::descriptions), unless it is named. Call it last.
-    pub(super) fn without_descriptions(mut self, image: &Image) -> Self {
+    /// Leaves out the topic of [descriptions](crate::mirror::descriptions), unless it is named. Call it last.
+    pub(in crate::mirror) fn without_descriptions(mut self, image: &Image) -> Self {
         (self.moved).extend((image.feature_level >= STAGES_LEVEL).then(|| millrace_layout::TOPIC.to_owned()));
         self
     }
 
-    pub(super) fn excludes(&self, name: &str) -> bool {
+    pub(in crate::mirror) fn excludes(&self, name: &str) -> bool {
         matches(&self.excluded, name)
     }
 
     /// Whether it can choose a topic that it does not name.
-    pub(super) fn is_open(&self) -> bool {
+    pub(in crate::mirror) fn is_open(&self) -> bool {
         self.is_all || !self.patterns.is_empty()
     }
 
-    pub(super) fn has_topic(&self, name: &str) -> bool {
+    pub(in crate::mirror) fn has_topic(&self, name: &str) -> bool {
         let is_left_out = || self.moved.contains(name) || matches(&self.excluded, name);
         self.named.contains(name) || (self.is_all || matches(&self.patterns, name)) && !is_left_out()
     }
 
     /// For each pattern of topics, whether it matches none of these.
-    pub(super) fn unmatched(&self, topics: &[String]) -> impl Iterator<Item = bool> {
+    pub(in crate::mirror) fn unmatched(&self, topics: &[String]) -> impl Iterator<Item = bool> {
         (self.patterns.iter()).map(|pattern| !topics.iter().any(|topic| pattern.is_match(topic)))
     }
 
-    pub(super) fn has_group(&self, name: &str) -> bool {
+    pub(in crate::mirror) fn has_group(&self, name: &str) -> bool {
         (self.groups.is_empty() || matches(&self.groups, name)) && !matches(&self.excluded_groups, name)
     }
 }
