@@ -25,8 +25,8 @@ use millrace_net::kafka::messages::{
 
 use super::{
     acl_patterns::{Index, covered, covers, only_for, spans},
+    client::source::Source,
     model::{error::MirrorError, stored},
-    source::Source,
 };
 
 /// A filter's number for any value.

@@ -13,10 +13,12 @@ use millrace_engine::{host::Host, shard::FetchedBatch};
 use millrace_net::kafka::messages::{FetchRequest, fetch::PartitionData};
 
 use super::{
+    client::{
+        session::{self, Entry},
+        source::{self, Source},
+    },
     model::error::MirrorError,
     position::{Fingerprint, Likeness},
-    session::{self, Entry},
-    source::{self, Source},
 };
 
 /// Room for the header that a source may count with a batch.

@@ -13,6 +13,7 @@ use millrace_net::kafka::messages::{DescribeClientQuotasRequest, list_groups::Li
 use super::{
     acls::Listed,
     calls::{self, Kind, Results},
+    client::source::Source,
     descriptions, groups, lockouts,
     model::{
         api::{Bundle, Plan},
@@ -22,7 +23,6 @@ use super::{
         stages::{self, Readers},
         stored::{self, Copied, Link, Phase, Spec},
     },
-    source::Source,
     state::Mirrors,
     steward,
     topics::{Original, Survey},

@@ -32,13 +32,13 @@ use millrace_records::{
 
 use super::{
     calls::{self, Kind, Results},
+    client::source::{self, Source, Wanted},
     model::{
         error::MirrorError,
         selection::Selection,
         stored::{Link, Spec},
     },
     reports,
-    source::{self, Source, Wanted},
     state::{Mirrors, Progress},
     steward,
 };

@@ -7,12 +7,12 @@ use millrace_engine::host::Host;
 use millrace_net::kafka::messages::metadata::MetadataResponseTopic;
 
 use super::{
+    client::source,
     lane::{self, TICK},
     model::{
         error::MirrorError,
         stored::{Copied, Link, Phase},
     },
-    source,
     state::{Mirror, Mirrors},
     surplus::Reversal,
     track::Track,

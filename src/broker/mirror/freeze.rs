@@ -9,13 +9,13 @@ use millrace_cluster::metadata::{Image, STAGES_LEVEL, mirror::WriteGuard, rows};
 use uuid::Uuid;
 
 use super::{
+    client::source::{self, Source},
     model::{
         api::TopicEnds,
         error::MirrorError,
         stored::{self, Copied, Link, Phase, Spec},
     },
     readiness::{check_closed, ends_of},
-    source::{self, Source},
     state::Mirrors,
     switch::{forget_moved, wait_for},
 };

@@ -19,13 +19,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     calls::{self, Key, Kind, Results, Subject},
+    client::source::{Named, Source},
     model::{
         error::MirrorError,
         selection::Selection,
         stages::Readers,
         stored::{Link, Phase},
     },
-    source::{Named, Source},
     state::Mirrors,
 };
 use crate::{
@@ -135,7 +135,9 @@ pub(super) async fn read(
         require_stable: is_last,
         ..Default::default()
     };
-    let found = source.ask(route, super::source::OFFSET_FETCH, request).await?;
+    let found = source
+        .ask(route, crate::mirror::client::source::OFFSET_FETCH, request)
+        .await?;
     check(found.error_code)?;
     let wanted = found.topics.iter().filter(|topic| is_wanted(&topic.name));
     for (topic, p) in wanted.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p))) {

@@ -17,6 +17,10 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use super::{
+    client::{
+        session::{self, Entry, Session},
+        source::{self, Source, Wanted},
+    },
     continuity::LastBatch,
     missing::{self, Finding},
     model::{
@@ -25,8 +29,6 @@ use super::{
     },
     pieces::{self, Piece},
     position::{Fault, Position, Step},
-    session::{self, Entry, Session},
-    source::{self, Source, Wanted},
     state::{Mirror, Mirrors},
     track::Track,
     window::{self, Window},

@@ -15,8 +15,8 @@ use millrace_net::kafka::messages::{
 use super::{
     acl_plan::Site,
     acls::Listed,
+    client::source::Source,
     model::{api::Bundle, error::abridged, stored::Spec},
-    source::Source,
     state::Mirrors,
     steward,
     topics::DEFAULT,

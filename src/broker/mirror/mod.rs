@@ -2,9 +2,7 @@
 //!
 //! Each folder uses only those before it:
 //! - [`model`] says what a mirror is: its stored state, its commands and its errors.
-//!
-//! All requests reach the [`source`] through the node's [`relay`]. A fetch belongs to a
-//! [`session`].
+//! - [`client`] has the client of a mirror's source.
 //!
 //! A [`track`] has what a leader knows of one partition, and its [`position`] decides what to
 //! append. A fetch without topic ids needs a proof of [`continuity`]. If the source has compacted
@@ -46,6 +44,7 @@ mod acl_patterns;
 mod acl_plan;
 mod acls;
 mod calls;
+mod client;
 mod commands;
 mod continuity;
 mod create;
@@ -65,14 +64,11 @@ mod position;
 mod promote;
 mod proofs;
 mod readiness;
-mod relay;
 mod reports;
 mod reverse;
 mod rewritten;
 mod rights;
 mod service;
-mod session;
-mod source;
 mod stale_offsets;
 mod state;
 mod status;

@@ -13,6 +13,7 @@ use futures_lite::future;
 use millrace_engine::host::Host;
 
 use super::{
+    client::source::{self, Source, Wanted},
     descriptions, freeze,
     groups::{self, Ends},
     lockouts,
@@ -25,9 +26,7 @@ use super::{
     },
     readiness::{FREEZE_LAG_MS, check_none, check_sound, check_whole, each},
     reports::{self, Report},
-    rights,
-    source::{self, Source, Wanted},
-    stale_offsets,
+    rights, stale_offsets,
     state::Mirrors,
     steward,
     switch::{store_switch_offsets, switch_of, wait_for},

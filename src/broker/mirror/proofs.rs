@@ -6,6 +6,7 @@ use millrace_engine::{Offset, host::Host, shard::FetchedBatch};
 
 use super::{
     aborts,
+    client::source::{self, Source},
     continuity::{Claim, Evidence, LastBatch, Prover},
     lane::{Asked, Fetched, Lane},
     lookback,
@@ -13,7 +14,6 @@ use super::{
     position::{Fault, Fingerprint, Position},
     reports,
     rewritten::{self, Verdict},
-    source::{self, Source},
     surplus,
     window::Window,
     witness::{self, Overlap},

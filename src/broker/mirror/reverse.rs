@@ -11,7 +11,9 @@ use millrace_layout::TOPIC as DESCRIPTIONS;
 use uuid::Uuid;
 
 use super::{
-    aborts, create,
+    aborts,
+    client::source::{self, Source},
+    create,
     freeze::{admit, freeze},
     model::{
         api::{Action, Command, Cursor, History, Switch, TopicEnds},
@@ -21,7 +23,6 @@ use super::{
         stored::{Copied, Link, Phase, Spec},
     },
     reports, rights,
-    source::{self, Source},
     state::Mirrors,
     surplus::{self, Reversal},
     switch::switch_of,

@@ -11,7 +11,9 @@ use millrace_cluster::{
 };
 
 use super::{
-    acls, groups,
+    acls,
+    client::source::Source,
+    groups,
     model::{
         api::Bundle,
         error::MirrorError,
@@ -20,7 +22,6 @@ use super::{
         stored::{Copied, Link, Part, Spec},
     },
     moved_rights::Moving,
-    source::Source,
     state::Mirrors,
     steward,
 };

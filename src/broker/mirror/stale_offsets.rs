@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     calls::{self, Kind, Results, Subject},
+    client::source::Source,
     groups::{self, AT_ONCE, Origin},
     model::{
         error::{MirrorError, abridged},
@@ -25,7 +26,6 @@ use super::{
         stages::Readers,
         stored::{Link, Part},
     },
-    source::Source,
     state::Mirrors,
 };
 use crate::{coordinator::groups::partition_of, node::services::NodePlatform, shard::topics::OFFSETS_TOPIC};

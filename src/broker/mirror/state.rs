@@ -19,11 +19,11 @@ use millrace_engine::{
 use uuid::Uuid;
 
 use super::{
+    client::source::Source,
     model::{
         error::MirrorError,
         stored::{self, Link, Phase},
     },
-    source::Source,
     track::Track,
 };
 use crate::{

@@ -16,6 +16,7 @@ use millrace_engine::host::Host;
 use super::{
     acl_plan::{Found, Plan, Site},
     acls::{Change, Listed},
+    client::source::{self, Source, Wanted as WantedOffset},
     descriptions,
     groups::{self, Ends, GroupOffset},
     model::{
@@ -26,7 +27,6 @@ use super::{
     },
     moved_rights,
     reports::{self, OfTopic, Report},
-    source::{self, Source, Wanted as WantedOffset},
     state::{Mirror, Mirrors},
     topics::{Original, Survey},
 };

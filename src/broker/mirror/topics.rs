@@ -20,13 +20,13 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use super::{
+    client::source::{self, Source},
     model::{
         error::MirrorError,
         keep,
         selection::Selection,
         stored::{Copied, Link},
     },
-    source::{self, Source},
 };
 use crate::{
     config::{Alterable, BACKUP, check_mirrored, registry::find_topic_setting},

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     aborts,
     calls::{self, Kind},
+    client::source::{self, Wanted},
     missing,
     model::{
         api::{Compared, Cursor, Uncopied},
@@ -20,7 +21,6 @@ use super::{
     position::{self, Likeness},
     reports,
     rewritten::{self, Pair, Verdict},
-    source::{self, Wanted},
     state::Mirrors,
 };
 use crate::{node::services::NodePlatform, shard::topics::is_internal};

@@ -14,7 +14,7 @@ use millrace_net::kafka::messages::{
 };
 use uuid::Uuid;
 
-use super::model::error::MirrorError;
+use crate::mirror::model::error::MirrorError;
 
 /// The id of no session.
 const NO_ID: i32 = 0;
@@ -25,7 +25,7 @@ const THROTTLE_MAX: Duration = Duration::from_secs(300);
 
 /// A partition in a fetch.
 #[derive(Clone, PartialEq)]
-pub(super) struct Entry {
+pub(in crate::mirror) struct Entry {
     pub topic: Arc<str>,
     /// Nil if the source has no topic ids.
     pub topic_id: Uuid,
@@ -38,12 +38,12 @@ impl Entry {
     }
 }
 
-pub(super) fn have_ids(entries: &[Entry]) -> bool {
+pub(in crate::mirror) fn have_ids(entries: &[Entry]) -> bool {
     entries.iter().all(|entry| !entry.topic_id.is_nil())
 }
 
 /// A request for these partitions, in this order, without a session.
-pub(super) fn request_for<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> FetchRequest {
+pub(in crate::mirror) fn request_for<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> FetchRequest {
     let mut request = FetchRequest::default();
     for entry in entries {
         match request.topics.last_mut() {
@@ -59,7 +59,7 @@ pub(super) fn request_for<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> F
 }
 
 /// The part of a response for each of `entries`, if it has one.
-pub(super) fn parts_of(entries: &[Entry], response: FetchResponse) -> Vec<Option<PartitionData>> {
+pub(in crate::mirror) fn parts_of(entries: &[Entry], response: FetchResponse) -> Vec<Option<PartitionData>> {
     let mut found = BTreeMap::new();
     for topic in response.responses {
         // A response has either names or ids.
@@ -77,7 +77,7 @@ pub(super) fn parts_of(entries: &[Entry], response: FetchResponse) -> Vec<Option
 }
 
 /// The time for which the source wants no further fetch (KIP-219).
-pub(super) fn throttle_of(response: &FetchResponse) -> Duration {
+pub(in crate::mirror) fn throttle_of(response: &FetchResponse) -> Duration {
     Duration::from_millis(response.throttle_time_ms.max(0).unsigned_abs().into()).min(THROTTLE_MAX)
 }
 
@@ -90,7 +90,7 @@ struct Known {
 
 /// Call [`request`](Self::request), and then [`take`](Self::take) or [`restart`](Self::restart).
 #[derive(Default)]
-pub(super) struct Session {
+pub(in crate::mirror) struct Session {
     id: i32,
     /// The epoch of the request in flight, or else of the next one.
     epoch: i32,
@@ -102,7 +102,7 @@ pub(super) struct Session {
 
 impl Session {
     /// The partitions and session fields of a request for `entries`.
-    pub(super) fn request(&mut self, entries: &[Entry]) -> FetchRequest {
+    pub(in crate::mirror) fn request(&mut self, entries: &[Entry]) -> FetchRequest {
         let is_replaced =
             |new: &Entry| (self.known.get(&new.key())).is_some_and(|old| old.entry.topic_id != new.topic_id);
         if self.has_ids != have_ids(entries) || entries.iter().any(is_replaced) {
@@ -136,7 +136,7 @@ impl Session {
     }
 
     /// What a response says of each of the request's `entries`. `None` if it says nothing, which is no error.
-    pub(super) fn take(
+    pub(in crate::mirror) fn take(
         &mut self,
         entries: &[Entry],
         response: FetchResponse,
@@ -188,12 +188,12 @@ impl Session {
     }
 
     /// Makes the next request a full one.
-    pub(super) fn restart(&mut self) {
+    pub(in crate::mirror) fn restart(&mut self) {
         self.epoch = INITIAL_EPOCH;
     }
 
     /// The request that frees the session's place at the source, if it may have one.
-    pub(super) fn close(self) -> Option<FetchRequest> {
+    pub(in crate::mirror) fn close(self) -> Option<FetchRequest> {
         (self.id != NO_ID).then(|| FetchRequest {
             session_id: self.id,
             ..Default::default()

@@ -11,7 +11,7 @@ use millrace_client::{
     network::{Machine, Network, RequestId, Response, Route},
 };
 
-use super::model::error::MirrorError;
+use crate::mirror::model::error::MirrorError;
 
 /// Longest wait for a connection. It is below the timeout of a call between nodes.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);

@@ -28,15 +28,15 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::{
-    model::{
-        api::{Action, Command, Refusal, Spec},
-        error::MirrorError,
-    },
     relay::{Job, Relay},
     session::{self, Entry},
 };
 use crate::{
     commands::{self, Arguments, CommandFailure, released},
+    mirror::model::{
+        api::{Action, Command, Refusal, Spec},
+        error::MirrorError,
+    },
     node::services::{NodePlatform, Surroundings},
 };
 
@@ -48,19 +48,19 @@ const METADATA: RangeInclusive<i16> = 7..=12;
 const METADATA_WITH_RIGHTS: i16 = 8;
 const FETCH: RangeInclusive<i16> = 11..=FETCH_BY_ID;
 /// The first version of Fetch that reports a divergence, and the first that names topics by their ids.
-pub(super) const FETCH_WITH_DIVERGENCE: i16 = 12;
-pub(super) const FETCH_BY_ID: i16 = 13;
+pub(in crate::mirror) const FETCH_WITH_DIVERGENCE: i16 = 12;
+pub(in crate::mirror) const FETCH_BY_ID: i16 = 13;
 /// Version 4 has leader epochs.
 const LIST_OFFSETS: RangeInclusive<i16> = 4..=7;
 /// Version 7 waits for open transactions.
-pub(super) const OFFSET_FETCH: RangeInclusive<i16> = 7..=7;
+pub(in crate::mirror) const OFFSET_FETCH: RangeInclusive<i16> = 7..=7;
 
 /// A topic's name and a partition's index.
-pub(super) type Named = (String, i32);
+pub(in crate::mirror) type Named = (String, i32);
 
 /// An offset that ListOffsets finds.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Wanted {
+pub(in crate::mirror) enum Wanted {
     LogStart,
     LastStable,
     HighWatermark,
@@ -72,7 +72,7 @@ pub(super) enum Wanted {
 
 /// A handle to a node's connections to one source, for any shard.
 #[derive(Clone)]
-pub(super) struct Source {
+pub(in crate::mirror) struct Source {
     jobs: flume::Sender<Job>,
     step: Waker,
     /// The source has rejected this client, whose file may have been corrected since.
@@ -85,20 +85,20 @@ pub(super) struct Source {
     pub rate: SharedRate,
 }
 
-pub(super) fn name_of(topic: &MetadataResponseTopic) -> &str {
+pub(in crate::mirror) fn name_of(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_deref().unwrap_or_default()
 }
 
-pub(super) fn by_name(topics: &[MetadataResponseTopic]) -> BTreeMap<&str, &MetadataResponseTopic> {
+pub(in crate::mirror) fn by_name(topics: &[MetadataResponseTopic]) -> BTreeMap<&str, &MetadataResponseTopic> {
     topics.iter().map(|topic| (name_of(topic), topic)).collect()
 }
 
-pub(super) fn is_missing(topic: Option<&MetadataResponseTopic>) -> bool {
+pub(in crate::mirror) fn is_missing(topic: Option<&MetadataResponseTopic>) -> bool {
     topic.is_none_or(|topic| topic.error_code == ResponseError::UnknownTopicOrPartition.code())
 }
 
 /// A topic of the source's metadata, unless it is missing or has an error.
-pub(super) fn check_exists<'a>(
+pub(in crate::mirror) fn check_exists<'a>(
     name: &str,
     topic: Option<&'a MetadataResponseTopic>,
 ) -> Result<&'a MetadataResponseTopic, MirrorError> {
@@ -111,12 +111,12 @@ pub(super) fn check_exists<'a>(
 }
 
 /// Whether two ids may be those of one topic. A source without ids tells nil, and may get them in an upgrade.
-pub(super) fn may_be_same(one: Uuid, other: Uuid) -> bool {
+pub(in crate::mirror) fn may_be_same(one: Uuid, other: Uuid) -> bool {
     one == other || one.is_nil() || other.is_nil()
 }
 
 /// As [`check_exists`], for the original of a copy, which has the id `id`.
-pub(super) fn check_same<'a>(
+pub(in crate::mirror) fn check_same<'a>(
     mirror: &str,
     name: &str,
     id: Uuid,
@@ -139,7 +139,7 @@ pub(super) fn check_same<'a>(
 }
 
 /// A partition's leader, and its leader epoch.
-pub(super) fn leader_of(topic: &MetadataResponseTopic, index: u32) -> Result<(i32, i32), MirrorError> {
+pub(in crate::mirror) fn leader_of(topic: &MetadataResponseTopic, index: u32) -> Result<(i32, i32), MirrorError> {
     let is_it = |p: &&MetadataResponsePartition| p.partition_index == index as i32;
     // Brokers mostly list the partitions in order.
     let found = (topic.partitions.get(index as usize).filter(is_it)).or_else(|| topic.partitions.iter().find(is_it));
@@ -151,12 +151,12 @@ pub(super) fn leader_of(topic: &MetadataResponseTopic, index: u32) -> Result<(i3
 
 impl Source {
     /// Reads the client file. The first request connects.
-    pub(super) async fn start<P: NodePlatform>(peers: &P::Peers, spec: &Spec) -> Result<Self, MirrorError> {
+    pub(in crate::mirror) async fn start<P: NodePlatform>(peers: &P::Peers, spec: &Spec) -> Result<Self, MirrorError> {
         Self::start_with::<P>(peers, spec, false).await
     }
 
     /// As [`start`](Self::start). The source of a promoted mirror `may_be_gone`, which is not logged.
-    pub(super) async fn start_with<P: NodePlatform>(
+    pub(in crate::mirror) async fn start_with<P: NodePlatform>(
         peers: &P::Peers,
         spec: &Spec,
         may_be_gone: bool,
@@ -184,24 +184,24 @@ impl Source {
     }
 
     /// Whether a mirror with this spec can go on using it.
-    pub(super) fn serves(&self, spec: &Spec) -> bool {
+    pub(in crate::mirror) fn serves(&self, spec: &Spec) -> bool {
         self.reach.0 == spec.brokers && self.reach.1 == spec.client_file
     }
 
-    pub(super) fn is_rejected(&self) -> bool {
+    pub(in crate::mirror) fn is_rejected(&self) -> bool {
         self.is_rejected.load(Ordering::Relaxed)
     }
 
     /// Makes a failure to connect final, for a command that was just given the address, and adds what may be wrong
     /// with the client file.
-    pub(super) fn explain(&self, error: MirrorError) -> MirrorError {
+    pub(in crate::mirror) fn explain(&self, error: MirrorError) -> MirrorError {
         let is_unconnected = matches!(&error, MirrorError::Source(error) if error.code().is_none());
         let causes = self.warnings.iter().filter(|_| is_unconnected);
         causes.fold(error.unless_connected(), |error, cause| error.with_note(cause))
     }
 
     /// Sends a request once, in the highest common version of `versions`. No route means any broker.
-    pub(super) async fn ask<Q: ApiRequest + Send + 'static>(
+    pub(in crate::mirror) async fn ask<Q: ApiRequest + Send + 'static>(
         &self,
         route: Option<Route>,
         versions: RangeInclusive<i16>,
@@ -242,7 +242,7 @@ impl Source {
     }
 
     /// The metadata of these topics, or of all. It fails unless the source is `cluster_id`, if that is known.
-    pub(super) async fn metadata(
+    pub(in crate::mirror) async fn metadata(
         &self,
         cluster_id: Option<&str>,
         topics: Option<Vec<&str>>,
@@ -251,7 +251,7 @@ impl Source {
     }
 
     /// As [`metadata`](Self::metadata), with what the mirror's user may do to each topic, if the source tells.
-    pub(super) async fn metadata_with_rights(
+    pub(in crate::mirror) async fn metadata_with_rights(
         &self,
         cluster_id: Option<&str>,
         topics: Option<Vec<&str>>,
@@ -260,7 +260,7 @@ impl Source {
     }
 
     /// As [`metadata`](Self::metadata), from one broker.
-    pub(super) async fn metadata_at(
+    pub(in crate::mirror) async fn metadata_at(
         &self,
         route: Route,
         cluster_id: &str,
@@ -299,7 +299,7 @@ impl Source {
     }
 
     /// An offset of each partition, which is given with its leader and leader epoch.
-    pub(super) async fn offsets(
+    pub(in crate::mirror) async fn offsets(
         &self,
         partitions: impl Iterator<Item = (Named, (i32, i32))>,
         wanted: Wanted,
@@ -362,7 +362,7 @@ impl Source {
     }
 
     /// That offset for all partitions of these topics.
-    pub(super) async fn offsets_of(
+    pub(in crate::mirror) async fn offsets_of(
         &self,
         topics: impl Iterator<Item = &MetadataResponseTopic>,
         wanted: Wanted,
@@ -376,7 +376,7 @@ impl Source {
 
     /// Sends a fetch, which names its topics by their ids if it `has_ids` and the source can. `throttle` is that of the
     /// route's last response. Returns the version with the response.
-    pub(super) async fn send_fetch(
+    pub(in crate::mirror) async fn send_fetch(
         &self,
         (route, throttle): (Route, Duration),
         has_ids: bool,
@@ -398,7 +398,7 @@ impl Source {
 
     /// Fetches partitions without a session, each given with the name and id of its topic, and returns their parts of
     /// the response in that order. A fetch that waits has the connection of its `shard`.
-    pub(super) async fn fetch(
+    pub(in crate::mirror) async fn fetch(
         &self,
         (broker, shard): (i32, Option<usize>),
         partitions: Vec<(&str, Uuid, FetchPartition)>,
@@ -444,7 +444,7 @@ impl Source {
     }
 
     /// Fails if the source lacks an API that a mirror may need only after it is created.
-    pub(super) async fn check_apis(&self) -> Result<(), MirrorError> {
+    pub(in crate::mirror) async fn check_apis(&self) -> Result<(), MirrorError> {
         let offered = self.versions().await?;
         MirrorError::check_offered(&offered, FetchRequest::KEY, FETCH)?;
         MirrorError::check_offered(&offered, ListOffsetsRequest::KEY, LIST_OFFSETS)?;
@@ -452,13 +452,13 @@ impl Source {
     }
 
     /// Whether the source is a Millrace cluster.
-    pub(super) async fn is_millrace(&self) -> Result<bool, MirrorError> {
+    pub(in crate::mirror) async fn is_millrace(&self) -> Result<bool, MirrorError> {
         let features = self.versions().await?.finalized_features;
         Ok(features.iter().any(|feature| feature.name == "millrace.version"))
     }
 
     /// Fails unless this Millrace cluster would accept a freeze from the mirror's user.
-    pub(super) async fn check_freezes(&self, mirror: &str, in_stages: bool) -> Result<(), MirrorError> {
+    pub(in crate::mirror) async fn check_freezes(&self, mirror: &str, in_stages: bool) -> Result<(), MirrorError> {
         let what = match in_stages {
             true => "a stage must freeze its topics at the source, which needs Millrace 0.3 or later there",
             false => "a promotion must freeze the source",
@@ -482,7 +482,7 @@ impl Source {
     }
 
     /// Runs a command in the source, which must be a Millrace cluster.
-    pub(super) async fn command<T: DeserializeOwned>(&self, command: &Command) -> Result<T, MirrorError> {
+    pub(in crate::mirror) async fn command<T: DeserializeOwned>(&self, command: &Command) -> Result<T, MirrorError> {
         let refused = |CommandFailure { reason, is_passing, .. }| {
             MirrorError::from(Refusal { reason, is_passing }).about("the other cluster")
         };
