@@ -5,7 +5,7 @@ use std::ops::Range;
 use millrace_engine::PartitionKey;
 
 use super::{
-    aborts,
+    history::aborts,
     missing::{self, Finding},
     model::{
         api::Switch,

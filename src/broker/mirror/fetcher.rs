@@ -8,14 +8,13 @@ use millrace_net::kafka::messages::metadata::MetadataResponseTopic;
 
 use super::{
     client::source,
+    history::{surplus::Reversal, track::Track},
     lane::{self, TICK},
     model::{
         error::MirrorError,
         stored::{Copied, Link, Phase},
     },
     state::{Mirror, Mirrors},
-    surplus::Reversal,
-    track::Track,
 };
 use crate::{node::services::NodePlatform, shard::view::View};
 

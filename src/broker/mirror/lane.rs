@@ -21,16 +21,18 @@ use super::{
         session::{self, Entry, Session},
         source::{self, Source, Wanted},
     },
-    continuity::LastBatch,
+    history::{
+        continuity::LastBatch,
+        position::{Fault, Position, Step},
+        track::Track,
+    },
     missing::{self, Finding},
     model::{
         error::MirrorError,
         stored::{Link, Phase},
     },
     pieces::{self, Piece},
-    position::{Fault, Position, Step},
     state::{Mirror, Mirrors},
-    track::Track,
     window::{self, Window},
 };
 use crate::{

@@ -3,12 +3,7 @@
 //! Each folder uses only those before it:
 //! - [`model`] says what a mirror is: its stored state, its commands and its errors.
 //! - [`client`] has the client of a mirror's source.
-//!
-//! A [`track`] has what a leader knows of one partition, and its [`position`] decides what to
-//! append. A fetch without topic ids needs a proof of [`continuity`]. If the source has compacted
-//! the batch at the copy's end, a [`lookback`] compares an earlier one. A batch that compaction has
-//! [`rewritten`] is compared by its records. [`aborts`] has the markers that differ after a
-//! failover. An old source with a [`surplus`] of records is no copy.
+//! - [`history`] has the checks that a copy and its source have the same history.
 //!
 //! [`state`] is what a shard has of all mirrors. The state of partitions comes from [`reports`],
 //! which are [`calls`] to the leaders, and what a copy never got from [`missing`].
@@ -37,7 +32,6 @@
 //!   any other. So a command or a former steward that is late changes nothing.
 //! - A command keeps no state of its own, and can be repeated on any node after any of its steps.
 
-mod aborts;
 #[cfg(test)]
 mod acl_histories;
 mod acl_patterns;
@@ -46,37 +40,32 @@ mod acls;
 mod calls;
 mod client;
 mod commands;
-mod continuity;
 mod create;
 mod descriptions;
 mod failover;
 mod fetcher;
 mod freeze;
 mod groups;
+mod history;
 mod lane;
 mod lockouts;
-mod lookback;
 mod missing;
 mod model;
 mod moved_rights;
 mod pieces;
-mod position;
 mod promote;
 mod proofs;
 mod readiness;
 mod reports;
 mod reverse;
-mod rewritten;
 mod rights;
 mod service;
 mod stale_offsets;
 mod state;
 mod status;
 mod steward;
-mod surplus;
 mod switch;
 mod topics;
-mod track;
 mod verify;
 mod window;
 mod witness;

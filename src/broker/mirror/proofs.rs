@@ -5,16 +5,18 @@ use std::{collections::BTreeMap, time::Duration};
 use millrace_engine::{Offset, host::Host, shard::FetchedBatch};
 
 use super::{
-    aborts,
     client::source::{self, Source},
-    continuity::{Claim, Evidence, LastBatch, Prover},
+    history::{
+        aborts,
+        continuity::{Claim, Evidence, LastBatch, Prover},
+        lookback,
+        position::{Fault, Fingerprint, Position},
+        rewritten::{self, Verdict},
+        surplus,
+    },
     lane::{Asked, Fetched, Lane},
-    lookback,
     model::{error::MirrorError, stored::Link},
-    position::{Fault, Fingerprint, Position},
     reports,
-    rewritten::{self, Verdict},
-    surplus,
     window::Window,
     witness::{self, Overlap},
 };

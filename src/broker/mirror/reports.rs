@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     calls::{self, Kind, Results},
+    history::track::Track,
     model::{
         api::Refusal,
         error::MirrorError,
         stored::{Copied, Part, Phase},
     },
     state::Mirrors,
-    track::Track,
 };
 use crate::{
     error::BrokerError,

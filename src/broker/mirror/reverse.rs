@@ -11,10 +11,13 @@ use millrace_layout::TOPIC as DESCRIPTIONS;
 use uuid::Uuid;
 
 use super::{
-    aborts,
     client::source::{self, Source},
     create,
     freeze::{admit, freeze},
+    history::{
+        aborts,
+        surplus::{self, Reversal},
+    },
     model::{
         api::{Action, Command, Cursor, History, Switch, TopicEnds},
         error::{MirrorError, abridged},
@@ -24,7 +27,6 @@ use super::{
     },
     reports, rights,
     state::Mirrors,
-    surplus::{self, Reversal},
     switch::switch_of,
     verify,
 };

@@ -20,11 +20,11 @@ use uuid::Uuid;
 
 use super::{
     client::source::Source,
+    history::track::Track,
     model::{
         error::MirrorError,
         stored::{self, Link, Phase},
     },
-    track::Track,
 };
 use crate::{
     log_rate_limiter::LogRateLimiter,

@@ -8,9 +8,13 @@ use millrace_net::kafka::messages::fetch::FetchPartition;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    aborts,
     calls::{self, Kind},
     client::source::{self, Wanted},
+    history::{
+        aborts,
+        position::{self, Likeness},
+        rewritten::{self, Pair, Verdict},
+    },
     missing,
     model::{
         api::{Compared, Cursor, Uncopied},
@@ -18,9 +22,7 @@ use super::{
         selection::Selection,
         stored::{self, Copied, Phase},
     },
-    position::{self, Likeness},
     reports,
-    rewritten::{self, Pair, Verdict},
     state::Mirrors,
 };
 use crate::{node::services::NodePlatform, shard::topics::is_internal};

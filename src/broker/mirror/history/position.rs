@@ -25,7 +25,7 @@ fn field(batch: &[u8], at: Range<usize>) -> i32 {
 
 /// What tells a batch from any other at its offsets.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Fingerprint {
+pub(in crate::mirror) struct Fingerprint {
     pub base_offset: Offset,
     info: BatchInfo,
     crc: i32,
@@ -36,7 +36,7 @@ pub(super) struct Fingerprint {
 
 /// How two batches compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Likeness {
+pub(in crate::mirror) enum Likeness {
     Equal,
     /// They have the same offsets and producer, and compaction has changed one of them. Only their
     /// [records](super::rewritten) can tell whether they are one batch.
@@ -48,7 +48,7 @@ pub(super) enum Likeness {
 
 impl Fingerprint {
     /// `None` unless the payload is a Kafka batch with records.
-    pub(super) fn of(base_offset: Offset, payload: &[u8]) -> Option<Self> {
+    pub(in crate::mirror) fn of(base_offset: Offset, payload: &[u8]) -> Option<Self> {
         let info = kafka_batch::header(payload).ok().filter(|info| info.record_count > 0)?;
         let crc = field(payload, CRC);
         let marker = Marker::from_batch(payload).ok().flatten();
@@ -62,12 +62,12 @@ impl Fingerprint {
     }
 
     /// The fingerprint of a batch of this cluster, whose own abort markers lie in these ranges.
-    pub(super) fn among(self, own_aborts: &[Range<i64>]) -> Self {
+    pub(in crate::mirror) fn among(self, own_aborts: &[Range<i64>]) -> Self {
         let is_own_abort = self.is_abort && own_aborts.iter().any(|range| range.contains(&self.base_offset.0));
         Self { is_own_abort, ..self }
     }
 
-    pub(super) fn end_offset(&self) -> Offset {
+    pub(in crate::mirror) fn end_offset(&self) -> Offset {
         self.base_offset + i64::from(self.info.last_offset_delta) + 1
     }
 
@@ -76,7 +76,7 @@ impl Fingerprint {
     }
 
     /// Compares a batch of the copy with one of the source.
-    pub(super) fn compare(&self, other: &Self) -> Likeness {
+    pub(in crate::mirror) fn compare(&self, other: &Self) -> Likeness {
         let identity = |f: &Self| {
             let info = &f.info;
             (
@@ -105,13 +105,13 @@ impl Fingerprint {
 }
 
 /// A batch with records.
-pub(super) struct Batch {
+pub(in crate::mirror) struct Batch {
     pub fingerprint: Fingerprint,
     pub payload: Bytes,
 }
 
 /// The batches with records by their first offsets, and the offset after the last batch of any kind.
-pub(super) fn batches(mut records: Bytes) -> Result<(BTreeMap<Offset, Batch>, Offset), BatchError> {
+pub(in crate::mirror) fn batches(mut records: Bytes) -> Result<(BTreeMap<Offset, Batch>, Offset), BatchError> {
     let (mut all, mut end) = (BTreeMap::new(), Offset(-1));
     while let Some(batch) = FetchedBatch::take(&mut records)? {
         let (base, payload) = (batch.base_offset(), batch.payload().clone());
@@ -127,7 +127,7 @@ fn is_cleaned(info: &BatchInfo) -> bool {
 
 /// Why a response cannot be appended.
 #[derive(Debug, Error)]
-pub(super) enum Fault {
+pub(in crate::mirror) enum Fault {
     #[error("the source has lost records, and differs from the copy at offset {at} or before it")]
     Diverged { at: Offset },
     #[error(
@@ -141,7 +141,7 @@ pub(super) enum Fault {
 
 /// What to append.
 #[derive(Debug)]
-pub(super) struct Step {
+pub(in crate::mirror) struct Step {
     /// From the copy's end to its new end; empty if there is nothing to append.
     pub offsets: Range<Offset>,
     pub batches: Vec<FetchedBatch>,
@@ -154,7 +154,7 @@ pub(super) struct Step {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Position {
+pub(in crate::mirror) struct Position {
     /// The copy's log end.
     pub end: Offset,
     /// The source has nothing to copy between `end` and this offset.
@@ -172,7 +172,7 @@ pub(super) struct Position {
 
 impl Position {
     /// The position of a log that ends at `end`, with the batch `last` if it has one there.
-    pub(super) fn new(end: Offset, last: Option<Fingerprint>) -> Self {
+    pub(in crate::mirror) fn new(end: Offset, last: Option<Fingerprint>) -> Self {
         Self {
             end,
             from: end,
@@ -184,7 +184,7 @@ impl Position {
     }
 
     /// The position of a compacted log that has no record at its last offset.
-    pub(super) fn after_gap(end: Offset) -> Self {
+    pub(in crate::mirror) fn after_gap(end: Offset) -> Self {
         Self {
             is_after_gap: true,
             ..Self::new(end, None)
@@ -192,7 +192,7 @@ impl Position {
     }
 
     /// Keeps the source's leader epoch of an earlier position at the same end.
-    pub(super) fn with_epoch_of(self, earlier: &Self) -> Self {
+    pub(in crate::mirror) fn with_epoch_of(self, earlier: &Self) -> Self {
         let last_epoch = if earlier.end == self.end {
             earlier.last_epoch
         } else {
@@ -201,16 +201,16 @@ impl Position {
         Self { last_epoch, ..self }
     }
 
-    pub(super) fn is_checked(&self) -> bool {
+    pub(in crate::mirror) fn is_checked(&self) -> bool {
         self.unchecked.is_none() && !self.is_after_gap
     }
 
     /// Whether offsets behind the copy's end are left out.
-    pub(super) fn skips(&self) -> bool {
+    pub(in crate::mirror) fn skips(&self) -> bool {
         self.from > self.end
     }
 
-    pub(super) fn fetch_offset(&self) -> Offset {
+    pub(in crate::mirror) fn fetch_offset(&self) -> Offset {
         if self.unchecked.is_none() {
             self.from
         } else {
@@ -220,7 +220,7 @@ impl Position {
 
     /// The position if nothing below `start` is to be copied, or can be compared, and the source's log ends at
     /// `source_end`.
-    pub(super) fn starting_at(self, start: Offset, source_end: Offset) -> Self {
+    pub(in crate::mirror) fn starting_at(self, start: Offset, source_end: Offset) -> Self {
         match start > self.fetch_offset() {
             true => Self {
                 from: start,
@@ -233,7 +233,7 @@ impl Position {
 
     /// Takes the response to a fetch from this position, which has no error code. `None` if the source
     /// does not know the last epoch, so that the last batch has to be compared again.
-    pub(super) fn take(&self, response: &PartitionData) -> Result<Option<Step>, Fault> {
+    pub(in crate::mirror) fn take(&self, response: &PartitionData) -> Result<Option<Step>, Fault> {
         match Offset(response.diverging_epoch.end_offset) {
             Offset(..0) => {}
             at if at < self.end => return Err(Fault::Diverged { at }),

@@ -13,7 +13,7 @@ use millrace_engine::PartitionKey;
 const RANGES_MAX: usize = 16;
 
 /// The offsets of the markers that each failover has appended to a partition, oldest first.
-pub(super) fn ranges(image: &Image, key: PartitionKey) -> Vec<Range<i64>> {
+pub(in crate::mirror) fn ranges(image: &Image, key: PartitionKey) -> Vec<Range<i64>> {
     let stored = image.row(&rows::OWN_ABORTS.of(key.topic).at(key.partition));
     (stored
         .into_iter()
@@ -23,13 +23,13 @@ pub(super) fn ranges(image: &Image, key: PartitionKey) -> Vec<Range<i64>> {
 }
 
 /// The end of the markers that follow a switch offset, if there are any.
-pub(super) fn end_after(image: &Image, key: PartitionKey, switch: i64) -> Option<i64> {
+pub(in crate::mirror) fn end_after(image: &Image, key: PartitionKey, switch: i64) -> Option<i64> {
     let last = ranges(image, key).pop()?;
     (last.start == switch).then_some(last.end)
 }
 
 /// The record that adds a range, if the feature level has a row for it.
-pub(super) fn add(image: &Image, key: PartitionKey, range: Range<i64>) -> Option<MetadataRecord> {
+pub(in crate::mirror) fn add(image: &Image, key: PartitionKey, range: Range<i64>) -> Option<MetadataRecord> {
     image
         .topic_by_id(&key.topic)
         .filter(|_| image.feature_level >= STAGES_LEVEL)?;

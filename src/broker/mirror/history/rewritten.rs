@@ -8,12 +8,12 @@ use millrace_engine::{
 };
 use millrace_net::kafka::compression;
 
-use super::{model::error::MirrorError, position::Batch};
-use crate::shard::context::Context;
+use super::position::Batch;
+use crate::{mirror::model::error::MirrorError, shard::context::Context};
 
 /// What the copy has in the place of a batch of its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(in crate::mirror) enum Verdict {
     Agrees,
     Differs(Offset),
     /// The copy has compacted that offset. Either the logs differ, or the source's cleaner has yet to get there.
@@ -21,14 +21,14 @@ pub(super) enum Verdict {
 }
 
 /// A batch of the copy and one of the source, which are [alike](super::position::Likeness::Compacted) in their headers.
-pub(super) struct Pair {
+pub(in crate::mirror) struct Pair {
     base_offset: Offset,
     ours: Bytes,
     theirs: Bytes,
 }
 
 impl Pair {
-    pub(super) fn of(ours: &Batch, theirs: &Batch) -> Self {
+    pub(in crate::mirror) fn of(ours: &Batch, theirs: &Batch) -> Self {
         Self {
             base_offset: ours.fingerprint.base_offset,
             ours: ours.payload.clone(),
@@ -75,7 +75,10 @@ impl Pair {
 
 /// Returns the verdict on each pair. It runs on a helper thread, and the number of those threads bounds the memory for
 /// decompression.
-pub(super) async fn compare(context: &Context<impl Host>, pairs: Vec<Pair>) -> Result<Vec<Verdict>, MirrorError> {
+pub(in crate::mirror) async fn compare(
+    context: &Context<impl Host>,
+    pairs: Vec<Pair>,
+) -> Result<Vec<Verdict>, MirrorError> {
     if pairs.is_empty() {
         return Ok(Vec::new());
     }

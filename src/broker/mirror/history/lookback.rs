@@ -10,19 +10,19 @@ use bytes::Bytes;
 use millrace_engine::Offset;
 
 use super::{
-    model::error::MirrorError,
     position::{self, Batch, Likeness},
     rewritten::{Pair, Verdict},
 };
+use crate::mirror::model::error::MirrorError;
 
 /// Bytes of one read of either log.
-pub(super) const READ_BYTES: usize = 64 << 10;
+pub(in crate::mirror) const READ_BYTES: usize = 64 << 10;
 /// Offsets that a search goes back at first, and the factor by which that distance grows.
 const STRIDE: i64 = 16;
 
 /// Compares two logs that both span `offsets`. A reader returns batches from an offset on, as a fetch does.
 /// They agree if the source has kept no batch there.
-pub(super) async fn compare(
+pub(in crate::mirror) async fn compare(
     offsets: Range<Offset>,
     own_aborts: &[Range<i64>],
     copy: impl AsyncFn(Offset) -> Result<Bytes, MirrorError>,

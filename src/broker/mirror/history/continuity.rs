@@ -12,13 +12,13 @@ use millrace_client::Route;
 use millrace_engine::{host::Host, shard::FetchedBatch};
 use millrace_net::kafka::messages::{FetchRequest, fetch::PartitionData};
 
-use super::{
+use super::position::{Fingerprint, Likeness};
+use crate::mirror::{
     client::{
         session::{self, Entry},
         source::{self, Source},
     },
     model::error::MirrorError,
-    position::{Fingerprint, Likeness},
 };
 
 /// Room for the header that a source may count with a batch.
@@ -29,14 +29,14 @@ const THROTTLED_TURNS_MAX: u32 = 4;
 
 /// The last batch with records of a copy.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LastBatch {
+pub(in crate::mirror) struct LastBatch {
     fingerprint: Fingerprint,
     pub bytes: usize,
 }
 
 /// What the source has in the place of a copy's last batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Evidence {
+pub(in crate::mirror) enum Evidence {
     Same,
     Different,
     /// The copy has no such batch, or retention or compaction has removed or changed it.
@@ -44,7 +44,7 @@ pub(super) enum Evidence {
 }
 
 impl LastBatch {
-    pub(super) fn of(batch: &FetchedBatch) -> Option<Self> {
+    pub(in crate::mirror) fn of(batch: &FetchedBatch) -> Option<Self> {
         let (fingerprint, bytes) = (
             Fingerprint::of(batch.base_offset(), batch.payload())?,
             batch.payload().len(),
@@ -69,7 +69,7 @@ impl LastBatch {
 }
 
 /// A partition's part of a response, which is to be proven.
-pub(super) struct Claim<'a> {
+pub(in crate::mirror) struct Claim<'a> {
     /// What was asked for.
     pub entry: Entry,
     pub data: &'a PartitionData,
@@ -99,7 +99,7 @@ impl Claim<'_> {
 }
 
 /// Asks the broker that has sent a response.
-pub(super) struct Prover<'a, H> {
+pub(in crate::mirror) struct Prover<'a, H> {
     pub host: &'a H,
     pub source: &'a Source,
     pub route: Route,
@@ -112,7 +112,7 @@ pub(super) struct Prover<'a, H> {
 impl<H: Host> Prover<'_, H> {
     /// The evidence for each claim. Unless that is [`Evidence::Same`], the source has the topic, with the copy's id
     /// if it has ids.
-    pub(super) async fn prove(&self, claims: &[Claim<'_>]) -> Vec<Result<Evidence, MirrorError>> {
+    pub(in crate::mirror) async fn prove(&self, claims: &[Claim<'_>]) -> Vec<Result<Evidence, MirrorError>> {
         let (mut results, mut open) = (Vec::new(), Vec::new());
         for (index, claim) in claims.iter().enumerate() {
             results.push(match claim.evidence() {
@@ -174,7 +174,7 @@ impl<H: Host> Prover<'_, H> {
     }
 
     /// The records of one entry. They are empty if the source keeps throttling.
-    pub(super) async fn records(&self, entry: Entry) -> Result<Bytes, MirrorError> {
+    pub(in crate::mirror) async fn records(&self, entry: Entry) -> Result<Bytes, MirrorError> {
         let (entries, mut throttle) = ([entry], Duration::ZERO);
         for _ in 0..=THROTTLED_TURNS_MAX {
             let (mut parts, told) = self.fetch(&entries, throttle).await;

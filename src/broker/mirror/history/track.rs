@@ -6,7 +6,8 @@ use std::sync::Arc;
 use millrace_engine::{LeaderEpoch, Offset};
 use uuid::Uuid;
 
-use super::{continuity::LastBatch, model::error::MirrorError, position::Position, surplus::Reversal};
+use super::{continuity::LastBatch, position::Position, surplus::Reversal};
+use crate::mirror::model::error::MirrorError;
 
 /// Time from a partition's error to its next fetch.
 const RETRY_MS: i64 = 250;
@@ -17,7 +18,7 @@ const PASSING_MS: i64 = 2_000;
 /// A copy that had everything this recently has no lag. Idle fetches take a quarter of it.
 const RECENT_MS: i64 = 2_000;
 
-pub(super) struct Track {
+pub(in crate::mirror) struct Track {
     pub topic: Arc<str>,
     pub source_id: Uuid,
     /// This node's leader epoch.
@@ -57,7 +58,7 @@ pub(super) struct Track {
 }
 
 impl Track {
-    pub(super) fn new(topic: Arc<str>, source_id: Uuid, epoch: LeaderEpoch) -> Self {
+    pub(in crate::mirror) fn new(topic: Arc<str>, source_id: Uuid, epoch: LeaderEpoch) -> Self {
         Self {
             topic,
             source_id,
@@ -82,31 +83,31 @@ impl Track {
     }
 
     /// Whether the next fetch from that broker should list it.
-    pub(super) fn is_due(&self, broker: i32, now_ms: i64) -> bool {
+    pub(in crate::mirror) fn is_due(&self, broker: i32, now_ms: i64) -> bool {
         let has_rested = (self.trouble.as_ref()).is_none_or(|(.., last_ms)| now_ms >= last_ms + RETRY_MS);
         self.leader == Some(broker) && !self.is_busy && !self.is_failed && has_rested && now_ms >= self.paused_until_ms
     }
 
     /// Delays the next comparison of a copy that could not be compared with its source.
-    pub(super) fn note_undecided(&mut self, now_ms: i64) {
+    pub(in crate::mirror) fn note_undecided(&mut self, now_ms: i64) {
         self.paused_until_ms = now_ms + UNDECIDED_MS;
     }
 
-    pub(super) fn has_failed_last(&self) -> bool {
+    pub(in crate::mirror) fn has_failed_last(&self) -> bool {
         self.trouble.is_some()
     }
 
-    pub(super) fn lose_leader(&mut self) {
+    pub(in crate::mirror) fn lose_leader(&mut self) {
         (self.leader, self.is_doubted) = (None, true);
     }
 
     /// Whether the copy's last batch is known to be the source's.
-    pub(super) fn is_checked(&self) -> bool {
+    pub(in crate::mirror) fn is_checked(&self) -> bool {
         !self.is_doubted && self.position.is_some_and(|position| position.is_checked())
     }
 
     /// Notes the source's high watermark, from a fetch that began at `asked_ms`.
-    pub(super) fn saw(&mut self, source_end: Offset, asked_ms: i64, now_ms: i64) {
+    pub(in crate::mirror) fn saw(&mut self, source_end: Offset, asked_ms: i64, now_ms: i64) {
         let unchanged = self.seen.filter(|(end, ..)| *end == source_end);
         self.seen = Some((
             source_end,
@@ -117,7 +118,7 @@ impl Track {
     }
 
     /// Notes that the response of that fetch is appended, up to `position`.
-    pub(super) fn reached(&mut self, position: Position, asked_ms: i64) {
+    pub(in crate::mirror) fn reached(&mut self, position: Position, asked_ms: i64) {
         let latest = self.source_end().map(|end| (end, asked_ms));
         for (_, ms) in [self.goal, latest]
             .into_iter()
@@ -129,27 +130,27 @@ impl Track {
         (self.position, self.trouble) = (Some(position), None);
     }
 
-    pub(super) fn note_error(&mut self, error: MirrorError, now_ms: i64) {
+    pub(in crate::mirror) fn note_error(&mut self, error: MirrorError, now_ms: i64) {
         let first_ms = self.trouble.as_ref().map_or(now_ms, |(_, first_ms, _)| *first_ms);
         self.trouble = Some((error, first_ms, now_ms));
     }
 
     /// Why it is not being copied.
-    pub(super) fn problem(&self) -> Option<&MirrorError> {
+    pub(in crate::mirror) fn problem(&self) -> Option<&MirrorError> {
         let (error, first_ms, last_ms) = self.trouble.as_ref()?;
         (!error.is_passing() || last_ms - first_ms >= PASSING_MS).then_some(error)
     }
 
-    pub(super) fn source_end(&self) -> Option<Offset> {
+    pub(in crate::mirror) fn source_end(&self) -> Option<Offset> {
         self.seen.map(|(end, ..)| end)
     }
 
     /// For how long the source has been seen not to grow.
-    pub(super) fn still_ms(&self) -> u64 {
+    pub(in crate::mirror) fn still_ms(&self) -> u64 {
         self.seen.map_or(0, |(_, since_ms, last_ms)| last_ms.abs_diff(since_ms))
     }
 
-    pub(super) fn lag_ms(&self, now_ms: i64) -> u64 {
+    pub(in crate::mirror) fn lag_ms(&self, now_ms: i64) -> u64 {
         let behind_ms = (now_ms - self.current_ms).max(0);
         let has_all = self.seen.is_some() && self.goal.is_none() && behind_ms < RECENT_MS;
         if has_all { 0 } else { behind_ms.unsigned_abs() }

@@ -10,7 +10,7 @@ use millrace_cluster::metadata::{Image, MetadataRecord, TopicImage, rows};
 use millrace_engine::{LeaderEpoch, log::EpochCache};
 
 /// Why a partition with offsets beyond its switch offset is no copy.
-pub(super) fn reason(offsets: &Range<i64>) -> String {
+pub(in crate::mirror) fn reason(offsets: &Range<i64>) -> String {
     format!(
         "only this cluster has its offsets from {} to {}",
         offsets.start,
@@ -20,7 +20,7 @@ pub(super) fn reason(offsets: &Range<i64>) -> String {
 
 /// Where `reverse` has made a partition a copy.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reversal {
+pub(in crate::mirror) struct Reversal {
     /// The partition's leader epoch at that time.
     epoch: LeaderEpoch,
     /// `reverse` has accounted for the offsets below this one: they are shared, or it has reported their surplus.
@@ -29,7 +29,7 @@ pub(super) struct Reversal {
 
 impl Reversal {
     /// The record of a topic's reversal, given the checked end of each partition.
-    pub(super) fn record(topic: &TopicImage, checked_ends: impl Iterator<Item = i64>) -> MetadataRecord {
+    pub(in crate::mirror) fn record(topic: &TopicImage, checked_ends: impl Iterator<Item = i64>) -> MetadataRecord {
         let epochs = topic.partitions.iter().map(|partition| partition.leader_epoch.0);
         rows::REVERSED_ENDS
             .of(topic.id)
@@ -37,7 +37,7 @@ impl Reversal {
     }
 
     /// One for each partition that the topic had when it was reversed. A reversal below feature level 17 has none.
-    pub(super) fn all(image: &Image, topic: &TopicImage) -> Vec<Self> {
+    pub(in crate::mirror) fn all(image: &Image, topic: &TopicImage) -> Vec<Self> {
         let stored = image.row(&rows::REVERSED_ENDS.of(topic.id)).unwrap_or_default();
         let reversal = |(epoch, checked_end)| Self {
             epoch: LeaderEpoch(epoch),
@@ -51,7 +51,7 @@ impl Reversal {
     /// `unmet_aborts` are the offsets of the last failover's [`aborts`](super::aborts), if the log has an open
     /// transaction. Those markers end all transactions, so a log whose own records end among them has other records
     /// there, or only some of the markers. An unclean election can bring such a log back.
-    pub(super) fn surplus(
+    pub(in crate::mirror) fn surplus(
         self,
         epochs: &EpochCache,
         log_end: i64,
