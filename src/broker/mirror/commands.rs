@@ -20,7 +20,7 @@ use super::{
         stored::{self, Copied, Link, Phase, Spec},
     },
     promote, reverse,
-    state::Mirrors,
+    shared::state::Mirrors,
     status, steward, switch,
     topics::Survey,
     verify,

@@ -12,7 +12,6 @@ use millrace_net::kafka::messages::{DescribeClientQuotasRequest, list_groups::Li
 
 use super::{
     acls::Listed,
-    calls::{self, Kind, Results},
     client::source::Source,
     descriptions, groups, lockouts,
     model::{
@@ -23,7 +22,10 @@ use super::{
         stages::{self, Readers},
         stored::{self, Copied, Link, Phase, Spec},
     },
-    state::Mirrors,
+    shared::{
+        calls::{self, Kind, Results},
+        state::Mirrors,
+    },
     steward,
     topics::{Original, Survey},
 };

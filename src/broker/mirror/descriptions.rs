@@ -31,15 +31,17 @@ use millrace_records::{
 };
 
 use super::{
-    calls::{self, Kind, Results},
     client::source::{self, Source, Wanted},
     model::{
         error::MirrorError,
         selection::Selection,
         stored::{Link, Spec},
     },
-    reports,
-    state::{Mirrors, Progress},
+    shared::{
+        calls::{self, Kind, Results},
+        reports,
+        state::{Mirrors, Progress},
+    },
     steward,
 };
 use crate::{

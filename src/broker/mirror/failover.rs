@@ -6,16 +6,18 @@ use millrace_engine::PartitionKey;
 
 use super::{
     history::aborts,
-    missing::{self, Finding},
     model::{
         api::Switch,
         error::MirrorError,
         stored::{Copied, Link, Phase},
     },
     readiness::{FREEZE_LAG_MS, check_closed, check_settled},
-    reports::{self, Report},
     rights,
-    state::Mirrors,
+    shared::{
+        missing::{self, Finding},
+        reports::{self, Report},
+        state::Mirrors,
+    },
     switch::{store_switch_offsets, switch_of, wait_for},
 };
 use crate::node::services::NodePlatform;

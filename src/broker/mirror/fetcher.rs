@@ -14,7 +14,7 @@ use super::{
         error::MirrorError,
         stored::{Copied, Link, Phase},
     },
-    state::{Mirror, Mirrors},
+    shared::state::{Mirror, Mirrors},
 };
 use crate::{node::services::NodePlatform, shard::view::View};
 

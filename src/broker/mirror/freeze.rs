@@ -16,7 +16,7 @@ use super::{
         stored::{self, Copied, Link, Phase, Spec},
     },
     readiness::{check_closed, ends_of},
-    state::Mirrors,
+    shared::state::Mirrors,
     switch::{forget_moved, wait_for},
 };
 use crate::node::services::NodePlatform;

@@ -18,7 +18,6 @@ use millrace_net::kafka::messages::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    calls::{self, Key, Kind, Results, Subject},
     client::source::{Named, Source},
     model::{
         error::MirrorError,
@@ -26,7 +25,10 @@ use super::{
         stages::Readers,
         stored::{Link, Phase},
     },
-    state::Mirrors,
+    shared::{
+        calls::{self, Key, Kind, Results, Subject},
+        state::Mirrors,
+    },
 };
 use crate::{
     coordinator::groups::{RequestedOffset, partition_of},

@@ -26,13 +26,15 @@ use super::{
         position::{Fault, Position, Step},
         track::Track,
     },
-    missing::{self, Finding},
     model::{
         error::MirrorError,
         stored::{Link, Phase},
     },
     pieces::{self, Piece},
-    state::{Mirror, Mirrors},
+    shared::{
+        missing::{self, Finding},
+        state::{Mirror, Mirrors},
+    },
     window::{self, Window},
 };
 use crate::{

@@ -17,7 +17,7 @@ use super::{
     acls::Listed,
     client::source::Source,
     model::{api::Bundle, error::abridged, stored::Spec},
-    state::Mirrors,
+    shared::state::Mirrors,
     steward,
     topics::DEFAULT,
 };

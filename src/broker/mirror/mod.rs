@@ -4,9 +4,7 @@
 //! - [`model`] says what a mirror is: its stored state, its commands and its errors.
 //! - [`client`] has the client of a mirror's source.
 //! - [`history`] has the checks that a copy and its source have the same history.
-//!
-//! [`state`] is what a shard has of all mirrors. The state of partitions comes from [`reports`],
-//! which are [`calls`] to the leaders, and what a copy never got from [`missing`].
+//! - [`shared`] has the state and the calls that tasks and commands share.
 //!
 //! Each shard's [`fetcher`] fills the partitions that it leads, with a [`lane`] for each broker of
 //! the source. A fetch has the size of a [`window`]. Its records are written in [`pieces`], after
@@ -37,7 +35,6 @@ mod acl_histories;
 mod acl_patterns;
 mod acl_plan;
 mod acls;
-mod calls;
 mod client;
 mod commands;
 mod create;
@@ -49,19 +46,17 @@ mod groups;
 mod history;
 mod lane;
 mod lockouts;
-mod missing;
 mod model;
 mod moved_rights;
 mod pieces;
 mod promote;
 mod proofs;
 mod readiness;
-mod reports;
 mod reverse;
 mod rights;
 mod service;
+mod shared;
 mod stale_offsets;
-mod state;
 mod status;
 mod steward;
 mod switch;
@@ -70,5 +65,5 @@ mod verify;
 mod window;
 mod witness;
 
-pub use self::{model::api, state::Mirrors, status::Stats};
-pub(crate) use self::{service::start, state::AccessControl};
+pub use self::{model::api, shared::state::Mirrors, status::Stats};
+pub(crate) use self::{service::start, shared::state::AccessControl};

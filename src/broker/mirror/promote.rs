@@ -25,10 +25,12 @@ use super::{
         stored::{self, Copied, Link, Part, Phase},
     },
     readiness::{FREEZE_LAG_MS, check_none, check_sound, check_whole, each},
-    reports::{self, Report},
-    rights, stale_offsets,
-    state::Mirrors,
-    steward,
+    rights,
+    shared::{
+        reports::{self, Report},
+        state::Mirrors,
+    },
+    stale_offsets, steward,
     switch::{store_switch_offsets, switch_of, wait_for},
 };
 use crate::node::services::NodePlatform;

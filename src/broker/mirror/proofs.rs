@@ -16,7 +16,7 @@ use super::{
     },
     lane::{Asked, Fetched, Lane},
     model::{error::MirrorError, stored::Link},
-    reports,
+    shared::reports,
     window::Window,
     witness::{self, Overlap},
 };

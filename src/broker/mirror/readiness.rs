@@ -2,7 +2,7 @@
 
 use super::{
     model::{api::TopicEnds, error::MirrorError, stored::Copied},
-    reports::Report,
+    shared::reports::Report,
 };
 
 /// A source is frozen only if no copy lags by more, since its producers wait from then on.

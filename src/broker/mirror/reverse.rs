@@ -25,8 +25,8 @@ use super::{
         selection::Selection,
         stored::{Copied, Link, Phase, Spec},
     },
-    reports, rights,
-    state::Mirrors,
+    rights,
+    shared::{reports, state::Mirrors},
     switch::switch_of,
     verify,
 };

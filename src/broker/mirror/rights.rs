@@ -22,7 +22,7 @@ use super::{
         stored::{Copied, Link, Part, Spec},
     },
     moved_rights::Moving,
-    state::Mirrors,
+    shared::state::Mirrors,
     steward,
 };
 use crate::node::services::NodePlatform;

@@ -8,12 +8,14 @@ use millrace_cluster::metadata::Image;
 use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
-    calls::{self, Kind, Subject},
     create, descriptions, fetcher, groups,
     model::stored,
-    reports, stale_offsets,
-    state::{Mirror, Mirrors},
-    steward, verify,
+    shared::{
+        calls::{self, Kind, Subject},
+        reports,
+        state::{Mirror, Mirrors},
+    },
+    stale_offsets, steward, verify,
 };
 use crate::{node::services::NodePlatform, replication::calls::Channel};
 

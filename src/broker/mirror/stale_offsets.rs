@@ -17,7 +17,6 @@ use millrace_net::kafka::messages::{FindCoordinatorRequest, list_groups::ListedG
 use serde::{Deserialize, Serialize};
 
 use super::{
-    calls::{self, Kind, Results, Subject},
     client::source::Source,
     groups::{self, AT_ONCE, Origin},
     model::{
@@ -26,7 +25,10 @@ use super::{
         stages::Readers,
         stored::{Link, Part},
     },
-    state::Mirrors,
+    shared::{
+        calls::{self, Kind, Results, Subject},
+        state::Mirrors,
+    },
 };
 use crate::{coordinator::groups::partition_of, node::services::NodePlatform, shard::topics::OFFSETS_TOPIC};
 

@@ -5,15 +5,17 @@ use std::{collections::BTreeMap, rc::Rc};
 use millrace_cluster::{metadata::rows, raft::Quorum};
 
 use super::{
-    calls::{self, Kind, Results},
-    missing,
     model::{
         api::{Status, TopicEnds, TopicStatus},
         error::{MirrorError, abridged},
         stored::{self, Copied, Link, Phase},
     },
-    reports::{self, Report},
-    state::{Mirror, Mirrors},
+    shared::{
+        calls::{self, Kind, Results},
+        missing,
+        reports::{self, Report},
+        state::{Mirror, Mirrors},
+    },
 };
 use crate::node::services::NodePlatform;
 

@@ -26,8 +26,10 @@ use super::{
         stored::{self, Copied, Link, Part, Phase, Spec},
     },
     moved_rights,
-    reports::{self, OfTopic, Report},
-    state::{Mirror, Mirrors},
+    shared::{
+        reports::{self, OfTopic, Report},
+        state::{Mirror, Mirrors},
+    },
     topics::{Original, Survey},
 };
 use crate::node::services::NodePlatform;

@@ -6,15 +6,13 @@ use millrace_cluster::metadata::rows;
 use uuid::Uuid;
 
 use super::{
-    missing,
     model::{
         api::{Switch, TopicEnds},
         error::MirrorError,
         stored::{Copied, Link, Part},
     },
     readiness::{Reports, ends_of},
-    reports,
-    state::Mirrors,
+    shared::{missing, reports, state::Mirrors},
 };
 use crate::node::services::NodePlatform;
 

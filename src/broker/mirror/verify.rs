@@ -8,22 +8,23 @@ use millrace_net::kafka::messages::fetch::FetchPartition;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    calls::{self, Kind},
     client::source::{self, Wanted},
     history::{
         aborts,
         position::{self, Likeness},
         rewritten::{self, Pair, Verdict},
     },
-    missing,
     model::{
         api::{Compared, Cursor, Uncopied},
         error::MirrorError,
         selection::Selection,
         stored::{self, Copied, Phase},
     },
-    reports,
-    state::Mirrors,
+    shared::{
+        calls::{self, Kind},
+        missing, reports,
+        state::Mirrors,
+    },
 };
 use crate::{node::services::NodePlatform, shard::topics::is_internal};
 

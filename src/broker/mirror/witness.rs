@@ -7,8 +7,7 @@ use std::{collections::BTreeSet, rc::Rc};
 
 use super::{
     model::{api::Cursor, error::MirrorError},
-    reports,
-    state::Mirrors,
+    shared::{reports, state::Mirrors},
     verify::{self, CURSORS_MAX},
 };
 use crate::node::services::NodePlatform;

@@ -9,12 +9,10 @@ use millrace_engine::{PartitionKey, sync::concurrently};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::{
-    model::{api::Refusal, error::MirrorError, stored::Phase},
-    state::Mirrors,
-};
+use super::state::Mirrors;
 use crate::{
     error::BrokerError,
+    mirror::model::{api::Refusal, error::MirrorError, stored::Phase},
     node::services::NodePlatform,
     replication::{calls::Channel, node_calls},
 };
@@ -24,10 +22,10 @@ const ITEMS_MAX: (usize, usize) = (500, 256 << 10);
 /// Calls in flight for one list of items.
 const AT_ONCE: usize = 4;
 
-pub(super) type Results<R> = Vec<Result<R, MirrorError>>;
+pub(in crate::mirror) type Results<R> = Vec<Result<R, MirrorError>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(in crate::mirror) enum Kind {
     Report = 0,
     Abort = 1,
     Compare = 2,
@@ -40,7 +38,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) fn of(call: &[u8]) -> Option<Self> {
+    pub(in crate::mirror) fn of(call: &[u8]) -> Option<Self> {
         let all = [
             Self::Report,
             Self::Abort,
@@ -58,7 +56,7 @@ impl Kind {
 
 /// The mirror of a call, as the caller's metadata has it.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Subject {
+pub(in crate::mirror) struct Subject {
     pub name: String,
     pub phase: Option<Phase>,
     /// Every shard waits for this version of the metadata before it acts.
@@ -67,7 +65,7 @@ pub(super) struct Subject {
 
 /// A partition of this cluster: the id of its topic, and its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Key(u128, u32);
+pub(in crate::mirror) struct Key(u128, u32);
 
 impl From<PartitionKey> for Key {
     fn from(key: PartitionKey) -> Self {
@@ -87,7 +85,7 @@ fn json(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// Sends each item to its node. `phase` is the one that the items were decided in.
-pub(super) async fn scatter<P: NodePlatform, T: Serialize, R: DeserializeOwned>(
+pub(in crate::mirror) async fn scatter<P: NodePlatform, T: Serialize, R: DeserializeOwned>(
     mirrors: &Mirrors<P>,
     (name, phase): (&str, Option<Phase>),
     kind: Kind,
@@ -132,7 +130,7 @@ pub(super) async fn scatter<P: NodePlatform, T: Serialize, R: DeserializeOwned>(
 }
 
 /// Sends each item to the leader of its partition.
-pub(super) async fn to_leaders<P: NodePlatform, T: Serialize, R: DeserializeOwned>(
+pub(in crate::mirror) async fn to_leaders<P: NodePlatform, T: Serialize, R: DeserializeOwned>(
     mirrors: &Mirrors<P>,
     name: &str,
     kind: Kind,
@@ -145,7 +143,7 @@ pub(super) async fn to_leaders<P: NodePlatform, T: Serialize, R: DeserializeOwne
 }
 
 /// The response to a call. It is empty if the call cannot be read.
-pub(super) async fn respond<P: NodePlatform, T: DeserializeOwned, R: Serialize>(
+pub(in crate::mirror) async fn respond<P: NodePlatform, T: DeserializeOwned, R: Serialize>(
     mirrors: &Mirrors<P>,
     call: &[u8],
     work: impl AsyncFnOnce(Subject, Vec<T>) -> Results<R>,
@@ -162,7 +160,7 @@ pub(super) async fn respond<P: NodePlatform, T: DeserializeOwned, R: Serialize>(
 }
 
 /// The response to a call of [`to_leaders`]. `work` runs on the shard of each partition.
-pub(super) async fn respond_on_shards<P, T, R, F>(
+pub(in crate::mirror) async fn respond_on_shards<P, T, R, F>(
     mirrors: &Rc<Mirrors<P>>,
     call: &[u8],
     work: fn(Rc<Mirrors<P>>, String, PartitionKey, T) -> F,

@@ -18,16 +18,16 @@ use millrace_engine::{
 };
 use uuid::Uuid;
 
-use super::{
-    client::source::Source,
-    history::track::Track,
-    model::{
-        error::MirrorError,
-        stored::{self, Link, Phase},
-    },
-};
 use crate::{
     log_rate_limiter::LogRateLimiter,
+    mirror::{
+        client::source::Source,
+        history::track::Track,
+        model::{
+            error::MirrorError,
+            stored::{self, Link, Phase},
+        },
+    },
     node::{Node, controller, services::NodePlatform},
     router::Router,
     shard::context::Context,
@@ -50,7 +50,7 @@ pub(crate) struct AccessControl {
 /// How far a shard has read the source's topic of descriptions. Another shard or node starts from
 /// the beginning, and compaction removes what it repeats.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(in crate::mirror) struct Progress {
     /// The topic's ids at the source and here.
     pub topic_ids: (Uuid, Uuid),
     pub offset: i64,
@@ -61,7 +61,7 @@ pub(super) struct Progress {
 
 /// One mirror on one shard.
 #[derive(Default)]
-pub(super) struct Mirror {
+pub(in crate::mirror) struct Mirror {
     pub name: String,
     /// The partitions that this shard leads.
     pub tracks: RefCell<BTreeMap<PartitionKey, Track>>,
@@ -76,7 +76,7 @@ pub(super) struct Mirror {
 }
 
 impl Mirror {
-    pub(super) fn new(name: &str) -> Rc<Self> {
+    pub(in crate::mirror) fn new(name: &str) -> Rc<Self> {
         let name = name.to_owned();
         Rc::new(Self {
             name,
@@ -85,23 +85,23 @@ impl Mirror {
     }
 
     /// Ends the node's client of the source, which reconnects for as long as it exists. The next use starts another.
-    pub(super) fn disconnect(&self) {
+    pub(in crate::mirror) fn disconnect(&self) {
         self.source.take();
     }
 }
 
 /// The mirrors of a shard.
 pub struct Mirrors<P: NodePlatform> {
-    pub(super) node: Rc<Node<P>>,
-    pub(super) context: Rc<Context<P::Host>>,
-    pub(super) router: Router<Self>,
-    pub(super) access: AccessControl,
-    pub(super) running: RefCell<BTreeMap<String, Rc<Mirror>>>,
+    pub(in crate::mirror) node: Rc<Node<P>>,
+    pub(in crate::mirror) context: Rc<Context<P::Host>>,
+    pub(in crate::mirror) router: Router<Self>,
+    pub(in crate::mirror) access: AccessControl,
+    pub(in crate::mirror) running: RefCell<BTreeMap<String, Rc<Mirror>>>,
     /// Woken at each new view.
-    pub(super) views: WaitList,
+    pub(in crate::mirror) views: WaitList,
     /// Held while copied offsets are committed, so that older ones cannot overtake newer ones.
-    pub(super) committing: Rc<Budget>,
-    pub(super) warnings: LogRateLimiter,
+    pub(in crate::mirror) committing: Rc<Budget>,
+    pub(in crate::mirror) warnings: LogRateLimiter,
     /// The parsed links, with their version of the metadata.
     links: RefCell<(u64, BTreeMap<String, Rc<Link>>)>,
 }
@@ -122,7 +122,7 @@ impl<P: NodePlatform> Mirrors<P> {
     }
 
     /// A mirror as this shard's metadata has it now.
-    pub(super) fn link(&self, name: &str) -> Result<Rc<Link>, MirrorError> {
+    pub(in crate::mirror) fn link(&self, name: &str) -> Result<Rc<Link>, MirrorError> {
         let (view, mut links) = (self.context.view(), self.links.borrow_mut());
         if links.0 != view.image.version {
             let all = view.image.rows(&rows::LINK).into_iter();
@@ -135,19 +135,19 @@ impl<P: NodePlatform> Mirrors<P> {
     }
 
     /// The link of a mirror whose tasks should go on. A new mirror of the same name has its own tasks.
-    pub(super) fn link_of(&self, mirror: &Mirror) -> Option<Rc<Link>> {
+    pub(in crate::mirror) fn link_of(&self, mirror: &Mirror) -> Option<Rc<Link>> {
         let is_running = (self.running.borrow().get(&mirror.name)).is_some_and(|own| std::ptr::eq(&**own, mirror));
         self.link(&mirror.name)
             .ok()
             .filter(|_| is_running && !self.context.is_stopping())
     }
 
-    pub(super) fn phase(&self, name: &str) -> Option<Phase> {
+    pub(in crate::mirror) fn phase(&self, name: &str) -> Option<Phase> {
         self.link(name).ok().map(|link| link.phase)
     }
 
     /// Whether a partition is a read-only copy. One that has moved in a stage is none, though its mirror copies.
-    pub(super) fn is_copy(&self, key: &PartitionKey) -> bool {
+    pub(in crate::mirror) fn is_copy(&self, key: &PartitionKey) -> bool {
         self.context.write_guard(&key.topic) == Some(WriteGuard::Copy)
     }
 
@@ -163,7 +163,7 @@ impl<P: NodePlatform> Mirrors<P> {
     }
 
     /// The node's connections to a mirror's source.
-    pub(super) async fn source(self: &Rc<Self>, name: &str) -> Result<Source, MirrorError> {
+    pub(in crate::mirror) async fn source(self: &Rc<Self>, name: &str) -> Result<Source, MirrorError> {
         let name = name.to_owned();
         let on_first_shard = move |first: Rc<Self>| async move {
             // The other shards start their mirrors before the first one does.
@@ -188,7 +188,7 @@ impl<P: NodePlatform> Mirrors<P> {
     }
 
     /// Commits the records that `decide` returns for each item, as long as the mirror is `link`.
-    pub(super) async fn change_each<I: Send + 'static>(
+    pub(in crate::mirror) async fn change_each<I: Send + 'static>(
         &self,
         name: &str,
         link: &Link,
@@ -205,7 +205,12 @@ impl<P: NodePlatform> Mirrors<P> {
     }
 
     /// Replaces the mirror `from` by `to`. `None` stands for no mirror.
-    pub(super) async fn replace(&self, name: &str, from: Option<&Link>, to: Option<&Link>) -> Result<(), MirrorError> {
+    pub(in crate::mirror) async fn replace(
+        &self,
+        name: &str,
+        from: Option<&Link>,
+        to: Option<&Link>,
+    ) -> Result<(), MirrorError> {
         let (name, from, to) = (name.to_owned(), from.cloned(), to.cloned());
         let decide = move |_: &Node<P>, image: &Image| match image.row(&rows::LINK.at(&name)) {
             found if found == to => Ok(Vec::new()),
@@ -224,7 +229,7 @@ impl<P: NodePlatform> Mirrors<P> {
     }
 
     /// Moves a mirror to another phase, and returns it.
-    pub(super) async fn enter(&self, name: &str, link: &Link, phase: Phase) -> Result<Link, MirrorError> {
+    pub(in crate::mirror) async fn enter(&self, name: &str, link: &Link, phase: Phase) -> Result<Link, MirrorError> {
         let next = link.in_phase(phase);
         self.replace(name, Some(link), Some(&next)).await?;
         if phase != link.phase {

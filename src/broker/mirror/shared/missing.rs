@@ -13,18 +13,18 @@ use millrace_cluster::metadata::{
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
-use super::{
-    model::{
+use super::state::Mirrors;
+use crate::{
+    mirror::model::{
         error::{MirrorError, abridged},
         stored::{Copied, Link},
     },
-    state::Mirrors,
+    node::services::NodePlatform,
 };
-use crate::node::services::NodePlatform;
 
 /// What has been found out about one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(in crate::mirror) enum Finding {
     /// The source has no offset yet.
     Empty,
     /// A new copy begins at the end of this range, and the source's log at its start.
@@ -33,13 +33,18 @@ pub(super) enum Finding {
     Unreached(Range<i64>),
 }
 
-pub(super) fn of(image: &Image, topic: Uuid) -> Missing {
+pub(in crate::mirror) fn of(image: &Image, topic: Uuid) -> Missing {
     image.row(&rows::MISSING.of(topic)).unwrap_or_default()
 }
 
 /// Where a copy that ends at `end` goes on in the source's log, and what that means. `since` is the first offset that a
 /// new copy needs. An empty copy is new unless it `is_due_all`.
-pub(super) fn place(end: i64, is_due_all: bool, source: Range<i64>, since: Option<i64>) -> (i64, Option<Finding>) {
+pub(in crate::mirror) fn place(
+    end: i64,
+    is_due_all: bool,
+    source: Range<i64>,
+    since: Option<i64>,
+) -> (i64, Option<Finding>) {
     if end > 0 || is_due_all {
         let deleted = (end < source.start).then_some(Finding::Deleted(end..source.start));
         return (source.start, deleted);
@@ -83,7 +88,7 @@ fn updated(image: &Image, topic: Uuid, findings: &[(u32, Finding)]) -> Option<Mi
 }
 
 /// Stores findings, if the feature level has a row for them.
-pub(super) async fn record<P: NodePlatform>(
+pub(in crate::mirror) async fn record<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     findings: Vec<(PartitionKey, Finding)>,
@@ -118,7 +123,7 @@ fn sentence(topic: &str, all: &BTreeMap<u32, Holes>, cause: &str) -> Option<Stri
 }
 
 /// What these topics never got. Losses come before what the operator has asked for.
-pub(super) fn sentences(image: &Image, link: &Link, topics: &[Copied]) -> Vec<String> {
+pub(in crate::mirror) fn sentences(image: &Image, link: &Link, topics: &[Copied]) -> Vec<String> {
     let (mut losses, mut skips) = (Vec::new(), Vec::new());
     for topic in topics {
         let (name, missing) = (topic.name(), of(image, topic.image.id));

@@ -12,16 +12,18 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     calls::{self, Kind, Results},
-    history::track::Track,
-    model::{
-        api::Refusal,
-        error::MirrorError,
-        stored::{Copied, Part, Phase},
-    },
     state::Mirrors,
 };
 use crate::{
     error::BrokerError,
+    mirror::{
+        history::track::Track,
+        model::{
+            api::Refusal,
+            error::MirrorError,
+            stored::{Copied, Part, Phase},
+        },
+    },
     node::services::NodePlatform,
     replication::{
         partition_operations::{self, Isolation, Read, append::AppendRequest},
@@ -36,7 +38,7 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A partition, as its leader sees it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Report {
+pub(in crate::mirror) struct Report {
     /// The high watermark.
     pub end: i64,
     /// No replica that can become the leader has records beyond `end`.
@@ -53,13 +55,13 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn lag_records(&self) -> Option<i64> {
+    pub(in crate::mirror) fn lag_records(&self) -> Option<i64> {
         self.source_end.map(|source_end| (source_end - self.end).max(0))
     }
 }
 
 /// A topic, with a result for each partition. Errors name their partitions.
-pub(super) type OfTopic<R> = (Copied, Results<R>);
+pub(in crate::mirror) type OfTopic<R> = (Copied, Results<R>);
 
 async fn ask_all<P: NodePlatform, R: DeserializeOwned>(
     mirrors: &Mirrors<P>,
@@ -80,12 +82,12 @@ async fn ask_all<P: NodePlatform, R: DeserializeOwned>(
 }
 
 /// The reports of all partitions of a mirror. Each leader has at least this shard's metadata.
-pub(super) async fn gather<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Vec<OfTopic<Report>> {
+pub(in crate::mirror) async fn gather<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Vec<OfTopic<Report>> {
     ask_all(mirrors, (name, None), Kind::Report).await
 }
 
 /// As [`gather`] for a part of the topics, but fails unless every leader has responded.
-pub(super) async fn complete<P: NodePlatform>(
+pub(in crate::mirror) async fn complete<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     of: (&str, Part<'_>),
 ) -> Result<Vec<(Copied, Vec<Report>)>, MirrorError> {
@@ -98,13 +100,13 @@ pub(super) async fn complete<P: NodePlatform>(
 }
 
 /// Aborts the open transactions in all partitions of a mirror that is failing over.
-pub(super) async fn abort_all<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<(), MirrorError> {
+pub(in crate::mirror) async fn abort_all<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<(), MirrorError> {
     let results = ask_all::<P, ()>(mirrors, (name, None), Kind::Abort).await;
     results.into_iter().flat_map(|(_, results)| results).collect()
 }
 
 /// A replica that this shard leads, with its leader epoch and `min.insync.replicas`.
-pub(super) fn led<P: NodePlatform>(
+pub(in crate::mirror) fn led<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     key: PartitionKey,
 ) -> Result<(Rc<Slot>, LeaderEpoch, usize), BrokerError> {
@@ -121,7 +123,7 @@ pub(super) fn led<P: NodePlatform>(
 }
 
 /// A copy's batches from `offset` on, from either tier. It fails if a download takes longer than `patience`.
-pub(super) async fn read<P: NodePlatform>(
+pub(in crate::mirror) async fn read<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (slot, epoch): (&Slot, LeaderEpoch),
     (offset, max_bytes): (Offset, usize),
@@ -150,7 +152,7 @@ pub(super) async fn read<P: NodePlatform>(
     }
 }
 
-pub(super) async fn report<P: NodePlatform>(
+pub(in crate::mirror) async fn report<P: NodePlatform>(
     mirrors: Rc<Mirrors<P>>,
     name: String,
     key: PartitionKey,
@@ -172,7 +174,7 @@ pub(super) async fn report<P: NodePlatform>(
     })
 }
 
-pub(super) async fn abort<P: NodePlatform>(
+pub(in crate::mirror) async fn abort<P: NodePlatform>(
     mirrors: Rc<Mirrors<P>>,
     name: String,
     key: PartitionKey,
