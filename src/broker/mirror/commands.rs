@@ -19,11 +19,12 @@ use super::{
         selection::Selection,
         stored::{self, Copied, Link, Phase, Spec},
     },
-    promote, reverse,
+    promote,
+    records::verify,
+    reverse,
     shared::state::Mirrors,
     status, steward, switch,
     topics::Survey,
-    verify,
 };
 use crate::node::{controller::CaughtUp, services::NodePlatform};
 

@@ -5,11 +5,7 @@
 //! - [`client`] has the client of a mirror's source.
 //! - [`history`] has the checks that a copy and its source have the same history.
 //! - [`shared`] has the state and the calls that tasks and commands share.
-//!
-//! Each shard's [`fetcher`] fills the partitions that it leads, with a [`lane`] for each broker of
-//! the source. A fetch has the size of a [`window`]. Its records are written in [`pieces`], after
-//! the [`proofs`] that they continue the copy, which may need a [`witness`]. [`verify`] compares a
-//! copy's batches with the source's.
+//! - [`records`] has the copying and verifying of records, on the leaders of their partitions.
 //!
 //! On the quorum's leader the [`steward`] copies [`acls`], [`topics`], the offsets of [`groups`]
 //! and the [`descriptions`] of rkyv types. The [`acl_plan`] compares [`acl_patterns`], and changes
@@ -40,18 +36,15 @@ mod commands;
 mod create;
 mod descriptions;
 mod failover;
-mod fetcher;
 mod freeze;
 mod groups;
 mod history;
-mod lane;
 mod lockouts;
 mod model;
 mod moved_rights;
-mod pieces;
 mod promote;
-mod proofs;
 mod readiness;
+mod records;
 mod reverse;
 mod rights;
 mod service;
@@ -61,9 +54,6 @@ mod status;
 mod steward;
 mod switch;
 mod topics;
-mod verify;
-mod window;
-mod witness;
 
 pub use self::{model::api, shared::state::Mirrors, status::Stats};
 pub(crate) use self::{service::start, shared::state::AccessControl};

@@ -25,10 +25,10 @@ use super::{
         selection::Selection,
         stored::{Copied, Link, Phase, Spec},
     },
+    records::verify,
     rights,
     shared::{reports, state::Mirrors},
     switch::switch_of,
-    verify,
 };
 use crate::{node::services::NodePlatform, shard::topics::is_internal};
 

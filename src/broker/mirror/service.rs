@@ -8,14 +8,15 @@ use millrace_cluster::metadata::Image;
 use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
-    create, descriptions, fetcher, groups,
+    create, descriptions, groups,
     model::stored,
+    records::{fetcher, verify},
     shared::{
         calls::{self, Kind, Subject},
         reports,
         state::{Mirror, Mirrors},
     },
-    stale_offsets, steward, verify,
+    stale_offsets, steward,
 };
 use crate::{node::services::NodePlatform, replication::calls::Channel};
 

@@ -5,22 +5,27 @@ use std::{collections::BTreeMap, time::Duration};
 use millrace_engine::{Offset, host::Host, shard::FetchedBatch};
 
 use super::{
-    client::source::{self, Source},
-    history::{
-        aborts,
-        continuity::{Claim, Evidence, LastBatch, Prover},
-        lookback,
-        position::{Fault, Fingerprint, Position},
-        rewritten::{self, Verdict},
-        surplus,
-    },
     lane::{Asked, Fetched, Lane},
-    model::{error::MirrorError, stored::Link},
-    shared::reports,
     window::Window,
     witness::{self, Overlap},
 };
-use crate::{error::BrokerError, node::services::NodePlatform};
+use crate::{
+    error::BrokerError,
+    mirror::{
+        client::source::{self, Source},
+        history::{
+            aborts,
+            continuity::{Claim, Evidence, LastBatch, Prover},
+            lookback,
+            position::{Fault, Fingerprint, Position},
+            rewritten::{self, Verdict},
+            surplus,
+        },
+        model::{error::MirrorError, stored::Link},
+        shared::reports,
+    },
+    node::services::NodePlatform,
+};
 
 /// Bytes of a partition with three replicas in a response of Metadata.
 const METADATA_BYTES: usize = 42;

@@ -17,28 +17,30 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use super::{
-    client::{
-        session::{self, Entry, Session},
-        source::{self, Source, Wanted},
-    },
-    history::{
-        continuity::LastBatch,
-        position::{Fault, Position, Step},
-        track::Track,
-    },
-    model::{
-        error::MirrorError,
-        stored::{Link, Phase},
-    },
     pieces::{self, Piece},
-    shared::{
-        missing::{self, Finding},
-        state::{Mirror, Mirrors},
-    },
     window::{self, Window},
 };
 use crate::{
     error::BrokerError,
+    mirror::{
+        client::{
+            session::{self, Entry, Session},
+            source::{self, Source, Wanted},
+        },
+        history::{
+            continuity::LastBatch,
+            position::{Fault, Position, Step},
+            track::Track,
+        },
+        model::{
+            error::MirrorError,
+            stored::{Link, Phase},
+        },
+        shared::{
+            missing::{self, Finding},
+            state::{Mirror, Mirrors},
+        },
+    },
     node::services::NodePlatform,
     replication::{
         partition_operations::append::{AppendRequest, Appended},

@@ -6,24 +6,27 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 use millrace_engine::host::Host;
 use millrace_net::kafka::messages::metadata::MetadataResponseTopic;
 
-use super::{
-    client::source,
-    history::{surplus::Reversal, track::Track},
-    lane::{self, TICK},
-    model::{
-        error::MirrorError,
-        stored::{Copied, Link, Phase},
+use super::lane::{self, TICK};
+use crate::{
+    mirror::{
+        client::source,
+        history::{surplus::Reversal, track::Track},
+        model::{
+            error::MirrorError,
+            stored::{Copied, Link, Phase},
+        },
+        shared::state::{Mirror, Mirrors},
     },
-    shared::state::{Mirror, Mirrors},
+    node::services::NodePlatform,
+    shard::view::View,
 };
-use crate::{node::services::NodePlatform, shard::view::View};
 
 /// Time between two reads of the source's metadata: of all topics, and of those with a partition without a leader.
 /// Fetches report most changes themselves.
 const REFRESH: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(500));
 
 /// Runs until the mirror is deleted.
-pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Rc<Mirror>) {
+pub(in crate::mirror) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Rc<Mirror>) {
     let context = &mirrors.context;
     let (mut followed, mut refreshed) = (Arc::<View>::default(), (None, None));
     while let Some(link) = mirrors.link_of(mirror) {

@@ -5,12 +5,14 @@
 
 use std::{collections::BTreeSet, rc::Rc};
 
-use super::{
-    model::{api::Cursor, error::MirrorError},
-    shared::{reports, state::Mirrors},
-    verify::{self, CURSORS_MAX},
+use super::verify::{self, CURSORS_MAX};
+use crate::{
+    mirror::{
+        model::{api::Cursor, error::MirrorError},
+        shared::{reports, state::Mirrors},
+    },
+    node::services::NodePlatform,
 };
-use crate::node::services::NodePlatform;
 
 /// What the partitions of a copy have in common with the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,29 +7,32 @@ use millrace_engine::{Offset, PartitionKey};
 use millrace_net::kafka::messages::fetch::FetchPartition;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    client::source::{self, Wanted},
-    history::{
-        aborts,
-        position::{self, Likeness},
-        rewritten::{self, Pair, Verdict},
+use crate::{
+    mirror::{
+        client::source::{self, Wanted},
+        history::{
+            aborts,
+            position::{self, Likeness},
+            rewritten::{self, Pair, Verdict},
+        },
+        model::{
+            api::{Compared, Cursor, Uncopied},
+            error::MirrorError,
+            selection::Selection,
+            stored::{self, Copied, Phase},
+        },
+        shared::{
+            calls::{self, Kind},
+            missing, reports,
+            state::Mirrors,
+        },
     },
-    model::{
-        api::{Compared, Cursor, Uncopied},
-        error::MirrorError,
-        selection::Selection,
-        stored::{self, Copied, Phase},
-    },
-    shared::{
-        calls::{self, Kind},
-        missing, reports,
-        state::Mirrors,
-    },
+    node::services::NodePlatform,
+    shard::topics::is_internal,
 };
-use crate::{node::services::NodePlatform, shard::topics::is_internal};
 
 /// Cursors of one command.
-pub(super) const CURSORS_MAX: usize = 16;
+pub(in crate::mirror) const CURSORS_MAX: usize = 16;
 /// Bytes of each side in one step.
 const STEP_BYTES: usize = 512 << 10;
 /// Longest wait for the object store of either side. Both fit into a call between nodes.
@@ -37,14 +40,14 @@ const STORE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// One step for a partition's leader.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Comparison {
+pub(in crate::mirror) struct Comparison {
     cursor: Cursor,
     /// The source's leader, and its leader epoch.
     leader: (i32, i32),
 }
 
 /// Takes one step from each cursor.
-pub(super) async fn verify<P: NodePlatform>(
+pub(in crate::mirror) async fn verify<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     name: &str,
     cursors: Vec<Cursor>,
@@ -95,7 +98,7 @@ pub(super) async fn verify<P: NodePlatform>(
 }
 
 /// Takes all steps from each cursor, and returns the numbers of equal batches; `None` at a difference.
-pub(super) async fn count_equal<P: NodePlatform>(
+pub(in crate::mirror) async fn count_equal<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     name: &str,
     cursors: Vec<Cursor>,
@@ -116,7 +119,7 @@ pub(super) async fn count_equal<P: NodePlatform>(
 }
 
 /// The topics and partitions that a mirror should copy, and that are not here.
-pub(super) async fn uncopied<P: NodePlatform>(
+pub(in crate::mirror) async fn uncopied<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     name: &str,
 ) -> Result<Vec<Uncopied>, MirrorError> {
@@ -142,7 +145,7 @@ pub(super) async fn uncopied<P: NodePlatform>(
 }
 
 /// Serves a call of [`verify`].
-pub(super) async fn compare<P: NodePlatform>(
+pub(in crate::mirror) async fn compare<P: NodePlatform>(
     mirrors: Rc<Mirrors<P>>,
     name: String,
     key: PartitionKey,

@@ -1,0 +1,14 @@
+//! The copying and verifying of records, on the leaders of their partitions.
+//!
+//! Each shard's [`fetcher`] fills the partitions that it leads, with a [`lane`] for each broker of
+//! the source. A fetch has the size of a [`window`]. Its records are written in [`pieces`], after
+//! the [`proofs`] that they continue the copy, which may need a [`witness`]. [`verify`] compares a
+//! copy's batches with the source's.
+
+pub(super) mod fetcher;
+mod lane;
+mod pieces;
+mod proofs;
+pub(super) mod verify;
+mod window;
+mod witness;
