@@ -11,8 +11,12 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::{
-    acls::{self, Change},
     create, failover, freeze,
+    metadata::{
+        acls::{self, Change},
+        steward,
+        topics::Survey,
+    },
     model::{
         api::{Action, Command, Refusal},
         error::MirrorError,
@@ -23,8 +27,7 @@ use super::{
     records::verify,
     reverse,
     shared::state::Mirrors,
-    status, steward, switch,
-    topics::Survey,
+    status, switch,
 };
 use crate::node::{controller::CaughtUp, services::NodePlatform};
 

@@ -11,9 +11,13 @@ use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{DescribeClientQuotasRequest, list_groups::ListedGroup};
 
 use super::{
-    acls::Listed,
     client::source::Source,
-    descriptions, groups, lockouts,
+    lockouts,
+    metadata::{
+        acls::Listed,
+        descriptions, groups, steward,
+        topics::{Original, Survey},
+    },
     model::{
         api::{Bundle, Plan},
         error::{MirrorError, abridged},
@@ -26,8 +30,6 @@ use super::{
         calls::{self, Kind, Results},
         state::Mirrors,
     },
-    steward,
-    topics::{Original, Survey},
 };
 use crate::node::{controller, producer_ids, services::NodePlatform};
 

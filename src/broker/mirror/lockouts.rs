@@ -13,13 +13,10 @@ use millrace_net::kafka::messages::{
 };
 
 use super::{
-    acl_plan::Site,
-    acls::Listed,
     client::source::Source,
+    metadata::{acl_plan::Site, acls::Listed, steward, topics::DEFAULT},
     model::{api::Bundle, error::abridged, stored::Spec},
     shared::state::Mirrors,
-    steward,
-    topics::DEFAULT,
 };
 use crate::{config::dynamic_value, node::services::NodePlatform};
 

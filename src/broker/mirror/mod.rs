@@ -6,10 +6,7 @@
 //! - [`history`] has the checks that a copy and its source have the same history.
 //! - [`shared`] has the state and the calls that tasks and commands share.
 //! - [`records`] has the copying and verifying of records, on the leaders of their partitions.
-//!
-//! On the quorum's leader the [`steward`] copies [`acls`], [`topics`], the offsets of [`groups`]
-//! and the [`descriptions`] of rkyv types. The [`acl_plan`] compares [`acl_patterns`], and changes
-//! no [`moved_rights`]. A promotion deletes [`stale_offsets`].
+//! - [`metadata`] has the copying of ACLs, topics, group offsets and rkyv descriptions.
 //!
 //! Any node runs the [`commands`], such as [`create`], [`status`], [`promote`], [`failover`] and
 //! [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, stores the [`rights`] that
@@ -26,22 +23,15 @@
 //!   any other. So a command or a former steward that is late changes nothing.
 //! - A command keeps no state of its own, and can be repeated on any node after any of its steps.
 
-#[cfg(test)]
-mod acl_histories;
-mod acl_patterns;
-mod acl_plan;
-mod acls;
 mod client;
 mod commands;
 mod create;
-mod descriptions;
 mod failover;
 mod freeze;
-mod groups;
 mod history;
 mod lockouts;
+mod metadata;
 mod model;
-mod moved_rights;
 mod promote;
 mod readiness;
 mod records;
@@ -49,11 +39,8 @@ mod reverse;
 mod rights;
 mod service;
 mod shared;
-mod stale_offsets;
 mod status;
-mod steward;
 mod switch;
-mod topics;
 
 pub use self::{model::api, shared::state::Mirrors, status::Stats};
 pub(crate) use self::{service::start, shared::state::AccessControl};

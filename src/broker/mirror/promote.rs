@@ -14,9 +14,12 @@ use millrace_engine::host::Host;
 
 use super::{
     client::source::{self, Source, Wanted},
-    descriptions, freeze,
-    groups::{self, Ends},
-    lockouts,
+    freeze, lockouts,
+    metadata::{
+        descriptions,
+        groups::{self, Ends},
+        stale_offsets, steward,
+    },
     model::{
         api::{Action, Bundle, Command, Stage, Switch, TopicEnds},
         error::{MirrorError, abridged},
@@ -30,7 +33,6 @@ use super::{
         reports::{self, Report},
         state::Mirrors,
     },
-    stale_offsets, steward,
     switch::{store_switch_offsets, switch_of, wait_for},
 };
 use crate::node::services::NodePlatform;

@@ -11,9 +11,8 @@ use millrace_cluster::{
 };
 
 use super::{
-    acls,
     client::source::Source,
-    groups,
+    metadata::{acls, groups, moved_rights::Moving, steward},
     model::{
         api::Bundle,
         error::MirrorError,
@@ -21,9 +20,7 @@ use super::{
         stages::Readers,
         stored::{Copied, Link, Part, Spec},
     },
-    moved_rights::Moving,
     shared::state::Mirrors,
-    steward,
 };
 use crate::node::services::NodePlatform;
 

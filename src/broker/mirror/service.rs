@@ -8,7 +8,8 @@ use millrace_cluster::metadata::Image;
 use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
-    create, descriptions, groups,
+    create,
+    metadata::{descriptions, groups, stale_offsets, steward},
     model::stored,
     records::{fetcher, verify},
     shared::{
@@ -16,7 +17,6 @@ use super::{
         reports,
         state::{Mirror, Mirrors},
     },
-    stale_offsets, steward,
 };
 use crate::{node::services::NodePlatform, replication::calls::Channel};
 

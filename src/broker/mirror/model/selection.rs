@@ -63,7 +63,7 @@ impl Selection {
         Self { moved, ..self }
     }
 
-    /// Leaves out the topic of [descriptions](crate::mirror::descriptions), unless it is named. Call it last.
+    /// Leaves out the topic of [descriptions](crate::mirror::metadata::descriptions), unless it is named. Call it last.
     pub(in crate::mirror) fn without_descriptions(mut self, image: &Image) -> Self {
         (self.moved).extend((image.feature_level >= STAGES_LEVEL).then(|| millrace_layout::TOPIC.to_owned()));
         self

@@ -30,22 +30,22 @@ use millrace_records::{
     writer::{BatchWriter, NO_PRODUCER},
 };
 
-use super::{
-    client::source::{self, Source, Wanted},
-    model::{
-        error::MirrorError,
-        selection::Selection,
-        stored::{Link, Spec},
-    },
-    shared::{
-        calls::{self, Kind, Results},
-        reports,
-        state::{Mirrors, Progress},
-    },
-    steward,
-};
+use super::steward;
 use crate::{
     config::Alterable,
+    mirror::{
+        client::source::{self, Source, Wanted},
+        model::{
+            error::MirrorError,
+            selection::Selection,
+            stored::{Link, Spec},
+        },
+        shared::{
+            calls::{self, Kind, Results},
+            reports,
+            state::{Mirrors, Progress},
+        },
+    },
     node::services::NodePlatform,
     replication::partition_operations::{Append, AppendRequest, append::Origin},
 };
@@ -202,7 +202,7 @@ fn explained(error: MirrorError) -> MirrorError {
 }
 
 /// What the plan of a mirror says of descriptions.
-pub(super) async fn note<P: NodePlatform>(
+pub(in crate::mirror) async fn note<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     names: (&str, &str),
     spec: &Spec,
@@ -220,7 +220,7 @@ pub(super) async fn note<P: NodePlatform>(
 }
 
 /// The steward's part of a round.
-pub(super) async fn follow<P: NodePlatform>(
+pub(in crate::mirror) async fn follow<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     source: &Source,
@@ -234,7 +234,7 @@ pub(super) async fn follow<P: NodePlatform>(
 }
 
 /// The last copy before a promotion. Returns a note if only the operator can remove its obstacle.
-pub(super) async fn copy_last<P: NodePlatform>(
+pub(in crate::mirror) async fn copy_last<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     mirror: (&str, &Link),
     source: &Source,
@@ -406,7 +406,7 @@ async fn write<P: NodePlatform>(
 }
 
 /// Serves a call of [`write()`].
-pub(super) async fn append<P: NodePlatform>(
+pub(in crate::mirror) async fn append<P: NodePlatform>(
     mirrors: Rc<Mirrors<P>>,
     _: String,
     key: PartitionKey,

@@ -19,17 +19,17 @@ use millrace_net::kafka::messages::{
 };
 use uuid::Uuid;
 
-use super::{
-    client::source::{self, Source},
-    model::{
-        error::MirrorError,
-        keep,
-        selection::Selection,
-        stored::{Copied, Link},
-    },
-};
 use crate::{
     config::{Alterable, BACKUP, check_mirrored, registry::find_topic_setting},
+    mirror::{
+        client::source::{self, Source},
+        model::{
+            error::MirrorError,
+            keep,
+            selection::Selection,
+            stored::{Copied, Link},
+        },
+    },
     node::controller::awaited_founders,
     shard::{context::Context, topics::is_internal},
 };
@@ -63,13 +63,13 @@ const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
 /// Numbers of DescribeConfigs: the resource type, and the source of a value that nobody has set.
 const TOPIC: i8 = 2;
-pub(super) const DEFAULT: i8 = 5;
+pub(in crate::mirror) const DEFAULT: i8 = 5;
 /// Topics in one request for settings.
 const DESCRIBED_AT_ONCE: usize = 200;
 
 /// A topic of the source.
 #[derive(Clone, Debug)]
-pub(super) struct Original {
+pub(in crate::mirror) struct Original {
     pub name: String,
     pub id: Uuid,
     pub partitions: usize,
@@ -80,7 +80,7 @@ pub(super) struct Original {
 
 /// What the source has for a mirror.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(in crate::mirror) struct Survey {
     pub cluster_id: String,
     pub topics: Vec<Original>,
     /// Why topics that are chosen cannot be copied.
@@ -123,7 +123,7 @@ fn under_current_names(settings: &[DescribeConfigsResourceResult]) -> Vec<Descri
 
 impl Survey {
     /// Reads the topics that `selection` chooses, and those that have `copies`.
-    pub(super) async fn take(
+    pub(in crate::mirror) async fn take(
         source: &Source,
         (mirror, cluster_id): (&str, Option<&str>),
         selection: &Selection,
@@ -227,14 +227,14 @@ impl Survey {
     }
 
     /// Adapts the settings of all topics to the mirror's `--keep`, and to what reversed topics have of their own.
-    pub(super) fn keep<H: Host>(&mut self, context: &Context<H>, link: &Link) {
+    pub(in crate::mirror) fn keep<H: Host>(&mut self, context: &Context<H>, link: &Link) {
         for topic in &mut self.topics {
             keep::adjust(context, link, (&topic.name, &mut topic.settings));
         }
     }
 
     /// The names of the compacted topics.
-    pub(super) fn compacted(&self) -> Vec<String> {
+    pub(in crate::mirror) fn compacted(&self) -> Vec<String> {
         let is_compacted = |topic: &&Original| {
             let policy = topic.settings.get("cleanup.policy").and_then(Option::as_ref);
             policy.is_some_and(|policy| policy.contains("compact"))
@@ -243,7 +243,7 @@ impl Survey {
     }
 
     /// A sentence for each setting that is not copied.
-    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+    pub(in crate::mirror) fn notes(&self) -> impl Iterator<Item = String> {
         self.left_out.iter().map(|(setting, (topic, count))| match count - 1 {
             0 => format!("the setting {setting} of topic {topic} is not copied"),
             others => format!("the setting {setting} of topic {topic} and {others} more is not copied"),
@@ -253,7 +253,7 @@ impl Survey {
 
 impl Original {
     /// The records that create its copy, with the id `id`.
-    pub(super) fn create(
+    pub(in crate::mirror) fn create(
         &self,
         (defaults, image): (&Defaults, &Image),
         mirror: &str,
@@ -278,7 +278,7 @@ impl Original {
     }
 
     /// Adds the settings that its copy has of its own, such as `min.insync.replicas`.
-    pub(super) fn with_own_settings(&self, image: &Image) -> Self {
+    pub(in crate::mirror) fn with_own_settings(&self, image: &Image) -> Self {
         let mut all = self.clone();
         for (name, value) in image.configs(&ConfigResource::Topic(self.name.clone())) {
             all.settings.entry(name.into()).or_insert_with(|| Some(value.into()));
@@ -292,7 +292,7 @@ impl Original {
     }
 
     /// The records that create its copy, or bring the copy's partitions and settings up to date.
-    pub(super) fn follow(
+    pub(in crate::mirror) fn follow(
         &self,
         (defaults, image): (&Defaults, &Image),
         mirror: &str,

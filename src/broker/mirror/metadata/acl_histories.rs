@@ -13,11 +13,11 @@ use super::{
     acl_patterns::described,
     acl_plan::{Found, Site},
     acls::{self, Change, Listed},
-    model::{
-        stages::Readers,
-        stored::{self, Copied, Link, Phase, Spec},
-    },
     moved_rights::{self, Moving},
+};
+use crate::mirror::model::{
+    stages::Readers,
+    stored::{self, Copied, Link, Phase, Spec},
 };
 use Operation::{All, Describe, Read, Write};
 use ResourceType::{Group, Topic, TransactionalId};

@@ -23,8 +23,8 @@ use millrace_net::kafka::messages::{
     describe_acls::{AclDescription, DescribeAclsResource},
 };
 
-use super::{
-    acl_patterns::{Index, covered, covers, only_for, spans},
+use super::acl_patterns::{Index, covered, covers, only_for, spans};
+use crate::mirror::{
     client::source::Source,
     model::{error::MirrorError, stored},
 };
@@ -36,7 +36,7 @@ const PLACEHOLDER: &str = "User:millrace-mirror-placeholder";
 
 /// The source's ACLs.
 #[derive(Default)]
-pub(super) struct Listed {
+pub(in crate::mirror) struct Listed {
     pub has_authorizer: bool,
     pub acls: Vec<Acl>,
     /// Those that this cluster cannot enforce, each with whether it denies.
@@ -49,7 +49,7 @@ pub(super) struct Listed {
 
 /// How much of the source a mirror stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Scope {
+pub(in crate::mirror) enum Scope {
     /// The topics that it names.
     Some,
     /// All topics, in a cluster that has others too.
@@ -101,7 +101,7 @@ fn read(resource: &DescribeAclsResource, entry: &AclDescription) -> Option<Acl> 
 
 /// The ACLs that a mirror should have.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(in crate::mirror) struct Wanted {
     pub acls: BTreeSet<Acl>,
     pub notes: Vec<String>,
     /// Denials that cannot be copied. Nothing more may be allowed then, and no topic created.
@@ -109,7 +109,7 @@ pub(super) struct Wanted {
 }
 
 impl Listed {
-    pub(super) async fn read(source: &Source) -> Result<Self, MirrorError> {
+    pub(in crate::mirror) async fn read(source: &Source) -> Result<Self, MirrorError> {
         let request = DescribeAclsRequest {
             resource_type_filter: ANY_CODE,
             resource_name_filter: None,
@@ -150,7 +150,7 @@ impl Listed {
     }
 
     /// A test of whether an ACL is about somebody who may use any of `topics`.
-    pub(super) fn users(&self, topics: &BTreeSet<String>) -> impl Fn(&Acl) -> bool {
+    pub(in crate::mirror) fn users(&self, topics: &BTreeSet<String>) -> impl Fn(&Acl) -> bool {
         let users = (self.acls.iter())
             .filter(|acl| acl.permission == Permission::Allow && covered(acl, topics).next().is_some());
         let users: BTreeSet<&str> = users.map(|acl| &*acl.principal).collect();
@@ -165,7 +165,7 @@ impl Listed {
 
     /// What a mirror of `topics` gets. A denial that it has `owned` stays for as long as the source has it, and
     /// so does any ACL of a mirror of all topics.
-    pub(super) fn wanted(&self, topics: &BTreeSet<String>, owned: &BTreeSet<Acl>, scope: Scope) -> Wanted {
+    pub(in crate::mirror) fn wanted(&self, topics: &BTreeSet<String>, owned: &BTreeSet<Acl>, scope: Scope) -> Wanted {
         let mut wanted = Wanted::default();
         let is_kept = |acl: &Acl| scope == Scope::AllAmongOthers && owned.contains(acl);
         // These reach beyond the mirror's topics, and must not lose the denials that limit them.
@@ -216,13 +216,13 @@ impl Listed {
 }
 
 /// The ACLs that a mirror has created or adopted.
-pub(super) fn owned(image: &Image, mirror: &str) -> BTreeSet<Acl> {
+pub(in crate::mirror) fn owned(image: &Image, mirror: &str) -> BTreeSet<Acl> {
     BTreeSet::from_iter(image.row_keys(&rows::OWNED_ACL.of(mirror)))
 }
 
 /// A change of one ACL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(in crate::mirror) enum Change {
     Add(Acl),
     Remove(Acl),
     /// The ACL stays, and is this cluster's own.
@@ -240,13 +240,13 @@ pub(super) fn is_shared(image: &Image, mirror: &str, acl: &Acl) -> bool {
 }
 
 impl Change {
-    pub(super) fn acl(&self) -> &Acl {
+    pub(in crate::mirror) fn acl(&self) -> &Acl {
         let (Self::Add(acl) | Self::Remove(acl) | Self::Disown(acl) | Self::Create(acl) | Self::Adopt(acl, _)) = self;
         acl
     }
 
     /// `is_open` says that everybody may use a resource without ACLs.
-    pub(super) fn records(
+    pub(in crate::mirror) fn records(
         &self,
         image: &Image,
         mirror: &str,
@@ -293,7 +293,11 @@ impl Change {
 
 /// The changes that take rights away, and those that give rights, from `owned` to `wanted`. `orphans`
 /// are copies without an original: they keep their denials, and get no allows of a new topic of their name.
-pub(super) fn changes(owned: &BTreeSet<Acl>, wanted: &BTreeSet<Acl>, orphans: &BTreeSet<String>) -> [Vec<Change>; 2] {
+pub(in crate::mirror) fn changes(
+    owned: &BTreeSet<Acl>,
+    wanted: &BTreeSet<Acl>,
+    orphans: &BTreeSet<String>,
+) -> [Vec<Change>; 2] {
     let denies = |acl: &&Acl| acl.permission == Permission::Deny;
     let (denials, allows): (Vec<_>, Vec<_>) = wanted.iter().partition(denies);
     let (lifted, revoked): (Vec<_>, Vec<_>) = owned.difference(wanted).partition(denies);

@@ -16,23 +16,27 @@ use millrace_engine::host::Host;
 use super::{
     acl_plan::{Found, Plan, Site},
     acls::{Change, Listed},
-    client::source::{self, Source, Wanted as WantedOffset},
     descriptions,
     groups::{self, Ends, GroupOffset},
-    model::{
-        api::{Action, Command, Status},
-        error::{MirrorError, abridged},
-        selection::Selection,
-        stored::{self, Copied, Link, Part, Phase, Spec},
-    },
     moved_rights,
-    shared::{
-        reports::{self, OfTopic, Report},
-        state::{Mirror, Mirrors},
-    },
     topics::{Original, Survey},
 };
-use crate::node::services::NodePlatform;
+use crate::{
+    mirror::{
+        client::source::{self, Source, Wanted as WantedOffset},
+        model::{
+            api::{Action, Command, Status},
+            error::{MirrorError, abridged},
+            selection::Selection,
+            stored::{self, Copied, Link, Part, Phase, Spec},
+        },
+        shared::{
+            reports::{self, OfTopic, Report},
+            state::{Mirror, Mirrors},
+        },
+    },
+    node::services::NodePlatform,
+};
 
 /// The name by which `logging.level` filters the lines of this module.
 const LOG_TARGET: &str = "millrace_broker::mirror::steward";
@@ -46,7 +50,7 @@ const RENEWAL: Duration = Duration::from_hours(1);
 const CURRENT_PAUSE: (Duration, Duration) = (PAUSE, Duration::from_mins(10));
 
 /// Runs on the first shard until the mirror is deleted.
-pub(super) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirror) {
+pub(in crate::mirror) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirror) {
     let (context, name) = (&mirrors.context, &mirror.name);
     let (mut copied, mut renewed) = (BTreeSet::new(), context.now());
     let mut watcher = Watcher::default();
@@ -235,13 +239,17 @@ async fn watch<P: NodePlatform>(
     Ok(errors)
 }
 
-pub(super) fn site<'a, P: NodePlatform>(mirrors: &Mirrors<P>, image: &'a Image, mirror: &'a str) -> Site<'a> {
+pub(in crate::mirror) fn site<'a, P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    image: &'a Image,
+    mirror: &'a str,
+) -> Site<'a> {
     let is_open = mirrors.access.allows_without_acl;
     Site { image, mirror, is_open }
 }
 
 /// The source's groups that a spec selects.
-pub(super) async fn group_names(
+pub(in crate::mirror) async fn group_names(
     source: &Source,
     cluster_id: &str,
     spec: &Spec,
@@ -252,7 +260,7 @@ pub(super) async fn group_names(
 
 /// How the ACLs of a mirror of the surveyed topics should change, and the metadata that this was decided in; `None` if
 /// the mirror copies no ACLs.
-pub(super) async fn plan_acls<P: NodePlatform>(
+pub(in crate::mirror) async fn plan_acls<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, spec): (&str, &Spec),
     source: &Source,
@@ -303,7 +311,7 @@ pub(super) async fn plan_acls<P: NodePlatform>(
 }
 
 /// The outcome of [`follow`].
-pub(super) struct Followed {
+pub(in crate::mirror) struct Followed {
     /// The topics that the source has, and that have no error.
     pub originals: BTreeSet<String>,
     pub errors: Vec<MirrorError>,
@@ -312,7 +320,7 @@ pub(super) struct Followed {
 }
 
 /// Makes the ACLs, topics, partitions and settings here like the source's. With a part, other topics stay as they are.
-pub(super) async fn follow<P: NodePlatform>(
+pub(in crate::mirror) async fn follow<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     source: &Source,
@@ -377,7 +385,7 @@ async fn follow_acls<P: NodePlatform>(
 }
 
 /// Commits changes that were `decided` in that metadata, unless rights may have moved through another mirror since.
-pub(super) async fn change_acls<P: NodePlatform>(
+pub(in crate::mirror) async fn change_acls<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     decided: &Image,

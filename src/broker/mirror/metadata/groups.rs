@@ -17,21 +17,21 @@ use millrace_net::kafka::messages::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{
-    client::source::{Named, Source},
-    model::{
-        error::MirrorError,
-        selection::Selection,
-        stages::Readers,
-        stored::{Link, Phase},
-    },
-    shared::{
-        calls::{self, Key, Kind, Results, Subject},
-        state::Mirrors,
-    },
-};
 use crate::{
     coordinator::groups::{RequestedOffset, partition_of},
+    mirror::{
+        client::source::{Named, Source},
+        model::{
+            error::MirrorError,
+            selection::Selection,
+            stages::Readers,
+            stored::{Link, Phase},
+        },
+        shared::{
+            calls::{self, Key, Kind, Results, Subject},
+            state::Mirrors,
+        },
+    },
     node::services::NodePlatform,
     shard::topics::OFFSETS_TOPIC,
 };
@@ -39,11 +39,11 @@ use crate::{
 /// Marks a stored offset as a copy. The source's leader epochs mean nothing here, so clients get -1.
 const COPY_EPOCH: LeaderEpoch = LeaderEpoch(-2);
 /// Groups that are read or committed at the same time.
-pub(super) const AT_ONCE: usize = 32;
+pub(in crate::mirror) const AT_ONCE: usize = 32;
 
 /// A group's offset in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct GroupOffset {
+pub(in crate::mirror) struct GroupOffset {
     group: String,
     is_share: bool,
     /// No member of the group reads the topic at the source.
@@ -55,7 +55,7 @@ pub(super) struct GroupOffset {
 
 /// What became of an offset.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Outcome {
+pub(in crate::mirror) enum Outcome {
     Committed,
     /// The group reads the partition here: it has members or has read further, and has an offset of its own.
     Moved,
@@ -64,10 +64,10 @@ pub(super) enum Outcome {
 }
 
 /// The copies that offsets are wanted for, by the source's names, each with its high watermark.
-pub(super) type Ends = BTreeMap<Named, (PartitionKey, i64)>;
+pub(in crate::mirror) type Ends = BTreeMap<Named, (PartitionKey, i64)>;
 
 /// The chosen groups, each with its coordinator.
-pub(super) async fn list(
+pub(in crate::mirror) async fn list(
     source: &Source,
     cluster_id: &str,
     selection: &Selection,
@@ -100,7 +100,7 @@ pub(super) async fn list(
 }
 
 /// A group's offsets at the source in the wanted topics, with their metadata. `is_last` waits for open transactions.
-pub(super) async fn read(
+pub(in crate::mirror) async fn read(
     source: &Source,
     (broker, group): &(i32, ListedGroup),
     is_wanted: &impl Fn(&str) -> bool,
@@ -162,7 +162,7 @@ pub(super) async fn read(
 }
 
 /// The chosen groups that have offsets in these topics at the source.
-pub(super) async fn readers(
+pub(in crate::mirror) async fn readers(
     source: &Source,
     (cluster_id, selection): (&str, &Selection),
     topics: &BTreeSet<String>,
@@ -172,7 +172,7 @@ pub(super) async fn readers(
 }
 
 /// As [`readers`], of groups that are listed already.
-pub(super) async fn readers_among(
+pub(in crate::mirror) async fn readers_among(
     source: &Source,
     groups: &[(i32, ListedGroup)],
     topics: &BTreeSet<String>,
@@ -240,7 +240,7 @@ async fn assigned(source: &Source, (broker, group): &(i32, ListedGroup)) -> Opti
 
 /// The outcome of one round.
 #[derive(Default)]
-pub(super) struct Round {
+pub(in crate::mirror) struct Round {
     /// The offsets that the groups here have from the source.
     pub copied: BTreeSet<GroupOffset>,
     /// The groups of the source that have offsets in these copies.
@@ -251,7 +251,7 @@ pub(super) struct Round {
 
 /// Commits the source's offsets here, at most up to `ends`, except those that are `copied` already.
 /// Runs on the first shard.
-pub(super) async fn copy<P: NodePlatform>(
+pub(in crate::mirror) async fn copy<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     source: &Source,
@@ -336,7 +336,7 @@ pub(super) async fn copy<P: NodePlatform>(
 }
 
 /// Serves a call with offsets of groups that this node coordinates.
-pub(super) async fn commit<P: NodePlatform>(
+pub(in crate::mirror) async fn commit<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     subject: Subject,
     offsets: Vec<GroupOffset>,
@@ -365,7 +365,7 @@ fn refusal(error: GroupError) -> MirrorError {
 
 /// Where a group's offset in this cluster comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(in crate::mirror) enum Origin {
     Copied,
     /// A client may have committed it while the topic was this cluster's own, so the source's counts as newer.
     BeforeReversal,

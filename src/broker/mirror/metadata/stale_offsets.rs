@@ -16,21 +16,25 @@ use millrace_engine::sync::concurrently;
 use millrace_net::kafka::messages::{FindCoordinatorRequest, list_groups::ListedGroup};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    client::source::Source,
-    groups::{self, AT_ONCE, Origin},
-    model::{
-        error::{MirrorError, abridged},
-        selection::Selection,
-        stages::Readers,
-        stored::{Link, Part},
+use super::groups::{self, AT_ONCE, Origin};
+use crate::{
+    coordinator::groups::partition_of,
+    mirror::{
+        client::source::Source,
+        model::{
+            error::{MirrorError, abridged},
+            selection::Selection,
+            stages::Readers,
+            stored::{Link, Part},
+        },
+        shared::{
+            calls::{self, Kind, Results, Subject},
+            state::Mirrors,
+        },
     },
-    shared::{
-        calls::{self, Kind, Results, Subject},
-        state::Mirrors,
-    },
+    node::services::NodePlatform,
+    shard::topics::OFFSETS_TOPIC,
 };
-use crate::{coordinator::groups::partition_of, node::services::NodePlatform, shard::topics::OFFSETS_TOPIC};
 
 /// The name by which `logging.level` filters the lines of this module.
 const LOG_TARGET: &str = "millrace_broker::mirror::stale_offsets";
@@ -42,7 +46,7 @@ type Page = (BTreeMap<String, Held>, bool);
 
 /// The copies in which a group has offsets that no client of those copies has committed.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Held {
+pub(in crate::mirror) struct Held {
     copied: BTreeSet<String>,
     /// The offsets are older than a reversal, or are a share group's, whose origin is not stored.
     other: BTreeSet<String>,
@@ -79,7 +83,7 @@ impl Held {
 
 /// Deletes the copied offsets of groups that no longer have any in that topic at the source. `readers` is what the
 /// source has listed. Returns the notes of the promotion.
-pub(super) async fn remove<P: NodePlatform>(
+pub(in crate::mirror) async fn remove<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     source: &Source,
@@ -168,7 +172,7 @@ async fn topics_at(source: &Source, group: &str) -> Result<BTreeSet<String>, Mir
 }
 
 /// Serves a call with partitions of the groups' topic that this node leads, each with the last group of the page before.
-pub(super) async fn held<P: NodePlatform>(
+pub(in crate::mirror) async fn held<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     subject: Subject,
     partitions: Vec<(u32, Option<String>)>,
@@ -206,7 +210,7 @@ fn first_page(all: BTreeMap<String, Held>) -> Page {
 
 /// Serves a call with groups that this node coordinates, each with the topics whose copied offsets it loses. The
 /// result is false for a group with members, which own its offsets.
-pub(super) async fn forget<P: NodePlatform>(
+pub(in crate::mirror) async fn forget<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     subject: Subject,
     items: Vec<(String, BTreeSet<String>)>,

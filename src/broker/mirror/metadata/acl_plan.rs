@@ -18,17 +18,19 @@ use millrace_cluster::{
 use super::{
     acl_patterns::{Index, covered, described, is_any, is_wide, only_for, rights_to, within},
     acls::{self, Change, Listed, Scope, is_placeholder},
-    model::{
+    moved_rights,
+};
+use crate::{
+    mirror::model::{
         error::MirrorError,
         stored::{self, Copied},
     },
-    moved_rights,
+    shard::topics::is_internal,
 };
-use crate::shard::topics::is_internal;
 
 /// A mirror in this cluster.
 #[derive(Clone, Copy)]
-pub(super) struct Site<'a> {
+pub(in crate::mirror) struct Site<'a> {
     pub image: &'a Image,
     pub mirror: &'a str,
     /// Everybody may use a resource without ACLs.
@@ -36,7 +38,7 @@ pub(super) struct Site<'a> {
 }
 
 /// What the source has for a mirror.
-pub(super) struct Found {
+pub(in crate::mirror) struct Found {
     pub listed: Listed,
     /// The mirror selects all topics.
     pub is_all: bool,
@@ -47,7 +49,7 @@ pub(super) struct Found {
 }
 
 #[derive(Default)]
-pub(super) struct Plan {
+pub(in crate::mirror) struct Plan {
     /// The ACLs that the mirror will have.
     pub count: usize,
     /// Each needs all changes of the earlier ones. Only the last gives rights, and it needs `errors` to be empty.
@@ -175,7 +177,7 @@ impl Site<'_> {
         (self.image.topics()).all(|topic| is_shared(&topic.name) || is_copy(&topic.id))
     }
 
-    pub(super) fn plan(self, found: &Found) -> Plan {
+    pub(in crate::mirror) fn plan(self, found: &Found) -> Plan {
         let (image, mirror, copies) = (self.image, self.mirror, self.copies());
         let (topics, orphans) = (&copies | &found.topics, &copies - &found.topics);
         let scope = match (found.is_all, self.is_alone()) {
@@ -256,7 +258,7 @@ impl Site<'_> {
     }
 
     /// Those of `names` that no ACL of the source is about, and that are not open to everybody here.
-    pub(super) fn closed_only_here(
+    pub(in crate::mirror) fn closed_only_here(
         self,
         listed: &Listed,
         resource: ResourceType,
@@ -270,7 +272,7 @@ impl Site<'_> {
 
     /// What becomes of a mirror's ACLs once its copies are deleted. Moved rights and adopted ACLs stay. So do those
     /// that are about anything which may still be there, if the cluster is open without them.
-    pub(super) fn parting(self) -> [Vec<Change>; 4] {
+    pub(in crate::mirror) fn parting(self) -> [Vec<Change>; 4] {
         let (image, none) = (self.image, BTreeSet::new());
         let topics = image.topics().map(|topic| topic.name.clone()).collect();
         let guards = |acl: &Acl| acl.resource != ResourceType::Topic || covered(acl, &topics).next().is_some();
@@ -289,7 +291,7 @@ impl Site<'_> {
     }
 
     /// Makes this cluster's ACLs follow the cluster that has `copied` them, so that a switch back undoes no revocation.
-    pub(super) fn adoptions(self, copied: &BTreeSet<Acl>) -> Vec<Change> {
+    pub(in crate::mirror) fn adoptions(self, copied: &BTreeSet<Acl>) -> Vec<Change> {
         let (topics, mirrors) = (self.copies(), stored::names(self.image));
         let owned = BTreeSet::from_iter(mirrors.iter().flat_map(|mirror| acls::owned(self.image, mirror)));
         let adoption = |acl: &Acl| {

@@ -12,11 +12,8 @@ use millrace_cluster::{
 };
 use uuid::Uuid;
 
-use super::{
-    acl_patterns::{Index, all_rights, covered, is_any, matching, rights_to},
-    model::stages::Readers,
-};
-use crate::shard::topics::is_internal;
+use super::acl_patterns::{Index, all_rights, covered, is_any, matching, rights_to};
+use crate::{mirror::model::stages::Readers, shard::topics::is_internal};
 
 /// Topics with which one right is stored. It ends with the last of them; more would multiply the rows.
 const HOLDERS_MAX: usize = 4;
@@ -78,7 +75,7 @@ impl<'a> Users<'a> {
 }
 
 /// Copies that are about to become writable.
-pub(super) struct Moving {
+pub(in crate::mirror) struct Moving {
     pub topics: BTreeSet<String>,
     /// The groups that have offsets in them.
     pub readers: Readers,
@@ -140,7 +137,7 @@ impl Moving {
     }
 
     /// The rows to store (`true`) and to remove, so that the topics hold those rights and none of an earlier attempt.
-    pub(super) fn rows(&self, image: &Image, is_open: bool) -> Vec<(Uuid, Acl, bool)> {
+    pub(in crate::mirror) fn rows(&self, image: &Image, is_open: bool) -> Vec<(Uuid, Acl, bool)> {
         let id = |topic: &String| Some(image.topic(topic)?.id);
         let held = |id: Uuid| (image.row_keys(&rows::MOVED_RIGHT.of(id)).into_iter()).map(move |right| (id, right));
         let old = BTreeSet::from_iter(self.topics.iter().filter_map(id).flat_map(held));
