@@ -7,11 +7,7 @@
 //! - [`shared`] has the state and the calls that tasks and commands share.
 //! - [`records`] has the copying and verifying of records, on the leaders of their partitions.
 //! - [`metadata`] has the copying of ACLs, topics, group offsets and rkyv descriptions.
-//!
-//! Any node runs the [`commands`], such as [`create`], [`status`], [`promote`], [`failover`] and
-//! [`reverse`]. A [`switch`] judges the [`readiness`] of the copies, stores the [`rights`] that
-//! move, and may [`freeze`] the source. The dry run and a promotion name the [`lockouts`] that
-//! copying cannot prevent.
+//! - [`admin`] has the commands that manage mirrors.
 //!
 //! [`service`] starts the tasks and serves the calls of other nodes.
 //!
@@ -23,24 +19,14 @@
 //!   any other. So a command or a former steward that is late changes nothing.
 //! - A command keeps no state of its own, and can be repeated on any node after any of its steps.
 
+mod admin;
 mod client;
-mod commands;
-mod create;
-mod failover;
-mod freeze;
 mod history;
-mod lockouts;
 mod metadata;
 mod model;
-mod promote;
-mod readiness;
 mod records;
-mod reverse;
-mod rights;
 mod service;
 mod shared;
-mod status;
-mod switch;
 
-pub use self::{model::api, shared::state::Mirrors, status::Stats};
+pub use self::{admin::status::Stats, model::api, shared::state::Mirrors};
 pub(crate) use self::{service::start, shared::state::AccessControl};

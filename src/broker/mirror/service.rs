@@ -8,7 +8,7 @@ use millrace_cluster::metadata::Image;
 use millrace_engine::{host::Host, sync::concurrently};
 
 use super::{
-    create,
+    admin::create,
     metadata::{descriptions, groups, stale_offsets, steward},
     model::stored,
     records::{fetcher, verify},

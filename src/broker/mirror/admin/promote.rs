@@ -13,29 +13,33 @@ use futures_lite::future;
 use millrace_engine::host::Host;
 
 use super::{
-    client::source::{self, Source, Wanted},
     freeze, lockouts,
-    metadata::{
-        descriptions,
-        groups::{self, Ends},
-        stale_offsets, steward,
-    },
-    model::{
-        api::{Action, Bundle, Command, Stage, Switch, TopicEnds},
-        error::{MirrorError, abridged},
-        selection::Selection,
-        stages::{self, Readers},
-        stored::{self, Copied, Link, Part, Phase},
-    },
     readiness::{FREEZE_LAG_MS, check_none, check_sound, check_whole, each},
     rights,
-    shared::{
-        reports::{self, Report},
-        state::Mirrors,
-    },
     switch::{store_switch_offsets, switch_of, wait_for},
 };
-use crate::node::services::NodePlatform;
+use crate::{
+    mirror::{
+        client::source::{self, Source, Wanted},
+        metadata::{
+            descriptions,
+            groups::{self, Ends},
+            stale_offsets, steward,
+        },
+        model::{
+            api::{Action, Bundle, Command, Stage, Switch, TopicEnds},
+            error::{MirrorError, abridged},
+            selection::Selection,
+            stages::{self, Readers},
+            stored::{self, Copied, Link, Part, Phase},
+        },
+        shared::{
+            reports::{self, Report},
+            state::Mirrors,
+        },
+    },
+    node::services::NodePlatform,
+};
 
 /// The name by which `logging.level` filters the lines of this module.
 const LOG_TARGET: &str = "millrace_broker::mirror::promote";

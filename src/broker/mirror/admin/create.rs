@@ -10,28 +10,30 @@ use millrace_cluster::{
 use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{DescribeClientQuotasRequest, list_groups::ListedGroup};
 
-use super::{
-    client::source::Source,
-    lockouts,
-    metadata::{
-        acls::Listed,
-        descriptions, groups, steward,
-        topics::{Original, Survey},
+use super::lockouts;
+use crate::{
+    mirror::{
+        client::source::Source,
+        metadata::{
+            acls::Listed,
+            descriptions, groups, steward,
+            topics::{Original, Survey},
+        },
+        model::{
+            api::{Bundle, Plan},
+            error::{MirrorError, abridged},
+            keep::Keeps,
+            selection::Selection,
+            stages::{self, Readers},
+            stored::{self, Copied, Link, Phase, Spec},
+        },
+        shared::{
+            calls::{self, Kind, Results},
+            state::Mirrors,
+        },
     },
-    model::{
-        api::{Bundle, Plan},
-        error::{MirrorError, abridged},
-        keep::Keeps,
-        selection::Selection,
-        stages::{self, Readers},
-        stored::{self, Copied, Link, Phase, Spec},
-    },
-    shared::{
-        calls::{self, Kind, Results},
-        state::Mirrors,
-    },
+    node::{controller, producer_ids, services::NodePlatform},
 };
-use crate::node::{controller, producer_ids, services::NodePlatform};
 
 fn check_spec(spec: &Spec) -> Result<(), MirrorError> {
     let reason = if spec.topics.is_empty() && spec.patterns.is_empty() && !spec.is_all {
@@ -47,7 +49,7 @@ fn check_spec(spec: &Spec) -> Result<(), MirrorError> {
 }
 
 /// Creates a mirror, or changes the spec of one that copies or is paused.
-pub(super) async fn create<P: NodePlatform>(
+pub(in crate::mirror) async fn create<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     name: &str,
     spec: Spec,
@@ -292,7 +294,7 @@ pub(super) async fn check_nodes<P: NodePlatform>(
 }
 
 /// Serves a call of [`check_nodes`].
-pub(super) async fn reach<P: NodePlatform>(
+pub(in crate::mirror) async fn reach<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (brokers, client_file, cluster_id): (String, Option<String>, String),
 ) -> Result<(), MirrorError> {

@@ -11,26 +11,31 @@ use millrace_layout::TOPIC as DESCRIPTIONS;
 use uuid::Uuid;
 
 use super::{
-    client::source::{self, Source},
     create,
     freeze::{admit, freeze},
-    history::{
-        aborts,
-        surplus::{self, Reversal},
-    },
-    model::{
-        api::{Action, Command, Cursor, History, Switch, TopicEnds},
-        error::{MirrorError, abridged},
-        keep::{self, Keeps},
-        selection::Selection,
-        stored::{Copied, Link, Phase, Spec},
-    },
-    records::verify,
     rights,
-    shared::{reports, state::Mirrors},
     switch::switch_of,
 };
-use crate::{node::services::NodePlatform, shard::topics::is_internal};
+use crate::{
+    mirror::{
+        client::source::{self, Source},
+        history::{
+            aborts,
+            surplus::{self, Reversal},
+        },
+        model::{
+            api::{Action, Command, Cursor, History, Switch, TopicEnds},
+            error::{MirrorError, abridged},
+            keep::{self, Keeps},
+            selection::Selection,
+            stored::{Copied, Link, Phase, Spec},
+        },
+        records::verify,
+        shared::{reports, state::Mirrors},
+    },
+    node::services::NodePlatform,
+    shard::topics::is_internal,
+};
 
 /// The source's id in a copy whose original is gone. No topic has this id, so the copy is kept as it is.
 const DELETED: Uuid = Uuid::max();

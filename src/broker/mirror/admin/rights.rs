@@ -10,19 +10,21 @@ use millrace_cluster::{
     },
 };
 
-use super::{
-    client::source::Source,
-    metadata::{acls, groups, moved_rights::Moving, steward},
-    model::{
-        api::Bundle,
-        error::MirrorError,
-        selection::Selection,
-        stages::Readers,
-        stored::{Copied, Link, Part, Spec},
+use crate::{
+    mirror::{
+        client::source::Source,
+        metadata::{acls, groups, moved_rights::Moving, steward},
+        model::{
+            api::Bundle,
+            error::MirrorError,
+            selection::Selection,
+            stages::Readers,
+            stored::{Copied, Link, Part, Spec},
+        },
+        shared::state::Mirrors,
     },
-    shared::state::Mirrors,
+    node::services::NodePlatform,
 };
-use crate::node::services::NodePlatform;
 
 /// Stores the rights that move with copies, before those become writable. Returns the topics, and with an authorizer
 /// their groups. A failover has no `source`.

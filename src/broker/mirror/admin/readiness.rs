@@ -1,6 +1,6 @@
 //! Whether copies are ready for a switch, by the reports of their leaders.
 
-use super::{
+use crate::mirror::{
     model::{api::TopicEnds, error::MirrorError, stored::Copied},
     shared::reports::Report,
 };

@@ -12,13 +12,16 @@ use millrace_net::kafka::messages::{
     DescribeConfigsRequest, DescribeUserScramCredentialsRequest, describe_configs::DescribeConfigsResource,
 };
 
-use super::{
-    client::source::Source,
-    metadata::{acl_plan::Site, acls::Listed, steward, topics::DEFAULT},
-    model::{api::Bundle, error::abridged, stored::Spec},
-    shared::state::Mirrors,
+use crate::{
+    config::dynamic_value,
+    mirror::{
+        client::source::Source,
+        metadata::{acl_plan::Site, acls::Listed, steward, topics::DEFAULT},
+        model::{api::Bundle, error::abridged, stored::Spec},
+        shared::state::Mirrors,
+    },
+    node::services::NodePlatform,
 };
-use crate::{config::dynamic_value, node::services::NodePlatform};
 
 /// The resource type of a broker in DescribeConfigs.
 const BROKER: i8 = 4;

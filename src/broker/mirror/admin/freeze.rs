@@ -9,17 +9,21 @@ use millrace_cluster::metadata::{Image, STAGES_LEVEL, mirror::WriteGuard, rows};
 use uuid::Uuid;
 
 use super::{
-    client::source::{self, Source},
-    model::{
-        api::TopicEnds,
-        error::MirrorError,
-        stored::{self, Copied, Link, Phase, Spec},
-    },
     readiness::{check_closed, ends_of},
-    shared::state::Mirrors,
     switch::{forget_moved, wait_for},
 };
-use crate::node::services::NodePlatform;
+use crate::{
+    mirror::{
+        client::source::{self, Source},
+        model::{
+            api::TopicEnds,
+            error::MirrorError,
+            stored::{self, Copied, Link, Phase, Spec},
+        },
+        shared::state::Mirrors,
+    },
+    node::services::NodePlatform,
+};
 
 /// Who asks: the name of the mirror, the id of its cluster, and the version of that cluster's metadata in which it has
 /// decided to.

@@ -5,22 +5,26 @@ use std::ops::Range;
 use millrace_engine::PartitionKey;
 
 use super::{
-    history::aborts,
-    model::{
-        api::Switch,
-        error::MirrorError,
-        stored::{Copied, Link, Phase},
-    },
     readiness::{FREEZE_LAG_MS, check_closed, check_settled},
     rights,
-    shared::{
-        missing::{self, Finding},
-        reports::{self, Report},
-        state::Mirrors,
-    },
     switch::{store_switch_offsets, switch_of, wait_for},
 };
-use crate::node::services::NodePlatform;
+use crate::{
+    mirror::{
+        history::aborts,
+        model::{
+            api::Switch,
+            error::MirrorError,
+            stored::{Copied, Link, Phase},
+        },
+        shared::{
+            missing::{self, Finding},
+            reports::{self, Report},
+            state::Mirrors,
+        },
+    },
+    node::services::NodePlatform,
+};
 
 /// Makes the copies writable without the source.
 pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<Switch, MirrorError> {

@@ -4,20 +4,22 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use millrace_cluster::{metadata::rows, raft::Quorum};
 
-use super::{
-    model::{
-        api::{Status, TopicEnds, TopicStatus},
-        error::{MirrorError, abridged},
-        stored::{self, Copied, Link, Phase},
+use crate::{
+    mirror::{
+        model::{
+            api::{Status, TopicEnds, TopicStatus},
+            error::{MirrorError, abridged},
+            stored::{self, Copied, Link, Phase},
+        },
+        shared::{
+            calls::{self, Kind, Results},
+            missing,
+            reports::{self, Report},
+            state::{Mirror, Mirrors},
+        },
     },
-    shared::{
-        calls::{self, Kind, Results},
-        missing,
-        reports::{self, Report},
-        state::{Mirror, Mirrors},
-    },
+    node::services::NodePlatform,
 };
-use crate::node::services::NodePlatform;
 
 /// One shard's part of a mirror.
 #[derive(Clone, Debug, Default)]

@@ -10,26 +10,25 @@ use millrace_engine::host::Host;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{
-    create, failover, freeze,
-    metadata::{
-        acls::{self, Change},
-        steward,
-        topics::Survey,
+use super::{create, failover, freeze, promote, reverse, status, switch};
+use crate::{
+    mirror::{
+        metadata::{
+            acls::{self, Change},
+            steward,
+            topics::Survey,
+        },
+        model::{
+            api::{Action, Command, Refusal},
+            error::MirrorError,
+            selection::Selection,
+            stored::{self, Copied, Link, Phase, Spec},
+        },
+        records::verify,
+        shared::state::Mirrors,
     },
-    model::{
-        api::{Action, Command, Refusal},
-        error::MirrorError,
-        selection::Selection,
-        stored::{self, Copied, Link, Phase, Spec},
-    },
-    promote,
-    records::verify,
-    reverse,
-    shared::state::Mirrors,
-    status, switch,
+    node::{controller::CaughtUp, services::NodePlatform},
 };
-use crate::node::{controller::CaughtUp, services::NodePlatform};
 
 impl<P: NodePlatform> Mirrors<P> {
     /// Runs a command, whose sender's rights are checked. It goes on if the sender hangs up.

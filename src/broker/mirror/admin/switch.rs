@@ -5,16 +5,18 @@ use std::time::Duration;
 use millrace_cluster::metadata::rows;
 use uuid::Uuid;
 
-use super::{
-    model::{
-        api::{Switch, TopicEnds},
-        error::MirrorError,
-        stored::{Copied, Link, Part},
+use super::readiness::{Reports, ends_of};
+use crate::{
+    mirror::{
+        model::{
+            api::{Switch, TopicEnds},
+            error::MirrorError,
+            stored::{Copied, Link, Part},
+        },
+        shared::{missing, reports, state::Mirrors},
     },
-    readiness::{Reports, ends_of},
-    shared::{missing, reports, state::Mirrors},
+    node::services::NodePlatform,
 };
-use crate::node::services::NodePlatform;
 
 /// Time that one attempt waits for logs to stand still, and between its looks.
 const SETTLING: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(20));
