@@ -9,13 +9,14 @@ import re
 import subprocess
 
 import pytest
-from acls import CLUSTER_DENIED, TOPIC_DENIED, Secured, wait_for_audit
+from acls import ADMIN, CLUSTER_DENIED, TOPIC_DENIED, Secured, wait_for_audit
 from conftest import BINARY, clean_environment, free_port
 from frozen_folders import PREVIOUS, needs_previous
 from frozen_protocol import broker_without_admin_command
 from group_requests import APIS, GroupClient
 from kafka_messages import ALL, Api, Field
 from monitoring import samples
+from share_requests import RELEASE, Queue
 from tiering import TIERED, Store, Topic
 from transaction_requests import ERRORS, OK, Writer, wait
 
@@ -268,3 +269,26 @@ def test_only_listed_entries_of_the_named_topic_are_read_or_dismissed(make_broke
         assert read("secret", path) == OK != read("t", path)
         for other in ("notes", "set-aside/secret/../../notes", str(folder / "notes")):
             assert OK not in (read("secret", other), send(client, "set_aside_entries", {"dismiss": {"path": other}}))
+
+
+def test_the_counts_of_jobs_need_describe_on_the_group_and_the_topic(make_broker, tmp_path):
+    secured = Secured(make_broker, tmp_path)
+    secured.allow("all", "--group", "other")
+    login = tuple(ADMIN.values())
+    queue = Queue(secured.broker.bootstrap, partitions=2, topic="t", login=login, share_retry_backoff_ms=3_600_000).assigned()
+    queue.add(1)
+    worker = queue.worker(login)
+    assert worker.take() == [(0, 0, 1)]
+    assert worker.acknowledge((0, 0, RELEASE)) == OK
+    with connect(secured.broker, ("alice", "a")) as alice:
+        def topics(group):
+            assert send(alice, "jobs", {"group": group}) == OK
+            return [found["topic"] for found in json.loads(alice.response.Result)]
+
+        assert send(alice, "jobs", {"group": queue.group}) == "GROUP_AUTHORIZATION_FAILED"
+        secured.allow("describe", "--group", queue.group)
+        assert topics(queue.group) == []
+        secured.allow("describe", "--topic", "t")
+        assert topics(queue.group) == ["t"]
+        assert topics("other") == []
+    queue.close()

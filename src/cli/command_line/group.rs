@@ -1,5 +1,6 @@
 //! `millrace group`: groups of all types, their members and offsets.
 
+mod jobs;
 mod list;
 mod modern;
 pub(super) mod seek;
@@ -8,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use clap::Subcommand;
+use millrace_broker::share::partitions::jobs::Jobs;
 use millrace_client::requests::{
     ClientError, Cluster, assignors,
     attempts::Attempts,
@@ -128,6 +130,9 @@ struct Described {
     /// `None` for a streams group.
     members: Option<Vec<Member>>,
     partitions: Vec<Partition>,
+    /// Only a share group has these.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jobs: Option<Jobs>,
 }
 
 #[derive(Serialize)]
@@ -294,6 +299,7 @@ fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, Clie
         assignor: found.protocol_data.to_string(),
         members: Some(members.collect()),
         partitions: partitions(cluster, &positions, assigned, false)?,
+        jobs: None,
     })
 }
 
@@ -420,6 +426,12 @@ impl Described {
                 _ => ["topic", "partition", "committed", "log end", "lag", "member"],
             };
             text += &format!("\n{}", table(head, &rows));
+        }
+        if let Some(jobs) = self.jobs.filter(|jobs| *jobs != Jobs::default()) {
+            text += &format!(
+                "\njobs: {} delayed, {} in backoff, {} given up\n",
+                jobs.delayed, jobs.in_backoff, jobs.given_up
+            );
         }
         text
     }

@@ -17,6 +17,7 @@ mod group_copies;
 mod groups;
 mod history;
 mod http;
+mod jobs;
 mod load;
 mod mirrors;
 mod nodes;

@@ -13,6 +13,7 @@ use millrace_broker::{
         service::Service,
     },
     replication::calls::Channel,
+    share::partitions::jobs::TopicJobs,
 };
 use millrace_cluster::{
     controller::slow_disks,
@@ -29,10 +30,11 @@ use super::{
         query::Query,
         reply::{Reply, json},
     },
+    jobs,
     load::{self, Load},
-    nodes::Unanswered,
+    nodes::{Gathered, Unanswered},
     questions::Question,
-    replicas,
+    replicas::{self, Partial},
     saturation::Saturation,
     viewer::Viewer,
 };
@@ -89,6 +91,8 @@ pub(super) struct NodeSummary {
     set_aside: Option<usize>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     saturation: Option<Saturation>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    jobs: Vec<TopicJobs>,
 }
 
 pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
@@ -101,7 +105,8 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
             service.tiering().store_problem(),
         )
     });
-    let ((all, saturation), (sample, of_shards)) = futures_lite::future::zip(
+    let of_shards = futures_lite::future::zip(of_shards, jobs::of_node(console, viewer));
+    let ((all, saturation), (sample, (of_shards, jobs))) = futures_lite::future::zip(
         futures_lite::future::zip(replicas::all(console, &viewer.view), Saturation::of(console, viewer)),
         futures_lite::future::zip(load::sample(console), of_shards),
     )
@@ -131,6 +136,7 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         upload_problems,
         set_aside: set_aside.filter(|count| *count > 0),
         saturation,
+        jobs,
     })
 }
 
@@ -284,16 +290,25 @@ fn storage_problems(census: &Census, summaries: &BTreeMap<NodeId, &NodeSummary>)
     problems
 }
 
+async fn gather(console: &Rc<Console>, viewer: &Viewer) -> Rc<Gathered<Partial<NodeSummary>>> {
+    let question = Question::Summary {
+        visitor: viewer.visitor(),
+    };
+    let ask = async || console.ask_all(&viewer.view, Channel::ConsoleState, &question).await;
+    console.summaries.get(question.clone(), ask).await
+}
+
+/// The jobs of a share group on all nodes that respond.
+pub(super) async fn jobs_of(console: &Rc<Console>, viewer: &Viewer, group: &str) -> Vec<TopicJobs> {
+    let gathered = gather(console, viewer).await;
+    let reports = gathered.answers.iter().flat_map(|(_, answer)| &answer.found.jobs);
+    jobs::visible(viewer, reports.filter(|jobs| jobs.group == group).cloned())
+}
+
 pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Query) -> Reply {
     query.finish()?;
-    let (view, question) = (
-        &viewer.view,
-        Question::Summary {
-            visitor: viewer.visitor(),
-        },
-    );
-    let ask = async || console.ask_all(view, Channel::ConsoleState, &question).await;
-    let gathered = console.summaries.get(question.clone(), ask).await;
+    let view = &viewer.view;
+    let gathered = gather(console, viewer).await;
     let quorum_leader = console
         .monitor
         .ask(|service| async move { (service.node.coordinator().controller.quorum).with(|quorum| quorum.leader()) });
@@ -335,6 +350,8 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
     for (node, summary) in &summaries {
         problems.extend(summary.saturation.as_ref().map(|saturation| saturation.problem(*node)));
     }
+    let jobs = jobs::visible(viewer, summaries.values().flat_map(|summary| &summary.jobs).cloned());
+    problems.extend(jobs::problems(&jobs));
     let tables = summaries
         .iter()
         .map(|(node, summary)| (node.0, &summary.near_limits[..]));

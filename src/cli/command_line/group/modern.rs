@@ -69,6 +69,7 @@ macro_rules! described {
             assignor: $found.assignor_name.to_string(),
             members: Some(members.collect()),
             partitions: partitions($cluster, &$positions, assigned, $group_type == SHARE)?,
+            jobs: None,
         }
     }};
 }
@@ -118,7 +119,9 @@ pub(super) fn describe_shared(cluster: &mut Cluster, group: &ByteString) -> Resu
         return Ok(None);
     };
     let positions = start_positions(cluster, group)?;
-    Ok(Some(described!(cluster, found, SHARE, positions)))
+    let mut described = described!(cluster, found, SHARE, positions);
+    described.jobs = super::jobs::ask(cluster, group)?;
+    Ok(Some(described))
 }
 
 /// `None` if there is no such streams group. Its members stay unknown, because only StreamsGroupDescribe has them.
@@ -137,6 +140,7 @@ pub(super) fn describe_streams(cluster: &mut Cluster, group: &ByteString) -> Res
         assignor: String::new(),
         members: None,
         partitions: partitions(cluster, &positions, Assigned::new(), false)?,
+        jobs: None,
     }))
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use futures_lite::future::zip;
-use millrace_broker::{coordinator::groups::partition_of, shard::topics::OFFSETS_TOPIC};
+use millrace_broker::{coordinator::groups::partition_of, shard::topics::OFFSETS_TOPIC, share::partitions::jobs::Jobs};
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     group::modern::GroupType,
@@ -21,7 +21,9 @@ use crate::console::{
         query::Query,
         reply::{Failure, Reply, json},
     },
+    jobs,
     nodes::Unanswered,
+    overview,
     replicas::{self, HighWatermarks},
     viewer::Viewer,
 };
@@ -46,6 +48,9 @@ struct Group<'a> {
     epoch: Option<i32>,
     #[serde(flatten)]
     lag: Lag,
+    /// Only a share group has these.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jobs: Option<Jobs>,
     topics: Vec<TopicLag<'a>>,
     /// `None` if ACLs hide the members.
     members_total: Option<usize>,
@@ -98,6 +103,12 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
     }
     let (_, group) = answer.entries().next().ok_or_else(|| unknown(&id))?;
 
+    let is_shared = group.is(GroupType::Share);
+    let jobs = if is_shared {
+        overview::jobs_of(console, viewer, &id).await
+    } else {
+        Vec::new()
+    };
     let mut visible = VisibleTopics::new(viewer);
     let details = group.details.as_deref().filter(|_| visible.shows_members(group));
     let members = details.map_or(&[][..], |details| &details.members);
@@ -120,6 +131,7 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
         unanswered: lag::unanswered(&[], &ends),
         warnings: (details.is_none().then(|| hidden.to_owned()).into_iter())
             .chain(lag.warning())
+            .chain(jobs::problems(&jobs))
             .collect(),
         id: &group.id,
         group_type: &group.group_type,
@@ -129,6 +141,7 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
         assignor: details.and_then(|details| details.assignor.as_deref()),
         epoch: details.map(|details| details.epoch),
         lag,
+        jobs: is_shared.then(|| Jobs::sum(&jobs)),
         topics: lags.iter().map(|(&topic, &lag)| TopicLag { topic, lag }).collect(),
         members_total: details.map(|details| details.members.len()),
         members: shown.collect(),

@@ -93,6 +93,11 @@ export async function groupPage(query, signal) {
       ['Assignor', name(group.assignor || null)],
       [group.type === 'classic' ? 'Generation' : 'Epoch', plain(group.epoch)],
     ]),
+    group.jobs && figures([
+      ['Delayed', number(group.jobs.delayed), 'wait for their first delivery'],
+      ['In backoff', number(group.jobs.in_backoff), 'wait for a retry'],
+      ['Given up', number(group.jobs.given_up), 'have reached the delivery limit'],
+    ]),
     lagChart('Lag', `group ${group.id}`, group),
     section('Partitions', list({
       query, response: group, noun: 'partition', filter: 'topic or member', defaultSort: 'topic',

@@ -1,0 +1,27 @@
+//! The waiting and given-up jobs of a share group, which only the leaders of its partitions know.
+
+use millrace_broker::share::partitions::jobs::{Jobs, JobsQuery, TopicJobs};
+use millrace_client::requests::{ClientError, Cluster, tell, terminal::escaped};
+
+use crate::{admin_command, command_line::brokers::ask_all};
+
+/// Sums up the brokers' reports, and prints their warnings. `None` for Apache Kafka and for older versions.
+pub(super) fn ask(cluster: &Cluster, group: &str) -> Result<Option<Jobs>, ClientError> {
+    let answers = ask_all(cluster, |broker, connection| {
+        match admin_command::send::<Vec<TopicJobs>>(connection, Some(broker), &JobsQuery::of(group))? {
+            Err(failure) if failure.is_unknown() => Ok(None),
+            outcome => outcome.map(Some).map_err(admin_command::refused),
+        }
+    })?;
+    if answers.by_broker.values().all(Option::is_none) {
+        return Ok(None);
+    }
+    for reason in &answers.silent {
+        tell(format_args!("the counts of jobs may be too low: {reason}"));
+    }
+    let topics = TopicJobs::merge(answers.by_broker.into_values().flatten().flatten());
+    for problem in topics.iter().flat_map(TopicJobs::problems) {
+        tell(escaped(&problem));
+    }
+    Ok(Some(Jobs::sum(&topics)))
+}
