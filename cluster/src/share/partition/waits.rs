@@ -26,13 +26,25 @@ pub struct Waits {
 }
 
 impl Waits {
+    /// The sum of all waits of a record that fails in each of its deliveries.
+    #[must_use]
+    pub fn total_ms(&self, deliveries_max: i16) -> i64 {
+        (1..deliveries_max)
+            .map(|count| self.backoff_after(count))
+            .fold(self.delay_ms, i64::saturating_add)
+    }
+
+    fn backoff_after(&self, delivery_count: i16) -> i64 {
+        let doubled = self.backoff_ms.saturating_mul(1 << (delivery_count - 1).clamp(0, 62));
+        doubled.min(self.backoff_max_ms).max(self.backoff_ms)
+    }
+
     /// The state of a record whose delivery with this number has just failed.
     pub(super) fn after_failure(&self, now_ms: i64, delivery_count: i16) -> State {
         if self.backoff_ms == 0 {
             return State::Available;
         }
-        let doubled = self.backoff_ms.saturating_mul(1 << (delivery_count - 1).clamp(0, 62));
-        let until_ms = deadline(now_ms, doubled.min(self.backoff_max_ms).max(self.backoff_ms));
+        let until_ms = deadline(now_ms, self.backoff_after(delivery_count));
         State::Waiting { until_ms }
     }
 }
@@ -46,6 +58,8 @@ fn deadline(now_ms: i64, wait_ms: i64) -> i64 {
 pub(super) struct Delay {
     /// When the first of these records is due, if a read has found it too young.
     pub(super) until_ms: Option<i64>,
+    /// Where the last read of new records has found the first young batch.
+    first_young: Option<Offset>,
     /// Offsets that were due in the last read.
     last_due: usize,
     /// All records below `seen_end` were in the log at `seen_ms`. That bounds the wait of a record whose timestamp is
@@ -60,6 +74,7 @@ impl SharePartition {
         let before = std::mem::replace(&mut self.waits, waits);
         if waits.delay_ms != before.delay_ms {
             self.delay.until_ms = None;
+            self.delay.first_young = None;
         }
         if waits.backoff_ms < before.backoff_ms || waits.backoff_max_ms < before.backoff_max_ms {
             self.end_backoffs(i64::MAX);
@@ -72,10 +87,10 @@ impl SharePartition {
         self.runs.tally().waiting
     }
 
-    /// The first offset that is known to wait for the delay. All later ones wait too.
+    /// The first offset that waited for the delay at the last read. All later ones wait too.
     #[must_use]
     pub fn delayed_from(&self) -> Option<Offset> {
-        self.delay.until_ms.map(|_| self.runs.end())
+        self.delay.first_young.map(|first| first.max(self.runs.end()))
     }
 
     /// Returns the offset at which a supply must end before it is [acquired](Self::acquire), because the next batch is
@@ -112,6 +127,9 @@ impl SharePartition {
                 delay.until_ms = (end == first_new).then(|| deadline(now_ms, left_ms));
                 break;
             }
+        }
+        if supply.offsets.end > first_new {
+            delay.first_young = (end < supply.offsets.end).then_some(end);
         }
         if end > first_new {
             delay.last_due = (end - first_new) as usize;

@@ -9,6 +9,7 @@ use millrace_cluster::share::{
     partition::{
         AcknowledgeError, Acknowledgement, Demand, Holder, Limits, RUNS_MAX, SharePartition, Supply,
         Verdict::{self, Accept, Gap, Reject, Release, Renew},
+        Waits,
     },
     state::{DeliveryState, StateBatch},
 };
@@ -270,4 +271,30 @@ fn nothing_is_confirmed_or_newly_delivered_until_a_failed_write_is_repeated() ->
     assert!(queue.state.committed() > overtaking.version);
     assert_eq!(queue.fetch(B, 6), [(3..6, 1)]);
     Ok(())
+}
+
+#[test]
+fn young_records_are_reported_while_workers_take_the_due_ones() {
+    let mut waits = Waits::default();
+    waits.delay_ms = 1_000;
+    waits.backoff_ms = 10;
+    waits.backoff_max_ms = 30;
+    assert_eq!(waits.total_ms(5), 1_000 + 10 + 20 + 30 + 30);
+    let mut state = Queue::new(LIMITS, &[]).state;
+    state.set_waits(waits);
+    let supply = Supply {
+        offsets: offsets(&(0..20)),
+        batches: [0..10, 10..20].iter().map(offsets).collect(),
+    };
+    assert_eq!(
+        state.due_end(0, &supply, [Some(1_000), Some(999)].into_iter(), Offset(20)),
+        Offset(10)
+    );
+    assert_eq!(state.delayed_from(), Some(Offset(10)));
+    assert!(state.acquirable().is_some());
+    assert_eq!(
+        state.due_end(1, &supply, [Some(1_001), Some(1_000)].into_iter(), Offset(20)),
+        Offset(20)
+    );
+    assert_eq!(state.delayed_from(), None);
 }

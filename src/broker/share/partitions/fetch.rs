@@ -333,9 +333,12 @@ impl<P: Platform> Fetching<'_, P> {
             has_other_records: !at_least_one,
         };
         let now_ms = replication.context.monotonic_ms();
+        let waits = instance.waits.get();
+        if waits.delay_ms > 0 || waits.backoff_ms > 0 {
+            self.shares.warn_of_expiring_jobs(instance);
+        }
         let acquired = instance.change(|state| {
             if instance.waits.get().delay_ms > 0 {
-                self.shares.warn_of_late_delay(instance);
                 // The expiry clock ignores a step forward, which would end all delays at once.
                 let wall_ms = replication.context.engine.expiry_ms();
                 let ages_ms = batches.timestamps().map(|timestamp| Some(wall_ms - timestamp?));

@@ -71,7 +71,7 @@ pub(super) struct Instance<P: Platform> {
     /// The state's committed version. It stays known after the instance has ended.
     pub(super) committed: Cell<Version>,
     pub(super) commits: ThresholdList<Version>,
-    /// When a fetch last left the queue, or a lock or a wait ended.
+    /// When a fetch last left the queue, or a delay ended.
     pub(super) used_ms: Cell<i64>,
     pub(super) sizes: Cell<Sizes>,
     all_memory: Rc<Budget>,

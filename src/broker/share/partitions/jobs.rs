@@ -64,7 +64,7 @@ pub struct TopicJobs {
     #[serde(flatten)]
     pub jobs: Jobs,
     pub has_given_up_recently: bool,
-    pub delay_exceeds_retention: bool,
+    pub waits_exceed_retention: bool,
 }
 
 impl TopicJobs {
@@ -77,7 +77,7 @@ impl TopicJobs {
             if is_same {
                 sum.jobs = sum.jobs.plus(next.jobs);
                 sum.has_given_up_recently |= next.has_given_up_recently;
-                sum.delay_exceeds_retention |= next.delay_exceeds_retention;
+                sum.waits_exceed_retention |= next.waits_exceed_retention;
             }
             is_same
         });
@@ -93,14 +93,14 @@ impl TopicJobs {
                 self.jobs.given_up
             )
         });
-        let expiring = self.delay_exceeds_retention.then(|| late_delay(group, topic));
+        let expiring = self.waits_exceed_retention.then(|| expiry_warning(group, topic));
         given_up.into_iter().chain(expiring)
     }
 }
 
-fn late_delay(group: &str, topic: &str) -> String {
+fn expiry_warning(group: &str, topic: &str) -> String {
     format!(
-        "the jobs in {topic} may expire before share group {group} gets them: lower its share.delivery.delay.ms, or \
+        "the jobs in {topic} may expire before share group {group} gets them: shorten its delay or backoff, or \
          raise the topic's retention.ms"
     )
 }
@@ -114,13 +114,13 @@ impl<P: Platform> SharePartitions<P> {
         let mut found = BTreeMap::<(Arc<str>, Uuid), TopicJobs>::new();
         for instance in self.by_group.borrow().values().flat_map(BTreeMap::values) {
             let jobs = waiting(instance);
-            let delay_exceeds_retention = self.delay_exceeds_retention(instance);
-            if jobs != Jobs::default() || delay_exceeds_retention {
+            let waits_exceed_retention = self.waits_exceed_retention(instance);
+            if jobs != Jobs::default() || waits_exceed_retention {
                 let sum = found
                     .entry((Arc::clone(&instance.group), instance.slot.key.topic))
                     .or_default();
                 sum.jobs = sum.jobs.plus(jobs);
-                sum.delay_exceeds_retention = delay_exceeds_retention;
+                sum.waits_exceed_retention = waits_exceed_retention;
             }
         }
         self.given_up.for_each(now_ms, |group, key, count| {
@@ -140,21 +140,22 @@ impl<P: Platform> SharePartitions<P> {
         named.collect()
     }
 
-    fn delay_exceeds_retention(&self, instance: &Instance<P>) -> bool {
+    fn waits_exceed_retention(&self, instance: &Instance<P>) -> bool {
         let context = &self.replication.context;
-        let delay_ms = context.all_group_settings(&instance.group).waits.delay_ms;
+        let settings = context.all_group_settings(&instance.group);
+        let total_ms = settings.waits.total_ms(settings.released.share.delivery_count_limit);
         let view = context.view();
         let topic = view.image.topic_by_id(&instance.slot.key.topic);
-        delay_ms > 0
-            && topic.is_some_and(|topic| (0..=delay_ms).contains(&context.untiered_log_config(topic).retention_ms))
+        total_ms > 0
+            && topic.is_some_and(|topic| (0..=total_ms).contains(&context.untiered_log_config(topic).retention_ms))
     }
 
-    pub(super) fn warn_of_late_delay(&self, instance: &Instance<P>) {
-        if self.delay_exceeds_retention(instance)
-            && let Some(before) = self.late_delays.note()
+    pub(super) fn warn_of_expiring_jobs(&self, instance: &Instance<P>) {
+        if self.waits_exceed_retention(instance)
+            && let Some(before) = self.expiring_jobs.note()
         {
             let group = format!("{:?}", instance.group);
-            tracing::warn!(before, "{}", late_delay(&group, &instance.slot.key.to_string()));
+            tracing::warn!(before, "{}", expiry_warning(&group, &instance.slot.key.to_string()));
         }
     }
 }

@@ -136,7 +136,7 @@ pub struct SharePartitions<P: Platform = LinuxQuic> {
     store_failures: LogRateLimiter,
     no_state: LogRateLimiter,
     no_room: LogRateLimiter,
-    late_delays: LogRateLimiter,
+    expiring_jobs: LogRateLimiter,
 }
 
 impl<P: Platform> SharePartitions<P> {
@@ -162,7 +162,7 @@ impl<P: Platform> SharePartitions<P> {
             store_failures: LogRateLimiter::default(),
             no_state: LogRateLimiter::default(),
             no_room: LogRateLimiter::default(),
-            late_delays: LogRateLimiter::default(),
+            expiring_jobs: LogRateLimiter::default(),
         });
         let weak = Rc::downgrade(&shares);
         store.on_reset(move |group, key| {
