@@ -143,7 +143,8 @@ def test_metrics_show_followers_and_the_way_to_them(monitored_cluster):
     lag = lambda node: samples(port).get(("millrace_follower_lag", ("node", node)))
     cluster.wait("no follower lags", lambda: lag("2") == lag("3") == 0)
     cluster.node(3).signal(signal.SIGSTOP)
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": 1})
+    # A client that bootstraps from the paused node can wait for a minute.
+    producer = Producer({"bootstrap.servers": f"127.0.0.1:{cluster.node(1).port}", "acks": 1})
     producer.produce("t", b"x")
     assert producer.flush(30) == 0
     cluster.wait("node 3 lags", lambda: lag("2") == 0 and lag("3") == 1)
