@@ -34,6 +34,9 @@ pub struct Hangup {
     waiting: AtomicWaker,
 }
 
+// A panic cannot leave the flag half set. The released `Login` holds a hangup, and must stay unwind safe.
+impl std::panic::RefUnwindSafe for Hangup {}
+
 impl Hangup {
     pub(crate) fn set(&self) {
         self.happened.store(true, Ordering::Release);

@@ -69,3 +69,8 @@ fn a_later_api_is_unknown_in_any_version_and_form() {
         ));
     }
 }
+
+const _: () = {
+    const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<millrace::kafka::login::Login>();
+};
