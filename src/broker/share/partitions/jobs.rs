@@ -112,7 +112,9 @@ impl<P: Platform> SharePartitions<P> {
         let context = &self.replication.context;
         let now_ms = context.monotonic_ms();
         let mut found = BTreeMap::<(Arc<str>, Uuid), TopicJobs>::new();
-        for instance in self.by_group.borrow().values().flat_map(BTreeMap::values) {
+        let by_group = self.by_group.borrow();
+        let groups = by_group.iter().filter(|(group, _)| is_wanted(group));
+        for instance in groups.flat_map(|(_, instances)| instances.values()) {
             let jobs = waiting(instance);
             let waits_exceed_retention = self.waits_exceed_retention(instance);
             if jobs != Jobs::default() || waits_exceed_retention {
@@ -124,13 +126,15 @@ impl<P: Platform> SharePartitions<P> {
             }
         }
         self.given_up.for_each(now_ms, |group, key, count| {
+            if !is_wanted(group) {
+                return;
+            }
             let sum = found.entry((Arc::clone(group), key.topic)).or_default();
             sum.jobs.given_up += count.records;
             sum.has_given_up_recently |= now_ms - count.last_ms < RECENT_MS;
         });
         let view = context.view();
-        let wanted = found.into_iter().filter(|((group, _), _)| is_wanted(group));
-        let named = wanted.filter_map(|((group, topic), sum)| {
+        let named = found.into_iter().filter_map(|((group, topic), sum)| {
             Some(TopicJobs {
                 group: group.to_string(),
                 topic: view.image.topic_by_id(&topic)?.name.clone(),
