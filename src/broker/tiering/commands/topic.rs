@@ -281,12 +281,10 @@ async fn describe<P: NodePlatform>(
     let mut notes = vec![format!("The point has {offsets} offsets of the topic.")];
     let context = &tiering.context;
     let old = plan::keep_retention(&point.image, here, &context.shared.static_settings, &mut Vec::new());
-    let defaults = context
-        .shared
-        .static_settings
-        .all_topic_defaults(here, context.shared.node_id);
-    let settings = defaults.with_own(old.configs(&ConfigResource::Topic(topic.name.clone())));
-    notes.extend(offsets::notes(&old, topic, &settings.released, context.wall_ms()));
+    let settings = context
+        .topic_defaults()
+        .with_own(old.configs(&ConfigResource::Topic(topic.name.clone())));
+    notes.extend(offsets::notes(&old, topic, &settings, context.wall_ms()));
     let groups = groups_of(&point, topic.id, &mut notes);
     match here.topic(&topic.name) {
         Some(now) if now.id == topic.id => {
