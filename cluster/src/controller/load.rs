@@ -12,11 +12,8 @@ use crate::metadata::{
     load::Load,
     rows::{CROWDED, LOAD},
 };
+use crate::planner::scale::{QUIET_RATE, TOLERANCE};
 
-/// Placement and the planner take loads that differ by less than this part as equal.
-pub(crate) const TOLERANCE: f64 = 0.1;
-/// Placement and the planner ignore less traffic than this, bytes per second.
-pub(crate) const QUIET_RATE: u64 = 100_000;
 /// A disk with a smaller percentage of free space is *crowded*.
 const CROWDED_BELOW: u64 = 15;
 /// Percentage points by which free space must change to be published again.

@@ -9,6 +9,8 @@
 //! [`deletions`] of records and [`unproven`] elections are decided here too.
 
 pub mod access;
+#[doc(hidden)]
+pub mod balancer;
 pub mod brokers;
 pub mod cluster_defaults;
 pub mod configs;
@@ -20,8 +22,6 @@ pub mod leadership;
 #[doc(hidden)]
 pub mod load;
 pub mod members;
-pub mod placement;
-pub mod racks;
 pub mod reassign;
 #[doc(hidden)]
 pub mod safe_defaults;
@@ -36,6 +36,8 @@ pub mod yielding;
 use thiserror::Error;
 
 use crate::metadata::NodeId;
+#[doc(inline)]
+pub use crate::planner::{placement, racks};
 
 /// Why a request changes nothing. One table maps these to Kafka's codes.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]

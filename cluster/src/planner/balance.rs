@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Disks, Partition, Plan, Topics, scale::Scale};
-use crate::{
-    controller::{load::QUIET_RATE, placement::Counts, racks::Racks},
-    metadata::NodeId,
+use super::{
+    Disks, Partition, Plan, Topics,
+    placement::Counts,
+    racks::Racks,
+    scale::{QUIET_RATE, Scale},
 };
+use crate::metadata::NodeId;
 
 /// Moves by weight change the numbers, and the reverse. The two take at most so many turns.
 const ROUNDS_MAX: usize = 8;

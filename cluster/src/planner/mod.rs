@@ -6,25 +6,25 @@
 //! - A move for balance narrows the gap between two nodes, so the same sizes never ask for its reverse.
 
 mod balance;
-mod balancer;
+pub mod placement;
+pub mod racks;
 mod resize;
-mod scale;
+pub(crate) mod scale;
 mod usage;
 mod window;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use self::scale::Scale;
+use self::{
+    placement::{Place, best_place},
+    scale::Scale,
+};
 pub use self::{
-    balancer::{Absences, Balancer, Hindrance},
     resize::ResizeError,
     usage::{Log, Usage},
     window::Window,
 };
-use crate::{
-    controller::placement::{Place, best_place},
-    metadata::NodeId,
-};
+use crate::metadata::NodeId;
 
 /// Moves leave one part in so many of a node's capacity free, for the logs to grow.
 const HEADROOM: u64 = 10;

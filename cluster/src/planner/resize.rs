@@ -1,7 +1,6 @@
 //! The moves that give a topic more replicas, or fewer.
 
-use super::{Disks, Obstacle, Partition, Plan, balance::spread_over_racks};
-use crate::controller::{placement::Place, racks::Racks};
+use super::{Disks, Obstacle, Partition, Plan, balance::spread_over_racks, placement::Place, racks::Racks};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{partition} {obstacle}")]

@@ -2,7 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::{controller::load::TOLERANCE, metadata::NodeId};
+use crate::metadata::NodeId;
+
+/// Loads that differ by less than this part of the mean count as equal.
+pub(crate) const TOLERANCE: f64 = 0.1;
+/// Less traffic than this is ignored, bytes per second.
+pub(crate) const QUIET_RATE: u64 = 100_000;
 
 #[derive(Clone, Copy, Default)]
 struct Load {

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millrace_cluster::{
+    controller::balancer::Balancer,
     metadata::{Image, NodeId},
-    planner::Balancer,
 };
 use millrace_engine::host::Host;
 

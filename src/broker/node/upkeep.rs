@@ -3,9 +3,8 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millrace_cluster::{
-    controller::voters,
+    controller::{balancer::Absences, voters},
     metadata::{Image, MetadataRecord, NodeId, UPKEEP_LEVEL},
-    planner::Absences,
 };
 use millrace_engine::host::Host;
 

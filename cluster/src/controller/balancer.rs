@@ -11,13 +11,13 @@ use std::{
 
 use millrace_engine::PartitionKey;
 
-use super::{Move, Partition, Plan, Refusal, Usage, Window};
+use super::reassign::{self, Reassignment};
 use crate::{
-    controller::{
-        placement::{self, Place},
-        reassign::{self, Reassignment},
-    },
     metadata::{Image, MetadataRecord, NodeId, NodeState, PartitionImage, TopicImage},
+    planner::{
+        Move, Partition, Plan, Refusal, Usage, Window,
+        placement::{self, Place},
+    },
 };
 
 /// Sizes and traffic often follow the time of day.
@@ -134,16 +134,12 @@ impl Balancer {
     }
 
     fn partitions(&self, topic: &TopicImage) -> Vec<Partition> {
-        let partitions = topic.enumerate().map(|(_, index, state)| Partition {
-            target: reassign::target(state),
-            avoided: self
-                .left
-                .get(&topic.key(index))
-                .into_iter()
-                .flat_map(BTreeMap::keys)
-                .copied()
-                .collect(),
-            ..Partition::on(reassign::settled(state))
+        let partitions = topic.enumerate().map(|(_, index, state)| {
+            let left = self.left.get(&topic.key(index));
+            let mut partition = Partition::on(reassign::settled(state));
+            partition.target = reassign::target(state);
+            partition.avoided = left.into_iter().flat_map(BTreeMap::keys).copied().collect();
+            partition
         });
         partitions.collect()
     }

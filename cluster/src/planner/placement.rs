@@ -241,7 +241,10 @@ impl Counts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::brokers::tests::nodes;
+
+    fn nodes<const N: usize>(numbers: [i32; N]) -> Vec<NodeId> {
+        numbers.map(NodeId).to_vec()
+    }
 
     fn places(racks: &[Option<&str>]) -> Vec<Place> {
         let place = |(node, rack): (i32, &Option<&str>)| Place {
