@@ -228,7 +228,7 @@ pub fn create(
         })?;
         check_factor(factor, defaults)?;
         check_room(image, count)?;
-        load::place(image, &defaults.brokers, id, count, factor)
+        load::planner(image, &defaults.brokers, factor).of_new_topic(id, count)
     } else {
         if topic.partitions != -1 || topic.replication_factor != -1 {
             return Err(ControllerError::InvalidRequest {
@@ -322,7 +322,7 @@ pub fn grow(
         }
         None => {
             check_factor(factor, defaults)?;
-            load::place(image, &defaults.brokers, topic.id, want - have, factor)
+            load::planner(image, &defaults.brokers, factor).added_to(topic, want - have)
         }
     };
     // The quorum may have lost an earlier partition with the same index, of which a late node has records.

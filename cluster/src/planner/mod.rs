@@ -1,11 +1,12 @@
-//! Plans moves of replicas between nodes, by racks, bytes, load and numbers. It does no I/O.
+//! Plans new replicas and moves between nodes, by racks, bytes, load and numbers. It does no I/O.
 //!
 //! Invariants:
 //! - Only [`Plan::resize`] changes a partition's number of replicas.
-//! - Its moves fit the disks in any order, because the space that they free does not count.
+//! - A plan's moves fit the disks in any order, because the space that they free does not count.
 //! - A move for balance narrows the gap between two nodes, so the same sizes never ask for its reverse.
 
 mod balance;
+pub(crate) mod new_partitions;
 pub mod placement;
 pub mod racks;
 mod resize;

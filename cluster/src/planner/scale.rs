@@ -1,11 +1,11 @@
 //! Compares nodes by the part of their capacity that they use, be it of bytes or of traffic.
 
-use std::collections::BTreeMap;
+use std::{cmp::Ordering, collections::BTreeMap};
 
 use crate::metadata::NodeId;
 
 /// Loads that differ by less than this part of the mean count as equal.
-pub(crate) const TOLERANCE: f64 = 0.1;
+const TOLERANCE: f64 = 0.1;
 /// Less traffic than this is ignored, bytes per second.
 pub(crate) const QUIET_RATE: u64 = 100_000;
 
@@ -60,6 +60,18 @@ impl Scale {
     pub(super) fn rank(&self, node: NodeId, weight: u64) -> usize {
         self.fill(node, weight as f64)
             .map_or(usize::MAX, |fill| (fill * 1e6) as usize)
+    }
+
+    /// Compares two equally long lists of nodes by their fill. A difference that would cause no move counts as none.
+    pub(super) fn compare(&self, these: &[NodeId], others: &[NodeId]) -> Ordering {
+        let sum = |nodes: &[NodeId]| nodes.iter().filter_map(|node| self.fill(*node, 0.0)).sum::<f64>();
+        let gap = sum(these) - sum(others);
+        let mean_weight = self.total.used / self.nodes.len() as f64;
+        if gap.abs() > TOLERANCE && (gap.abs() * mean_weight).round() >= self.small as f64 {
+            gap.total_cmp(&0.0)
+        } else {
+            Ordering::Equal
+        }
     }
 
     pub(super) fn is_above_mean(&self, node: NodeId) -> bool {

@@ -17,7 +17,12 @@ fn publish(scene: &mut Scene, node: i32, load: Load) {
 
 #[test]
 fn small_topics_avoid_the_fullest_or_else_the_busiest_node_and_do_not_all_go_to_the_best() {
-    for (free, avoided) in [([90, 60, 30], 2), ([60, 58, 57], 0)] {
+    for (free, avoided) in [
+        ([90, 60, 30], 2),
+        ([96, 96, 95], 0),
+        ([40, 40, 35], 0),
+        ([60, 58, 57], 0),
+    ] {
         let scene = &mut Scene::new(plan(1, "abc", 3));
         for (node, rate) in [9_000_000, 3_000_000, 0].into_iter().enumerate() {
             publish(scene, node as i32, Load::new(free[node], rate));
