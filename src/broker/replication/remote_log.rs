@@ -59,6 +59,13 @@ impl Slot {
         }
     }
 
+    /// The offset below which this replica may upload committed records.
+    pub(crate) fn upload_limit(&self) -> Offset {
+        self.replica()
+            .leader()
+            .map_or(Offset::MAX, |leader| leader.upload_limit())
+    }
+
     /// The leader epoch of a record in either tier, if it is known.
     pub(crate) fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         let uploaded = || self.catalog.borrow().as_ref()?.epoch_of(offset);
@@ -279,7 +286,7 @@ async fn give_way<P: Platform>(
         deposed(slot, epoch).await;
         None
     };
-    // With commits at a majority, a clean election can choose a replica that lacks uploaded records.
+    // After a disk has lost its last writes, a clean election can choose a replica that lacks uploaded records.
     let me = replication.context.shared.node_id;
     let partition = replication
         .context

@@ -85,7 +85,7 @@ impl<P: NodePlatform> Led<P> {
             false => self.slot.partition.with_state(|log| lagged_end(log, settings, now_ms)),
         };
         let sooner = (settings.local_retention, settings.local_retention_bytes);
-        let Some(due) = self.due(&catalog, limit, sooner) else {
+        let Some(due) = self.due(&catalog, limit.min(self.slot.upload_limit()), sooner) else {
             return Ok(());
         };
         let mut next = Catalog::clone(&catalog);

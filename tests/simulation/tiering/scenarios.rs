@@ -554,6 +554,42 @@ fn a_reassigned_replica_copies_only_what_is_not_uploaded_and_stores_no_retry_twi
 }
 
 #[test]
+fn a_replica_that_a_majority_has_left_behind_stores_no_retry_twice() {
+    for lagging in [1, 2] {
+        expect(|| {
+            let plan = Plan::new(1)
+                .tiered()
+                .at_majority()
+                .set("replica.lag.time.max.ms", 10_000);
+            let mut script = Script::with_plan(KEPT, plan.set("broker.session.timeout.ms", 3_000))?;
+            script.until("it has slack", |script| script.cluster.image().slack(&KEPT) == 1)?;
+            script.write(5)?;
+            script.wait_for_upload()?;
+            script.cluster.network.hold(0, lagging, 5_000);
+            let clients = Rc::clone(&script.clients);
+            let append = async move { clients.append(2, &mut 0).await };
+            let (batch, offset) = script.stage.finish("a batch is stored", append)?;
+            script.stage.step_for(700)?;
+            assert_eq!(
+                script
+                    .cluster
+                    .image()
+                    .partition(&KEPT.topic, 0)
+                    .expect("it exists")
+                    .isr
+                    .len(),
+                NODES
+            );
+            script.stage.world.kill(0);
+            let clients = Rc::clone(&script.clients);
+            let retry = async move { clients.deliver(&batch, offset).await };
+            script.stage.finish("the batch is retried", retry)?;
+            script.check()
+        });
+    }
+}
+
+#[test]
 fn a_follower_without_the_store_that_dies_while_it_is_emptied_stores_no_retry_twice() {
     expect(|| {
         let mut script = Script::new(KEPT)?;

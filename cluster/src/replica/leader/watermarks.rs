@@ -21,6 +21,19 @@ impl Leader {
         self.assert_watermark(low, 0, self.log_start, |f| f.log_start);
     }
 
+    /// The offset below which committed records may be uploaded. A replica that is elected without an uploaded record
+    /// empties its log and forgets its producers, so uploads wait for the replicas that a commit at a majority skips.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn upload_limit(&self) -> Offset {
+        if self.rule.slack == 0 {
+            return Offset::MAX;
+        }
+        let electable = self.maximal_isr().chain(&self.elr);
+        let ends = electable.map(|node| self.durable_end_of(*node));
+        ends.fold(self.durable_end, Offset::min).max(Offset(0))
+    }
+
     /// The durable end of any replica; -1 if it is not known.
     pub(super) fn durable_end_of(&self, node: NodeId) -> Offset {
         match self.followers.get(&node) {
