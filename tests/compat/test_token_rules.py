@@ -3,6 +3,7 @@
 import base64
 import json
 import pathlib
+import socket
 import struct
 import subprocess
 import time
@@ -153,3 +154,11 @@ def test_a_broker_without_audience_or_issuer_says_what_to_set(start, provider, s
 @pytest.mark.parametrize("prefix", ["file:", "file://localhost"])
 def test_the_keys_are_at_any_form_of_a_file_url(start, provider, prefix):
     assert logs_in_as_app(start({**EXPECTED, URL: f"{prefix}{provider[0]}"}), provider[1]["RS256"])
+
+
+def test_a_password_in_the_url_of_the_keys_is_not_logged(start):
+    with socket.socket() as unserved:
+        unserved.bind(("127.0.0.1", 0))
+        broker = start({**EXPECTED, URL: f"https://app:hunter2@127.0.0.1:{unserved.getsockname()[1]}/keys"})
+        wait("the failure is logged", lambda: "cannot fetch the keys" in broker.log_text())
+    assert "/keys" in broker.log_text() and "hunter2" not in broker.log_text()

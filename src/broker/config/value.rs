@@ -70,7 +70,7 @@ impl Kind {
 
     /// A value as users may see it.
     pub(super) fn shown(self, value: &str) -> &str {
-        if self.is_secret() && !value.is_empty() {
+        if self.is_secret() && !value.is_empty() || is_url_with_login(value) {
             Secret::HIDDEN
         } else {
             value
@@ -402,6 +402,11 @@ macro_rules! words {
 }
 
 pub(super) use words;
+
+/// Whether a value is a URL with a user name or password, which logs and support bundles must not have.
+fn is_url_with_login(value: &str) -> bool {
+    value.starts_with("http") && value.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
+}
 
 #[cfg(test)]
 mod tests {

@@ -110,7 +110,8 @@ impl Fetcher {
                     at + self.refresh
                 }
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, url = self.url, error, "cannot fetch the keys of the identity provider");
+                    let url = self.url.rsplit('@').next();
+                    tracing::warn!(target: LOG_TARGET, url, error, "cannot fetch the keys of the identity provider");
                     at + PAUSE
                 }
             };
