@@ -14,11 +14,11 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use millrace::{
     cli::{
         command_line::{
-            acl::Acl, backup::Backup, cert::Cert, chosen_cluster, cluster_restore::Restore, cluster_strict::Manage,
-            cluster_wait::Wait, config::Config, consume::Consume, core::Core, core_pins::Pins, group::Group,
-            mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota, set_aside::SetAside,
-            support_bundle::SupportBundle, topic_options::ManageTopic, topic_restore::TopicRestore, txn::Txn,
-            user::User,
+            acl::Acl, backup_options::ManageBackup, cert::Cert, chosen_cluster, cluster_restore::Restore,
+            cluster_strict::Manage, cluster_wait::Wait, config::Config, consume::Consume, core::Core, core_pins::Pins,
+            group::Group, mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota,
+            set_aside::SetAside, support_bundle::SupportBundle, topic_options::ManageTopic,
+            topic_restore::TopicRestore, txn::Txn, user::User,
         },
         exposure, node_id_of,
         offline::{Log, Stored},
@@ -106,7 +106,7 @@ enum Command {
     Mirror(Mirror),
     /// Lists, checks and takes the restore points in the object store.
     #[command(subcommand)]
-    Backup(Backup),
+    Backup(ManageBackup),
     /// Lists, shows and dismisses the records that nodes have set aside after a crash.
     #[command(subcommand)]
     SetAside(SetAside),

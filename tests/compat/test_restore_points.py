@@ -386,6 +386,9 @@ def test_a_deleted_topic_is_listed_told_from_its_successors_and_restored_with_it
     Topic.create(site.served, BACKED_UP, name="orders").add(3)
     take_point(site)
     assert [(topic["name"], topic["offsets"]) for topic in site.shown("backup", "list")["deleted_topics"]] == [("orders", 10)]
+    assert has_all(site.run("backup", "list", "--topic", "orders")[0], "DELETED-TOPIC", "orders")
+    other = site.shown("backup", "list", "--topic", "order")
+    assert other["deleted_topics"] == other["points"] == [] and has_note(other, "no deleted topic order.")
 
     restore = ("topic", "restore", "orders", "--as", "back")
     assert has_all(site.run(*restore)[0], "a deleted topic", "has 10 offsets", "--with-offsets", "billing")

@@ -85,13 +85,21 @@ impl Backup {
     /// # Errors
     /// The cluster cannot be reached, or cannot use the store.
     pub fn run(self) -> Result<(String, u8), ClientError> {
+        self.run_with(None)
+    }
+
+    /// With a `topic`, a list has only the deleted topics of that name and their restore points.
+    pub(super) fn run_with(self, topic: Option<&str>) -> Result<(String, u8), ClientError> {
         match self {
             Self::List { cluster_id, output, at } => {
                 let mut session = Session::new(&at, "reading the backup")?;
                 let mut points: Points = session.step(&Command::List { cluster_id })?;
+                if let Some(name) = topic {
+                    keep_topic(&mut points, name);
+                }
                 let waits = problem(&mut session).map(|problem| format!("The next point waits, because {problem}."));
                 points.notes.extend(waits);
-                Ok((show(output, &points, list_text), 0))
+                Ok((show(output, &points, |points| list_text(points, topic.is_none())), 0))
             }
             Self::Verify {
                 at_ms,
@@ -128,6 +136,18 @@ impl Backup {
     }
 }
 
+fn keep_topic(points: &mut Points, name: &str) {
+    points.deleted_topics.retain(|topic| topic.name == name);
+    points
+        .points
+        .retain(|point| points.deleted_topics.iter().any(|topic| topic.point == point.id));
+    if points.deleted_topics.is_empty() {
+        points.notes.push(format!(
+            "The backup lists no deleted topic {name}. `millrace topic restore` also searches the restore points."
+        ));
+    }
+}
+
 /// Why the cluster has no newer restore point, if a broker says so.
 fn problem(session: &mut Session) -> Option<String> {
     let all: Vec<Problems> = session.ask_each(&Command::Problems).ok()?;
@@ -156,7 +176,7 @@ fn lines(text: String, notes: impl IntoIterator<Item = impl AsRef<str>>) -> Stri
     (notes.into_iter()).fold(text, |text, note| format!("{text}{}\n", escaped(note.as_ref())))
 }
 
-fn list_text(points: &Points) -> String {
+fn list_text(points: &Points, shows_points: bool) -> String {
     let (cluster, time) = (escaped(&points.cluster_id), time_text(points.backup_ms));
     let mut text = format!("cluster {cluster}, backup of {time}\n");
     let rows = points.points.iter().map(|point| {
@@ -164,6 +184,7 @@ fn list_text(points: &Points) -> String {
         [exact_time_text(point.id.time_ms), keeps.into()]
     });
     match points.points.is_empty() {
+        _ if !shows_points => {}
         true => text += "There is no restore point. They are taken from feature level 16 on.\n",
         false => {
             _ = write!(

@@ -14,6 +14,8 @@ mod arguments;
 #[doc(hidden)]
 pub mod backup;
 mod backup_check;
+#[doc(hidden)]
+pub mod backup_options;
 mod brokers;
 pub mod cert;
 pub mod cluster;
