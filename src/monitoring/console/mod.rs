@@ -31,6 +31,7 @@ mod replicas;
 mod routes;
 mod saturation;
 mod security;
+mod set_aside;
 mod state;
 mod topic;
 mod topics;

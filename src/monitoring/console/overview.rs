@@ -6,7 +6,7 @@ use millrace_broker::{
     host::io_driver,
     kafka::{
         common::{
-            set_aside::Listing,
+            set_aside::Listed,
             survival,
             usage::{self, LimitUsage, NearLimit},
         },
@@ -36,6 +36,7 @@ use super::{
     questions::Question,
     replicas::{self, Partial},
     saturation::Saturation,
+    set_aside,
     viewer::Viewer,
 };
 use crate::process;
@@ -89,6 +90,8 @@ pub(super) struct NodeSummary {
     /// Entries in the folder `set-aside`, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     set_aside: Option<usize>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    set_aside_entries: Vec<Listed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     saturation: Option<Saturation>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -101,12 +104,14 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         (
             service.context.engine.offline_cause(),
             usage::of_shard(&service),
-            (service.context.shard == 0).then(|| Listing::of_node(&service.context).map_or(0, |all| all.count)),
             service.tiering().store_problem(),
         )
     });
-    let of_shards = futures_lite::future::zip(of_shards, jobs::of_node(console, viewer));
-    let ((all, saturation), (sample, (of_shards, jobs))) = futures_lite::future::zip(
+    let of_shards = futures_lite::future::zip(
+        of_shards,
+        futures_lite::future::zip(jobs::of_node(console, viewer), set_aside::of_node(console, viewer)),
+    );
+    let ((all, saturation), (sample, (of_shards, (jobs, set_aside)))) = futures_lite::future::zip(
         futures_lite::future::zip(replicas::all(console, &viewer.view), Saturation::of(console, viewer)),
         futures_lite::future::zip(load::sample(console), of_shards),
     )
@@ -119,7 +124,6 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
     let store_problem = store_problem.map(|problem| viewer.store_problem(problem).to_owned());
     let failing = visible().filter_map(|(replica, _)| replica.tiering.as_ref()?.problem.as_ref());
     let upload_problems = Some(failing.count()).filter(|count| *count > 0);
-    let set_aside = of_shards.iter().flatten().find_map(|(_, _, count, _)| *count);
     all.answer(NodeSummary {
         process: Process::of(console),
         cores: sample.len(),
@@ -134,7 +138,8 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         near_limits,
         store_problem,
         upload_problems,
-        set_aside: set_aside.filter(|count| *count > 0),
+        set_aside: Some(set_aside.count).filter(|count| *count > 0),
+        set_aside_entries: set_aside.entries,
         saturation,
         jobs,
     })
@@ -152,6 +157,7 @@ struct Overview<'a> {
     viewer: Identity<'a>,
     /// Sentences; none if the cluster is healthy.
     problems: Vec<String>,
+    set_aside: Vec<set_aside::Entry<'a>>,
     survives: Survival,
     /// `survives` in one sentence.
     survival_summary: &'static str,
@@ -364,6 +370,13 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
     survives
         .obstacles
         .retain(|obstacle| obstacle.topic.as_ref().is_none_or(is_visible));
+    let set_aside = summaries.iter().flat_map(|(node, summary)| {
+        let visible = summary
+            .set_aside_entries
+            .iter()
+            .filter(|entry| set_aside::is_visible(viewer, entry));
+        visible.map(|listed| set_aside::Entry { node: node.0, listed })
+    });
     let principal = viewer.principal();
     json(&Overview {
         at_ms: gathered.at_ms,
@@ -378,6 +391,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
             is_restricted: viewer.is_restricted(),
         },
         problems,
+        set_aside: set_aside.collect(),
         survival_summary: survives.summary(),
         survives,
         census: &census,

@@ -80,6 +80,33 @@ function survival({ nodes, survival_summary, survives }) {
     more > 0 && h('p', {}, `Not shown: ${count(more, 'reason')}.`))
 }
 
+/**
+ * @typedef {object} SetAsideEntry
+ * @property {number} node
+ * @property {string} topic
+ * @property {number} partition
+ * @property {number} first_offset
+ * @property {number} last_offset
+ * @property {number} bytes
+ * @property {string} path
+ */
+
+/** @type {Column<SetAsideEntry>[]} */
+const SET_ASIDE_COLUMNS = [
+  { title: 'Node', cell: entry => nodeLink(entry.node) },
+  { title: 'Partition', cell: entry => name(`${entry.topic}-${entry.partition}`) },
+  { title: 'Offsets', kind: 'number', cell: entry => `${entry.first_offset}-${entry.last_offset}` },
+  { title: 'Size', kind: 'number', cell: entry => bytes(entry.bytes) },
+  { title: 'Entry', kind: 'wide', cell: entry => name(entry.path) },
+]
+
+/** @param {SetAsideEntry[]} entries */
+function setAside(entries) {
+  return entries.length > 0 && section('Records that are set aside',
+    table(SET_ASIDE_COLUMNS, entries, entry => `${entry.node}/${entry.path}`),
+    hint('The command ', name('millrace set-aside'), ' lists all entries, shows their records and dismisses them.'))
+}
+
 /** @param {any} cluster */
 function totals(cluster) {
   /** @type {ClusterNode[]} */
@@ -110,6 +137,7 @@ export async function overviewPage(_query, signal) {
     cluster.viewer.is_restricted && hint('You see what ACLs allow ', name(cluster.viewer.principal), ' to see.'),
     problems(cluster),
     survival(cluster),
+    setAside(cluster.set_aside),
     totals(cluster),
     charts(throughputChart(history), latencyChart(history, 'produce'),
       groups.rows && lagChart('Lag of all groups', 'cluster', groups)),
