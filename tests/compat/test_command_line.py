@@ -361,6 +361,8 @@ def test_status_says_whether_anything_is_offline(make_cluster):
     cluster = make_cluster()
     cluster.create("replicated", partitions=3)
     cluster.create("single", partitions=3, replicas=1)
+    cluster.create("__internal", partitions=20)
+    cluster.wait_in_sync("__internal")
     cluster.wait_in_sync("replicated")
     status = shown(cluster, "cluster", "status")
     assert [n["address"] for n in status["nodes"]] == [f"127.0.0.1:{n.port}" for n in cluster.nodes]
@@ -383,6 +385,7 @@ def test_status_says_whether_anything_is_offline(make_cluster):
     named = f"offline: single-{offline[0]['partition']}, until one of these nodes starts: 3\n"
     watched = iter(watcher.stdout.readline, "")
     assert named in watched, "the change was not shown"
+    assert next(line for line in watched if line.startswith("under-replicated: ")).startswith("under-replicated: replicated-")
     watcher.kill()
     watcher.communicate()
     assert "has no leader" in run(cluster, "consume", "single", code=1)

@@ -74,7 +74,7 @@ def test_a_drain_that_leaves_an_even_number_of_voters_says_so(make_cluster):
     cluster = make_cluster(settings={"default.replication.factor": 1, "min.insync.replicas": 1})
     cluster.create("t", replicas=1)
     done = cluster.command("drain", 3)
-    assert "2 voters are left, and metadata changes stop when more than 0 of them fail" in done and "add-node" in done, done
+    assert "voters left: 2. Metadata changes stop with the loss of 1." in done and "add-node" in done, done
     assert sum(len(v) for role, v in voters(cluster).items() if role != "Observer") == 2
 
 

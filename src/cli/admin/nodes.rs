@@ -126,15 +126,14 @@ fn remove_voter(client: &mut Connection, cluster: &Snapshot, node: i32) -> Resul
         text += &format!("node {new} votes in its place\n");
     }
     if left.is_multiple_of(2) || left < 3 {
-        let failures = left.saturating_sub(1) / 2;
+        let failures = left.div_ceil(2);
         let next = quorum.learners.iter().find(|n| **n != node && cluster.is_up(**n));
         let advice = match next {
             Some(next) => format!("run: millrace cluster add-node {next}"),
             None => "start another node, and make it one with `millrace cluster add-node`".to_owned(),
         };
         text += &format!(
-            "{left} voters are left, and metadata changes stop when more than {failures} of them fail. To add a \
-             voter, {advice}\n"
+            "voters left: {left}. Metadata changes stop with the loss of {failures}. To add a voter, {advice}\n"
         );
     }
     Ok(text)

@@ -276,7 +276,10 @@ impl fmt::Display for Status {
             "{} partitions, {} under-replicated, {} offline",
             self.partitions, self.under_replicated, self.offline
         )?;
-        let (offline, lagging): (Vec<_>, Vec<_>) = self.degraded.iter().partition(|p| p.leader.is_none());
+        // The internal topics have enough partitions to fill all lines.
+        let mut degraded = Vec::from_iter(&self.degraded);
+        degraded.sort_by_key(|partition| partition.topic.starts_with("__"));
+        let (offline, lagging): (Vec<_>, Vec<_>) = degraded.into_iter().partition(|p| p.leader.is_none());
         let damaged = self.damage.damaged.iter().map(|replica| self.damage.describe(replica));
         let narrow = self.too_few_racks.iter().map(|p| {
             let (name, on) = (format!("{}-{}", p.topic, p.partition), ids(&p.replicas));
