@@ -1,27 +1,22 @@
 //! `millrace set-aside`: the records that nodes have given up without proof.
 
-use std::{
-    fs::{self, File},
-    io::{self, Write},
-    path::{Component, Path, PathBuf},
-};
+mod contents;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
-use bytes::Bytes;
+use std::path::PathBuf;
+
 use clap::Subcommand;
 use indicatif::HumanBytes;
-use millrace_broker::kafka::common::set_aside::{CHUNK_BYTES, Chunk, Command, Listed};
-use millrace_cli_records::stored_batches;
+use millrace_broker::kafka::common::set_aside::{Command, Listed};
 use millrace_client::requests::{
     ClientError, Cluster, Connection, Target,
     terminal::{self, escaped},
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 
+use self::contents::{missing_batches, print, print_missing, save, send};
 use super::{At, brokers, question};
 use crate::{
     admin::snapshot,
-    admin_command,
     output::{Output, report, show, table},
 };
 
@@ -47,6 +42,9 @@ pub enum SetAside {
         /// Folder to create, for the files of the entry.
         #[arg(long, value_name = "DIR")]
         to: Option<PathBuf>,
+        /// Leave out the records that idempotent producers have sent to the partition again.
+        #[arg(long, conflicts_with = "to")]
+        missing: bool,
         /// Form of the output with --to.
         #[arg(long, value_enum, default_value_t)]
         output: Output,
@@ -59,11 +57,14 @@ pub enum SetAside {
         /// Id of the node.
         node: i32,
         /// The entries, as `list` shows them.
-        #[arg(value_name = "ENTRY", required_unless_present = "all")]
+        #[arg(value_name = "ENTRY", required_unless_present_any = ["all", "retried"])]
         entries: Vec<String>,
         /// Dismiss all entries of the node.
         #[arg(long, conflicts_with = "entries")]
         all: bool,
+        /// Dismiss only the entries whose records idempotent producers have all sent to the partition again.
+        #[arg(long)]
+        retried: bool,
         /// Do not ask in a terminal.
         #[arg(long, short)]
         yes: bool,
@@ -92,11 +93,16 @@ impl SetAside {
                 node,
                 entry,
                 to,
+                missing,
                 output,
                 at,
             } => {
-                let mut connection = connect(&at.target()?, node)?;
+                let target = at.target()?;
+                let mut connection = connect(&target, node)?;
                 let entry = choose(&mut connection, node, &[entry])?.remove(0);
+                if missing {
+                    return print_missing(&target, &mut connection, &entry.listed).map(|()| String::new());
+                }
                 let Some(to) = to else {
                     return print(&mut connection, &entry.listed).map(|()| String::new());
                 };
@@ -111,15 +117,25 @@ impl SetAside {
                 node,
                 entries,
                 yes,
+                retried,
                 output,
                 at,
                 ..
             } => {
                 let target = at.target()?;
-                let entries = choose(&mut connect(&target, node)?, node, &entries)?;
+                let mut entries = choose(&mut connect(&target, node)?, node, &entries)?;
+                let nothing = if entries.is_empty() {
+                    "no entries\n"
+                } else {
+                    "nothing is dismissed\n"
+                };
+                if retried {
+                    entries = only_retried(&target, node, entries)?;
+                }
                 let loss = text(&entries) + "These may be the only copies of acknowledged records.\n";
                 if !entries.is_empty()
                     && !yes
+                    && !retried
                     && question::can_ask()
                     && !question::agrees(&target, &loss, "Delete them")?
                 {
@@ -139,7 +155,7 @@ impl SetAside {
                     output,
                     &entries,
                     if entries.is_empty() {
-                        text(&entries)
+                        nothing.to_owned()
                     } else {
                         lines.collect()
                     },
@@ -158,10 +174,6 @@ fn connect(target: &Target, node: i32) -> Result<Connection, ClientError> {
         )));
     }
     cluster.open(node)
-}
-
-fn send<T: DeserializeOwned>(connection: &mut Connection, command: &Command) -> Result<T, ClientError> {
-    admin_command::send(connection, None, command)?.map_err(admin_command::refused)
 }
 
 /// A node's entries with these paths, or all if none is named.
@@ -215,95 +227,21 @@ fn text(entries: &[Entry]) -> String {
     table(["node", "partition", "offsets", "size", "entry"], &Vec::from_iter(rows))
 }
 
-/// Calls `take` with the path and the bytes of each chunk of an entry's files, in order.
-fn download(
-    connection: &mut Connection,
-    entry: &Listed,
-    mut take: impl FnMut(&str, &[u8]) -> Result<(), ClientError>,
-) -> Result<(), ClientError> {
-    let mut file = 0;
-    let mut chunk = 0;
-    loop {
-        let read = Command::Read {
-            topic: entry.topic.clone(),
-            path: entry.path.clone(),
-            file,
-            chunk,
+/// Keeps the entries that are in their partitions again, and says why each other one stays.
+fn only_retried(target: &Target, node: i32, entries: Vec<Entry>) -> Result<Vec<Entry>, ClientError> {
+    let mut retried = Vec::new();
+    for entry in entries {
+        // A request that has failed may leave its response on the connection.
+        let mut connection = connect(target, node)?;
+        let reason = match missing_batches(&mut Cluster::connect(target)?, &mut connection, &entry.listed) {
+            Ok(missing) if missing.is_empty() => {
+                retried.push(entry);
+                continue;
+            }
+            Ok(_) => "see `millrace set-aside show --missing`".to_owned(),
+            Err(error) => error.to_string(),
         };
-        let Some(Chunk { path, base64 }) = send(connection, &read)? else {
-            return Ok(());
-        };
-        let bytes = BASE64_STANDARD
-            .decode(base64)
-            .map_err(|error| ClientError::Response(error.to_string()))?;
-        take(&path, &bytes)?;
-        chunk += 1;
-        if bytes.len() < CHUNK_BYTES {
-            file += 1;
-            chunk = 0;
-        }
+        terminal::tell(format_args!("kept {}: {reason}", entry.listed));
     }
-}
-
-fn print(connection: &mut Connection, entry: &Listed) -> Result<(), ClientError> {
-    if entry.path.ends_with(".replica") {
-        return Err(ClientError::Refused(
-            "this entry is a whole replica: save it with --to, and read that with `millrace log export`".into(),
-        ));
-    }
-    let write = |text: &str| {
-        terminal::write(io::stdout(), text).map_err(|source| ClientError::Stream {
-            stream: "standard output",
-            source,
-        })
-    };
-    let damaged = |cause: String| {
-        ClientError::Refused(format!(
-            "the rest of the entry is damaged ({cause}): --to saves it as it is"
-        ))
-    };
-    let is_text = entry.path.ends_with(".txt");
-    let mut unread = Bytes::new();
-    let mut len = 0;
-    download(connection, entry, |_, bytes| {
-        len += bytes.len() as u64;
-        let mut joined = Vec::from(std::mem::take(&mut unread));
-        joined.extend_from_slice(bytes);
-        unread = joined.into();
-        while !is_text
-            && let Some(lines) = stored_batches::next_lines(&entry.topic, entry.partition.cast_signed(), &mut unread)
-                .map_err(|error| damaged(error.to_string()))?
-        {
-            write(&lines)?;
-        }
-        Ok(())
-    })?;
-    if is_text {
-        write(&String::from_utf8_lossy(&unread))
-    } else if unread.is_empty() && len == entry.bytes {
-        Ok(())
-    } else {
-        Err(damaged("it ends early".into()))
-    }
-}
-
-/// The files are durable when this returns, because the entry may be dismissed next.
-fn save(connection: &mut Connection, entry: &Listed, to: &Path) -> Result<(), ClientError> {
-    let failed =
-        |error: io::Error| ClientError::Refused(format!("cannot save to the new folder {}: {error}", to.display()));
-    fs::create_dir(to).map_err(failed)?;
-    let folder = File::open(to).map_err(failed)?;
-    download(connection, entry, |path, bytes| {
-        if !Path::new(path)
-            .components()
-            .all(|part| matches!(part, Component::Normal(_)))
-        {
-            return Err(ClientError::Response("it names a file outside the entry".into()));
-        }
-        let path = to.join(path);
-        fs::create_dir_all(path.parent().unwrap_or(to)).map_err(failed)?;
-        let mut file = File::options().create(true).append(true).open(path).map_err(failed)?;
-        file.write_all(bytes).map_err(failed)
-    })?;
-    rustix::fs::syncfs(folder).map_err(|error| failed(error.into()))
+    Ok(retried)
 }
