@@ -45,10 +45,18 @@ byte got_left[N];
 #define DEPOSES(n, v) (leader[installed[n]] == 0 && leader[v] != 0)
 #define HELD(n, v) (bound[n] > 0 && DEPOSES(n, v) && BUG != NO_HOLD || restarted[n] > 0 && leader[v] == n)
 
+/* Node 0 never returns to a version, so forgetting a promise that does not count only merges equal states. */
+inline forget_void(n) {
+  got_left[n] = (HAS(n) -> got_left[n] : 0);
+  got_version[n] = (got_left[n] > 0 -> got_version[n] : 0)
+}
+
 inline install(n, v) {
   installed[n] = v;
   last_led_by_other = (n != 0 && leader[installed[n]] == n && installed[n] > last_led_by_other
-    -> installed[n] : last_led_by_other)
+    -> installed[n] : last_led_by_other);
+  forget_void(1);
+  forget_void(2)
 }
 
 inline end_call(n) { call[n] = IDLE; call_version[n] = 0; call_left[n] = 0 }
@@ -66,6 +74,7 @@ end:
   :: d_step { call[_pid] == GRANTED ->
        got_version[_pid] = call_version[_pid];
        got_left[_pid] = (BUG == COUNTED_FROM_RESPONSE -> LENGTH : call_left[_pid]);
+       forget_void(_pid);
        end_call(_pid) }
   :: d_step { call[_pid] != IDLE -> end_call(_pid) }
   :: d_step { _pid == 1 -> bound[_pid] = 0; restarted[_pid] = (BUG == FORGOTTEN_AT_RESTART -> 0 : LENGTH) }
@@ -82,7 +91,7 @@ end:
        for (n: 1 .. N - 1) {
          DOWN(bound[n]); DOWN(restarted[n]); DOWN(call_left[n]); DOWN(got_left[n]);
          /* The version of what has expired makes no difference. */
-         got_version[n] = (got_left[n] > 0 -> got_version[n] : 0);
+         forget_void(n);
          call_version[n] = (call_left[n] > 0 -> call_version[n] : 0)
        }
        n = 0 }
