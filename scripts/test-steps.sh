@@ -110,7 +110,7 @@ results_in() { # LOG
     # A Rust test that cannot run says so, perhaps more than once, and passes.
     sub(/.*SKIPPED /, "") && sub(/: .*/, "") && !seen[$0]++ { unable += 1 }
     /^test result: / { passed -= unable < $4 ? unable : $4; skipped += unable; unable = 0 }
-    /^test result: / || /^[0-9]+ [a-z][a-z0-9, ]* in [0-9.]+s/ {
+    /^test result: / || /^(=+ )?[0-9]+ [a-z][a-z0-9, ]* in [0-9.]+s/ {
       for (i = 1; i < NF; i++) {
         if ($(i + 1) ~ /^passed/) passed += $i
         if ($(i + 1) ~ /^(failed|error)/) failed += $i
