@@ -214,9 +214,11 @@ impl World {
                     true => self.read_tiers(node, key),
                     false => self.read_log(node, key),
                 })
-                .collect::<Result<_, _>>()?;
-            if ends(self) == before {
-                return Ok(logs);
+                .collect::<Result<_, _>>();
+            // No shard has a replica while it moves between cores. One that does not return fails the wait above.
+            let is_moving = ends(self).contains(&None);
+            if !is_moving && (logs.is_err() || ends(self) == before) {
+                return logs;
             }
         }
     }
