@@ -11,20 +11,19 @@ use std::{
 };
 
 use quinn::{
-    AckFrequencyConfig, ClientConfig, ConnectionError, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig,
-    TransportConfig, TransportErrorCode, VarInt, congestion::CubicConfig, rustls::pki_types::CertificateDer,
+    AckFrequencyConfig, ConnectionError, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig,
+    TransportErrorCode, VarInt, congestion::CubicConfig, rustls::pki_types::CertificateDer,
 };
 use socket2::{Domain, Protocol, Socket, Type};
 use thiserror::Error;
 
 use super::{
+    mtu::{self, MTU_MAX},
     runtime::ShardRuntime,
     stream::{FrameReceiver, FrameSender},
     tls::{self, Credentials},
 };
 
-/// Datagrams of this size at the most, where the path takes them (jumbo frames, loopback).
-const MTU_MAX: u16 = 8952;
 /// Bytes of datagrams that the kernel is asked to hold for a socket, each way.
 pub const SOCKET_BUFFER: usize = 4 << 20;
 /// Silence after which a connection counts as lost.
@@ -122,10 +121,8 @@ pub fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-fn transport() -> TransportConfig {
+fn transport(peer: SocketAddr) -> TransportConfig {
     let mut transport = TransportConfig::default();
-    let mut mtu = MtuDiscoveryConfig::default();
-    mtu.upper_bound(MTU_MAX);
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(ACKED_AT_ONCE))
         .max_ack_delay(Some(ACK_DELAY_MAX))
@@ -143,14 +140,14 @@ fn transport() -> TransportConfig {
         .datagram_receive_buffer_size(None)
         .ack_frequency_config(Some(acks))
         .congestion_controller_factory(Arc::new(congestion))
-        .mtu_discovery_config(Some(mtu));
+        .mtu_discovery_config(Some(mtu::search_for(peer)));
     transport
 }
 
 /// One shard's port. Lives on the executor that made it.
 pub struct Endpoint {
     quinn: quinn::Endpoint,
-    client: RefCell<ClientConfig>,
+    credentials: RefCell<Credentials>,
     handshakes: Rc<Handshakes>,
     budget: Option<Rc<Budget>>,
 }
@@ -175,16 +172,11 @@ impl Budget {
     }
 }
 
-/// The credentials with the settings of all connections.
-fn with_transport(credentials: &Credentials, has_budget: bool) -> (ServerConfig, ClientConfig) {
-    let mut accepted = transport();
-    if has_budget {
-        accepted.receive_window(CONNECTION_WINDOW_MIN.into());
-    }
-    let Credentials { mut server, mut client } = credentials.clone();
-    server.transport_config(Arc::new(accepted)).max_incoming(INCOMING_MAX);
-    client.transport_config(Arc::new(transport()));
-    (server, client)
+/// The settings of the port. Each connection gets its transport settings when it is accepted.
+fn listening(credentials: &Credentials) -> ServerConfig {
+    let mut server = credentials.server.clone();
+    server.max_incoming(INCOMING_MAX);
+    server
 }
 
 impl Endpoint {
@@ -210,7 +202,7 @@ impl Endpoint {
             bytes,
             connections: Cell::new(0),
         });
-        let (server, client) = with_transport(credentials, budget.is_some());
+        let server = listening(credentials);
         let address = socket.local_addr().unwrap_or_else(|_| ([0, 0, 0, 0], 0).into());
         let failed = |reason: String| LinkError::Connect { address, reason };
         let mut config = EndpointConfig::default();
@@ -222,7 +214,7 @@ impl Endpoint {
             quinn::Endpoint::new(config, Some(server), socket, Arc::new(runtime)).map_err(|e| failed(e.to_string()))?;
         Ok(Self {
             quinn: endpoint,
-            client: RefCell::new(client),
+            credentials: RefCell::new(credentials.clone()),
             handshakes: Rc::default(),
             budget: budget.map(Rc::new),
         })
@@ -236,9 +228,8 @@ impl Endpoint {
 
     /// Uses other credentials for new connections. Those that are open stay.
     pub fn set_credentials(&self, credentials: &Credentials) {
-        let (server, client) = with_transport(credentials, self.budget.is_some());
-        self.quinn.set_server_config(Some(server));
-        self.client.replace(client);
+        self.quinn.set_server_config(Some(listening(credentials)));
+        self.credentials.replace(credentials.clone());
     }
 
     /// Connects to a node; its certificate must be made out to it.
@@ -247,9 +238,11 @@ impl Endpoint {
     /// [`LinkError`].
     pub async fn connect(&self, address: SocketAddr, node: i32) -> Result<Connection, LinkError> {
         let failed = |reason: String| LinkError::Connect { address, reason };
+        let mut client = self.credentials.borrow().client.clone();
+        client.transport_config(Arc::new(transport(address)));
         let connecting = self
             .quinn
-            .connect_with(self.client.borrow().clone(), address, &tls::node_name(node))
+            .connect_with(client, address, &tls::node_name(node))
             .map_err(|e| failed(e.to_string()))?;
         connecting
             .await
@@ -271,6 +264,7 @@ impl Endpoint {
             } else {
                 return Some(Handshake {
                     incoming,
+                    server: listening(&self.credentials.borrow()),
                     budget: self.budget.clone(),
                     _counted: Counted::new(&self.handshakes, address),
                 });
@@ -328,6 +322,7 @@ impl Drop for Counted {
 /// Somebody who wants a connection.
 pub struct Handshake {
     incoming: quinn::Incoming,
+    server: ServerConfig,
     budget: Option<Rc<Budget>>,
     _counted: Counted,
 }
@@ -338,9 +333,14 @@ impl Handshake {
     /// # Errors
     /// [`LinkError::GaveUp`] if the other did, [`LinkError::Connect`] if a certificate does not
     /// hold, or what came is no handshake.
-    pub async fn finish(self) -> Result<Connection, LinkError> {
+    pub async fn finish(mut self) -> Result<Connection, LinkError> {
         let address = self.incoming.remote_address();
-        let done = match self.incoming.accept() {
+        let mut transport = transport(address);
+        if self.budget.is_some() {
+            transport.receive_window(CONNECTION_WINDOW_MIN.into());
+        }
+        self.server.transport_config(Arc::new(transport));
+        let done = match self.incoming.accept_with(Arc::new(self.server)) {
             Ok(connecting) => connecting.await,
             Err(error) => Err(error),
         };

@@ -4,6 +4,7 @@
 //! and connects, [`stream`] carries frames. What the frames say is none of this module's business.
 
 pub mod endpoint;
+mod mtu;
 mod runtime;
 pub mod stream;
 pub mod tls;

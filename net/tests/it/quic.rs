@@ -1,6 +1,12 @@
 //! QUIC between two executors of this process: frames, certificates, garbage.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::BTreeSet,
+    net::SocketAddr,
+    rc::Rc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use futures_lite::future::{or, zip};
@@ -287,4 +293,85 @@ fn connections_that_are_not_read_fill_equal_shares_of_the_budget() {
         }
     })
     .expect("an executor");
+}
+
+/// The sizes of the datagrams that a relay has forwarded.
+#[derive(Default)]
+struct Forwarded {
+    to_server: BTreeSet<usize>,
+    to_client: BTreeSet<usize>,
+}
+
+/// Starts a relay for one client that drops datagrams above `mtu` bytes, and returns the relay's address.
+fn relay(server: SocketAddr, mtu: usize, forwarded: Rc<RefCell<Forwarded>>) -> SocketAddr {
+    let socket = bind(([127, 0, 0, 1], 0).into()).expect("a port");
+    socket.set_nonblocking(true).expect("a socket");
+    let address = socket.local_addr().expect("bound");
+    millrace_runtime::spawn(async move {
+        let mut client = None;
+        let mut datagram = vec![0; 65_536];
+        loop {
+            match socket.recv_from(&mut datagram) {
+                Err(_) => sleep(Duration::from_millis(1)).await,
+                Ok((size, _)) if size > mtu => {}
+                Ok((size, from)) => {
+                    let to = if from == server {
+                        forwarded.borrow_mut().to_client.insert(size);
+                        client.expect("the client begins")
+                    } else {
+                        forwarded.borrow_mut().to_server.insert(size);
+                        client = Some(from);
+                        server
+                    };
+                    socket.send_to(&datagram[..size], to).expect("loopback");
+                }
+            }
+        }
+    })
+    .detach();
+    address
+}
+
+#[test]
+fn both_sides_reach_the_mtu_of_the_route_with_three_probes() {
+    let ca = ca();
+    let client = credentials(2, &ca, &ca);
+    with_echo(credentials(1, &ca, &ca), move |server| async move {
+        let forwarded = Rc::default();
+        let address = relay(server, usize::MAX, Rc::clone(&forwarded));
+        let endpoint = endpoint(&client);
+        let _connection = endpoint.connect(address, 1).await.expect("the server listens");
+        let is_done = |sizes: &Forwarded| sizes.to_server.contains(&8_952) && sizes.to_client.contains(&8_952);
+        let began = Instant::now();
+        while !is_done(&forwarded.borrow()) {
+            assert!(
+                began.elapsed() < Duration::from_secs(30),
+                "the search has ended too early"
+            );
+            sleep(Duration::from_millis(10)).await;
+        }
+        let forwarded = forwarded.borrow();
+        for sizes in [&forwarded.to_server, &forwarded.to_client] {
+            assert_eq!(sizes.range(1_500..).count(), 3, "{sizes:?}");
+        }
+    });
+}
+
+#[test]
+fn frames_cross_a_path_with_a_lower_mtu_than_the_route() {
+    let ca = ca();
+    let client = credentials(2, &ca, &ca);
+    with_echo(credentials(1, &ca, &ca), move |server| async move {
+        let endpoint = endpoint(&client);
+        for mtu in [1_200, 1_472, 8_472] {
+            let address = relay(server, mtu, Rc::default());
+            let connection = endpoint.connect(address, 1).await.expect("the server listens");
+            let (mut tx, mut rx) = connection.open(1 << 20).await.expect("connected");
+            for round in 0..20 {
+                let frame = Bytes::from(vec![round; 30_000]);
+                tx.send([vec![frame.clone()]]).await.expect("connected");
+                assert_eq!(rx.next().await.expect("connected"), Some(frame));
+            }
+        }
+    });
 }

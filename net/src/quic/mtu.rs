@@ -1,0 +1,48 @@
+//! The search for the largest datagram that reaches a peer (RFC 8899).
+
+use std::{io, net::SocketAddr};
+
+use quinn::MtuDiscoveryConfig;
+use rustix::net::sockopt;
+use socket2::{Domain, Protocol, Socket, Type};
+
+/// Datagrams of this size at the most, where the path takes them (jumbo frames, loopback).
+pub(super) const MTU_MAX: u16 = 8952;
+/// Every path carries datagrams of this size, so the search begins here (RFC 9000, 14).
+const MTU_MIN: u16 = 1200;
+/// quinn's default for the smallest step of the search, in bytes.
+const STEP_MIN: u16 = 20;
+/// Bytes of the IPv4 and UDP headers.
+const HEADERS_V4: u32 = 28;
+/// Bytes of the IPv6 and UDP headers.
+const HEADERS_V6: u32 = 48;
+
+/// A search that reaches the MTU of the route to `peer` with three probes.
+///
+/// Probes cost more CPU time than the handshake, because the peer parses each byte of padding as a frame.
+pub(super) fn search_for(peer: SocketAddr) -> MtuDiscoveryConfig {
+    let mut search = MtuDiscoveryConfig::default();
+    match largest_on_route(peer) {
+        // quinn advances by a half and a quarter of the range. An eighth is below the minimum, so the bound is next.
+        Ok(largest) => search
+            .upper_bound(largest)
+            .minimum_change(((largest - MTU_MIN) / 6).max(STEP_MIN)),
+        Err(error) => {
+            tracing::debug!(%error, %peer, "the MTU of the route is unknown, so all sizes are searched");
+            search.upper_bound(MTU_MAX)
+        }
+    };
+    search
+}
+
+/// The largest datagram that the kernel would send to `peer`. A later hop may have a lower limit.
+fn largest_on_route(peer: SocketAddr) -> io::Result<u16> {
+    let socket = Socket::new(Domain::for_address(peer), Type::DGRAM, Some(Protocol::UDP))?;
+    // Connecting a UDP socket looks the route up, and sends nothing.
+    socket.connect(&peer.into())?;
+    let payload = match peer {
+        SocketAddr::V4(_) => sockopt::ip_mtu(&socket)?.saturating_sub(HEADERS_V4),
+        SocketAddr::V6(_) => sockopt::ipv6_mtu(&socket)?.saturating_sub(HEADERS_V6),
+    };
+    Ok(u16::try_from(payload).unwrap_or(u16::MAX).clamp(MTU_MIN, MTU_MAX))
+}
