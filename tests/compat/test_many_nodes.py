@@ -5,9 +5,21 @@ import time
 
 import pytest
 from cluster import Load, Node, free_ports
+from confluent_kafka.admin import NewPartitions
 
 NODES = int(os.environ.get("MILLRACE_NODES", "6"))
 SETTINGS = {"broker.failover.timeout.ms": 900, "journal.bytes": 8 << 20}
+PARTITIONS_PER_STEP = 4
+
+
+def create_in_steps(cluster, topic, partitions):
+    """New partitions make their nodes connect to each other, which takes a node about 20 ms of CPU time. If 50 nodes
+    do that at once on two cores, each waits for a core for longer than its lease."""
+    cluster.create(topic, PARTITIONS_PER_STEP)
+    admin = cluster.admin()
+    for count in range(2 * PARTITIONS_PER_STEP, partitions + 1, PARTITIONS_PER_STEP):
+        time.sleep(0.2)
+        admin.create_partitions([NewPartitions(topic, count)])[topic].result(20)
 
 
 @pytest.mark.soak
@@ -20,7 +32,7 @@ def test_many_nodes_keep_their_leases_and_outlive_a_rack(make_cluster):
         same_rack = cluster.node(number - 3).settings
         cluster.nodes.append(Node(number, cluster.dir / str(number), kafka_port, cluster_port, peers, same_rack, 1))
         cluster.node(number).launch().wait_ready()
-    cluster.create("wide", 4 * NODES)
+    create_in_steps(cluster, "wide", 4 * NODES)
     cluster.create("t")
     load = Load(cluster, "t")
     time.sleep(20)
