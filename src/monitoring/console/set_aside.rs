@@ -25,16 +25,8 @@ pub(super) fn is_visible(viewer: &Viewer, entry: &Listed) -> bool {
 
 /// The number of all entries of this node, and those that the viewer may see.
 pub(super) async fn of_node(console: &Console, viewer: &Viewer) -> Listing {
-    let of_shards = console.on_shards(|service: Rc<Service>| async move {
-        (service.context.shard == 0)
-            .then(|| Listing::of_node(&service.context))?
-            .ok()
-    });
-    let mut listing = of_shards
-        .await
-        .into_iter()
-        .find_map(Option::flatten)
-        .unwrap_or_default();
+    let list = |service: Rc<Service>| async move { Listing::of_node(&service.context).ok() };
+    let mut listing = console.on_shard(0, list).await.ok().flatten().unwrap_or_default();
     listing.entries.retain(|entry| is_visible(viewer, entry));
     listing
 }
