@@ -158,6 +158,23 @@ fn the_eligible_replicas_count_until_the_isr_has_all_that_may_be_committed() {
 }
 
 #[test]
+fn uploads_wait_for_every_replica_that_could_be_elected() {
+    let rule = CommitRule::new(2, true);
+    let ends = [(1, END), (2, END), (3, END), (4, 80)];
+    let mut elected = Elected::serving(&partition(ALL, &[]), rule, &ends);
+    assert_eq!([1, 2, 3].map(|node| elected.durable(node, 200)), [80, 80, 200]);
+    assert_eq!(elected.leader().upload_limit(), Offset(80));
+    elected.durable(4, 200);
+    assert_eq!(elected.leader().upload_limit(), Offset(END), "the leader's disk lags");
+
+    let below_minimum = partition(&[0], &[1, 2, 3, 4]);
+    let mut elected = Elected::serving(&below_minimum, rule, &ends);
+    assert_eq!(elected.leader().upload_limit(), Offset(80));
+    let mut elected = Elected::serving(&below_minimum, rule, &ends[..3]);
+    assert_eq!(elected.leader().upload_limit(), Offset(0), "node 4 has not responded");
+}
+
+#[test]
 fn the_high_watermark_waits_for_what_a_proposal_promises() {
     // The setting is off, and node 4 joins.
     let ends = [(1, END), (2, END), (3, END), (4, END)];
