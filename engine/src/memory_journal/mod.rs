@@ -78,9 +78,9 @@ impl MemoryJournal {
         Ok(())
     }
 
-    /// Closes the file, and returns its path.
-    pub(crate) fn end(&self) -> Option<PathBuf> {
-        self.open.take().map(|open| open.path)
+    /// Closes the file.
+    pub(crate) fn end(&self) {
+        self.open.take();
     }
 
     /// Path and secret id of the file.

@@ -347,6 +347,36 @@ fn a_kill_during_a_clean_stop_leaves_no_file_and_reports_no_loss() {
 }
 
 #[test]
+fn a_journal_that_fails_during_a_clean_stop_leaves_no_file_and_hides_no_loss() {
+    let mut late_failures = 0;
+    let faults = (0..12).flat_map(|at| [Fault::WriteError(at), Fault::FlushError(at)]);
+    for fault in faults {
+        for delay in (0..120).step_by(4) {
+            let host = SimHost::new();
+            host.run(async {
+                let shard = staging_shard(&host).await;
+                append_at_once(&shard, 5).await;
+                host.inject(fault);
+                let late_append = async {
+                    turns(&host, delay).await;
+                    future::poll_once(append_one(&shard, 5)).await;
+                };
+                let (closed, ()) = future::zip(shard.close(), late_append).await;
+                late_failures += u32::from(closed.is_ok() && shard.offline_cause().is_some());
+            })
+            .expect("ends");
+            let context = format!("{fault:?}, an append after {delay} turns");
+            for disk in [host.after_kill(), host.after_power_cut(&mut SimRng::new(1))] {
+                let (end, lost) = start(&disk, &context);
+                assert!(end >= 5 || lost == lost_topic(), "{context}: the loss is not reported");
+                assert!(disk.memory_files().is_empty(), "{context}: a file is left behind");
+            }
+        }
+    }
+    assert!(late_failures > 0, "no journal has failed after the last flush");
+}
+
+#[test]
 fn builds_that_would_not_replay_the_file_refuse_the_folder() {
     let disk = with_five_staged().after_kill();
     let path = Path::new("/data/journal/0000-0000.journal");

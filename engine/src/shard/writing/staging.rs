@@ -338,8 +338,10 @@ impl<H: Host> Shard<H> {
     }
 
     fn remove_memory_file(&self) {
-        if let Some(path) = self.0.staging.journal.end() {
-            self.0.host.remove_memory_file(&path);
+        // A failure of the journal may have closed the file already, without removing it.
+        self.0.staging.journal.end();
+        if let Some(path) = self.0.staging.path.get() {
+            self.0.host.remove_memory_file(Path::new(path));
         }
     }
 }
