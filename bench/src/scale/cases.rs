@@ -171,7 +171,7 @@ impl Trial<'_> {
     }
 
     fn add_cpu_shares(&mut self, counts: &Counts) {
-        let percents = counts.shard_cpu_s.iter().map(|cpu_s| 100.0 * cpu_s / counts.cpu_s);
+        let percents = counts.shard_cpu_s.iter().map(|cpu_s| percent(*cpu_s, counts.cpu_s));
         self.results.add_cpu_shares(self.place, percents.collect());
     }
 
@@ -294,4 +294,26 @@ impl Trial<'_> {
 /// Writes of the journals, each of which is also a flush.
 fn journal_writes(counts: &Counts) -> f64 {
     counts.grown("millrace_journal_groups_total")
+}
+
+/// Rounds down to a binary fraction, so that the parts of a whole never add up to more than 100.
+fn percent(part: f64, whole: f64) -> f64 {
+    const STEP: f64 = 1.0 / 65_536.0;
+    (100.0 * part / whole / STEP).floor() * STEP
+}
+
+#[cfg(test)]
+mod tests {
+    use super::percent;
+
+    #[test]
+    fn the_parts_of_a_whole_add_up_to_at_most_100_percent() {
+        for seconds in (1..1_000).map(|ms| f64::from(ms) / 1e3) {
+            for parts in [&[seconds][..], &[seconds, 0.3, 0.07]] {
+                let whole = parts.iter().sum();
+                let sum: f64 = parts.iter().map(|part| percent(*part, whole)).sum();
+                assert!((99.999..=100.0).contains(&sum), "{parts:?}: {sum}");
+            }
+        }
+    }
 }
