@@ -701,6 +701,7 @@ impl Leader {
                     let at = if is_in_sync { log_start } else { stale_below };
                     follower.progress = Progress::Due(Order::Restart { at });
                 }
+                follower.note_quiet_time(log_end, now_ms);
                 // Earlier answers do not count: it may have lost its disk since.
                 follower.durable_end = Offset(-1);
                 follower.log_start = Offset(0);
@@ -776,10 +777,10 @@ impl Follower {
         self.catch_up.interrupt();
     }
 
-    /// If the follower held everything until records came that it has yet to answer, its lag begins
-    /// now: it may have had nothing to answer for hours.
-    fn note_new_records(&mut self, log_end: Offset, now_ms: i64) {
-        if (self.log_end_to_reach.0..log_end).contains(&self.durable_end) {
+    /// If the follower held everything at its last response, its lag begins now at the earliest: it
+    /// may have had nothing to answer for hours.
+    fn note_quiet_time(&mut self, log_end: Offset, now_ms: i64) {
+        if self.durable_end >= self.log_end_to_reach.0 {
             self.caught_up_ms = self.caught_up_ms.max(now_ms);
             self.log_end_to_reach = (log_end, now_ms);
         }
@@ -787,7 +788,7 @@ impl Follower {
 
     fn moved_to(&mut self, durable_end: Offset, log_end: Offset, now_ms: i64) {
         // A response can arrive before any tick has seen the new records.
-        self.note_new_records(log_end, now_ms);
+        self.note_quiet_time(log_end, now_ms);
         self.durable_end = self.durable_end.max(durable_end);
         if self.durable_end >= log_end {
             self.caught_up_ms = now_ms;

@@ -190,6 +190,33 @@ fn the_lag_of_a_follower_begins_with_a_burst_and_not_with_the_pause_before_it() 
     }
 }
 
+#[test]
+fn a_probe_does_not_turn_the_quiet_time_before_it_into_lag() {
+    let probed_ms = 5 * LAG_MS;
+    // The probe precedes a new record, or finds a log whose end is not durable.
+    for (log_end, durable_end) in [(11, 10), (10, 9)] {
+        let mut replica = leading(10, &[0, 1]);
+        hold(&mut replica, NodeId(1), 10);
+        let leader = replica.leader_mut().expect("it leads");
+        leader.local(Offset(0), Offset(log_end), Offset(log_end));
+        leader.lost(NodeId(1));
+        let Some(Next::Order { round, .. }) = leader.next(NodeId(1)) else {
+            panic!("the follower is probed");
+        };
+        let status = FollowerStatus::Log(LogEnds {
+            log_end: Offset(10),
+            durable_end: Offset(durable_end),
+            last_epoch: LeaderEpoch(1),
+        });
+        with_log(log_end, |log| {
+            leader.answered(NodeId(1), round, status, log.epochs, Offset(0), probed_ms)
+        });
+        let mut proposed = |now_ms| leader.isr_proposal(now_ms, takes_part).map(|p| p.nodes());
+        assert_eq!(proposed(probed_ms + LAG_MS), None);
+        assert_eq!(proposed(probed_ms + LAG_MS + 1), Some(vec![NodeId(0)]));
+    }
+}
+
 const TIMING: Timing = Timing {
     lag_ms: LAG_MS,
     gap_grace_ms: 500,

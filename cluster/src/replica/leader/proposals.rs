@@ -121,7 +121,7 @@ impl Leader {
             None => {}
         }
         for follower in self.followers.values_mut() {
-            follower.note_new_records(self.log_end, now_ms);
+            follower.note_quiet_time(self.log_end, now_ms);
         }
         let stays = |node: &NodeId| {
             *node == self.me
