@@ -6,7 +6,10 @@ use std::{
     io,
     net::{IpAddr, SocketAddr, UdpSocket},
     rc::Rc,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -20,16 +23,19 @@ use thiserror::Error;
 use super::{
     mtu::{self, MTU_MAX},
     runtime::ShardRuntime,
+    silence::{self, Expectation, Silence},
     stream::{FrameReceiver, FrameSender},
     tls::{self, Credentials},
 };
 
 /// Bytes of datagrams that the kernel is asked to hold for a socket, each way.
 pub const SOCKET_BUFFER: usize = 4 << 20;
-/// Silence after which a connection counts as lost.
-const IDLE: Duration = Duration::from_secs(3);
-/// Sign of life on a connection that carries nothing.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// Pause between the keep-alives of a lasting connection. Linux's firewall forgets a flow of UDP after 120 s.
+const LASTING_KEEP_ALIVE: Duration = Duration::from_secs(60);
+/// Silence after which either side forgets a lasting connection.
+const LASTING_IDLE: Duration = Duration::from_secs(180);
+/// Time without data after which a connection leaves its share of the budget to the others.
+const SHARE_KEPT: Duration = Duration::from_secs(30);
 /// Bytes that a peer may send on one stream before we have taken them.
 const STREAM_WINDOW: u32 = 8 << 20;
 /// Bytes that a peer may send on a connection before we have taken them.
@@ -121,7 +127,8 @@ pub fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-fn transport(peer: SocketAddr) -> TransportConfig {
+/// The settings of either side. The shorter of their `idle` timeouts applies to both (RFC 9000, 10.1).
+fn transport(peer: SocketAddr, idle: Duration) -> TransportConfig {
     let mut transport = TransportConfig::default();
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(ACKED_AT_ONCE))
@@ -130,8 +137,7 @@ fn transport(peer: SocketAddr) -> TransportConfig {
     let mut congestion = CubicConfig::default();
     congestion.initial_window(10 * u64::from(MTU_MAX));
     transport
-        .max_idle_timeout(Some(IdleTimeout::try_from(IDLE).expect("seconds fit")))
-        .keep_alive_interval(Some(KEEP_ALIVE))
+        .max_idle_timeout(Some(IdleTimeout::try_from(idle).expect("seconds fit")))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
         .send_window(u64::from(CONNECTION_WINDOW))
@@ -159,16 +165,35 @@ struct Budget {
 }
 
 impl Budget {
-    /// Gives a connection an equal share as its window, until the connection ends.
-    async fn share_with(self: Rc<Self>, connection: Weak<quinn::Connection>) {
+    /// Gives a connection an equal share as its window while it carries data, until the connection ends.
+    async fn share_with(self: Rc<Self>, connection: Weak<Watched>) {
         self.connections.update(|count| count + 1);
+        let mut has_share = true;
+        let mut frames = 0;
+        let mut unused = Duration::ZERO;
         loop {
-            millrace_runtime::sleep(KEEP_ALIVE).await;
+            millrace_runtime::sleep(silence::LOOK).await;
             let Some(connection) = connection.upgrade() else { break };
-            let share = u32::try_from(self.bytes / self.connections.get()).unwrap_or(u32::MAX);
-            connection.set_receive_window(share.clamp(CONNECTION_WINDOW_MIN, CONNECTION_WINDOW).into());
+            let before = std::mem::replace(&mut frames, connection.quinn.stats().frame_rx.stream);
+            unused = if frames == before {
+                unused + silence::LOOK
+            } else {
+                Duration::ZERO
+            };
+            let had_share = std::mem::replace(&mut has_share, unused < SHARE_KEPT);
+            self.connections
+                .update(|count| count + u64::from(has_share) - u64::from(had_share));
+            let share = if has_share {
+                self.bytes / self.connections.get()
+            } else {
+                0
+            };
+            let window = u32::try_from(share)
+                .unwrap_or(u32::MAX)
+                .clamp(CONNECTION_WINDOW_MIN, CONNECTION_WINDOW);
+            connection.quinn.set_receive_window(window.into());
         }
-        self.connections.update(|count| count - 1);
+        self.connections.update(|count| count - u64::from(has_share));
     }
 }
 
@@ -237,17 +262,41 @@ impl Endpoint {
     /// # Errors
     /// [`LinkError`].
     pub async fn connect(&self, address: SocketAddr, node: i32) -> Result<Connection, LinkError> {
+        let mut transport = transport(address, silence::LIMIT);
+        transport.keep_alive_interval(Some(silence::LOOK));
+        self.connect_with(address, node, transport, Expectation::KeepAlives)
+            .await
+    }
+
+    /// As [`connect`](Self::connect), for a connection that is nearly silent while it carries nothing. It finds that
+    /// its peer is gone only after it has sent something. The peer must [allow](Connection::allow_silence) that.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    #[doc(hidden)]
+    pub async fn connect_lasting(&self, address: SocketAddr, node: i32) -> Result<Connection, LinkError> {
+        let mut transport = transport(address, LASTING_IDLE);
+        transport.keep_alive_interval(Some(LASTING_KEEP_ALIVE));
+        self.connect_with(address, node, transport, Expectation::Acknowledgements)
+            .await
+    }
+
+    async fn connect_with(
+        &self,
+        address: SocketAddr,
+        node: i32,
+        transport: TransportConfig,
+        expectation: Expectation,
+    ) -> Result<Connection, LinkError> {
         let failed = |reason: String| LinkError::Connect { address, reason };
         let mut client = self.credentials.borrow().client.clone();
-        client.transport_config(Arc::new(transport(address)));
+        client.transport_config(Arc::new(transport));
         let connecting = self
             .quinn
             .connect_with(client, address, &tls::node_name(node))
             .map_err(|e| failed(e.to_string()))?;
-        connecting
-            .await
-            .map(Connection::watched)
-            .map_err(|e| failed(handshake_failure(&e)))
+        let connection = connecting.await.map_err(|e| failed(handshake_failure(&e)))?;
+        Ok(Connection::watched(connection, expectation))
     }
 
     /// The next handshake; `None` once the endpoint is closed. It goes on while it is awaited: to
@@ -335,7 +384,8 @@ impl Handshake {
     /// hold, or what came is no handshake.
     pub async fn finish(mut self) -> Result<Connection, LinkError> {
         let address = self.incoming.remote_address();
-        let mut transport = transport(address);
+        // The side that connects sends the keep-alives.
+        let mut transport = transport(address, LASTING_IDLE);
         if self.budget.is_some() {
             transport.receive_window(CONNECTION_WINDOW_MIN.into());
         }
@@ -344,7 +394,7 @@ impl Handshake {
             Ok(connecting) => connecting.await,
             Err(error) => Err(error),
         };
-        let connection = done.map(Connection::watched).map_err(|error| {
+        let connection = done.map_err(|error| {
             let reason = handshake_failure(&error);
             match error {
                 ConnectionError::TimedOut => LinkError::GaveUp { address, reason },
@@ -358,6 +408,7 @@ impl Handshake {
                 _ => LinkError::Connect { address, reason },
             }
         })?;
+        let connection = Connection::watched(connection, Expectation::KeepAlives);
         if let Some(budget) = self.budget {
             millrace_runtime::spawn(budget.share_with(Arc::downgrade(&connection.0))).detach();
         }
@@ -380,41 +431,52 @@ pub struct PathStats {
 
 /// A connection to another node's shard; clones are the same connection.
 #[derive(Clone)]
-pub struct Connection(Arc<quinn::Connection>);
+pub struct Connection(Arc<Watched>);
 
-/// Closes a connection whose peer has been silent for [`IDLE`].
-///
-/// QUIC's own timeout is at least three probe timeouts (RFC 9000, 10.1), and a pause of this process counts as a round
-/// trip. Here a pause of any length counts as one interval.
-async fn close_when_silent(connection: Weak<quinn::Connection>) {
-    let mut received = 0;
-    let mut silence = Duration::ZERO;
+struct Watched {
+    quinn: quinn::Connection,
+    /// See [`Connection::allow_silence`].
+    may_be_silent: AtomicBool,
+}
+
+async fn close_when_silent(connection: Weak<Watched>, expectation: Expectation) {
+    let mut silence = Silence::new(expectation);
     loop {
-        millrace_runtime::sleep(KEEP_ALIVE).await;
-        let Some(connection) = connection.upgrade() else { return };
-        let before = std::mem::replace(&mut received, connection.stats().udp_rx.datagrams);
-        silence = if received == before {
-            silence + KEEP_ALIVE
-        } else {
-            Duration::ZERO
+        millrace_runtime::sleep(silence::LOOK).await;
+        let Some(connection) = connection
+            .upgrade()
+            .filter(|c| !c.may_be_silent.load(Ordering::Relaxed))
+        else {
+            return;
         };
-        if silence >= IDLE {
+        let stats = connection.quinn.stats();
+        // The peer acknowledges each of these frames, and quinn sends further ones until it does (RFC 9002, 6.2.4).
+        let sent = stats.frame_tx.stream + stats.frame_tx.ping + stats.frame_tx.immediate_ack;
+        if silence.is_too_long(sent, stats.udp_rx.datagrams) {
             return Connection(connection).close("nothing has arrived for too long");
         }
     }
 }
 
 impl Connection {
-    fn watched(connection: quinn::Connection) -> Self {
-        let connection = Arc::new(connection);
-        millrace_runtime::spawn(close_when_silent(Arc::downgrade(&connection))).detach();
+    fn watched(quinn: quinn::Connection, expectation: Expectation) -> Self {
+        let may_be_silent = AtomicBool::new(false);
+        let connection = Arc::new(Watched { quinn, may_be_silent });
+        millrace_runtime::spawn(close_when_silent(Arc::downgrade(&connection), expectation)).detach();
         Self(connection)
+    }
+
+    /// Keeps an accepted connection open through minutes of silence, as a [lasting](Endpoint::connect_lasting) one
+    /// needs.
+    #[doc(hidden)]
+    pub fn allow_silence(&self) {
+        self.0.may_be_silent.store(true, Ordering::Relaxed);
     }
 
     /// Whether the peer's certificate is made out to a node.
     #[must_use]
     pub fn is_node(&self, node: i32) -> bool {
-        let identity = self.0.peer_identity();
+        let identity = self.0.quinn.peer_identity();
         let chain = identity.and_then(|i| i.downcast::<Vec<CertificateDer<'static>>>().ok());
         chain.is_some_and(|chain| tls::names_node(&chain, node))
     }
@@ -422,13 +484,13 @@ impl Connection {
     /// The peer's address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.0.remote_address()
+        self.0.quinn.remote_address()
     }
 
     /// The state of the network path.
     #[must_use]
     pub fn path(&self) -> PathStats {
-        let path = self.0.stats().path;
+        let path = self.0.quinn.stats().path;
         PathStats {
             rtt: path.rtt,
             congestion_window: path.cwnd,
@@ -442,7 +504,7 @@ impl Connection {
     /// # Errors
     /// [`LinkError::Lost`].
     pub async fn open(&self, frame_max: usize) -> Result<(FrameSender, FrameReceiver), LinkError> {
-        let (send, receive) = self.0.open_bi().await?;
+        let (send, receive) = self.0.quinn.open_bi().await?;
         Ok((FrameSender::new(send), FrameReceiver::new(receive, frame_max)))
     }
 
@@ -451,12 +513,12 @@ impl Connection {
     /// # Errors
     /// [`LinkError::Lost`].
     pub async fn accept(&self, frame_max: usize) -> Result<(FrameSender, FrameReceiver), LinkError> {
-        let (send, receive) = self.0.accept_bi().await?;
+        let (send, receive) = self.0.quinn.accept_bi().await?;
         Ok((FrameSender::new(send), FrameReceiver::new(receive, frame_max)))
     }
 
     /// Ends the connection and tells the peer why.
     pub fn close(&self, reason: &str) {
-        self.0.close(VarInt::from_u32(1), reason.as_bytes());
+        self.0.quinn.close(VarInt::from_u32(1), reason.as_bytes());
     }
 }

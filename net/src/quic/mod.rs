@@ -1,11 +1,13 @@
 //! QUIC between nodes, by quinn.
 //!
 //! [`runtime`] lends quinn this thread's executor, [`tls`] says who may connect, [`endpoint`] binds
-//! and connects, [`stream`] carries frames. What the frames say is none of this module's business.
+//! and connects, [`silence`] finds that a peer is gone, and [`stream`] carries frames. What the frames
+//! say is none of this module's business.
 
 pub mod endpoint;
 mod mtu;
 mod runtime;
+mod silence;
 pub mod stream;
 pub mod tls;
 

@@ -300,6 +300,9 @@ fn connections_that_are_not_read_fill_equal_shares_of_the_budget() {
 struct Forwarded {
     to_server: BTreeSet<usize>,
     to_client: BTreeSet<usize>,
+    count: usize,
+    /// The relay drops all datagrams.
+    is_cut: bool,
 }
 
 /// Starts a relay for one client that drops datagrams above `mtu` bytes, and returns the relay's address.
@@ -313,8 +316,9 @@ fn relay(server: SocketAddr, mtu: usize, forwarded: Rc<RefCell<Forwarded>>) -> S
         loop {
             match socket.recv_from(&mut datagram) {
                 Err(_) => sleep(Duration::from_millis(1)).await,
-                Ok((size, _)) if size > mtu => {}
+                Ok((size, _)) if size > mtu || forwarded.borrow().is_cut => {}
                 Ok((size, from)) => {
+                    forwarded.borrow_mut().count += 1;
                     let to = if from == server {
                         forwarded.borrow_mut().to_client.insert(size);
                         client.expect("the client begins")
@@ -330,6 +334,47 @@ fn relay(server: SocketAddr, mtu: usize, forwarded: Rc<RefCell<Forwarded>>) -> S
     })
     .detach();
     address
+}
+
+#[test]
+fn a_lasting_connection_is_silent_at_rest_and_ends_once_a_frame_is_not_acknowledged() {
+    millrace_runtime::block_on(async {
+        let ca = ca();
+        let socket = bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        let forwarded = Rc::<RefCell<Forwarded>>::default();
+        let address = relay(socket.local_addr().expect("bound"), usize::MAX, Rc::clone(&forwarded));
+        let server = Endpoint::new(socket, &credentials(1, &ca, &ca)).expect("sound");
+        let client = endpoint(&credentials(2, &ca, &ca));
+        let accepting = async { server.accept().await.expect("open").finish().await.expect("trusted") };
+        let (accepted, connection) = zip(accepting, client.connect_lasting(address, 1)).await;
+        accepted.allow_silence();
+        let connection = connection.expect("it listens");
+        let (mut tx, mut rx) = connection.open(100).await.expect("connected");
+
+        // The handshake and the search for the MTU end first. Other connections send a keep-alive every second.
+        let mut counts = Vec::new();
+        while counts.len() < 6 || counts[counts.len() - 6] != counts[counts.len() - 1] {
+            assert!(counts.len() < 30, "it never rests: {counts:?}");
+            sleep(Duration::from_secs(1)).await;
+            counts.push(forwarded.borrow().count);
+        }
+        let frame = Bytes::from_static(b"x");
+        tx.send([vec![frame.clone()]]).await.expect("still connected");
+        let (_open, mut arriving) = accepted.accept(100).await.expect("still connected");
+        assert_eq!(arriving.next().await.expect("still connected"), Some(frame.clone()));
+
+        forwarded.borrow_mut().is_cut = true;
+        tx.send([vec![frame]]).await.expect("still connected");
+        let late = async {
+            sleep(Duration::from_secs(50)).await;
+            false
+        };
+        assert!(
+            or(async { rx.next().await.is_err() }, late).await,
+            "only QUIC's timeout ends it"
+        );
+    })
+    .expect("an executor");
 }
 
 #[test]

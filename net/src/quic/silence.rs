@@ -1,0 +1,82 @@
+//! Decides when a connection's peer has been silent for too long.
+//!
+//! QUIC's own timeout is at least three probe timeouts (RFC 9000, 10.1), and a pause of this process counts as a round
+//! trip. Here a pause of any length counts as one look. QUIC's timeout also cannot tell a connection that carries
+//! nothing from one whose packets are lost.
+
+use std::time::Duration;
+
+/// Time between two looks at a connection.
+pub(super) const LOOK: Duration = Duration::from_secs(1);
+/// Silence after which a connection counts as lost.
+pub(super) const LIMIT: Duration = Duration::from_secs(3);
+
+/// What the peer has to send.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Expectation {
+    /// A keep-alive or its acknowledgement, at every look.
+    KeepAlives,
+    /// Only the acknowledgements of what this side sends.
+    Acknowledgements,
+}
+
+pub(super) struct Silence {
+    expectation: Expectation,
+    sent: u64,
+    received: u64,
+    /// The time for which a datagram has been due; `None` while none is.
+    waited: Option<Duration>,
+}
+
+impl Silence {
+    pub(super) fn new(expectation: Expectation) -> Self {
+        Self {
+            expectation,
+            sent: 0,
+            received: 0,
+            waited: None,
+        }
+    }
+
+    /// Takes one look at the totals of the frames that were `sent` and need an acknowledgement, and of the datagrams
+    /// that were `received`.
+    pub(super) fn is_too_long(&mut self, sent: u64, received: u64) -> bool {
+        let has_sent = std::mem::replace(&mut self.sent, sent) != sent;
+        let has_received = std::mem::replace(&mut self.received, received) != received;
+        self.waited = match self.waited {
+            // If a frame was sent after the last datagram arrived, a later look sees its retransmission.
+            _ if has_received => (self.expectation == Expectation::KeepAlives).then_some(Duration::ZERO),
+            Some(waited) => Some(waited + LOOK),
+            None => has_sent.then_some(Duration::ZERO),
+        };
+        self.waited >= Some(LIMIT)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Expectation::*, *};
+
+    #[test]
+    fn silence_counts_from_the_first_look_at_which_a_datagram_is_due() {
+        // One letter for each look: something was `s`ent, `r`eceived, `b`oth, or nothing.
+        for (expectation, looks, lost_at) in [
+            (KeepAlives, "b....", Some(3)),
+            (KeepAlives, "b..r..r..", None),
+            (Acknowledgements, "b.........", None),
+            (Acknowledgements, "b....s....", Some(8)),
+            (Acknowledgements, "bs..r.....", None),
+            (Acknowledgements, "bsssss", Some(4)),
+        ] {
+            let mut silence = Silence::new(expectation);
+            let mut sent = 0;
+            let mut received = 0;
+            let found = looks.chars().position(|look| {
+                sent += u64::from("sb".contains(look));
+                received += u64::from("rb".contains(look));
+                silence.is_too_long(sent, received)
+            });
+            assert_eq!(found, lost_at, "{expectation:?} {looks}");
+        }
+    }
+}
