@@ -81,6 +81,13 @@ pub fn encode_requests(version: u16, mut shipments: &[Shipment]) -> Vec<Vec<Byte
     frames
 }
 
+/// A frame without requests, which gets no response. Earlier versions have none, and their connections are never silent.
+#[must_use]
+#[doc(hidden)]
+pub fn encode_heartbeat(version: u16) -> Vec<Vec<Bytes>> {
+    Vec::from_iter((version >= SHARED_FRAMES_VERSION).then(|| encode_shared(&[])))
+}
+
 fn encode_shared(shipments: &[Shipment]) -> Vec<Bytes> {
     let heads = shipments.iter().map(|shipment| Head {
         request: shipment.request.clone(),

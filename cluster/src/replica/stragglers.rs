@@ -143,7 +143,7 @@ impl Stragglers {
         now_ms < self.busy_until_ms
     }
 
-    /// Notes that a follower is busy, or that the stream to it is being opened.
+    /// Notes that a follower is busy.
     #[doc(hidden)]
     pub fn excuse(&mut self, node: NodeId, now_ms: i64) {
         self.excused_until_ms.insert(node, now_ms + EXCUSE_MS);

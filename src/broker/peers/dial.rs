@@ -11,7 +11,7 @@ use millrace_cluster::{
 use millrace_engine::{ShardId, host::Host};
 use millrace_net::quic::LinkError;
 
-use super::{FRAME_MAX, Peers, names::NAMES};
+use super::{FRAME_MAX, Peers, is_lasting, names::NAMES};
 use crate::{
     address,
     replication::services::{Connector, Stream},
@@ -85,7 +85,10 @@ async fn open_now(
         .borrow()
         .clone()
         .ok_or_else(|| LinkError::Lost("this node has no endpoint".into()))?;
-    let connection = endpoint.connect(address, to.0).await?;
+    let connection = match is_lasting(kind) {
+        true => endpoint.connect_lasting(address, to.0).await?,
+        false => endpoint.connect(address, to.0).await?,
+    };
     reached.set(true);
     let (mut tx, mut rx) = connection.open(FRAME_MAX).await?;
     let hello = Hello {

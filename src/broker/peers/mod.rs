@@ -23,7 +23,7 @@ use std::{
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
     metadata::{Image, NodeId, Registration},
-    peer::{Hello, Introduction},
+    peer::{Hello, Introduction, StreamKind},
     raft::QuorumError,
 };
 use millrace_net::quic::Endpoint;
@@ -37,6 +37,12 @@ use crate::{
 
 /// Largest frame, bytes: a snapshot of the metadata.
 pub const FRAME_MAX: usize = 256 << 20;
+
+/// Whether the connection of a stream is nearly silent while it carries nothing. Any two shards may have such streams,
+/// so frequent keep-alives would grow with the square of the shards.
+fn is_lasting(kind: StreamKind) -> bool {
+    matches!(kind, StreamKind::Replica | StreamKind::Calls)
+}
 
 /// Settings of the cluster that contradict each other.
 #[derive(Debug, Error)]

@@ -13,7 +13,7 @@ use millrace_cluster::{
 };
 use millrace_net::quic::{Connection, Endpoint, FrameReceiver, FrameSender, LinkError};
 
-use super::{FRAME_MAX, Peers, QuorumMember, introduce};
+use super::{FRAME_MAX, Peers, QuorumMember, introduce, is_lasting};
 use crate::replication::{calls, following};
 
 /// Time for a handshake. There is a limit for those at once, and somebody without a certificate
@@ -106,6 +106,9 @@ async fn stream(
     if hello.kind != StreamKind::Introduce {
         let caller = connection.address().ip();
         peers.contacts.borrow_mut().hear(hello.node, &hello.address, caller);
+    }
+    if is_lasting(hello.kind) {
+        connection.allow_silence();
     }
     rx.set_frame_max(FRAME_MAX);
     match hello.kind {

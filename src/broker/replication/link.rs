@@ -1,5 +1,9 @@
 //! Sends to followers: one stream to each shard of another node, for all partitions that this shard
 //! leads and that one follows.
+//!
+//! A stream to in-sync followers stays open however long its partitions are quiet, so that no append waits for a
+//! handshake and for probes. Its connection notices a failure only when it sends. So the stream has heartbeats while a
+//! response may be outstanding, and then rests.
 
 use std::{
     cell::{Cell, RefCell},
@@ -23,7 +27,7 @@ use millrace_engine::{
 use millrace_net::quic::{LinkError, PathStats};
 
 use super::{
-    Replication, leading,
+    Replication, after, leading,
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
     streak::Streak,
@@ -45,8 +49,10 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 const NOT_YET: Duration = Duration::from_millis(20);
 /// Time after which a stream to followers that catch up is closed if none does.
 const IDLE: Duration = Duration::from_secs(5);
-/// The same for in-sync followers. The next append then waits for a handshake.
+/// Time after which a stream to in-sync followers rests, or is closed if it leads to none any more.
 const LIVE_IDLE: Duration = Duration::from_secs(30);
+/// Pause between the heartbeats of a stream that has nothing to send, until the stream rests or closes.
+const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Pause before a follower whose log has failed is probed again.
 const FAILED: Duration = Duration::from_secs(1);
 
@@ -64,7 +70,7 @@ pub(super) enum Lane {
 
 /// Why a stream has ended.
 enum Ended {
-    /// Nothing was to be sent for [`IDLE`] or [`LIVE_IDLE`].
+    /// Nothing was to be sent for [`IDLE`] or [`LIVE_IDLE`], and no in-sync follower needs the stream.
     Idle,
     Failed(LinkError),
 }
@@ -85,7 +91,7 @@ pub(super) struct Link<P: Platform> {
     /// The same, to keep them unique.
     is_due: RefCell<PartitionSet>,
     wake: WaitList,
-    /// Partitions of which something was sent since the stream was opened.
+    /// Partitions that have been due since the stream was opened.
     sent: RefCell<PartitionSet>,
     /// Partitions that wait until more may be sent.
     throttled: RefCell<PartitionSet>,
@@ -93,6 +99,7 @@ pub(super) struct Link<P: Platform> {
     restarts: Cell<u64>,
     /// The [`Host::uptime`] since which the stream has had nothing to send.
     unused_since: Cell<Option<Duration>>,
+    owes_heartbeat: Cell<bool>,
     /// Protocol version of the stream.
     version: Cell<u16>,
     /// What the stream runs on, while it is open.
@@ -160,6 +167,7 @@ pub(super) fn to<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, fol
         throttled: RefCell::default(),
         restarts: Cell::new(0),
         unused_since: Cell::default(),
+        owes_heartbeat: Cell::new(false),
         version: Cell::new(0),
         connection: RefCell::default(),
         is_down: Cell::new(false),
@@ -254,10 +262,10 @@ impl<P: Platform> Link<P> {
                     self.connection.replace(Some(stream.connection));
                     let receiving = self.receive(replication, stream.rx);
                     let carrying = futures_lite::future::or(self.send(replication, stream.tx), receiving);
-                    let ended = futures_lite::future::or(carrying, self.become_idle(context)).await;
+                    let ended = futures_lite::future::or(carrying, self.become_idle(replication)).await;
                     self.close();
                     match ended {
-                        Ended::Idle => self.rest(replication),
+                        Ended::Idle => self.probe_owing(replication),
                         Ended::Failed(_) => self.probe_again(replication, self.sent.take()),
                     }
                     ended
@@ -302,12 +310,7 @@ impl<P: Platform> Link<P> {
             self.wake
                 .wait(|| (is_due() || self.restarts.get() != restarts).then_some(()))
                 .await;
-            let resting = self.sent.take();
-            if !resting.is_empty() && self.restarts.get() == restarts {
-                // The time of the handshake is not the follower's fault.
-                replication.excuse(self.to.0);
-            }
-            self.probe_again(replication, resting);
+            self.probe_again(replication, self.sent.take());
             if is_due() {
                 return;
             }
@@ -327,21 +330,34 @@ impl<P: Platform> Link<P> {
         }
     }
 
-    async fn become_idle(&self, context: &Context<P::Host>) -> Ended {
+    /// Schedules the heartbeats, and ends when the stream is no longer needed.
+    async fn become_idle(&self, replication: &Replication<P>) -> Ended {
+        let context = &replication.context;
         let idle = if self.to.2 == Lane::Live { LIVE_IDLE } else { IDLE };
-        let mut unused = Duration::ZERO;
-        while unused < idle {
-            context.sleep(idle - unused).await;
-            unused = self
-                .unused_since
-                .get()
-                .map_or(Duration::ZERO, |since| context.host.uptime() - since);
+        loop {
+            context.sleep(HEARTBEAT).await;
+            let Some(since) = self.unused_since.get() else { continue };
+            let unused = context.host.uptime() - since;
+            if unused >= idle {
+                if !self.leads_to_in_sync_follower(replication) {
+                    return Ended::Idle;
+                }
+                after(context, idle, &self.wake, || self.unused_since.get() != Some(since)).await;
+            } else if unused >= HEARTBEAT {
+                self.owes_heartbeat.set(true);
+                self.wake.wake_all();
+            }
         }
-        Ended::Idle
+    }
+
+    fn leads_to_in_sync_follower(&self, replication: &Replication<P>) -> bool {
+        let is_routed_here = |slot: Rc<Slot>| destination(&replication.context, &slot, self.to.0) == self.to;
+        let keys = self.sent.borrow();
+        self.to.2 == Lane::Live && keys.iter().filter_map(|key| replication.slot(key)).any(is_routed_here)
     }
 
     /// After an idle stream has closed, probes only the followers that owe a response. The others stay in `sent`.
-    fn rest(&self, replication: &Rc<Replication<P>>) {
+    fn probe_owing(&self, replication: &Rc<Replication<P>>) {
         let follower = self.to.0;
         let mut owing = PartitionSet::default();
         for slot in self.sent.take().iter().filter_map(|key| replication.slot(key)) {
@@ -376,15 +392,24 @@ impl<P: Platform> Link<P> {
     async fn send(self: &Rc<Self>, replication: &Rc<Replication<P>>, mut tx: P::Sender) -> Ended {
         let restarts = self.restarts.get();
         let mut shipments = Vec::new();
+        self.unused_since.set(None);
         loop {
             let restarted = || self.restarts.get() != restarts;
             let due = || !self.due.borrow().is_empty();
-            self.unused_since.set(Some(replication.context.host.turn_uptime()));
-            self.wake.wait(|| (due() || restarted()).then_some(())).await;
-            self.unused_since.set(None);
+            (self.unused_since).update(|since| since.or(Some(replication.context.host.turn_uptime())));
+            self.wake
+                .wait(|| (due() || restarted() || self.owes_heartbeat.get()).then_some(()))
+                .await;
             if restarted() {
                 return Ended::Failed(LinkError::Lost("the process of the other node has died".into()));
             }
+            if self.owes_heartbeat.take() && !due() {
+                if let Err(error) = tx.send(frames::encode_heartbeat(self.version.get())).await {
+                    return Ended::Failed(error);
+                }
+                continue;
+            }
+            self.unused_since.set(None);
             let (mut bytes, mut looked_at) = (0, 0);
             while bytes < SEND_BYTES && looked_at < AT_ONCE {
                 let Some(key) = self.due.borrow_mut().pop_front() else {
@@ -436,9 +461,9 @@ impl<P: Platform> Link<P> {
             log_start: slot.start_for_followers(status.log_start),
             order,
         };
-        let next = next?;
+        // A follower that has just joined the ISR needs the stream too, although it lacks nothing.
         self.sent.borrow_mut().insert(key);
-        let (round, from) = match next {
+        let (round, from) = match next? {
             Next::Order { round, order } => {
                 let producers = match order {
                     Order::Restart { at } if slot.catalog().is_some() => slot.partition.retriable_below(at),

@@ -1,5 +1,5 @@
-//! Streams of calls to shards of other nodes. One is opened for the first call and closed when idle. When
-//! it ends its calls fail, and the next call opens another.
+//! Streams of calls to shards of other nodes. One is opened for the first call and stays open, so that a quiet
+//! producer's transaction waits for no handshake. When it ends its calls fail, and the next call opens another.
 
 use std::{
     cell::{Cell, RefCell},
@@ -29,8 +29,6 @@ use super::{
 
 /// Least time between two failed attempts to connect, however fast callers retry.
 const RETRY: Duration = Duration::from_millis(20);
-/// A stream is closed after a whole interval of this length without a call.
-const IDLE: Duration = Duration::from_secs(30);
 
 type Destination = (NodeId, ShardId);
 
@@ -156,24 +154,13 @@ impl CallStream {
     async fn run<P: Platform>(&self, replication: &Replication<P>, (node, shard): Destination) -> LinkError {
         match replication.connector().open_calls(node, shard).await {
             Ok(stream) => {
-                let carrying = future::or(self.receive(stream.rx), self.send(stream.tx));
-                let error = future::or(carrying, self.become_idle(&replication.context.host)).await;
+                let error = future::or(self.receive(stream.rx), self.send(stream.tx)).await;
                 P::close(&stream.connection, "the stream of calls has ended");
                 error
             }
             Err(error) => {
                 replication.context.sleep(RETRY).await;
                 error
-            }
-        }
-    }
-
-    async fn become_idle(&self, host: &impl Host) -> LinkError {
-        loop {
-            let next_id = self.next_id.get();
-            host.sleep(IDLE).await;
-            if self.next_id.get() == next_id && self.room.borrow().values().all(|room| room.used() == 0) {
-                return LinkError::Lost("it is idle".into());
             }
         }
     }

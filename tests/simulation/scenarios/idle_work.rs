@@ -1,15 +1,16 @@
 //! What a cluster without clients does must not grow with its size.
 
+use millrace_cluster::controller::topics;
 use millrace_engine::Offset;
 use uuid::Uuid;
 
 use super::{
     Scene,
-    steps::{leader, recover},
+    steps::{leader, recover, wait_for_isr},
 };
 use crate::{
     cluster::NODES,
-    node::{self, key},
+    node::{self, TOPIC, key},
     plan::Plan,
 };
 
@@ -31,28 +32,66 @@ fn the_idle_traffic_of_a_node_does_not_grow_with_the_cluster() {
     );
 }
 
-/// Each partition has a record, and only the quorum's links are still open.
+/// Time after which the links of quiet partitions rest, ms.
+const QUIET_MS: i64 = 35_000;
+
+/// Each partition has a record, and has been quiet since.
 fn at_rest() -> Scene {
     let mut scene = Scene::new(Plan::new(1));
     for node in 0..NODES {
         assert_eq!(scene.produce(node, key(node as u32), "first"), Ok(Offset(0)));
     }
-    scene.until("the idle links close", |world| {
-        world.cluster.network.connections() <= NODES * (NODES - 1)
-    });
-    scene.wait(1_000);
+    scene.wait(QUIET_MS);
     scene
 }
 
-#[test]
-fn idle_links_close_and_open_again_without_a_change_of_the_isr() {
-    let scene = &mut at_rest();
+/// Asserts that a write to `key(0)` needs no new stream and no probe, and changes no ISR.
+#[track_caller]
+fn assert_written_at_once(scene: &mut Scene) {
     let version = scene.cluster.version();
     let dials = scene.cluster.follower_dials.get();
-    assert_eq!(scene.produce(0, key(0), "second"), Ok(Offset(1)));
+    scene
+        .produce(leader(scene, key(0)), key(0), "next")
+        .expect("it is acknowledged");
     scene.wait(2_000);
-    assert_eq!(scene.cluster.follower_dials.get() - dials, 2);
+    assert_eq!(scene.cluster.follower_dials.get(), dials);
     assert_eq!(scene.cluster.version(), version);
+}
+
+#[test]
+fn a_write_after_a_quiet_time_finds_its_links_open() {
+    let scene = &mut at_rest();
+    assert_written_at_once(scene);
+
+    // The follower returns by the stream of those that catch up.
+    scene.kill(2);
+    wait_for_isr(scene, key(0), 2);
+    scene.produce(0, key(0), "missed").expect("two replicas are in sync");
+    recover(scene);
+    scene.wait(QUIET_MS);
+    assert_written_at_once(scene);
+}
+
+#[test]
+fn the_links_of_quiet_partitions_send_nothing_and_close_with_their_topic() {
+    let scene = &mut at_rest();
+    let frames_in_5_s = |scene: &mut Scene| {
+        let before = scene.cluster.network.frames();
+        scene.wait(5_000);
+        scene.cluster.network.frames() - before
+    };
+    let with_links = frames_in_5_s(scene);
+    assert!(scene.cluster.network.connections() >= 2 * NODES * (NODES - 1));
+    scene.stage.apply(0, topics::delete(TOPIC)).expect("there is a quorum");
+    scene.until("only the quorum's links are open", |world| {
+        world.cluster.network.connections() <= NODES * (NODES - 1)
+    });
+    let without = frames_in_5_s(scene);
+    // Heartbeats would be 30 frames.
+    assert!(
+        with_links < without + 20,
+        "{with_links} frames, and {without} without links"
+    );
 }
 
 #[test]
