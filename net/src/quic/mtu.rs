@@ -35,14 +35,45 @@ pub(super) fn search_for(peer: SocketAddr) -> MtuDiscoveryConfig {
     search
 }
 
+/// A route that cannot carry QUIC.
+#[derive(Debug, thiserror::Error)]
+#[error("the route to {peer} has an MTU of {mtu}, and QUIC needs {needed}: raise the MTU of that interface or tunnel")]
+#[doc(hidden)]
+pub struct SmallMtu {
+    peer: SocketAddr,
+    mtu: u32,
+    needed: u32,
+}
+
+/// Checks the MTU of the route to `peer`, if the kernel knows it. A later hop may have a lower one.
+///
+/// # Errors
+/// [`SmallMtu`].
+#[doc(hidden)]
+pub fn check_mtu(peer: SocketAddr) -> Result<(), SmallMtu> {
+    let needed = u32::from(MTU_MIN) + header_bytes(peer);
+    match mtu_of_route(peer) {
+        Ok(mtu) if mtu < needed => Err(SmallMtu { peer, mtu, needed }),
+        _ => Ok(()),
+    }
+}
+
 /// The largest datagram that the kernel would send to `peer`. A later hop may have a lower limit.
 fn largest_on_route(peer: SocketAddr) -> io::Result<u16> {
+    let payload = mtu_of_route(peer)?.saturating_sub(header_bytes(peer));
+    Ok(u16::try_from(payload).unwrap_or(u16::MAX).clamp(MTU_MIN, MTU_MAX))
+}
+
+fn header_bytes(peer: SocketAddr) -> u32 {
+    if peer.is_ipv4() { HEADERS_V4 } else { HEADERS_V6 }
+}
+
+fn mtu_of_route(peer: SocketAddr) -> io::Result<u32> {
     let socket = Socket::new(Domain::for_address(peer), Type::DGRAM, Some(Protocol::UDP))?;
     // Connecting a UDP socket looks the route up, and sends nothing.
     socket.connect(&peer.into())?;
-    let payload = match peer {
-        SocketAddr::V4(_) => sockopt::ip_mtu(&socket)?.saturating_sub(HEADERS_V4),
-        SocketAddr::V6(_) => sockopt::ipv6_mtu(&socket)?.saturating_sub(HEADERS_V6),
-    };
-    Ok(u16::try_from(payload).unwrap_or(u16::MAX).clamp(MTU_MIN, MTU_MAX))
+    Ok(match peer {
+        SocketAddr::V4(_) => sockopt::ip_mtu(&socket)?,
+        SocketAddr::V6(_) => sockopt::ipv6_mtu(&socket)?,
+    })
 }

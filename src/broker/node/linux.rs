@@ -53,8 +53,8 @@ impl Surroundings<LinuxQuic> for Peers {
     }
 
     async fn is_refused(self: &Rc<Self>, peer: NodeId) -> bool {
-        match dial::first_shard(self, peer).await {
-            Ok(address) => introduce::is_refused(self, &address.to_string()).await,
+        match dial::first_shard_addresses(self, peer).await {
+            Ok(addresses) => introduce::are_refused(self, &addresses).await,
             Err(_) => false,
         }
     }

@@ -91,8 +91,9 @@ pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
     };
     while !node.context.is_stopping() && !link.has_ended() {
         let watched = incarnation();
-        if let Ok(address) = dial::first_shard(&node.peers, peer).await
-            && let Ok(mut stream) = connect(&node.context, address).await
+        let connect = async |address| connect(&node.context, address).await.map(|stream| (stream, address));
+        if let Ok(addresses) = dial::first_shard_addresses(&node.peers, peer).await
+            && let Ok((mut stream, address)) = dial::first_success(&node.context.host, &addresses, connect).await
         {
             suspicion::trust(&node, peer).await;
             let ended = stream.read(&mut [0; 1]).await;

@@ -1,6 +1,6 @@
 //! Opens streams to shards of other nodes.
 
-use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::atomic::Ordering, time::Duration};
+use std::{cell::Cell, future::poll_fn, net::SocketAddr, rc::Rc, sync::atomic::Ordering, task::Poll, time::Duration};
 
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
@@ -9,7 +9,7 @@ use millrace_cluster::{
     replica::call,
 };
 use millrace_engine::{ShardId, host::Host};
-use millrace_net::quic::LinkError;
+use millrace_net::quic::{self, LinkError};
 
 use super::{FRAME_MAX, Peers, is_lasting, names::NAMES};
 use crate::{
@@ -21,6 +21,8 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Time for the lookup of a name, after which the previous result is dialled.
 const LOOKUP_PATIENCE: Duration = Duration::from_millis(100);
+/// Longest pause before the next address of a name is tried (RFC 8305, 5).
+const NEXT_ADDRESS: Duration = Duration::from_millis(250);
 
 /// What an address is needed for.
 #[derive(Clone, Copy)]
@@ -55,12 +57,12 @@ pub async fn open(peers: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKin
     let dialed = address(peers, to, shard)?;
     let reached = Cell::new(false);
     let opening = async {
-        let address = resolve(peers, &dialed, Purpose::Dial).await?;
+        let addresses = resolve(peers, &dialed, Purpose::Dial).await?;
         let patience = async {
             peers.context.host.sleep(PATIENCE).await;
-            Err(LinkError::Lost(format!("node {to} does not answer at {dialed}")))
+            Err(no_response(to, &dialed, &addresses))
         };
-        futures_lite::future::or(open_now(peers, to, shard, kind, address, &reached), patience).await
+        futures_lite::future::or(open_now(peers, to, shard, kind, &addresses, &reached), patience).await
     };
     let opened = opening.await;
     // A node that refuses is at this address.
@@ -71,12 +73,55 @@ pub async fn open(peers: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKin
     opened
 }
 
+/// The error for a node that has not responded in time, with the likely causes.
+fn no_response(to: NodeId, dialed: &str, addresses: &[SocketAddr]) -> LinkError {
+    let advice = match addresses.iter().find_map(|address| quic::check_mtu(*address).err()) {
+        Some(small_mtu) => small_mtu.to_string(),
+        None => {
+            "check that it runs, and that the network passes UDP to this port, with an MTU of at least 1,280".into()
+        }
+    };
+    LinkError::Lost(format!("node {to} does not answer at {dialed}: {advice}"))
+}
+
+/// Makes an attempt at each of at least one address, and returns the first that succeeds, or the last error. An attempt
+/// does not wait for the end of the one before, whose address may be silent (RFC 8305).
+pub(crate) async fn first_success<T, E>(
+    host: &impl Host,
+    addresses: &[SocketAddr],
+    attempt: impl AsyncFn(SocketAddr) -> Result<T, E>,
+) -> Result<T, E> {
+    let pause = NEXT_ADDRESS.min(PATIENCE / 2 / u32::try_from(addresses.len()).unwrap_or(u32::MAX));
+    let begin = async |index: u32, address: SocketAddr| {
+        if index > 0 {
+            host.sleep(pause * index).await;
+        }
+        attempt(address).await
+    };
+    let mut running = Vec::from_iter(
+        (0..)
+            .zip(addresses)
+            .map(|(index, address)| Box::pin(begin(index, *address))),
+    );
+    poll_fn(|cx| {
+        for index in (0..running.len()).rev() {
+            match running[index].as_mut().poll(cx) {
+                Poll::Ready(Err(_)) if running.len() > 1 => drop(running.remove(index)),
+                Poll::Ready(result) => return Poll::Ready(result),
+                Poll::Pending => {}
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
 async fn open_now(
     peers: &Rc<Peers>,
     to: NodeId,
     shard: ShardId,
     kind: StreamKind,
-    address: SocketAddr,
+    addresses: &[SocketAddr],
     reached: &Cell<bool>,
 ) -> Result<Stream, LinkError> {
     let context = &peers.context;
@@ -85,10 +130,11 @@ async fn open_now(
         .borrow()
         .clone()
         .ok_or_else(|| LinkError::Lost("this node has no endpoint".into()))?;
-    let connection = match is_lasting(kind) {
-        true => endpoint.connect_lasting(address, to.0).await?,
-        false => endpoint.connect(address, to.0).await?,
+    let connect = async |address| match is_lasting(kind) {
+        true => endpoint.connect_lasting(address, to.0).await,
+        false => endpoint.connect(address, to.0).await,
     };
+    let connection = first_success(&context.host, addresses, connect).await?;
     reached.set(true);
     let (mut tx, mut rx) = connection.open(FRAME_MAX).await?;
     let hello = Hello {
@@ -170,14 +216,19 @@ fn address(peers: &Rc<Peers>, to: NodeId, shard: ShardId) -> Result<String, Link
 /// # Errors
 /// [`LinkError`]: no address is known, or its name cannot be resolved.
 pub async fn first_shard(peers: &Rc<Peers>, to: NodeId) -> Result<SocketAddr, LinkError> {
+    Ok(first_shard_addresses(peers, to).await?[0])
+}
+
+/// As [`first_shard`], with all addresses of the name.
+pub(crate) async fn first_shard_addresses(peers: &Rc<Peers>, to: NodeId) -> Result<Vec<SocketAddr>, LinkError> {
     resolve(peers, &address(peers, to, ShardId::FIRST)?, Purpose::Probe).await
 }
 
-/// The first address of a name that this shard's port can reach. The other node listens on
+/// The addresses of a name that this shard's port can reach, at least one. The other node listens on
 /// addresses of the same kind, for liveness connections too.
-pub(super) async fn resolve(peers: &Peers, text: &str, purpose: Purpose) -> Result<SocketAddr, LinkError> {
+pub(super) async fn resolve(peers: &Peers, text: &str, purpose: Purpose) -> Result<Vec<SocketAddr>, LinkError> {
     if let Ok(address) = text.parse() {
-        return Ok(address);
+        return Ok(vec![address]);
     }
     let or_ipv6 = peers.endpoint.borrow().as_ref().is_none_or(|e| e.reaches_ipv6());
     let lost = |reason: String| LinkError::Lost(format!("{text}: {reason}"));
@@ -196,9 +247,17 @@ pub(super) async fn resolve(peers: &Peers, text: &str, purpose: Purpose) -> Resu
             }
         }
     };
-    let all = futures_lite::future::or(lookup.result(), late).await.map_err(lost)?;
-    let reachable = all.into_iter().find(|address| or_ipv6 || address.is_ipv4());
-    let mut address = reachable.ok_or_else(|| LinkError::Lost(format!("{text} has no address")))?;
-    address.set_port(port);
-    Ok(address)
+    let found = async {
+        match purpose {
+            Purpose::Probe => lookup.result().await,
+            Purpose::Dial => lookup.result_or_previous().await,
+        }
+    };
+    let mut all = futures_lite::future::or(found, late).await.map_err(lost)?;
+    all.retain(|address| or_ipv6 || address.is_ipv4());
+    if all.is_empty() {
+        return Err(LinkError::Lost(format!("{text} has no address")));
+    }
+    all.iter_mut().for_each(|address| address.set_port(port));
+    Ok(all)
 }

@@ -1,7 +1,10 @@
 //! Introduction: a node with a new data folder asks the nodes of `--peers` until one admits it to
 //! an existing cluster, or until all are there to found one. [`arrive`] decides.
 
-use std::{cell::RefCell, collections::BTreeMap, io::ErrorKind, rc::Rc, sync::atomic::Ordering, time::Duration};
+use std::{
+    cell::RefCell, collections::BTreeMap, io::ErrorKind, net::SocketAddr, rc::Rc, sync::atomic::Ordering,
+    time::Duration,
+};
 
 use millrace_cluster::{
     metadata::{NodeId, record},
@@ -136,16 +139,26 @@ pub(super) async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction,
     futures_lite::future::or(asked, patience).await
 }
 
-/// Whether a connection to this address is refused, which proves that the process there has ended
+/// Whether connections to all addresses of this name are refused, which proves that the process there has ended
 /// ([`liveness`](crate::node::liveness)): a paused process still accepts connections, and one that
 /// is cut off does not respond.
 pub async fn is_refused(peers: &Peers, address: &str) -> bool {
-    let Ok(address) = dial::resolve(peers, address, dial::Purpose::Probe).await else {
+    let Ok(addresses) = dial::resolve(peers, address, dial::Purpose::Probe).await else {
         return false;
     };
+    are_refused(peers, &addresses).await
+}
+
+/// As [`is_refused`], for the addresses that a name has.
+pub(crate) async fn are_refused(peers: &Peers, addresses: &[SocketAddr]) -> bool {
     let connecting = async {
-        let connected = TcpStream::connect(address).await;
-        Some(matches!(connected, Err(e) if e.kind() == ErrorKind::ConnectionRefused))
+        // A process may listen on only one of its host's addresses.
+        for &address in addresses {
+            if !matches!(TcpStream::connect(address).await, Err(e) if e.kind() == ErrorKind::ConnectionRefused) {
+                return Some(false);
+            }
+        }
+        Some(true)
     };
     let patience = async {
         peers.context.sleep(PROBE).await;

@@ -1,7 +1,7 @@
 //! Lookups of other nodes' host names, which can take longer than any caller waits.
 //!
-//! A name has one lookup at a time, on a thread of its own, which all shards share. Its result is kept, so a
-//! lookup that is too late for one attempt to connect serves the next.
+//! A name has one lookup at a time, on a thread of its own, which all shards share. The last addresses that
+//! were found are kept, so they serve while lookups are late or fail.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +25,7 @@ pub(super) type Found = Result<Vec<SocketAddr>, String>;
 /// The latest lookup of a name.
 #[derive(Clone)]
 pub(super) struct Lookup {
-    /// The result of the lookup before this one.
+    /// The addresses of the last earlier lookup that has succeeded, or else the error of the lookup before this one.
     pub(super) previous: Option<Found>,
     found: Arc<OnceLock<Found>>,
     /// The lookup's thread drops the sender once `found` is set.
@@ -36,6 +36,18 @@ impl Lookup {
     pub(super) async fn result(&self) -> Found {
         let Err(_) = self.running.recv_async().await;
         self.found.get().expect("the thread has ended").clone()
+    }
+
+    /// The result, or the earlier addresses in place of an error.
+    pub(super) async fn result_or_previous(&self) -> Found {
+        self.or_previous(self.result().await)
+    }
+
+    fn or_previous(&self, found: Found) -> Found {
+        match (found, &self.previous) {
+            (Err(_), Some(Ok(addresses))) => Ok(addresses.clone()),
+            (found, _) => found,
+        }
     }
 }
 
@@ -57,7 +69,7 @@ impl Names {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let previous = match latest.get(host) {
             Some(lookup) if lookup.found.get().is_none() => return Ok(lookup.clone()),
-            finished => finished.and_then(|lookup| lookup.found.get().cloned()),
+            finished => finished.and_then(|lookup| Some(lookup.or_previous(lookup.found.get()?.clone()))),
         };
         let (sender, running) = flume::bounded(0);
         let lookup = Lookup {
@@ -106,5 +118,27 @@ mod tests {
         let next = names.look_up("node").expect("a thread");
         assert_eq!(next.previous, Some(of_lookup(1)));
         assert_eq!(block_on(next.result()), of_lookup(2));
+    }
+
+    #[test]
+    fn failed_lookups_keep_the_last_good_addresses() {
+        static IS_UP: Mutex<bool> = Mutex::new(false);
+        let names = Names::new(|_| match *IS_UP.lock().expect("no panic") {
+            true => Ok(vec![([127, 0, 0, 1], 0).into()]),
+            false => Err(io::Error::other("SERVFAIL")),
+        });
+        let good: Found = Ok(vec![([127, 0, 0, 1], 0).into()]);
+        let failed: Found = Err("SERVFAIL".into());
+        for (is_up, fresh, dialed) in [
+            (false, &failed, &failed),
+            (true, &good, &good),
+            (false, &failed, &good),
+            (false, &failed, &good),
+        ] {
+            *IS_UP.lock().expect("no panic") = is_up;
+            let lookup = names.look_up("node").expect("a thread");
+            assert_eq!(&block_on(lookup.result()), fresh);
+            assert_eq!(&block_on(lookup.result_or_previous()), dialed);
+        }
     }
 }
