@@ -12,8 +12,8 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 
 use super::{
-    Replication, after, comparing::Verdicts, deletions, link, remote_log, removals, services::Platform, slot::Slot,
-    stragglers,
+    Replication, after, backpressure, comparing::Verdicts, deletions, link, remote_log, removals, services::Platform,
+    slot::Slot, stragglers,
 };
 use crate::{
     config::ReplicaSelector,
@@ -255,6 +255,7 @@ pub(super) fn handle_response<P: Platform>(
         let may_join = leader.may_join(from) && !stragglers.is_suspect(from, now);
         Some(has_moved && (may_join || leader.owes_slack() || replica.is_comparing()))
     });
+    backpressure::recount(replication, slot);
     if schedule_high_watermark(replication, slot) {
         notify_links(replication, slot);
     }

@@ -4,12 +4,15 @@
 //! sends to followers, [`following`] handles what leaders send, [`partition_operations`] is what
 //! clients' requests do with a partition, and [`high_watermark_checkpoints`] keeps high watermarks
 //! over a restart. [`calls`] reach a partition's leader from any shard, and [`node_calls`] a node.
+//! `backpressure` and `backlog` keep a leader from taking more than its followers can store in time.
 //! [`comparing`], [`cuts`] and [`setting_aside`] keep a leader whose disk has lost records from
 //! destroying the other copies.
 //! [`remote_log`] joins a log with its records in the object store, and [`deletions`] makes it start
 //! where the metadata says. `read_back` checks the store before a log with uploaded records is emptied,
 //! and `removals` before a reassignment deletes one.
 
+mod backlog;
+mod backpressure;
 pub mod calls;
 mod channel;
 mod comparing;
@@ -58,6 +61,7 @@ use millrace_net::quic::PathStats;
 use uuid::Uuid;
 
 use self::{
+    backpressure::Backpressure,
     calls::Calls,
     high_watermark_checkpoints::Checkpoints,
     link::{Destination, Link},
@@ -89,6 +93,7 @@ pub struct Replication<P: Platform = LinuxQuic> {
     controller: OnceCell<Box<dyn Controller>>,
     slots: RefCell<PartitionMap<Rc<Slot>>>,
     links: RefCell<HashMap<Destination, Rc<Link<P>>>>,
+    backpressure: Backpressure,
     throttle: Throttle,
     throttled_replicas: RefCell<ThrottledReplicas>,
     checkpoints: Checkpoints,
@@ -131,6 +136,7 @@ impl<P: Platform> Replication<P> {
         let straggler_min = context.added_settings().replica_straggler_time_min;
         let replication = Rc::new(Self {
             remote: Remote::new(&context),
+            backpressure: Backpressure::new(context.settings().replica_lag_time_max),
             context,
             calls: Calls::default(),
             followed_bytes: Cell::new(0),
@@ -203,6 +209,7 @@ impl<P: Platform> Replication<P> {
         self.restored_ends.borrow_mut().remove(&key.topic);
         if let Some(slot) = self.slots.borrow_mut().remove(key) {
             slot.update(self, |replica, _| replica.remove());
+            backpressure::recount(self, &slot);
             slot.transfer.take();
             slot.partition.waits.wake_all();
             self.links.borrow().values().for_each(|link| link.forget(key));
@@ -292,6 +299,7 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
         .engine
         .set_replicated(partition, assignment != Assignment::Sole);
     partition.set_following(assignment == Assignment::Follows);
+    backpressure::recount(replication, &slot);
     if assignment == Assignment::Sole {
         remote_log::forget_restored_producers(replication, &slot);
     }

@@ -30,7 +30,9 @@ use millrace_engine::{
     sync::{Budget, Permit},
 };
 
-use super::{Replication, read_back::ReadBack, removals::Removal, services::Platform};
+use super::{
+    Replication, backpressure::PartitionBackpressure, read_back::ReadBack, removals::Removal, services::Platform,
+};
 use crate::{error::BrokerError, shard::context::Context};
 
 /// A replica on this shard.
@@ -71,6 +73,7 @@ pub struct Slot {
     pub(super) set_aside_bytes_min: Cell<u64>,
     /// Node → the shard that has the follower there, or that is being asked for it.
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
+    pub(super) backpressure: PartitionBackpressure,
     /// It is in [`Replication::unsettled`].
     pub(super) is_unsettled: Cell<bool>,
     /// This leader has asked for a change that takes it out of the ISR, so that its successor does
@@ -103,6 +106,7 @@ impl Slot {
             checked_in: Cell::new(LeaderEpoch::NONE),
             set_aside_bytes_min: Cell::new(0),
             shards: RefCell::default(),
+            backpressure: PartitionBackpressure::default(),
             is_unsettled: Cell::new(false),
             is_handing_over: Cell::new(false),
         }

@@ -28,12 +28,15 @@ use crate::{
 const SEEDS: RangeInclusive<u64> = 1..=2;
 const STRAGGLER: &str = "a follower is far behind";
 
-pub(super) fn with_default_timeouts(seed: u64) -> Scene {
-    let plan = Plan::new(seed)
+pub(super) fn default_timeouts(seed: u64) -> Plan {
+    Plan::new(seed)
         .set("broker.session.timeout.ms", 3_000)
         .set("broker.failover.timeout.ms", 900)
-        .set("controller.quorum.election.timeout.ms", 300);
-    Scene::new(plan)
+        .set("controller.quorum.election.timeout.ms", 300)
+}
+
+pub(super) fn with_default_timeouts(seed: u64) -> Scene {
+    Scene::new(default_timeouts(seed))
 }
 
 /// Node `n` leads partition `n` at first.

@@ -34,6 +34,13 @@ impl Leader {
         ends.fold(self.durable_end, Offset::min).max(Offset(0))
     }
 
+    /// The in-sync followers, each with the offset from which records wait for it.
+    #[doc(hidden)]
+    pub fn awaited_offsets(&self) -> impl Iterator<Item = (NodeId, Offset)> + Clone {
+        let followers = self.isr.iter().filter(|node| **node != self.me);
+        followers.map(|node| (*node, self.durable_end_of(*node).max(self.high_watermark)))
+    }
+
     /// The durable end of any replica; -1 if it is not known.
     pub(super) fn durable_end_of(&self, node: NodeId) -> Offset {
         match self.followers.get(&node) {

@@ -22,7 +22,7 @@ use millrace_engine::{
 pub use super::compat::*;
 use crate::{
     error::BrokerError,
-    replication::{Replication, services::Platform, slot::Slot},
+    replication::{Replication, backpressure, services::Platform, slot::Slot},
     shard::context::Context,
 };
 
@@ -162,6 +162,14 @@ enum Content {
 }
 
 impl Content {
+    /// Whether this is small, or ends what others wait for, and so does not wait for followers to have room.
+    fn is_urgent(&self) -> bool {
+        matches!(
+            self,
+            Self::Batches(_, Origin::Coordinator) | Self::Marker(_) | Self::MirrorAbort(_)
+        )
+    }
+
     /// Whether a topic's guard keeps this out of the log.
     fn is_stopped_by(&self, guard: WriteGuard, slot: &Slot) -> bool {
         match self {
@@ -261,7 +269,7 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
         }
     }
 
-    /// Waits for room in the shard's queue, and appends.
+    /// Waits for room at the in-sync followers and in the shard's queue, and appends.
     ///
     /// # Errors
     /// This node does not lead the partition, too few replicas are in sync, the check of
@@ -274,6 +282,13 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
             Content::Marker(_) | Content::MirrorAbort(_) => MARKER_BYTES,
         };
         let (Target { key, epoch, .. }, content) = (self.target, self.content);
+        let reservation = match replication
+            .slot(&key)
+            .filter(|slot| slot.has_followers() && !content.is_urgent())
+        {
+            Some(slot) => Some(backpressure::reserve(replication, slot, bytes as u64, || client.hold_back()).await),
+            None => None,
+        };
         let admitted = async { Ok(engine.admit_to(&key, bytes, || client.hold_back()).await) };
         // It is polled only if the queue is full.
         let handed_over = async {
@@ -284,7 +299,7 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
         };
         let permit = futures_lite::future::or(admitted, handed_over).await?;
         let guard = replication.context.write_guard(&key.topic);
-        as_leader(replication, self.target, self.check, |slot, now| match content {
+        let appended = as_leader(replication, self.target, self.check, |slot, now| match content {
             // The guard is newer than the request's metadata. The retry gets the error that explains it.
             _ if guard.is_some_and(|guard| content.is_stopped_by(guard, slot)) => Err(BrokerError::NotLeader),
             Content::Mirrored(..) | Content::MirrorAbort(_) if guard.is_none() => Err(BrokerError::NotLeader),
@@ -305,7 +320,11 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
                 }
                 Ok(engine.append_for(client.user(), key, epoch, batches, permit)?)
             }
-        })
+        })?;
+        if let Some(reservation) = reservation.filter(|_| !appended.duplicate) {
+            reservation.fill(appended.end_offset);
+        }
+        Ok(appended)
     }
 }
 

@@ -1,0 +1,305 @@
+//! Bounds the bytes that a shard's leaders have taken, and that an in-sync follower has yet to store.
+//!
+//! A producer can fill a leader's log much faster than a link or a follower's disk takes it. The follower then lags
+//! for longer than `replica.lag.time.max.ms` and leaves the ISR, and appends fail after they were stored. Neither side
+//! can see a queue in the network, and appends with `acks=1` are complete before they are replicated. So the admission
+//! of requests cannot prevent that.
+//!
+//! Here each follower has a *window*: the bytes that it has stored in about the last period, and at least
+//! [`WINDOW_MIN`]. An append waits while the *backlog* of one of its followers fills that window. The window doubles
+//! with each round trip until the backlog takes a period to store, whatever the bottleneck is. A bound on the age of the
+//! oldest record would react too late, since a producer can append hundreds of MB in a period. A bound for each
+//! partition would grow with their number.
+//!
+//! # Invariants
+//!
+//! - A follower's backlog is the sum of what the partitions have counted for it.
+//! - A follower without a backlog takes any append.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use millrace_cluster::metadata::NodeId;
+use millrace_engine::Offset;
+
+/// The least window, in bytes. It is below librdkafka's largest batch, so that a slow link gets one of those at a time.
+const WINDOW_MIN: u64 = 512 << 10;
+/// Periods in `replica.lag.time.max.ms`. A leader can take twice a follower's true lag for its lag.
+const PERIODS_IN_LAG: i64 = 10;
+/// The longest period, ms.
+const PERIOD_MS_MAX: i64 = 1_000;
+/// A partition is *light* while a follower lacks at most this many of its bytes: two batches of Kafka's Java producer.
+const LIGHT_BYTES: u64 = 32 << 10;
+/// The bytes of light partitions that may pass a follower's full window.
+const LIGHT_BYTES_TOTAL: u64 = 256 << 10;
+
+#[derive(Default, Debug)]
+struct FollowerBacklog {
+    bytes: u64,
+    /// The part of `bytes` that is of light partitions.
+    light_bytes: u64,
+    /// The bytes that the follower had recently stored at `stored_ms`.
+    stored_bytes: u64,
+    stored_ms: i64,
+    /// When the follower last stored something, or had no backlog.
+    progress_ms: i64,
+}
+
+impl FollowerBacklog {
+    fn recently_stored(&self, period_ms: i64, now_ms: i64) -> u64 {
+        let left_ms = (period_ms - (now_ms - self.stored_ms)).clamp(0, period_ms);
+        self.stored_bytes * left_ms.unsigned_abs() / period_ms.unsigned_abs()
+    }
+}
+
+/// The backlogs of all followers of one shard's leaders.
+#[derive(Debug)]
+pub(super) struct FollowerBacklogs {
+    lag_ms: i64,
+    period_ms: i64,
+    followers: BTreeMap<NodeId, FollowerBacklog>,
+}
+
+impl FollowerBacklogs {
+    /// `lag_ms` is `replica.lag.time.max.ms`.
+    pub(super) fn new(lag_ms: i64) -> Self {
+        Self {
+            lag_ms,
+            period_ms: (lag_ms / PERIODS_IN_LAG).clamp(1, PERIOD_MS_MAX),
+            followers: BTreeMap::new(),
+        }
+    }
+
+    /// Whether a follower has room for an append of `bytes` to a partition.
+    pub(super) fn has_room(&self, node: NodeId, partition: &PartitionBacklog, bytes: u64, now_ms: i64) -> bool {
+        let Some(follower) = self.followers.get(&node) else {
+            return true;
+        };
+        let window = WINDOW_MIN.max(follower.recently_stored(self.period_ms, now_ms));
+        let is_light =
+            || partition.counted_for(node) + bytes <= LIGHT_BYTES && follower.light_bytes < LIGHT_BYTES_TOTAL;
+        // Without the quorum, a follower that has stopped stays in the ISR.
+        follower.bytes < window || is_light() || now_ms - follower.progress_ms > self.lag_ms
+    }
+
+    /// Replaces what a partition has counted for a follower, which has `stored` more bytes meanwhile.
+    fn recount(&mut self, node: NodeId, before: u64, after: u64, stored: u64, now_ms: i64) {
+        let follower = self.followers.entry(node).or_default();
+        if stored > 0 || follower.bytes == 0 {
+            follower.progress_ms = now_ms;
+        }
+        if stored > 0 {
+            follower.stored_bytes = follower.recently_stored(self.period_ms, now_ms) + stored;
+            follower.stored_ms = now_ms;
+        }
+        let light = |bytes: u64| if bytes <= LIGHT_BYTES { bytes } else { 0 };
+        follower.bytes = (follower.bytes + after)
+            .checked_sub(before)
+            .expect("the partition has counted them");
+        follower.light_bytes = follower.light_bytes + light(after) - light(before);
+        assert!(follower.light_bytes <= follower.bytes, "{node:?} has {follower:?}");
+    }
+}
+
+/// What one partition has added to a follower's backlog.
+#[derive(Debug)]
+struct CountedBytes {
+    follower: NodeId,
+    /// The [`PartitionBacklog::appended`] up to which no record waits for the follower.
+    position: u64,
+    bytes: u64,
+}
+
+/// The appends of one partition that some in-sync follower lacks.
+#[derive(Default, Debug)]
+pub(super) struct PartitionBacklog {
+    /// The bytes of all appends so far.
+    appended: u64,
+    /// The bytes of the appends that have passed the windows, and are not in the log yet.
+    reserved: u64,
+    /// The end offset of each append, and `appended` before it.
+    appends: VecDeque<(Offset, u64)>,
+    counted: Vec<CountedBytes>,
+}
+
+impl PartitionBacklog {
+    fn counted_for(&self, follower: NodeId) -> u64 {
+        self.counted
+            .iter()
+            .find(|counted| counted.follower == follower)
+            .map_or(0, |counted| counted.bytes)
+    }
+
+    /// Notes an append that has passed the windows. Call [`count`](Self::count) next.
+    pub(super) fn reserve(&mut self, bytes: u64) {
+        self.reserved += bytes;
+    }
+
+    /// Notes that a reserved append ends at `end`. Returns false, and changes nothing, if the log had its records.
+    pub(super) fn note_append(&mut self, bytes: u64, end: Offset) -> bool {
+        let is_new = self.appends.back().is_none_or(|(last, _)| *last < end);
+        if is_new {
+            self.cancel(bytes);
+            self.appends.push_back((end, self.appended));
+            self.appended += bytes;
+        }
+        is_new
+    }
+
+    /// Notes that a reserved append has added nothing to the log. Call [`count`](Self::count) next.
+    pub(super) fn cancel(&mut self, bytes: u64) {
+        self.reserved = self.reserved.checked_sub(bytes).expect("the append was reserved");
+    }
+
+    /// The bytes that were appended before the first append that ends after `offset`.
+    fn position_of(&self, offset: Offset) -> u64 {
+        let index = self.appends.partition_point(|(end, _)| *end <= offset);
+        self.appends.get(index).map_or(self.appended, |(_, before)| *before)
+    }
+
+    /// Brings the followers' backlogs up to date. `awaited` has the in-sync followers, each with the offset from which
+    /// records wait for it. Returns whether a backlog has shrunk.
+    pub(super) fn count(
+        &mut self,
+        awaited: impl Iterator<Item = (NodeId, Offset)> + Clone,
+        backlogs: &mut FollowerBacklogs,
+        now_ms: i64,
+    ) -> bool {
+        let mut has_shrunk = false;
+        let has_left = |counted: &mut CountedBytes| awaited.clone().all(|(node, _)| node != counted.follower);
+        for left in self.counted.extract_if(.., has_left) {
+            backlogs.recount(left.follower, left.bytes, 0, 0, now_ms);
+            has_shrunk = true;
+        }
+        for (follower, offset) in awaited {
+            let position = self.position_of(offset);
+            let known = self.counted.iter().position(|counted| counted.follower == follower);
+            let counted = match known {
+                Some(index) => &mut self.counted[index],
+                None => self.counted.push_mut(CountedBytes {
+                    follower,
+                    position,
+                    bytes: 0,
+                }),
+            };
+            // A probe makes the leader forget what the follower has.
+            let stored = position.saturating_sub(counted.position);
+            counted.position += stored;
+            let bytes = self.appended + self.reserved - counted.position;
+            if bytes != counted.bytes || stored > 0 {
+                backlogs.recount(follower, counted.bytes, bytes, stored, now_ms);
+                has_shrunk |= bytes < counted.bytes;
+                counted.bytes = bytes;
+            }
+        }
+        let stored_by_all = self
+            .counted
+            .iter()
+            .map(|counted| counted.position)
+            .min()
+            .unwrap_or(self.appended);
+        while self
+            .appends
+            .pop_front_if(|(_, before)| *before < stored_by_all)
+            .is_some()
+        {}
+        has_shrunk
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const FOLLOWER: NodeId = NodeId(1);
+    const LAG_MS: i64 = 10_000;
+
+    /// A partition whose appends have one offset each.
+    #[derive(Default)]
+    struct Log {
+        backlog: PartitionBacklog,
+        end: i64,
+        stored: i64,
+    }
+
+    impl Log {
+        fn count(&mut self, backlogs: &mut FollowerBacklogs, now_ms: i64) {
+            self.backlog
+                .count([(FOLLOWER, Offset(self.stored))].into_iter(), backlogs, now_ms);
+        }
+
+        fn try_append(&mut self, bytes: u64, backlogs: &mut FollowerBacklogs, now_ms: i64) -> bool {
+            let has_room = backlogs.has_room(FOLLOWER, &self.backlog, bytes, now_ms);
+            if has_room {
+                self.backlog.reserve(bytes);
+                self.count(backlogs, now_ms);
+                self.end += 1;
+                assert!(self.backlog.note_append(bytes, Offset(self.end)));
+            }
+            has_room
+        }
+    }
+
+    #[test]
+    fn a_backlog_takes_about_a_period_to_store_and_keeps_the_link_busy() {
+        const BATCH: u64 = 100_000;
+        for (bytes_per_ms, round_trip_ms) in [(1_000, 2), (10_000, 300), (100_000, 2)] {
+            let mut backlogs = FollowerBacklogs::new(LAG_MS);
+            let mut log = Log::default();
+            let mut responses = VecDeque::new();
+            let mut link_is_free_ms = 0;
+            for now_ms in 0..20_000 {
+                while responses.pop_front_if(|at_ms| *at_ms <= now_ms).is_some() {
+                    log.stored += 1;
+                    log.count(&mut backlogs, now_ms);
+                }
+                while log.try_append(BATCH, &mut backlogs, now_ms) {
+                    link_is_free_ms = link_is_free_ms.max(now_ms) + (BATCH / bytes_per_ms) as i64;
+                    responses.push_back(link_is_free_ms + round_trip_ms);
+                }
+                assert!(link_is_free_ms < now_ms + 1_200, "{bytes_per_ms} B/ms at {now_ms} ms");
+            }
+            let stored = log.stored.unsigned_abs() * BATCH;
+            assert!(stored > bytes_per_ms * 18_000, "{stored} bytes at {bytes_per_ms} B/ms");
+        }
+    }
+
+    #[test]
+    fn a_full_window_lets_light_partitions_pass_up_to_their_total_and_opens_if_the_follower_has_stopped() {
+        let mut backlogs = FollowerBacklogs::new(LAG_MS);
+        let mut heavy = Log::default();
+        assert!(heavy.try_append(1 << 20, &mut backlogs, 0));
+        assert!(!heavy.try_append(1, &mut backlogs, 0));
+        let passed = (0..100).filter(|_| Log::default().try_append(LIGHT_BYTES, &mut backlogs, 0));
+        assert_eq!(passed.count() as u64, LIGHT_BYTES_TOTAL / LIGHT_BYTES);
+        assert!(!heavy.try_append(1, &mut backlogs, LAG_MS));
+        assert!(heavy.try_append(1, &mut backlogs, LAG_MS + 1));
+    }
+
+    proptest! {
+        #[test]
+        fn a_backlog_is_what_the_follower_lacks_while_it_is_in_sync(
+            steps in prop::collection::vec((0..3_usize, 0..4, 1..100_000_u64), 0..200),
+        ) {
+            let mut backlogs = FollowerBacklogs::new(LAG_MS);
+            let mut logs: [(Log, Vec<u64>); 3] = Default::default();
+            for (index, action, bytes) in steps {
+                let (log, sizes) = &mut logs[index];
+                match action {
+                    0 => log.stored = log.end.min(log.stored + 2),
+                    // The follower leaves the ISR, and joins again once it has everything.
+                    1 => {
+                        log.backlog.count(std::iter::empty(), &mut backlogs, 0);
+                        prop_assert!(log.backlog.appends.is_empty());
+                        log.stored = log.end;
+                    }
+                    _ => sizes.extend(log.try_append(bytes, &mut backlogs, 0).then_some(bytes)),
+                }
+                log.count(&mut backlogs, 0);
+                let lacked = logs.iter().flat_map(|(log, sizes)| &sizes[log.stored as usize..]);
+                prop_assert_eq!(backlogs.followers.get(&FOLLOWER).map_or(0, |f| f.bytes), lacked.sum::<u64>());
+            }
+        }
+    }
+}
