@@ -201,10 +201,7 @@ impl Slot {
         let (topic, partition) =
             (view.image.find(&self.key.topic, self.key.partition)).ok_or(ReplicaError::NotLeader)?;
         let may_be_deposed = lease::has_successor(&view.image, topic, partition, view.me) || self.has_others_in_sync();
-        let now = context.host.time_since_boot();
-        let keeps_leader =
-            |node: &NodeId| *node == view.me || context.promises.borrow().holds(*node, view.image.version, now);
-        let is_confirmed = partition.leader == Some(view.me) && partition.replicas.iter().all(keeps_leader);
+        let is_confirmed = partition.leader == Some(view.me) && context.is_confirmed_by(&partition.replicas);
         (!may_be_deposed || is_confirmed && !is_leaving())
             .then_some(())
             .ok_or(ReplicaError::NotLeader)

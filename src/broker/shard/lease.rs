@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use millrace_cluster::lease::Lease;
+use millrace_cluster::{lease::Lease, metadata::NodeId};
 use millrace_engine::host::Host;
 
 use super::context::Context;
@@ -31,6 +31,16 @@ impl<H: Host> Context<H> {
     #[must_use]
     pub fn has_lease(&self) -> bool {
         self.lease.get().holds(|| self.host.time_since_boot())
+    }
+
+    /// Whether each of these nodes is this one, or has promised a moment ago that it has the same metadata.
+    pub(crate) fn is_confirmed_by(&self, nodes: &[NodeId]) -> bool {
+        let view = self.view();
+        let now = self.host.time_since_boot();
+        let promises = self.promises.borrow();
+        nodes
+            .iter()
+            .all(|node| *node == view.me || promises.holds(*node, view.image.version, now))
     }
 
     /// If the lease has just ended, waits for the result of its renewal. So requests that arrived

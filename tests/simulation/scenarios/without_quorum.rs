@@ -1,17 +1,20 @@
 //! Partitions and groups on nodes that do not vote, while the quorum is away.
 
-use millrace_broker::shard::topics::OFFSETS_TOPIC;
+use millrace_broker::shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use millrace_engine::{
     Offset,
     kafka_batch::{self, NewRecord},
 };
-use millrace_net::kafka::errors::ResponseError::{self, NotCoordinator, NotLeaderOrFollower};
+use millrace_net::kafka::errors::ResponseError::{
+    self, CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower,
+};
+use uuid::Uuid;
 
 use super::{
     Scene,
     member::Member,
-    steps::{freeze, latest_offset, poll, topic_on},
-    writer::GROUP_LOG,
+    steps::{first_partition, freeze, latest_offset, poll, recover, topic_on, wait_for_isr},
+    writer::{GROUP_LOG, Protocol, TRANSACTION_LOG, Writer, settled},
 };
 use crate::{
     cluster::NODES,
@@ -126,4 +129,38 @@ fn a_follower_that_finds_the_quorum_leads_only_after_its_promise_has_ended() {
                 .any(|node| latest_offset(scene, *node, key(0)) == Ok(0))
         });
     }
+}
+
+#[test]
+fn a_commit_waits_for_the_quorum_unless_all_replicas_of_its_partitions_confirm_the_metadata() {
+    let scene = &mut six_nodes(1);
+    let weak = first_partition(Uuid::from_u128(20));
+    let loose = [("min.insync.replicas", "1"), ("unclean.leader.election.enable", "true")];
+    let topics = [
+        topic_on(weak, "weak", &[0, 1], &loose),
+        topic_on(TRANSACTION_LOG, TRANSACTIONS_TOPIC, &[3, 4, 5], &[]),
+    ];
+    scene.stage.apply(0, topics.concat()).expect("there is a quorum");
+    scene.kill(1);
+    wait_for_isr(scene, weak, 1);
+    let mut near = Writer::start(scene, "near", Protocol::V1, 120_000);
+    let mut torn = Writer::start(scene, "torn", Protocol::V1, 120_000);
+    assert_eq!(near.write(scene, key(0), "whole"), Ok(()));
+    assert_eq!([key(0), weak].map(|key| torn.write(scene, key, "half")), [Ok(()); 2]);
+
+    for node in LEADER..6 {
+        (0..NODES).for_each(|voter| scene.cluster.network.cut_for(node, voter, 3_600_000));
+    }
+    scene.kill(0);
+    scene.start(1);
+    scene.until("the replica without the record leads", |world| {
+        world.cluster.leader_of(weak) == Some(1)
+    });
+    scene.wait(2 * SESSION_MS);
+    assert_eq!(near.commit_once(scene, LEADER), Ok(()));
+    assert_eq!(torn.commit_once(scene, LEADER), Err(CoordinatorLoadInProgress));
+
+    recover(scene);
+    assert!(torn.end(scene, true).is_err());
+    assert_eq!(settled(scene, key(0)), ["whole"]);
 }

@@ -171,13 +171,22 @@ impl Writer {
         .map(drop)
     }
 
-    pub(super) fn end(&mut self, scene: &mut Scene, committed: bool) -> Result<(), ResponseError> {
-        let request = EndTxnRequest {
+    fn end_request(&self, committed: bool) -> EndTxnRequest {
+        EndTxnRequest {
             transactional_id: self.name.as_str().into(),
             producer_id: self.id,
             producer_epoch: self.epoch,
             committed,
-        };
+        }
+    }
+
+    /// Sends one EndTxn to a node, and does not retry.
+    pub(super) fn commit_once(&self, scene: &mut Scene, node: usize) -> Result<(), ResponseError> {
+        requests::result(scene.request(node, self.version(4), self.end_request(true)).error_code)
+    }
+
+    pub(super) fn end(&mut self, scene: &mut Scene, committed: bool) -> Result<(), ResponseError> {
+        let request = self.end_request(committed);
         let response = to_leader(scene, TRANSACTION_LOG, (self.version(4), request), |r| r.error_code)?;
         if self.protocol == Protocol::V2 {
             (self.id, self.epoch) = (response.producer_id, response.producer_epoch);

@@ -47,7 +47,12 @@ impl<P: Platform> Transactions<P> {
             // Each step needs a leadership that still lasts.
             let ids = self.find(id).await?;
             let given = unused_id.take();
-            let abort = ids.look(|machine| unclean::abort(machine.state.get(id)?, request, &context.view().image));
+            let abort = ids.look(|machine| {
+                machine
+                    .state
+                    .get(id)
+                    .map_or(Ok(None), |current| unclean::abort(current, request, context))
+            })?;
             let first = abort.as_ref().map_or(request, |abort| &abort.request);
             let step = ids.with(|machine, now| machine.state.handle(id, first, given, now));
             if let (Err(TransactionError::NoRoom), Request::Init { user, .. }) = (&step, request) {

@@ -2,13 +2,16 @@
 //! election since it was added. Transactional batches are flushed, so no other election loses them.
 //!
 //! The transaction's record and the metadata both store the last such election, and a commit
-//! compares them. So it does not matter which coordinator was running at the time.
+//! compares them. So it does not matter which coordinator was running at the time. Its metadata must
+//! be recent, which the promises of its own followers do not show.
 
 use millrace_cluster::{
     metadata::Image,
-    transaction::{Request, Transaction, TransactionState},
+    transaction::{Request, Transaction, TransactionError, TransactionState},
 };
-use millrace_engine::{PartitionKey, kafka_batch::Outcome};
+use millrace_engine::{PartitionKey, host::Host, kafka_batch::Outcome};
+
+use crate::shard::context::Context;
 
 /// Adds each partition's last unclean election to a request that enlists partitions. `None` if the
 /// request needs no change.
@@ -35,22 +38,40 @@ pub(super) struct Abort {
 }
 
 /// The abort that is due if `request` would commit a transaction that may have lost records.
-pub(super) fn abort(current: &Transaction, request: &Request, image: &Image) -> Option<Abort> {
+///
+/// # Errors
+/// [`TransactionError::Loading`] while this node could have missed an election.
+pub(super) fn abort(
+    current: &Transaction,
+    request: &Request,
+    context: &Context<impl Host>,
+) -> Result<Option<Abort>, TransactionError> {
     let Request::End { producer, outcome, .. } = *request else {
-        return None;
+        return Ok(None);
     };
     if outcome != Outcome::Commit || current.state != TransactionState::Ongoing || current.producer != producer {
-        return None;
+        return Ok(None);
     }
-    Some(Abort {
-        partition: current.partitions.find_unclean(image)?,
+    let image = &context.view().image;
+    if let Some(partition) = current.partitions.find_unclean(image) {
         // The producer needs a new epoch, because its sequence numbers may be ahead of the log.
-        request: Request::End {
+        let request = Request::End {
             producer,
             outcome: Outcome::Abort,
             bumps_epoch: true,
-        },
-    })
+        };
+        return Ok(Some(Abort { request, partition }));
+    }
+    // A replica with this node's metadata has not been elected by a later one.
+    let is_known = |key: PartitionKey| {
+        (image.partition(&key.topic, key.partition))
+            .is_none_or(|partition| context.is_confirmed_by(&partition.replicas))
+    };
+    if context.has_lease() || current.partitions.keys().all(is_known) {
+        Ok(None)
+    } else {
+        Err(TransactionError::Loading)
+    }
 }
 
 impl Abort {
