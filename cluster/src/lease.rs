@@ -9,7 +9,8 @@
 //! - A node acts as leader or coordinator only while it holds a lease. A lease lasts two thirds of
 //!   `broker.failover.timeout.ms` from the start of the Raft read index that renewed it.
 //! - A lease that has not expired is also renewed while so many voters refuse connections that the
-//!   other voters cannot form a majority. Only the quorum renews an expired lease.
+//!   other voters cannot form a majority, but only for `broker.lease.without.quorum.max.ms` after the
+//!   quorum's last renewal. Only the quorum renews an expired lease.
 //! - A partition needs no lease if no other replica could be elected, or while all others have promised to keep
 //!   its leader (`promises.rs`).
 

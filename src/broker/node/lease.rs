@@ -57,6 +57,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
         interval: short / RENEWALS,
         lease: Cell::new(Lease::Until(Duration::ZERO)),
         installed: Cell::new(node.context.host.time_since_boot()),
+        confirmed: Cell::new(Duration::ZERO),
         distance: RefCell::new(Distance::new(node.context.shared.node_id, short, long)),
     };
     future::or(keeper.keep_lease(), keeper.keep_metadata()).await;
@@ -71,6 +72,8 @@ struct Keeper<'a, P: NodePlatform> {
     lease: Cell<Lease>,
     /// When every shard last had all metadata.
     installed: Cell<Duration>,
+    /// When the quorum last renewed the lease.
+    confirmed: Cell<Duration>,
     distance: RefCell<Distance>,
 }
 
@@ -95,6 +98,9 @@ impl<P: NodePlatform> Keeper<'_, P> {
             let renewed = self.renew(length).await;
             let counts = before == standing.get() && before != Standing::Resigning;
             let (renewal, from) = renewed.filter(|_| counts).unwrap_or((Renewal::Failed, began));
+            if renewal == Renewal::Confirmed {
+                self.confirmed.set(from);
+            }
             // A long lease needs the mark in the metadata for the whole renewal.
             let (lease, length) = (self.lease.get(), length.min(self.next_length()));
             let renewed = lease.after(renewal, from, self.now(), length);
@@ -158,7 +164,10 @@ impl<P: NodePlatform> Keeper<'_, P> {
     /// The time before the other voters were probed, if the lease holds and this node is indispensable.
     async fn probe(&self) -> Option<Duration> {
         let probed = self.now();
-        (self.holds() && is_indispensable(self.node).await).then_some(probed)
+        // A firewall refuses connections too, and may hide voters that have started again.
+        let is_recent =
+            probed - self.confirmed.get() < self.node.context.added_settings().broker_lease_without_quorum_max;
+        (is_recent && self.holds() && is_indispensable(self.node).await).then_some(probed)
     }
 
     /// Ends once the quorum is late and a [`probe`](Self::probe) succeeds.

@@ -95,13 +95,17 @@ pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
         if let Ok(addresses) = dial::first_shard_addresses(&node.peers, peer).await
             && let Ok((mut stream, address)) = dial::first_success(&node.context.host, &addresses, connect).await
         {
+            let opened = node.context.host.uptime();
             suspicion::trust(&node, peer).await;
             let ended = stream.read(&mut [0; 1]).await;
-            if ended.is_err_and(|error| error.kind() == ErrorKind::TimedOut) {
+            if ended.as_ref().is_err_and(|error| error.kind() == ErrorKind::TimedOut) {
                 // Its host or the network has failed. A new connection tells when it is back.
                 continue;
             }
-            if has_died(&node, address).await && !node.context.is_stopping() {
+            // The kernel resets a connection that a dead process had not accepted yet, and closes others in order.
+            // A firewall resets one too, but only in response to a keepalive.
+            let is_from_its_host = ended.is_ok() || node.context.host.uptime() - opened < KEEPALIVE / 2;
+            if is_from_its_host && has_died(&node, address).await && !node.context.is_stopping() {
                 suspicion::suspect(&node, peer).await;
             }
         }

@@ -243,6 +243,18 @@ fn a_node_that_sees_the_others_die_keeps_a_lease_that_is_longer_than_a_query() {
 }
 
 #[test]
+fn refused_connections_renew_a_lease_only_for_a_limited_time() {
+    let scene = &mut Scene::new(Plan::new(1).set("broker.lease.without.quorum.max.ms", 3_000));
+    scene.wait(2_000);
+    scene.kill(1);
+    scene.kill(2);
+    scene.wait(2_500);
+    assert_eq!(latest_offset(scene, 0, key(0)), Ok(0));
+    scene.wait(500 + BEYOND_THE_LEASE_MS);
+    assert_eq!(latest_offset(scene, 0, key(0)), Err(NotLeaderOrFollower));
+}
+
+#[test]
 fn the_death_of_those_that_took_over_does_not_bring_a_leadership_back() {
     for seed in SEEDS {
         let scene = &mut led_by_node_0(seed);
