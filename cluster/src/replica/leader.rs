@@ -218,6 +218,8 @@ pub struct Leader {
     pub(super) removals: Removals,
     /// Records below this offset are in the object store.
     uploaded_end: Offset,
+    /// See [`note_producers`](Self::note_producers).
+    has_producers: bool,
     /// After an unclean stop or an election with slack, until the leadership begins.
     pub(super) comparison: Option<Comparison>,
     /// The tip with which the leadership began, if that was without proof.
@@ -255,6 +257,7 @@ impl Leader {
             cut_off_ms: None,
             removals: Removals::default(),
             uploaded_end: Offset(0),
+            has_producers: false,
             comparison: None,
             unproven_tip: None,
         }
@@ -453,6 +456,13 @@ impl Leader {
     /// empty log need not copy them (KIP-1023). Call it before the leader learns where a follower's log ends.
     pub fn note_uploaded(&mut self, end: Offset) {
         self.uploaded_end = end.min(self.log_end);
+    }
+
+    /// Notes whether the log knows idempotent producers. An order to restart hands them over, so a follower with an
+    /// empty log then gets one. Call it before the leader learns where a follower's log ends.
+    #[doc(hidden)]
+    pub fn note_producers(&mut self, has_producers: bool) {
+        self.has_producers = has_producers;
     }
 
     /// Notes whether the replicas that a reassignment removes may have the last copy of uploaded records. While they
@@ -687,7 +697,11 @@ impl Leader {
             }
             FollowerStatus::Log(ends) => {
                 let is_in_sync = self.isr.contains(&node);
-                follower.progress = match start_beside_store(ends, is_in_sync, log_start, self.uploaded_end) {
+                // It may have crashed between a restart and storing the producers, or a truncation has emptied it.
+                let may_lack_producers =
+                    self.has_producers && !is_in_sync && ends.last_epoch <= LeaderEpoch::NONE && log_start > Offset(0);
+                let start = start_beside_store(ends, is_in_sync, log_start, self.uploaded_end);
+                follower.progress = match start.or(may_lack_producers.then_some(log_start)) {
                     Some(at) if at != ends.log_end || !follower.has_restarted => Progress::Due(Order::Restart { at }),
                     Some(at) => compare_logs(ends, is_in_sync, epochs, at, log_end),
                     None => compare_logs(ends, is_in_sync, epochs, log_start, log_end),

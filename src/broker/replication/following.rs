@@ -221,7 +221,10 @@ async fn carry_out<P: Platform>(
             let permit = engine.admit_for(slot.key.topic, bytes).await;
             let key = slot.key;
             let beginning = async move {
+                // The leader has handed these producers over with its order to restart.
+                let retriable = partition.retriable_below(at);
                 engine.restart_at(&partition, at).await?;
+                engine.adopt_producers(&partition, &retriable).await?;
                 engine.append_replicated(key, batches, permit)
             };
             (to_its_end(&replication.context, slot, turn, beginning).await).map_err(|e| e.to_string())?;

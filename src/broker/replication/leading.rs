@@ -240,7 +240,11 @@ pub(super) fn handle_response<P: Platform>(
             false => slot.partition.status().log_start,
         };
         let uploaded = slot.catalog().map(|catalog| catalog.end.min(skipped_max));
-        slot.update_leader(replication, |leader| leader.note_uploaded(uploaded.unwrap_or_default()));
+        let has_producers = slot.partition.with_state(|log| !log.producers.is_empty());
+        slot.update_leader(replication, |leader| {
+            leader.note_uploaded(uploaded.unwrap_or_default());
+            leader.note_producers(has_producers);
+        });
     }
     let has_news = slot.update(replication, |replica, log| {
         let leader = replica.leader_mut()?;

@@ -466,7 +466,7 @@ impl<P: Platform> Link<P> {
         let (round, from) = match next? {
             Next::Order { round, order } => {
                 let producers = match order {
-                    Order::Restart { at } if slot.catalog().is_some() => slot.partition.retriable_below(at),
+                    Order::Restart { at } => slot.partition.retriable_below(at),
                     _ => Vec::new(),
                 };
                 return Some(Shipment::new(request(round, order), producers));

@@ -22,6 +22,7 @@ mod metadata_changes;
 mod overload;
 mod quotas;
 mod repairs;
+mod retries;
 mod share_fetches;
 mod share_waits;
 mod slow_links;

@@ -1,0 +1,67 @@
+//! Retries of an idempotent producer at a leader whose log has restarted after the first attempt.
+
+use millrace_engine::{
+    Offset,
+    host::Host,
+    kafka_batch::{self, NewRecord},
+};
+
+use super::{
+    Scene,
+    steps::{recover, to_leader, wait_for_isr},
+};
+use crate::{
+    node::{TOPIC_NAME, key},
+    plan::Plan,
+    requests::{self, PRODUCE},
+    wire::To,
+};
+
+/// Sends the first batch of a producer, which has two records, and returns its offset.
+fn send(scene: &mut Scene, producer_id: i64) -> i64 {
+    let record = || NewRecord {
+        timestamp: scene.wire.now(),
+        ..NewRecord::default()
+    };
+    let request = requests::produce(
+        [(key(0), kafka_batch::build(&[record(), record()], (producer_id, 0, 0)))],
+        1_000,
+    );
+    let response = to_leader(scene, key(0), (PRODUCE, request), |r| {
+        r.responses[0].partition_responses[0].error_code
+    });
+    response.expect("it is acknowledged").responses[0].partition_responses[0].base_offset
+}
+
+#[test]
+fn a_follower_that_missed_deleted_records_stores_no_retry_of_them_twice() {
+    // The log starts between two batches, or inside the second. A crash may leave the follower's log emptied.
+    for (log_start, has_crashed_when_emptied) in [(2, false), (3, false), (2, true)] {
+        let scene = &mut Scene::new(Plan::new(1));
+        if has_crashed_when_emptied {
+            let follower = scene.cluster.replica(2, key(0)).expect("a replica");
+            let engine = follower.context.engine.clone();
+            let partition = engine.partition(&key(0)).expect("a replica");
+            (follower.context.host)
+                .spawn(async move { engine.restart_at(&partition, Offset(2)).await.expect("emptied") });
+            drop(follower);
+            scene.wait(200);
+        }
+        scene.kill(2);
+        wait_for_isr(scene, key(0), 2);
+        assert_eq!([send(scene, 1), send(scene, 2)], [0, 2]);
+        let delete =
+            async move |wire: &_| requests::delete_records(wire, To::Node(0), (TOPIC_NAME, 0), Offset(log_start)).await;
+        assert_eq!(scene.run(delete), Some(Offset(log_start)));
+        recover(scene);
+
+        let member = scene.cluster.serving(0).expect("it runs");
+        scene.admin.prefer_leader(&member, key(0), 2);
+        scene.until("the follower leads", |world| world.cluster.leader_of(key(0)) == Some(2));
+        assert_eq!(
+            [send(scene, 1), send(scene, 2)],
+            [0, 2],
+            "from {log_start}, {has_crashed_when_emptied}"
+        );
+    }
+}
