@@ -37,6 +37,7 @@ mod stragglers;
 mod streak;
 mod throttle;
 mod throttled_replicas;
+mod uploaded_producers;
 
 use std::{
     cell::{Cell, OnceCell, RefCell},

@@ -24,7 +24,7 @@ use millrace_engine::{
     shard::FetchedBatch,
 };
 
-use super::{Replication, cuts, read_back, services::Platform, slot::Slot};
+use super::{Replication, cuts, read_back, services::Platform, slot::Slot, uploaded_producers};
 use crate::{
     error::BrokerError,
     remote::{
@@ -298,13 +298,29 @@ async fn give_way<P: Platform>(
     let verify = read_back::verify(replication, slot, status.log_start..status.log_end, &in_sync);
     let verdict = future::or(given_up, verify).await.ok_or(BrokerError::NotLeader)?;
     (cuts::after_read_back(replication, slot, me, verdict).await).map_err(offline)?;
+    // The first leader after a restore has an empty log too, but no producer of those records writes to it.
+    let may_get_retries =
+        status.log_end > Offset(0) || replication.context.view().image.last_unclean_election(&slot.key) == Some(epoch);
+    let mut retriable = Vec::new();
+    if may_get_retries {
+        let given_up = async {
+            deposed(slot, epoch).await;
+            Err(BrokerError::NotLeader)
+        };
+        retriable = future::or(given_up, uploaded_producers::retriable(replication, slot.key, catalog)).await?;
+    }
     if status.log_start < status.log_end {
         tracing::warn!(
             partition = %slot.key, log_end = %status.log_end, %at,
             "the log of a new leader lacks records that are in the object store: it is emptied, and goes on after them"
         );
     }
-    restart(replication, slot, catalog, at).await
+    restart(replication, slot, catalog, at).await?;
+    Ok(replication
+        .context
+        .engine
+        .adopt_producers(&slot.partition, &retriable)
+        .await?)
 }
 
 /// Empties a compacted log that does not lead up to its backup, once all of the backup has been read back.

@@ -274,11 +274,14 @@ fn a_cluster_stops_at_a_backup_that_another_has_written_beside_its_own() {
 }
 
 #[test]
-fn an_unclean_leader_goes_on_after_the_uploaded_records() {
+fn an_unclean_leader_goes_on_after_the_uploaded_records_and_stores_no_retry_twice() {
     expect(|| {
         let mut script = Script::new(FRAGILE)?;
         script.write(5)?;
         script.stage.world.kill(1);
+        let clients = Rc::clone(&script.clients);
+        let (batch, offset) =
+            (script.stage).finish("a batch is stored", async move { clients.append(2, &mut 0).await })?;
         script.write(20)?;
         script.wait_for_upload()?;
         script.stage.world.kill(0);
@@ -292,12 +295,12 @@ fn an_unclean_leader_goes_on_after_the_uploaded_records() {
         let member = script.cluster.serving(1).expect("it runs");
         script.stage.world.admin.elect_unclean(&member, None);
         script.read(1..2)?;
-        // Another producer, since the new leader knows only the first batches of the old one.
         let clients = Rc::clone(&script.clients);
         (script.stage).finish(
-            "a record is acknowledged",
-            async move { clients.append(2, &mut 0).await },
+            "a batch is retried",
+            async move { clients.deliver(&batch, offset).await },
         )?;
+        script.write(1)?;
         script.check()
     });
 }
