@@ -11,6 +11,7 @@ use millrace_net::kafka::{
 };
 
 use super::watches::Watches;
+use super::workarounds;
 use crate::{
     commands::{self, released},
     kafka::{
@@ -74,7 +75,7 @@ pub fn handle<'a>(
     held: RequestPermit,
     peer: &'a Peer,
 ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
-    Box::pin(async move { start(service, request.into(), held, peer, &mut Watches::default()).await })
+    Box::pin(async move { start(service, request.into(), held, peer, &mut Watches::default(), false).await })
 }
 
 /// Handles a request of any API; the future ends when it is done. Handlers that wait for something
@@ -88,8 +89,9 @@ pub(super) fn start<'a>(
     held: RequestPermit,
     peer: &'a Peer,
     watches: &'a mut Watches,
+    is_librdkafka: bool,
 ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
-    Box::pin(respond(service, request, held, peer, watches))
+    Box::pin(respond(service, request, held, peer, watches, is_librdkafka))
 }
 
 #[deny(clippy::wildcard_enum_match_arm, reason = "every API needs an arm")]
@@ -99,6 +101,7 @@ async fn respond(
     held: RequestPermit,
     peer: &Peer,
     watches: &mut Watches,
+    is_librdkafka: bool,
 ) -> Reply {
     let (api, version, id) = (request.api, request.version, request.correlation_id);
     macro_rules! answer {
@@ -183,7 +186,14 @@ async fn respond(
             answer!(r, h::add_partitions_to_txn::handle(service, version, r).await)
         }
         Body::AddOffsetsToTxn(mut r) => answer!(r, h::add_offsets_to_txn::handle(service, version, r).await),
-        Body::EndTxn(mut r) => answer!(r, h::end_txn::handle(service, version, r).await),
+        Body::EndTxn(mut r) => answer!(r, {
+            let is_abort = !r.committed;
+            let mut response = h::end_txn::handle(service, version, r).await;
+            if is_librdkafka && is_abort {
+                workarounds::forgive_empty_abort(&mut response);
+            }
+            response
+        }),
         Body::WriteTxnMarkers(mut r) => answer!(r, h::write_txn_markers::handle(service, r).await),
         Body::TxnOffsetCommit(mut r) => answer!(
             r,

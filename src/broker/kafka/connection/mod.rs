@@ -625,7 +625,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
             } => {
                 // Batches are checked one request at a time, so that their order is kept.
                 let preparing = pin!(produce::prepare(service, version, peer, frame_len, body));
-                let prepared = peer.quotas.timed(service, preparing).await;
+                let mut prepared = peer.quotas.timed(service, preparing).await;
+                if workarounds.is_librdkafka() {
+                    prepared.forgive_reused_sequences();
+                }
                 stages.check_at(context.host.turn_time());
                 was_handled_here = false;
                 let checked = bursts::Checked {
@@ -642,7 +645,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 peer.is_first_contact = first_metadata.is_none_or(|first| context.now() - first < FIRST_CONTACT);
                 let handling = match api {
                     Api::Subscribe | Api::GrantCredit => pushes::handle(service, responses, other, held, peer),
-                    _ => dispatch::start(service, other, held, peer, &mut watches),
+                    _ => dispatch::start(service, other, held, peer, &mut watches, workarounds.is_librdkafka()),
                 };
                 let reply = peer.quotas.timed(service, handling).await;
                 stages.finish_at(context.now(), service, api, peer.address);

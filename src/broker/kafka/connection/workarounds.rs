@@ -1,4 +1,4 @@
-//! Avoids two bugs of librdkafka (kernel-notes.md#librdkafkas-coordinators). Clients that name
+//! Avoids three bugs of librdkafka (kernel-notes.md#librdkafkas-coordinators). Clients that name
 //! other software in ApiVersions are not affected.
 //!
 //! **Heartbeats.** librdkafka takes a response's interval as the timeout of its next heartbeat.
@@ -10,6 +10,11 @@
 //! group's cached coordinator, even if it has dropped that broker because Metadata left it out. It
 //! looks for another coordinator only when one of its connections opens or closes. So the
 //! transaction coordinator closes the connection of a producer that seems to wait.
+//!
+//! **Aborts.** When librdkafka aborts, it drops the requests that wait for a retry. It then ends a
+//! transaction that the coordinator has not begun, or reuses sequence numbers that the log has, and
+//! takes Kafka's error for either as fatal. It gets errors instead after which it asks for a new
+//! epoch.
 
 use std::{
     net::SocketAddr,
@@ -18,7 +23,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_net::kafka::messages::Body;
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{Body, EndTxnResponse},
+};
 
 use crate::{
     coordinator::groups::partition_of,
@@ -66,6 +74,10 @@ impl<'a, P: NodePlatform> Workarounds<'a, P> {
         }
     }
 
+    pub(super) fn is_librdkafka(&self) -> bool {
+        self.is_librdkafka
+    }
+
     /// Records what the workarounds need to know about a request.
     pub(super) fn note(&mut self, request: &Body, peer: &Peer) {
         if let Some(round_trip) = self.greeted.take().map(|greeted| self.service.context.now() - greeted)
@@ -102,6 +114,13 @@ impl<'a, P: NodePlatform> Workarounds<'a, P> {
 impl<P: NodePlatform> Drop for Workarounds<'_, P> {
     fn drop(&mut self) {
         self.service.connections.round_trips.borrow_mut().remove(&self.address);
+    }
+}
+
+/// Changes the response to librdkafka's abort of a transaction that has not begun.
+pub(super) fn forgive_empty_abort(response: &mut EndTxnResponse) {
+    if response.error_code == ResponseError::InvalidTxnState.code() {
+        response.error_code = ResponseError::InvalidProducerIdMapping.code();
     }
 }
 

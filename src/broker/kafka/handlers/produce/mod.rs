@@ -12,7 +12,7 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_cluster::{controller::leadership, metadata::TopicImage};
-use millrace_engine::{BatchError, PartitionKey, collections::arena::PLACED_MAX, kafka_batch};
+use millrace_engine::{AppendError, BatchError, PartitionKey, collections::arena::PLACED_MAX, kafka_batch};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -82,6 +82,8 @@ pub struct Prepared {
     is_replicated: bool,
     /// Pause that the client is told, ms.
     throttle_ms: i32,
+    /// See [`forgive_reused_sequences`](Self::forgive_reused_sequences).
+    forgives_reuse: bool,
     /// The first request of a burst gives its own to the burst.
     progress: Option<Progress>,
     _passed: Passed,
@@ -208,6 +210,7 @@ pub async fn prepare(
         appends,
         responses,
         is_replicated: is_replicated && matches!(wait, Wait::InSync(_)),
+        forgives_reuse: false,
         throttle_ms: peer.quotas.produced(service, frame_len),
     }
 }
@@ -270,6 +273,15 @@ impl Prepared {
         self.version
     }
 
+    /// Has a transactional batch whose sequence number goes back get UNKNOWN_PRODUCER_ID. librdkafka then aborts and
+    /// asks for a new epoch, whereas OUT_OF_ORDER_SEQUENCE_NUMBER would end it.
+    pub(crate) fn forgive_reused_sequences(&mut self) {
+        self.forgives_reuse = self
+            .progress
+            .as_ref()
+            .is_some_and(|progress| progress.transactional_id.is_some());
+    }
+
     /// Takes the results of its appends from those of its burst.
     pub(crate) fn finish(mut self, results: &mut impl Iterator<Item = Appended>) -> Outcome {
         let mut failed = false;
@@ -280,7 +292,15 @@ impl Prepared {
         {
             if response.error_code == 0 {
                 let result = results.next().expect("each append has a result");
-                match of_partition(result.map(|result| result.map_err(|error| of_produce(error, self.version)))) {
+                let failure_of = |error| match error {
+                    BrokerError::Append(AppendError::OutOfOrderSequence { expected, got, .. })
+                        if self.forgives_reuse && got < expected =>
+                    {
+                        Failure::new(ResponseError::UnknownProducerId, error.to_string())
+                    }
+                    _ => of_produce(error, self.version),
+                };
+                match of_partition(result.map(|result| result.map_err(failure_of))) {
                     Ok(acked) => {
                         response.base_offset = acked.base_offset.0;
                         response.log_start_offset = acked.log_start.0;
