@@ -25,6 +25,7 @@ use millrace_net::quic::LinkError;
 use super::{
     clock,
     controller::{self, Standing},
+    handovers,
     services::{NodePlatform, Surroundings},
     state::Node,
 };
@@ -484,10 +485,13 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
         }
         if balance && elapsed(&node.context, balanced) >= balance_every {
             balanced = node.context.host.uptime();
-            let elected = controller.change_in_parts(node, |image| brokers::elect_preferred(image, image.partitions()));
-            if let Err(error) = elected.await {
-                tracing::warn!(target: LOG_TARGET, %error, "cannot elect preferred leaders");
-            }
+            // In a task of its own: fencing must not wait while leaders prepare.
+            let n = Rc::clone(node);
+            node.context.host.spawn(async move {
+                if let Err(error) = handovers::elect_preferred(&n).await {
+                    tracing::warn!(target: LOG_TARGET, %error, "cannot elect preferred leaders");
+                }
+            });
         }
         if elapsed(&node.context, looked_for_short) >= LOOK_FOR_SHORT {
             looked_for_short = node.context.host.uptime();
@@ -506,6 +510,7 @@ pub async fn resign<P: NodePlatform>(node: &Rc<Node<P>>) {
     if alone {
         return;
     }
+    handovers::prepare_stop(node).await;
     let fenced = quorum.change_in_parts(&node.context.host, |image| brokers::fence(image, me));
     let patience = async {
         node.context.host.sleep(Duration::from_secs(2)).await;

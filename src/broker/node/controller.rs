@@ -3,7 +3,8 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
+    ops::ControlFlow,
     rc::Rc,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -29,6 +30,7 @@ use millrace_engine::{
 use uuid::Uuid;
 
 use super::{
+    handovers,
     quorum::{Decide, QuorumDriver},
     services::{NodePlatform, Surroundings},
     state::Node,
@@ -214,7 +216,7 @@ impl ControllerDriver {
     }
 
     /// Like [`change`](Self::change), for a client: refuses changes that are too large
-    /// ([`size::check`]).
+    /// ([`size::check`]). Leaders that the change replaces prepare for it first.
     ///
     /// # Errors
     /// [`BrokerError`]; unless it was refused, the change may still be committed later.
@@ -223,14 +225,29 @@ impl ControllerDriver {
         node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
     ) -> Result<T, BrokerError> {
-        let checked = |image: &Image| {
-            let (records, answer) = decide(image);
-            match size::check(&records) {
-                Ok(()) => (records, Ok(answer)),
-                Err(refused) => (Vec::new(), Err(refused)),
+        let mut ready = BTreeSet::new();
+        loop {
+            let checked = |image: &Image| {
+                let (records, answer) = decide(image);
+                if let Err(refused) = size::check(&records) {
+                    return (Vec::new(), ControlFlow::Break(Err(refused)));
+                }
+                let ending = Vec::from_iter(handovers::ended_by(image, &records).filter(|one| !ready.contains(one)));
+                match ending.is_empty() {
+                    true => (records, ControlFlow::Break(Ok(answer))),
+                    false => (Vec::new(), ControlFlow::Continue(ending)),
+                }
+            };
+            let ending = match self.change_as(node, Urgency::Client, &checked).await? {
+                ControlFlow::Break(result) => return Ok(result?),
+                ControlFlow::Continue(ending) => ending,
+            };
+            // In a box, so that the tasks of all other changes stay small.
+            ready.append(&mut Box::pin(handovers::prepare(node, &ending)).await);
+            if !ending.iter().all(|one| ready.contains(one)) {
+                return Err(BrokerError::AcknowledgementTimeout);
             }
-        };
-        Ok(self.change_as(node, Urgency::Client, &checked).await??)
+        }
     }
 
     /// Makes a change for the cluster itself in as many parts as needed; waits a while for a

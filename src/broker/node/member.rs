@@ -21,7 +21,7 @@ use super::{
     clock,
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
-    lease, pins,
+    handovers, lease, pins,
     producer_ids::ProducerIds,
     promises,
     quorum::{QuorumDriver, QuorumLink},
@@ -162,6 +162,7 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
             let quorum = &n.coordinator().controller.quorum;
             quorum.watch_queue(&n.context.host, || n.context.is_stopping()).await;
         });
+        handovers::serve(node);
         promises::serve(node);
         spawn_urgent(node, |n| async move { promises::collect(&n).await });
     }

@@ -8,7 +8,8 @@
 //! [`core_transfer`], [`balance`] and `pins.rs` move partitions between cores, and [`producer_ids`]
 //! hands out ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and
 //! `clock.rs` stops a broker whose clock is wrong. `promises.rs` stands in for the lease while the quorum is away.
-//! `upkeep.rs` chooses voters, and `rebalancing.rs` moves replicas between nodes.
+//! `upkeep.rs` chooses voters, and `rebalancing.rs` moves replicas between nodes. `handovers.rs` has leaders prepare
+//! before they are replaced on purpose.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
@@ -19,6 +20,7 @@ pub(crate) mod clock;
 mod confirmations;
 pub mod controller;
 pub mod core_transfer;
+mod handovers;
 pub mod join;
 pub mod lease;
 mod linux;

@@ -62,6 +62,8 @@ channels! {
     Promise = Scrub 3,
     /// To a node: its free space, and the sizes of logs. Builds of feature level 19 have it.
     Usage = Scrub 4,
+    /// To a node: prepare to hand partitions over. Builds of feature level 19 that lack it refuse the call.
+    Handover = Scrub 5,
 }
 
 impl Channel {
@@ -125,6 +127,7 @@ mod tests {
             (Channel::Points, 0, CallKind::Scrub, 2),
             (Channel::Promise, 0, CallKind::Scrub, 3),
             (Channel::Usage, 0, CallKind::Scrub, 4),
+            (Channel::Handover, 0, CallKind::Scrub, 5),
         ] {
             assert_eq!(channel.write(key(index)), (kind, key(in_frame)));
             assert_eq!(Channel::read(kind, key(in_frame)), Some((channel, key(index))));

@@ -4,7 +4,8 @@
 //! sends to followers, [`following`] handles what leaders send, [`partition_operations`] is what
 //! clients' requests do with a partition, and [`high_watermark_checkpoints`] keeps high watermarks
 //! over a restart. [`calls`] reach a partition's leader from any shard, and [`node_calls`] a node.
-//! `backpressure` and `backlog` keep a leader from taking more than its followers can store in time.
+//! `backpressure` and `backlog` keep a leader from taking more than its followers can store in time,
+//! and `handover` prepares it for a planned change.
 //! [`comparing`], [`cuts`] and [`setting_aside`] keep a leader whose disk has lost records from
 //! destroying the other copies.
 //! [`remote_log`] joins a log with its records in the object store, and [`deletions`] makes it start
@@ -19,6 +20,7 @@ mod comparing;
 pub(crate) mod cuts;
 mod deletions;
 pub mod following;
+pub(crate) mod handover;
 pub mod high_watermark_checkpoints;
 mod incoming_calls;
 pub mod leading;
@@ -274,6 +276,9 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
     );
     let (min_insync, rule) = replicas_needed(&replication.context, &slot, image);
     remote_log::follow(replication, &slot);
+    slot.handover
+        .is_being_removed
+        .set(image.removing.contains(&replication.context.shared.node_id));
     slot.removal.borrow_mut().take_if(|removal| !removal.is_of(image));
     let must_change_log = slot.replica().epoch() != image.leader_epoch && leading::is_unfit(replication, &slot);
     let assignment = slot.update(replication, |replica, _| {

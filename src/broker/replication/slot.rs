@@ -31,7 +31,8 @@ use millrace_engine::{
 };
 
 use super::{
-    Replication, backpressure::PartitionBackpressure, read_back::ReadBack, removals::Removal, services::Platform,
+    Replication, backpressure::PartitionBackpressure, handover::Handover, read_back::ReadBack, removals::Removal,
+    services::Platform,
 };
 use crate::{error::BrokerError, shard::context::Context};
 
@@ -74,6 +75,7 @@ pub struct Slot {
     /// Node → the shard that has the follower there, or that is being asked for it.
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
     pub(super) backpressure: PartitionBackpressure,
+    pub(super) handover: Handover,
     /// It is in [`Replication::unsettled`].
     pub(super) is_unsettled: Cell<bool>,
     /// This leader has asked for a change that takes it out of the ISR, so that its successor does
@@ -107,6 +109,7 @@ impl Slot {
             set_aside_bytes_min: Cell::new(0),
             shards: RefCell::default(),
             backpressure: PartitionBackpressure::default(),
+            handover: Handover::default(),
             is_unsettled: Cell::new(false),
             is_handing_over: Cell::new(false),
         }

@@ -11,6 +11,7 @@ mod fetches;
 mod founding;
 mod full_memory;
 mod growth;
+mod handovers;
 mod held_joins;
 mod idle_work;
 mod large_cluster;

@@ -22,7 +22,7 @@ use millrace_engine::{
 pub use super::compat::*;
 use crate::{
     error::BrokerError,
-    replication::{Replication, backpressure, services::Platform, slot::Slot},
+    replication::{Replication, backpressure, handover, services::Platform, slot::Slot},
     shard::context::Context,
 };
 
@@ -72,6 +72,8 @@ pub struct Appended {
     /// Whether the partition had followers when it was appended. Later this replica may be one of
     /// them.
     has_followers: bool,
+    /// The leader is about to change, so even `acks=1` waits until the append is committed.
+    precedes_handover: bool,
     /// First offset.
     pub base_offset: Offset,
     /// Offset after the last record.
@@ -361,6 +363,10 @@ fn as_leader<P: Platform>(
     let done = done?;
     Ok(Appended {
         has_followers: slot.has_followers(),
+        precedes_handover: min_insync == 0
+            && slot
+                .handover
+                .note_unconfirmed(done.end_offset, &replication.context.host),
         log_start: slot.log_start(),
         slot,
         epoch,
@@ -424,10 +430,27 @@ async fn acknowledge(context: &Context<impl Host>, appended: &Appended, wait: Wa
         Wait::No => Ok(()),
         Wait::InSync(patience) if appended.has_followers => appended.committed_within(&context.host, patience).await,
         Wait::Durable if appended.has_followers => {
-            let durable = async { Ok(appended.slot.partition.wait_durable(appended.end_offset).await?) };
+            let durable = async {
+                appended.slot.partition.wait_durable(appended.end_offset).await?;
+                if appended.precedes_handover {
+                    // In a box, so that the task of an append stays small.
+                    Box::pin(wait_before_handover(context, appended)).await?;
+                }
+                Ok(())
+            };
             let handed_over = async { Err(appended.slot.wait_handed_over(context, appended.epoch).await) };
             futures_lite::future::or(durable, handed_over).await
         }
         Wait::Durable | Wait::InSync(_) => Ok(appended.slot.partition.wait_durable(appended.end_offset).await?),
     }
+}
+
+async fn wait_before_handover(context: &Context<impl Host>, appended: &Appended) -> Result<(), BrokerError> {
+    let committed = handover::wait_committed(context, &appended.slot, appended.epoch, appended.end_offset);
+    // By then a follower has left the ISR, unless the quorum is away.
+    let late = async {
+        context.sleep(2 * context.settings().replica_lag_time_max).await;
+        Err(BrokerError::AcknowledgementTimeout)
+    };
+    futures_lite::future::or(committed, late).await
 }

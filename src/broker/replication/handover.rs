@@ -1,0 +1,98 @@
+//! Keeps a planned change of leader from losing records with `acks=1`.
+//!
+//! A leader acknowledges such a record before its followers have it, and learns of its successor only afterwards. So it
+//! is told first that a change is *expected*. It then acknowledges records only once they are committed, and waits
+//! until its earlier ones are. A leader that a reassignment removes expects a change for as long as that runs.
+
+use std::{cell::Cell, rc::Rc, time::Duration};
+
+use futures_lite::future;
+use millrace_cluster::controller::leadership;
+use millrace_engine::{LeaderEpoch, Offset, host::Host};
+
+use super::{Replication, services::Platform, slot::Slot};
+use crate::{error::BrokerError, shard::context::Context};
+
+/// Time for which a change is expected. It is far longer than a node tries to commit one.
+const EXPECTED_FOR: Duration = Duration::from_secs(60);
+/// Longest wait for the records that were acknowledged before. A follower's backlog takes about a second.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
+
+/// What a replica knows of a coming change of its leadership.
+#[derive(Default)]
+pub(super) struct Handover {
+    /// The [`Host::uptime`] until which a change is expected.
+    expected_until: Cell<Option<Duration>>,
+    /// A reassignment removes this replica.
+    pub(super) is_being_removed: Cell<bool>,
+    /// The end of the last append whose acknowledgement has not waited for followers.
+    unconfirmed_end: Cell<Offset>,
+}
+
+impl Handover {
+    /// Notes an append with `acks=1` or `acks=0`. Returns whether its acknowledgement must wait until it is committed.
+    pub(super) fn note_unconfirmed(&self, end: Offset, host: &impl Host) -> bool {
+        let is_expected = self.is_being_removed.get()
+            || self
+                .expected_until
+                .get()
+                .is_some_and(|until| host.turn_uptime() < until);
+        if !is_expected {
+            self.unconfirmed_end.update(|before| before.max(end));
+        }
+        is_expected
+    }
+}
+
+/// Waits until the records below `end` are committed. Nothing is committed while too few replicas are in sync, so it
+/// does not wait then.
+///
+/// # Errors
+/// The leadership is over, or the log has failed.
+pub(super) async fn wait_committed(
+    context: &Context<impl Host>,
+    slot: &Slot,
+    epoch: LeaderEpoch,
+    end: Offset,
+) -> Result<(), BrokerError> {
+    let min_insync = {
+        let image = &context.view().image;
+        let (topic, partition) = image
+            .find(&slot.key.topic, slot.key.partition)
+            .ok_or(BrokerError::NotLeader)?;
+        leadership::min_insync(image, topic, partition)
+    };
+    match slot.wait_acknowledged(epoch, end, min_insync).await {
+        Err(BrokerError::NotEnoughReplicasAfterAppend { .. }) => Ok(()),
+        result => result,
+    }
+}
+
+/// Has these replicas expect a change of leader, and waits until a successor would have all that they have acknowledged.
+/// Returns for each whether that is so after at most [`PATIENCE`].
+pub(crate) async fn prepare<P: Platform>(replication: &Replication<P>, slots: &[Rc<Slot>]) -> Vec<bool> {
+    let context = &replication.context;
+    let began = context.host.uptime();
+    for slot in slots {
+        slot.handover.expected_until.set(Some(began + EXPECTED_FOR));
+    }
+    let mut are_ready = Vec::with_capacity(slots.len());
+    for slot in slots {
+        let status = slot.partition.status();
+        let end = slot.handover.unconfirmed_end.get().min(status.log_end);
+        let epoch = slot.replica().epoch();
+        let committed = async {
+            // A replica that does not lead, or whose log has failed, has nothing to pass on.
+            _ = wait_committed(context, slot, epoch, end).await;
+            true
+        };
+        let late = async {
+            context
+                .sleep((began + PATIENCE).saturating_sub(context.host.uptime()))
+                .await;
+            false
+        };
+        are_ready.push(end <= status.high_watermark || future::or(committed, late).await);
+    }
+    are_ready
+}
