@@ -21,6 +21,7 @@ mod majority;
 mod member;
 mod metadata_changes;
 mod overload;
+mod producers;
 mod quotas;
 mod repairs;
 mod retries;

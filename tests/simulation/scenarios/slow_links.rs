@@ -1,27 +1,16 @@
 //! Links between nodes that are slow or blocked, under the default timeouts.
 
-use std::{cell::RefCell, rc::Rc};
-
 use millrace_cluster::metadata::NodeId;
-use millrace_engine::{
-    Offset,
-    host::Host,
-    kafka_batch::{self, NewRecord},
-};
-use millrace_net::kafka::{errors::ResponseError, messages::ProduceRequest};
+use millrace_engine::Offset;
 
 use super::{
     Scene,
     load::Load,
+    producers::{BULK_BATCH_BYTES, BULK_BATCHES, bulk_acknowledged, send_bulk, with_room_for_bulk},
     slow_nodes::{default_timeouts, with_default_timeouts},
     steps::{freeze, latest_offset, leader, poll, recover},
 };
-use crate::{
-    cluster::NODES,
-    connection::{self, CLIENT_IP, Connection},
-    node::key,
-    requests::{self, PRODUCE},
-};
+use crate::{cluster::NODES, node::key};
 
 /// Time in which brokers adapt to their links, ms.
 const SETTLING_MS: i64 = 8_000;
@@ -138,47 +127,14 @@ fn a_leader_that_reaches_none_of_its_running_followers_hands_over() {
     load.finish(scene);
 }
 
-const BULK_BATCHES: usize = 100;
-const BULK_BATCH_BYTES: usize = 200_000;
 /// 1 MB/s.
 const BYTES_PER_MS: usize = 1_000;
 
 /// Three nodes with room for large batches, whose links to nodes 1 and 2 are slow.
 fn with_slow_links() -> Scene {
-    let mut plan = default_timeouts(1);
-    plan.buffers.requests = 64 << 20;
-    plan.storage.journal_slot_bytes = 2 << 20;
-    plan.storage.queue_bytes = 4 << 20;
-    plan.storage.recent_bytes = 32 << 20;
-    let scene = Scene::new(plan);
+    let scene = Scene::new(with_room_for_bulk(default_timeouts(1)));
     (1..NODES).for_each(|node| scene.cluster.network.limit_bandwidth(node, BYTES_PER_MS));
     scene
-}
-
-/// Sends all batches to `key(0)` at once, as librdkafka does. The result has the responses so far.
-fn send_bulk(scene: &Scene, acks: i16) -> Rc<RefCell<Vec<Result<Offset, ResponseError>>>> {
-    let record = NewRecord {
-        value: Some(vec![0; BULK_BATCH_BYTES].into()),
-        timestamp: scene.wire.now(),
-        ..NewRecord::default()
-    };
-    let produce = requests::produce([(key(0), kafka_batch::build(&[record], (-1, -1, -1)))], 30_000);
-    let request = connection::encode(PRODUCE, &ProduceRequest { acks, ..produce });
-    let connection = Connection::open(&scene.cluster, 0, CLIENT_IP).expect("it runs");
-    connection.write(&request.repeat(BULK_BATCHES));
-    let responses = Rc::new(RefCell::new(Vec::new()));
-    let received = Rc::clone(&responses);
-    scene.wire.host.spawn(async move {
-        while let Some(frame) = connection.next_frame().await {
-            let response = connection::decode::<ProduceRequest>(PRODUCE, &frame);
-            received.borrow_mut().push(requests::produced(&response, key(0)));
-        }
-    });
-    responses
-}
-
-fn all_acknowledged() -> Vec<Result<Offset, ResponseError>> {
-    (0..BULK_BATCHES as i64).map(|offset| Ok(Offset(offset))).collect()
 }
 
 #[test]
@@ -187,13 +143,13 @@ fn slow_links_slow_the_producer_and_keep_the_isr() {
         let scene = &mut with_slow_links();
         let version = scene.cluster.version();
         let began = scene.now;
-        let responses = send_bulk(scene, acks);
+        let responses = send_bulk(scene, key(0), acks);
         scene.until("all batches are committed", |world| {
             let (end, committed) = world.log_ends(0, key(0)).expect("it leads");
             assert!(end - committed <= 8, "acks={acks}: {committed} of {end} are committed");
             committed.0 == BULK_BATCHES as i64 && responses.borrow().len() == BULK_BATCHES
         });
-        assert_eq!(responses.take(), all_acknowledged());
+        assert_eq!(responses.take(), bulk_acknowledged(Offset(0)));
         assert_eq!(scene.cluster.version(), version, "acks={acks}");
         let transfer_ms = (BULK_BATCHES * BULK_BATCH_BYTES / BYTES_PER_MS) as i64;
         assert!(
@@ -208,18 +164,18 @@ fn slow_links_slow_the_producer_and_keep_the_isr() {
 fn appends_that_wait_for_a_follower_go_on_once_it_has_left_the_isr() {
     let scene = &mut with_slow_links();
     scene.cluster.network.limit_bandwidth(2, usize::MAX);
-    let responses = send_bulk(scene, 1);
+    let responses = send_bulk(scene, key(0), 1);
     scene.wait(100);
     assert!(responses.borrow().len() < 8, "{responses:?}");
     scene.kill(1);
     scene.wait(2_000);
-    assert_eq!(responses.take(), all_acknowledged());
+    assert_eq!(responses.take(), bulk_acknowledged(Offset(0)));
 }
 
 #[test]
 fn appends_stop_waiting_for_dead_followers_that_no_quorum_can_remove() {
     let scene = &mut with_slow_links();
-    let responses = send_bulk(scene, 1);
+    let responses = send_bulk(scene, key(0), 1);
     scene.wait(100);
     (1..NODES).for_each(|node| scene.kill(node));
     scene.wait(9_000);

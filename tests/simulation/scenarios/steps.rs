@@ -4,7 +4,7 @@ use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage};
 use millrace_engine::PartitionKey;
 use millrace_net::kafka::{
     errors::ResponseError,
-    messages::{Request, list_offsets::*},
+    messages::{Request, alter_partition_reassignments::*, elect_leaders::*, list_offsets::*},
 };
 use uuid::Uuid;
 
@@ -123,6 +123,31 @@ pub(super) fn fail_over(scene: &mut Scene, node: usize) {
         image.partitions().all(|(_, _, partition)| partition.leader != dead)
     });
     recover(scene);
+}
+
+/// Asks node 1 to give a partition these replicas.
+pub(super) fn reassign(scene: &mut Scene, key: PartitionKey, replicas: &[i32]) {
+    let partitions = vec![ReassignablePartition {
+        partition_index: key.partition as i32,
+        replicas: Some(replicas.to_vec()),
+    }];
+    let name = name_of(scene, key).into();
+    let request = AlterPartitionReassignmentsRequest {
+        topics: vec![ReassignableTopic { name, partitions }],
+        ..Default::default()
+    };
+    assert_eq!(scene.request(1, 0, request).responses[0].partitions[0].error_code, 0);
+}
+
+/// Asks node 1 to elect a partition's preferred leader.
+pub(super) fn elect_preferred(scene: &mut Scene, key: PartitionKey) -> Result<(), ResponseError> {
+    let topic = name_of(scene, key).into();
+    let partitions = vec![key.partition as i32];
+    let request = ElectLeadersRequest {
+        topic_partitions: Some(vec![TopicPartitions { topic, partitions }]),
+        ..Default::default()
+    };
+    requests::result(scene.request(1, 2, request).replica_election_results[0].partition_result[0].error_code)
 }
 
 pub(super) fn core_of(scene: &Scene, node: usize, key: PartitionKey) -> usize {
