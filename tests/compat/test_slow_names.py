@@ -1,8 +1,8 @@
-"""Nodes that know each other by names, while a lookup takes longer than an attempt to connect."""
+"""Nodes that know each other by names, while lookups are slow, fail, or give addresses that do not work."""
 
 import subprocess
 
-from cluster import produce_to_each_partition
+from cluster import produce_to_each_partition, waiting_node
 
 SLOW_LOOKUPS = """
 #define _GNU_SOURCE
@@ -18,11 +18,33 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     return real("127.0.0.1", service, hints, found);
 }
 """
+# No node listens on the first address.
+UNRELIABLE_LOOKUPS = """
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <netdb.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
+    __typeof__(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
+    if (access(getenv("FAILS_IF"), F_OK) == 0) {
+        fputs("failing a lookup; ", stderr);
+        return EAI_AGAIN;
+    }
+    return real("127.0.0.2", service, hints, found) ?: real("127.0.0.1", service, hints, &(*found)->ai_next);
+}
+"""
+
+
+def build(library, source):
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, "-x", "c", "-", "-ldl"], input=source, text=True, check=True)
+    return library
 
 
 def test_a_cluster_forms_and_replicates_with_slow_lookups(make_cluster, disk_path):
-    library = disk_path / "slow.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, "-x", "c", "-", "-ldl"], input=SLOW_LOOKUPS, text=True, check=True)
+    library = build(disk_path / "slow.so", SLOW_LOOKUPS)
     cluster = make_cluster(cores=2, start=False)
     for node in cluster.nodes:
         node.peers = node.peers.replace("127.0.0.1", "localhost")
@@ -32,3 +54,29 @@ def test_a_cluster_forms_and_replicates_with_slow_lookups(make_cluster, disk_pat
     produce_to_each_partition(cluster)
     cluster.wait_in_sync("t")
     assert all("delaying a lookup" in node.log_text() for node in cluster.nodes)
+
+
+def test_nodes_try_all_addresses_of_a_name_and_keep_them_while_lookups_fail(make_cluster, disk_path):
+    library = build(disk_path / "unreliable.so", UNRELIABLE_LOOKUPS)
+    cluster = make_cluster(cores=2, start=False)
+    for node in cluster.nodes:
+        node.peers = node.peers.replace("127.0.0.1", "localhost")
+        node.environment = {"LD_PRELOAD": str(library), "FAILS_IF": str(disk_path / f"fails-{node.number}")}
+    cluster.start_all()
+    cluster.create("t")
+    produce_to_each_partition(cluster)
+
+    for number in (1, 2):
+        (disk_path / f"fails-{number}").touch()
+    cluster.node(3).kill()
+    cluster.wait_in_sync("t", 2)
+    cluster.node(3).launch().wait_ready()
+    cluster.wait_in_sync("t")
+    produce_to_each_partition(cluster)
+    assert "failing a lookup" in cluster.node(1).log_text()
+
+
+def test_a_node_that_does_not_respond_is_reported_with_the_protocol_that_it_needs(tmp_path):
+    with waiting_node(tmp_path) as (process, _):
+        line = next(line for line in process.stderr if "does not answer" in line)
+    assert "UDP" in line and "MTU" in line
