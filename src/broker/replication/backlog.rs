@@ -11,6 +11,9 @@
 //! oldest record would react too late, since a producer can append hundreds of MB in a period. A bound for each
 //! partition would grow with their number.
 //!
+//! A follower is *slow* while its backlog of heavy partitions takes long to store. Light partitions wait behind that
+//! backlog in the same stream, and the streams of several shards share a link unevenly. Neither makes a straggler.
+//!
 //! # Invariants
 //!
 //! - A follower's backlog is the sum of what the partitions have counted for it.
@@ -31,6 +34,12 @@ const PERIOD_MS_MAX: i64 = 1_000;
 const LIGHT_BYTES: u64 = 32 << 10;
 /// The bytes of light partitions that may pass a follower's full window.
 const LIGHT_BYTES_TOTAL: u64 = 256 << 10;
+/// A follower is slow if it has lacked this many bytes of heavy partitions for [`SLOW_MS`], and needs as long for them.
+const SLOW_BYTES: u64 = 128 << 10;
+/// It is below the default of `replica.straggler.time.min.ms`.
+const SLOW_MS: i64 = 100;
+/// Periods for which a follower still counts as slow. One follower may finish a batch that much earlier than another.
+const SLOW_PERIODS: i64 = 5;
 
 #[derive(Default, Debug)]
 struct FollowerBacklog {
@@ -42,12 +51,29 @@ struct FollowerBacklog {
     stored_ms: i64,
     /// When the follower last stored something, or had no backlog.
     progress_ms: i64,
+    /// Since when the follower has lacked [`SLOW_BYTES`].
+    loaded_ms: Option<i64>,
+    /// The last change of the backlog before which the follower was slow.
+    slow_ms: Option<i64>,
 }
 
 impl FollowerBacklog {
     fn recently_stored(&self, period_ms: i64, now_ms: i64) -> u64 {
         let left_ms = (period_ms - (now_ms - self.stored_ms)).clamp(0, period_ms);
         self.stored_bytes * left_ms.unsigned_abs() / period_ms.unsigned_abs()
+    }
+
+    fn is_slow(&self, period_ms: i64, now_ms: i64) -> bool {
+        let stored_in_time =
+            self.recently_stored(period_ms, now_ms) * SLOW_MS.unsigned_abs() / period_ms.unsigned_abs();
+        self.loaded_ms.is_some_and(|since_ms| now_ms - since_ms >= SLOW_MS) && self.bytes > stored_in_time
+    }
+
+    fn was_recently_slow(&self, period_ms: i64, now_ms: i64) -> bool {
+        self.is_slow(period_ms, now_ms)
+            || self
+                .slow_ms
+                .is_some_and(|at_ms| now_ms - at_ms < SLOW_PERIODS * period_ms)
     }
 }
 
@@ -81,9 +107,23 @@ impl FollowerBacklogs {
         follower.bytes < window || is_light() || now_ms - follower.progress_ms > self.lag_ms
     }
 
+    /// Whether a follower is behind the other replicas of a partition because of the load that this shard has put on it.
+    /// A follower that has stopped, or that alone is slow, still falls behind in a heavy partition.
+    pub(super) fn explains_delay(&self, node: NodeId, partition: &PartitionBacklog, now_ms: i64) -> bool {
+        let slow = self
+            .followers
+            .iter()
+            .filter(|(_, follower)| follower.was_recently_slow(self.period_ms, now_ms));
+        slow.clone().any(|(slow, _)| *slow == node) && (partition.counted_for(node) <= LIGHT_BYTES || slow.count() > 1)
+    }
+
     /// Replaces what a partition has counted for a follower, which has `stored` more bytes meanwhile.
     fn recount(&mut self, node: NodeId, before: u64, after: u64, stored: u64, now_ms: i64) {
         let follower = self.followers.entry(node).or_default();
+        // Only progress counts, or a follower that has stopped would excuse the next one that does.
+        if stored > 0 && follower.is_slow(self.period_ms, now_ms) {
+            follower.slow_ms = Some(now_ms);
+        }
         if stored > 0 || follower.bytes == 0 {
             follower.progress_ms = now_ms;
         }
@@ -97,6 +137,8 @@ impl FollowerBacklogs {
             .expect("the partition has counted them");
         follower.light_bytes = follower.light_bytes + light(after) - light(before);
         assert!(follower.light_bytes <= follower.bytes, "{node:?} has {follower:?}");
+        let is_loaded = follower.bytes - follower.light_bytes >= SLOW_BYTES;
+        follower.loaded_ms = is_loaded.then(|| follower.loaded_ms.unwrap_or(now_ms));
     }
 }
 
@@ -275,6 +317,25 @@ mod tests {
         assert_eq!(passed.count() as u64, LIGHT_BYTES_TOTAL / LIGHT_BYTES);
         assert!(!heavy.try_append(1, &mut backlogs, LAG_MS));
         assert!(heavy.try_append(1, &mut backlogs, LAG_MS + 1));
+    }
+
+    #[test]
+    fn bulk_explains_the_delay_of_a_light_partition_and_that_of_a_heavy_one_only_if_another_follower_is_slow_too() {
+        const OTHER: NodeId = NodeId(2);
+        for (other_takes_ms, is_heavy_explained) in [(10, false), (1_000, true)] {
+            let mut backlogs = FollowerBacklogs::new(LAG_MS);
+            let light = PartitionBacklog::default();
+            let mut heavy = PartitionBacklog::default();
+            let awaited = |of_other| [(FOLLOWER, Offset(0)), (OTHER, Offset(of_other))].into_iter();
+            heavy.reserve(1 << 20);
+            heavy.count(awaited(0), &mut backlogs, 0);
+            assert!(heavy.note_append(1 << 20, Offset(1)));
+            assert!(!backlogs.explains_delay(FOLLOWER, &light, SLOW_MS - 1));
+            heavy.count(awaited(1), &mut backlogs, other_takes_ms);
+            assert!(backlogs.explains_delay(FOLLOWER, &light, 4_000));
+            assert_eq!(backlogs.explains_delay(FOLLOWER, &heavy, 4_000), is_heavy_explained);
+            assert!(!backlogs.explains_delay(FOLLOWER, &heavy, 6_000));
+        }
     }
 
     proptest! {

@@ -72,6 +72,12 @@ pub(super) fn recount<P: Platform>(replication: &Replication<P>, slot: &Slot) {
     }
 }
 
+/// Whether a follower is late with a partition's records because of this shard's load, and so is no straggler.
+pub(super) fn explains_delay<P: Platform>(replication: &Replication<P>, slot: &Slot, follower: NodeId) -> bool {
+    let backlog = slot.backpressure.backlog.borrow();
+    (replication.backpressure.backlogs.borrow()).explains_delay(follower, &backlog, replication.context.turn_ms())
+}
+
 /// An append's room in the windows of its followers. It is given back unless the append adds records.
 pub(super) struct Reservation<'a, P: Platform> {
     replication: &'a Replication<P>,

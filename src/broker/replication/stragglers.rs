@@ -4,7 +4,7 @@ use std::{rc::Rc, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use millrace_cluster::metadata::NodeId;
 
-use super::{Replication, services::Platform, slot::Slot};
+use super::{Replication, backpressure, services::Platform, slot::Slot};
 
 /// A shard whose own tasks wait for longer is busy.
 const DELAY_MAX: Duration = Duration::from_millis(30);
@@ -56,7 +56,9 @@ pub(super) fn find<P: Platform>(replication: &Replication<P>, slots: &[Rc<Slot>]
         for follower in behind {
             if stragglers.excuse_backlog(follower, deadline, now) {
                 replication.note_load();
-            } else if let Some(quiet_ms) = stragglers.add(follower, now) {
+            } else if !backpressure::explains_delay(replication, slot, follower)
+                && let Some(quiet_ms) = stragglers.add(follower, now)
+            {
                 tracing::warn!(
                     %follower, partition = %slot.key, quiet_ms,
                     "a follower is far behind the other replicas: it leaves the ISRs that wait for it, and joins again \

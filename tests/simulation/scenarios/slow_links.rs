@@ -2,15 +2,16 @@
 
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::Offset;
+use uuid::Uuid;
 
 use super::{
     Scene,
     load::Load,
     producers::{BULK_BATCH_BYTES, BULK_BATCHES, bulk_acknowledged, send_bulk, with_room_for_bulk},
     slow_nodes::{default_timeouts, with_default_timeouts},
-    steps::{freeze, latest_offset, leader, poll, recover},
+    steps::{first_partition, freeze, latest_offset, leader, poll, recover, topic_on},
 };
-use crate::{cluster::NODES, node::key};
+use crate::{cluster::NODES, node::key, plan::Plan};
 
 /// Time in which brokers adapt to their links, ms.
 const SETTLING_MS: i64 = 8_000;
@@ -158,6 +159,20 @@ fn slow_links_slow_the_producer_and_keep_the_isr() {
             scene.now - began
         );
     }
+}
+
+#[test]
+fn a_light_partition_behind_bulk_makes_no_straggler_of_a_follower_on_a_slow_link() {
+    let pair = first_partition(Uuid::from_u128(20));
+    let plan = with_room_for_bulk(default_timeouts(1)).with(topic_on(pair, "pair", &[0, 1], &[]));
+    let scene = &mut Scene::new(Plan { shards: 1, ..plan });
+    scene.cluster.network.limit_bandwidth(1, BYTES_PER_MS);
+    let version = scene.cluster.version();
+    let light = Load::start(scene, &[key(0)]);
+    light.progress(scene);
+    let _bulk = send_bulk(scene, pair, -1);
+    assert!(light.longest_wait(scene, 5_000) > 500, "a straggler is less late");
+    assert_eq!(scene.cluster.version(), version);
 }
 
 #[test]
