@@ -3,6 +3,7 @@
 mod clocks;
 mod core_moves;
 mod core_pins;
+mod days;
 mod dead_letters;
 mod deleted_groups;
 mod deleted_topics;
