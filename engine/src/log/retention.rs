@@ -20,7 +20,7 @@ const STEP_PATIENCE: Duration = Duration::from_hours(1);
 
 /// The wall clock, without the steps of the last hour that would make records expire early: records expire by
 /// the earlier of the old and the new time, and get the later one as their timestamp. A clock that is wrong for a
-/// while would otherwise delete records on all replicas. One that is wrong at the start is believed.
+/// while would otherwise delete records on all replicas. The time at the start is believed: the broker checks it.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpiryClock {
     /// Wall clock less uptime, ms, when the wall clock was last believed.

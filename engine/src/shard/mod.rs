@@ -21,6 +21,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::hash_map::Entry,
     rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
@@ -106,6 +107,7 @@ impl<H: Host> Shard<H> {
             disk_space: DiskSpace::new(&config, &host),
             expiry_clock: Cell::new(ExpiryClock::new(host.now_ms(), host.uptime())),
             clock_stepped: Cell::new(false),
+            expiry_limit_ms: RefCell::new(Arc::new(i64::MAX.into())),
             files: FileCache::new(host.clone(), config.logs_dir(), config.open_files).on(Rc::clone(&disk)),
             disk,
             reaper,

@@ -1,15 +1,25 @@
 //! Keeps a broker whose wall clock differs from the quorum's (`cluster::clocks`) out of the cluster. It refuses
 //! to start, or stops. A start waits while no majority is known, because the other clock may be the wrong one.
+//!
+//! A single broker compares its clock with a stored time instead. It serves whatever it finds, but after a large step
+//! it deletes by the old time for a while.
 
-use std::time::Duration;
+use std::{io, path::Path, rc::Rc, sync::atomic::Ordering, time::Duration};
 
-use millrace_cluster::metadata::PROOF_LEVEL;
-use millrace_engine::host::Host;
+use millrace_cluster::{
+    clocks::{StepLimits, TrustedTime},
+    metadata::PROOF_LEVEL,
+};
+use millrace_engine::{
+    host::{Host, OpenMode},
+    late_writes,
+};
 
 use super::{
     services::{NodePlatform, Surroundings},
     state::Node,
 };
+use crate::{config::units::time_text, shard::context::Context};
 
 /// How long a clock may be wrong, or unconfirmed without a warning. Messages that waited during a pause
 /// have old times.
@@ -20,6 +30,13 @@ const JUMP_PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_secs(1);
 /// A skew is logged from this part of the limit on.
 const WARNING_DIVISOR: u64 = 10;
+/// The folder of a single broker's [`TrustedTime`]. That is the name of an empty file, because a rename needs no free
+/// space, and leaves the old time or the new one after a power cut.
+const TRUSTED_DIR: &str = "clock";
+/// Time between two updates of that name. A restart looks so much longer at most.
+const STORE_PAUSE: Duration = Duration::from_mins(1);
+/// Time between two warnings of the same step.
+const REMINDER_PAUSE: Duration = Duration::from_hours(1);
 
 const REMEDY: &str =
     "A wrong clock would delete records on all replicas. Set it right, or raise broker.clock.skew.max.ms";
@@ -163,4 +180,139 @@ pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
         }
         context.sleep(PAUSE).await;
     }
+}
+
+/// Limits the time by which a single broker deletes, from now on. Call it before any partition is opened.
+pub(crate) fn watch_alone<P: NodePlatform>(node: &Rc<Node<P>>) {
+    if !is_alone(node) {
+        return;
+    }
+    let mut watch = StepWatch::load(&node.context);
+    watch.update(&node.context);
+    let node = Rc::clone(node);
+    node.context.host.clone().spawn(async move { watch.run(&node).await });
+}
+
+fn is_alone<P: NodePlatform>(node: &Node<P>) -> bool {
+    node.coordinator().controller.quorum.with(|quorum| quorum.is_alone())
+}
+
+/// Drives the [`TrustedTime`] of a single broker.
+struct StepWatch {
+    trusted: TrustedTime,
+    limits: StepLimits,
+    /// The monotonic time of the last update, ms.
+    updated_ms: i64,
+    /// The uptime of the last warning, while a step is not believed.
+    warned: Option<Duration>,
+}
+
+impl StepWatch {
+    /// A data folder without a stored time believes the clock.
+    fn load(context: &Context<impl Host>) -> Self {
+        let dir = context.shared.data_dir.join(TRUSTED_DIR);
+        let names = context.host.list(&dir).unwrap_or_else(|error| {
+            tracing::warn!(folder = %dir.display(), %error, "the stored time cannot be read: the clock is believed");
+            Vec::new()
+        });
+        let stored = names.iter().filter_map(|name| TrustedTime::parse(name));
+        let latest = stored.max_by_key(|trusted| trusted.time_ms);
+        let settings = context.added_settings();
+        Self {
+            trusted: latest.unwrap_or_else(|| TrustedTime::new(context.host.now_ms())),
+            limits: StepLimits::new(settings.broker_clock_skew_max_ms, settings.broker_clock_step_hold_ms),
+            updated_ms: context.monotonic_ms(),
+            warned: None,
+        }
+    }
+
+    /// Runs until the broker stops, or other nodes confirm its clock.
+    async fn run<P: NodePlatform>(mut self, node: &Node<P>) {
+        let context = &node.context;
+        let dir = context.shared.data_dir.join(TRUSTED_DIR);
+        let mut store_at = Duration::ZERO;
+        let mut has_failed = false;
+        while !context.is_stopping() {
+            if !is_alone(node) && check(node).is_ok() {
+                self.trusted = TrustedTime::new(context.host.now_ms());
+                self.publish(context);
+                return;
+            }
+            let has_changed = self.update(context);
+            if has_changed || context.host.uptime() >= store_at {
+                store_at = context.host.uptime() + STORE_PAUSE;
+                let stored = store(&context.host, &dir, self.trusted).await;
+                if let Err(error) = &stored
+                    && !has_failed
+                {
+                    tracing::warn!(
+                        folder = %dir.display(), %error,
+                        "the time cannot be stored: the next start may doubt a right clock, or believe a wrong one"
+                    );
+                }
+                has_failed = stored.is_err();
+            }
+            context.sleep(PAUSE).await;
+        }
+    }
+
+    /// Reads the clocks. Returns whether the doubt has begun or ended.
+    fn update(&mut self, context: &Context<impl Host>) -> bool {
+        let now_ms = context.monotonic_ms();
+        let elapsed_ms = now_ms - std::mem::replace(&mut self.updated_ms, now_ms);
+        self.trusted.handle_time(elapsed_ms, context.host.now_ms(), self.limits);
+        let was_doubted = self.warned.is_some();
+        self.publish(context);
+        was_doubted != self.warned.is_some()
+    }
+
+    /// Tells the shards and the log.
+    fn publish(&mut self, context: &Context<impl Host>) {
+        let limit_ms = self.trusted.expiry_limit_ms();
+        (context.pools.expiry_limit_ms).store(limit_ms.unwrap_or(i64::MAX), Ordering::Relaxed);
+        let Some(wait_ms) = self.trusted.wait_ms(self.limits) else {
+            if self.warned.take().is_some() {
+                tracing::info!("the clock of this host is believed again: records and offsets expire by it");
+            }
+            return;
+        };
+        let now = context.host.uptime();
+        if self.warned.is_some_and(|warned| now - warned < REMINDER_PAUSE) {
+            return;
+        }
+        self.warned = Some(now);
+        let clock = time_text(context.host.now_ms());
+        let last_known = time_text(self.trusted.time_ms);
+        if limit_ms.is_some() {
+            tracing::warn!(
+                %clock, %last_known, hold_s = wait_ms / 1_000,
+                "the clock of this host is far ahead of the last known time: the broker was stopped for that long, or \
+                 the clock is wrong. Nothing expires by the new time during the hold, so the disk may fill. If the \
+                 clock is wrong, set it right. If it is right, wait, or start once with broker.clock.step.hold.ms=0"
+            );
+        } else {
+            tracing::warn!(
+                %clock, %last_known,
+                "the clock of this host is far behind the last known time. If it is wrong, set it right: records and \
+                 offsets that get their time from it will expire early"
+            );
+        }
+    }
+}
+
+/// Leaves one file in `dir` that has the name of a time, and that is `trusted`.
+async fn store(host: &impl Host, dir: &Path, trusted: TrustedTime) -> io::Result<()> {
+    let path = dir.join(trusted.to_string());
+    let mut names = host.list(dir)?;
+    names.retain(|name| TrustedTime::parse(name).is_some());
+    if names.is_empty() {
+        host.create_dir(dir).await?;
+        late_writes::open(host, &path, OpenMode::Create).await?;
+        host.sync_dir(dir).await?;
+        return host.sync_dir(dir.parent().expect("it is in the data folder")).await;
+    }
+    for old in names.iter().map(|name| dir.join(name)).filter(|old| *old != path) {
+        host.replace(&old, &path).await?;
+    }
+    Ok(())
 }

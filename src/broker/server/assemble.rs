@@ -277,6 +277,7 @@ impl<P: NodePlatform> FirstShard<P> {
         node.coordinator().controller.remember(recovered.homes);
         let (view, _) = node.coordinator().controller.next_view(&context.shared);
         startup.check_cluster(&view.image)?;
+        clock::watch_alone(node);
         node.coordinator().controller.keep_promises(node, &view.image).await;
 
         let storage = setup.storage(0, start);

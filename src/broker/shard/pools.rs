@@ -40,6 +40,8 @@ pub(crate) struct Pools {
     pub(crate) is_setting_aside: Arc<AtomicBool>,
     /// When a shard or a follower was last busy, as `Context::monotonic_ms`.
     pub(crate) busy_ms: Arc<AtomicI64>,
+    /// Nothing expires by a later time than this, ms since 1970. It is `i64::MAX` while the clock is believed.
+    pub(crate) expiry_limit_ms: Arc<AtomicI64>,
 }
 
 impl Pools {
@@ -66,6 +68,7 @@ impl Pools {
             upload_rate: SharedRate::default(),
             download_rate: SharedRate::default(),
             busy_ms: Arc::default(),
+            expiry_limit_ms: Arc::new(AtomicI64::new(i64::MAX)),
             is_setting_aside: Arc::default(),
         }
     }

@@ -28,6 +28,8 @@ const RELEASED_AT_ONCE: usize = 16;
 struct Limits {
     ms: Option<i64>,
     bytes: Option<u64>,
+    /// The time up to which an object's age counts.
+    now_ms: i64,
     /// The time from which an object's age counts, given the present time.
     time_of: fn(&Part, i64) -> i64,
     /// A page may stand for all its objects.
@@ -60,12 +62,12 @@ impl<P: NodePlatform> Led<P> {
         limits: Limits,
         most: usize,
     ) -> Result<Vec<Part>, TierError> {
-        let (now_ms, mut found) = (self.tiering.context.engine.expiry_ms(), Vec::new());
+        let mut found = Vec::new();
         let wall_ms = self.tiering.context.wall_ms();
         let pending = self.slot.partition.with_state(|log| bytes_from(log, catalog.end));
         let is_beyond = |object: &Part| {
             let later = catalog.bytes_from(object).saturating_sub(object.bytes) + pending;
-            (limits.ms).is_some_and(|ms| now_ms.saturating_sub((limits.time_of)(object, wall_ms)) > ms)
+            (limits.ms).is_some_and(|ms| limits.now_ms.saturating_sub((limits.time_of)(object, wall_ms)) > ms)
                 || limits.bytes.is_some_and(|bytes| later >= bytes)
         };
         let stays = |object: Part| (object.base..object.end).contains(&offset) && !is_beyond(&object);
@@ -103,6 +105,7 @@ impl<P: NodePlatform> Led<P> {
             let limits = Limits {
                 ms: Some(total.retention_ms).filter(|ms| *ms >= 0),
                 bytes: total.retention_bytes.try_into().ok(),
+                now_ms: self.tiering.context.engine.expiry_ms(),
                 time_of: |object, _| newest_ms(object),
                 takes_pages: true,
             };
@@ -158,6 +161,8 @@ impl<P: NodePlatform> Led<P> {
         let limits = Limits {
             ms: (settings.local_retention).map(|time| time.as_millis().try_into().unwrap_or(i64::MAX)),
             bytes: settings.local_retention_bytes,
+            // The store keeps these records, so a doubted clock need not fill the disks.
+            now_ms: tiering.context.engine.settled_ms(),
             time_of: local_ms,
             takes_pages: false,
         };

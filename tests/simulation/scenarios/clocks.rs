@@ -1,7 +1,8 @@
 //! Hosts have wrong clocks. Their brokers must neither delete records nor end sessions by them.
 
+use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_cluster::{controller::members, group::modern::Heartbeat, metadata::NodeId};
-use millrace_engine::Offset;
+use millrace_engine::{Offset, PartitionKey};
 use millrace_net::kafka::errors::ResponseError::{self, UnknownMemberId};
 
 use super::{
@@ -16,6 +17,7 @@ use crate::{
     heartbeats,
     node::{GROUP_SESSION_MS, TOPIC_NAME, key},
     plan::Plan,
+    requests::{self, OFFSET_COMMIT, OFFSET_FETCH},
     wire::To,
 };
 
@@ -144,6 +146,72 @@ fn a_broker_does_not_start_if_its_clock_is_set_between_the_starts_of_its_shards(
     });
     assert_eq!(scene.logged(0, "was set while the broker started").len(), 1);
     assert!(scene.cluster.serving(0).is_none());
+}
+
+const WEEK: PartitionKey = first_partition(uuid::Uuid::from_u128(1_000));
+/// Covers one check of retention and one of offsets.
+const EXPIRY_MS: i64 = 62_000;
+
+/// A single broker with a record and a committed offset, which both stay for a week. It loses power, and starts with
+/// a clock that is a month ahead.
+fn single_broker_a_month_later(hold_ms: i64) -> Scene {
+    let plan = Plan::new(1).with_nodes(1).set("broker.clock.step.hold.ms", hold_ms);
+    let plan = plan.with(topic_on(WEEK, "week", &[0], &[("retention.ms", "604800000")]));
+    let mut scene = Scene::new(plan.with(topic_on(GROUP_LOG, OFFSETS_TOPIC, &[0], &[])));
+    assert_eq!(scene.produce(0, WEEK, "kept"), Ok(Offset(0)));
+    poll(&mut scene, "the offset is committed", |scene| {
+        let request = requests::commit("readers", &[(WEEK, 1, String::new())]);
+        requests::is_committed(&scene.request(0, OFFSET_COMMIT, request), WEEK)
+    });
+    scene.cut_power(0);
+    scene.host(0).set_wall_clock_error(MONTH_MS);
+    start_alone(&mut scene);
+    scene
+}
+
+fn start_alone(scene: &mut Scene) {
+    scene.start(0);
+    scene.until("it serves", |world| world.cluster.is_healthy());
+}
+
+/// Whether that record and that offset are still there.
+fn is_kept(scene: &mut Scene) -> [bool; 2] {
+    let response = scene.request(0, OFFSET_FETCH, requests::fetch_offsets("readers", &["week"], 0));
+    let found = requests::offset_of(&response, "week").expect("the coordinator responds");
+    [scene.read(WEEK).records.len() == 1, found.committed_offset == 1]
+}
+
+#[test]
+fn a_single_broker_that_starts_with_a_wrong_date_deletes_nothing() {
+    let scene = &mut single_broker_a_month_later(86_400_000);
+    scene.wait(EXPIRY_MS);
+    assert_eq!(is_kept(scene), [true; 2]);
+    assert_eq!(scene.logged(0, "far ahead of the last known time").len(), 1);
+
+    scene.host(0).set_wall_clock_error(0);
+    scene.wait(EXPIRY_MS);
+    assert_eq!(scene.logged(0, "is believed again").len(), 1);
+    assert_eq!(is_kept(scene), [true; 2]);
+}
+
+#[test]
+fn a_single_broker_that_was_off_for_a_month_deletes_after_a_hold_that_outlasts_a_restart() {
+    let scene = &mut single_broker_a_month_later(150_000);
+    scene.wait(EXPIRY_MS);
+    scene.kill(0);
+    start_alone(scene);
+    scene.wait(EXPIRY_MS);
+    assert_eq!(is_kept(scene), [true; 2]);
+    scene.wait(EXPIRY_MS);
+    assert_eq!(is_kept(scene), [false; 2]);
+}
+
+#[test]
+fn a_single_broker_without_a_hold_believes_its_clock() {
+    let scene = &mut single_broker_a_month_later(0);
+    scene.wait(EXPIRY_MS);
+    assert_eq!(is_kept(scene), [false; 2]);
+    assert_eq!(scene.logged(0, "the last known time"), [""; 0]);
 }
 
 /// Sends a heartbeat of the only member of a consumer group, which joins in epoch 0. Returns its epoch.

@@ -20,7 +20,10 @@ mod write_back_schedule;
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
-    sync::atomic::Ordering,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
     time::Duration,
 };
 
@@ -103,6 +106,8 @@ pub(super) struct Inner<H: Host> {
     pub expiry_clock: Cell<ExpiryClock>,
     /// The wall clock was set forward, and does not count yet.
     pub clock_stepped: Cell<bool>,
+    /// Nothing expires by a later time than this, ms since 1970.
+    pub expiry_limit_ms: RefCell<Arc<AtomicI64>>,
     pub files: FileCache<H>,
     pub reaper: FileReaper<H>,
     pub cleaner: CleanerTurn,

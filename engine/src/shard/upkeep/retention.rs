@@ -1,6 +1,12 @@
 //! Removal of old records: by retention, and by DeleteRecords.
 
-use std::rc::Rc;
+use std::{
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+};
 
 use crate::{
     error::StorageError,
@@ -74,8 +80,22 @@ impl<H: Host> Shard<H> {
         self.0.expiry_clock.get().timestamp_ms(host.now_ms(), || host.uptime())
     }
 
-    /// The time that records and producers expire by ([`ExpiryClock`](retention::ExpiryClock)).
+    /// Keeps [`expiry_ms`](Self::expiry_ms) from passing `limit_ms`, which the caller may change at any time.
+    #[doc(hidden)]
+    pub fn share_expiry_limit(&self, limit_ms: &Arc<AtomicI64>) {
+        self.0.expiry_limit_ms.replace(Arc::clone(limit_ms));
+    }
+
+    /// The time that records and producers expire by ([`ExpiryClock`](retention::ExpiryClock)). It is earlier while
+    /// the broker doubts its clock.
     pub fn expiry_ms(&self) -> i64 {
+        let limit_ms = self.0.expiry_limit_ms.borrow().load(Ordering::Relaxed);
+        self.settled_ms().min(limit_ms)
+    }
+
+    /// The wall clock without its steps forward of the last hour, for ages by which nothing is lost.
+    #[doc(hidden)]
+    pub fn settled_ms(&self) -> i64 {
         let (wall_ms, mut clock) = (self.0.host.now_ms(), self.0.expiry_clock.get());
         let now = clock.now_ms(wall_ms, self.0.host.uptime());
         self.0.expiry_clock.set(clock);

@@ -278,7 +278,7 @@ impl<P: Platform> GroupsDriver<P> {
 
 async fn expire<P: Platform>(context: &Context<P::Host>, groups: &Instance<Coordinator, P>) {
     // Commits have the wall clock's time, which may have been set back since the start.
-    let now = context.monotonic_ms().min(context.wall_ms());
+    let now = context.monotonic_ms().min(context.engine.expiry_ms());
     for some in groups.look(Coordinator::ids).chunks(EXPIRED_AT_ONCE) {
         let expiring = groups.look(|state| state.expiring(some, now));
         let expire = |state: &mut Coordinator| state.expire_offsets(|_| true, &expiring, now);

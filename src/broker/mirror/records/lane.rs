@@ -654,7 +654,7 @@ impl<P: NodePlatform> Lane<P> {
     ) -> Result<(), MirrorError> {
         let mut start = source_start.min(slot.partition.status().high_watermark);
         if let Some(keep_ms) = link.spec.keep_ms.filter(|_| start > slot.log_start()) {
-            let oldest_ms = self.mirrors.context.wall_ms().saturating_sub(keep_ms);
+            let oldest_ms = self.mirrors.context.engine.expiry_ms().saturating_sub(keep_ms);
             // A page counts as one part, so that copying never waits for the store.
             let uploaded = slot.catalog().and_then(|catalog| {
                 let kept = catalog.parts.iter().find(|part| part.max_timestamp >= oldest_ms);

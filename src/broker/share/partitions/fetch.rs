@@ -339,8 +339,8 @@ impl<P: Platform> Fetching<'_, P> {
         }
         let acquired = instance.change(|state| {
             if instance.waits.get().delay_ms > 0 {
-                // The expiry clock ignores a step forward, which would end all delays at once.
-                let wall_ms = replication.context.engine.expiry_ms();
+                // This clock ignores a step forward, which would end all delays at once.
+                let wall_ms = replication.context.engine.settled_ms();
                 let ages_ms = batches.timestamps().map(|timestamp| Some(wall_ms - timestamp?));
                 batches.supply.offsets.end = state.due_end(now_ms, &batches.supply, ages_ms, instance.visible_end());
             }
