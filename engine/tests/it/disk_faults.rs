@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_lite::future;
 use millrace_engine::{
     LeaderEpoch, Offset,
-    disk::sim::{Fault, SimHost},
+    disk::sim::{Fault, SimHost, SimRng},
     format::layout::BLOCK,
     host::{Host, HostFile, OpenMode},
     kafka_batch::{self, NewRecord},
@@ -200,6 +200,75 @@ fn a_stop_on_a_full_disk_leaves_the_rest_to_the_next_start() {
     let disk = host.after_kill();
     let recovered = recover(&disk, 1, "after a kill");
     assert_eq!(recovered.partitions[0].log_end(), Offset(20));
+}
+
+/// Has a batch that fits no journal file meet a disk that another program has just filled. Three records are before
+/// it. The cell gets the outcome of its append.
+async fn long_batch_on_full_disk(host: &SimHost) -> (Shard<SimHost>, Rc<RefCell<Option<Result<Offset, String>>>>) {
+    let shard = append_some(host, 3).await;
+    host.sleep(Duration::from_secs(2)).await;
+    host.inject(Fault::Full(host.used()));
+    let outcome = Rc::new(RefCell::new(None));
+    let told = Rc::clone(&outcome);
+    let s = shard.clone();
+    host.spawn(async move { drop(told.replace(Some(append(&s, 0, &vec![7; 62_000]).await))) });
+    let s = shard.clone();
+    host.spawn(async move { s.run_housekeeping().await });
+    host.sleep(Duration::from_secs(5)).await;
+    assert_eq!(*outcome.borrow(), None, "it is neither acknowledged nor given up");
+    (shard, outcome)
+}
+
+#[test]
+fn a_long_batch_waits_on_a_full_disk_and_its_partition_goes_on() {
+    let host = SimHost::new();
+    host.run(async {
+        let (shard, outcome) = long_batch_on_full_disk(&host).await;
+        let refused = append_one(&shard, 4).await.expect_err("no room");
+        assert!(refused.contains("disk is full"), "{refused}");
+        let failed = shard.flush_all().await.expect_err("no room");
+        assert!(failed.is_disk_full(), "{failed}");
+        host.inject(Fault::Full(u64::MAX));
+        host.sleep(Duration::from_secs(4)).await;
+        assert_eq!(outcome.take(), Some(Ok(Offset(3))));
+        assert_eq!(append_one(&shard, 4).await, Ok(Offset(4)));
+    })
+    .expect("ends");
+    for seed in 1..=4 {
+        let recovered = recover(&host.after_power_cut(&mut SimRng::new(seed)), 1, seed);
+        assert_eq!(recovered.partitions[0].log_end(), Offset(5));
+    }
+}
+
+#[test]
+fn a_long_batch_on_a_full_disk_holds_up_neither_a_core_transfer_nor_a_stop() {
+    let host = SimHost::new();
+    host.run(async {
+        let (shard, _) = long_batch_on_full_disk(&host).await;
+        let partition = shard.partition(&key(0)).expect("added");
+        shard.hold(&partition).expect("it is healthy");
+        assert!(shard.persist(&partition).await.is_err_and(|error| error.is_disk_full()));
+        shard.resume(&partition);
+        shard.close().await.expect("what is acknowledged is in the journal");
+    })
+    .expect("ends");
+    let disk = host.after_kill();
+    disk.inject(Fault::Full(u64::MAX));
+    assert_eq!(recover(&disk, 1, "after a stop").partitions[0].log_end(), Offset(3));
+}
+
+#[test]
+fn the_deletion_of_its_topic_ends_the_wait_of_a_long_batch_on_a_full_disk() {
+    let host = SimHost::new();
+    host.run(async {
+        let (shard, outcome) = long_batch_on_full_disk(&host).await;
+        shard.remove_partition(&key(0), false);
+        host.sleep(Duration::from_secs(2)).await;
+        assert!(outcome.take().is_some_and(|outcome| outcome.is_err()));
+        host.inject(Fault::Full(u64::MAX));
+        shard.flush_all().await.expect("nothing waits any more");
+    })
+    .expect("ends");
 }
 
 #[test]

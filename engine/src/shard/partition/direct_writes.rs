@@ -43,6 +43,8 @@ pub(crate) struct DirectWrites {
     /// The task that writes them runs.
     is_running: bool,
     last_group_bytes: u64,
+    /// The next group has met a full disk, and is too long for the journal.
+    pub(crate) lacks_space: bool,
 }
 
 impl DirectWrites {
@@ -95,6 +97,7 @@ impl DirectWrites {
 
     /// The batches of a group are in their segments. Returns the durable end.
     pub(crate) fn written(&mut self, group: &[Batch]) -> Offset {
+        self.lacks_space = false;
         let last = group.last().map(|b| b.header.base_offset);
         (self.writes).retain(|w| w.target == Target::Journal || Some(w.batch.header.base_offset) > last);
         self.durable_end()
@@ -102,6 +105,7 @@ impl DirectWrites {
 
     /// The journal gets a batch, too, with what is returned.
     pub(crate) fn redirect(&mut self, batch: &Batch) -> Option<Rc<Permit>> {
+        self.lacks_space = false;
         let is_it = |w: &&mut Write| w.batch.header.base_offset == batch.header.base_offset;
         let write = self.writes.iter_mut().find(is_it)?;
         write.target = Target::Journal;
@@ -133,6 +137,7 @@ impl DirectWrites {
         self.given_up = self.given_up.or(first);
         self.writes.retain(|w| w.target == Target::Journal);
         self.is_running = false;
+        self.lacks_space = false;
     }
 
     /// The first batch below `end` that is not durable yet, or never will be; else `end`.

@@ -70,7 +70,8 @@ impl<H: Host> Shard<H> {
         if !partition.is_held() {
             return Err(StorageError::InTransfer);
         }
-        self.wait_written_directly(partition).await;
+        self.wait_written_unless_full(partition, partition.status().log_end)
+            .await?;
         // Records of one partition are completed in order: this one, which changes nothing, comes
         // behind all others.
         let is_through = Rc::new(Cell::new(false));

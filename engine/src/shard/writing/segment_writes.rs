@@ -2,19 +2,19 @@
 //!
 //! Invariants:
 //!
-//! - A failed write or flush is never retried. A failed flush loses the earlier writes of every
-//!   task, yet the next flush succeeds.
+//! - A failed write or flush is never retried, except a write that a full disk has refused. A failed
+//!   flush loses the earlier writes of every task, yet the next flush succeeds.
 //! - So a failed segment takes its partition offline before any other task runs. The partition's
 //!   acknowledged batches stay in the journal.
 
-use std::{path::Path, rc::Rc, time::Duration};
+use std::{io, path::Path, rc::Rc, time::Duration};
 
 use crate::{
     error::StorageError,
     format::{batch::Batch, layout::BLOCK},
     host::{Host, HostFile},
     journal::Entry,
-    segment::{self, Missing, SegmentFile, Writer, segment_path},
+    segment::{self, Missing, SegmentFile, Writer, partition_dir, segment_path},
     shard::{Shard, partition::Partition, state::Completion},
     types::{Offset, align_up},
 };
@@ -27,6 +27,8 @@ const AHEAD_SHARE: u64 = 64;
 const GROUP_PIECES: u64 = 4;
 /// Pause before a segment is opened again for which there was no file descriptor.
 const OPEN_RETRY: Duration = Duration::from_millis(500);
+/// Pause before batches are written again for which the disk had no space.
+const SPACE_RETRY: Duration = Duration::from_secs(1);
 
 impl<H: Host> Shard<H> {
     /// Starts the task that writes a partition's large batches.
@@ -73,6 +75,7 @@ impl<H: Host> Shard<H> {
                     self.0.disk_space.refuse_clients();
                     self.redirect(partition, &group);
                 }
+                Err(error) if error.is_disk_full() => self.wait_for_space(partition, &error).await,
                 Err(error) => {
                     segment_failed(partition, &error);
                     partition.direct_writes.borrow_mut().abandon();
@@ -83,6 +86,45 @@ impl<H: Host> Shard<H> {
             }
             partition.waits.events.wake_all();
         }
+    }
+
+    /// Keeps a group in memory that neither its segment nor the journal can take.
+    async fn wait_for_space(&self, partition: &Partition, error: &StorageError) {
+        self.0.disk_space.refuse_clients();
+        if !std::mem::replace(&mut partition.direct_writes.borrow_mut().lacks_space, true) {
+            tracing::error!(
+                target: LOG_TARGET,
+                partition = %partition.key,
+                %error,
+                "a long batch waits for free space on the disk, and so do the later ones of its partition"
+            );
+        }
+        partition.waits.events.wake_all();
+        self.0.host.sleep(SPACE_RETRY).await;
+    }
+
+    /// Waits until no large batch below `end` is on its way to its segment.
+    ///
+    /// # Errors
+    /// One of them waits for free space. That may take for ever, and must not keep the shard from stopping.
+    pub(in crate::shard) async fn wait_written_unless_full(
+        &self,
+        partition: &Partition,
+        end: Offset,
+    ) -> Result<(), StorageError> {
+        let is_written = || {
+            let writes = partition.direct_writes.borrow();
+            if writes.is_writing_below(end) {
+                writes.lacks_space.then_some(false)
+            } else {
+                Some(true)
+            }
+        };
+        if partition.waits.events.wait(is_written).await {
+            return Ok(());
+        }
+        let dir = partition_dir(self.0.files.logs(), &partition.key);
+        Err(StorageError::io("write", &dir)(io::ErrorKind::StorageFull.into()))
     }
 
     fn written_directly(&self, partition: &Partition, group: &[Batch]) {

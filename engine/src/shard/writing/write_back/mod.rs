@@ -249,8 +249,7 @@ impl<H: Host> Shard<H> {
             (state.log_end(), Captured::of(&state))
         };
         let markers = partition.unpersisted.borrow().markers().len();
-        let written_directly = || (!partition.direct_writes.borrow().is_writing_below(end)).then_some(());
-        partition.waits.events.wait(written_directly).await;
+        self.wait_written_unless_full(partition, end).await?;
         partition.check_healthy()?;
         // Batches that the journal has not seen yet are written, too: being durable early does no
         // harm.
