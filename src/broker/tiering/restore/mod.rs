@@ -8,6 +8,7 @@
 //! Invariants:
 //! - The metadata has all [`progress`], so every step can be repeated on any node.
 //! - A step only adds what is missing here. Once the restore is complete, it adds nothing.
+//! - A setting or an ACL that this cluster refuses stops the restore before its first change, and a dry run too.
 //! - No topic exists before the ACLs do, and no partition before its catalog and its topic's settings.
 //! - What an authorizer has protected is not restored without one, unless the caller says so.
 //! - Nothing of another cluster is written or deleted before a take-over.
@@ -139,7 +140,8 @@ async fn metadata<P: NodePlatform>(
         return Err(RestoreError::NoAuthorizer { node });
     }
     source.notes.extend(plan::wider_rights(&old.newest, &here, access));
-    let brokers = controller::defaults(node, &here).brokers.len();
+    let defaults = controller::defaults(node, &here);
+    let brokers = defaults.brokers.len();
     let origin = match begun.clone() {
         Some(origin) => origin,
         None => {
@@ -155,6 +157,13 @@ async fn metadata<P: NodePlatform>(
             }
         }
     };
+    let rehearsal = {
+        let here = here.clone();
+        let old = old.clone();
+        let origin = origin.clone();
+        move || plan::rehearse(&defaults, &here, &old, &origin)
+    };
+    tiering.context.host.spawn_blocking(rehearsal).await?;
     if is_dry_run {
         let topics = plan::topics(&old.image).map(|topic| plan::outcome(&old, topic, brokers));
         let (state, topics) = (State::Planned, topics.collect());

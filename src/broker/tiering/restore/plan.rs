@@ -11,7 +11,7 @@ use millrace_cluster::{
     controller::{
         access,
         configs::{self, Operation},
-        placement, reassign,
+        placement, reassign, size,
         topics::Defaults,
     },
     metadata::{
@@ -350,6 +350,18 @@ pub(super) fn begin(here: &Image, old: &Image, origin: &Origin) -> Result<Vec<Me
     // The points of the empty cluster would take every restored record for a later one.
     records.extend((here.row_keys(&rows::POINT).into_iter()).map(|id| rows::POINT.at(id).remove()));
     Ok(records)
+}
+
+/// Tries out the steps before the topics, so that a setting or an ACL that this cluster refuses stops a restore before
+/// its first change.
+pub(super) fn rehearse(defaults: &Defaults, here: &Image, old: &Chosen, origin: &Origin) -> Result<(), RestoreError> {
+    let mut image = here.apply(&begin(here, &old.newest, origin)?);
+    for step in Step::before_topics(&old.newest) {
+        let records = step.records(defaults, &image, old)?;
+        size::check(&records)?;
+        image.extend(&records);
+    }
+    Ok(())
 }
 
 /// A part of the backup that is committed as a whole, unless this cluster has it.

@@ -150,21 +150,23 @@ async fn step_on_each<T: DeserializeOwned>(wire: &Wire, command: &Command) -> Ou
     }
 }
 
+/// The step of `cluster restore` that restores the metadata.
+pub(super) async fn restore_metadata(wire: &Wire, choice: Choice, is_dry_run: bool) -> Outcome<Report> {
+    let action = Action::Metadata {
+        cluster_id: None,
+        is_dry_run,
+        is_without_authorizer: false,
+    };
+    step(wire, &restore_step(action, choice)).await
+}
+
 /// `cluster restore`.
 pub(super) async fn restore(wire: &Wire, choice: Choice) -> Outcome<Report> {
-    let metadata = |is_dry_run| {
-        let action = Action::Metadata {
-            cluster_id: None,
-            is_dry_run,
-            is_without_authorizer: false,
-        };
-        restore_step(action, choice)
-    };
     step_on_each::<()>(wire, &restore_step(Action::Check, choice)).await?;
-    let planned: Report = step(wire, &metadata(true)).await?;
+    let planned = restore_metadata(wire, choice, true).await?;
     assert_eq!(planned.state, State::Planned);
     verify(wire, choice, false).await?;
-    let report: Report = step(wire, &metadata(false)).await?;
+    let report = restore_metadata(wire, choice, false).await?;
     assert_eq!(report.state, State::Restoring);
     let mut has_groups_left = report.origin.groups > 0;
     while has_groups_left {
