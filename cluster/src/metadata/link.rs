@@ -132,7 +132,7 @@ pub struct Missing {
     pub skipped: BTreeMap<u32, Holes>,
     /// The source was known to have these at a failover.
     pub unreached: BTreeMap<u32, Holes>,
-    /// The source's partition was seen without any offset, so its copy is due all of them.
+    /// The source's partition was seen without any offset, or is newer than the mirror, so its copy is due all offsets.
     pub found_empty: BTreeSet<u32>,
 }
 

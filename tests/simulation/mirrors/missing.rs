@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use millrace_broker::shard::topics::OFFSETS_TOPIC;
+use millrace_cluster::metadata::{MetadataRecord, PartitionImage};
 use millrace_engine::Offset;
 use serde_json::json;
 use uuid::Uuid;
@@ -13,8 +14,9 @@ use super::{
     sites::{self, Named, Sites, key_in},
 };
 use crate::{
+    admin::all_replicas,
     cluster::NODES,
-    node::{self, TOPIC_NAME},
+    node::{self, PARTITIONS, TOPIC, TOPIC_NAME},
     plan::Plan,
     requests,
     wire::To,
@@ -80,4 +82,49 @@ fn records_that_the_source_has_deleted_are_counted_once_across_a_loss_of_power()
     for after_ms in [300, 900, 10_000] {
         miss_records(after_ms).unwrap_or_else(|found| panic!("after {after_ms} ms: {found}"));
     }
+}
+
+/// The source gets a topic and a partition while the link is cut, and deletes their first records.
+fn miss_first_records() -> Result<(), String> {
+    const ADDED: Named = (TOPIC_NAME, PARTITIONS);
+    const NEW: Named = ("new", 0);
+    let offsets_topic = || node::topic(Uuid::from_u128(9), OFFSETS_TOPIC, 2, &[]);
+    let source = Plan::new(1).with(offsets_topic());
+    let copy = sites::standby(Plan::new(1_000), &source).with(offsets_topic());
+    let mut sites = Sites::new(source, copy)?;
+    advance(&mut sites, TRIMMED, 2, 5)?;
+    let mut create = sites::create(&[]);
+    create["spec"]["is_all"] = true.into();
+    sites.run(create)?;
+    await_end(&mut sites, TRIMMED, 5)?;
+    sites.step_for(6_000)?;
+
+    sites.set_cut(true);
+    let mut records = node::topic(Uuid::from_u128(20), NEW.0, 1, &[]);
+    records.push(MetadataRecord::Partition {
+        topic: TOPIC.into_bytes(),
+        partition: ADDED.1,
+        state: PartitionImage::new(all_replicas(0)),
+    });
+    sites.source.apply(0, records)?;
+    sites.step_for(100)?;
+    advance(&mut sites, NEW, 3, 5)?;
+    advance(&mut sites, ADDED, 4, 5)?;
+    sites.set_cut(false);
+    await_end(&mut sites, NEW, 5)?;
+    await_end(&mut sites, ADDED, 5)?;
+
+    let cause = "that the source deleted before they were copied";
+    let mut expected = [
+        format!("new lacks 3 offsets {cause}: in partition 0 between 0 and 2"),
+        format!("{TOPIC_NAME} lacks 4 offsets {cause}: in partition {PARTITIONS} between 0 and 3"),
+    ];
+    expected.sort();
+    assert_eq!(sites.run(json!({"action": "status"}))?[0]["missing"], json!(expected));
+    Ok(())
+}
+
+#[test]
+fn a_topic_or_partition_that_is_newer_than_the_mirror_counts_from_offset_0() {
+    miss_first_records().unwrap_or_else(|found| panic!("{found}"));
 }

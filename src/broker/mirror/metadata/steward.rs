@@ -334,6 +334,11 @@ pub(in crate::mirror) async fn follow<P: NodePlatform>(
     let selection = selection.without_descriptions(&view.image);
     let followed = Copied::of_part(&view.image, name, part);
     let mut survey = Survey::take(source, (name, Some(&link.cluster_id)), &selection, &followed).await?;
+    if part.is_none()
+        && let Some(mirror) = mirrors.running.borrow().get(name)
+    {
+        survey.mark_new(&link.spec, &mut mirror.first_survey.borrow_mut());
+    }
     let originals: BTreeSet<String> = survey.topics.iter().map(|topic| topic.name.clone()).collect();
     let mut notes = Vec::new();
     let mut errors = match plan_acls(mirrors, (name, &link.spec), source, &survey).await {

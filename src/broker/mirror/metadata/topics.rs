@@ -27,8 +27,9 @@ use crate::{
             error::MirrorError,
             keep,
             selection::Selection,
-            stored::{Copied, Link},
+            stored::{Copied, Link, Spec},
         },
+        shared::{missing, state::FirstSurvey},
     },
     node::controller::awaited_founders,
     shard::{context::Context, topics::is_internal},
@@ -74,6 +75,8 @@ pub(in crate::mirror) struct Original {
     pub id: Uuid,
     pub partitions: usize,
     replicas: usize,
+    /// The source has got it while the mirror existed, so its copy is due all offsets.
+    is_new: bool,
     /// `None` for a setting that has this cluster's default.
     settings: BTreeMap<String, Option<String>>,
 }
@@ -85,6 +88,8 @@ pub(in crate::mirror) struct Survey {
     pub topics: Vec<Original>,
     /// Why topics that are chosen cannot be copied.
     pub errors: Vec<MirrorError>,
+    /// All names in the source's response, also those that are not chosen or have an error.
+    listed: BTreeSet<String>,
     /// Each setting that is not copied, as `name=value`, with a topic that has it and their number.
     left_out: BTreeMap<String, (String, usize)>,
 }
@@ -141,6 +146,7 @@ impl Survey {
         names.extend(found.iter().filter(|entry| chosen(*entry)).map(|(name, _)| *name));
         let mut survey = Self {
             cluster_id: metadata.cluster_id.as_deref().unwrap_or_default().into(),
+            listed: found.keys().map(|name| (*name).to_owned()).collect(),
             ..Self::default()
         };
         let mut usable = Vec::new();
@@ -194,6 +200,7 @@ impl Survey {
                     .map(|p| p.replica_nodes.len())
                     .min()
                     .unwrap_or(1),
+                is_new: false,
                 settings,
             });
         }
@@ -230,6 +237,22 @@ impl Survey {
     pub(in crate::mirror) fn keep<H: Host>(&mut self, context: &Context<H>, link: &Link) {
         for topic in &mut self.topics {
             keep::adjust(context, link, (&topic.name, &mut topic.settings));
+        }
+    }
+
+    /// Marks the topics that the source lacked at the first survey for this `spec`, which `first` remembers.
+    pub(in crate::mirror) fn mark_new(&mut self, spec: &Spec, first: &mut Option<FirstSurvey>) {
+        // A topic also appears when the mirror's user gets the right to see it, and `--since` must apply to that.
+        if spec.since_ms.is_some() {
+            return;
+        }
+        first.take_if(|first| first.spec != *spec);
+        let first = first.get_or_insert_with(|| FirstSurvey {
+            spec: spec.clone(),
+            topics: std::mem::take(&mut self.listed),
+        });
+        for topic in &mut self.topics {
+            topic.is_new = !first.topics.contains(&topic.name);
         }
     }
 
@@ -274,6 +297,9 @@ impl Original {
         };
         let mut records = topics::create(image, defaults, &Alterable, &topic, id)?;
         records.extend(Copied::join(image, &id, mirror, self.id, now_ms));
+        if self.is_new {
+            records.extend(missing::due_all(image, id, 0..self.partitions));
+        }
         Ok(records)
     }
 
@@ -331,6 +357,7 @@ impl Original {
         if self.partitions > copy.partitions.len() {
             let count = i32::try_from(self.partitions).unwrap_or(i32::MAX);
             records.extend(topics::grow(image, defaults, name, count, None).map_err(|e| about(e.into()))?);
+            records.extend(missing::due_all(image, copy.id, copy.partitions.len()..self.partitions));
         }
         Ok(records)
     }
@@ -351,6 +378,7 @@ mod tests {
             id: Uuid::from_u128(7),
             partitions: 1,
             replicas: 3,
+            is_new: false,
             settings: BTreeMap::new(),
         };
         let broker = Place {

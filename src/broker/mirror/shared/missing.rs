@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use millrace_cluster::metadata::{
-    Image, STAGES_LEVEL,
+    Image, MetadataRecord, STAGES_LEVEL,
     link::{Holes, Missing},
     rows,
 };
@@ -35,6 +35,13 @@ pub(in crate::mirror) enum Finding {
 
 pub(in crate::mirror) fn of(image: &Image, topic: Uuid) -> Missing {
     image.row(&rows::MISSING.of(topic)).unwrap_or_default()
+}
+
+/// The record that makes the copies of new partitions due all offsets, if the feature level has a row for that.
+pub(in crate::mirror) fn due_all(image: &Image, topic: Uuid, partitions: Range<usize>) -> Option<MetadataRecord> {
+    let mut missing = of(image, topic);
+    missing.found_empty.extend(partitions.map(|index| index as u32));
+    (image.feature_level >= STAGES_LEVEL).then(|| rows::MISSING.of(topic).set(missing))
 }
 
 /// Where a copy that ends at `end` goes on in the source's log, and what that means. `since` is the first offset that a
