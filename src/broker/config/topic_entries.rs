@@ -76,7 +76,7 @@ define_topic_settings! {
         }
         "Batches" {
             /// Maximum size of a record batch, after compression. Larger ones are rejected with
-            /// MESSAGE_TOO_LARGE. So are those above 240 MiB, if the partition has several replicas.
+            /// MESSAGE_TOO_LARGE. So are those above 240 MiB, which could not be replicated.
             max_message_bytes: ByteSize =
                 "max.message.bytes", Int(0, INT), "1048588", default in "message.max.bytes";
             /// Maximum size of a batch after decompression, if `decompress.max.bytes` of the broker

@@ -37,7 +37,7 @@ const REPACKED_HERE_SLOWLY: usize = 4 << 10;
 /// Most invalid records of a batch that are named: librdkafka's default `batch.num.messages`.
 /// Clients report the records that are not named as valid.
 pub(in crate::kafka) const NAMED_MAX: usize = 10_000;
-/// Largest batch for a partition with followers, bytes. It must fit one frame between nodes, also
+/// Largest batch, bytes. Any partition may get followers, so it must fit one frame between nodes, also
 /// after the cleaner has compressed it less well.
 const REPLICATED_MAX: usize = FRAME_MAX - (16 << 20);
 
@@ -178,12 +178,12 @@ fn check_size(len: usize, topic: &TopicSettings) -> Result<(), Failure> {
     ))
 }
 
-/// Refuses a batch of `len` bytes that a partition with `replicas` replicas could not replicate.
+/// Refuses a batch of `len` bytes that could not be replicated.
 ///
 /// # Errors
-/// MESSAGE_TOO_LARGE if the partition has followers and the batch is too large to send to them.
-pub(crate) fn fits_followers(len: usize, replicas: usize) -> Result<(), Failure> {
-    if replicas <= 1 || len <= REPLICATED_MAX {
+/// MESSAGE_TOO_LARGE if the batch is too large to send to a follower.
+pub(crate) fn fits_followers(len: usize) -> Result<(), Failure> {
+    if len <= REPLICATED_MAX {
         return Ok(());
     }
     Err(Failure::new(
@@ -372,10 +372,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_that_fits_no_frame_is_refused_only_where_it_must_be_replicated() {
-        assert!(fits_followers(240 << 20, 3).is_ok());
-        assert!(fits_followers(FRAME_MAX, 1).is_ok());
-        let refused = fits_followers((240 << 20) + 1, 2).expect_err("too large");
+    fn a_batch_that_fits_no_frame_is_refused() {
+        assert!(fits_followers(240 << 20).is_ok());
+        let refused = fits_followers((240 << 20) + 1).expect_err("too large");
         assert_eq!(refused.code(), ResponseError::MessageTooLarge.code());
     }
 }

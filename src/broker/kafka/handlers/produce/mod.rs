@@ -372,7 +372,7 @@ async fn prepare_one(
     }
     let image = &topic.partitions[resolved.key.partition as usize];
     let (info, mut batch) = check::batch(service, info, batch, settings, asked.now).await?;
-    check::fits_followers(batch.len(), image.replicas.len())?;
+    check::fits_followers(batch.len())?;
     // The engine copies small batches. A larger one keeps the memory of the whole request, which
     // must not be much larger than the batch.
     if (PLACED_MAX + 1..asked.frame_len / 4).contains(&batch.len()) {
