@@ -44,6 +44,8 @@ const EPOCHS_SKIPPED: i32 = 100_000;
 const PRODUCER_IDS_SKIPPED: i64 = 1 << 34;
 /// Partitions of one step. A change of the metadata has at most 10,000 records.
 const PARTITIONS_AT_ONCE: usize = 5_000;
+/// Partitions in one row of a topic's outcome. Each takes up to 115 bytes, and a change has at most 4 MiB.
+const PARTITIONS_PER_ROW: usize = 20_000;
 
 /// The topics of users.
 pub(super) fn topics(image: &Image) -> impl Iterator<Item = &Arc<TopicImage>> {
@@ -116,6 +118,11 @@ pub(in crate::tiering) fn catalog(old: &Catalog, tail: Option<&Tail>) -> Catalog
 
 /// A topic as it is restored on this number of brokers.
 pub(in crate::tiering) fn outcome(old: &Chosen, topic: &TopicImage, brokers: usize) -> api::Topic {
+    outcome_of(old, topic, brokers, 0..topic.partitions.len())
+}
+
+/// As [`outcome`], with only those partitions of a range that exist.
+fn outcome_of(old: &Chosen, topic: &TopicImage, brokers: usize, range: Range<usize>) -> api::Topic {
     let partition = |(_, index, _)| {
         let key = topic.key(index);
         let (catalog, tail) = (old.image.catalogs().get(&key), old.image.row(&rows::TAIL.of(key)));
@@ -139,7 +146,12 @@ pub(in crate::tiering) fn outcome(old: &Chosen, topic: &TopicImage, brokers: usi
         name: topic.name.clone(),
         id: topic.id.to_string(),
         replication_factor: replication_factor(topic).min(brokers),
-        partitions: topic.enumerate().map(partition).collect(),
+        partitions: topic
+            .enumerate()
+            .take(range.end)
+            .skip(range.start)
+            .map(partition)
+            .collect(),
     }
 }
 
@@ -374,6 +386,8 @@ pub(super) enum Step {
     Settings(ConfigResource),
     /// A record that the partition of this index must not begin without.
     Before(Arc<TopicImage>, u32, MetadataRecord),
+    /// A further row of a wide topic's outcome, from this partition on.
+    Outcome(Arc<TopicImage>, usize),
     /// Partitions. The first one comes with its topic.
     Partitions(Arc<TopicImage>, Range<usize>),
 }
@@ -418,6 +432,8 @@ impl Step {
             let origin = rows::TOPIC_ORIGIN.of(topic.id);
             steps.extend((old.row(&origin)).map(|known| Self::Before(Arc::clone(topic), 0, origin.set(known))));
             let count = topic.partitions.len();
+            let further_rows = (PARTITIONS_PER_ROW..count).step_by(PARTITIONS_PER_ROW);
+            steps.extend(further_rows.map(|first| Self::Outcome(Arc::clone(topic), first)));
             for first in (0..count).step_by(PARTITIONS_AT_ONCE) {
                 let range = first..count.min(first + PARTITIONS_AT_ONCE);
                 steps.push(Self::Partitions(Arc::clone(topic), range));
@@ -465,11 +481,20 @@ impl Step {
             Self::Before(topic, index, record) if next_partition(here, topic)?.is_some_and(|next| next <= *index) => {
                 vec![record.clone()]
             }
+            Self::Outcome(topic, first) if next_partition(here, topic)?.is_some() => {
+                let part = outcome_of(
+                    chosen,
+                    topic,
+                    defaults.brokers.len(),
+                    *first..first + PARTITIONS_PER_ROW,
+                );
+                vec![progress::further_row(&part, *first)]
+            }
             Self::Partitions(topic, range) => match next_partition(here, topic)?.map(|next| next as usize) {
                 Some(next) if range.contains(&next) => partitions(defaults, (here, chosen), topic, next..range.end)?,
                 _ => Vec::new(),
             },
-            Self::Quotas(..) | Self::User(_) | Self::Before(..) => Vec::new(),
+            Self::Quotas(..) | Self::User(_) | Self::Before(..) | Self::Outcome(..) => Vec::new(),
         })
     }
 }
@@ -501,8 +526,9 @@ fn partitions(
         let name = topic.name.clone();
         records.push(MetadataRecord::Topic { id, name });
     }
-    let (outcome, first) = (outcome(old, topic, brokers.len()), usize::from(id[15]) + range.start);
-    let placed = placement::spread(brokers, first, range.len(), outcome.replication_factor);
+    let first = usize::from(id[15]) + range.start;
+    let replicas = replication_factor(topic).min(brokers.len());
+    let placed = placement::spread(brokers, first, range.len(), replicas);
     for ((_, partition, before), replicas) in topic.enumerate().skip(range.start).zip(placed) {
         let state = PartitionImage {
             leader_epoch: LeaderEpoch(before.leader_epoch.0.saturating_add(EPOCHS_SKIPPED)),
@@ -515,6 +541,7 @@ fn partitions(
         });
     }
     if range.end == topic.partitions.len() {
+        let outcome = outcome_of(old, topic, brokers.len(), 0..PARTITIONS_PER_ROW);
         records.push(rows::RESTORED.at(&topic.name).set(outcome));
     }
     Ok(records)
@@ -604,7 +631,9 @@ mod tests {
             replication_factor: 1,
         };
         (steps.iter()).try_fold(here.clone(), |here, step| {
-            Ok(here.apply(&step.records(&defaults, &here, &Chosen::all_of(old))?))
+            let records = step.records(&defaults, &here, &Chosen::all_of(old))?;
+            size::check(&records)?;
+            Ok(here.apply(&records))
         })
     }
 
@@ -650,6 +679,31 @@ mod tests {
             (&last.replicas[..], last.leader_epoch.0),
             (&[NodeId(1)][..], EPOCHS_SKIPPED)
         );
+    }
+
+    #[test]
+    fn a_topic_whose_outcome_exceeds_one_change_is_restored_and_reported_whole() {
+        const WIDE: u32 = 110_000;
+        let mut records = vec![topic(ID)];
+        records.extend((0..WIDE).map(|partition| MetadataRecord::Partition {
+            topic: ID,
+            partition,
+            state: PartitionImage::new(vec![NodeId(5)]),
+        }));
+        for partition in (0..WIDE).step_by(9_999) {
+            let mut catalog = Catalog::default().emptied(Role::Tier);
+            catalog.end = Offset(partition.into());
+            records.push(catalog.record(&key(partition)));
+        }
+        let old = cluster("old").apply(&records);
+        let steps = Step::of_topics(&old);
+        let (last, others) = steps.split_last().expect("there are steps");
+        let part = take(&begun(&cluster("old")), &old, others).expect("each step fits a change");
+        assert!(progress::topics(&part).is_empty());
+        let whole = take(&part, &old, std::slice::from_ref(last)).expect("the last step fits a change");
+        assert_eq!(whole.partitions().count(), WIDE as usize);
+        let planned = outcome(&Chosen::all_of(&old), old.topic("orders").expect("it exists"), 1);
+        assert!(progress::topics(&whole) == [planned]);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! What the metadata says of a restore. Those rows stay after it.
 
-use millrace_cluster::metadata::{Image, rows};
+use std::collections::BTreeMap;
+
+use millrace_cluster::metadata::{Image, MetadataRecord, rows};
 
 use super::{
     api::{Origin, Report, State, Topic},
@@ -31,13 +33,28 @@ pub(super) fn has_topic(image: &Image, name: &str) -> bool {
     image.has_row(&rows::RESTORED.at(name))
 }
 
+/// The key of the row that has a wide topic's partitions from `first` on. No topic's name has a slash.
+fn further_key(name: &str, first: usize) -> String {
+    format!("{name}/{first}")
+}
+
+/// The record of such a row. It counts once the topic has the row of its own name.
+pub(super) fn further_row(part: &Topic, first: usize) -> MetadataRecord {
+    rows::RESTORED.at(further_key(&part.name, first)).set(part)
+}
+
 /// The topics as they were restored, by name.
 pub(super) fn topics(image: &Image) -> Vec<Topic> {
-    image
-        .rows(&rows::RESTORED)
-        .into_iter()
-        .map(|(_, topic)| topic)
-        .collect()
+    let (own, further): (Vec<_>, _) =
+        (image.rows(&rows::RESTORED).into_iter()).partition(|(key, _)| !key.contains('/'));
+    let mut further = BTreeMap::from_iter(further);
+    let whole = |(name, mut topic): (String, Topic)| {
+        while let Some(part) = further.remove(&further_key(&name, topic.partitions.len())) {
+            topic.partitions.extend(part.partitions);
+        }
+        topic
+    };
+    own.into_iter().map(whole).collect()
 }
 
 pub(super) fn report(image: &Image) -> Result<Report, RestoreError> {
@@ -52,7 +69,7 @@ pub(super) fn report(image: &Image) -> Result<Report, RestoreError> {
 
 #[cfg(test)]
 mod tests {
-    use millrace_cluster::metadata::{ConfigResource, MetadataRecord};
+    use millrace_cluster::metadata::ConfigResource;
 
     use super::*;
 
