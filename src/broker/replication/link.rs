@@ -2,8 +2,8 @@
 //! leads and that one follows.
 //!
 //! A stream to in-sync followers stays open however long its partitions are quiet, so that no append waits for a
-//! handshake and for probes. Its connection notices a failure only when it sends. So the stream has heartbeats while a
-//! response may be outstanding, and then rests.
+//! handshake and for probes. Its connection notices a failure only when it sends. So the stream has heartbeats for a
+//! while after its last request, and then rests.
 
 use std::{
     cell::{Cell, RefCell},
@@ -73,6 +73,10 @@ enum Ended {
     /// Nothing was to be sent for [`IDLE`] or [`LIVE_IDLE`], and no in-sync follower needs the stream.
     Idle,
     Failed(LinkError),
+}
+
+fn has_died() -> LinkError {
+    LinkError::Lost("the process of the other node has died".into())
 }
 
 /// Node, shard, lane.
@@ -400,11 +404,19 @@ impl<P: Platform> Link<P> {
             self.wake
                 .wait(|| (due() || restarted() || self.owes_heartbeat.get()).then_some(()))
                 .await;
+            // A stream whose window is full sends nothing, so its connection does not notice that the follower has died.
+            let mut send = async |frames| {
+                let died = async {
+                    self.wake.wait(|| restarted().then_some(())).await;
+                    Err(has_died())
+                };
+                futures_lite::future::or(tx.send(frames), died).await
+            };
             if restarted() {
-                return Ended::Failed(LinkError::Lost("the process of the other node has died".into()));
+                return Ended::Failed(has_died());
             }
             if self.owes_heartbeat.take() && !due() {
-                if let Err(error) = tx.send(frames::encode_heartbeat(self.version.get())).await {
+                if let Err(error) = send(frames::encode_heartbeat(self.version.get())).await {
                     return Ended::Failed(error);
                 }
                 continue;
@@ -429,7 +441,7 @@ impl<P: Platform> Link<P> {
             let frames = frames::encode_requests(self.version.get(), &shipments);
             shipments.clear();
             if !frames.is_empty()
-                && let Err(error) = tx.send(frames).await
+                && let Err(error) = send(frames).await
             {
                 return Ended::Failed(error);
             }
