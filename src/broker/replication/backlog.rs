@@ -49,8 +49,6 @@ struct FollowerBacklog {
     /// The bytes that the follower had recently stored at `stored_ms`.
     stored_bytes: u64,
     stored_ms: i64,
-    /// When the follower last stored something, or had no backlog.
-    progress_ms: i64,
     /// Since when the follower has lacked [`SLOW_BYTES`].
     loaded_ms: Option<i64>,
     /// The last change of the backlog before which the follower was slow.
@@ -103,8 +101,7 @@ impl FollowerBacklogs {
         let window = WINDOW_MIN.max(follower.recently_stored(self.period_ms, now_ms));
         let is_light =
             || partition.counted_for(node) + bytes <= LIGHT_BYTES && follower.light_bytes < LIGHT_BYTES_TOTAL;
-        // Without the quorum, a follower that has stopped stays in the ISR.
-        follower.bytes < window || is_light() || now_ms - follower.progress_ms > self.lag_ms
+        follower.bytes < window || is_light()
     }
 
     /// Whether a follower is behind the other replicas of a partition because of the load that this shard has put on it.
@@ -123,9 +120,6 @@ impl FollowerBacklogs {
         // Only progress counts, or a follower that has stopped would excuse the next one that does.
         if stored > 0 && follower.is_slow(self.period_ms, now_ms) {
             follower.slow_ms = Some(now_ms);
-        }
-        if stored > 0 || follower.bytes == 0 {
-            follower.progress_ms = now_ms;
         }
         if stored > 0 {
             follower.stored_bytes = follower.recently_stored(self.period_ms, now_ms) + stored;
@@ -148,6 +142,8 @@ struct CountedBytes {
     follower: NodeId,
     /// The [`PartitionBacklog::appended`] up to which no record waits for the follower.
     position: u64,
+    /// Since when the follower has lacked bytes of the partition, and has stored none.
+    waits_since_ms: Option<i64>,
     bytes: u64,
 }
 
@@ -220,13 +216,18 @@ impl PartitionBacklog {
                 None => self.counted.push_mut(CountedBytes {
                     follower,
                     position,
+                    waits_since_ms: None,
                     bytes: 0,
                 }),
             };
             // A probe makes the leader forget what the follower has.
             let stored = position.saturating_sub(counted.position);
             counted.position += stored;
-            let bytes = self.appended + self.reserved - counted.position;
+            let lacked = self.appended + self.reserved - counted.position;
+            let since_ms = counted.waits_since_ms.filter(|_| stored == 0).unwrap_or(now_ms);
+            counted.waits_since_ms = (lacked > 0).then_some(since_ms);
+            // Without the quorum, a replica that has stopped stays in the ISR. No append may wait for it for ever.
+            let bytes = if now_ms - since_ms > backlogs.lag_ms { 0 } else { lacked };
             if bytes != counted.bytes || stored > 0 {
                 backlogs.recount(follower, counted.bytes, bytes, stored, now_ms);
                 has_shrunk |= bytes < counted.bytes;
@@ -308,15 +309,19 @@ mod tests {
     }
 
     #[test]
-    fn a_full_window_lets_light_partitions_pass_up_to_their_total_and_opens_if_the_follower_has_stopped() {
+    fn a_full_window_lets_light_partitions_pass_up_to_their_total_and_opens_if_its_partition_is_stuck() {
         let mut backlogs = FollowerBacklogs::new(LAG_MS);
         let mut heavy = Log::default();
         assert!(heavy.try_append(1 << 20, &mut backlogs, 0));
         assert!(!heavy.try_append(1, &mut backlogs, 0));
         let passed = (0..100).filter(|_| Log::default().try_append(LIGHT_BYTES, &mut backlogs, 0));
         assert_eq!(passed.count() as u64, LIGHT_BYTES_TOTAL / LIGHT_BYTES);
-        assert!(!heavy.try_append(1, &mut backlogs, LAG_MS));
-        assert!(heavy.try_append(1, &mut backlogs, LAG_MS + 1));
+        for (now_ms, is_open) in [(LAG_MS, false), (LAG_MS + 1, true)] {
+            // The follower still stores the records of another partition.
+            backlogs.recount(FOLLOWER, LIGHT_BYTES, 0, LIGHT_BYTES, now_ms);
+            heavy.count(&mut backlogs, now_ms);
+            assert_eq!(Log::default().try_append(1 << 20, &mut backlogs, now_ms), is_open);
+        }
     }
 
     #[test]

@@ -59,7 +59,7 @@ fn awaited(replica: &Replica) -> impl Iterator<Item = (NodeId, Offset)> + Clone 
     replica.leader().into_iter().flat_map(|leader| leader.awaited_offsets())
 }
 
-/// Call it when a follower has responded, or the replica's role or ISR has changed.
+/// Call it when a follower has responded or the replica's role or ISR has changed, and now and then while records wait.
 pub(super) fn recount<P: Platform>(replication: &Replication<P>, slot: &Slot) {
     let backpressure = &replication.backpressure;
     let has_shrunk = slot.backpressure.backlog.borrow_mut().count(
@@ -176,6 +176,7 @@ async fn wait<P: Platform>(replication: &Replication<P>, slot: &Slot, bytes: u64
             full_follower().is_none()
         })
         .await;
+        recount(replication, slot);
         let Some(follower) = full_follower() else { return };
         if let Some(left_out) = backpressure.warnings.note() {
             tracing::warn!(

@@ -353,6 +353,7 @@ fn look_at_leaderships<P: Platform>(
     let (now, view) = (replication.context.monotonic_ms(), replication.context.view());
     let (mut proposals, mut failed, blocked) = (Vec::new(), Vec::new(), link::blocked(replication));
     for slot in slots {
+        backpressure::recount(replication, &slot);
         let has_failed = slot.partition.check_healthy().is_err();
         let takes_no_appends = has_failed || replication.context.engine.lacks_room(&slot.partition);
         let others_can = has_failed && others_can_lead(&replication.context, &slot);
