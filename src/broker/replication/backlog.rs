@@ -51,7 +51,7 @@ struct FollowerBacklog {
     stored_ms: i64,
     /// Since when the follower has lacked [`SLOW_BYTES`].
     loaded_ms: Option<i64>,
-    /// The last change of the backlog before which the follower was slow.
+    /// When the follower last stored something while it was slow.
     slow_ms: Option<i64>,
 }
 
@@ -67,11 +67,9 @@ impl FollowerBacklog {
         self.loaded_ms.is_some_and(|since_ms| now_ms - since_ms >= SLOW_MS) && self.bytes > stored_in_time
     }
 
-    fn was_recently_slow(&self, period_ms: i64, now_ms: i64) -> bool {
-        self.is_slow(period_ms, now_ms)
-            || self
-                .slow_ms
-                .is_some_and(|at_ms| now_ms - at_ms < SLOW_PERIODS * period_ms)
+    fn has_stored_slowly(&self, period_ms: i64, now_ms: i64) -> bool {
+        self.slow_ms
+            .is_some_and(|at_ms| now_ms - at_ms < SLOW_PERIODS * period_ms)
     }
 }
 
@@ -107,17 +105,21 @@ impl FollowerBacklogs {
     /// Whether a follower is behind the other replicas of a partition because of the load that this shard has put on it.
     /// A follower that has stopped, or that alone is slow, still falls behind in a heavy partition.
     pub(super) fn explains_delay(&self, node: NodeId, partition: &PartitionBacklog, now_ms: i64) -> bool {
-        let slow = self
-            .followers
-            .iter()
-            .filter(|(_, follower)| follower.was_recently_slow(self.period_ms, now_ms));
-        slow.clone().any(|(slow, _)| *slow == node) && (partition.counted_for(node) <= LIGHT_BYTES || slow.count() > 1)
+        let period_ms = self.period_ms;
+        let is_slow = |follower: &FollowerBacklog| {
+            follower.is_slow(period_ms, now_ms) || follower.has_stored_slowly(period_ms, now_ms)
+        };
+        // Only progress shows that another follower has not stopped too.
+        let is_other_slow = |(other, follower): (&NodeId, &FollowerBacklog)| {
+            *other != node && follower.has_stored_slowly(period_ms, now_ms)
+        };
+        self.followers.get(&node).is_some_and(is_slow)
+            && (partition.counted_for(node) <= LIGHT_BYTES || self.followers.iter().any(is_other_slow))
     }
 
     /// Replaces what a partition has counted for a follower, which has `stored` more bytes meanwhile.
     fn recount(&mut self, node: NodeId, before: u64, after: u64, stored: u64, now_ms: i64) {
         let follower = self.followers.entry(node).or_default();
-        // Only progress counts, or a follower that has stopped would excuse the next one that does.
         if stored > 0 && follower.is_slow(self.period_ms, now_ms) {
             follower.slow_ms = Some(now_ms);
         }
@@ -336,6 +338,7 @@ mod tests {
             heavy.count(awaited(0), &mut backlogs, 0);
             assert!(heavy.note_append(1 << 20, Offset(1)));
             assert!(!backlogs.explains_delay(FOLLOWER, &light, SLOW_MS - 1));
+            assert!(!backlogs.explains_delay(FOLLOWER, &heavy, 500), "both may have stopped");
             heavy.count(awaited(1), &mut backlogs, other_takes_ms);
             assert!(backlogs.explains_delay(FOLLOWER, &light, 4_000));
             assert_eq!(backlogs.explains_delay(FOLLOWER, &heavy, 4_000), is_heavy_explained);
