@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures_lite::future;
 use millrace_cluster::{metadata::NodeId, replica::Replica};
 use millrace_engine::{
     Offset,
@@ -19,7 +20,7 @@ use super::{
     services::Platform,
     slot::Slot,
 };
-use crate::log_rate_limiter::LogRateLimiter;
+use crate::{error::BrokerError, log_rate_limiter::LogRateLimiter};
 
 /// An append that waits for longer is logged. It then also looks whether its followers have stopped.
 const LONG_WAIT: Duration = Duration::from_secs(1);
@@ -105,12 +106,16 @@ impl<P: Platform> Drop for Reservation<'_, P> {
 
 /// Waits until the in-sync followers have room for an append of `bytes`, behind the partition's earlier appends. If it
 /// has to wait, it calls `held_back`, and drops the result afterwards.
+///
+/// # Errors
+/// [`BrokerError::AcknowledgementTimeout`] after a wait of `patience`.
 pub(super) async fn reserve<'a, P: Platform, G>(
     replication: &'a Replication<P>,
     slot: Rc<Slot>,
     bytes: u64,
+    patience: Option<Duration>,
     held_back: impl FnOnce() -> G,
-) -> Reservation<'a, P> {
+) -> Result<Reservation<'a, P>, BrokerError> {
     let has_queue = slot
         .backpressure
         .turn
@@ -119,15 +124,15 @@ pub(super) async fn reserve<'a, P: Platform, G>(
     if has_queue || !awaited(&slot.replica()).all(|(node, _)| has_room(replication, &slot, node, bytes)) {
         let _held_back = held_back();
         // In a box, so that the task of an append stays small.
-        Box::pin(wait(replication, &slot, bytes)).await;
+        Box::pin(wait_at_most(replication, &slot, bytes, patience)).await?;
     }
     slot.backpressure.backlog.borrow_mut().reserve(bytes);
     recount(replication, &slot);
-    Reservation {
+    Ok(Reservation {
         replication,
         slot,
         bytes,
-    }
+    })
 }
 
 fn has_room<P: Platform>(replication: &Replication<P>, slot: &Slot, follower: NodeId, bytes: u64) -> bool {
@@ -145,6 +150,29 @@ impl Drop for WaitingAppend<'_> {
     fn drop(&mut self) {
         self.backpressure.waiting.borrow_mut().remove(&self.number);
     }
+}
+
+async fn wait_at_most<P: Platform>(
+    replication: &Replication<P>,
+    slot: &Slot,
+    bytes: u64,
+    patience: Option<Duration>,
+) -> Result<(), BrokerError> {
+    let context = &replication.context;
+    let has_room = async {
+        wait(replication, slot, bytes).await;
+        Ok(())
+    };
+    let late = async {
+        match patience {
+            Some(patience) => context.sleep(patience).await,
+            None => future::pending().await,
+        }
+        // The producer's next batch must not be mistaken for a gap in its sequence.
+        slot.refused(context.monotonic_ms());
+        Err(BrokerError::AcknowledgementTimeout)
+    };
+    future::or(has_room, late).await
 }
 
 async fn wait<P: Platform>(replication: &Replication<P>, slot: &Slot, bytes: u64) {

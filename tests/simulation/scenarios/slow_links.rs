@@ -2,6 +2,7 @@
 
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::Offset;
+use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
 use super::{
@@ -173,6 +174,19 @@ fn a_light_partition_behind_bulk_makes_no_straggler_of_a_follower_on_a_slow_link
     let _bulk = send_bulk(scene, pair, -1);
     assert!(light.longest_wait(scene, 5_000) > 500, "a straggler is less late");
     assert_eq!(scene.cluster.version(), version);
+}
+
+#[test]
+fn an_append_that_times_out_while_it_waits_for_followers_is_never_stored() {
+    let scene = &mut with_slow_links();
+    let responses = send_bulk(scene, key(0), -1);
+    scene.wait(100);
+    assert_eq!(scene.produce(0, key(0), "late"), Err(ResponseError::RequestTimedOut));
+    scene.until("the bulk has its responses", |_| {
+        responses.borrow().len() == BULK_BATCHES
+    });
+    assert_eq!(responses.take(), bulk_acknowledged(Offset(0)));
+    assert_eq!(latest_offset(scene, 0, key(0)), Ok(BULK_BATCHES as i64));
 }
 
 #[test]

@@ -112,6 +112,11 @@ pub trait Client {
     fn user(&self) -> Option<&str>;
     /// Notes that one of its appends is held back, until the result is dropped.
     fn hold_back(&self) -> impl Sized;
+    /// How long an append may wait for followers to have room. By default there is no limit.
+    #[doc(hidden)]
+    fn patience(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// The broker itself, or a client of which nothing is known.
@@ -288,7 +293,12 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
             .slot(&key)
             .filter(|slot| slot.has_followers() && !content.is_urgent())
         {
-            Some(slot) => Some(backpressure::reserve(replication, slot, bytes as u64, || client.hold_back()).await),
+            Some(slot) => Some(
+                backpressure::reserve(replication, slot, bytes as u64, client.patience(), || {
+                    client.hold_back()
+                })
+                .await?,
+            ),
             None => None,
         };
         let admitted = async { Ok(engine.admit_to(&key, bytes, || client.hold_back()).await) };

@@ -200,6 +200,7 @@ pub async fn prepare(
         transactional_id: request.transactional_id.as_deref().map(Box::from),
         held_back: Arc::clone(&peer.held_back),
         unappended: Unappended::default(),
+        wait,
     };
     Prepared {
         progress: Some(progress),
@@ -246,11 +247,20 @@ struct Progress {
     /// The held-back batches of the whole connection.
     held_back: Arc<Unappended>,
     unappended: Unappended,
+    wait: Wait,
 }
 
 impl Client for Progress {
     fn user(&self) -> Option<&str> {
         Some(&self.user)
+    }
+
+    /// A client that has timed out sends its batches again, so they must not be appended later.
+    fn patience(&self) -> Option<Duration> {
+        match self.wait {
+            Wait::InSync(timeout) => Some(timeout),
+            Wait::No | Wait::Durable => None,
+        }
     }
 
     fn hold_back(&self) -> impl Sized {
