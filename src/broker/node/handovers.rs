@@ -3,9 +3,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
+    time::Duration,
 };
 
 use bytes::Bytes;
+use futures_lite::future;
 use millrace_cluster::{
     controller::brokers,
     metadata::{Image, MetadataRecord, NodeId, UPKEEP_LEVEL, record},
@@ -23,6 +25,8 @@ use crate::{
 /// Partitions in one call, which bounds the time that it takes a shard.
 const PARTITIONS_AT_ONCE: usize = 1_000;
 const NODES_AT_ONCE: usize = 64;
+/// Time for a shard to report that it has waited in vain.
+const SHARD_PATIENCE: Duration = Duration::from_millis(200);
 
 /// A leadership that a change ends.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -135,12 +139,21 @@ pub(super) async fn prepare_stop<P: NodePlatform>(node: &Rc<Node<P>>) {
         .image
         .partitions()
         .filter(|(_, _, p)| p.leader == Some(view.me) && p.replicas.len() > 1);
-    let are_ready = prepare_here(node, led.map(|(topic, index, _)| topic.key(index))).await;
-    let partitions = are_ready.iter().filter(|is_ready| !**is_ready).count();
+    let keys = Vec::from_iter(led.map(|(topic, index, _)| topic.key(index)));
+    let unready = async {
+        let are_ready = prepare_here(node, keys.iter().copied()).await;
+        are_ready.iter().filter(|is_ready| !**is_ready).count()
+    };
+    // A shard that hangs must not keep the others' partitions from being handed over.
+    let late = async {
+        node.context.sleep(handover::PATIENCE + SHARD_PATIENCE).await;
+        keys.len()
+    };
+    let partitions = future::or(unready, late).await;
     if partitions > 0 {
         tracing::warn!(
             partitions,
-            "this broker stops although followers lack records that it has acknowledged with acks=1, after waiting {} s",
+            "this broker stops although followers may lack records that it has acknowledged with acks=1, after waiting {} s",
             handover::PATIENCE.as_secs()
         );
     }

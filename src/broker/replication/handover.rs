@@ -19,7 +19,6 @@ const EXPECTED_FOR: Duration = Duration::from_secs(60);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
 
 /// What a replica knows of a coming change of its leadership.
-#[derive(Default)]
 pub(super) struct Handover {
     /// The [`Host::uptime`] until which a change is expected.
     expected_until: Cell<Option<Duration>>,
@@ -30,6 +29,15 @@ pub(super) struct Handover {
 }
 
 impl Handover {
+    /// Another core of this node may have acknowledged any record below `log_end`.
+    pub(super) fn new(log_end: Offset) -> Self {
+        Self {
+            expected_until: Cell::new(None),
+            is_being_removed: Cell::new(false),
+            unconfirmed_end: Cell::new(log_end),
+        }
+    }
+
     /// Notes an append with `acks=1` or `acks=0`. Returns whether its acknowledgement must wait until it is committed.
     pub(super) fn note_unconfirmed(&self, end: Offset, host: &impl Host) -> bool {
         let is_expected = self.is_being_removed.get()
@@ -82,6 +90,10 @@ pub(crate) async fn prepare<P: Platform>(replication: &Replication<P>, slots: &[
         let end = slot.handover.unconfirmed_end.get().min(status.log_end);
         let epoch = slot.replica().epoch();
         let committed = async {
+            // A leader that has moved to this core begins a new epoch.
+            if slot.is_elected() {
+                _ = slot.wait_end_known(epoch).await;
+            }
             // A replica that does not lead, or whose log has failed, has nothing to pass on.
             _ = wait_committed(context, slot, epoch, end).await;
             true
@@ -90,7 +102,8 @@ pub(crate) async fn prepare<P: Platform>(replication: &Replication<P>, slots: &[
             context
                 .sleep((began + PATIENCE).saturating_sub(context.host.uptime()))
                 .await;
-            false
+            // An operator must be able to replace a leader that cannot begin.
+            slot.is_elected() || slot.replica().is_comparing()
         };
         are_ready.push(end <= status.high_watermark || future::or(committed, late).await);
     }

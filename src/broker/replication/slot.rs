@@ -109,7 +109,7 @@ impl Slot {
             set_aside_bytes_min: Cell::new(0),
             shards: RefCell::default(),
             backpressure: PartitionBackpressure::default(),
-            handover: Handover::default(),
+            handover: Handover::new(partition.status().log_end),
             is_unsettled: Cell::new(false),
             is_handing_over: Cell::new(false),
         }
