@@ -31,9 +31,7 @@ HELP
 }
 PART=${1:-tests}
 case "$PART" in
-  # A checkout that is built once gains nothing from incremental compilation.
-  tests | checks | all) export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} ;;
-  quick | lint | rust | clients) ;;
+  tests | checks | all | quick | lint | rust | clients) ;;
   help | -h | --help) usage; exit ;;
   *) usage >&2; exit 2 ;;
 esac
@@ -42,6 +40,8 @@ cd "$(dirname "$0")/.."
 TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 WORK="$TARGET/test-tools"
 mkdir -p "$WORK"
+# A checkout that is built once gains nothing from incremental compilation.
+[ "${CI:-}" != true ] || export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 # Panics name their lines without debug information.
 export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-none}
 # Clients that only tests use are not optimised: those in Go, and librdkafka, which takes a minute. It
@@ -88,6 +88,17 @@ has git || export GLOMMIO_LIBURING_DIR=liburing
 # Dependencies get the features that they have in tests only if a test is built, too. Without this
 # small one, many crates would be compiled a second time.
 BROKER=("${PACKAGES[@]}" --bin millrace --test layers)
+
+# Cargo goes by the times of files, so it would take another checkout's later build for this one's.
+claim_target_folder() {
+  local note="$WORK/last-checkout.txt" checkout
+  checkout=$(pwd -P)
+  if [ -e "$note" ] && [ "$(cat "$note")" != "$checkout" ]; then
+    announce "$(cat "$note") has built in $TARGET, so our crates are compiled again"
+    scripts/list-files.sh | xargs -d '\n' touch -c --
+  fi
+  echo "$checkout" >"$note"
+}
 
 # Cargo with clippy as the compiler of our crates: they are compiled once, for lints and tests.
 linted() {
@@ -307,6 +318,7 @@ clients() { # PYTEST ARGUMENTS…
 }
 
 tools "check:$PART"
+claim_target_folder
 trap 'report $?' EXIT
 trap 'exit 129' HUP
 trap 'exit 130' INT

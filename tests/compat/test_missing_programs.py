@@ -1,6 +1,7 @@
 """scripts/test.sh on machines that lack programs. All but the shell's basic tools are fakes, so nothing
 is built or installed."""
 
+import os
 import pathlib
 import re
 import shutil
@@ -38,9 +39,11 @@ class Machine:
             path.chmod(0o755)
         (home / "builds").touch()
 
-    def run(self, *arguments: str, script: str = "test.sh", **variables: str) -> subprocess.CompletedProcess[str]:
+    def run(
+        self, *arguments: str, script: str = "test.sh", checkout: pathlib.Path = ROOT, **variables: str
+    ) -> subprocess.CompletedProcess[str]:
         environment = {"PATH": self.home / "bin", "HOME": self.home, "CARGO_TARGET_DIR": self.home / "target", **variables}
-        command = [ROOT / "scripts" / script, *arguments]
+        command = [checkout / "scripts" / script, *arguments]
         return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=False)
 
     def noted(self, file: str) -> str:
@@ -111,11 +114,30 @@ def test_with_all_programs_the_parts_leave_out_nothing_and_share_the_build(tmp_p
     first_builds = set()
     for part in ("tests", "quick", "rust"):
         machine = Machine(tmp_path / part, [*RUST_AND_C, *BUILD_TOOLS])
-        assert skipped(machine.run(part, CARGO_INCREMENTAL="1")) == []
+        assert skipped(machine.run(part)) == []
         assert ("test_python_clients.py" in machine.noted("calls")) == (part == "quick")
         first_builds.add(machine.noted("builds").splitlines()[0].replace("--all-targets", "--tests"))
     [build] = first_builds
-    assert build.startswith("clippy-driver||1|test ") and "rdkafka" in build
+    assert build.startswith("clippy-driver|||test ") and "rdkafka" in build
+
+
+def test_files_are_touched_only_after_a_run_of_another_checkout(tmp_path):
+    machine = Machine(tmp_path / "home", [*RUST_AND_C, *BUILD_TOOLS])
+    for name in ("find", "touch", "xargs"):
+        (machine.home / "bin" / name).symlink_to(shutil.which(name))
+    for name in ("first", "second"):
+        shutil.copytree(ROOT / "scripts", tmp_path / name / "scripts")
+        (tmp_path / name / "tests/compat").mkdir(parents=True)
+        shutil.copy(ROOT / "tests/compat/upgrade-from", tmp_path / name / "tests/compat")
+
+    def is_touched(name):
+        source = tmp_path / name / "main.rs"
+        source.touch()
+        os.utime(source, (0, 0))
+        assert skipped(machine.run("rust", "lib", checkout=tmp_path / name)) == []
+        return source.stat().st_mtime > 0
+
+    assert [is_touched(name) for name in ("first", "first", "second", "second", "first")] == [False, False, True, False, True]
 
 
 def test_a_rust_test_that_cannot_run_is_a_skip_which_only_our_own_variable_forbids(tmp_path):
