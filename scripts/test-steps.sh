@@ -69,6 +69,7 @@ start_background() { # WHAT, COMMAND…
 
 finish_background() {
   local status=0
+  [ -n "$background_pid" ] || return 0
   wait "$background_pid" || status=$?
   background_pid=
   cat "$(log_of "$background_what")"

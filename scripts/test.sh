@@ -9,7 +9,7 @@ usage: scripts/test.sh [tests | checks | all | quick | lint]
 
   tests     this checkout's Rust tests, simulations and tests with real clients (default)
   checks    `lint`, clippy, the documentation and its examples, and the tests with the last release
-  all       both, as CI does
+  all       both, as CI does: linters, the build, Rust tests, the simulation, and then clients
   quick     clippy; the Rust tests and the simulations, with one seed; the Python clients
   lint      formatting, licences and banned crates; ruff, mypy, shellcheck, ESLint and tsc;
             the client for macOS, and its packages; the models of replication
@@ -130,26 +130,35 @@ clippy() {
   build_examples
 }
 
-lint() {
-  check "installing linters" tools lint
+# These compile nothing.
+lint_sources() {
   if can_run "formatting" rustfmt; then
     check "formatting" cargo fmt --all --check
     check "formatting of the examples" cargo fmt --manifest-path examples/Cargo.toml --check
   fi
-  if can_run "the client for macOS" rustup clippy-driver; then
-    check "the client for macOS" scripts/check-client.sh macos
-  fi
-  check "the client's packages" scripts/check-client.sh package --no-verify
-  check "licences and banned crates" "$WORK/deny/bin/cargo-deny" --locked check licenses bans sources
+  check "installing linters" tools lint
   if can_run "ruff, mypy and shellcheck" python3 shellcheck; then
     check "ruff, mypy and shellcheck" env PATH="$WORK/lint/bin:$PATH" scripts/lint-scripts.sh
   fi
   if can_run "ESLint and tsc" node npm; then
     check "ESLint and tsc" scripts/lint-javascript.sh "$WORK/js-lint"
   fi
+  check "licences and banned crates" "$WORK/deny/bin/cargo-deny" --locked check licenses bans sources
+}
+
+lint_client_and_models() {
+  check "the client's packages" scripts/check-client.sh package --no-verify
+  if can_run "the client for macOS" rustup clippy-driver; then
+    check "the client for macOS" scripts/check-client.sh macos
+  fi
   if can_run "the models of replication" spin gcc; then
     check "the models of replication" scripts/check-model.sh
   fi
+}
+
+lint() {
+  lint_sources
+  lint_client_and_models
 }
 
 documentation() {
@@ -177,13 +186,13 @@ simulation() {
   linted test "${PACKAGES[@]}" --test simulation
 }
 
-# The simulation runs on until `finish_background`.
+# The simulation starts after the tests of times, and runs on until `finish_background`.
 rust_tests() {
   local test=(linted test "${PACKAGES[@]}" --no-fail-fast --config "$(runner_for '!=' millrace-simulation)")
   can_run "the Rust tests with librdkafka" make c++ || true
+  check "Rust tests of times" "${test[@]}" --tests --quiet -- --exact --test-threads=1 "${RUST_ALONE[@]}"
   start_background "the simulation" simulation
   check "Rust tests" "${test[@]}" --tests -- --exact "${RUST_ALONE[@]/#/--skip=}"
-  check "Rust tests of times" "${test[@]}" --tests --quiet -- --exact --test-threads=1 "${RUST_ALONE[@]}"
 }
 
 # One target, with the features of the whole workspace. `--package` would change those, so cargo builds
@@ -250,14 +259,28 @@ select_client_tests() { # PYTEST ARGUMENTS…
 
 client_tests() { # PYTEST ARGUMENTS…
   can_run "client tests" python3 || return 0
-  check "client tests of times" run_pytest "$@" --part=alone -n 0
   check "client tests" run_pytest "$@" --part=together -n "$WORKERS" --dist worksteal
+}
+
+client_tests_of_times() { # PYTEST ARGUMENTS…
+  # Even at idle priority the simulation slows them: two CPUs may be the threads of one core.
+  finish_background
+  has python3 || return 0
+  check "client tests of times" run_pytest "$@" --part=alone -n 0
 }
 
 tests_with_last_release() { # PYTEST ARGUMENTS…
   [[ " ${programs[*]} " = *" release "* ]] || return 0
   [ -e "$PREVIOUS" ] || check "building the last release" scripts/build-last-release.sh "$PREVIOUS" "${BROKER[@]}"
   check "tests with the last release" run_pytest "$@" --part=release -n "$WORKERS" --dist worksteal
+}
+
+select_and_test_with_last_release() { # PYTEST ARGUMENTS…
+  # The selection must not narrow later steps.
+  local test_files=("${test_files[@]}")
+  can_run "tests with the last release" python3 || return 0
+  select_client_tests "$@" --part=release
+  tests_with_last_release "$@"
 }
 
 # The parts
@@ -270,7 +293,7 @@ tests() { # PYTEST ARGUMENTS…
   finish_background
   rust_tests
   client_tests "$@"
-  finish_background
+  client_tests_of_times "$@"
 }
 
 checks() { # PYTEST ARGUMENTS…
@@ -278,10 +301,24 @@ checks() { # PYTEST ARGUMENTS…
   clippy
   documentation
   fewer_features
-  can_run "tests with the last release" python3 || return 0
   check "installing clients" tools clients
-  select_client_tests "$@" --part=release
-  tests_with_last_release "$@"
+  select_and_test_with_last_release "$@"
+}
+
+# The steps of `tests` and `checks`, the cheapest first.
+all() { # PYTEST ARGUMENTS…
+  lint_sources
+  # Not earlier: the linters are installed with apt-get too, which runs only once at a time.
+  start_background "installing clients" tools clients
+  lint_client_and_models
+  clippy
+  finish_background
+  rust_tests
+  documentation
+  fewer_features
+  client_tests "$@"
+  select_and_test_with_last_release "$@"
+  client_tests_of_times "$@"
 }
 
 quick() {
@@ -292,6 +329,7 @@ quick() {
   test_files=(tests/compat/test_python_clients.py)
   client_tests
   MILLRACE_SEED=1 finish_background
+  client_tests_of_times
 }
 
 rust() {
@@ -315,6 +353,7 @@ clients() { # PYTEST ARGUMENTS…
   build "the broker" build "${BROKER[@]}" "${binaries[@]}"
   client_tests "$@"
   tests_with_last_release "$@"
+  client_tests_of_times "$@"
 }
 
 tools "check:$PART"
@@ -326,7 +365,7 @@ trap 'exit 143' TERM
 case "$PART" in
   tests) tests "$@" ;;
   checks) checks "$@" ;;
-  all) tests "$@"; checks "$@" ;;
+  all) all "$@" ;;
   quick) quick ;;
   lint) lint ;;
   rust) if [ $# = 0 ]; then rust; else rust_target "$@"; fi ;;

@@ -161,6 +161,26 @@ def test_a_step_that_fails_fails_the_run(tmp_path, behaviour, failure):
     assert re.search(r"(?m)^ +\d+ +\d+  building the tests$", done.stdout)
 
 
+def steps(done: subprocess.CompletedProcess[str]) -> list[str]:
+    """In the order in which they have ended."""
+    return re.findall(r"(?m)^test\.sh: \S+ (.*): \d+ CPU seconds$", done.stderr)
+
+
+def test_all_has_the_steps_of_both_parts_and_the_cheapest_first(tmp_path):
+    machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS])
+    ended = steps(machine.run("all"))
+    # The build of all targets includes that of the tests.
+    assert {*ended, "building the tests"} == {*steps(machine.run("tests")), *steps(machine.run("checks"))}
+    order = ["formatting", "building all targets", "Rust tests", "documentation", "client tests"]
+    assert [step for step in ended if step in order] == order
+
+
+@pytest.mark.parametrize("part", ["tests", "all", "quick"])
+def test_no_test_of_a_time_runs_beside_the_simulation(tmp_path, part):
+    told = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS]).run(part).stderr
+    assert re.search(r"(?s)Rust tests of times: .*simulation, in the background.*simulation: .*client tests of times\n", told), told
+
+
 def test_warnings_fail_only_the_parts_for_developers(tmp_path):
     machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS], when("--no-run", "echo 'warning: a new lint' >&2"))
     assert machine.run().returncode == 0
