@@ -24,6 +24,14 @@ skip() { # WHAT AND WHY
   remarks+=("SKIPPED $1")
 }
 
+# `report` sets the exit code.
+stop_if_failing_fast() {
+  if "$FAIL_FAST" && [ "$failed" != 0 ]; then
+    remarks+=("--fail-fast has left out the later steps")
+    exit 0
+  fi
+}
+
 log_of() { # WHAT
   echo "$WORK/${1//[^a-zA-Z]/-}.log"
 }
@@ -50,7 +58,8 @@ step() { # WHAT, COMMAND…
   return "$status"
 }
 
-# A step after whose failure the script goes on. The results of cargo test and pytest are counted.
+# A step after whose failure the script goes on, unless it fails fast. The results of cargo test and
+# pytest are counted.
 check() { # WHAT, COMMAND…
   local status=0
   step "$@" || status=$?
@@ -135,6 +144,7 @@ count() { # WHAT, EXIT CODE
   if [ "$2" != 0 ] && [ "$new_failed" = 0 ]; then
     fail "$1: exit code $2"
   fi
+  stop_if_failing_fast
 }
 
 # Prints the lines of the input that begin with the largest numbers.

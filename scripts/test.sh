@@ -3,9 +3,9 @@
 set -euo pipefail
 usage() {
   cat <<'HELP'
-usage: scripts/test.sh [tests | checks | all | quick | lint]
-       scripts/test.sh rust [TARGET [FILTER…]]
-       scripts/test.sh clients [PYTEST ARGUMENTS…]
+usage: scripts/test.sh [--fail-fast] [tests | checks | all | quick | lint]
+       scripts/test.sh [--fail-fast] rust [TARGET [FILTER…]]
+       scripts/test.sh [--fail-fast] clients [PYTEST ARGUMENTS…]
 
   tests     this checkout's Rust tests, simulations and tests with real clients (default)
   checks    `lint`, clippy, the documentation and its examples, and the tests with the last release
@@ -21,6 +21,9 @@ usage: scripts/test.sh [tests | checks | all | quick | lint]
             the other programs that the selected tests run. MILLRACE_TEST_BINARY names another
             build of the broker, with millrace-bench beside it
 
+--fail-fast ends the run at the first check, Rust test program or client test that fails. The client
+tests then wait for the simulation's result, so a run that passes takes longer.
+
 Only Rust and a C compiler are required. Clients and linters are installed into target/test-tools,
 and for root also system programs, by apt-get. What needs a program that is missing or too old, or a
 right that the user lacks, is skipped. With MILLRACE_TEST_NO_SKIPS=1 a skip fails the run.
@@ -29,6 +32,15 @@ The last lines give each step's CPU time, what was skipped and why, and what fai
 build that fails counts as a failed test. Tests that only scripts/soak.sh runs are not counted.
 HELP
 }
+FAIL_FAST=false
+CARGO_ON_FAILURE=(--no-fail-fast)
+PYTEST_ON_FAILURE=()
+if [ "${1:-}" = --fail-fast ]; then
+  FAIL_FAST=true
+  CARGO_ON_FAILURE=()
+  PYTEST_ON_FAILURE=(--exitfirst)
+  shift
+fi
 PART=${1:-tests}
 case "$PART" in
   tests | checks | all | quick | lint | rust | clients) ;;
@@ -110,6 +122,7 @@ build() { # WHAT, CARGO ARGUMENTS…
   # A newer Rust has new warnings, which must not fail a user's tests. Cargo repeats them in `checks`.
   if [ "$PART" != tests ] && grep -q '^warning' "$(log_of "building $1")"; then
     fail "the build of $1 has warnings"
+    stop_if_failing_fast
   fi
 }
 
@@ -162,7 +175,7 @@ lint() {
 }
 
 documentation() {
-  check "examples in the documentation" linted test "${PACKAGES[@]}" --no-fail-fast --doc
+  check "examples in the documentation" linted test "${PACKAGES[@]}" "${CARGO_ON_FAILURE[@]}" --doc
   MILLRACE_TEST_DOC_DIR="$WORK/doc" RUSTDOC="$PWD/scripts/rustdoc-pages.sh" \
     check "documentation" linted test "${PACKAGES[@]}" --doc --quiet
 }
@@ -188,7 +201,7 @@ simulation() {
 
 # The simulation starts after the tests of times, and runs on until `finish_background`.
 rust_tests() {
-  local test=(linted test "${PACKAGES[@]}" --no-fail-fast --config "$(runner_for '!=' millrace-simulation)")
+  local test=(linted test "${PACKAGES[@]}" "${CARGO_ON_FAILURE[@]}" --config "$(runner_for '!=' millrace-simulation)")
   can_run "the Rust tests with librdkafka" make c++ || true
   check "Rust tests of times" "${test[@]}" --tests --quiet -- --exact --test-threads=1 "${RUST_ALONE[@]}"
   start_background "the simulation" simulation
@@ -198,7 +211,7 @@ rust_tests() {
 # One target, with the features of the whole workspace. `--package` would change those, so cargo builds
 # the target in every crate that has it, and a runner leaves out the programs of the other crates.
 rust_target() { # [CRATE:]TARGET, ARGUMENTS OF THE TEST PROGRAM…
-  local target=${1#*:} package='' test=(test "${PACKAGES[@]}" --no-fail-fast)
+  local target=${1#*:} package='' test=(test "${PACKAGES[@]}" "${CARGO_ON_FAILURE[@]}")
   [[ $1 != *:* ]] || package=${1%%:*}
   [[ $package =~ ^(millrace.*)?$ ]] || package=millrace-$package
   case "$target" in
@@ -241,7 +254,7 @@ run_pytest() ( # ARGUMENTS…
   # process a little later. Exit code 5: the arguments select no test of this part.
   PATH="$WORK/kubernetes-helm/bin:$PATH:$WORK/promtool" "$WORK/venv/bin/python" -m pytest -q -W ignore -rfE --color=no --strict-markers \
     --timeout "$timeout" -o "faulthandler_timeout=$((timeout + 30))" -o faulthandler_exit_on_timeout=true \
-    -o "cache_dir=$WORK/pytest" --costs-to="$CLIENT_COSTS" "${test_files[@]}" "$@" || [ $? = 5 ]
+    -o "cache_dir=$WORK/pytest" --costs-to="$CLIENT_COSTS" "${PYTEST_ON_FAILURE[@]}" "${test_files[@]}" "$@" || [ $? = 5 ]
 )
 
 # Sets `test_files` to the files of the selected tests, and `programs` to what their markers `runs` name.
@@ -258,6 +271,7 @@ select_client_tests() { # PYTEST ARGUMENTS…
 }
 
 client_tests() { # PYTEST ARGUMENTS…
+  if "$FAIL_FAST"; then finish_background; fi
   can_run "client tests" python3 || return 0
   check "client tests" run_pytest "$@" --part=together -n "$WORKERS" --dist worksteal
 }
@@ -327,6 +341,8 @@ quick() {
   build_tests
   MILLRACE_SEED=1 MILLRACE_LOGGING_LEVEL=error rust_tests
   test_files=(tests/compat/test_python_clients.py)
+  # The command that repeats a failure of the simulation needs the seed.
+  if "$FAIL_FAST"; then MILLRACE_SEED=1 finish_background; fi
   client_tests
   MILLRACE_SEED=1 finish_background
   client_tests_of_times

@@ -181,6 +181,21 @@ def test_no_test_of_a_time_runs_beside_the_simulation(tmp_path, part):
     assert re.search(r"(?s)Rust tests of times: .*simulation, in the background.*simulation: .*client tests of times\n", told), told
 
 
+@pytest.mark.parametrize("behaviour, last", [
+    (when("fmt --all", "false"), "formatting"),
+    (when("--skip", "false"), "Rust tests"),
+    (when("--test simulation", "false"), "the simulation"),
+    ({"python": "exit 3"}, "client tests"),
+])
+def test_a_run_that_fails_fast_ends_at_the_first_failure(tmp_path, behaviour, last):
+    machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS], behaviour)
+    done = machine.run("--fail-fast", "all" if last == "formatting" else "tests")
+    assert done.returncode == 1 and f"\nFAILED {last}" in done.stdout, done.stdout + done.stderr
+    assert steps(done)[-1] == last
+    assert ("--exitfirst" in machine.noted("calls")) == ("-m pytest" in machine.noted("calls")) == (last == "client tests")
+    assert "--no-fail-fast" not in machine.noted("builds")
+
+
 def test_warnings_fail_only_the_parts_for_developers(tmp_path):
     machine = Machine(tmp_path, [*RUST_AND_C, *BUILD_TOOLS], when("--no-run", "echo 'warning: a new lint' >&2"))
     assert machine.run().returncode == 0
