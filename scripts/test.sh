@@ -61,6 +61,7 @@ export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-none}
 export CFLAGS=${CFLAGS:-"-O0 -g0"} HOST_CFLAGS=${HOST_CFLAGS:-"-O1 -g0"} GOFLAGS=${GOFLAGS:-"'-gcflags=all=-N -l'"}
 # Rust tests whose result depends on a time. Client tests of that kind have the marker `alone`.
 RUST_ALONE=(
+  quic::a_connection_to_a_dead_peer_ends_soon_after_a_long_pause
   a_busy_task_that_yields_holds_up_neither_timers_nor_sockets
   background_tasks_get_a_small_part_of_a_busy_thread
   produce_requests_allocate_and_read_the_clock_seldom

@@ -62,6 +62,7 @@ def test_a_batch_larger_than_what_is_taken_of_a_partition_comes_from_every_core(
                 assert [p for p, size in sizes.items() if size > 0] == [behind]
 
 
+@pytest.mark.alone
 def test_what_several_cores_have_together_is_enough(broker):
     """Each of the two partitions has less than min_bytes, together they have enough."""
     topic = "together-" + uuid.uuid4().hex[:8]
@@ -80,6 +81,7 @@ def test_what_several_cores_have_together_is_enough(broker):
         assert time.monotonic() - begun < 6
 
 
+@pytest.mark.alone
 def test_a_topic_that_is_gone_does_not_end_the_wait_for_others(broker):
     """Else clients that go on asking for it, as franz-go does, would ask all the time
     (twmb/franz-go#523)."""

@@ -3,6 +3,7 @@
 import struct
 import time
 
+import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 from frames import answer, connect, request
@@ -48,6 +49,7 @@ def test_the_largest_timestamp_is_one_of_a_record_that_is_left(broker):
     assert newest(admin, "newest") == (6, now + 800)
 
 
+@pytest.mark.alone
 def test_an_idempotent_producer_goes_on_when_its_topic_was_made_anew(broker):
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
 
