@@ -67,7 +67,7 @@ use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
 
 use self::{
     plan::Plan,
-    tally::{Tally, assert_happened},
+    tally::{Histories, Tally, assert_happened},
     world::histories::{self, Mistake, Outcome},
 };
 
@@ -123,7 +123,7 @@ fn history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> T {
 }
 
 /// Runs the histories of so many seeds on all cores. `None` if `MILLRACE_SEED` has chosen one.
-fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> Option<Vec<T>> {
+fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> Option<Histories<T>> {
     if let Some(seed) = number_in("MILLRACE_SEED") {
         let level = std::env::var("MILLRACE_LOGGING_LEVEL").unwrap_or_else(|_| "info".into());
         let level: tracing::Level = level.parse().expect("MILLRACE_LOGGING_LEVEL is a level");
@@ -134,6 +134,10 @@ fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> 
     }
     let from = number_in("MILLRACE_SEEDS_FROM").unwrap_or(1);
     let seeds = number_in("MILLRACE_SEEDS").unwrap_or(seeds);
+    Some(Histories::new(from, seeds, run))
+}
+
+fn run_seeds<T: Send>(from: u64, seeds: u64, run: fn(u64) -> Result<T, String>) -> Vec<T> {
     let threads = thread::available_parallelism().map_or(1, |cores| cores.get()) as u64;
     let results: Vec<_> = thread::scope(|scope| {
         let run_from = |first: u64| {
@@ -152,7 +156,7 @@ fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> 
     });
     let failed = results.iter().filter(|result| result.is_err()).count();
     assert_eq!(failed, 0, "{failed} of {seeds} histories have failed");
-    Some(results.into_iter().flatten().collect())
+    results.into_iter().flatten().collect()
 }
 
 fn plain(seed: u64) -> Result<Outcome, String> {
