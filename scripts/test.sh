@@ -231,7 +231,8 @@ rust_target() { # [CRATE:]TARGET, ARGUMENTS OF THE TEST PROGRAM…
 # Client tests
 
 test_files=(tests/compat) programs=()
-PREVIOUS="$WORK/millrace-$(cat tests/compat/upgrade-from)"
+RELEASE=$(cat tests/compat/upgrade-from)
+PREVIOUS="$WORK/millrace-${RELEASE:0:8}"
 
 run_pytest() ( # ARGUMENTS…
   [ ! -d "$WORK/java" ] || export MILLRACE_TEST_JAVA_LIB="$WORK/java"
