@@ -15,7 +15,7 @@ from confluent_kafka import KafkaException, Producer
 from conftest import BINARY
 from frozen_folders import (
     NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, RELEASE, SETTINGS, THREE_NODES_AT_LEVEL_2, THREE_NODES_AT_LEVEL_8,
-    THREE_NODES_AT_LEVEL_12, needs_previous, open_cluster, replace_build, unpack,
+    THREE_NODES_AT_LEVEL_12, THREE_NODES_AT_LEVEL_17, needs_previous, open_cluster, replace_build, unpack,
 )
 from frozen_folders import read as read_frozen
 
@@ -32,6 +32,12 @@ def commit(cluster, topic):
     producer.begin_transaction()
     producer.produce(topic, b"committed", b"key", partition=0)
     producer.commit_transaction(60)
+
+
+def dismiss_set_aside(cluster):
+    """`cluster status` exits with 3 while node 1 has records that it has set aside."""
+    for entry in cluster.node(1).folder.glob("set-aside/*/*.log"):
+        entry.unlink()
 
 
 def cluster_at_level_2(make_cluster):
@@ -86,9 +92,7 @@ def check_previous_build_refuses(cluster, node):
 def test_a_cluster_of_the_previous_release_rolls_to_the_newest_level(make_cluster):
     """It has transactions, a cleaned log, a `memory` topic and all types of groups."""
     cluster, expected = open_cluster(make_cluster, f"{RELEASE[:8]}-three-nodes.tar.xz", binary=PREVIOUS)
-    # `cluster status` exits with 3 until the records that node 1 has set aside are dismissed.
-    for entry in cluster.node(1).folder.glob("set-aside/*/*.log"):
-        entry.unlink()
+    dismiss_set_aside(cluster)
     assert shown(cluster, "cluster", "status")["features"]["level"] == PREVIOUS_LEVEL
     cluster.create("load")
     cluster.create("paid", 1)
@@ -122,7 +126,11 @@ def test_a_cluster_of_the_previous_release_rolls_to_the_newest_level(make_cluste
     frozen_coordinators.check_aborted(cluster)
 
 
-@pytest.mark.parametrize(("level", "archive"), [(8, THREE_NODES_AT_LEVEL_8), (12, THREE_NODES_AT_LEVEL_12)])
+@pytest.mark.parametrize(("level", "archive"), [
+    (8, THREE_NODES_AT_LEVEL_8),
+    (12, THREE_NODES_AT_LEVEL_12),
+    (17, THREE_NODES_AT_LEVEL_17),
+])
 def test_a_cluster_at_an_older_level_waits_for_its_last_node_and_rises_under_load(make_cluster, level, archive):
     cluster = make_cluster(settings=SETTINGS, racks=True, start=False)
     expected = unpack(archive, cluster.dir)
@@ -139,6 +147,7 @@ def test_a_cluster_at_an_older_level_waits_for_its_last_node_and_rises_under_loa
         last.launch().wait_ready()
     for topic in expected["topics"]:
         cluster.wait_in_sync(topic)
+    dismiss_set_aside(cluster)
     cluster.create("load")
     cluster.create("paid", 1)
     load = Load(cluster, "load", pause=0.1)
