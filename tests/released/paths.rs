@@ -776,6 +776,15 @@ mod paths {
     const _: () = { use millrace_cli::output::{Output, report, show}; };
     const _: () = { use millrace_cli::store_check::{examine}; };
     const _: () = { use millrace_cli::tune::{Tune, TuneError, TuneFailure}; };
+    const _: () = { use millrace_cli_common::{at, output, properties}; };
+    const _: () = { use millrace_cli_common::at::{At, BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, chosen_cluster}; };
+    const _: () = { use millrace_cli_common::output::{Output, report, show}; };
+    const _: () = { use millrace_cli_common::properties::{name_and_value}; };
+    const _: () = { use millrace_cli_records::{consume, offline, produce, text}; };
+    const _: () = { use millrace_cli_records::consume::{Consume}; };
+    const _: () = { use millrace_cli_records::offline::{Log, OfflineError, Read, Stored}; };
+    const _: () = { use millrace_cli_records::produce::{Produce}; };
+    const _: () = { use millrace_cli_records::text::{Format, TextError, unescape}; };
     const _: () = { use millrace_client::{Admin, AsyncRuntime, Blocking, Config, Consumer, ConsumerConfig, Delivery,
         Error, Glommio, Handling, Key, Lane, Metrics, ProduceError, Producer, ProducerConfig, Raw, ResponseError, Route,
         Runtime, Security, ShareConfig, ShareConsumer, Tokio, TopicName, Transport, Value, admin, assignors, consumer,
@@ -943,7 +952,7 @@ mod paths {
     const _: () = { use millrace_cluster::share::dead_letters::{ACCEPTS, Appended, ArchivedDeadLetterError, Cause,
         Content, DeadLetterError, DeadLetterErrorResolver, Letters, Undelivered, check_name}; };
     const _: () = { use millrace_cluster::share::partition::{AcknowledgeError, Acknowledgement, Acquired, Counts,
-        Demand, Holder, Limits, RUNS_MAX, SharePartition, Supply, Verdict, Version, Write}; };
+        Demand, Holder, Limits, RUNS_MAX, SharePartition, Supply, Verdict, Version, Waits, Write}; };
     const _: () = { use millrace_cluster::share::state::{BATCHES_MAX, Coordinator, DeliveryState, InvalidKey, ShareKey,
         StateBatch, StateError, Step, Stored, Summary, Update, calls, records}; };
     const _: () = { use millrace_cluster::share::state::calls::{Answer, AnswerResolver, ArchivedAnswer,
@@ -1335,8 +1344,9 @@ mod paths {
     const _: () = { use millrace_ring::{LocalError, MEMORY_BYTES, RING_BYTES, Ring, Spinner, greeting}; };
     const _: () = { use millrace_ring::greeting::{HELLO_BYTES, Hello, Proof, Ticket, boot_id, is_socket_path,
         receive_welcome, send_welcome, socket_name}; };
-    const _: () = { use millrace_runtime::{AlignedBuffer, Builder, Reactor, Sleep, Task, Watch, block_on, busy, fs, net,
-        set_of, sleep, spawn, spawn_background, spawn_blocking, spawn_disk_call, turn_time, writers, yield_now}; };
+    const _: () = { use millrace_runtime::{AlignedBuffer, Builder, IoDriver, Reactor, Refusal, Sleep, Task, Watch,
+        block_on, busy, fs, net, set_of, sleep, spawn, spawn_background, spawn_blocking, spawn_disk_call, spawn_urgent,
+        turn_time, writers, yield_now}; };
     const _: () = { use millrace_runtime::fs::{File}; };
     const _: () = { use millrace_runtime::net::{Readiness, TcpListener, TcpStream, UnixStream, accept, set_keepalive};
         };
