@@ -201,8 +201,9 @@ class Load:
     """Idempotent producers that write rising numbers under keys of their own, each `pause` seconds
     after the one before, and a consumer that reads meanwhile."""
 
-    def __init__(self, cluster, topic, producers=2, pause=0.03, digits=0):
+    def __init__(self, cluster, topic, producers=2, pause=0.03, digits=0, linger_ms=0):
         self.cluster, self.topic, self.pause, self.digits = cluster, topic, pause, digits
+        self.linger_ms = linger_ms
         self.acked, self.unplaced, self.seen, self.errors = {}, [], {}, []
         self.stop_event = threading.Event()
         cluster.loads.append(self)
@@ -220,7 +221,7 @@ class Load:
             {
                 "bootstrap.servers": self.cluster.bootstrap,
                 "enable.idempotence": True,
-                "linger.ms": 0,
+                "linger.ms": self.linger_ms,
                 "message.timeout.ms": 60_000,
                 "topic.metadata.refresh.interval.ms": 1_000,
                 "retry.backoff.ms": 20,

@@ -10,6 +10,9 @@ from confluent_kafka.admin import NewPartitions
 NODES = int(os.environ.get("MILLRACE_NODES", "6"))
 SETTINGS = {"broker.failover.timeout.ms": 900, "journal.bytes": 8 << 20}
 PARTITIONS_PER_STEP = 4
+# The threads of a librdkafka producer, one for each node, spin once its requests queue up, and take the cores from the
+# nodes. With this linger, the five requests that a partition may have in flight cover more time than a lease.
+LINGER_MS = 200
 
 
 def create_in_steps(cluster, topic, partitions):
@@ -34,7 +37,7 @@ def test_many_nodes_keep_their_leases_and_outlive_a_rack(make_cluster):
         cluster.node(number).launch().wait_ready()
     create_in_steps(cluster, "wide", 4 * NODES)
     cluster.create("t")
-    load = Load(cluster, "t")
+    load = Load(cluster, "t", linger_ms=LINGER_MS)
     time.sleep(20)
     for text in ["quorum does not answer, and", "fencing a broker", "proposes another ISR"]:
         assert not [node.number for node in cluster.nodes if text in node.log_text()], text
