@@ -132,7 +132,7 @@ def test_a_damaged_object_without_another_copy_is_a_retriable_error_and_is_named
     for number, (path, (name, damage)) in enumerate(zip(paths, DAMAGES.items(), strict=True), 1):
         damage(path, sound.read_bytes())
         assert error_at(topic, 10 * number) == RETRIABLE, name
-    assert store.name(paths[0]) in broker.log_text()
+    wait("it names the object", lambda: store.name(paths[0]) in broker.log_text())
     assert error_at(topic, 0) == OK
     topic.add()
     assert topic.read(offset=10 * len(paths) + 10) == topic.values[0][-10:]
@@ -167,7 +167,8 @@ def test_a_lost_page_is_rebuilt_when_a_consumer_needs_it(broker, store):
 
 def test_delete_records_gets_past_a_page_that_cannot_be_rebuilt(broker, store):
     topic, page = without_its_page(broker, store, objects=1)
-    assert error_at(topic, 0) == RETRIABLE and store.name(page) in broker.log_text()
+    assert error_at(topic, 0) == RETRIABLE
+    wait("it names the page", lambda: store.name(page) in broker.log_text())
     wait("it says what is missing", lambda: "no object has the offsets 80 to 89" in broker.log_text())
     # The next page cannot begin with the objects of the lost one.
     topic.add_objects(10)
@@ -234,7 +235,8 @@ def test_a_broker_that_is_started_without_its_store_setting_deletes_nothing(brok
     url = broker.settings.pop("remote.storage.url")
     broker.start()
     topic.add()
-    assert error_at(topic, 0) == RETRIABLE and "remote.storage.url" in broker.log_text()
+    assert error_at(topic, 0) == RETRIABLE
+    wait("it says why", lambda: "remote.storage.url" in broker.log_text())
     time.sleep(QUIET_S)
     assert (topic.offset(EARLIEST), topic.offset(EARLIEST_LOCAL)) == (0, 10)
     broker.kill()
