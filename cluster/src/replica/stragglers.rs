@@ -38,6 +38,8 @@ struct Pace {
     began_ms: i64,
     /// When `bytes` last reached [`FAST_BYTES`].
     fast_ms: Option<i64>,
+    /// When `bytes` last grew to at least half of [`FAST_BYTES`].
+    half_ms: Option<i64>,
     /// The last `fast_ms` at which the follower was late.
     backlog_ms: Option<i64>,
 }
@@ -158,6 +160,9 @@ impl Stragglers {
             pace.began_ms = now_ms;
         }
         pace.bytes += bytes;
+        if bytes > 0 && pace.bytes >= FAST_BYTES / 2 {
+            pace.half_ms = Some(now_ms);
+        }
         if pace.bytes >= FAST_BYTES {
             pace.fast_ms = Some(now_ms);
         }
@@ -169,7 +174,8 @@ impl Stragglers {
         assert!(deadline_ms <= now_ms, "{node:?} is not late");
         let pace = self.paces.entry(node).or_default();
         // The last responses of a follower that has stopped arrive at the beginning of the wait.
-        if pace.fast_ms > Some(deadline_ms - self.floor_ms / 2) {
+        let goes_on = pace.half_ms > Some(deadline_ms - self.floor_ms / 2);
+        if goes_on && pace.fast_ms > Some(deadline_ms - self.floor_ms) {
             pace.backlog_ms = pace.fast_ms;
         }
         pace.backlog_ms > Some(now_ms - EXCUSE_MS) && now_ms < deadline_ms + BACKLOG_MS
@@ -241,5 +247,17 @@ mod tests {
         assert_eq!(accused_ms(500, i64::MAX), Some(1_150), "it crawls");
         assert_eq!(accused_ms(FAST_BYTES, 1_500), Some(2_500), "it stops with a backlog");
         assert_eq!(accused_ms(2_000, i64::MAX), Some(4_150), "one partition is stuck");
+    }
+
+    #[test]
+    fn two_megabytes_a_second_are_fast_at_any_moment_and_in_large_responses() {
+        for deadline_ms in 150..500 {
+            let mut stragglers = Stragglers::new(150);
+            for now_ms in (30..=deadline_ms).step_by(30) {
+                stragglers.note_acknowledged(NodeId(1), 60_000, now_ms);
+            }
+            let is_excused = stragglers.excuse_backlog(NodeId(1), deadline_ms, deadline_ms);
+            assert!(is_excused, "at {deadline_ms} ms");
+        }
     }
 }
