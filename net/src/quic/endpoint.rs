@@ -166,7 +166,7 @@ struct Budget {
 
 impl Budget {
     /// Gives a connection an equal share as its window while it carries data, until the connection ends.
-    async fn share_with(self: Rc<Self>, connection: Weak<Watched>) {
+    async fn share_with(self: Rc<Self>, connection: Weak<WatchedConnection>) {
         self.connections.update(|count| count + 1);
         let mut has_share = true;
         let mut frames = 0;
@@ -431,15 +431,15 @@ pub struct PathStats {
 
 /// A connection to another node's shard; clones are the same connection.
 #[derive(Clone)]
-pub struct Connection(Arc<Watched>);
+pub struct Connection(Arc<WatchedConnection>);
 
-struct Watched {
+struct WatchedConnection {
     quinn: quinn::Connection,
     /// See [`Connection::allow_silence`].
     may_be_silent: AtomicBool,
 }
 
-async fn close_when_silent(connection: Weak<Watched>, expectation: Expectation) {
+async fn close_when_silent(connection: Weak<WatchedConnection>, expectation: Expectation) {
     let mut silence = Silence::new(expectation);
     loop {
         millrace_runtime::sleep(silence::LOOK).await;
@@ -461,7 +461,7 @@ async fn close_when_silent(connection: Weak<Watched>, expectation: Expectation) 
 impl Connection {
     fn watched(quinn: quinn::Connection, expectation: Expectation) -> Self {
         let may_be_silent = AtomicBool::new(false);
-        let connection = Arc::new(Watched { quinn, may_be_silent });
+        let connection = Arc::new(WatchedConnection { quinn, may_be_silent });
         millrace_runtime::spawn(close_when_silent(Arc::downgrade(&connection), expectation)).detach();
         Self(connection)
     }
