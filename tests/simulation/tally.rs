@@ -56,7 +56,7 @@ fn sum_of(tallies: &[Tally]) -> Tally {
     sum
 }
 
-/// Asserts that each event happened more than so many times in ten histories, on average.
+/// Asserts that each event of `least` happened more often than its count there, on average in ten histories.
 ///
 /// Any change of timing gives a seed another history, so a few seeds can fall short by chance. Further seeds then
 /// run until the average of all is high enough. A violation in one of them fails the test too.

@@ -101,7 +101,7 @@ async fn totals(node: &Rc<Node<impl NodePlatform>>) -> Vec<Load> {
     for core in 0..node.router.shards() {
         let here = node.router.call(node, core, move |n| async move {
             let view = n.context.view();
-            // A transfer interrupts the coordinator, which can cost a librdkafka producer that aborts its next transaction.
+            // A transfer interrupts the coordinator. If librdkafka aborts meanwhile, its next transaction can fail.
             let transactions = view.image.topic(TRANSACTIONS_TOPIC).map(|topic| topic.id);
             let load = |p: &Rc<Partition>| {
                 view.placement.contains_key(&p.key).then(|| Load {

@@ -33,7 +33,7 @@ const WARNING_DIVISOR: u64 = 10;
 /// The folder of a single broker's [`TrustedTime`]. That is the name of an empty file, because a rename needs no free
 /// space, and leaves the old time or the new one after a power cut.
 const TRUSTED_DIR: &str = "clock";
-/// Time between two updates of that name. A restart looks so much longer at most.
+/// Time between two updates of the stored time. A stop can appear longer than it is by at most this pause.
 const STORE_PAUSE: Duration = Duration::from_mins(1);
 /// Time between two warnings of the same step.
 const REMINDER_PAUSE: Duration = Duration::from_hours(1);

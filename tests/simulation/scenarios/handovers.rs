@@ -58,6 +58,7 @@ fn an_orderly_stop_loses_no_acknowledged_record() {
 
 #[test]
 fn an_election_is_refused_while_followers_lack_acknowledged_records() {
+    // Otherwise node 2 leaves the ISR, and the record is committed before the election.
     let scene = &mut Scene::new(default_timeouts(1).patient());
     reassign(scene, key(0), &[1, 2, 0]);
     scene.host(2).hang_disk(Duration::from_secs(6));
