@@ -1,10 +1,10 @@
-"""Draining, a slow disk and being replaceable are states of one node, which look like settings."""
+"""Draining, a slow disk, and being replaceable or stopped are states of one node, which look like settings."""
 
 import pytest
 from commands import run, shown
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
 
-STATES = ["broker.draining", "broker.slow.disk", "broker.replaceable"]
+STATES = ["broker.draining", "broker.slow.disk", "broker.replaceable", "broker.stopped"]
 
 
 def states(broker):

@@ -2,7 +2,11 @@
 
 use std::{cell::Cell, path::Path, rc::Rc, time::Duration};
 
-use millrace_broker::{config::Alterable, kafka::common::core_dirs::core_dir, node::controller};
+use millrace_broker::{
+    config::Alterable,
+    kafka::common::core_dirs::core_dir,
+    node::{controller, held_names},
+};
 use millrace_cluster::{
     controller::{
         ControllerError, brokers, failed_replicas, members,
@@ -81,6 +85,7 @@ impl Admin {
                 image.topic(SCRATCH).map_or_else(Vec::new, |t| topics::delete(t.id))
             })
             .await;
+            held_names::release(&member).await;
             let create = |image: &Image| match topics::create(
                 image,
                 &controller::defaults(&member, image),

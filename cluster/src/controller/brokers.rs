@@ -14,8 +14,8 @@ use uuid::Uuid;
 use super::{ControllerError, leadership::Change, size, slow_disks, unproven};
 use crate::{
     metadata::{
-        Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage, PartitionOf, Registration, TopicImage, rows,
-        unclean,
+        HELD_NAMES_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeId, NodeState, PartitionImage, PartitionOf,
+        Registration, TopicImage, rows, unclean,
     },
     replica::IsrProposal,
 };
@@ -89,6 +89,7 @@ pub fn register(image: &Image, registration: &Registration) -> Result<Vec<Metada
         });
     }
     let mut records = vec![MetadataRecord::Broker(registration.clone())];
+    records.extend(NodeState::Stopped.change(image, node, false));
     // What it leads it leads on under a new epoch, and by its own settings.
     let after = image.apply(&records);
     let may_lead = |n: NodeId| after.is_active(n);
@@ -114,6 +115,17 @@ pub fn fence(image: &Image, node: NodeId) -> Vec<MetadataRecord> {
     // Made in parts, each of which begins with a new look at the image: more than one is not needed.
     let changes = changes_of(image, held, may_lead, |change| change.leave(node)).take(size::RECORDS_MAX + 1);
     changes.chain([MetadataRecord::Fence { node }]).collect()
+}
+
+/// As [`fence`], at the request of a broker whose process is about to end.
+#[doc(hidden)]
+#[must_use]
+pub fn stop(image: &Image, node: NodeId) -> Vec<MetadataRecord> {
+    let mut records = fence(image, node);
+    if image.feature_level >= HELD_NAMES_LEVEL && image.broker(node).is_some() {
+        records.extend(NodeState::Stopped.change(image, node, true));
+    }
+    records
 }
 
 /// A broker that is gone for good is forgotten.

@@ -172,7 +172,8 @@ fn check_entries<'a>(
     invalid(format!("Null value not supported for : {}", without_value.join(", ")))
 }
 
-/// Refuses a state as the default of all brokers, and any change to what a node reports about itself.
+/// Refuses a state as the default of all brokers, any change to what a node reports about itself, and the claim that an
+/// active node is stopped.
 fn check_node_states(image: &Image, records: &[MetadataRecord]) -> Result<(), ControllerError> {
     for record in records {
         if let MetadataRecord::Config {
@@ -187,6 +188,10 @@ fn check_node_states(image: &Image, records: &[MetadataRecord]) -> Result<(), Co
                 state == NodeState::SlowDisk && state.holds(image, node) != holds
             }) {
                 let reason = state.explanation();
+                return Err(ControllerError::InvalidConfig { reason });
+            }
+            if let Some(node) = node.filter(|node| state == NodeState::Stopped && holds && image.is_active(*node)) {
+                let reason = format!("broker {node} is not fenced, so it cannot have {name}: stop it first");
                 return Err(ControllerError::InvalidConfig { reason });
             }
         }

@@ -17,6 +17,8 @@ pub mod configs;
 pub mod deletions;
 pub mod failed_replicas;
 #[doc(hidden)]
+pub mod held_names;
+#[doc(hidden)]
 pub mod history;
 pub mod leadership;
 #[doc(hidden)]

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::{
     ControllerError, PARTITIONS_MAX,
     configs::{Registry, read_value},
-    load,
+    held_names, load,
     placement::Place,
     size,
 };
@@ -265,6 +265,7 @@ pub fn create(
     }
     size::check(&records)?;
     size::check_configs(image, &records)?;
+    held_names::check(image, &topic.name)?;
     Ok(records)
 }
 

@@ -9,12 +9,13 @@ use uuid::Uuid;
 
 pub use super::configs::{Entries, entry_bytes};
 use super::{
-    Delta, NodeId, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL,
+    Delta, HELD_NAMES_LEVEL, NodeId, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL,
     configs::Configs,
     facts::{self, Facts},
+    held_name::{self, HeldName},
     mirror::Mirrored,
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
-    rows::{self, Row},
+    rows::{self, Codec, Kind, Row},
     skip::{self, Skip},
     tier::Catalogs,
     unclean,
@@ -237,6 +238,13 @@ impl Image {
     #[must_use]
     pub fn row_bytes(&self) -> usize {
         self.configs.row_bytes
+    }
+
+    /// The number of rows of a kind that has its resource to itself.
+    pub(crate) fn row_count<K: Codec, V: Codec>(&self, kind: &Kind<(), K, V>) -> usize {
+        self.configs
+            .entries(&kind.resource())
+            .map_or(0, |entries| entries.len())
     }
 
     /// All configuration entries of a resource.
@@ -577,6 +585,12 @@ impl Image {
             }
             if self.feature_level >= PROOF_LEVEL {
                 self.facts.note_deleted(*id);
+            }
+            if self.feature_level >= HELD_NAMES_LEVEL
+                && self.brokers.len() > 1
+                && self.row_count(&rows::HELD_NAME) < held_name::NAMES_MAX
+            {
+                self.apply_one(&rows::HELD_NAME.at(&topic.name).set(HeldName::of(&topic)), delta);
             }
         }
     }

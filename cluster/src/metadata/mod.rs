@@ -8,6 +8,7 @@
 mod configs;
 pub mod delta;
 pub(crate) mod facts;
+pub(crate) mod held_name;
 pub mod image;
 #[doc(hidden)]
 pub mod link;
@@ -43,7 +44,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 19);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 20);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -83,3 +84,7 @@ pub const RUNS_LEVEL: u16 = 18;
 /// Since this level a cluster can choose its voters and move its replicas by itself, and share groups can wait.
 #[doc(hidden)]
 pub const UPKEEP_LEVEL: u16 = 19;
+/// Since this level a deleted topic's name is held while a broker may still serve that topic, and the outcome of a
+/// topic's restore can take several rows.
+#[doc(hidden)]
+pub const HELD_NAMES_LEVEL: u16 = 20;

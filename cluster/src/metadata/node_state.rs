@@ -17,11 +17,13 @@ pub enum NodeState {
     SlowDisk,
     /// An empty data folder may take the node's place, once.
     Replaceable,
+    /// The node is fenced, and serves nothing until it has registered again.
+    Stopped,
 }
 
 impl NodeState {
     /// Every state, for code that must tell their settings from ordinary ones.
-    pub const ALL: &[Self] = &[Self::Draining, Self::SlowDisk, Self::Replaceable];
+    pub const ALL: &[Self] = &[Self::Draining, Self::SlowDisk, Self::Replaceable, Self::Stopped];
 
     /// The setting as which the state is stored and shown.
     #[must_use]
@@ -30,6 +32,7 @@ impl NodeState {
             Self::Draining => "broker.draining",
             Self::SlowDisk => "broker.slow.disk",
             Self::Replaceable => "broker.replaceable",
+            Self::Stopped => "broker.stopped",
         }
     }
 
@@ -46,6 +49,7 @@ impl NodeState {
             Self::Draining => "`millrace cluster drain` sets",
             Self::SlowDisk => "only that node sets and clears",
             Self::Replaceable => "`millrace cluster replace-node` sets",
+            Self::Stopped => "an orderly stop sets, or an operator for a fenced node",
         };
         format!("{} is a state of one node, which {changed_by}", self.setting())
     }

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::{
     facts::Facts,
+    held_name::HeldName,
     link::{Link, Missing, Moved},
     load::Load,
     mirror::WriteGuard,
@@ -154,6 +155,25 @@ impl Codec for Acl {
             host,
             operation: Operation::from_code(operation)?,
             permission: Permission::from_code(permission)?,
+        })
+    }
+}
+
+impl Codec for HeldName {
+    fn write(&self) -> String {
+        let mut words = vec![self.topic.write(), self.awaits_coordinators.write()];
+        let set = |nodes: &Vec<NodeId>| Vec::from_iter(nodes.iter().map(Codec::write)).join(",");
+        words.extend(self.candidate_sets.iter().map(set));
+        words.join(" ")
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let mut words = text.split(' ');
+        let set = |word: &str| word.split(',').map(NodeId::read).collect();
+        Some(Self {
+            topic: Uuid::read(words.next()?)?,
+            awaits_coordinators: bool::read(words.next()?)?,
+            candidate_sets: words.map(set).collect::<Option<_>>()?,
         })
     }
 }

@@ -27,6 +27,7 @@ use uuid::Uuid;
 pub use super::row_text::{Codec, Owned, True};
 use super::{
     facts::Facts,
+    held_name::HeldName,
     link::{Link, Missing, Moved},
     load::Load,
     mirror::WriteGuard,
@@ -77,6 +78,9 @@ kinds! {
     pub CONFIRMED: <PartitionKey, LeaderEpoch, Vec<(i32, i64)>> = "history/", "confirmed/";
     /// A deleted topic. Only snapshots have these, oldest first.
     pub(super) DELETED: <(), Uuid, ()> = "facts/deleted", "";
+    /// The name of a deleted topic that some broker may still serve. An image derives it from the deletion, from
+    /// feature level 20 on.
+    pub(crate) HELD_NAME: <(), String, HeldName> = "facts/held", "";
     /// Whether a broker takes long leases (`distance.rs`).
     pub(crate) DISTANT: <(), NodeId, bool> = "facts/distant", "";
     /// A [`Skip`], by the term after it. Only snapshots have these, oldest first.

@@ -11,6 +11,7 @@ mod golden;
 mod group;
 mod group_modern;
 mod group_transactions;
+mod held_names;
 mod images;
 mod majority;
 mod patterns;

@@ -8,8 +8,8 @@ use millrace_cluster::{
         safe_defaults::AUTO_VOTERS,
     },
     metadata::{
-        CLUSTER_WIDE_LEVEL, ConfigResource, Image, MAJORITY_LEVEL, MetadataRecord, PINS_LEVEL, POINTS_LEVEL,
-        TIERING_LEVEL, UPKEEP_LEVEL,
+        CLUSTER_WIDE_LEVEL, ConfigResource, HELD_NAMES_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeState,
+        PINS_LEVEL, POINTS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
     },
 };
 
@@ -123,6 +123,7 @@ impl Registry for Alterable {
             false if name == "auto.core.rebalance.enable" => PINS_LEVEL,
             false if name == BACKUP_RETENTION => POINTS_LEVEL,
             false if [AUTO_VOTERS, AUTO_REBALANCE, REPLACEMENT_TIMEOUT, DEFAULT_BACKUP].contains(&name) => UPKEEP_LEVEL,
+            false if name == NodeState::Stopped.setting() => HELD_NAMES_LEVEL,
             false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
             false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
             false if name.starts_with("remote.log.manager.") => POINTS_LEVEL,

@@ -660,6 +660,10 @@ define_broker_settings! {
             /// A node with an empty data folder may take over the id of this broker, once.
             /// `millrace cluster replace-node` sets it.
             "broker.replaceable", Bool, "false", dynamic;
+            /// The broker is not running, so it keeps no deleted topic's name from being used again. An orderly stop
+            /// sets it, and the next start clears it. Set it yourself only for a fenced broker whose process has
+            /// ended. Needs feature level 20.
+            "broker.stopped", Bool, "false", dynamic;
         }
         "Accepted without effect" {
             /// Accepted for reassignment tools. Only `leader.replication.throttled.rate` limits

@@ -511,7 +511,7 @@ pub async fn resign<P: NodePlatform>(node: &Rc<Node<P>>) {
         return;
     }
     handovers::prepare_stop(node).await;
-    let fenced = quorum.change_in_parts(&node.context.host, |image| brokers::fence(image, me));
+    let fenced = quorum.change_in_parts(&node.context.host, |image| brokers::stop(image, me));
     let patience = async {
         node.context.host.sleep(Duration::from_secs(2)).await;
         Err(MetadataError::NoQuorum)

@@ -30,7 +30,7 @@ use millrace_engine::{
 use uuid::Uuid;
 
 use super::{
-    handovers,
+    handovers, held_names,
     quorum::{Decide, QuorumDriver},
     services::{NodePlatform, Surroundings},
     state::Node,
@@ -458,6 +458,7 @@ pub(crate) fn awaited_founders(image: &Image) -> impl Iterator<Item = NodeId> {
 /// The controller refuses the topic, or the metadata cannot be changed.
 pub async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: NewTopic) -> Result<(), BrokerError> {
     let created = node.router.call(node, 0, move |n| async move {
+        held_names::release_for(&n, [&topic.name]).await;
         let create = |image: &Image| {
             if image.topic(&topic.name).is_some() {
                 return (Vec::new(), Ok(()));

@@ -21,7 +21,7 @@ use super::{
     clock,
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
-    handovers, lease, pins,
+    handovers, held_names, lease, pins,
     producer_ids::ProducerIds,
     promises,
     quorum::{QuorumDriver, QuorumLink},
@@ -163,6 +163,8 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
             quorum.watch_queue(&n.context.host, || n.context.is_stopping()).await;
         });
         handovers::serve(node);
+        held_names::serve(node);
+        spawn(node, |n| async move { held_names::run(&n).await });
         promises::serve(node);
         spawn_urgent(node, |n| async move { promises::collect(&n).await });
     }

@@ -9,7 +9,7 @@
 //! hands out ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and
 //! `clock.rs` stops a broker whose clock is wrong. `promises.rs` stands in for the lease while the quorum is away.
 //! `upkeep.rs` chooses voters, and `rebalancing.rs` moves replicas between nodes. `handovers.rs` has leaders prepare
-//! before they are replaced on purpose.
+//! before they are replaced on purpose. `held_names.rs` frees the names of deleted topics.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
@@ -21,6 +21,8 @@ mod confirmations;
 pub mod controller;
 pub mod core_transfer;
 mod handovers;
+#[doc(hidden)]
+pub mod held_names;
 pub mod join;
 pub mod lease;
 mod linux;

@@ -64,6 +64,8 @@ channels! {
     Usage = Scrub 4,
     /// To a node: prepare to hand partitions over. Builds of feature level 19 that lack it refuse the call.
     Handover = Scrub 5,
+    /// To a node: confirm that all shards have a version of the metadata. From feature level 20 on.
+    Installed = Scrub 6,
 }
 
 impl Channel {
@@ -128,6 +130,7 @@ mod tests {
             (Channel::Promise, 0, CallKind::Scrub, 3),
             (Channel::Usage, 0, CallKind::Scrub, 4),
             (Channel::Handover, 0, CallKind::Scrub, 5),
+            (Channel::Installed, 0, CallKind::Scrub, 6),
         ] {
             assert_eq!(channel.write(key(index)), (kind, key(in_frame)));
             assert_eq!(Channel::read(kind, key(in_frame)), Some((channel, key(index))));

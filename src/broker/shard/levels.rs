@@ -1,8 +1,8 @@
 //! What each feature level enables, in words for operators.
 
 use millrace_cluster::metadata::{
-    ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, MAJORITY_LEVEL,
-    MIRROR_LEVEL, PINS_LEVEL, POINTS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, RUNS_LEVEL,
+    ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, HELD_NAMES_LEVEL,
+    MAJORITY_LEVEL, MIRROR_LEVEL, PINS_LEVEL, POINTS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, RUNS_LEVEL,
     SHARE_GROUPS_LEVEL, STAGES_LEVEL, TIERING_LEVEL, TRANSACTIONS_LEVEL, UPKEEP_LEVEL,
 };
 
@@ -28,6 +28,10 @@ const CAPABILITIES: &[(u16, &str)] = &[
     (
         UPKEEP_LEVEL,
         "automatic voters and balancing, and waits in share groups",
+    ),
+    (
+        HELD_NAMES_LEVEL,
+        "safe reuse of topic names, and restores of very wide topics",
     ),
 ];
 

@@ -9,6 +9,7 @@ use bytestring::ByteString;
 use clap::{Subcommand, ValueEnum};
 use millrace_broker::config::{registry::find_broker_setting, units};
 use millrace_client::requests::{ClientError, Cluster, Connection};
+use millrace_cluster::metadata::NodeState;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -387,7 +388,14 @@ fn alter(
         resources: vec![resource],
         ..Default::default()
     };
-    let answer = connection(cluster, kind, name)?.call(1, &request)?;
+    // Only a broker that is down can be declared stopped, so another one takes that request.
+    let is_stopped = |(setting, ..): &(String, _, _)| NodeState::of_setting(setting) == Some(NodeState::Stopped);
+    let connection = if changes.iter().all(is_stopped) {
+        cluster.any()
+    } else {
+        connection(cluster, kind, name)?
+    };
+    let answer = connection.call(1, &request)?;
     for resource in &answer.responses {
         check(kind, name, resource.error_code, resource.error_message.as_ref())?;
     }

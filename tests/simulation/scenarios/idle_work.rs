@@ -83,8 +83,10 @@ fn the_links_of_quiet_partitions_send_nothing_and_close_with_their_topic() {
     let with_links = frames_in_5_s(scene);
     assert!(scene.cluster.network.connections() >= 2 * NODES * (NODES - 1));
     scene.stage.apply(0, topics::delete(TOPIC)).expect("there is a quorum");
-    scene.until("only the quorum's links are open", |world| {
-        world.cluster.network.connections() <= NODES * (NODES - 1)
+    // The quorum's leader calls the other nodes to confirm the deletion, and streams of calls stay open.
+    let streams_of_calls = NODES - 1;
+    scene.until("only the quorum's links and those streams are open", |world| {
+        world.cluster.network.connections() == NODES * (NODES - 1) + streams_of_calls
     });
     let without = frames_in_5_s(scene);
     // Heartbeats would be 30 frames.

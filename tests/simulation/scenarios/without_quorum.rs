@@ -1,12 +1,21 @@
 //! Partitions and groups on nodes that do not vote, while the quorum is away.
 
 use millrace_broker::shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use millrace_cluster::{
+    controller::{held_names, topics},
+    metadata::NodeId,
+};
 use millrace_engine::{
     Offset,
     kafka_batch::{self, NewRecord},
 };
-use millrace_net::kafka::errors::ResponseError::{
-    self, CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower,
+use millrace_net::kafka::{
+    errors::ResponseError::{self, CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower, PolicyViolation},
+    messages::{
+        CreateTopicsRequest, IncrementalAlterConfigsRequest,
+        create_topics::CreatableTopic,
+        incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
+    },
 };
 use uuid::Uuid;
 
@@ -20,7 +29,7 @@ use crate::{
     cluster::NODES,
     node::{GROUP_SESSION_MS, SESSION_MS, TOPIC_NAME, key},
     plan::Plan,
-    requests::{self, OFFSET_COMMIT, PRODUCE},
+    requests::{self, OFFSET_COMMIT, OFFSET_FETCH, PRODUCE},
 };
 
 const LEADER: usize = 3;
@@ -163,4 +172,145 @@ fn a_commit_waits_for_the_quorum_unless_all_replicas_of_its_partitions_confirm_t
     recover(scene);
     assert!(torn.end(scene, true).is_err());
     assert_eq!(settled(scene, key(0)), ["whole"]);
+}
+
+fn cut_off(scene: &Scene, nodes: &[usize]) {
+    for node in nodes {
+        let others = (0..6).filter(|other| !nodes.contains(other));
+        others.for_each(|other| scene.cluster.network.cut_for(*node, other, 3_600_000));
+    }
+}
+
+/// A topic that only the voters have.
+const NEAR: &str = "near";
+const NEAR_ID: Uuid = Uuid::from_u128(21);
+
+fn with_near_topic(seed: u64) -> Scene {
+    let mut scene = six_nodes(seed);
+    let near = topic_on(first_partition(NEAR_ID), NEAR, &[0, 1, 2], &[]);
+    scene.stage.apply(0, near).expect("there is a quorum");
+    scene
+}
+
+fn delete(scene: &mut Scene, topic: Uuid) {
+    scene.stage.apply(0, topics::delete(topic)).expect("there is a quorum");
+}
+
+/// Asks node 0 for a topic. The error is the message of a refusal.
+fn create(scene: &mut Scene, name: &'static str) -> Result<(), String> {
+    let topics = vec![CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    }];
+    let request = CreateTopicsRequest {
+        topics,
+        ..Default::default()
+    };
+    let result = scene.request(0, 5, request).topics.remove(0);
+    requests::result(result.error_code).map_err(|error| {
+        assert_eq!(error, PolicyViolation, "{result:?}");
+        result.error_message.expect("a message").to_string()
+    })
+}
+
+fn declare_stopped(scene: &mut Scene, node: usize) -> Result<(), ResponseError> {
+    let configs = vec![AlterableConfig {
+        name: "broker.stopped".into(),
+        value: Some("true".into()),
+        ..Default::default()
+    }];
+    let resources = vec![AlterConfigsResource {
+        resource_type: 4,
+        resource_name: node.to_string().into(),
+        configs,
+    }];
+    let request = IncrementalAlterConfigsRequest {
+        resources,
+        ..Default::default()
+    };
+    requests::result(scene.request(0, 1, request).responses[0].error_code)
+}
+
+#[test]
+fn a_name_is_not_reused_while_nodes_that_are_cut_off_serve_its_deleted_topic_or_offsets() {
+    // Without a pause the nodes still have their leases, and are not fenced.
+    for (seed, pause_ms) in [(1, 0), (2, 0), (3, 4 * SESSION_MS)] {
+        let scene = &mut with_near_topic(seed);
+        let commit = requests::commit("g", &[(first_partition(NEAR_ID), 100, String::new())]);
+        poll(scene, "the offset is committed", |scene| {
+            let response = scene.request(LEADER, OFFSET_COMMIT, commit.clone());
+            requests::is_committed(&response, first_partition(NEAR_ID))
+        });
+        cut_off(scene, &[3, 4, 5]);
+        scene.wait(pause_ms);
+        delete(scene, key(0).topic);
+        delete(scene, NEAR_ID);
+        assert_eq!(scene.cluster.image().is_active(NodeId(3)), pause_ms == 0);
+        for name in [TOPIC_NAME, NEAR] {
+            let refusal = create(scene, name).expect_err("the old topic is still served");
+            assert!(refusal.contains("fenced brokers may still serve"), "{refusal}");
+        }
+        assert_eq!(create(scene, "unrelated"), Ok(()));
+        let committed = |scene: &mut Scene, node| {
+            let response = scene.request(node, OFFSET_FETCH, requests::fetch_offsets("g", &[NEAR], 0));
+            let found = requests::offset_of(&response, NEAR).filter(|_| response.error_code == 0);
+            found.map(|found| found.committed_offset)
+        };
+        poll(scene, "the old leader serves", |scene| {
+            produce_to_leader_only(scene).is_ok()
+        });
+        assert_eq!(committed(scene, LEADER), Some(100));
+
+        recover(scene);
+        assert_eq!([TOPIC_NAME, NEAR].map(|name| create(scene, name)), [Ok(()), Ok(())]);
+        assert!((LEADER..6).all(|node| committed(scene, node) != Some(100)));
+    }
+}
+
+#[test]
+fn a_name_is_reused_at_once_in_a_healthy_cluster_and_after_the_lease_of_a_single_silent_node() {
+    let scene = &mut with_near_topic(1);
+    let began = scene.now;
+    assert_eq!(create(scene, "unrelated"), Ok(()));
+    let usual_ms = scene.now - began;
+    delete(scene, NEAR_ID);
+    let began = scene.now;
+    assert_eq!(create(scene, NEAR), Ok(()));
+    // A call to each broker, and one more change of the metadata.
+    assert!(
+        scene.now - began <= 3 * usual_ms,
+        "{} ms, and usually {usual_ms}",
+        scene.now - began
+    );
+
+    cut_off(scene, &[LEADER]);
+    delete(scene, key(0).topic);
+    assert_eq!(create(scene, TOPIC_NAME), Ok(()));
+    assert_eq!(produce_to_leader_only(scene), Err(NotLeaderOrFollower));
+}
+
+#[test]
+fn dead_nodes_hold_a_name_until_they_are_declared_stopped_and_nodes_that_stop_in_order_hold_none() {
+    let scene = &mut with_near_topic(1);
+    delete(scene, NEAR_ID);
+    scene.until("the name is free", |world| {
+        !held_names::is_any_held(&world.cluster.image())
+    });
+    assert!(declare_stopped(scene, LEADER).is_err());
+    (LEADER..6).for_each(|node| scene.kill(node));
+    delete(scene, key(0).topic);
+    assert!(create(scene, TOPIC_NAME).is_err());
+    assert_eq!(create(scene, NEAR), Ok(()), "they knew of that deletion");
+    (LEADER..6).for_each(|node| assert_eq!(declare_stopped(scene, node), Ok(())));
+    assert_eq!(create(scene, TOPIC_NAME), Ok(()));
+
+    let scene = &mut six_nodes(2);
+    (LEADER..6).for_each(|node| scene.terminate(node));
+    scene.until("all three have stopped", |world| {
+        world.cluster.image().active().count() == NODES
+    });
+    delete(scene, key(0).topic);
+    assert_eq!(create(scene, TOPIC_NAME), Ok(()));
 }

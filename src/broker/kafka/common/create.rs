@@ -3,8 +3,11 @@
 use std::{rc::Rc, sync::Arc};
 
 use millrace_cluster::{
-    controller::topics::{self, Defaults, NewTopic},
-    metadata::Image,
+    controller::{
+        held_names::is_held,
+        topics::{self, Defaults, NewTopic},
+    },
+    metadata::{Image, MetadataRecord},
 };
 use millrace_engine::host::Host;
 use millrace_net::kafka::errors::ResponseError;
@@ -19,9 +22,10 @@ use crate::{
     kafka::{errors::Failure, service::Service},
     node::{
         controller::{create_internal, propose_each},
+        held_names,
         services::NodePlatform,
     },
-    shard::topics::InternalTopic,
+    shard::{context::Shared, topics::InternalTopic},
 };
 
 /// Name of this module in the log and in `logging.level`.
@@ -31,21 +35,72 @@ const LOG_TARGET: &str = "millrace::kafka::create";
 pub type Created = Result<Uuid, Failure>;
 
 /// Creates topics, in as few changes of the metadata as possible. With `validate_only` nothing is
-/// changed.
+/// changed. A topic with a deleted topic's name waits until the brokers have confirmed that deletion.
 pub async fn topics(service: &Rc<Service<impl NodePlatform>>, new: Vec<NewTopic>, validate_only: bool) -> Vec<Created> {
     let mut repeats = Repeats::among(new.iter().map(|t| t.name.clone()));
-    let with_id = |topic: NewTopic| (repeats.next(&topic.name), topic, service.context.host.random_id());
+    let with_id = |topic: NewTopic| Creation {
+        times: repeats.next(&topic.name),
+        topic,
+        id: service.context.host.random_id(),
+    };
     let new = new.into_iter().map(with_id).collect();
     let shared = Arc::clone(&service.context.shared);
-    let create = move |defaults: &Defaults, image: &Image, (times, topic, id): &(Named, NewTopic, Uuid)| {
-        if *times != Named::Once {
+    let unless_held = move |defaults: &Defaults, image: &Image, creation: &Creation| {
+        if is_held(image, &creation.topic.name) {
+            return Ok((Vec::new(), Attempt::Held(creation.clone())));
+        }
+        Ok((
+            creation.records(&shared, defaults, image)?,
+            Attempt::Created(creation.id),
+        ))
+    };
+    let attempts = propose_each(&service.node, new, validate_only, unless_held).await;
+    let held = Vec::from_iter(attempts.iter().filter_map(|attempt| match attempt {
+        Ok(Attempt::Held(creation)) => Some(creation.clone()),
+        Ok(Attempt::Created(_)) | Err(_) => None,
+    }));
+    let mut later = Vec::new().into_iter();
+    if !held.is_empty() {
+        held_names::release(&service.node).await;
+        let shared = Arc::clone(&service.context.shared);
+        let create = move |defaults: &Defaults, image: &Image, creation: &Creation| {
+            Ok((creation.records(&shared, defaults, image)?, creation.id))
+        };
+        later = propose_each(&service.node, held, validate_only, create)
+            .await
+            .into_iter();
+    }
+    let result = |attempt: Result<Attempt, Failure>| match attempt? {
+        Attempt::Created(id) => Ok(id),
+        Attempt::Held(_) => later.next().expect("each item has a result"),
+    };
+    attempts.into_iter().map(result).collect()
+}
+
+/// One topic of a request.
+#[derive(Clone)]
+struct Creation {
+    times: Named,
+    topic: NewTopic,
+    id: Uuid,
+}
+
+/// The outcome of the first attempt at a topic.
+enum Attempt {
+    Created(Uuid),
+    /// A deleted topic holds the name.
+    Held(Creation),
+}
+
+impl Creation {
+    fn records(&self, shared: &Shared, defaults: &Defaults, image: &Image) -> Result<Vec<MetadataRecord>, Failure> {
+        if self.times != Named::Once {
             return Err(Failure::new(ResponseError::InvalidRequest, "Duplicate topic name."));
         }
-        let records = topics::create(image, defaults, &Alterable, topic, *id)?;
-        check_topic(&shared, image, &topic.name, &records)?;
-        Ok((records, *id))
-    };
-    propose_each(&service.node, new, validate_only, create).await
+        let records = topics::create(image, defaults, &Alterable, &self.topic, self.id)?;
+        check_topic(shared, image, &self.topic.name, &records)?;
+        Ok(records)
+    }
 }
 
 /// Creates a coordinator's topic unless it exists.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, rc::Rc};
 
 use millrace_cluster::{
-    controller::topics,
+    controller::{held_names::release_one, topics},
     metadata::{MIRROR_LEVEL, STAGES_LEVEL, rows},
 };
 use millrace_engine::host::Host;
@@ -27,7 +27,7 @@ use crate::{
         records::verify,
         shared::state::Mirrors,
     },
-    node::{controller::CaughtUp, services::NodePlatform},
+    node::{controller::CaughtUp, held_names, services::NodePlatform},
 };
 
 impl<P: NodePlatform> Mirrors<P> {
@@ -183,12 +183,15 @@ async fn resync<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, topic: &s
     let mut survey = Survey::take(&source, (name, Some(&link.cluster_id)), &selection, &[]).await?;
     MirrorError::all(&survey.errors)?;
     survey.keep(context, &link);
+    // One change replaces the copy, so that it keeps its own settings. The brokers can only confirm beforehand.
+    held_names::confirm(&mirrors.node).await.map_err(MirrorError::not_yet)?;
     let (mirror, new) = (name.to_owned(), (context.host.random_id(), context.monotonic_ms()));
     let replaced = mirrors.change_each(name, &link, survey.topics, move |defaults, image, original| {
         if image.topic_by_id(&old).is_none() {
             return Ok(Vec::new());
         }
-        let deletion = topics::delete(old);
+        let mut deletion = topics::delete(old);
+        deletion.extend(release_one(&image.apply(&deletion), &original.name));
         let creation = original
             .with_own_settings(image)
             .create((defaults, &image.apply(&deletion)), &mirror, new)?;

@@ -32,7 +32,7 @@ use crate::{
             state::Mirrors,
         },
     },
-    node::{controller, producer_ids, services::NodePlatform},
+    node::{controller, held_names, producer_ids, services::NodePlatform},
 };
 
 fn check_spec(spec: &Spec) -> Result<(), MirrorError> {
@@ -261,6 +261,7 @@ pub(super) fn check_other_cluster(image: &Image, cluster_id: &str) -> Result<(),
 
 /// Why copies of these topics could not be created.
 async fn try_topics<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, topics: Vec<Original>) -> Vec<MirrorError> {
+    held_names::release_for(&mirrors.node, topics.iter().map(|topic| &topic.name)).await;
     let topics = topics
         .into_iter()
         .map(|topic| (topic, mirrors.context.host.random_id()))

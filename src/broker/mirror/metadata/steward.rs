@@ -35,7 +35,7 @@ use crate::{
             state::{Mirror, Mirrors},
         },
     },
-    node::services::NodePlatform,
+    node::{held_names, services::NodePlatform},
 };
 
 /// The name by which `logging.level` filters the lines of this module.
@@ -356,6 +356,7 @@ pub(in crate::mirror) async fn follow<P: NodePlatform>(
             .retain(|topic| context.view().image.topic(&topic.name).is_some());
     }
     survey.keep(context, link);
+    held_names::release_for(&mirrors.node, survey.topics.iter().map(|topic| &topic.name)).await;
     let topics = (survey.topics.into_iter().map(|topic| (topic, context.host.random_id()))).collect();
     let (mirror, now_ms) = (name.to_owned(), context.monotonic_ms());
     let changed = mirrors.change_each(

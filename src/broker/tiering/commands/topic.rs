@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     config::{self, Alterable, units::exact_time_text},
-    node::{Node, controller, services::NodePlatform},
+    node::{Node, controller, held_names, services::NodePlatform},
     shard::topics::is_internal,
     tiering::{
         Tiering, check, deletion,
@@ -335,6 +335,7 @@ async fn propose<P: NodePlatform>(
     wanted: Wanted,
     is_dry_run: bool,
 ) -> Result<(), RestoreError> {
+    held_names::release_for(&tiering.node, [&wanted.new_name]).await;
     let decide = move |node: &Node<P>, here: &Image| {
         // A repeated request finds the topic of the first.
         if origin(here, &wanted.name, &wanted.new_name)?.is_some() {

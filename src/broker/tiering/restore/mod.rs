@@ -40,7 +40,7 @@ use super::{
     backup::{self, access_of},
     points::format,
 };
-use crate::node::{controller, services::NodePlatform};
+use crate::node::{controller, held_names, services::NodePlatform};
 
 /// Runs a step. `may_alter` says whether these ACLs would allow the sender to alter the cluster.
 pub(crate) async fn run<P: NodePlatform>(
@@ -107,7 +107,9 @@ async fn metadata<P: NodePlatform>(
     (is_dry_run, is_without_authorizer): (bool, bool),
     may_alter: &dyn Fn(&Acls) -> bool,
 ) -> Result<Report, RestoreError> {
-    let (node, here) = (&tiering.node, tiering.context.view().image.clone());
+    let node = &tiering.node;
+    held_names::release(node).await;
+    let here = tiering.context.view().image.clone();
     let begun = progress::origin(&here);
     let mut source = match &begun {
         Some(origin) => {

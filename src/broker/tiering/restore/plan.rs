@@ -11,11 +11,11 @@ use millrace_cluster::{
     controller::{
         access,
         configs::{self, Operation},
-        placement, reassign, size,
+        held_names, placement, reassign, size,
         topics::Defaults,
     },
     metadata::{
-        ConfigResource, Image, MetadataRecord, PartitionImage, TopicImage, UPKEEP_LEVEL,
+        ConfigResource, Image, MetadataRecord, NodeState, PartitionImage, TopicImage, UPKEEP_LEVEL,
         points::Tail,
         restore::{Access, Extent},
         rows,
@@ -217,7 +217,8 @@ pub(super) fn origin(
         .into_iter()
         .chain(throttled.map(|topic| &*topic.name));
     let nodes = old.brokers().map(|broker| broker.registration.node);
-    let configured = nodes.filter(|node| old.configs(&ConfigResource::Broker(Some(*node))).next().is_some());
+    let is_setting = |(name, _): (&str, &str)| name != NodeState::Stopped.setting();
+    let configured = nodes.filter(|node| old.configs(&ConfigResource::Broker(Some(*node))).any(is_setting));
     let lists = [
         (
             "These topics have no records in the store, and begin empty",
@@ -364,14 +365,17 @@ pub(super) fn begin(here: &Image, old: &Image, origin: &Origin) -> Result<Vec<Me
     Ok(records)
 }
 
-/// Tries out the steps before the topics, so that a setting or an ACL that this cluster refuses stops a restore before
-/// its first change.
+/// Tries out the steps before the topics, so that a setting, an ACL or a topic that this cluster refuses stops a restore
+/// before its first change.
 pub(super) fn rehearse(defaults: &Defaults, here: &Image, old: &Chosen, origin: &Origin) -> Result<(), RestoreError> {
     let mut image = here.apply(&begin(here, &old.newest, origin)?);
     for step in Step::before_topics(&old.newest) {
         let records = step.records(defaults, &image, old)?;
         size::check(&records)?;
         image.extend(&records);
+    }
+    for topic in topics(&old.image).filter(|topic| !progress::has_topic(here, &topic.name)) {
+        held_names::check(here, &topic.name)?;
     }
     Ok(())
 }
@@ -523,6 +527,7 @@ fn partitions(
         return Err(RestoreError::not_yet("no broker takes replicas"));
     }
     if range.start == 0 {
+        held_names::check(here, &topic.name)?;
         let name = topic.name.clone();
         records.push(MetadataRecord::Topic { id, name });
     }
@@ -552,7 +557,7 @@ mod tests {
     use millrace_cluster::{
         access::acl::PatternType,
         controller::placement::Place,
-        metadata::{Member, NodeId, TIERING_LEVEL},
+        metadata::{HELD_NAMES_LEVEL, Member, NodeId, Registration, TIERING_LEVEL},
     };
     use millrace_engine::{Offset, PartitionKey};
     use uuid::Uuid;
@@ -618,18 +623,27 @@ mod tests {
         )
     }
 
-    fn take(here: &Image, old: &Image, steps: &[Step]) -> Result<Image, RestoreError> {
+    fn one_broker() -> Defaults {
         let broker = Place {
             node: NodeId(1),
             rack: None,
             active: true,
         };
-        let defaults = Defaults {
+        Defaults {
             brokers: vec![broker],
             draining: Vec::new(),
             partitions: 1,
             replication_factor: 1,
-        };
+        }
+    }
+
+    fn rehearse_on(here: &Image, old: &Image) -> Result<(), RestoreError> {
+        let old = Chosen::all_of(old);
+        rehearse(&one_broker(), here, &old, &origin((&old, 0), (here, 1), 0, Vec::new()))
+    }
+
+    fn take(here: &Image, old: &Image, steps: &[Step]) -> Result<Image, RestoreError> {
+        let defaults = one_broker();
         (steps.iter()).try_fold(here.clone(), |here, step| {
             let records = step.records(&defaults, &here, &Chosen::all_of(old))?;
             size::check(&records)?;
@@ -743,6 +757,38 @@ mod tests {
             notes[0].contains("topics: orders") && notes[1].contains("User:ann"),
             "{notes:?}"
         );
+    }
+
+    #[test]
+    fn a_name_that_is_held_stops_a_restore_before_its_first_change_and_before_its_topic() {
+        let broker = |node| {
+            MetadataRecord::Broker(Registration {
+                node: NodeId(node),
+                incarnation: [0; 16],
+                directory: [0; 16],
+                clients: Vec::new(),
+                peers: Vec::new(),
+                rack: None,
+                min_insync: 1,
+                start: 1,
+                levels: (1, HELD_NAMES_LEVEL),
+            })
+        };
+        let deletion = [
+            MetadataRecord::FeatureLevel {
+                level: HELD_NAMES_LEVEL,
+            },
+            broker(1),
+            broker(2),
+            topic([8; 16]),
+            MetadataRecord::RemoveTopic { id: [8; 16] },
+        ];
+        let old = old();
+        let rehearsed = rehearse_on(&cluster("new").apply(&deletion), &old);
+        let taken = take(&begun(&old).apply(&deletion), &old, &Step::of_topics(&old));
+        for refusal in [rehearsed.err(), taken.err()] {
+            assert!(refusal.is_some_and(|error| error.to_string().contains("'orders' has just been deleted")));
+        }
     }
 
     #[test]
