@@ -158,7 +158,8 @@ kinds! {
     pub ORIGIN: <(), (), Origin> = "tiering/store", "origin";
     /// Present from the first step of a restore to its last.
     pub RESTORING: <(), (), True> = "tiering/store", "restoring";
-    /// A topic as it was restored, by its name. It may have been deleted since. A wide topic goes on in `NAME/FIRST`.
+    /// A topic as it was restored, by its name. It may have been deleted since. From feature level 20 on, a wide topic
+    /// goes on in `NAME/FIRST`.
     pub RESTORED: <(), String, Topic> = "tiering/restored", "";
     /// A restore point. This kind and the next ones are written from feature level 16 on.
     pub POINT: <(), PointId, StoredPoint> = "tiering/points", "";

@@ -5,6 +5,7 @@
 //! `MILLRACE_TEST_WRITE_GOLDEN=1` writes the files that are missing.
 
 mod call_errors;
+mod clocks;
 mod facts;
 mod frames;
 mod groups;

@@ -2,7 +2,7 @@
 
 use millrace_cluster::{
     controller::ControllerError,
-    metadata::{NodeId, POINTS_LEVEL, TIERING_LEVEL},
+    metadata::{HELD_NAMES_LEVEL, NodeId, POINTS_LEVEL, TIERING_LEVEL},
 };
 use thiserror::Error;
 
@@ -80,6 +80,15 @@ pub(crate) enum RestoreError {
          `millrace cluster upgrade`"
     )]
     NoPointsAtLevel { level: u16 },
+    #[error(
+        "topic {topic} has {partitions} partitions, so its restore needs feature level {HELD_NAMES_LEVEL}, and the \
+         cluster has {level}: upgrade all brokers, and run `millrace cluster upgrade`"
+    )]
+    TooWideAtLevel {
+        topic: String,
+        partitions: usize,
+        level: u16,
+    },
     #[error("the backup of cluster {cluster} has no restore point: restore it without --at")]
     NoPoint { cluster: String },
     #[error("the oldest restore point is from {}: choose a later time", exact_time_text(*oldest_ms))]

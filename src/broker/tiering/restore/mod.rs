@@ -8,7 +8,7 @@
 //! Invariants:
 //! - The metadata has all [`progress`], so every step can be repeated on any node.
 //! - A step only adds what is missing here. Once the restore is complete, it adds nothing.
-//! - A setting or an ACL that this cluster refuses stops the restore before its first change, and a dry run too.
+//! - A setting, ACL or topic that this cluster refuses stops the restore before its first change, and a dry run too.
 //! - No topic exists before the ACLs do, and no partition before its catalog and its topic's settings.
 //! - What an authorizer has protected is not restored without one, unless the caller says so.
 //! - Nothing of another cluster is written or deleted before a take-over.

@@ -15,7 +15,7 @@ use millrace_cluster::{
         topics::Defaults,
     },
     metadata::{
-        ConfigResource, Image, MetadataRecord, NodeState, PartitionImage, TopicImage, UPKEEP_LEVEL,
+        ConfigResource, HELD_NAMES_LEVEL, Image, MetadataRecord, NodeState, PartitionImage, TopicImage, UPKEEP_LEVEL,
         points::Tail,
         restore::{Access, Extent},
         rows,
@@ -365,7 +365,7 @@ pub(super) fn begin(here: &Image, old: &Image, origin: &Origin) -> Result<Vec<Me
     Ok(records)
 }
 
-/// Tries out the steps before the topics, so that a setting, an ACL or a topic that this cluster refuses stops a restore
+/// Tries out the steps before the topics, so that a setting, ACL or topic that this cluster refuses stops a restore
 /// before its first change.
 pub(super) fn rehearse(defaults: &Defaults, here: &Image, old: &Chosen, origin: &Origin) -> Result<(), RestoreError> {
     let mut image = here.apply(&begin(here, &old.newest, origin)?);
@@ -376,8 +376,32 @@ pub(super) fn rehearse(defaults: &Defaults, here: &Image, old: &Chosen, origin: 
     }
     for topic in topics(&old.image).filter(|topic| !progress::has_topic(here, &topic.name)) {
         held_names::check(here, &topic.name)?;
+        check_width(defaults, here, old, topic)?;
     }
     Ok(())
+}
+
+/// Older builds would take a further row of an outcome for another topic. So below their level, the whole outcome must
+/// fit into the change with the topic's last partitions.
+fn check_width(defaults: &Defaults, here: &Image, old: &Chosen, topic: &TopicImage) -> Result<(), RestoreError> {
+    let count = topic.partitions.len();
+    if here.feature_level >= HELD_NAMES_LEVEL || count <= PARTITIONS_PER_ROW {
+        return Ok(());
+    }
+    let last_step = (count - 1) / PARTITIONS_AT_ONCE * PARTITIONS_AT_ONCE..count;
+    if size::Room::default().take(&partitions(defaults, (here, old), topic, last_step)?) {
+        return Ok(());
+    }
+    Err(RestoreError::TooWideAtLevel {
+        topic: topic.name.clone(),
+        partitions: count,
+        level: here.feature_level,
+    })
+}
+
+/// The first partition of each further row of a topic's outcome.
+fn further_rows(topic: &TopicImage) -> impl Iterator<Item = usize> {
+    (PARTITIONS_PER_ROW..topic.partitions.len()).step_by(PARTITIONS_PER_ROW)
 }
 
 /// A part of the backup that is committed as a whole, unless this cluster has it.
@@ -436,8 +460,7 @@ impl Step {
             let origin = rows::TOPIC_ORIGIN.of(topic.id);
             steps.extend((old.row(&origin)).map(|known| Self::Before(Arc::clone(topic), 0, origin.set(known))));
             let count = topic.partitions.len();
-            let further_rows = (PARTITIONS_PER_ROW..count).step_by(PARTITIONS_PER_ROW);
-            steps.extend(further_rows.map(|first| Self::Outcome(Arc::clone(topic), first)));
+            steps.extend(further_rows(topic).map(|first| Self::Outcome(Arc::clone(topic), first)));
             for first in (0..count).step_by(PARTITIONS_AT_ONCE) {
                 let range = first..count.min(first + PARTITIONS_AT_ONCE);
                 steps.push(Self::Partitions(Arc::clone(topic), range));
@@ -485,7 +508,9 @@ impl Step {
             Self::Before(topic, index, record) if next_partition(here, topic)?.is_some_and(|next| next <= *index) => {
                 vec![record.clone()]
             }
-            Self::Outcome(topic, first) if next_partition(here, topic)?.is_some() => {
+            Self::Outcome(topic, first)
+                if here.feature_level >= HELD_NAMES_LEVEL && next_partition(here, topic)?.is_some() =>
+            {
                 let part = outcome_of(
                     chosen,
                     topic,
@@ -546,7 +571,10 @@ fn partitions(
         });
     }
     if range.end == topic.partitions.len() {
-        let outcome = outcome_of(old, topic, brokers.len(), 0..PARTITIONS_PER_ROW);
+        // The rows decide, because the feature level may have risen since their steps.
+        let is_split = further_rows(topic).all(|first| progress::has_further_row(here, &topic.name, first));
+        let end = if is_split { PARTITIONS_PER_ROW } else { range.end };
+        let outcome = outcome_of(old, topic, brokers.len(), 0..end);
         records.push(rows::RESTORED.at(&topic.name).set(outcome));
     }
     Ok(records)
@@ -557,7 +585,7 @@ mod tests {
     use millrace_cluster::{
         access::acl::PatternType,
         controller::placement::Place,
-        metadata::{HELD_NAMES_LEVEL, Member, NodeId, Registration, TIERING_LEVEL},
+        metadata::{Member, NodeId, Registration, TIERING_LEVEL},
     };
     use millrace_engine::{Offset, PartitionKey};
     use uuid::Uuid;
@@ -695,24 +723,52 @@ mod tests {
         );
     }
 
-    #[test]
-    fn a_topic_whose_outcome_exceeds_one_change_is_restored_and_reported_whole() {
-        const WIDE: u32 = 110_000;
+    fn wide(partitions: u32) -> Image {
         let mut records = vec![topic(ID)];
-        records.extend((0..WIDE).map(|partition| MetadataRecord::Partition {
+        records.extend((0..partitions).map(|partition| MetadataRecord::Partition {
             topic: ID,
             partition,
             state: PartitionImage::new(vec![NodeId(5)]),
         }));
-        for partition in (0..WIDE).step_by(9_999) {
+        for partition in (0..partitions).step_by(9_999) {
             let mut catalog = Catalog::default().emptied(Role::Tier);
             catalog.end = Offset(partition.into());
             records.push(catalog.record(&key(partition)));
         }
-        let old = cluster("old").apply(&records);
+        cluster("old").apply(&records)
+    }
+
+    fn at_level(image: &Image, level: u16) -> Image {
+        image.apply(&[MetadataRecord::FeatureLevel { level }])
+    }
+
+    #[test]
+    fn below_level_20_an_outcome_takes_one_row_or_stops_the_restore_before_its_first_change() {
+        let here = at_level(&cluster("new"), HELD_NAMES_LEVEL - 1);
+        let refusal = rehearse_on(&here, &wide(110_000)).expect_err("one change cannot take the outcome");
+        assert!(refusal.to_string().contains("needs feature level 20"), "{refusal}");
+
+        let old = wide(PARTITIONS_PER_ROW as u32 + 1);
+        assert_eq!(rehearse_on(&here, &old), Ok(()));
         let steps = Step::of_topics(&old);
         let (last, others) = steps.split_last().expect("there are steps");
-        let part = take(&begun(&cluster("old")), &old, others).expect("each step fits a change");
+        let part = take(&at_level(&begun(&old), here.feature_level), &old, others).expect("each step fits a change");
+        for level in [here.feature_level, HELD_NAMES_LEVEL] {
+            let whole = take(&at_level(&part, level), &old, std::slice::from_ref(last)).expect("it fits a change");
+            assert_eq!(whole.row_keys(&rows::RESTORED), ["orders"]);
+            assert_eq!(progress::topics(&whole)[0].partitions.len(), PARTITIONS_PER_ROW + 1);
+        }
+    }
+
+    #[test]
+    fn a_topic_whose_outcome_exceeds_one_change_is_restored_and_reported_whole() {
+        const WIDE: u32 = 110_000;
+        let old = wide(WIDE);
+        assert_eq!(rehearse_on(&at_level(&cluster("new"), HELD_NAMES_LEVEL), &old), Ok(()));
+        let steps = Step::of_topics(&old);
+        let (last, others) = steps.split_last().expect("there are steps");
+        let here = at_level(&begun(&cluster("old")), HELD_NAMES_LEVEL);
+        let part = take(&here, &old, others).expect("each step fits a change");
         assert!(progress::topics(&part).is_empty());
         let whole = take(&part, &old, std::slice::from_ref(last)).expect("the last step fits a change");
         assert_eq!(whole.partitions().count(), WIDE as usize);

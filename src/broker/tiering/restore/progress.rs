@@ -38,7 +38,11 @@ fn further_key(name: &str, first: usize) -> String {
     format!("{name}/{first}")
 }
 
-/// The record of such a row. It counts once the topic has the row of its own name.
+pub(super) fn has_further_row(image: &Image, name: &str, first: usize) -> bool {
+    image.has_row(&rows::RESTORED.at(further_key(name, first)))
+}
+
+/// The record of such a row, from feature level 20 on. It counts once the topic has the row of its own name.
 pub(super) fn further_row(part: &Topic, first: usize) -> MetadataRecord {
     rows::RESTORED.at(further_key(&part.name, first)).set(part)
 }
@@ -76,8 +80,7 @@ mod tests {
     /// Lines of `RESOURCE NAME VALUE`, as feature level 12 stores them.
     const GOLDEN: &str = include_str!("../golden/restore_12.txt");
 
-    #[test]
-    fn the_entries_of_level_12_are_read() {
+    fn records(golden: &str) -> Vec<MetadataRecord> {
         let record = |line: &str| {
             let [resource, name, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
                 panic!("{line}");
@@ -88,7 +91,25 @@ mod tests {
                 value: Some(value.into()),
             }
         };
-        let records: Vec<_> = GOLDEN.lines().map(record).collect();
+        golden.lines().map(record).collect()
+    }
+
+    #[test]
+    fn the_further_rows_of_level_20_are_read_and_written() {
+        let records = records(include_str!("../golden/restored_20.txt"));
+        let image = Image::default().apply(&records);
+        let [topic] = &topics(&image)[..] else {
+            panic!("the rows are of one topic");
+        };
+        let ends = Vec::from_iter(topic.partitions.iter().map(|partition| partition.end_offset));
+        assert_eq!(ends, [5, 0, 7, 1]);
+        let part = image.row(&rows::RESTORED.at("orders/2")).expect("it is stored");
+        assert_eq!(further_row(&part, 2), records[1]);
+    }
+
+    #[test]
+    fn the_entries_of_level_12_are_read() {
+        let records = records(GOLDEN);
         let report = report(&Image::default().apply(&records)).expect("a restore has begun");
         assert_eq!(report.state, State::Restoring);
         assert_eq!(
