@@ -190,7 +190,24 @@ impl Cluster {
         Some(self.image.borrow().partition(&key.topic, key.partition)?.leader?.0 as usize)
     }
 
-    /// That leader's replica, if it accepts clients.
+    /// The nodes with a replica of a partition by the latest metadata.
+    pub(crate) fn replicas_of(&self, key: PartitionKey) -> Vec<usize> {
+        let image = self.image.borrow();
+        let replicas = image.partition(&key.topic, key.partition).into_iter();
+        (replicas
+            .flat_map(|partition| &partition.replicas)
+            .map(|node| node.0 as usize))
+        .collect()
+    }
+
+    /// Cuts these nodes off from all others. They still reach each other, and clients reach them.
+    pub(crate) fn cut_off(&self, apart: &[usize], ms: i64) {
+        for other in self.nodes().filter(|node| !apart.contains(node)) {
+            apart.iter().for_each(|node| self.network.cut_for(*node, other, ms));
+        }
+    }
+
+    /// The leader's replica, if it accepts clients.
     pub(crate) fn leader(&self, key: PartitionKey) -> Option<Member> {
         self.replica(self.leader_of(key)?, key)
     }
@@ -198,7 +215,7 @@ impl Cluster {
     /// The first serving node that takes itself for the quorum's leader.
     pub(crate) fn quorum_leader(&self) -> usize {
         let leads = |node: &usize| (self.serving(*node)).is_some_and(|n| n.coordinator().controller.quorum.is_leader());
-        (0..NODES).find(leads).expect("the quorum has a leader")
+        self.nodes().find(leads).expect("the quorum has a leader")
     }
 
     /// The problem that a partition's leader reports with its objects.

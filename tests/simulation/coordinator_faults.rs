@@ -9,6 +9,7 @@ use crate::{
     cluster::{Member, NODES},
     node::{self, MIN_INSYNC},
     stage::Stage,
+    workload::Workload,
 };
 
 pub(crate) const OFFSETS: Uuid = Uuid::from_u128(9);
@@ -38,6 +39,24 @@ pub(crate) async fn snapshot(member: Member) {
     member.share_coordinator.snapshot().await;
 }
 
+/// Runs a workload for `ms` under all faults, and heals the stage.
+pub(crate) fn strike(stage: &mut Stage, ms: i64, workload: &mut impl Workload) -> Result<(), String> {
+    stage.heal()?;
+    stage.wire.cluster.call_faults.is_on.set(true);
+    for _ in 0..ms {
+        // At the full rate groups would rarely get through a rebalance.
+        if stage.wire.one_in(2) {
+            stage.world.inject_fault();
+        }
+        stage.repeat_messages();
+        workload.inject_fault(stage);
+        stage.step()?;
+    }
+    stage.heal()?;
+    stage.step_until("the operator's changes end", |world| world.admin.is_idle())?;
+    stage.heal()
+}
+
 pub(crate) struct CoordinatorFaults {
     /// The partitions whose leaders are aimed at.
     targets: Vec<PartitionKey>,
@@ -59,26 +78,8 @@ impl CoordinatorFaults {
         }
     }
 
-    /// Runs a stage for so long under all faults, and heals it.
-    pub(crate) fn strike(&mut self, stage: &mut Stage, ms: i64, mut more: impl FnMut(&Stage)) -> Result<(), String> {
-        stage.heal()?;
-        stage.wire.cluster.call_faults.is_on.set(true);
-        for _ in 0..ms {
-            // At the full rate groups would rarely get through a rebalance.
-            if stage.wire.one_in(2) {
-                stage.world.inject_fault();
-            }
-            stage.repeat_messages();
-            self.inject(stage);
-            more(stage);
-            stage.step()?;
-        }
-        stage.heal()?;
-        stage.step_until("the operator's changes end", |world| world.admin.is_idle())?;
-        stage.heal()
-    }
-
-    fn inject(&mut self, stage: &mut Stage) {
+    /// Call it once a millisecond.
+    pub(crate) fn inject(&mut self, stage: &mut Stage) {
         let (wire, world) = (&stage.wire, &mut stage.world);
         if let Some((node, _)) = self.doomed.take_if(|(_, at)| *at <= world.now) {
             world.crash(node);
@@ -109,7 +110,7 @@ impl CoordinatorFaults {
             world.admin.apply(&first, min_insync(NODES));
             self.strict_until = Some(world.now + 50 + wire.below(250) as i64);
         } else if self.doomed.is_none() && status.high_watermark < status.log_end && wire.one_in(120) {
-            (0..NODES).for_each(|other| wire.cluster.network.cut_for(node, other, 500));
+            wire.cluster.cut_off(&[node], 500);
             self.doomed = Some((node, world.now + 20 + wire.below(300) as i64));
         } else if wire.one_in(20) {
             member.context.host.clone().spawn(snapshot(member));

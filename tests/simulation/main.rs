@@ -59,6 +59,7 @@ mod startup;
 mod tally;
 mod tiering;
 mod wire;
+mod workload;
 mod world;
 
 use std::{fmt::Debug, panic, rc::Rc, thread};

@@ -31,7 +31,10 @@ use std::{
 
 use millrace_broker::coordinator::groups::partition_of;
 use millrace_client::assignors::Assignor;
-use millrace_cluster::group::{classic::Group, modern::GroupType};
+use millrace_cluster::{
+    group::{classic::Group, modern::GroupType},
+    metadata::MetadataRecord,
+};
 use millrace_engine::{Offset, PartitionKey};
 use uuid::Uuid;
 
@@ -39,12 +42,13 @@ use self::{holdings::Holdings, ledger::Ledger};
 use crate::{
     admin::SCRATCH,
     cluster::Member,
-    coordinator_faults::{CoordinatorFaults, OFFSETS, internal_topics},
+    coordinator_faults::{CoordinatorFaults, OFFSETS, internal_topics, strike},
     node::{self, GROUP_SESSION_MS, TOPIC, TOPIC_NAME},
     plan::Plan,
     stage::Stage,
     tally::Tally,
     wire::{PATIENCE_MS, To, Wire},
+    workload::Workload,
 };
 
 /// Two groups of the consumer protocol, and one that migrates.
@@ -52,7 +56,7 @@ const GROUPS: [&str; 3] = ["uniform", "range", "migrating"];
 const MIGRATING: usize = 2;
 /// Members of each group, each a series of processes. The first is static.
 const SEATS: usize = 4;
-const WIDE: Uuid = Uuid::from_u128(8);
+const WIDE: Uuid = Uuid::from_u128(13);
 const WIDE_NAME: &str = "wide";
 /// The topics that are never deleted. Offsets are committed for these.
 const LASTING: [(Uuid, &str); 2] = [(TOPIC, TOPIC_NAME), (WIDE, WIDE_NAME)];
@@ -168,45 +172,78 @@ async fn observe(shared: Rc<Shared>, group: usize) {
     }
 }
 
-/// Runs the history of a seed.
-///
-/// # Errors
-/// The check that failed.
-pub(crate) fn run(plan: Plan) -> Result<Tally, String> {
-    let founding = [
-        node::topic(WIDE, WIDE_NAME, 4, &[]),
-        internal_topics(INTERNAL_PARTITIONS, 1),
-    ];
-    let (seed, mut stage) = (plan.seed, Stage::new(plan.with(founding.concat())));
-    let shared = Rc::new(Shared {
-        wire: Rc::clone(&stage.wire),
-        ledger: RefCell::default(),
-        tally: RefCell::default(),
-        assignor: Assignor::ALL[(seed / 2 % 2) as usize],
-        wants_classic: Cell::new(seed.is_multiple_of(2)),
-        is_idle: Cell::new(false),
-        stalls_end: Cell::new(0),
-    });
-    for group in 0..GROUPS.len() {
-        (0..SEATS).for_each(|seat| stage.wire.spawn(occupy(Rc::clone(&shared), group, seat)));
-        stage.wire.spawn(observe(Rc::clone(&shared), group));
+/// The topic that only these groups have.
+pub(crate) fn wide_topic() -> Vec<MetadataRecord> {
+    node::topic(WIDE, WIDE_NAME, 4, &[])
+}
+
+/// The members, in a cluster that has [`wide_topic`] and two partitions of the offsets topic.
+pub(crate) struct ConsumerGroups {
+    shared: Rc<Shared>,
+    faults: CoordinatorFaults,
+}
+
+impl ConsumerGroups {
+    pub(crate) fn start(wire: &Rc<Wire>) -> Self {
+        let seed = wire.cluster.plan.seed;
+        let shared = Rc::new(Shared {
+            wire: Rc::clone(wire),
+            ledger: RefCell::default(),
+            tally: RefCell::default(),
+            assignor: Assignor::ALL[(seed / 2 % 2) as usize],
+            wants_classic: Cell::new(seed.is_multiple_of(2)),
+            is_idle: Cell::new(false),
+            stalls_end: Cell::new(0),
+        });
+        for group in 0..GROUPS.len() {
+            (0..SEATS).for_each(|seat| wire.spawn(occupy(Rc::clone(&shared), group, seat)));
+            wire.spawn(observe(Rc::clone(&shared), group));
+        }
+        Self {
+            shared,
+            faults: CoordinatorFaults::new((0..INTERNAL_PARTITIONS).map(offsets_partition).collect()),
+        }
     }
-    let mut faults = CoordinatorFaults::new((0..INTERNAL_PARTITIONS).map(offsets_partition).collect());
-    faults.strike(&mut stage, FAULTS_MS, |Stage { world, wire, .. }| {
+}
+
+impl Workload for ConsumerGroups {
+    fn inject_fault(&mut self, stage: &mut Stage) {
+        self.faults.inject(stage);
+        let Stage { world, wire, .. } = stage;
         if world.now % PHASE_MS == 0 {
-            shared.wants_classic.update(|wants| !wants);
+            self.shared.wants_classic.update(|wants| !wants);
         }
         if wire.one_in(500)
             && let Some(member) = wire.cluster.serving(wire.any_node())
         {
             world.admin.grow_topic(&member);
         }
-    })?;
-    wait_until_stable(&mut stage, &shared)?;
-    check_quiet(&mut stage, &shared)?;
+    }
+
+    fn check_progress(&mut self, stage: &mut Stage) -> Result<(), String> {
+        stage.wire.cluster.count("histories with consumer groups");
+        wait_until_stable(stage, &self.shared)
+    }
+
+    /// The members write no records.
+    fn check_end(&mut self, _: &mut Stage) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// Runs the history of a seed.
+///
+/// # Errors
+/// The check that failed.
+pub(crate) fn run(plan: Plan) -> Result<Tally, String> {
+    let stage = &mut Stage::new(plan.with(wide_topic()).with(internal_topics(INTERNAL_PARTITIONS, 1)));
+    let mut groups = ConsumerGroups::start(&stage.wire);
+    strike(stage, FAULTS_MS, &mut groups)?;
+    groups.check_progress(stage)?;
+    check_quiet(stage, &groups.shared)?;
     stage.world.check_plain_clients()?;
-    let mut tally = shared.tally.take();
-    tally.add("ambushes", faults.ambushes);
+    let mut tally = groups.shared.tally.take();
+    tally.add("ambushes", groups.faults.ambushes);
     tally.add("elections", stage.wire.cluster.elections());
     Ok(tally)
 }

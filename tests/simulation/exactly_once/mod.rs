@@ -40,18 +40,18 @@ use uuid::Uuid;
 use self::ledger::Ledger;
 pub(crate) use self::{consumer::unpack, ledger::Found};
 use crate::{
-    cluster::NODES,
     node::{self, PARTITIONS, TABLE, key},
     plan::Plan,
     stage::Stage,
     wire::Wire,
+    workload::Workload,
     world::World,
 };
 
 /// Transactional ids. Those with an even index speak version 2.
 const CLIENTS: usize = 6;
 const OFFSETS: Uuid = Uuid::from_u128(9);
-const TRANSACTIONS: Uuid = Uuid::from_u128(10);
+pub(crate) const TRANSACTIONS: Uuid = Uuid::from_u128(10);
 /// Partitions of each internal topic.
 const INTERNAL_PARTITIONS: u32 = 2;
 /// Time with faults, ms.
@@ -146,8 +146,8 @@ pub(crate) struct Outcome {
     pub(crate) purged: usize,
 }
 
-struct History {
-    stage: Stage,
+/// The producers and consumers, in a cluster that has the topics of [`founding`].
+pub(crate) struct Transactions {
     shared: Rc<Shared>,
     /// A node that is about to crash, and when.
     doomed: Option<(usize, i64)>,
@@ -159,30 +159,28 @@ struct History {
 /// # Errors
 /// The check that failed.
 pub(crate) fn run(plan: Plan) -> Result<Outcome, String> {
-    let mut history = History::new(plan);
-    let shared = Rc::clone(&history.shared);
-    shared.wire.cluster.call_faults.is_on.set(true);
-    while history.stage.world.now < FAULTS_MS {
-        history.stage.world.inject_fault();
-        history.inject_fault();
-        history.stage.step()?;
+    let stage = &mut Stage::new(plan.with(founding()));
+    let mut transactions = Transactions::start(&stage.wire);
+    stage.wire.cluster.call_faults.is_on.set(true);
+    while stage.world.now < FAULTS_MS {
+        stage.world.inject_fault();
+        stage.repeat_messages();
+        transactions.inject_fault(stage);
+        stage.step()?;
     }
-    let stage = &mut history.stage;
     stage.heal()?;
-    let committed = || shared.ledger.borrow().count(true);
-    let before = committed();
-    stage.step_until("transactions commit again", |_| committed() > before + CLIENTS)?;
+    transactions.check_progress(stage)?;
     stage.close()?;
-    history.check_end()?;
-    history.stage.world.check_plain_clients()?;
-    let ledger = shared.ledger.borrow();
+    transactions.check_end(stage)?;
+    stage.world.check_plain_clients()?;
+    let ledger = transactions.shared.ledger.borrow();
     Ok(Outcome {
         committed: ledger.count(true),
         aborted: ledger.count(false),
         excused: ledger.transactions.iter().filter(|t| t.is_excused).count(),
-        repeated: history.stage.repeated,
-        ambushes: history.ambushes,
-        purged: shared.purged.get(),
+        repeated: stage.repeated,
+        ambushes: transactions.ambushes,
+        purged: transactions.shared.purged.get(),
     })
 }
 
@@ -197,7 +195,7 @@ pub(crate) fn start_producers(wire: &Rc<Wire>, clients: usize) -> Vec<String> {
 
 /// The end of a partition, if it is the last stable offset of every replica.
 fn stable_end(world: &World, key: PartitionKey) -> Option<Offset> {
-    let mut ends = (0..NODES).map(|node| {
+    let mut ends = world.cluster.replicas_of(key).into_iter().map(|node| {
         let slot = world.cluster.replica(node, key)?.replication.slot(&key)?;
         Some(slot.partition.last_stable_offset()).filter(|stable| *stable == slot.partition.status().log_end)
     });
@@ -205,25 +203,24 @@ fn stable_end(world: &World, key: PartitionKey) -> Option<Offset> {
     ends.all(|end| end == Some(first)).then_some(first)
 }
 
-impl History {
-    fn new(plan: Plan) -> Self {
-        let stage = Stage::new(plan.with(founding()));
-        let shared = Shared::new(&stage.wire);
+impl Transactions {
+    pub(crate) fn start(wire: &Rc<Wire>) -> Self {
+        let shared = Shared::new(wire);
         (0..CLIENTS).for_each(|client| producer::start(&shared, client, 1, 0));
         consumed().for_each(|key| shared.spawn(|shared| consumer::follow(shared, key)));
         shared.spawn(consumer::follow_offsets);
         shared.spawn(producer::write_plainly);
         Self {
-            stage,
             shared,
             doomed: None,
             ambushes: 0,
         }
     }
+}
 
-    fn inject_fault(&mut self) {
-        self.stage.repeat_messages();
-        let (wire, world) = (&self.shared.wire, &mut self.stage.world);
+impl Workload for Transactions {
+    fn inject_fault(&mut self, stage: &mut Stage) {
+        let (wire, world) = (&self.shared.wire, &mut stage.world);
         if let Some((node, _)) = self.doomed.take_if(|(_, at)| *at <= world.now) {
             world.crash(node);
             self.ambushes += 1;
@@ -232,7 +229,7 @@ impl History {
             && self.doomed.is_none()
             && wire.one_in(60)
         {
-            (0..NODES).for_each(|other| wire.cluster.network.cut_for(node, other, 600));
+            wire.cluster.cut_off(&[node], 600);
             self.doomed = Some((node, world.now + 20 + wire.below(400) as i64));
         }
         let node = wire.any_node();
@@ -253,14 +250,20 @@ impl History {
         }
     }
 
-    fn check_end(&mut self) -> Result<(), String> {
+    fn check_progress(&mut self, stage: &mut Stage) -> Result<(), String> {
+        let committed = || self.shared.ledger.borrow().count(true);
+        let before = committed();
+        (stage.wire.cluster.plan.tally.borrow_mut()).add("transactions committed", before);
+        stage.step_until("transactions commit again", |_| committed() > before + CLIENTS)
+    }
+
+    fn check_end(&mut self, stage: &mut Stage) -> Result<(), String> {
         let offsets = (0..INTERNAL_PARTITIONS).map(|partition| PartitionKey {
             topic: OFFSETS,
             partition,
         });
         let all: Vec<_> = consumed().chain(offsets).collect();
         let is_stable = |world: &World| world.is_restored() && all.iter().all(|key| stable_end(world, *key).is_some());
-        let stage = &mut self.stage;
         stage.world.wait_for_repairs()?;
         stage.step_until("the last stable offsets reach the log ends", is_stable)?;
         // The cleaner has time to remove what it may. Followers report once a second.
@@ -273,7 +276,7 @@ impl History {
         stage.finish("all replicas and stable offsets are read", async move {
             let mut logs = Vec::new();
             for (key, end) in ends {
-                for node in 0..NODES {
+                for node in shared.wire.cluster.replicas_of(key) {
                     logs.push((node, key, consumer::scan(&shared, node, key, end).await));
                 }
             }

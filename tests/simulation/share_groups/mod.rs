@@ -25,8 +25,12 @@ mod scripted;
 pub(crate) mod session;
 mod worker;
 
-use std::{cell::RefCell, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+};
 
+use millrace_broker::coordinator::groups::partition_of;
 use millrace_cluster::{
     metadata::{ConfigResource, MetadataRecord},
     share::partition::Holder,
@@ -37,14 +41,15 @@ use uuid::Uuid;
 
 use self::{ledger::Ledger, session::Session};
 use crate::{
-    cluster::{Member, NODES},
-    coordinator_faults::{CoordinatorFaults, OFFSETS, SHARE_STATE, internal_topics},
+    cluster::Member,
+    coordinator_faults::{CoordinatorFaults, OFFSETS, SHARE_STATE, internal_topics, strike},
     logs,
     node::{self, PARTITIONS, TABLE, TOPIC_NAME, key},
     plan::Plan,
     stage::Stage,
     tally::Tally,
     wire::{PATIENCE_MS, To, Wire},
+    workload::Workload,
 };
 
 /// The first group has dead letters. The second has none, and reads only committed records.
@@ -59,8 +64,8 @@ const LETTERS: PartitionKey = PartitionKey {
     partition: 0,
 };
 const LETTERS_NAME: &str = "dlq.letters";
-/// Partitions of the state topic. The offsets topic has one.
-const STATE_PARTITIONS: u32 = 2;
+/// Partitions of the state topic.
+pub(crate) const STATE_PARTITIONS: u32 = 2;
 /// The delay and the first backoff of [`run_with_waits`].
 const WAIT_MS: i64 = 150;
 /// Time with faults, ms.
@@ -71,24 +76,25 @@ fn consumed() -> impl Iterator<Item = PartitionKey> {
     (0..PARTITIONS).map(key).chain([TABLE])
 }
 
-const COORDINATOR: To = To::Leader(PartitionKey {
-    topic: OFFSETS,
-    partition: 0,
-});
+/// The group coordinator of one of [`GROUPS`].
+fn coordinator(wire: &Wire, group: usize) -> To {
+    let image = wire.cluster.image();
+    let offsets = image.topic_by_id(&OFFSETS).expect("a history begins with it");
+    To::Leader(offsets.key(partition_of(GROUPS[group], offsets.partitions.len())))
+}
 
-fn founding() -> Vec<MetadataRecord> {
+/// The topic for dead letters, and the settings of the groups.
+pub(crate) fn letters_and_settings() -> Vec<MetadataRecord> {
     let of_group =
         |group: usize, name, value: &str| node::setting(ConfigResource::Group(GROUPS[group].into()), name, value);
     let of_both = |name, value: &str| [LETTERED, COMMITTED].map(|group| of_group(group, name, value)).to_vec();
     [
-        node::table(),
         node::topic(
             LETTERS.topic,
             LETTERS_NAME,
             1,
             &[("errors.deadletterqueue.group.enable", "true")],
         ),
-        internal_topics(1, STATE_PARTITIONS),
         of_both("share.auto.offset.reset", "earliest"),
         of_both("share.delivery.count.limit", &DELIVERY_LIMIT.to_string()),
         vec![
@@ -104,6 +110,8 @@ fn founding() -> Vec<MetadataRecord> {
 struct Shared {
     wire: Rc<Wire>,
     ledger: RefCell<Ledger>,
+    /// The producers begin no append from this time on, ms.
+    produces_until: Cell<i64>,
 }
 
 impl Shared {
@@ -142,33 +150,80 @@ pub(crate) fn run_with_waits(plan: Plan) -> Result<Tally, String> {
 }
 
 fn run_with(plan: Plan, ledger: Ledger) -> Result<Tally, String> {
-    let mut stage = Stage::new(plan.with(founding()));
-    let shared = Rc::new(Shared {
-        wire: Rc::clone(&stage.wire),
-        ledger: RefCell::new(ledger),
-    });
+    let founding = [
+        node::table(),
+        internal_topics(1, STATE_PARTITIONS),
+        letters_and_settings(),
+    ];
+    let stage = &mut Stage::new(plan.with(founding.concat()));
     stage.heal()?;
-    let producers = producers::start(&shared, FAULTS_MS);
-    for (group, workers) in WORKERS.into_iter().enumerate() {
-        (0..workers).for_each(|_| stage.wire.spawn(worker::run(Rc::clone(&shared), group)));
-    }
-    let state = (0..STATE_PARTITIONS).map(|partition| PartitionKey {
-        topic: SHARE_STATE,
-        partition,
-    });
-    let mut faults = CoordinatorFaults::new(state.chain([LETTERS]).collect());
-    faults.strike(&mut stage, FAULTS_MS, |_| ())?;
-    stage.finish("the producers end", producers)?;
-    stage.finish("the start offsets reach the log ends", drain(Rc::clone(&shared)))?;
-    check_nothing_returns(&mut stage, &shared)?;
+    let mut groups = ShareGroups::start_with(&stage.wire, ledger);
+    groups.shared.produces_until.set(stage.wire.now() + FAULTS_MS);
+    strike(stage, FAULTS_MS, &mut groups)?;
+    groups.check_progress(stage)?;
     stage.close()?;
-    stage.finish("the logs are read", check_logs(Rc::clone(&shared)))?;
-    stage.finish("a start offset is altered", check_alter(Rc::clone(&shared)))?;
+    groups.check_end(stage)?;
     stage.world.check_plain_clients()?;
-    let mut tally = shared.ledger.take().tally;
-    tally.add("ambushes", faults.ambushes);
+    let mut tally = groups.shared.ledger.take().tally;
+    tally.add("ambushes", groups.faults.ambushes);
     tally.add("elections", stage.wire.cluster.elections());
     Ok(tally)
+}
+
+/// The producers and workers, in a cluster that has the table, the internal topics and [`letters_and_settings`].
+pub(crate) struct ShareGroups {
+    shared: Rc<Shared>,
+    /// The channel closes when the producers have ended.
+    producers: flume::Receiver<()>,
+    faults: CoordinatorFaults,
+}
+
+impl ShareGroups {
+    pub(crate) fn start(wire: &Rc<Wire>) -> Self {
+        Self::start_with(wire, Ledger::default())
+    }
+
+    fn start_with(wire: &Rc<Wire>, ledger: Ledger) -> Self {
+        let shared = Rc::new(Shared {
+            wire: Rc::clone(wire),
+            ledger: RefCell::new(ledger),
+            produces_until: Cell::new(i64::MAX),
+        });
+        let producers = producers::start(&shared);
+        for (group, workers) in WORKERS.into_iter().enumerate() {
+            (0..workers).for_each(|_| wire.spawn(worker::run(Rc::clone(&shared), group)));
+        }
+        let state = (0..STATE_PARTITIONS).map(|partition| PartitionKey {
+            topic: SHARE_STATE,
+            partition,
+        });
+        Self {
+            shared,
+            producers,
+            faults: CoordinatorFaults::new(state.chain([LETTERS]).collect()),
+        }
+    }
+}
+
+impl Workload for ShareGroups {
+    fn inject_fault(&mut self, stage: &mut Stage) {
+        self.faults.inject(stage);
+    }
+
+    fn check_progress(&mut self, stage: &mut Stage) -> Result<(), String> {
+        stage.wire.cluster.count("histories with share groups");
+        self.shared.produces_until.set(0);
+        stage.step_until("the producers end", |_| self.producers.is_disconnected())?;
+        // The last append may have had no response.
+        stage.step_for(50)?;
+        stage.finish("the start offsets reach the log ends", drain(Rc::clone(&self.shared)))?;
+        check_nothing_returns(stage, &self.shared)
+    }
+
+    fn check_end(&mut self, stage: &mut Stage) -> Result<(), String> {
+        stage.finish("the logs are read", check_logs(Rc::clone(&self.shared)))?;
+        stage.finish("a start offset is altered", check_alter(Rc::clone(&self.shared)))
+    }
 }
 
 /// Waits until the stored start offsets of both groups are the ends of the partitions.
@@ -199,7 +254,7 @@ async fn drain(shared: Rc<Shared>) {
 /// All brokers crash, and the workers go on fetching.
 fn check_nothing_returns(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), String> {
     shared.ledger.borrow_mut().is_drained = true;
-    (0..NODES).for_each(|node| stage.world.crash(node));
+    stage.wire.cluster.nodes().for_each(|node| stage.world.crash(node));
     stage.heal()?;
     let fetches = || shared.ledger.borrow().tally.get("empty fetches");
     let before = fetches();
@@ -255,7 +310,7 @@ async fn check_alter(shared: Rc<Shared>) {
     };
     // The group has members until the sessions of dead workers end.
     while !wire
-        .request(COORDINATOR.within(10 * PATIENCE_MS), 0, &alter)
+        .request(coordinator(wire, LETTERED).within(10 * PATIENCE_MS), 0, &alter)
         .await
         .is_some_and(is_altered)
     {

@@ -50,28 +50,20 @@ async fn send(shared: &Shared, key: PartitionKey, batch: Bytes) -> bool {
     response.is_some_and(|response| requests::produced(&response, key).is_ok())
 }
 
-/// Starts producers that write for so long. The result waits until their last appends have ended.
-pub(super) fn start(shared: &Rc<Shared>, ms: i64) -> impl Future<Output = ()> + use<> {
-    let (until, (running, ended)) = (shared.wire.now() + ms, flume::bounded::<()>(0));
-    let both = future::zip(
-        write_plainly(Rc::clone(shared), until),
-        write_transactions(Rc::clone(shared), until),
-    );
+/// Starts the producers. The channel closes when their last appends have ended.
+pub(super) fn start(shared: &Rc<Shared>) -> flume::Receiver<()> {
+    let (running, ended) = flume::bounded(0);
+    let both = future::zip(write_plainly(Rc::clone(shared)), write_transactions(Rc::clone(shared)));
     shared.wire.spawn(async move {
         both.await;
         drop(running);
     });
-    let shared = Rc::clone(shared);
-    async move {
-        _ = ended.recv_async().await;
-        // The last append may have had no response.
-        shared.wire.sleep(50).await;
-    }
+    ended
 }
 
-async fn write_plainly(shared: Rc<Shared>, until: i64) {
+async fn write_plainly(shared: Rc<Shared>) {
     let wire = &shared.wire;
-    while wire.now() < until {
+    while wire.now() < shared.produces_until.get() {
         let key = match wire.below(u64::from(PARTITIONS) + 1) as u32 {
             PARTITIONS => TABLE,
             partition => key(partition),
@@ -107,9 +99,9 @@ fn delete_oldest(shared: &Rc<Shared>, key: PartitionKey) {
 }
 
 /// Writes its batches and markers inside the leader, since the transaction coordinator has histories of its own.
-async fn write_transactions(shared: Rc<Shared>, until: i64) {
+async fn write_transactions(shared: Rc<Shared>) {
     let (wire, key, mut epoch) = (&shared.wire, key(TRANSACTIONAL), 0);
-    while wire.now() < until {
+    while wire.now() < shared.produces_until.get() {
         let (outcome, prefix) = [(Outcome::Commit, ""), (Outcome::Abort, ABORTED)][wire.below(2) as usize];
         let batch = kafka_batch::build_transactional(&new_records(&shared, prefix), (1, epoch, 0));
         let append = |member| logs::append(member, key, batch.clone());

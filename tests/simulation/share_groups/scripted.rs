@@ -18,7 +18,7 @@ use millrace_engine::{
     kafka_batch::{self, NewRecord},
 };
 
-use super::{COORDINATOR, GROUPS};
+use super::{GROUPS, LETTERED, coordinator};
 use crate::{
     cluster::{Member, NODES},
     coordinator_faults::{OFFSETS, SHARE_STATE, internal_topics},
@@ -130,7 +130,9 @@ impl Script {
                 ..Heartbeat::default()
             };
             while heartbeat.member_epoch >= 0 {
-                if let Some(Ok(response)) = heartbeats::send(&wire, COORDINATOR, heartbeat.clone()).await {
+                if let Some(Ok(response)) =
+                    heartbeats::send(&wire, coordinator(&wire, LETTERED), heartbeat.clone()).await
+                {
                     let is_assigned = response.assignment.is_some_and(|assignment| !assignment.is_empty());
                     heartbeat.member_epoch = if is_assigned { -1 } else { response.member_epoch };
                 }

@@ -15,7 +15,7 @@ use millrace_engine::{Offset, PartitionKey, host::Host};
 use millrace_net::kafka::{errors::ResponseError, messages::share_fetch::PartitionData};
 
 use super::{
-    COORDINATOR, GROUPS, Shared,
+    GROUPS, Shared, coordinator,
     ledger::{Answer, Leadership, Request},
     session::{self, Session},
 };
@@ -72,7 +72,7 @@ impl Worker {
         if wire.now() < self.heartbeat_due {
             return;
         }
-        match heartbeats::send(wire, COORDINATOR, self.heartbeat.clone()).await {
+        match heartbeats::send(wire, coordinator(wire, self.group), self.heartbeat.clone()).await {
             Some(Ok(response)) => {
                 self.heartbeat.member_epoch = response.member_epoch;
                 self.heartbeat_due = wire.now() + i64::from(response.interval_ms);
@@ -202,7 +202,8 @@ impl Worker {
         }
         if !self.shared.wire.strikes(2) {
             self.heartbeat.member_epoch = -1;
-            heartbeats::send(&self.shared.wire, COORDINATOR, self.heartbeat).await;
+            let wire = &self.shared.wire;
+            heartbeats::send(wire, coordinator(wire, self.group), self.heartbeat).await;
         }
     }
 }

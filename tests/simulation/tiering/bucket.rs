@@ -18,7 +18,7 @@ use millrace_engine::{
 };
 
 use super::objects::Object;
-use crate::{cluster::NODES, plan::Plan, tally::Tally};
+use crate::{plan::Plan, tally::Tally};
 
 /// Longest time of each way of a request to a healthy store, ms.
 const LATENCY_MS: u64 = 6;
@@ -84,7 +84,7 @@ pub(crate) struct Bucket {
     /// So many of 100 requests fail.
     pub(super) failure_percent: Cell<u64>,
     /// Until when each node's requests all fail.
-    down_until: [Cell<i64>; NODES],
+    down_until: Vec<Cell<i64>>,
     pub(super) bug: Cell<Bug>,
 }
 
@@ -106,7 +106,7 @@ impl Bucket {
             requests: RefCell::default(),
             latency_ms: Cell::new(LATENCY_MS),
             failure_percent: Cell::new(0),
-            down_until: Default::default(),
+            down_until: vec![Cell::new(0); plan.nodes],
             bug: Cell::default(),
         })
     }
@@ -145,7 +145,7 @@ impl Bucket {
     /// Ends the faults. Failed requests may still take effect.
     pub(super) fn heal(&self) {
         self.calm_down();
-        (0..NODES).for_each(|node| self.shut_out(node, 0));
+        (0..self.down_until.len()).for_each(|node| self.shut_out(node, 0));
     }
 
     /// Makes the PUTs of an object that are on their way arrive much later, or never.

@@ -9,11 +9,7 @@ use super::{
     bucket::Event,
     objects::{self, Object},
 };
-use crate::{
-    cluster::{Cluster, NODES},
-    plan::one_of,
-    world::World,
-};
+use crate::{cluster::Cluster, plan::one_of, world::World};
 
 /// Time after which the operator puts back an object that its leader cannot upload again, ms.
 const OPERATOR_MS: i64 = 1_500;
@@ -91,10 +87,13 @@ impl World {
         match bucket.below(12_000) {
             0..=1 => bucket.latency_ms.set(1 + bucket.below(400)),
             2..=4 => bucket.failure_percent.set(bucket.below(60)),
-            5..=6 => bucket.shut_out(bucket.below(NODES as u64) as usize, bucket.below(3_000) as i64),
+            5..=6 => bucket.shut_out(
+                bucket.below(cluster.plan.nodes as u64) as usize,
+                bucket.below(3_000) as i64,
+            ),
             7 => {
                 let ms = 500 + bucket.below(4_000) as i64;
-                (0..NODES).for_each(|node| bucket.shut_out(node, ms));
+                cluster.nodes().for_each(|node| bucket.shut_out(node, ms));
                 cluster.count("outages of the store");
             }
             8..=19 => bucket.calm_down(),

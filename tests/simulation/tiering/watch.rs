@@ -14,7 +14,7 @@ use super::{
     objects::{self, Object, TOPICS},
 };
 use crate::{
-    cluster::{Cluster, NODES},
+    cluster::Cluster,
     world::{RECOVERY_MS, World},
 };
 
@@ -144,7 +144,7 @@ impl Watch {
         for &key in &self.tiered {
             let uploaded = self.catalogs.get(&key).map_or(Offset(0), |(catalog, _)| catalog.end);
             let limit = uploaded.max(cluster.deletable(key));
-            for node in 0..NODES {
+            for node in cluster.nodes() {
                 if let Some(start) = cluster.local_start(node, key).filter(|start| *start > limit) {
                     return Err(format!(
                         "{key} starts at {start} on node {node}, and is uploaded only up to {uploaded}"
@@ -234,7 +234,7 @@ impl World {
             if let Some(object) = named.iter().find(|object| !bucket.is_sound(object)) {
                 return Some(format!("{} is not uploaded again:\n{catalog}", object.name));
             }
-            let starts = Vec::from_iter((0..NODES).filter_map(|node| cluster.local_start(node, key)));
+            let starts = Vec::from_iter(cluster.nodes().filter_map(|node| cluster.local_start(node, key)));
             if starts.iter().any(|start| *start < stable) {
                 return Some(format!("the replicas of {key} still start at {starts:?}:\n{catalog}"));
             }
