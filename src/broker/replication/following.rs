@@ -97,6 +97,7 @@ async fn handle<P: Platform>(
         };
         return outbox.push(&request, status);
     };
+    slot.last_request.note(outbox, &request);
     let turn = async { Some(slot.turn.acquire(1).await) };
     let is_in_transfer = slot.transfer.borrow().is_some();
     let patience = async {

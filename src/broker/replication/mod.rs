@@ -213,7 +213,9 @@ impl<P: Platform> Replication<P> {
         if let Some(slot) = self.slots.borrow_mut().remove(key) {
             slot.update(self, |replica, _| replica.remove());
             backpressure::recount(self, &slot);
-            slot.transfer.take();
+            if slot.transfer.take().is_some() {
+                slot.last_request.ask_for_probe();
+            }
             slot.partition.waits.wake_all();
             self.links.borrow().values().for_each(|link| link.forget(key));
         }

@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    rc::Rc,
+    rc::{Rc, Weak},
 };
 
 use bytes::Bytes;
@@ -29,6 +29,26 @@ pub(super) struct Owed {
     pub(super) slot: Rc<Slot>,
     pub(super) request: Request,
     pub(super) end: Offset,
+}
+
+/// A follower's way to its leader between two requests.
+#[derive(Default)]
+pub(super) struct LastRequest(RefCell<Option<(Weak<Outbox>, Request)>>);
+
+impl LastRequest {
+    pub(super) fn note(&self, outbox: &Rc<Outbox>, request: &Request) {
+        self.0.replace(Some((Rc::downgrade(outbox), request.clone())));
+    }
+
+    /// Makes the leader probe the follower again. Otherwise the leader of a quiet partition would learn of a move to
+    /// another core only from its next append, which would then wait for a new stream.
+    pub(super) fn ask_for_probe(&self) {
+        if let Some((outbox, request)) = self.0.take()
+            && let Some(outbox) = outbox.upgrade()
+        {
+            outbox.push(&request, FollowerStatus::NotYet);
+        }
+    }
 }
 
 #[derive(Default)]

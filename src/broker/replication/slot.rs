@@ -31,8 +31,8 @@ use millrace_engine::{
 };
 
 use super::{
-    Replication, backpressure::PartitionBackpressure, handover::Handover, read_back::ReadBack, removals::Removal,
-    services::Platform,
+    Replication, backpressure::PartitionBackpressure, handover::Handover, outbox::LastRequest, read_back::ReadBack,
+    removals::Removal, services::Platform,
 };
 use crate::{error::BrokerError, shard::context::Context};
 
@@ -76,6 +76,7 @@ pub struct Slot {
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
     pub(super) backpressure: PartitionBackpressure,
     pub(super) handover: Handover,
+    pub(super) last_request: LastRequest,
     /// It is in [`Replication::unsettled`].
     pub(super) is_unsettled: Cell<bool>,
     /// This leader has asked for a change that takes it out of the ISR, so that its successor does
@@ -108,6 +109,7 @@ impl Slot {
             checked_in: Cell::new(LeaderEpoch::NONE),
             set_aside_bytes_min: Cell::new(0),
             shards: RefCell::default(),
+            last_request: LastRequest::default(),
             backpressure: PartitionBackpressure::default(),
             handover: Handover::new(partition.status().log_end),
             is_unsettled: Cell::new(false),

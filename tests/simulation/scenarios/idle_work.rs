@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{
     Scene,
-    steps::{leader, recover, wait_for_isr},
+    steps::{core_of, leader, move_to_cores, recover, wait_for_isr},
 };
 use crate::{
     cluster::NODES,
@@ -70,6 +70,18 @@ fn a_write_after_a_quiet_time_finds_its_links_open() {
     recover(scene);
     scene.wait(QUIET_MS);
     assert_written_at_once(scene);
+}
+
+#[test]
+fn a_quiet_follower_that_moves_to_another_core_has_a_link_before_the_next_write() {
+    let scene = &mut at_rest();
+    let follower = (leader(scene, key(0)) + 1) % NODES;
+    for _ in 0..2 {
+        let other_core = 1 - core_of(scene, follower, key(0));
+        move_to_cores(scene, follower, &[(key(0), other_core)]);
+        scene.wait(2 * QUIET_MS);
+        assert_written_at_once(scene);
+    }
 }
 
 #[test]
