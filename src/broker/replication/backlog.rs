@@ -53,6 +53,8 @@ struct FollowerBacklog {
     loaded_ms: Option<i64>,
     /// When the follower last stored something while it was slow.
     slow_ms: Option<i64>,
+    /// When a leadership last ended of which the follower lacked [`SLOW_BYTES`]. Those are still in the stream then.
+    abandoned_ms: Option<i64>,
 }
 
 impl FollowerBacklog {
@@ -68,9 +70,12 @@ impl FollowerBacklog {
     }
 
     fn has_stored_slowly(&self, period_ms: i64, now_ms: i64) -> bool {
-        self.slow_ms
-            .is_some_and(|at_ms| now_ms - at_ms < SLOW_PERIODS * period_ms)
+        is_recent(self.slow_ms, period_ms, now_ms)
     }
+}
+
+fn is_recent(at_ms: Option<i64>, period_ms: i64, now_ms: i64) -> bool {
+    at_ms.is_some_and(|at_ms| now_ms - at_ms < SLOW_PERIODS * period_ms)
 }
 
 /// The backlogs of all followers of one shard's leaders.
@@ -107,7 +112,9 @@ impl FollowerBacklogs {
     pub(super) fn explains_delay(&self, node: NodeId, partition: &PartitionBacklog, now_ms: i64) -> bool {
         let period_ms = self.period_ms;
         let is_slow = |follower: &FollowerBacklog| {
-            follower.is_slow(period_ms, now_ms) || follower.has_stored_slowly(period_ms, now_ms)
+            follower.is_slow(period_ms, now_ms)
+                || follower.has_stored_slowly(period_ms, now_ms)
+                || is_recent(follower.abandoned_ms, period_ms, now_ms)
         };
         // Only progress shows that another follower has not stopped too.
         let is_other_slow = |(other, follower): (&NodeId, &FollowerBacklog)| {
@@ -206,7 +213,11 @@ impl PartitionBacklog {
     ) -> bool {
         let mut has_shrunk = false;
         let has_left = |counted: &mut CountedBytes| awaited.clone().all(|(node, _)| node != counted.follower);
+        let has_ended = awaited.clone().next().is_none();
         for left in self.counted.extract_if(.., has_left) {
+            if has_ended && left.bytes >= SLOW_BYTES {
+                backlogs.followers.entry(left.follower).or_default().abandoned_ms = Some(now_ms);
+            }
             backlogs.recount(left.follower, left.bytes, 0, 0, now_ms);
             has_shrunk = true;
         }
@@ -343,6 +354,20 @@ mod tests {
             assert!(backlogs.explains_delay(FOLLOWER, &light, 4_000));
             assert_eq!(backlogs.explains_delay(FOLLOWER, &heavy, 4_000), is_heavy_explained);
             assert!(!backlogs.explains_delay(FOLLOWER, &heavy, 6_000));
+        }
+    }
+
+    #[test]
+    fn the_bulk_of_a_deleted_partition_still_explains_the_delay_of_a_light_one() {
+        for (bytes, is_explained) in [(SLOW_BYTES, true), (LIGHT_BYTES, false)] {
+            let mut backlogs = FollowerBacklogs::new(LAG_MS);
+            let light = PartitionBacklog::default();
+            let mut deleted = PartitionBacklog::default();
+            deleted.reserve(bytes);
+            deleted.count([(FOLLOWER, Offset(0))].into_iter(), &mut backlogs, 0);
+            deleted.count([].into_iter(), &mut backlogs, 10);
+            assert_eq!(backlogs.explains_delay(FOLLOWER, &light, 500), is_explained);
+            assert!(!backlogs.explains_delay(FOLLOWER, &light, 6_000));
         }
     }
 
