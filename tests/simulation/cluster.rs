@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     rc::{Rc, Weak},
 };
@@ -50,6 +50,8 @@ struct Reachable {
     ports: BTreeMap<usize, Broker>,
     /// The shards that clients can connect to.
     services: Vec<Rc<Service<Simulated>>>,
+    /// The nodes whose names the process has looked up.
+    addresses: BTreeSet<usize>,
 }
 
 pub(crate) struct Cluster {
@@ -58,6 +60,8 @@ pub(crate) struct Cluster {
     pub(crate) call_faults: Rc<CallFaults>,
     /// The node that can open no streams to followers. Its member of the quorum still reaches the others.
     pub(crate) blocked_leader: Cell<Option<usize>>,
+    /// Lookups of names fail, so a process reaches only the nodes whose addresses it already has.
+    pub(crate) lookups_fail: Cell<bool>,
     /// Attempts to open a stream to a follower.
     pub(crate) follower_dials: Cell<usize>,
     /// Those of them that are to a first shard.
@@ -83,6 +87,7 @@ impl Cluster {
             network: Network::new(plan.seed ^ 0xae),
             call_faults: CallFaults::new(plan.seed ^ 0x64),
             blocked_leader: Cell::default(),
+            lookups_fail: Cell::new(false),
             follower_dials: Cell::new(0),
             first_shard_dials: Cell::new(0),
             bucket: Bucket::new(&plan),
@@ -115,6 +120,15 @@ impl Cluster {
             *reachable = Reachable::default();
         }
         reachable.life = life;
+    }
+
+    /// Whether a node's process has the address of another node, or finds it now.
+    pub(crate) fn look_up(&self, from: usize, to: usize) -> bool {
+        let addresses = &mut self.nodes.borrow_mut()[from].addresses;
+        if !self.lookups_fail.get() {
+            addresses.insert(to);
+        }
+        addresses.contains(&to)
     }
 
     pub(crate) fn add_port(&self, broker: &Broker) {
@@ -251,9 +265,14 @@ impl Cluster {
     /// The log start offset that the leader's clients see.
     pub(crate) fn log_start(&self, key: PartitionKey) -> Option<Offset> {
         let local = self.local_start(self.leader_of(key)?, key)?;
+        Some(self.start_of_both_tiers(key, local))
+    }
+
+    /// The log start offset that clients see at a replica whose disk starts at `local`.
+    pub(crate) fn start_of_both_tiers(&self, key: PartitionKey, local: Offset) -> Offset {
         let image = self.image.borrow();
         let catalog = image.catalogs().get(&key).filter(|catalog| catalog.role == Role::Tier);
-        Some(catalog.map_or(local, |catalog| catalog.log_start(local)))
+        catalog.map_or(local, |catalog| catalog.log_start(local))
     }
 
     /// Counts a read of these offsets if the node has the first of them only in the store.

@@ -22,6 +22,12 @@ impl FormatTime for LogPrefix {
     }
 }
 
+/// The level that `MILLRACE_LOGGING_LEVEL` asks for, or `info`.
+pub(crate) fn level() -> tracing::Level {
+    let level = std::env::var("MILLRACE_LOGGING_LEVEL").unwrap_or_else(|_| "info".into());
+    level.parse().expect("MILLRACE_LOGGING_LEVEL is a level")
+}
+
 /// Names the process that runs from now on, or none.
 pub(crate) fn set(running: Option<(&'static str, i64, usize)>) {
     RUNNING.set(running);

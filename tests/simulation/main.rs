@@ -126,9 +126,9 @@ fn history<T>(seed: u64, run: fn(u64) -> Result<T, String>) -> T {
 /// Runs the histories of so many seeds on all cores. `None` if `MILLRACE_SEED` has chosen one.
 fn histories<T: Debug + Send>(seeds: u64, run: fn(u64) -> Result<T, String>) -> Option<Histories<T>> {
     if let Some(seed) = number_in("MILLRACE_SEED") {
-        let level = std::env::var("MILLRACE_LOGGING_LEVEL").unwrap_or_else(|_| "info".into());
-        let level: tracing::Level = level.parse().expect("MILLRACE_LOGGING_LEVEL is a level");
-        let logging = tracing_subscriber::fmt().with_ansi(false).with_max_level(level);
+        let logging = tracing_subscriber::fmt()
+            .with_ansi(false)
+            .with_max_level(log_prefix::level());
         let _logs = tracing::subscriber::set_default(logging.with_timer(log_prefix::LogPrefix).finish());
         println!("{:?}", history(seed, run));
         return None;

@@ -20,6 +20,8 @@ use millrace_net::quic::{LinkError, PathStats};
 const SILENCE_MS: u64 = 200;
 /// Longest time for which nodes cannot connect after their connection broke, ms.
 const OUTAGE_MS: u64 = 300;
+/// Time until a lost packet is sent again, ms. It doubles with each further loss.
+const RETRANSMISSION_MS: i64 = 30;
 
 /// Two nodes, the smaller number first.
 type Pair = (usize, usize);
@@ -46,6 +48,8 @@ struct State {
     delays: RefCell<BTreeMap<usize, i64>>,
     /// The bytes that each stream to a node carries in a millisecond.
     bandwidths: RefCell<BTreeMap<usize, usize>>,
+    /// The share of frames that lose a packet.
+    loss_percent: Cell<u64>,
 }
 
 /// One direction of a stream.
@@ -120,7 +124,8 @@ impl SendFrames for Sender {
             let frame = Bytes::from(parts.concat());
             let delay = self.1.as_ref().map_or(0, |tap| tap(&frame));
             let distance = network.0.delays.borrow().get(&self.0.direction.0).copied().unwrap_or(0);
-            let arrives = network.0.now.get() + 1 + network.below(4) as i64 + delay + distance;
+            let arrives =
+                network.0.now.get() + 1 + network.below(4) as i64 + delay + distance + network.retransmissions_ms();
             let last = queue.back().map_or(0, |(at, _)| *at);
             let held = network.0.holds.borrow().get(&self.0.direction).copied();
             let bandwidth = network.0.bandwidths.borrow().get(&self.0.direction.1).copied();
@@ -200,6 +205,7 @@ impl Network {
             holds: RefCell::default(),
             delays: RefCell::default(),
             bandwidths: RefCell::default(),
+            loss_percent: Cell::new(0),
         }))
     }
 
@@ -287,8 +293,20 @@ impl Network {
         self.0.bandwidths.borrow_mut().insert(to, bytes_per_ms);
     }
 
-    /// Ends all outages and delays.
+    /// Loses packets on all links, until the network heals. A loss holds up the frames behind it in its stream.
+    pub(crate) fn lose_packets(&self, percent: u64) {
+        self.0.loss_percent.set(percent);
+    }
+
+    fn retransmissions_ms(&self) -> i64 {
+        let percent = self.0.loss_percent.get();
+        let losses = (0..).take_while(|_| percent > 0 && self.below(100) < percent);
+        losses.map(|earlier| RETRANSMISSION_MS << earlier).sum()
+    }
+
+    /// Ends all outages, delays and losses.
     pub(crate) fn heal(&self) {
+        self.0.loss_percent.set(0);
         self.0.delays.borrow_mut().clear();
         self.0.outages.borrow_mut().clear();
     }

@@ -69,6 +69,9 @@ impl Dialer {
     ) -> Result<Stream<Simulated>, LinkError> {
         self.host.sleep(HANDSHAKE).await;
         let (cluster, to) = (self.cluster(), to.0 as usize);
+        if !cluster.look_up(self.from, to) {
+            return Err(LinkError::Lost("its name is not found".into()));
+        }
         let peer = cluster
             .port(to, shard)
             .ok_or_else(|| LinkError::Lost("nobody answers".into()))?;
@@ -85,7 +88,7 @@ impl Dialer {
     /// What can be seen of another machine from here.
     fn life(&self, of: NodeId) -> Life {
         let (cluster, of) = (self.cluster(), of.0 as usize);
-        match cluster.network.is_open(self.from, of) {
+        match cluster.look_up(self.from, of) && cluster.network.is_open(self.from, of) {
             true => cluster.life(of),
             false => Life::Off,
         }

@@ -32,6 +32,8 @@ pub(crate) struct Plan {
     pub(crate) nodes: usize,
     /// The last so many of them are no founders, and ask for admission when they start.
     pub(crate) joiners: usize,
+    /// The distance from the first replica of a partition to that of the next.
+    pub(crate) stride: usize,
     pub(crate) shards: usize,
     /// The feature level that the cluster is founded with. The operator raises it among the faults.
     pub(crate) level: u16,
@@ -117,6 +119,7 @@ impl Plan {
             cluster_id: "simulated",
             nodes: NODES,
             joiners: 0,
+            stride: 1,
             shards: 2,
             level: FEATURE_LEVELS.1,
             founding,
@@ -212,14 +215,15 @@ impl Plan {
     /// The same cluster with so many brokers. A single one has no second copy to make up for a fault that loses data.
     pub(crate) fn with_nodes(mut self, nodes: usize) -> Self {
         self.nodes = nodes;
-        let replicas = Vec::from_iter((0..PARTITIONS).map(|partition| self.replicas(partition)));
-        for record in &mut self.founding {
+        let mut founding = std::mem::take(&mut self.founding);
+        for record in &mut founding {
             if let MetadataRecord::Partition { partition, state, .. } = record
                 && state.replicas.len() == NODES
             {
-                *state = PartitionImage::new(replicas[*partition as usize].clone());
+                *state = PartitionImage::new(self.replicas(*partition));
             }
         }
+        self.founding = founding;
         if nodes > 1 {
             return self;
         }
@@ -233,7 +237,7 @@ impl Plan {
 
     /// The replicas of the partition with this index; each index prefers another leader.
     pub(crate) fn replicas(&self, partition: u32) -> Vec<NodeId> {
-        let replica = |n: usize| NodeId(((n + partition as usize) % self.nodes) as i32);
+        let replica = |n: usize| NodeId(((n + partition as usize * self.stride) % self.nodes) as i32);
         (0..self.nodes.min(NODES)).map(replica).collect()
     }
 

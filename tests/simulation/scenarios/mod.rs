@@ -52,12 +52,12 @@ use millrace_engine::{
 };
 use millrace_net::kafka::{errors::ResponseError, messages::Request};
 use tracing::{
-    Dispatch,
+    Dispatch, Level,
     subscriber::{DefaultGuard, NoSubscriber},
 };
 
 use crate::{
-    log_prefix::LogPrefix,
+    log_prefix::{self, LogPrefix},
     logs,
     plan::Plan,
     requests::{self, PRODUCE},
@@ -120,6 +120,8 @@ impl Scene {
         let log = Log::default();
         let writer = log.clone();
         let logging = tracing_subscriber::fmt().with_ansi(false).with_timer(LogPrefix);
+        // Scripts look for lines of the level `info`.
+        let logging = logging.with_max_level(log_prefix::level().max(Level::INFO));
         Self {
             _logging: tracing::subscriber::set_default(logging.with_writer(move || writer.clone()).finish()),
             stage: Stage::new(plan),

@@ -260,6 +260,7 @@ impl World {
     /// Ends the faults. Damage stays, and so may a disk error that was arranged.
     pub(crate) fn heal(&mut self) {
         self.cluster.network.heal();
+        self.cluster.lookups_fail.set(false);
         self.heal_store();
         // A slower machine would be a straggler again and again, with ever longer quiet periods.
         let turns = self.machines.iter().map(|machine| machine.turns).max().unwrap_or(1);

@@ -76,6 +76,9 @@ impl Machine {
     }
 }
 
+/// A millisecond of a cluster. It returns the check that failed.
+type Step = dyn FnMut() -> Result<(), String>;
+
 pub(crate) struct World {
     rng: SimRng,
     pub(crate) now: i64,
@@ -87,6 +90,10 @@ pub(crate) struct World {
     pub(crate) clients: Rc<Clients>,
     groups: Rc<Groups>,
     pub(crate) runs_plain_clients: bool,
+    /// The clients' machine stands still, so the brokers get no request.
+    pub(crate) pauses_clients: bool,
+    /// Takes a step of another cluster after each step of this one.
+    pub(crate) step_neighbour: Option<Box<Step>>,
     pub(crate) admin: Admin,
     pub(crate) store_watch: Watch,
     /// Any replica may lead, whatever it lacks: a mistake that the checks must find.
@@ -111,6 +118,8 @@ impl World {
             clients: Clients::new(&wire),
             groups: Groups::new(&wire),
             runs_plain_clients,
+            pauses_clients: false,
+            step_neighbour: None,
             admin: Admin::new(&cluster),
             store_watch: Watch::default(),
             wire,
@@ -132,7 +141,7 @@ impl World {
             self.step_store();
         }
         self.attend();
-        if self.runs_plain_clients && self.rng.below(self.cluster.plan.plain_interval_ms) == 0 {
+        if self.runs_plain_clients && !self.pauses_clients && self.rng.below(self.cluster.plan.plain_interval_ms) == 0 {
             self.clients.act();
             self.groups.act();
         }
@@ -140,7 +149,7 @@ impl World {
             machine.host.advance(Duration::from_millis(1));
         }
         self.wire.host.advance(Duration::from_millis(1));
-        self.client_tasks.turn();
+        self.turn_clients();
         for turn in 0..TURNS_MAX {
             let is_due = |m: &&mut Machine| m.paused_until <= self.now && turn < m.turns;
             for (node, machine) in self
@@ -157,10 +166,19 @@ impl World {
         }
         crate::log_prefix::set(None);
         // A client sees a response in the millisecond in which it was sent.
-        self.client_tasks.turn();
+        self.turn_clients();
+        if let Some(step) = &mut self.step_neighbour {
+            step()?;
+        }
         match self.cluster.violation() {
             Some(violation) => Err(format!("at {} ms: {violation}; {}", self.now, self.state())),
             None => Ok(()),
+        }
+    }
+
+    fn turn_clients(&mut self) {
+        if !self.pauses_clients {
+            self.client_tasks.turn();
         }
     }
 
