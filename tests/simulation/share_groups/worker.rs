@@ -208,9 +208,11 @@ impl Worker {
     }
 }
 
-/// Ends a session. A broker that has died releases nothing: its successor drops the locks.
+/// Ends a session. A broker that has died releases nothing: its successor drops the locks. One that runs closes the
+/// connections of a core that a pin reserves, which also ends their sessions.
 fn hang_up(shared: &Shared, connection: &Connection, holder: Holder) {
-    if !connection.is_closed() {
+    let cluster = &shared.wire.cluster;
+    if !connection.is_closed() || cluster.plan.has_pins && cluster.serving(connection.node).is_some() {
         shared.ledger.borrow_mut().part(holder);
         connection.shut_down();
     }
