@@ -11,7 +11,6 @@ use millrace_net::kafka::messages::FetchRequest;
 
 use super::sites::{Named, Sites, key_in};
 use crate::{
-    cluster::NODES,
     exactly_once::{self, Found},
     requests::{self, FETCH},
     stage::Stage,
@@ -63,8 +62,9 @@ pub(super) fn log_start(world: &World, named: Named) -> Option<Offset> {
 /// `None` if the replica does not serve all of it.
 async fn try_read(wire: &Wire, node: usize, key: PartitionKey) -> Option<Contents> {
     let slot = wire.cluster.replica(node, key)?.replication.slot(&key)?;
+    let local_start = slot.partition.status().log_start;
     let mut contents = Contents {
-        start: slot.partition.status().log_start,
+        start: wire.cluster.start_of_both_tiers(key, local_start),
         end: slot.partition.last_stable_offset(),
         ..Contents::default()
     };
@@ -72,6 +72,9 @@ async fn try_read(wire: &Wire, node: usize, key: PartitionKey) -> Option<Content
     while position < contents.end {
         let fetch = FetchRequest {
             isolation_level: READ_COMMITTED,
+            // Records that are only in the store take a download.
+            min_bytes: 1,
+            max_wait_ms: 500,
             ..requests::fetch(key, LeaderEpoch::NONE, position, 100_000)
         };
         let data = requests::fetched(wire.exchange(node, FETCH, &fetch).await?)?;
@@ -92,6 +95,20 @@ async fn try_read(wire: &Wire, node: usize, key: PartitionKey) -> Option<Content
     Some(contents)
 }
 
+/// Reads each replica of a partition, until it has served all records below `end`.
+pub(super) async fn read_replicas(wire: &Wire, key: PartitionKey, end: Offset) -> Vec<Contents> {
+    let mut all = Vec::new();
+    for node in wire.cluster.replicas_of(key) {
+        loop {
+            match try_read(wire, node, key).await.filter(|contents| contents.end >= end) {
+                Some(contents) => break all.push(contents),
+                None => wire.sleep(10).await,
+            }
+        }
+    }
+    all
+}
+
 impl Sites {
     /// Reads a partition's replicas in one of the clusters, once it has settled.
     pub(super) fn read(&mut self, site: fn(&Self) -> &Stage, named: Named) -> Result<Vec<Contents>, String> {
@@ -102,16 +119,7 @@ impl Sites {
         let key = key_in(&wire.cluster, named).expect("it has settled");
         let end = settled_end(&site(self).world, named).expect("it has settled");
         self.finish("the replicas are read", &wire, async move |wire| {
-            let mut all = Vec::new();
-            for node in Vec::from_iter((0..NODES).filter(|node| wire.cluster.replica(*node, key).is_some())) {
-                loop {
-                    match try_read(wire, node, key).await.filter(|contents| contents.end >= end) {
-                        Some(contents) => break all.push(contents),
-                        None => wire.sleep(10).await,
-                    }
-                }
-            }
-            all
+            read_replicas(wire, key, end).await
         })
     }
 }

@@ -31,6 +31,7 @@ mod reversed;
 mod scenarios;
 mod sites;
 mod sources;
+pub(crate) mod standby;
 pub(crate) mod teams;
 
 use std::rc::Rc;

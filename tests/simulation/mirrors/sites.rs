@@ -51,6 +51,21 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    /// Begins a command in the cluster of `wire`.
+    pub(super) fn begin(wire: &Rc<Wire>, mut command: Value) -> Rc<Self> {
+        command["name"] = MIRROR.into();
+        let pending = Rc::new(Self::default());
+        let told = Rc::clone(&pending);
+        let operator = Rc::clone(wire);
+        wire.spawn(async move {
+            while !told.has_ended() && !told.is_given_up.get() {
+                told.outcome.replace(told.ask(&operator, &command).await);
+                operator.sleep(RETRY_MS).await;
+            }
+        });
+        pending
+    }
+
     pub(super) fn has_ended(&self) -> bool {
         self.outcome.borrow().is_some()
     }
@@ -298,17 +313,8 @@ impl Sites {
     }
 
     /// Begins a command in the cluster of the copy.
-    pub(super) fn begin(&self, mut command: Value) -> Rc<Pending> {
-        command["name"] = MIRROR.into();
-        let (wire, pending) = (Rc::clone(&self.copy.wire), Rc::new(Pending::default()));
-        let told = Rc::clone(&pending);
-        self.copy.wire.spawn(async move {
-            while !told.has_ended() && !told.is_given_up.get() {
-                told.outcome.replace(told.ask(&wire, &command).await);
-                wire.sleep(RETRY_MS).await;
-            }
-        });
-        pending
+    pub(super) fn begin(&self, command: Value) -> Rc<Pending> {
+        Pending::begin(&self.copy.wire, command)
     }
 
     /// Stops repeating a command, and waits for the end of its last attempt.
