@@ -5,7 +5,7 @@ usage() {
   cat <<'HELP'
 usage: scripts/soak.sh [MINUTES]
        scripts/soak.sh api | arm64 | client | model | nodes | stutters
-       scripts/soak.sh abuse | seeds [MINUTES]
+       scripts/soak.sh abuse | seeds | days [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
        scripts/soak.sh containers [PYTEST ARGUMENTS…]
 
@@ -24,6 +24,7 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
              loopback, beside a producer and a consumer. It takes 10 minutes unless stated
   seeds      looks for seeds that fail in the engine's crash tests and in the simulations. It
              begins rounds for 60 minutes unless stated, and runs at least one. A failure names its seed
+  days       does the same for the simulated days alone, which mix all features. `seeds` includes them
 
 `programs` runs the client tests that have the marker `soak`:
   - Streams, Connect, Flink and other programs on one node and three, while brokers and programs are
@@ -104,6 +105,17 @@ seeds() { # MINUTES
   done
 }
 
+days() { # MINUTES
+  local from until=$((SECONDS + $1 * 60))
+  from=$(date +%s)
+  while true; do
+    echo "soak.sh: days from $from" >&2
+    MILLRACE_SEEDS_FROM=$from MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace-simulation days::
+    [ "$SECONDS" -lt "$until" ] || break
+    from=$((from + 10000))
+  done
+}
+
 if [[ $* =~ ^[0-9]*$ ]]; then
   for part in api arm64 client model nodes stutters containers abuse; do
     scripts/soak.sh "$part"
@@ -114,6 +126,8 @@ elif [[ $* =~ ^abuse( [1-9][0-9]*)?$ ]]; then
   abuse "${2:-10}"
 elif [[ $* =~ ^seeds( [0-9]+)?$ ]]; then
   seeds "${2:-60}"
+elif [[ $* =~ ^days( [0-9]+)?$ ]]; then
+  days "${2:-60}"
 else
   case "$*" in
     api) scripts/check-api.sh ;;

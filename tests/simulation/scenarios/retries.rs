@@ -1,7 +1,7 @@
 //! Retries of an idempotent producer at a leader whose log has restarted after the first attempt.
 
 use millrace_engine::{
-    Offset,
+    Offset, PartitionKey,
     host::Host,
     kafka_batch::{self, NewRecord},
 };
@@ -18,16 +18,16 @@ use crate::{
 };
 
 /// Sends the first batch of a producer, which has two records, and returns its offset.
-fn send(scene: &mut Scene, producer_id: i64) -> i64 {
+pub(super) fn send_first_batch(scene: &mut Scene, key: PartitionKey, producer_id: i64) -> i64 {
     let record = || NewRecord {
         timestamp: scene.wire.now(),
         ..NewRecord::default()
     };
     let request = requests::produce(
-        [(key(0), kafka_batch::build(&[record(), record()], (producer_id, 0, 0)))],
+        [(key, kafka_batch::build(&[record(), record()], (producer_id, 0, 0)))],
         1_000,
     );
-    let response = to_leader(scene, key(0), (PRODUCE, request), |r| {
+    let response = to_leader(scene, key, (PRODUCE, request), |r| {
         r.responses[0].partition_responses[0].error_code
     });
     response.expect("it is acknowledged").responses[0].partition_responses[0].base_offset
@@ -49,7 +49,10 @@ fn a_follower_that_missed_deleted_records_stores_no_retry_of_them_twice() {
         }
         scene.kill(2);
         wait_for_isr(scene, key(0), 2);
-        assert_eq!([send(scene, 1), send(scene, 2)], [0, 2]);
+        assert_eq!(
+            [1, 2].map(|producer_id| send_first_batch(scene, key(0), producer_id)),
+            [0, 2]
+        );
         let delete =
             async move |wire: &_| requests::delete_records(wire, To::Node(0), (TOPIC_NAME, 0), Offset(log_start)).await;
         assert_eq!(scene.run(delete), Some(Offset(log_start)));
@@ -59,7 +62,7 @@ fn a_follower_that_missed_deleted_records_stores_no_retry_of_them_twice() {
         scene.admin.prefer_leader(&member, key(0), 2);
         scene.until("the follower leads", |world| world.cluster.leader_of(key(0)) == Some(2));
         assert_eq!(
-            [send(scene, 1), send(scene, 2)],
+            [1, 2].map(|producer_id| send_first_batch(scene, key(0), producer_id)),
             [0, 2],
             "from {log_start}, {has_crashed_when_emptied}"
         );
