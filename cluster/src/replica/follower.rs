@@ -125,6 +125,9 @@ pub fn decide(
             // After an unclean election the leader may have other records where this log has
             // deleted them.
             at if at < log.log_start => Decision::Restart { at },
+            // A log whose records are all deleted still has their last epoch. A truncation would keep that epoch, and
+            // the leader would order the same truncation for ever.
+            at if log.log_start == log.log_end => Decision::Restart { at },
             to => Decision::Truncate { to },
         },
         // The leader has deleted what would come next, as retention does.
@@ -225,6 +228,10 @@ mod tests {
         assert_eq!(decided(100, 0, 80), Decision::Restart { at: Offset(80) });
         assert_eq!(decided(100, 0, 95), Decision::Truncate { to: Offset(90) });
         assert_eq!(decided(90, 1, 80), Decision::Restart { at: Offset(80) }, "an empty log");
+        for end in [90, 95] {
+            let decision = decided(90, 0, end);
+            assert_eq!(decision, Decision::Restart { at: Offset(90) }, "only its epoch differs");
+        }
     }
 
     #[test]
