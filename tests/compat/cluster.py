@@ -44,6 +44,7 @@ class Node:
     def __init__(self, number, folder, kafka_port, cluster_port, peers, settings, cores):
         self.cores = cores
         self.cluster_host = "127.0.0.1"
+        self.memory = "256MiB"
         self.number, self.folder, self.port, self.cluster_port = number, folder, kafka_port, cluster_port
         self.peers, self.settings = peers, settings
         self.process = None
@@ -55,7 +56,7 @@ class Node:
     def launch(self, *extra):
         need_runtime_of(self.settings)
         command = [str(self.binary), "serve", "--data-dir", str(self.folder), "--node-id", str(self.number)]
-        command += ["--kafka-listen", f"127.0.0.1:{self.port}", "--cores", str(self.cores), "--memory", "256MiB"]
+        command += ["--kafka-listen", f"127.0.0.1:{self.port}", "--cores", str(self.cores), "--memory", self.memory]
         command += ["--cluster-listen", f"{self.cluster_host}:{self.cluster_port}", "--peers", self.peers]
         for name, value in (PATIENCE | self.settings).items():
             command += ["--set", f"{name}={value}"]
