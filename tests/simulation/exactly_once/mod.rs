@@ -220,7 +220,8 @@ impl Transactions {
 
 impl Workload for Transactions {
     fn inject_fault(&mut self, stage: &mut Stage) {
-        let (wire, world) = (&self.shared.wire, &mut stage.world);
+        let wire = &self.shared.wire;
+        let world = &mut stage.world;
         if let Some((node, _)) = self.doomed.take_if(|(_, at)| *at <= world.now) {
             world.crash(node);
             self.ambushes += 1;

@@ -174,13 +174,6 @@ fn a_commit_waits_for_the_quorum_unless_all_replicas_of_its_partitions_confirm_t
     assert_eq!(settled(scene, key(0)), ["whole"]);
 }
 
-fn cut_off(scene: &Scene, nodes: &[usize]) {
-    for node in nodes {
-        let others = (0..6).filter(|other| !nodes.contains(other));
-        others.for_each(|other| scene.cluster.network.cut_for(*node, other, 3_600_000));
-    }
-}
-
 /// A topic that only the voters have.
 const NEAR: &str = "near";
 const NEAR_ID: Uuid = Uuid::from_u128(21);
@@ -243,7 +236,7 @@ fn a_name_is_not_reused_while_nodes_that_are_cut_off_serve_its_deleted_topic_or_
             let response = scene.request(LEADER, OFFSET_COMMIT, commit.clone());
             requests::is_committed(&response, first_partition(NEAR_ID))
         });
-        cut_off(scene, &[3, 4, 5]);
+        scene.cluster.cut_off(&[3, 4, 5], 3_600_000);
         scene.wait(pause_ms);
         delete(scene, key(0).topic);
         delete(scene, NEAR_ID);
@@ -285,7 +278,7 @@ fn a_name_is_reused_at_once_in_a_healthy_cluster_and_after_the_lease_of_a_single
         scene.now - began
     );
 
-    cut_off(scene, &[LEADER]);
+    scene.cluster.cut_off(&[LEADER], 3_600_000);
     delete(scene, key(0).topic);
     assert_eq!(create(scene, TOPIC_NAME), Ok(()));
     assert_eq!(produce_to_leader_only(scene), Err(NotLeaderOrFollower));

@@ -65,7 +65,7 @@ const LETTERS: PartitionKey = PartitionKey {
 };
 const LETTERS_NAME: &str = "dlq.letters";
 /// Partitions of the state topic.
-pub(crate) const STATE_PARTITIONS: u32 = 2;
+const STATE_PARTITIONS: u32 = 2;
 /// The delay and the first backoff of [`run_with_waits`].
 const WAIT_MS: i64 = 150;
 /// Time with faults, ms.
