@@ -6,6 +6,7 @@
 
 pub mod cleaning;
 pub mod epoch_cache;
+mod producer_owners;
 pub mod producer_state;
 pub mod retention;
 pub mod state;
@@ -13,6 +14,8 @@ pub mod transactions;
 
 pub use cleaning::Cleaning;
 pub use epoch_cache::EpochCache;
+#[doc(hidden)]
+pub use producer_owners::tagged_producer_id;
 pub use producer_state::{IN_FLIGHT, ProducerEntry, ProducerStates, SequenceCheck, User};
 pub use state::{LogConfig, LogState, SegmentMeta, Truncation};
 pub use transactions::{ABORTS_PER_SEGMENT, Aborted, OPEN_TRANSACTIONS_MAX, OpenTransaction, Transactions};

@@ -8,12 +8,13 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap, HashMap, HashSet, VecDeque},
-    hash::{DefaultHasher, Hasher},
+    collections::{HashMap, VecDeque},
 };
 
 use rkyv::{Archive, Deserialize, Serialize};
 
+pub use super::producer_owners::User;
+use super::producer_owners::{ProducerOwner, ProducerOwners};
 use crate::{
     collections::slab::{Slab, Snapshot},
     error::AppendError,
@@ -99,20 +100,6 @@ pub enum SequenceCheck {
     },
 }
 
-/// The user who writes with a producer. It is kept in memory only.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct User(u64);
-
-impl User {
-    /// The user with this name.
-    #[must_use]
-    pub fn named(name: &str) -> Self {
-        let mut hasher = DefaultHasher::new();
-        hasher.write(name.as_bytes());
-        Self(hasher.finish())
-    }
-}
-
 /// A producer's positions in the lists of [`ProducerStates`].
 #[derive(Clone, Copy, Debug)]
 struct Place {
@@ -126,15 +113,6 @@ struct Place {
     is_queued: bool,
 }
 
-/// The producers of one user.
-#[derive(Clone, Default, Debug)]
-struct Share {
-    len: usize,
-    /// Producers by their last offset at the time they were queued. The first has been idle
-    /// longest, unless it has written since. Some may have been forgotten or claimed since.
-    queue: BinaryHeap<Reverse<(Offset, ProducerId)>>,
-}
-
 /// All producers of a partition.
 #[derive(Clone, Default, Debug)]
 pub struct ProducerStates {
@@ -142,8 +120,7 @@ pub struct ProducerStates {
     entries: Slab<(ProducerId, ProducerEntry)>,
     markers: Slab<(ProducerId, LastMarker)>,
     held: usize,
-    /// No share is empty. Producers that are not [claimed](Self::claim) are under `None`.
-    shares: BTreeMap<Option<User>, Share>,
+    owners: ProducerOwners,
     /// Below this offset, compaction may have removed batches that were never noted here.
     unseen_below: Offset,
 }
@@ -353,7 +330,7 @@ impl ProducerStates {
 
     /// Forgets producers that last wrote before the time that `before_ms` gives for their user.
     pub fn expire_by_user(&mut self, before_ms: impl Fn(Option<User>) -> i64) {
-        let Some(latest) = self.shares.keys().map(|user| before_ms(*user)).max() else {
+        let Some(latest) = self.users().map(|(user, _)| before_ms(user)).max() else {
             return;
         };
         let idle = self.iter().filter(|(_, e)| e.last_written_ms < latest);
@@ -375,27 +352,34 @@ impl ProducerStates {
         let last_offset = self.entries.get(place.index)?.1.last_offset();
         let user = Some(user());
         (place.user, place.is_queued) = (user, true);
-        self.leave(None);
-        self.enter(user, id, last_offset);
+        self.leave(ProducerOwner::of(id, None));
+        self.owners.enter(ProducerOwner::of(id, user), id, last_offset);
         user
     }
 
     /// As [`forget_idlest_of`](Self::forget_idlest_of) the user with most producers here.
     pub fn forget_idlest(&mut self, before_ms: i64, must_forget: bool) -> bool {
-        let largest = self.users().max_by_key(|(_, len)| *len);
-        largest.is_some_and(|(user, _)| self.forget_idlest_of(user, before_ms, must_forget))
+        let largest = self.owners.largest();
+        largest.is_some_and(|owner| self.forget_idlest_owned_by(owner, before_ms, must_forget))
     }
 
     /// Forgets the user's producer that has been idle longest, if it is among the first 32 of the
     /// queue and last wrote before `before_ms`. If not, forgets none, or with `must_forget` one that
-    /// has been idle for long. Returns whether one was forgotten.
+    /// has been idle for long. Returns whether one was forgotten. Among producers without a user,
+    /// the ids tell which were given to the same user, and the largest such set loses one.
     pub fn forget_idlest_of(&mut self, user: Option<User>, before_ms: i64, must_forget: bool) -> bool {
-        let Some(Share { queue, .. }) = self.shares.get_mut(&user) else {
+        let owner = user.map(ProducerOwner::User).or_else(|| self.owners.largest_tag());
+        owner.is_some_and(|owner| self.forget_idlest_owned_by(owner, before_ms, must_forget))
+    }
+
+    fn forget_idlest_owned_by(&mut self, owner: ProducerOwner, before_ms: i64, must_forget: bool) -> bool {
+        let Some(queue) = self.owners.queue(owner) else {
             return false;
         };
         let mut looks = 0;
         while let Some(Reverse((then, id))) = queue.pop() {
-            let Some(place) = self.places.get_mut(&id).filter(|place| place.user == user) else {
+            let place = self.places.get_mut(&id);
+            let Some(place) = place.filter(|place| ProducerOwner::of(id, place.user) == owner) else {
                 continue;
             };
             if place.is_held {
@@ -431,7 +415,7 @@ impl ProducerStates {
             is_queued: true,
         };
         self.places.insert(id, place);
-        self.enter(None, id, last_offset);
+        self.owners.enter(ProducerOwner::of(id, None), id, last_offset);
         index
     }
 
@@ -440,29 +424,13 @@ impl ProducerStates {
             self.entries.remove(place.index);
             place.marker.and_then(|index| self.markers.remove(index));
             self.held -= usize::from(place.is_held);
-            self.leave(place.user);
+            self.leave(ProducerOwner::of(id, place.user));
         }
     }
 
-    fn enter(&mut self, user: Option<User>, id: ProducerId, last_offset: Offset) {
-        let share = self.shares.entry(user).or_default();
-        share.len += 1;
-        share.queue.push(Reverse((last_offset, id)));
-    }
-
-    /// Notes that a user has one producer fewer. The user's queue is cleaned when half of it is out
-    /// of date.
-    fn leave(&mut self, user: Option<User>) {
-        let share = self.shares.get_mut(&user).expect("each producer is in a share");
-        share.len -= 1;
-        if share.len == 0 {
-            self.shares.remove(&user);
-        } else if share.queue.len() > 2 * share.len {
-            // A producer that was forgotten and has returned is queued twice.
-            let mut seen = HashSet::new();
-            let is_its = |id: &ProducerId| self.places.get(id).is_some_and(|place| place.user == user);
-            share.queue.retain(|Reverse((_, id))| is_its(id) && seen.insert(*id));
-        }
+    fn leave(&mut self, owner: ProducerOwner) {
+        let owner_of = |id| self.places.get(&id).map(|place| ProducerOwner::of(id, place.user));
+        self.owners.leave(owner, |id| owner_of(id) == Some(owner));
     }
 
     fn get(&self, id: ProducerId) -> Option<&ProducerEntry> {
@@ -472,13 +440,13 @@ impl ProducerStates {
 
     /// The users with producers here, each with their number; `None` for those without a user.
     pub fn users(&self) -> impl Iterator<Item = (Option<User>, usize)> {
-        self.shares.iter().map(|(user, share)| (*user, share.len))
+        self.owners.users()
     }
 
     /// Number of a user's producers.
     #[must_use]
     pub fn len_of(&self, user: Option<User>) -> usize {
-        self.shares.get(&user).map_or(0, |share| share.len)
+        self.owners.len_of(user)
     }
 
     /// Whether batches of this producer are remembered.
@@ -584,10 +552,10 @@ impl ProducerStates {
         let Some(place) = self.places.get_mut(&id) else { return };
         self.held -= usize::from(std::mem::take(&mut place.is_held));
         if !std::mem::replace(&mut place.is_queued, true)
-            && let Some(share) = self.shares.get_mut(&place.user)
+            && let Some(queue) = self.owners.queue(ProducerOwner::of(id, place.user))
         {
             // The producer gets its real position when it reaches the front of the queue.
-            share.queue.push(Reverse((Offset(-1), id)));
+            queue.push(Reverse((Offset(-1), id)));
         }
     }
 
@@ -642,6 +610,7 @@ mod tests {
     use super::*;
     use crate::{
         format::batch::{PayloadFormat, RecordKind},
+        log::tagged_producer_id,
         types::{LeaderEpoch, PartitionKey},
     };
 
@@ -669,6 +638,11 @@ mod tests {
             segment_position: 0,
             written_below: Offset(0),
         }
+    }
+
+    fn untagged_queue_len(states: &mut ProducerStates) -> usize {
+        let queue = states.owners.queue(ProducerOwner::Tag(0));
+        queue.expect("some producers have no tag").len()
     }
 
     #[test]
@@ -802,7 +776,8 @@ mod tests {
             states.note(&by(id, 200 + id), 200 + id);
         }
         assert!(states.forget_idlest(i64::MAX, true) && states.get(33).is_none());
-        assert_eq!((states.len(), states.shares[&None].queue.len()), (48, 48));
+        assert_eq!(states.len(), 48);
+        assert_eq!(untagged_queue_len(&mut states), 48);
         // A new producer is not the idlest.
         let mut few = ProducerStates::default();
         for (id, at) in [(1, 1), (1, 5), (2, 6)] {
@@ -831,7 +806,29 @@ mod tests {
         assert_eq!(states.len(), PRODUCERS_MAX);
         assert!(states.knows(0) && states.knows(1) && !states.knows(11) && states.knows(12));
         assert_eq!(states.claim(1, || many), None, "it has a user");
-        assert!(states.shares[&None].queue.len() <= 2);
+        assert!(untagged_queue_len(&mut states) <= 2);
+    }
+
+    #[test]
+    fn a_full_partition_tells_users_apart_without_claims() {
+        let id_of = |number| tagged_producer_id(number, if number == 1 { "User:few" } else { "User:many" });
+        let mut followed = ProducerStates::default();
+        for number in 0..PRODUCERS_MAX as i64 + 10 {
+            let header = BatchHeader {
+                producer_id: id_of(number),
+                ..header(0, 0, 1, number)
+            };
+            followed.note(&header, 0);
+        }
+        let checkpoint = followed.iter().map(|(id, entry)| (id, entry.clone()));
+        let mut restarted = ProducerStates::from_iter(checkpoint);
+        assert!(restarted.forget_idlest(i64::MAX, false));
+        assert!(!restarted.knows(id_of(11)));
+        for states in [followed, restarted] {
+            assert!(states.knows(id_of(1)));
+            assert!(!states.knows(id_of(10)));
+            assert!(states.knows(id_of(12)));
+        }
     }
 
     #[test]

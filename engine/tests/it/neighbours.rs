@@ -11,7 +11,7 @@ use millrace_engine::{
     format::batch::{Batch, BatchHeader},
     host::Host,
     kafka_batch::{self, NewRecord},
-    log::{LogConfig, LogState},
+    log::{LogConfig, LogState, tagged_producer_id},
     segment::cache::CHUNK,
     shard::{Appended, Shard, ShardConfig},
     sync::concurrently,
@@ -236,6 +236,30 @@ fn a_follower_shares_by_topic_and_as_the_next_leader_by_user() {
         }
         assert!((0..5).all(|producer| knows(shard, quiet, producer)) && knows(shard, flooded, 5));
         assert!(remembered(shard) <= 3 * PRODUCERS_MAX, "{}", remembered(shard));
+    });
+}
+
+#[test]
+fn a_retry_is_known_after_a_failover_beside_a_user_with_many_producers() {
+    run(1 << 20, async |_, shard| {
+        let shared = topic(1);
+        shard.add_partition(LogState::new(shared), LogConfig::default());
+        let few = [0, 1, 2].map(|number| tagged_producer_id(number, "User:few"));
+        let of_many = |number| by(tagged_producer_id(number, "User:many"));
+        for producer in few {
+            follow(shard, shared, by(producer)).await;
+        }
+        for number in 100..400 {
+            follow(shard, shared, of_many(number)).await;
+        }
+        // The shard leads from here on.
+        for number in 400..700 {
+            send(shard, shared, Some("User:many"), of_many(number)).await;
+        }
+        assert!(remembered(shard) <= 3 * PRODUCERS_MAX, "{}", remembered(shard));
+        for producer in few {
+            assert!(send(shard, shared, Some("User:few"), by(producer)).await.duplicate);
+        }
     });
 }
 

@@ -3,7 +3,8 @@
 //!
 //! A producer counts for the user who writes with it. That is known to the leader only, and is not
 //! stored: on a follower and after a restart it counts for its topic, until it next writes to this
-//! node as the leader.
+//! node as the leader. Which producer a partition of that topic then forgets depends on the tags in
+//! their ids (`log/producer_owners.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,6 +5,7 @@
 use std::{rc::Rc, sync::Arc};
 
 use millrace_cluster::transaction::{Producer, Request};
+use millrace_engine::log::tagged_producer_id;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{InitProducerIdRequest, InitProducerIdResponse},
@@ -50,7 +51,11 @@ async fn producer(
 ) -> Result<Producer, ResponseError> {
     let Some(transactional_id) = request.transactional_id else {
         // Whatever the reason: with most other codes older producers fail for good (KAFKA-14417).
-        let id = (service.node.unused_producer_id().await).ok_or(ResponseError::CoordinatorLoadInProgress)?;
+        let number = (service.node.unused_producer_id().await).ok_or(ResponseError::CoordinatorLoadInProgress)?;
+        let id = match &*user {
+            ANONYMOUS => number,
+            user => tagged_producer_id(number, user),
+        };
         return Ok(Producer { id, epoch: 0 });
     };
     let expected = match (request.producer_id, request.producer_epoch) {
