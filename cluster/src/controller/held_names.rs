@@ -8,17 +8,16 @@
 //! Without a lease, a leader serves a partition only while all in-sync and eligible replicas have the leader's own
 //! metadata (`promises.rs`). One of them that has confirmed, has stopped or is unregistered therefore ends the doubt.
 //!
-//! # Invariants
+//! Whatever creates a topic calls [`check`] first.
 //!
-//! - No topic is created under a name that is held ([`check`]).
-//! - An image releases only the names that it holds itself, for the same deletion.
+//! Invariant: a confirmed image releases only the names that it holds itself, for the same deletion.
 
 use std::collections::BTreeSet;
 
 use super::ControllerError;
 use crate::metadata::{
     Image, MetadataRecord, NodeId, NodeState,
-    held_name::{HeldName, candidates},
+    held_name::{HeldName, NAMES_MAX, candidates},
     rows::HELD_NAME,
 };
 
@@ -35,6 +34,12 @@ pub fn is_held(image: &Image, name: &str) -> bool {
 #[must_use]
 pub fn is_any_held(image: &Image) -> bool {
     image.row_count(&HELD_NAME) > 0
+}
+
+/// How many more names can be held. At 0, a deleted topic's name is free at once.
+#[must_use]
+pub fn room(image: &Image) -> usize {
+    NAMES_MAX.saturating_sub(image.row_count(&HELD_NAME))
 }
 
 /// Whether all of these brokers are fenced, and may still be running with old metadata.
@@ -108,6 +113,11 @@ pub fn release_one(image: &Image, name: &str) -> Option<MetadataRecord> {
 
 /// The record that leaves only the brokers which `confirmed` does not rule out; `None` if nothing changes.
 fn narrow(confirmed: &Image, name: &str, before: &HeldName, has_stale_coordinators: bool) -> Option<MetadataRecord> {
+    debug_assert_eq!(
+        confirmed.row(&HELD_NAME.at(name)).map(|held| held.topic),
+        Some(before.topic),
+        "the brokers have not confirmed this deletion of {name}"
+    );
     let mut after = before.clone();
     after.awaits_coordinators &= has_stale_coordinators;
     after.candidate_sets.retain(|set| may_serve(confirmed, set));

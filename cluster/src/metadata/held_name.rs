@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{NodeId, PartitionImage, TopicImage};
 
 /// Names that are held at once. A further deletion leaves its name free.
-pub(super) const NAMES_MAX: usize = 10_000;
+pub(crate) const NAMES_MAX: usize = 10_000;
 /// Different sets of candidates of one name. Beyond this limit, each of their brokers is a set of its own.
 const SETS_MAX: usize = 1_000;
 

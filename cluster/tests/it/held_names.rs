@@ -209,6 +209,7 @@ fn names_and_their_sets_of_brokers_have_limits() {
     for number in 0..=10_000 {
         let id = Uuid::from_u128(number);
         image.extend(&topic(id, &number.to_string(), &[&[0]]));
+        assert_eq!(held_names::room(&image) as u128, 10_000 - number);
         image.extend(&topics::delete(id));
     }
     assert!(held_names::is_held(&image, "9999") && !held_names::is_held(&image, "10000"));

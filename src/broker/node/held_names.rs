@@ -22,6 +22,8 @@ const INSTALL_PATIENCE: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(20);
 /// Shortest time between two looks of the quorum's leader. Each parses all held names.
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
+/// The quorum's leader warns once fewer than this number of further names can be held: a fifth of the limit.
+const LITTLE_ROOM: usize = 2_000;
 const NODES_AT_ONCE: usize = 64;
 /// The response of a broker that has installed the version. Any other is a refusal.
 const CONFIRMED: &[u8] = &[1];
@@ -139,6 +141,21 @@ pub(crate) async fn release_for<P: NodePlatform>(node: &Rc<Node<P>>, names: impl
     }
 }
 
+/// Warns as the room for held names falls from `before` to `now`: once near the limit, and once at the limit.
+fn warn_of_room(before: usize, now: usize) {
+    if now == 0 && before > 0 {
+        tracing::warn!(
+            "no more names of deleted topics can be held, so a fenced broker may serve a topic that is deleted from \
+             now on under its successor's name: start the fenced brokers, or set broker.stopped for dead ones"
+        );
+    } else if now < LITTLE_ROOM && before >= LITTLE_ROOM {
+        tracing::warn!(
+            room = now,
+            "few more names of deleted topics can be held: start the fenced brokers, or set broker.stopped for dead ones"
+        );
+    }
+}
+
 /// Releases names while this node leads the quorum, so that a later failure of a broker holds none of them.
 pub(super) async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
     let context = &node.context;
@@ -146,6 +163,7 @@ pub(super) async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
     let quorum = &controller.quorum;
     // The version of the metadata in which nothing more could be released.
     let mut finished = None;
+    let mut last_room = usize::MAX;
     loop {
         let due = quorum.changes().wait(|| {
             let version = quorum.with(|q| q.image().version);
@@ -158,6 +176,8 @@ pub(super) async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
             return;
         }
         finished = release_here(node).await.then_some(version);
+        let room = held_names::room(&context.view().image);
+        warn_of_room(std::mem::replace(&mut last_room, room), room);
         context.sleep(LOOK_PAUSE).await;
     }
 }
