@@ -53,7 +53,7 @@ struct FollowerBacklog {
     loaded_ms: Option<i64>,
     /// When the follower last stored something while it was slow.
     slow_ms: Option<i64>,
-    /// When a leadership last ended of which the follower lacked [`SLOW_BYTES`]. Those are still in the stream then.
+    /// When a leadership last ended of which the follower lacked [`SLOW_BYTES`], which stay in the follower's stream.
     abandoned_ms: Option<i64>,
 }
 
