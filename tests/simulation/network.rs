@@ -20,7 +20,7 @@ use millrace_net::quic::{LinkError, PathStats};
 const SILENCE_MS: u64 = 200;
 /// Longest time for which nodes cannot connect after their connection broke, ms.
 const OUTAGE_MS: u64 = 300;
-/// Time until a lost packet is sent again, ms. It doubles with each further loss.
+/// Time until a lost packet is sent again, ms. It doubles with each further timeout.
 const RETRANSMISSION_MS: i64 = 30;
 
 /// Two nodes, the smaller number first.
@@ -300,8 +300,10 @@ impl Network {
 
     fn retransmissions_ms(&self) -> i64 {
         let percent = self.0.loss_percent.get();
-        let losses = (0..).take_while(|_| percent > 0 && self.below(100) < percent);
-        losses.map(|earlier| RETRANSMISSION_MS << earlier).sum()
+        let is_lost = || percent > 0 && self.below(100) < percent;
+        // quinn sends two probes at each timeout, and the acknowledgement of either ends the wait.
+        let timeouts = (0..).take_while(|earlier| is_lost() && (*earlier == 0 || is_lost()));
+        timeouts.map(|earlier| RETRANSMISSION_MS << earlier).sum()
     }
 
     /// Ends all outages, delays and losses.
