@@ -36,9 +36,10 @@ const PLAIN_FAULTS: [Episode; 6] = [
     ("times of heavy losses", lose_many_packets),
 ];
 
-const COMPOUND_FAULTS: [Episode; 5] = [
+const COMPOUND_FAULTS: [Episode; 6] = [
     ("faults beside bulk", suffer_beside_bulk),
     ("faults after quiet times", suffer_after_quiet_time),
+    ("broken links after quiet times", break_link_after_quiet_time),
     ("faults on lossy links", suffer_on_lossy_links),
     ("missed deletions", delete_records_without_follower),
     ("unclean elections", elect_replica_without_tail),
@@ -52,6 +53,10 @@ pub(super) fn episodes() -> Vec<Episode> {
 const FOR_EVER_MS: i64 = 3_600_000;
 /// Longer than a lease with the default timeouts, ms.
 const BEYOND_THE_LEASE_MS: i64 = 3_000;
+/// Time in which a distant follower responds to a probe, ms.
+const PROBE_MS: i64 = 55;
+/// Longest time until a leader notices a broken link and opens another, ms.
+const RECONNECTION_MS: u64 = 250;
 
 fn suffer_random_faults(day: &mut Day) {
     let stage = &mut day.scene.stage;
@@ -203,6 +208,34 @@ fn suffer_beside_bulk(day: &mut Day) {
 fn suffer_after_quiet_time(day: &mut Day) {
     pause_clients(&mut day.scene, REST_MS);
     day.live_through_one_of(&PLAIN_FAULTS);
+}
+
+/// A write arrives while the leader probes a follower on a new link. The quiet time before is no lag of that follower.
+fn break_link_after_quiet_time(day: &mut Day) {
+    let scene = &mut day.scene;
+    pause_clients(scene, REST_MS);
+    let node = leader(scene, TRIMMED);
+    let replicas = scene.cluster.replicas_of(TRIMMED);
+    let follower = replicas.into_iter().find(|replica| *replica != node);
+    let follower = follower.expect("there are three replicas");
+    let removals = |scene: &Scene| {
+        let mut lines = scene.logged(node, "proposes another ISR");
+        lines.retain(|line| line.contains(&TRIMMED.to_string()));
+        lines
+    };
+    let earlier = removals(scene);
+    let stragglers = scene.logged(node, "a follower is far behind");
+
+    scene.cluster.network.delay(follower, PROBE_MS);
+    scene.cluster.network.cut_for(node, follower, 0);
+    scene.wait(day.rng.below(RECONNECTION_MS) as i64);
+    // The broken connection may have cost the leader its lease, so a refusal is no fault.
+    _ = scene.produce(node, TRIMMED, "beside a probe");
+    scene.wait(1_000);
+    // A write that waits for the new link for too long makes the follower a straggler.
+    if scene.logged(node, "a follower is far behind") == stragglers {
+        assert_eq!(removals(scene), earlier, "a follower is removed for its quiet time");
+    }
 }
 
 fn suffer_on_lossy_links(day: &mut Day) {
