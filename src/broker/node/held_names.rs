@@ -141,18 +141,17 @@ pub(crate) async fn release_for<P: NodePlatform>(node: &Rc<Node<P>>, names: impl
     }
 }
 
-/// Warns as the room for held names falls from `before` to `now`: once near the limit, and once at the limit.
-fn warn_of_room(before: usize, now: usize) {
+/// What to warn of as the room for held names falls from `before` to `now`: once near the limit, and once at the limit.
+fn room_warning(before: usize, now: usize) -> Option<&'static str> {
     if now == 0 && before > 0 {
-        tracing::warn!(
+        Some(
             "no more names of deleted topics can be held, so a fenced broker may serve a topic that is deleted from \
-             now on under its successor's name: start the fenced brokers, or set broker.stopped for dead ones"
-        );
+             now on under its successor's name",
+        )
     } else if now < LITTLE_ROOM && before >= LITTLE_ROOM {
-        tracing::warn!(
-            room = now,
-            "few more names of deleted topics can be held: start the fenced brokers, or set broker.stopped for dead ones"
-        );
+        Some("few more names of deleted topics can be held")
+    } else {
+        None
     }
 }
 
@@ -177,7 +176,31 @@ pub(super) async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
         }
         finished = release_here(node).await.then_some(version);
         let room = held_names::room(&context.view().image);
-        warn_of_room(std::mem::replace(&mut last_room, room), room);
+        if let Some(warning) = room_warning(last_room, room) {
+            tracing::warn!(
+                room,
+                "{warning}: start the fenced brokers, or set broker.stopped for dead ones"
+            );
+        }
+        last_room = room;
         context.sleep(LOOK_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_fill_up_are_warned_of_once_near_the_limit_and_once_at_the_limit() {
+        let rooms = [usize::MAX, 5_000, 2_000, 1_999, 1_000, 1, 0, 0, 10, 3_000];
+        let warned = rooms.windows(2).filter(|pair| room_warning(pair[0], pair[1]).is_some());
+        assert_eq!(warned.map(|pair| pair[1]).collect::<Vec<_>>(), [1_999, 0]);
+    }
+
+    #[test]
+    fn a_new_leader_warns_that_the_limit_is_reached() {
+        let warning = room_warning(usize::MAX, 0).unwrap();
+        assert!(warning.starts_with("no more names"), "{warning}");
     }
 }
