@@ -35,6 +35,7 @@ mod removals;
 pub mod services;
 mod setting_aside;
 pub mod slot;
+mod stall;
 mod stragglers;
 mod streak;
 mod throttle;

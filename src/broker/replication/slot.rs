@@ -32,7 +32,7 @@ use millrace_engine::{
 
 use super::{
     Replication, backpressure::PartitionBackpressure, handover::Handover, outbox::LastRequest, read_back::ReadBack,
-    removals::Removal, services::Platform,
+    removals::Removal, services::Platform, stall::Stall,
 };
 use crate::{error::BrokerError, shard::context::Context};
 
@@ -76,6 +76,7 @@ pub struct Slot {
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
     pub(super) backpressure: PartitionBackpressure,
     pub(super) handover: Handover,
+    pub(super) stall: Stall,
     pub(super) last_request: LastRequest,
     /// It is in [`Replication::unsettled`].
     pub(super) is_unsettled: Cell<bool>,
@@ -112,6 +113,7 @@ impl Slot {
             last_request: LastRequest::default(),
             backpressure: PartitionBackpressure::default(),
             handover: Handover::new(partition.status().log_end),
+            stall: Stall::default(),
             is_unsettled: Cell::new(false),
             is_handing_over: Cell::new(false),
         }

@@ -22,7 +22,12 @@ use millrace_engine::{
 pub use super::compat::*;
 use crate::{
     error::BrokerError,
-    replication::{Replication, backpressure, handover, services::Platform, slot::Slot},
+    replication::{
+        Replication, backpressure, handover,
+        services::Platform,
+        slot::Slot,
+        stall::{self, WriteEnd},
+    },
     shard::context::Context,
 };
 
@@ -350,12 +355,13 @@ fn as_leader<P: Platform>(
 ) -> Result<Appended, BrokerError> {
     let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
+    let now = replication.context.turn_ms();
     // Otherwise the in-sync replicas confirm that this node still leads.
-    if min_insync == 0 || !slot.has_others_in_sync() {
-        slot.check_not_deposed(replication)?;
+    if min_insync == 0 || !slot.has_others_in_sync() || stall::is_stalled(&slot, epoch) {
+        // The lease may be back for the producer's next batch, which must not overtake this one.
+        slot.check_not_deposed(replication).inspect_err(|_| slot.refused(now))?;
     }
     check()?;
-    let now = replication.context.turn_ms();
     slot.check_in_sync(now, min_insync)?;
     let done = write(&slot, now).inspect_err(|error| {
         if let BrokerError::Append(
@@ -415,30 +421,36 @@ pub async fn append_each<P: Platform, F: Future<Output = Result<Appended, Broker
     appended();
     let began = replication.context.host.turn_uptime();
     for result in only.into_iter().chain(several) {
-        let wait = match wait {
-            Wait::InSync(patience) => {
-                Wait::InSync(patience.saturating_sub(replication.context.host.turn_uptime() - began))
-            }
-            other => other,
-        };
         acked.push(match result {
             Err(error) => Err(error),
-            Ok(appended) => acknowledge(&replication.context, &appended, wait)
-                .await
-                .map(|()| Acked {
-                    base_offset: appended.base_offset,
-                    log_start: appended.log_start,
-                    duplicate: appended.duplicate,
-                }),
+            Ok(appended) => acknowledge(replication, &appended, wait, began).await.map(|()| Acked {
+                base_offset: appended.base_offset,
+                log_start: appended.log_start,
+                duplicate: appended.duplicate,
+            }),
         });
     }
     acked
 }
 
-async fn acknowledge(context: &Context<impl Host>, appended: &Appended, wait: Wait) -> Result<(), BrokerError> {
+/// The patience of `wait` counts from the uptime `began`, which all partitions of a request share.
+async fn acknowledge<P: Platform>(
+    replication: &Replication<P>,
+    appended: &Appended,
+    wait: Wait,
+    began: Duration,
+) -> Result<(), BrokerError> {
+    let context = &replication.context;
     match wait {
         Wait::No => Ok(()),
-        Wait::InSync(patience) if appended.has_followers => appended.committed_within(&context.host, patience).await,
+        Wait::InSync(patience) if appended.has_followers => {
+            let end = WriteEnd {
+                epoch: appended.epoch,
+                offset: appended.end_offset,
+            };
+            let given_up = async { Err(stall::give_up(replication, &appended.slot, end, began, patience).await) };
+            futures_lite::future::or(appended.committed(), given_up).await
+        }
         Wait::Durable if appended.has_followers => {
             let durable = async {
                 appended.slot.partition.wait_durable(appended.end_offset).await?;
