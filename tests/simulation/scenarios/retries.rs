@@ -1,10 +1,15 @@
-//! Retries of an idempotent producer at a leader whose log has restarted after the first attempt.
+//! Retries of an idempotent producer at a leader that has refused the first attempt, or whose log has restarted since.
 
+use millrace_cluster::{
+    metadata::rows::{CLOSED, True},
+    replica::sequence_gap_grace::SPAN_MS,
+};
 use millrace_engine::{
     Offset, PartitionKey,
     host::Host,
     kafka_batch::{self, NewRecord},
 };
+use millrace_net::kafka::errors::ResponseError::{self, NotLeaderOrFollower};
 
 use super::{
     Scene,
@@ -31,6 +36,49 @@ pub(super) fn send_first_batch(scene: &mut Scene, key: PartitionKey, producer_id
         r.responses[0].partition_responses[0].error_code
     });
     response.expect("it is acknowledged").responses[0].partition_responses[0].base_offset
+}
+
+/// Sends a batch of one record to `key(0)` once, with the timeout of stock clients.
+pub(super) fn send_once(
+    scene: &mut Scene,
+    node: usize,
+    producer_id: i64,
+    sequence: i32,
+) -> Result<Offset, ResponseError> {
+    let record = NewRecord {
+        timestamp: scene.wire.now(),
+        ..NewRecord::default()
+    };
+    let batch = kafka_batch::build(&[record], (producer_id, 0, sequence));
+    let request = requests::produce([(key(0), batch)], 30_000);
+    requests::produced(&scene.request(node, PRODUCE, request), key(0))
+}
+
+/// Waits until a leader's first grace for sequence gaps is over, which would hide that a refusal begins none.
+pub(super) fn outlast_first_grace(scene: &mut Scene) {
+    scene.wait(SPAN_MS);
+}
+
+#[test]
+fn a_batch_that_a_closed_topic_refused_is_not_overtaken_once_the_topic_opens_again() {
+    let scene = &mut Scene::new(Plan::new(1));
+    outlast_first_grace(scene);
+    let closed = || CLOSED.of(key(0).topic);
+    scene
+        .stage
+        .apply(0, vec![closed().set(True)])
+        .expect("there is a quorum");
+    scene.wait(100);
+    assert_eq!(send_once(scene, 0, 1, 0), Err(NotLeaderOrFollower));
+
+    scene
+        .stage
+        .apply(0, vec![closed().remove()])
+        .expect("there is a quorum");
+    scene.wait(100);
+    assert_eq!(send_once(scene, 0, 1, 1), Err(NotLeaderOrFollower));
+    assert_eq!(send_once(scene, 0, 1, 0), Ok(Offset(0)));
+    assert_eq!(send_once(scene, 0, 1, 1), Ok(Offset(1)));
 }
 
 #[test]

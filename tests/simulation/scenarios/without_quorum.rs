@@ -22,6 +22,7 @@ use uuid::Uuid;
 use super::{
     Scene,
     member::Member,
+    retries::{outlast_first_grace, send_once},
     steps::{first_partition, freeze, latest_offset, poll, recover, topic_on, wait_for_isr},
     writer::{GROUP_LOG, Protocol, TRANSACTION_LOG, Writer, settled},
 };
@@ -93,23 +94,12 @@ fn healthy_replicas_serve_reads_writes_and_groups_without_a_refusal() {
     }
 }
 
-/// Appends an idempotent producer's record with acks=all and the timeout of stock clients.
-fn produce_patiently(scene: &mut Scene, producer: i64, sequence: i32) -> Result<Offset, ResponseError> {
-    let record = NewRecord {
-        timestamp: scene.wire.now(),
-        ..NewRecord::default()
-    };
-    let batch = kafka_batch::build(&[record], (producer, 0, sequence));
-    let request = requests::produce([(key(0), batch)], 30_000);
-    requests::produced(&scene.request(LEADER, PRODUCE, request), key(0))
-}
-
 #[test]
 fn a_leader_that_is_cut_off_sends_its_producers_away_within_seconds() {
     // In the second case the followers still hear the old leader, and refuse its records.
     for unreachable in [&[0, 1, 2, 4, 5][..], &[0, 1, 2]] {
         let scene = &mut six_nodes(1);
-        assert_eq!(produce_patiently(scene, 1, 0), Ok(Offset(0)));
+        assert_eq!(send_once(scene, LEADER, 1, 0), Ok(Offset(0)));
         for node in unreachable {
             scene.cluster.network.cut_for(LEADER, *node, 3_600_000);
         }
@@ -119,10 +109,10 @@ fn a_leader_that_is_cut_off_sends_its_producers_away_within_seconds() {
         scene.wait(1_000);
 
         let began = scene.wire.now();
-        assert_eq!(produce_patiently(scene, 1, 1), Err(NotLeaderOrFollower));
+        assert_eq!(send_once(scene, LEADER, 1, 1), Err(NotLeaderOrFollower));
         assert!(scene.wire.now() - began < 3_000, "{unreachable:?}");
         let began = scene.wire.now();
-        assert_eq!(produce_patiently(scene, 1, 1), Err(NotLeaderOrFollower));
+        assert_eq!(send_once(scene, LEADER, 1, 1), Err(NotLeaderOrFollower));
         assert!(scene.wire.now() - began < 100, "a retry does not wait");
     }
 }
@@ -130,22 +120,21 @@ fn a_leader_that_is_cut_off_sends_its_producers_away_within_seconds() {
 #[test]
 fn a_stalled_leader_takes_batches_in_order_once_its_followers_are_back() {
     let scene = &mut six_nodes(1);
-    // The grace for sequence gaps at the start of a leadership would hide a missing one.
-    scene.wait(25_000);
+    outlast_first_grace(scene);
     freeze(scene, &[0, 1]);
     freeze(scene, &FOLLOWERS[..1]);
-    assert_eq!(produce_patiently(scene, 1, 0), Err(NotLeaderOrFollower));
-    assert_eq!(produce_patiently(scene, 2, 0), Err(NotLeaderOrFollower));
+    assert_eq!(send_once(scene, LEADER, 1, 0), Err(NotLeaderOrFollower));
+    assert_eq!(send_once(scene, LEADER, 2, 0), Err(NotLeaderOrFollower));
 
     recover(scene);
     assert_eq!(scene.cluster.leader_of(key(0)), Some(LEADER));
     poll(scene, "the first write is committed", |scene| {
         latest_offset(scene, LEADER, key(0)) == Ok(1)
     });
-    assert_eq!(produce_patiently(scene, 2, 1), Err(NotLeaderOrFollower));
-    assert_eq!(produce_patiently(scene, 2, 0), Ok(Offset(1)));
-    assert_eq!(produce_patiently(scene, 2, 1), Ok(Offset(2)));
-    assert_eq!(produce_patiently(scene, 1, 0), Ok(Offset(0)));
+    assert_eq!(send_once(scene, LEADER, 2, 1), Err(NotLeaderOrFollower));
+    assert_eq!(send_once(scene, LEADER, 2, 0), Ok(Offset(1)));
+    assert_eq!(send_once(scene, LEADER, 2, 1), Ok(Offset(2)));
+    assert_eq!(send_once(scene, LEADER, 1, 0), Ok(Offset(0)));
 }
 
 #[test]

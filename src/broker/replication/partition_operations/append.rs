@@ -364,7 +364,9 @@ fn as_leader<P: Platform>(
     check()?;
     slot.check_in_sync(now, min_insync)?;
     let done = write(&slot, now).inspect_err(|error| {
-        if let BrokerError::Append(
+        // These causes can pass before the producer's next batch. A guarded or closed topic can open again.
+        if let BrokerError::NotLeader
+        | BrokerError::Append(
             AppendError::DiskFull { .. } | AppendError::Storage(_) | AppendError::TooManyTransactions { .. },
         ) = error
         {
