@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn a_new_leader_warns_that_the_limit_is_reached() {
-        let warning = room_warning(usize::MAX, 0).unwrap();
+        let warning = room_warning(usize::MAX, 0).expect("a warning");
         assert!(warning.starts_with("no more names"), "{warning}");
     }
 }
