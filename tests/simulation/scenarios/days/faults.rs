@@ -197,6 +197,11 @@ fn suffer_beside_bulk(day: &mut Day) {
         acknowledged.is_sorted_by(|first, next| first < next),
         "{acknowledged:?}"
     );
+    // After a crash, fetches end at the stored high watermark until the leader has heard from its followers.
+    poll(&mut day.scene, "the leader tells the end of its log", |scene| {
+        let node = scene.cluster.leader_of(key);
+        node.is_some_and(|node| latest_offset(scene, node, key).is_ok())
+    });
     let end = day.scene.read(key).end;
     assert!(
         acknowledged.last() < Some(&end),
