@@ -1,0 +1,311 @@
+//! Orders the work that waits for a resource, so that all flows get their shares of it.
+//!
+//! In a queue that serves in order of arrival, whoever sends most gets most, and a heartbeat waits behind all the bulk
+//! that came before it. A *flow* is whatever deserves a share: a connection, a topic, or write-back.
+//!
+//! This is weighted fair queuing (Demers, Keshav and Shenker). Imagine that the resource served all waiting flows at
+//! once, each at the rate of its shares. The *virtual time* is the work that one share would have had by now. An item is
+//! *due* at the virtual time at which it would be complete, and the item that is due first goes next. So cheap work
+//! passes expensive work, and an idle flow saves nothing up.
+//!
+//! Round robin was rejected, because a light flow would wait for one large item of every other flow. Self-clocked
+//! queuing, which takes the last item's due time for the virtual time, has the same fault: after the first of a hundred
+//! large items, a new small one is due behind the other 99.
+//!
+//! Only the first item of each flow has a due time. So a cost may be an estimate, and a later
+//! [charge](FairQueue::charge) moves all items of the flow.
+//!
+//! # Invariants
+//!
+//! - The items of one flow are served in the order in which they came.
+//! - No item is due before the virtual time, so a new flow waits for at most its own cost of each other share.
+//! - The totals of items, costs and shares are zero exactly while nothing waits.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+
+/// Units of virtual time in one unit of cost. It is large, so that the least cost still counts among a million shares.
+const SCALE: u128 = 1 << 32;
+/// Idle flows are forgotten once the flows have doubled and grown by this number.
+const IDLE_FLOWS: usize = 64;
+/// Empty lists of items that are kept, so that a new flow seldom allocates.
+const SPARE_LISTS: usize = 8;
+
+/// Names a waiting item.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct QueueKey<F> {
+    flow: F,
+    number: u64,
+}
+
+impl<F: Copy> QueueKey<F> {
+    /// The item's flow.
+    pub fn flow(&self) -> F {
+        self.flow
+    }
+}
+
+/// An item that has had its turn.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Served<F, T> {
+    /// What [`FairQueue::push`] has returned.
+    pub key: QueueKey<F>,
+    /// The cost that the flow has been charged.
+    pub cost: u64,
+    /// The item.
+    pub item: T,
+}
+
+#[derive(Debug)]
+struct Waiting<T> {
+    number: u64,
+    cost: u64,
+    item: T,
+}
+
+/// Orders the first items of the flows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Rank {
+    due: u128,
+    number: u64,
+}
+
+#[derive(Debug)]
+struct FlowState<T> {
+    shares: u64,
+    /// The virtual time by which the flow has earned what it has had.
+    start: u128,
+    /// The number of the item that was served last.
+    served: u64,
+    items: VecDeque<Waiting<T>>,
+}
+
+impl<T> FlowState<T> {
+    fn rank(&self) -> Option<Rank> {
+        let first = self.items.front()?;
+        Some(Rank {
+            due: self.start + span(first.cost, self.shares),
+            number: first.number,
+        })
+    }
+
+    fn index_of(&self, number: u64) -> Option<usize> {
+        self.items.binary_search_by_key(&number, |item| item.number).ok()
+    }
+}
+
+/// The virtual time in which `shares` earn `cost`.
+fn span(cost: u64, shares: u64) -> u128 {
+    u128::from(cost) * SCALE / u128::from(shares)
+}
+
+/// Items of type `T` that wait for a resource, in flows of type `F`. The owner bounds their number.
+#[derive(Debug)]
+pub struct FairQueue<F, T> {
+    shares_of: fn(F) -> u64,
+    virtual_time: u128,
+    /// The flows that wait, and idle ones that may have had more than their shares.
+    flows: BTreeMap<F, FlowState<T>>,
+    /// The size of `flows` at which idle ones are forgotten.
+    flows_max: usize,
+    order: BTreeMap<Rank, F>,
+    spare_lists: Vec<VecDeque<Waiting<T>>>,
+    numbers: u64,
+    /// Totals of the waiting items and flows.
+    len: usize,
+    cost: u64,
+    shares: u64,
+}
+
+impl<F: Copy + Ord, T> Default for FairQueue<F, T> {
+    /// A queue whose flows have one share each.
+    fn default() -> Self {
+        Self::with_shares(|_| 1)
+    }
+}
+
+impl<F: Copy + Ord, T> FairQueue<F, T> {
+    /// A queue in which each flow has the shares that `shares_of` returns, at least one.
+    #[must_use]
+    pub fn with_shares(shares_of: fn(F) -> u64) -> Self {
+        Self {
+            shares_of,
+            virtual_time: 0,
+            flows: BTreeMap::new(),
+            flows_max: IDLE_FLOWS,
+            order: BTreeMap::new(),
+            spare_lists: Vec::new(),
+            numbers: 0,
+            len: 0,
+            cost: 0,
+            shares: 0,
+        }
+    }
+
+    /// Adds an item behind the others of its flow. Its cost counts as at least 1, or it could pass others for ever.
+    pub fn push(&mut self, flow: F, cost: u64, item: T) -> QueueKey<F> {
+        let cost = cost.max(1);
+        self.numbers += 1;
+        let number = self.numbers;
+        self.len += 1;
+        self.cost += cost;
+        self.change(flow, |state| state.items.push_back(Waiting { number, cost, item }));
+        QueueKey { flow, number }
+    }
+
+    /// Serves the item that is due first.
+    pub fn pop(&mut self) -> Option<Served<F, T>> {
+        let flow = self.next_flow()?;
+        let start = self.flows[&flow].start;
+        let served = self.pop_of(flow);
+        // The virtual time lags after items were withdrawn, and newcomers would pass this flow for ever.
+        self.virtual_time = self.virtual_time.max(start);
+        self.end_step();
+        served
+    }
+
+    /// Serves the first item of `flow`, even if others are due before it.
+    pub fn pop_of(&mut self, flow: F) -> Option<Served<F, T>> {
+        let cost = self.flows.get(&flow)?.items.front()?.cost;
+        self.virtual_time += span(cost, self.shares);
+        self.len -= 1;
+        self.cost -= cost;
+        let first = self.change(flow, |state| {
+            let first = state.items.pop_front().expect("the flow waits");
+            assert!(state.served < first.number, "item {} was passed", first.number);
+            state.served = first.number;
+            state.start += span(cost, state.shares);
+            first
+        });
+        Some(Served {
+            key: QueueKey {
+                flow,
+                number: first.number,
+            },
+            cost,
+            item: first.item,
+        })
+    }
+
+    /// Takes an item out without charging its flow. Returns its cost, unless it has left already.
+    pub fn withdraw(&mut self, key: QueueKey<F>) -> Option<u64> {
+        let state = self.flows.get(&key.flow)?;
+        let index = state.index_of(key.number)?;
+        let cost = state.items[index].cost;
+        self.len -= 1;
+        self.cost -= cost;
+        self.change(key.flow, |state| state.items.remove(index));
+        Some(cost)
+    }
+
+    /// Charges a flow for work that was not in the queue, or corrects an estimate. `cost` may be negative.
+    pub fn charge(&mut self, flow: F, cost: i64) {
+        if cost == 0 {
+            return;
+        }
+        let amount = cost.unsigned_abs();
+        self.change(flow, |state| {
+            if cost > 0 {
+                state.start += span(amount, state.shares);
+            } else {
+                state.start = state.start.saturating_sub(span(amount, state.shares));
+            }
+        });
+        if cost > 0 {
+            let idle_shares = if self.has(flow) { 0 } else { (self.shares_of)(flow) };
+            self.virtual_time += span(amount, self.shares + idle_shares);
+            self.end_step();
+        }
+    }
+
+    /// Changes a flow, and moves it to its new place in the order.
+    fn change<R>(&mut self, flow: F, change: impl FnOnce(&mut FlowState<T>) -> R) -> R {
+        let state = self.flows.entry(flow).or_insert_with(|| FlowState {
+            shares: (self.shares_of)(flow),
+            start: 0,
+            served: 0,
+            items: VecDeque::new(),
+        });
+        if let Some(rank) = state.rank() {
+            self.order.remove(&rank);
+            self.shares -= state.shares;
+        } else {
+            state.start = state.start.max(self.virtual_time);
+            state.items = self.spare_lists.pop().unwrap_or_default();
+        }
+        let result = change(state);
+        if let Some(rank) = state.rank() {
+            self.order.insert(rank, flow);
+            self.shares += state.shares;
+        } else {
+            let list = std::mem::take(&mut state.items);
+            if self.spare_lists.len() < SPARE_LISTS {
+                self.spare_lists.push(list);
+            }
+        }
+        self.end_step();
+        result
+    }
+
+    fn end_step(&mut self) {
+        if let Some((first, _)) = self.order.first_key_value() {
+            // Estimates that were too high have moved the virtual time too far.
+            self.virtual_time = self.virtual_time.min(first.due);
+        }
+        if self.flows.len() > self.flows_max {
+            let virtual_time = self.virtual_time;
+            self.flows
+                .retain(|_, state| !state.items.is_empty() || state.start > virtual_time);
+            self.flows_max = 2 * self.flows.len() + IDLE_FLOWS;
+        }
+        let is_empty = self.order.is_empty();
+        assert!(
+            [self.len == 0, self.cost == 0, self.shares == 0] == [is_empty; 3],
+            "{} flows wait with {} items, {} shares and a cost of {}",
+            self.order.len(),
+            self.len,
+            self.shares,
+            self.cost
+        );
+    }
+
+    /// The flow of the item that is due first.
+    pub fn next_flow(&self) -> Option<F> {
+        self.order.values().next().copied()
+    }
+
+    /// The cost of the first item of `flow`.
+    pub fn next_cost_of(&self, flow: F) -> Option<u64> {
+        Some(self.flows.get(&flow)?.items.front()?.cost)
+    }
+
+    /// Whether items of `flow` wait.
+    pub fn has(&self, flow: F) -> bool {
+        self.next_cost_of(flow).is_some()
+    }
+
+    /// An item, unless it has left.
+    pub fn get_mut(&mut self, key: QueueKey<F>) -> Option<&mut T> {
+        let state = self.flows.get_mut(&key.flow)?;
+        let index = state.index_of(key.number)?;
+        Some(&mut state.items[index].item)
+    }
+
+    /// The number of waiting items.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether no item waits.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// The cost of all waiting items.
+    pub fn cost(&self) -> u64 {
+        self.cost
+    }
+}
