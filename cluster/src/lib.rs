@@ -4,8 +4,8 @@
 //! holds the facts and their immutable image, [`controller`] turns `(image, request)` into
 //! `(records, response)`, [`group`] and [`transaction`] are the coordinators, [`access`] says who
 //! clients are and what they may do, [`cores`] says which core of a node has what, [`lease`] how
-//! long a node may trust its metadata, [`distance`] when it needs longer leases, [`disk_watch`] when
-//! its disk is slow, [`clocks`] whether its clock is right. The drivers are the node's.
+//! long a node may trust its metadata, [`distance`] when it needs longer leases, [`health`] when a
+//! broker is fenced, [`clocks`] whether its clock is right. The drivers are the node's.
 //!
 //! A module's head lists the invariants that it keeps. A panic ends the broker, so an assertion
 //! checks only our own logic: no client, peer or stored record can make it fail.
@@ -14,9 +14,10 @@ pub mod access;
 pub mod clocks;
 pub mod controller;
 pub mod cores;
-pub mod disk_watch;
 pub mod distance;
 pub mod group;
+#[doc(hidden)]
+pub mod health;
 pub mod lease;
 pub mod metadata;
 pub mod peer;
@@ -24,14 +25,16 @@ pub mod peer;
 pub mod planner;
 #[doc(hidden)]
 pub mod promises;
-mod quiet_period;
 pub mod raft;
 mod record_fields;
+mod released;
 pub mod replica;
 pub mod share;
 #[doc(hidden)]
 pub mod survival;
 pub mod transaction;
+
+pub use released::disk_watch;
 
 /// Whether a collection with this many items is checked as a whole after a change. Debug builds
 /// check small ones only, so that a change to a large one keeps its cost.

@@ -43,7 +43,7 @@ use super::{
     comparison::{Comparison, Tip, Verdict},
     majority::CommitRule,
     message::{FollowerStatus, Order, Stated},
-    stragglers::Stopwatch,
+    stopwatch::Stopwatch,
 };
 use crate::metadata::{NodeId, PartitionImage};
 

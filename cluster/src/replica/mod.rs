@@ -26,6 +26,7 @@ pub mod rebuild;
 pub mod repair_call;
 pub mod sequence_gap_grace;
 pub mod state;
+mod stopwatch;
 mod stragglers;
 
 pub use comparison::{Verdict, Wait};
@@ -35,4 +36,6 @@ pub use message::{Answer, LogEnds, Request};
 pub use rebuild::Rebuilds;
 pub use sequence_gap_grace::SequenceGapGrace;
 pub use state::{Assignment, Replica, ReplicaError, Timing};
+#[doc(hidden)]
+pub use stragglers::Findings;
 pub use stragglers::Stragglers;

@@ -10,7 +10,7 @@ use std::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use quinn::{
@@ -441,6 +441,7 @@ struct WatchedConnection {
 
 async fn close_when_silent(connection: Weak<WatchedConnection>, expectation: Expectation) {
     let mut silence = Silence::new(expectation);
+    let began = Instant::now();
     loop {
         millrace_runtime::sleep(silence::LOOK).await;
         let Some(connection) = connection
@@ -452,7 +453,8 @@ async fn close_when_silent(connection: Weak<WatchedConnection>, expectation: Exp
         let stats = connection.quinn.stats();
         // The peer acknowledges each of these frames, and quinn sends further ones until it does (RFC 9002, 6.2.4).
         let sent = stats.frame_tx.stream + stats.frame_tx.ping + stats.frame_tx.immediate_ack;
-        if silence.is_too_long(sent, stats.udp_rx.datagrams) {
+        let now_ms = i64::try_from(began.elapsed().as_millis()).expect("milliseconds fit");
+        if silence.is_too_long(sent, stats.udp_rx.datagrams, now_ms) {
             return Connection(connection).close("nothing has arrived for too long");
         }
     }

@@ -1,15 +1,17 @@
 //! Decides when a connection's peer has been silent for too long.
 //!
 //! QUIC's own timeout is at least three probe timeouts (RFC 9000, 10.1), and a pause of this process counts as a round
-//! trip. Here a pause of any length counts as one look. QUIC's timeout also cannot tell a connection that carries
-//! nothing from one whose packets are lost.
+//! trip. It also cannot tell a connection that carries nothing from one whose packets are lost. So this module says when
+//! a datagram is due, and a [`Watch`] judges the wait for it.
 
 use std::time::Duration;
 
+use millrace_load::{Health, Limits, Watch};
+
 /// Time between two looks at a connection.
-pub(super) const LOOK: Duration = Duration::from_secs(1);
+pub(super) const LOOK: Duration = Duration::from_millis(Limits::LINK.look_ms.unsigned_abs());
 /// Silence after which a connection counts as lost.
-pub(super) const LIMIT: Duration = Duration::from_secs(3);
+pub(super) const LIMIT: Duration = Duration::from_millis(Limits::LINK.timeout_ms.unsigned_abs());
 
 /// What the peer has to send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,8 +26,9 @@ pub(super) struct Silence {
     expectation: Expectation,
     sent: u64,
     received: u64,
-    /// The time for which a datagram has been due; `None` while none is.
-    waited: Option<Duration>,
+    /// Since when a datagram has been due.
+    due_ms: Option<i64>,
+    watch: Watch,
 }
 
 impl Silence {
@@ -34,22 +37,24 @@ impl Silence {
             expectation,
             sent: 0,
             received: 0,
-            waited: None,
+            due_ms: None,
+            watch: Watch::new(Limits::LINK, 0),
         }
     }
 
     /// Takes one look at the totals of the frames that were `sent` and need an acknowledgement, and of the datagrams
-    /// that were `received`.
-    pub(super) fn is_too_long(&mut self, sent: u64, received: u64) -> bool {
+    /// that were `received`. `now_ms` counts from the start of the connection.
+    pub(super) fn is_too_long(&mut self, sent: u64, received: u64, now_ms: i64) -> bool {
         let has_sent = std::mem::replace(&mut self.sent, sent) != sent;
         let has_received = std::mem::replace(&mut self.received, received) != received;
-        self.waited = match self.waited {
+        self.due_ms = if has_received {
             // If a frame was sent after the last datagram arrived, a later look sees its retransmission.
-            _ if has_received => (self.expectation == Expectation::KeepAlives).then_some(Duration::ZERO),
-            Some(waited) => Some(waited + LOOK),
-            None => has_sent.then_some(Duration::ZERO),
+            (self.expectation == Expectation::KeepAlives).then_some(now_ms)
+        } else {
+            self.due_ms.or(has_sent.then_some(now_ms))
         };
-        self.waited >= Some(LIMIT)
+        let age_ms = self.due_ms.map_or(0, |due_ms| now_ms - due_ms);
+        self.watch.look(age_ms, false, now_ms) == Health::Stopped
     }
 }
 
@@ -71,10 +76,12 @@ mod tests {
             let mut silence = Silence::new(expectation);
             let mut sent = 0;
             let mut received = 0;
+            let mut now_ms = 0;
             let found = looks.chars().position(|look| {
                 sent += u64::from("sb".contains(look));
                 received += u64::from("rb".contains(look));
-                silence.is_too_long(sent, received)
+                now_ms += Limits::LINK.look_ms;
+                silence.is_too_long(sent, received, now_ms)
             });
             assert_eq!(found, lost_at, "{expectation:?} {looks}");
         }

@@ -1,7 +1,4 @@
-//! Registers this node as a broker, and on the quorum's leader fences brokers that do not respond.
-//!
-//! Invariant: a new quorum leader waits for one lease before it fences a silent node. Leases run on
-//! a clock that counts suspends.
+//! Registers this node as a broker, and on the quorum's leader has silent brokers [fenced](super::fencing).
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
@@ -16,15 +13,16 @@ use millrace_cluster::{
         unproven::{self, Report},
         yielding::{self, Yield},
     },
-    lease,
-    metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, RECOVERY_LEVEL, Registration, TopicImage},
+    metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, Registration, TopicImage},
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, StorageError, host::Host, memory_journal::Lost, sync::concurrently};
+use millrace_load::Limits;
 use millrace_net::quic::LinkError;
 
 use super::{
     clock,
     controller::{self, Standing},
+    fencing::FencingDriver,
     handovers,
     services::{NodePlatform, Surroundings},
     state::Node,
@@ -46,7 +44,7 @@ const LOG_TARGET: &str = "millrace::coordinator::brokers";
 /// Time between two checks for silent brokers, on the quorum's leader.
 const LOOK: Duration = Duration::from_millis(20);
 /// Time between two checks whether this broker was fenced, on other nodes.
-const LOOK_IDLY: Duration = Duration::from_millis(100);
+const LOOK_IDLY: Duration = Duration::from_millis(Limits::broker(0, 0).look_ms.unsigned_abs());
 /// Time between two checks that internal topics have all their replicas.
 const LOOK_FOR_SHORT: Duration = Duration::from_secs(5);
 /// Time between two questions to the other members why the quorum is lost.
@@ -402,7 +400,7 @@ async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, internal: &InternalTopic) {
 /// brokers, restores preferred leaders, and adds missing replicas to internal topics.
 pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration) {
     let settings = node.context.settings();
-    let failover = node.context.failover_timeout();
+    let fencing = FencingDriver::new(node);
     let balance_every = settings.leader_imbalance_check_interval;
     let balance = settings.auto_leader_rebalance_enable;
     let me = node.context.shared.node_id;
@@ -440,6 +438,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             }
         }
         if !controller.quorum.is_leader() {
+            fencing.watch_leader();
             // Nobody tells a node that was removed while it was cut off, and it would go on as a
             // leader.
             if controller.quorum.is_lost() && elapsed(&node.context, asked_why) >= ASK_WHY {
@@ -456,33 +455,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
         if let Err(error) = controller.quorum.reconcile_voters() {
             tracing::warn!(target: LOG_TARGET, %error, "cannot change the members of the metadata quorum");
         }
-        let active: Vec<NodeId> = controller.quorum.with(|q| q.image().active().collect::<Vec<_>>());
-        let is_silent = |broker: NodeId| {
-            let quorum = &controller.quorum;
-            // Older builds and distant brokers take their leases from the session timeout.
-            let has_long_lease = |image: &Image| image.feature_level < RECOVERY_LEVEL || image.is_distant(broker);
-            let is_patient = quorum.is_busy() || quorum.with(|q| has_long_lease(q.image()));
-            let timeout = if is_patient {
-                settings.broker_session_timeout
-            } else {
-                failover
-            };
-            // The previous leader may have renewed the broker's lease until this node was elected.
-            let is_late = || quorum.silence(broker) > Some(timeout) && quorum.led_for() > Some(lease::length(timeout));
-            quorum.is_leader() && (quorum.is_suspected(broker) || is_late())
-        };
-        for broker in active.into_iter().filter(|n| *n != me && is_silent(*n)) {
-            tracing::warn!(target: LOG_TARGET, %broker, "fencing a broker that does not answer");
-            // After a pause of this node another one may lead, and hear the broker.
-            let fence = |image: &Image| match is_silent(broker) {
-                true => brokers::fence(image, broker),
-                false => Vec::new(),
-            };
-            let fenced = controller.fence(node, fence);
-            if let Err(error) = fenced.await {
-                tracing::warn!(target: LOG_TARGET, %broker, %error, "cannot fence a broker");
-            }
-        }
+        fencing.fence_silent().await;
         if balance && elapsed(&node.context, balanced) >= balance_every {
             balanced = node.context.host.uptime();
             // In a task of its own: fencing must not wait while leaders prepare.

@@ -11,8 +11,9 @@ use futures_lite::future;
 use millrace_cluster::{
     controller::brokers,
     distance::Distance,
+    health::{Resignation, Situation, can_resign},
     lease::{self, Lease, Renewal},
-    metadata::{Image, NodeId, PROOF_LEVEL},
+    metadata::{Image, NodeId},
     raft::Quorum,
 };
 use millrace_engine::{host::Host, sync::concurrently};
@@ -59,8 +60,13 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
         installed: Cell::new(node.context.host.time_since_boot()),
         confirmed: Cell::new(Duration::ZERO),
         distance: RefCell::new(Distance::new(node.context.shared.node_id, short, long)),
+        asked_shards_ms: Cell::new(None),
     };
-    future::or(keeper.keep_lease(), keeper.keep_metadata()).await;
+    future::or(
+        keeper.keep_lease(),
+        future::or(keeper.keep_metadata(), keeper.ask_shards()),
+    )
+    .await;
 }
 
 struct Keeper<'a, P: NodePlatform> {
@@ -75,6 +81,8 @@ struct Keeper<'a, P: NodePlatform> {
     /// When the quorum last renewed the lease.
     confirmed: Cell<Duration>,
     distance: RefCell<Distance>,
+    /// As in [`Situation`].
+    asked_shards_ms: Cell<Option<i64>>,
 }
 
 impl<P: NodePlatform> Keeper<'_, P> {
@@ -187,23 +195,15 @@ impl<P: NodePlatform> Keeper<'_, P> {
     /// Tells the quorum how long this node's leases are, or that it gets none.
     async fn keep_metadata(&self) {
         let (context, quorum) = (&self.node.context, self.quorum);
-        // Only this task's own sleeps count, so that a pause of the process does not.
-        let mut lapsed_for = Duration::ZERO;
+        let session = context.settings().broker_session_timeout;
+        let mut resignation = Resignation::new(self.interval, session, context.monotonic_ms());
         while !context.is_stopping() {
             context.sleep(self.interval).await;
             if let Some(took) = self.quorum.take_response_time() {
                 self.distance.borrow_mut().observe(took, self.now());
             }
             let due = quorum.with(|q| self.distance.borrow().due(q.image(), self.now()));
-            let may_resign =
-                || !self.holds() && quorum.with(|q| q.leader().is_some() && can_resign(q.image(), q.node()));
-            lapsed_for = match may_resign() && !quorum.is_busy() {
-                true => lapsed_for + self.interval,
-                false => Duration::ZERO,
-            };
-            let patience = context.settings().broker_session_timeout;
-            let hangs = may_resign() && self.has_hanging_shard(patience).await;
-            if lapsed_for > patience || hangs && may_resign() {
+            if resignation.look(self.situation(), context.monotonic_ms()) {
                 self.resign().await;
             }
             // With a hanging core it could not fence others.
@@ -211,32 +211,35 @@ impl<P: NodePlatform> Keeper<'_, P> {
                 quorum.hand_over();
             }
             let Some((is_distant, record)) = due else { continue };
-            if (quorum.change(&context.host, |_| (vec![record.clone()], ())).await).is_err() {
-                lapsed_for += patience;
-                continue;
+            let is_committed = (quorum.change(&context.host, |_| (vec![record.clone()], ())).await).is_ok();
+            resignation.note_mark(is_committed);
+            if is_committed {
+                self.distance.borrow_mut().committed(is_distant);
+                report_distance(is_distant);
             }
-            self.distance.borrow_mut().committed(is_distant);
-            report_distance(is_distant);
-            lapsed_for = Duration::ZERO;
         }
     }
 
-    /// Whether some shard runs no urgent task for so long, which load does not explain.
-    async fn has_hanging_shard(&self, patience: Duration) -> bool {
-        let responding = async {
-            self.node.tell_shards(|_| {}).await;
-            false
-        };
-        let late = async {
-            // A pause of the whole process counts as one interval.
-            let mut waited = Duration::ZERO;
-            while waited < patience {
-                self.node.context.sleep(self.interval).await;
-                waited += self.interval;
+    fn situation(&self) -> Situation {
+        let mut situation = Situation::default();
+        situation.has_lease = self.holds();
+        situation.is_replaceable = (self.quorum).with(|q| q.leader().is_some() && can_resign(q.image(), q.node()));
+        situation.is_overloaded = self.quorum.is_overloaded(&self.node.context);
+        situation.asked_shards_ms = self.asked_shards_ms.get();
+        situation
+    }
+
+    /// While the node has no lease, finds out whether all its shards run urgent tasks.
+    async fn ask_shards(&self) {
+        let context = &self.node.context;
+        while !context.is_stopping() {
+            context.sleep(self.interval).await;
+            if !self.holds() {
+                self.asked_shards_ms.set(Some(context.monotonic_ms()));
+                self.node.tell_shards(|_| {}).await;
+                self.asked_shards_ms.set(None);
             }
-            !self.node.context.is_stopping()
-        };
-        future::or(responding, late).await
+        }
     }
 
     /// Fences this broker. It waits for no other shard, because one may hang.
@@ -262,14 +265,6 @@ impl<P: NodePlatform> Keeper<'_, P> {
         future::or(fencing, fenced).await;
         self.controller.standing.set(Standing::Resigned);
     }
-}
-
-/// A majority of the brokers stays, because appends need no lease. Below the level of long leases, a long link would
-/// be enough to fence a broker.
-fn can_resign(image: &Image, me: NodeId) -> bool {
-    image.feature_level >= PROOF_LEVEL
-        && image.is_active(me)
-        && 2 * (image.active().count() - 1) > image.brokers().count()
 }
 
 fn report_distance(is_distant: bool) {

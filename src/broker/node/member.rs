@@ -158,10 +158,6 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
     if node.peers.members().is_cluster() {
         spawn(node, |n| async move { clock::watch(&n).await });
         spawn(node, |n| async move { upkeep::run(&n).await });
-        spawn(node, |n| async move {
-            let quorum = &n.coordinator().controller.quorum;
-            quorum.watch_queue(&n.context.host, || n.context.is_stopping()).await;
-        });
         handovers::serve(node);
         held_names::serve(node);
         spawn(node, |n| async move { held_names::run(&n).await });

@@ -2,8 +2,8 @@
 //!
 //! [`Node`] has one shard's layers, and `wiring.rs` lets the lower ones call the higher ones. The
 //! rest runs on the first shard, where [`member`] starts it. [`quorum`] is the node's member of the
-//! metadata quorum, and [`controller`] makes changes through it. [`brokers`] registers and fences
-//! brokers, [`lease`] bounds how long this node trusts its metadata, and [`liveness`] and
+//! metadata quorum, and [`controller`] makes changes through it. [`brokers`] registers this
+//! broker, `fencing.rs` fences others, [`lease`] bounds how long this node trusts its metadata, and [`liveness`] and
 //! [`suspicion`] notice dead processes. [`join`] and [`admission`] bring nodes into a cluster,
 //! [`core_transfer`], [`balance`] and `pins.rs` move partitions between cores, and [`producer_ids`]
 //! hands out ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and
@@ -20,6 +20,7 @@ pub(crate) mod clock;
 mod confirmations;
 pub mod controller;
 pub mod core_transfer;
+mod fencing;
 mod handovers;
 #[doc(hidden)]
 pub mod held_names;

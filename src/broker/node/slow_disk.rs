@@ -7,10 +7,10 @@ use std::{rc::Rc, time::Duration};
 
 use millrace_cluster::{
     controller::slow_disks,
-    disk_watch::{DiskWatch, INTERVAL_MS},
     metadata::{Image, RECOVERY_LEVEL},
 };
 use millrace_engine::host::Host;
+use millrace_load::{Limits, Watch};
 
 use super::{
     services::{NodePlatform, Surroundings},
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::error::MetadataError;
 
-const INTERVAL: Duration = Duration::from_millis(INTERVAL_MS.unsigned_abs());
+const INTERVAL: Duration = Duration::from_millis(Limits::disk(0).look_ms.unsigned_abs());
 /// The wait between a report and the handover, as a multiple of the time that the report took. A slow commit
 /// means that other disks are slow too, and their reports must arrive first.
 const REPORT_TIMES: u32 = 4;
@@ -40,13 +40,17 @@ pub(crate) fn start<P: NodePlatform>(node: &Rc<Node<P>>) {
 async fn watch<P: NodePlatform>(node: &Node<P>) {
     let (context, shard) = (&node.context, node.context.shard);
     let timeout = context.added_settings().broker_slow_disk_timeout;
-    let mut watch = DiskWatch::new(timeout.as_millis() as i64, context.monotonic_ms());
+    let mut watch = Watch::new(Limits::disk(timeout.as_millis() as i64), context.monotonic_ms());
+    let mut written_bytes = context.engine.disk_written_bytes();
     let mut was_slow = false;
     while !context.is_stopping() {
         context.sleep(INTERVAL).await;
         let write_ms = context.engine.oldest_write_age().as_millis() as i64;
-        let is_slow =
-            watch.observe_with_progress(write_ms, context.engine.disk_written_bytes(), context.monotonic_ms());
+        let now_ms = context.monotonic_ms();
+        let written_before = std::mem::replace(&mut written_bytes, context.engine.disk_written_bytes());
+        watch.note_progress(written_bytes - written_before, now_ms);
+        watch.look(write_ms, false, now_ms);
+        let is_slow = watch.is_distrusted(now_ms);
         if is_slow == std::mem::replace(&mut was_slow, is_slow) {
             continue;
         }

@@ -10,6 +10,7 @@ use millrace_cluster::{
     replica::{Leader, follower::Log, message::FollowerStatus},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
+use millrace_load::Limits;
 
 use super::{
     Replication, after, backpressure, comparing::Verdicts, deletions, link, remote_log, removals, services::Platform,
@@ -23,7 +24,7 @@ use crate::{
 
 /// How often leaderships that are not settled are looked at: for followers that lag, and for high
 /// watermarks that no batch has carried to them.
-const TICK: Duration = Duration::from_millis(100);
+const TICK: Duration = Duration::from_millis(Limits::follower(0).look_ms.unsigned_abs());
 /// Shortest time between two looks for stragglers.
 const TICK_MIN: Duration = Duration::from_millis(10);
 
@@ -277,8 +278,8 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
         after(&replication.context, pause, &replication.isr_news, is_wanted).await;
         replication.isrs_may_change.set(false);
         let (slots, mut verdicts) = (replication.take_unsettled(), Verdicts::default());
-        let delay = host.uptime().saturating_sub(due);
-        pause = stragglers::find(&replication, &slots, delay).map_or(TICK, |next| next.clamp(TICK_MIN, TICK));
+        replication.context.note_delay(host.uptime().saturating_sub(due));
+        pause = stragglers::find(&replication, &slots).map_or(TICK, |next| next.clamp(TICK_MIN, TICK));
         let (proposals, failed) = look_at_leaderships(&replication, slots, &mut verdicts);
         if !failed.is_empty() {
             tracing::error!(

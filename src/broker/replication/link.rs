@@ -30,6 +30,7 @@ use super::{
     Replication, after, leading,
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
+    stragglers,
     streak::Streak,
     throttle,
 };
@@ -552,8 +553,7 @@ impl<P: Platform> Link<P> {
                 Err(error) => return Ended::Failed(error),
             };
             if frame.is_empty() && self.version.get() >= BUSY_VERSION {
-                replication.excuse(follower);
-                replication.note_load();
+                stragglers::note_report(replication, follower);
                 continue;
             }
             let Ok(responses) = frames::decode_responses(self.version.get(), &frame) else {

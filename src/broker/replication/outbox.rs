@@ -105,7 +105,7 @@ impl Outbox {
     /// Tells the leader if load delays the responses, so that it does not take this follower for a straggler.
     pub(super) fn tell_if_busy<P: Platform>(&self, replication: &Replication<P>) {
         let now_ms = replication.context.turn_ms();
-        if now_ms >= self.next_notice_ms.get() && replication.stragglers.borrow().is_busy(now_ms) {
+        if now_ms >= self.next_notice_ms.get() && replication.context.is_busy() {
             self.next_notice_ms.set(now_ms + BUSY_NOTICE_MS);
             self.has_notice.set(true);
             self.wake.wake_all();

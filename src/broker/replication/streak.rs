@@ -36,7 +36,7 @@ impl Streak {
             let host = &replication.context.host;
             let began = *self.first_yield.get_or_insert_with(|| host.now());
             host.yield_now().await;
-            replication.note_own_delay(host.now() - began);
+            replication.context.note_unread_frames(host.now() - began);
         }
         let mut frame = pin!(frame);
         poll_fn(|cx| {

@@ -29,8 +29,7 @@ use crate::{
     compaction,
     kafka::{
         common::dead_letters,
-        connection::slow_requests,
-        service::{Buffers, Clients, Service, idle},
+        service::{Buffers, Clients, Service, idle, probe},
     },
     logging,
     mirror::{self, Mirrors},
@@ -393,7 +392,7 @@ impl<P: NodePlatform> NewShard<P> {
         let s = Rc::clone(&service);
         host.spawn_background(async move { idle::watch(&s).await });
         let s = Rc::clone(&service);
-        host.spawn(async move { slow_requests::watch_pauses(&s).await });
+        host.spawn(async move { probe::run(&s).await });
         Ok(service)
     }
 }

@@ -20,6 +20,7 @@ use millrace_cluster::{
     promises::Received,
 };
 use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
+use millrace_load::Pressure;
 use uuid::Uuid;
 
 use super::{
@@ -115,6 +116,7 @@ pub struct Context<H: Host = LinuxHost> {
     pub(super) reserved: RefCell<Rc<Reserved>>,
     pub(crate) reserved_changed: WaitList,
     pub(crate) produce_gates: ProduceGates,
+    pub(crate) pressure: RefCell<Pressure>,
     /// How often a topic has taken this shard for itself. Connections end when it grows.
     pub(crate) dismissals: Cell<u64>,
     pub(super) lease: Cell<Lease>,
@@ -166,6 +168,7 @@ impl<H: Host> Context<H> {
             reserved,
             reserved_changed: WaitList::default(),
             produce_gates: ProduceGates::new(),
+            pressure: RefCell::default(),
             dismissals: Cell::new(0),
             lease: Cell::default(),
             promises: RefCell::default(),

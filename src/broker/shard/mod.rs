@@ -15,6 +15,7 @@ pub mod install;
 mod lease;
 pub mod levels;
 pub(crate) mod pools;
+mod pressure;
 pub(crate) mod produce_gate;
 pub(crate) mod recovered;
 mod reserved;

@@ -24,20 +24,23 @@ impl Leader {
         self.durable_end >= end && 1 + in_sync.filter(|f| f.durable_end >= end).count() >= self.enough()
     }
 
-    /// The in-sync followers that lack records which enough other replicas have, and the time from which they
-    /// are stragglers.
+    /// The time from which the [followers that are behind](Self::followers_behind) need an excuse.
     #[must_use]
-    pub fn behind(&self, stragglers: &Stragglers) -> Option<(i64, Vec<NodeId>)> {
-        let deadline_ms = self.stopwatch.deadline_ms(stragglers.floor_ms)?;
-        let sample = (self.stopwatch.sample).filter(|sample| self.have_enough(sample.end))?;
-        let is_behind = |node: &NodeId| {
-            let lacks_sample = |f: &Follower| (Offset(0)..sample.end).contains(&f.durable_end);
+    #[doc(hidden)]
+    pub fn straggler_deadline_ms(&self, stragglers: &Stragglers) -> Option<i64> {
+        self.stopwatch.deadline_ms(stragglers.limits.timeout_ms)
+    }
+
+    /// The in-sync followers that lack records which enough other replicas have.
+    #[doc(hidden)]
+    pub fn followers_behind(&self) -> impl Iterator<Item = NodeId> {
+        let sample = (self.stopwatch.sample).filter(|sample| self.have_enough(sample.end));
+        let end = sample.map_or(Offset(0), |sample| sample.end);
+        self.isr.iter().copied().filter(move |node| {
+            let lacks_sample = |f: &Follower| (Offset(0)..end).contains(&f.durable_end);
             self.followers.get(node).is_some_and(lacks_sample)
                 && !self.comparison.as_ref().is_some_and(|c| c.holds_back(*node))
-        };
-        let behind: Vec<NodeId> = self.isr.iter().copied().filter(is_behind).collect();
-        let deadline_ms = behind.iter().map(|node| stragglers.extend(*node, deadline_ms)).max()?;
-        Some((deadline_ms, behind))
+        })
     }
 
     /// Whether a follower that was slow stays out of an ISR of `in_sync` replicas, although it has caught up.
@@ -50,8 +53,9 @@ impl Leader {
             return false;
         };
         // A member that stalls can leave only after another replica has joined.
-        let has_overtaken = (self.stopwatch.sample.zip(self.followers.get(&node)))
-            .is_some_and(|(sample, f)| now_ms - sample.began_ms > stragglers.floor_ms && f.durable_end >= sample.end);
+        let has_overtaken = (self.stopwatch.sample.zip(self.followers.get(&node))).is_some_and(|(sample, f)| {
+            now_ms - sample.began_ms > stragglers.limits.timeout_ms && f.durable_end >= sample.end
+        });
         in_sync >= needed && !has_overtaken
     }
 
@@ -146,9 +150,8 @@ impl Leader {
                 && incarnation(*node).is_some()
         };
         let mut isr: Vec<NodeId> = self.isr.iter().copied().filter(stays).collect();
-        if !stragglers.leaving.is_empty()
-            && let Some((_, behind)) = self.behind(stragglers)
-        {
+        if !stragglers.leaving.is_empty() {
+            let behind = Vec::from_iter(self.followers_behind());
             let is_left_behind = |node: &NodeId| behind.contains(node) && stragglers.leaving.contains(node);
             if isr.iter().filter(|node| !is_left_behind(node)).count() >= self.enough() {
                 isr.retain(|node| !is_left_behind(node));

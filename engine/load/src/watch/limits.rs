@@ -28,7 +28,8 @@ impl Limits {
     const fn strict(look_ms: i64, timeout_ms: i64) -> Self {
         Self {
             look_ms,
-            timeout_ms,
+            // A subject that owes nothing is never late.
+            timeout_ms: if timeout_ms > 0 { timeout_ms } else { 1 },
             own_load_ms: 0,
             report_ms: 0,
             backlog_ms: 0,

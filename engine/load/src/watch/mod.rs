@@ -211,9 +211,4 @@ impl Watch {
     pub fn quiet_ms(&self) -> i64 {
         self.quiet.length_ms()
     }
-
-    /// Forgets the quiet periods of a subject that has restarted.
-    pub fn trust(&mut self) {
-        self.quiet = QuietPeriod::new(self.limits.quiet_ms);
-    }
 }

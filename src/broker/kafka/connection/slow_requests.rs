@@ -1,21 +1,15 @@
 //! The log of slow requests, which says where their time went.
 
-use std::{
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, time::Instant};
 
 use millrace_engine::host::Host;
 use millrace_net::kafka::apis::Api;
 
+pub use crate::kafka::service::probe::run as watch_pauses;
 use crate::{kafka::service::Service, node::services::NodePlatform};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::kafka::slow_requests";
-
-/// Time between two looks whether the shard's thread runs. With the 100 ms of a CPU quota's period, every look would
-/// fall into the part in which the thread may run.
-const LOOK: Duration = Duration::from_millis(130);
 
 /// When a request ended its stages.
 #[derive(Clone, Copy, Debug)]
@@ -85,20 +79,5 @@ impl Stages {
             left_out,
             "slow request"
         );
-    }
-}
-
-/// Notes when the shard's thread did not run its tasks for a while: one of them held it, or the
-/// host ran something else. The admission of appends follows that.
-pub async fn watch_pauses(service: &Service<impl NodePlatform>) {
-    let context = &service.context;
-    while !context.is_stopping() {
-        let due = context.host.uptime() + LOOK;
-        context.sleep(LOOK).await;
-        let now = context.host.uptime();
-        let delay = now.saturating_sub(due);
-        service.pauses.note(now, delay);
-        service.replication.note_own_delay(delay);
-        service.admission.tick(service.replication.is_node_or_follower_busy());
     }
 }

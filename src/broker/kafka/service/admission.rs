@@ -130,7 +130,7 @@ async fn run_rounds(service: Rc<Service<impl NodePlatform>>) {
         host.yield_now().await;
         let took = host.now() - began;
         rounds.borrow_mut().end(took);
-        service.replication.note_own_delay(took);
+        service.context.note_delay(took);
     }
     service.admission.is_running.set(false);
 }

@@ -14,6 +14,7 @@ pub(crate) mod lasting;
 pub(crate) mod local;
 mod owner;
 mod peer;
+pub(crate) mod probe;
 pub mod quotas;
 mod reply;
 pub mod sessions;

@@ -29,20 +29,13 @@ pub use self::{
     link::QuorumLink,
     log::{begin_log, open_log},
 };
-use crate::error::MetadataError;
+use crate::{error::MetadataError, shard::context::Context};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::coordinator::quorum";
 
 /// Interval of the Raft clock.
 const TICK: Duration = Duration::from_millis(20);
-/// Time between two rounds of the clock from which on this process was paused, for example with its
-/// machine.
-const PAUSE: Duration = Duration::from_secs(1);
-/// Time between two rounds of the clock from which on this host counts as overloaded.
-const LATE_ROUND: Duration = Duration::from_millis(120);
-/// Time for which the cluster counts as busy after a late round or a large change.
-const BUSY: Duration = Duration::from_secs(10);
 /// Time without a message after which a member whose liveness connection was closed counts as dead.
 const SUSPECTED_SILENCE: Duration = Duration::from_millis(100);
 /// Time for a change while the quorum has a leader, after which the caller gets an error. Shorter
@@ -65,13 +58,7 @@ pub struct QuorumDriver {
     node_id: NodeId,
     /// Time since this driver was created. All times below use this clock.
     clock: Box<dyn Fn() -> Duration>,
-    /// The latest round of the clock.
-    ticked: Cell<Duration>,
-    /// When this process last went on after a pause.
-    resumed: Cell<Duration>,
-    /// The end of the last late round or large change.
-    busy: Cell<Option<Duration>>,
-    /// [`Quorum::large_changes`] at the latest round.
+    /// [`Quorum::large_changes`] when the shard's pressure was last read.
     large_changes: Cell<u64>,
     /// Wakes the driver when the member has something to do.
     work: WaitList,
@@ -184,9 +171,6 @@ impl QuorumDriver {
             quorum: RefCell::new(quorum),
             node_id,
             clock,
-            ticked: Cell::default(),
-            resumed: Cell::default(),
-            busy: Cell::new(None),
             large_changes: Cell::new(0),
             work: WaitList::default(),
             has_work: Cell::new(true),
@@ -317,8 +301,7 @@ impl QuorumDriver {
         self.leads.get().map(|since| self.since(since))
     }
 
-    /// Time since the last message of another node; `None` unless this node leads. While this
-    /// process was paused, or its disk did not answer, it could hear nobody, which does not count.
+    /// Time since the last message of another node; `None` unless this node leads.
     #[must_use]
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         let since = self.leads.get()?;
@@ -330,30 +313,24 @@ impl QuorumDriver {
             Some(heard) => heard.max(since),
             None => since,
         };
-        match self.since(self.ticked.get()) > PAUSE {
-            true => Some(Duration::ZERO),
-            false => Some(self.since(last.max(self.resumed.get()))),
-        }
+        Some(self.since(last))
     }
 
-    fn note_round(&self) {
-        let now = self.now();
-        let (took, large_changes) = (now - self.ticked.replace(now), self.with(Quorum::large_changes));
-        // Without heartbeats the others have nothing to answer.
-        if took > PAUSE || self.quorum.borrow().is_mute() {
-            self.resumed.set(now);
-        }
-        if self.large_changes.replace(large_changes) != large_changes || took > LATE_ROUND {
-            self.busy.set(Some(now));
-        }
+    /// The other node that has led the quorum last, and the time since its last message.
+    pub(super) fn silence_of_leader(&self) -> Option<(NodeId, Duration)> {
+        let leader = self.leader.get().filter(|leader| *leader != self.node_id)?;
+        let heard_ms = self.quorum.borrow().heard(leader)?;
+        Some((leader, self.since(Duration::from_millis(heard_ms as u64))))
     }
 
-    /// Whether healthy brokers may be slow to respond: they install a large change, or this host is
-    /// overloaded, and perhaps theirs too.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.busy.get().is_some_and(|at| self.since(at) < BUSY)
-            || self.since(self.ticked.get()) > LATE_ROUND
-            || self.large_changes.get() != self.with(Quorum::large_changes)
+    /// Whether the shard is overloaded, or all brokers are installing a large change.
+    pub(super) fn is_overloaded(&self, context: &Context<impl Host>) -> bool {
+        let mut pressure = context.pressure.borrow_mut();
+        let large_changes = self.with(Quorum::large_changes);
+        if self.large_changes.replace(large_changes) != large_changes {
+            pressure.expect_delays(context.turn_ms());
+        }
+        pressure.is_overloaded(context.turn_ms())
     }
 
     /// As [`Quorum::excuse_disk`].

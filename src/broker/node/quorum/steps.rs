@@ -7,7 +7,7 @@ use millrace_cluster::raft::{Finished, Outgoing};
 use millrace_engine::{host::Host, shard::Shard};
 
 use super::{
-    LATE_ROUND, QuorumDriver, TICK,
+    QuorumDriver, TICK,
     log::{delete_before, persist},
 };
 use crate::{error::MetadataError, shard::topics::METADATA_KEY};
@@ -24,7 +24,6 @@ impl QuorumDriver {
     /// has failed: its heartbeats would keep the others from replacing it.
     pub async fn run_clock<H: Host>(&self, host: &H, stopping: impl Fn() -> bool) {
         while !stopping() && self.failed.borrow().is_none() {
-            self.note_round();
             if self.with(|q| q.is_alone() && q.is_leader() && !q.is_turn_taken()) {
                 host.sleep(Duration::from_millis(500)).await;
                 continue;
@@ -36,18 +35,6 @@ impl QuorumDriver {
             self.leaderless
                 .set(leaderless.then(|| self.leaderless.get().unwrap_or_else(|| self.now())));
             self.wake();
-        }
-    }
-
-    /// Notes when ordinary tasks wait for long, which the urgent clock cannot see. They install the metadata that a
-    /// lapsed lease needs.
-    pub(crate) async fn watch_queue<H: Host>(&self, host: &H, stopping: impl Fn() -> bool) {
-        while !stopping() {
-            let due = self.now() + LATE_ROUND;
-            host.sleep(LATE_ROUND).await;
-            if self.since(due) > LATE_ROUND {
-                self.busy.set(Some(self.now()));
-            }
         }
     }
 

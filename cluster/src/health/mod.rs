@@ -1,0 +1,8 @@
+//! Decides when a broker loses its partitions: [`Fencing`] on the quorum's leader, and [`Resignation`] on the broker
+//! itself. Both judge by a [`Watch`](millrace_load::Watch), and add what [leases](crate::lease) require.
+
+mod fencing;
+mod resignation;
+
+pub use fencing::{Contact, Fencing};
+pub use resignation::{Resignation, Situation, can_resign};

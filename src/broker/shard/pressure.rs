@@ -1,0 +1,47 @@
+//! Feeds the shard's [`Pressure`](millrace_load::Pressure), and shares it with the node's other shards.
+//!
+//! Every task that knows how long it has waited for the shard calls [`Context::note_delay`]. The probe of
+//! `kafka/service/probe.rs` does so even on an idle shard.
+
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
+use millrace_engine::host::Host;
+use millrace_load::{BUSY_MS, DELAY_MAX_MS};
+
+use super::context::Context;
+
+impl<H: Host> Context<H> {
+    /// Notes how long a task has waited for this shard. A saturated disk makes the shard busy, too.
+    pub(crate) fn note_delay(&self, delay: Duration) {
+        let is_late = (self.pressure.borrow_mut()).note_delay(delay.as_millis() as i64, self.turn_ms());
+        if is_late || self.engine.is_disk_saturated() {
+            self.note_backlog();
+        }
+    }
+
+    /// Notes that a stream has had more frames to read for the whole of `length`. Other tasks have run meanwhile.
+    pub(crate) fn note_unread_frames(&self, length: Duration) {
+        if length.as_millis() as i64 > DELAY_MAX_MS || self.engine.is_disk_saturated() {
+            self.note_backlog();
+        }
+    }
+
+    fn note_backlog(&self) {
+        self.pressure.borrow_mut().note_backlog(self.turn_ms());
+        self.slow_down_node();
+    }
+
+    /// Tells all shards that this one, or a follower of it, is busy.
+    pub(crate) fn slow_down_node(&self) {
+        self.pools.busy_ms.store(self.turn_ms(), Relaxed);
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.pressure.borrow().is_busy(self.turn_ms())
+    }
+
+    pub(crate) fn is_node_or_follower_busy(&self) -> bool {
+        // The clocks of two shards differ if the wall clock was set between their starts.
+        (self.turn_ms() - self.pools.busy_ms.load(Relaxed)).abs() < BUSY_MS
+    }
+}
