@@ -73,12 +73,14 @@ def test_clients_are_told_what_the_living_node_knows_and_read_what_it_leads(surv
     assert seconds(read) < limit(3)
 
     # __consumer_offsets does not exist yet, and no topic can be created.
-    def refused(act):
-        with pytest.raises(KafkaException):
-            act()
+    # A client that is freed fails its own requests, so the variable keeps this one.
+    admin = new_client(bootstrap)
 
-    create = new_client(bootstrap).create_topics([NewTopic("new", 1, 1)], request_timeout=10)["new"]
-    assert seconds(lambda: refused(lambda: create.result(15))) < limit(3), "a change is refused, and the client may try again"
+    def create():
+        with pytest.raises(KafkaException, match="quorum"):
+            admin.create_topics([NewTopic("new", 1, 1)], request_timeout=10)["new"].result(15)
+
+    assert seconds(create) < limit(3), "a change is refused, and the client may try again"
     auto = Producer({"bootstrap.servers": bootstrap, "log_level": 0})
     assert seconds(lambda: auto.list_topics("unheard-of", timeout=20)) < limit(2), "a topic that would be made"
 
