@@ -237,9 +237,18 @@ pub struct Budget {
 pub struct Permit {
     budget: Rc<Budget>,
     bytes: u64,
+    /// See [`count_in`](Self::count_in).
+    total: Option<Rc<Cell<u64>>>,
 }
 
 impl Permit {
+    /// Keeps the permit's bytes in `total` too, until the permit is dropped.
+    pub(crate) fn count_in(&mut self, total: &Rc<Cell<u64>>) {
+        total.update(|sum| sum + self.bytes);
+        let earlier = self.total.replace(Rc::clone(total));
+        assert!(earlier.is_none(), "a permit counts in one total");
+    }
+
     /// Bytes or slots held.
     #[must_use]
     pub fn bytes(&self) -> u64 {
@@ -252,6 +261,9 @@ impl Permit {
         let budget = &self.budget;
         budget.used.set(budget.used.get() - self.bytes + bytes);
         budget.capacity.set_used(budget.used.get());
+        if let Some(total) = &self.total {
+            total.update(|sum| sum - self.bytes + bytes);
+        }
         self.bytes = bytes;
         budget.wake_first();
     }
@@ -343,6 +355,7 @@ impl Budget {
         Permit {
             budget: Rc::clone(self),
             bytes: 0,
+            total: None,
         }
     }
 

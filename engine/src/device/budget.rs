@@ -2,10 +2,12 @@
 //!
 //! Invariants:
 //!
-//! - The waiting flows of a lane share it by cost (start-time fair queuing), so none starves.
+//! - The waiting flows of a lane share it by cost, so none starves.
 //! - A request counts only while its shard renews it, so a shard that stands still blocks no other.
 
-use std::{collections::BTreeMap, task::Waker, time::Duration};
+use std::{task::Waker, time::Duration};
+
+use millrace_load::{FairQueue, QueueKey};
 
 use super::{
     load::{Activity, Load},
@@ -21,19 +23,8 @@ const LEASE: Duration = Duration::from_millis(10);
 /// Reads in flight for each shard while a journal is in use (kernel-notes.md#reads-beside-the-journal).
 const READS_BESIDE_JOURNAL: u64 = 2;
 
-/// A request's place in its lane.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Ticket {
-    /// The lane's virtual time at which the request is due.
-    start: u64,
-    number: u64,
-}
-
-#[derive(Debug)]
-struct Waiting {
-    cost: u64,
-    waker: Option<Waker>,
-}
+/// Names a request in its lane.
+pub(super) type Ticket = QueueKey<Flow>;
 
 #[derive(Debug)]
 struct Held {
@@ -42,17 +33,22 @@ struct Held {
     renewed: Duration,
 }
 
-#[derive(Default, Debug)]
-struct Queue {
+#[derive(Debug)]
+struct LaneQueue {
     held: Vec<Held>,
-    waiting: BTreeMap<Ticket, Waiting>,
-    /// The start of the request that was granted last.
-    virtual_time: u64,
-    /// The start of each flow's next request, where that is in the future.
-    next_starts: BTreeMap<Flow, u64>,
+    waiting: FairQueue<Flow, Option<Waker>>,
 }
 
-impl Queue {
+impl Default for LaneQueue {
+    fn default() -> Self {
+        Self {
+            held: Vec::new(),
+            waiting: FairQueue::with_shares(Flow::shares),
+        }
+    }
+}
+
+impl LaneQueue {
     fn in_flight(&self) -> u64 {
         self.held.iter().map(|held| held.cost).sum()
     }
@@ -68,16 +64,8 @@ impl Queue {
     }
 
     fn remove(&mut self, ticket: Ticket) {
-        self.waiting.remove(&ticket);
+        self.waiting.withdraw(ticket);
         self.held.retain(|held| held.ticket != ticket);
-    }
-
-    /// Moves a flow's next start, and returns the one before.
-    fn charge(&mut self, flow: Flow, cost: i64) -> u64 {
-        let next = self.next_starts.entry(flow).or_default();
-        let start = self.virtual_time.max(*next);
-        *next = start.saturating_add_signed(cost / flow.shares().cast_signed());
-        start
     }
 }
 
@@ -91,8 +79,7 @@ pub(super) struct DiskBudget {
     window: Window,
     throttle: Throttle,
     pub(super) load: Load,
-    queues: [Queue; LANES.len()],
-    tickets: u64,
+    queues: [LaneQueue; LANES.len()],
     shards: u64,
     /// Whether a journal was in use on this disk when the last read or background write arrived.
     pub(super) is_journal_in_use: bool,
@@ -108,7 +95,6 @@ impl DiskBudget {
             throttle: Throttle::default(),
             load: Load::default(),
             queues: Default::default(),
-            tickets: 0,
             shards: shards as u64,
             is_journal_in_use: false,
             written_at: Duration::ZERO,
@@ -116,7 +102,7 @@ impl DiskBudget {
         }
     }
 
-    fn queue(&mut self, lane: Lane) -> &mut Queue {
+    fn queue(&mut self, lane: Lane) -> &mut LaneQueue {
         &mut self.queues[lane as usize]
     }
 
@@ -158,40 +144,33 @@ impl DiskBudget {
 
     /// Forgets the window if a request arrives at an idle disk.
     pub(super) fn note_arrival(&mut self, now: Duration) {
-        if self.queues.iter().all(Queue::is_empty) {
+        if self.queues.iter().all(LaneQueue::is_empty) {
             self.window.note_empty(now);
         }
     }
 
     /// Queues a request, whose bytes may be an estimate.
     pub(super) fn ask(&mut self, request: Request) -> Ticket {
-        self.tickets += 1;
-        let number = self.tickets;
-        let cost = request.cost();
-        let queue = self.queue(request.lane);
-        if queue.is_empty() {
-            // Unlike `clear`, this keeps the map's memory.
-            queue.next_starts.retain(|_, _| false);
-        }
-        let start = queue.charge(request.flow, cost.cast_signed());
-        let ticket = Ticket { start, number };
-        queue.waiting.insert(ticket, Waiting { cost, waker: None });
-        ticket
+        self.queue(request.lane)
+            .waiting
+            .push(request.flow, request.cost(), None)
     }
 
     /// Whether a request may begin. If not, `waker` is returned by the grant that lets it.
     pub(super) fn may_begin(&mut self, lane: Lane, ticket: Ticket, waker: &Waker) -> bool {
-        let Some(waiting) = self.queue(lane).waiting.get_mut(&ticket) else {
+        let Some(waiting) = self.queue(lane).waiting.get_mut(ticket) else {
             return true;
         };
-        waiting.waker = Some(waker.clone());
+        *waiting = Some(waker.clone());
         false
     }
 
     /// Begins a request, even one that still waits. Returns whether it meets a nearly empty queue.
     pub(super) fn begin(&mut self, request: Request, ticket: Ticket, estimated_bytes: u64, now: Duration) -> bool {
         let correction = request.bytes.cast_signed() - estimated_bytes.cast_signed();
-        self.queue(request.lane).charge(request.flow, correction);
+        let waiting = &mut self.queue(request.lane).waiting;
+        let unpaid = waiting.withdraw(ticket).unwrap_or(0);
+        waiting.charge(request.flow, unpaid.cast_signed() + correction);
         if request.lane == Lane::Bulk {
             self.throttle.charge(now, correction);
         }
@@ -199,7 +178,7 @@ impl DiskBudget {
         // A larger request is a queue in itself.
         let is_small = request.bytes <= PIECE_MIN || self.window.limit(now) == window::MIN;
         let others = &self.queues[Lane::Quiet as usize..Lane::Sync as usize];
-        let is_alone = is_small && others.iter().all(Queue::is_nearly_empty);
+        let is_alone = is_small && others.iter().all(LaneQueue::is_nearly_empty);
         let in_flight = self.queue(request.lane).in_flight();
         self.window.note_begun(now, in_flight, is_alone);
         is_alone
@@ -245,17 +224,17 @@ impl DiskBudget {
             queue.held.retain(|held| now < held.renewed + LEASE);
             while queue.in_flight() < limit
                 && (lane != Lane::Bulk || self.throttle.allows_bulk(now))
-                && let Some((ticket, Waiting { cost, waker })) = queue.waiting.pop_first()
+                && let Some(next) = queue.waiting.pop()
             {
-                assert!(queue.virtual_time <= ticket.start, "{ticket:?} was passed over");
-                queue.virtual_time = ticket.start;
-                queue.next_starts.retain(|_, start| *start > ticket.start);
-                let renewed = now;
-                queue.held.push(Held { ticket, cost, renewed });
+                queue.held.push(Held {
+                    ticket: next.key,
+                    cost: next.cost,
+                    renewed: now,
+                });
                 if lane == Lane::Bulk {
-                    self.throttle.charge(now, cost.cast_signed());
+                    self.throttle.charge(now, next.cost.cast_signed());
                 }
-                woken.extend(waker);
+                woken.extend(next.item);
             }
         }
         self.load.observe(now, self.activity(), self.written_bytes);
@@ -264,7 +243,7 @@ impl DiskBudget {
 
     fn activity(&self) -> Activity {
         let writes = &self.queues[..=Lane::Bulk as usize];
-        if writes.iter().all(Queue::is_empty) {
+        if writes.iter().all(LaneQueue::is_empty) {
             Activity::Idle
         } else if writes.iter().all(|queue| queue.waiting.is_empty()) {
             Activity::InFlight

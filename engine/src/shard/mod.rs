@@ -26,8 +26,8 @@ use std::{
 };
 
 use self::state::{
-    CleanerTurn, DamageMarks, DiskSpace, FileReaper, FlushTimer, Inner, ProducerShares, ReadMemory, RecentMemory,
-    ReplicaRemoval, SmallSegments, Staging, TopicShares, WriteBack,
+    CleanerTurn, DamageMarks, DiskSpace, FileReaper, FlushTimer, Inner, OutstandingBytes, ProducerShares, ReadMemory,
+    RecentMemory, ReplicaRemoval, SmallSegments, Staging, WriteBack,
 };
 pub use self::{
     partition::{BytesBehind, Partition, PartitionStatus, Traffic, Waits},
@@ -95,7 +95,7 @@ impl<H: Host> Shard<H> {
             partitions: RefCell::default(),
             queue: Budget::new(config.queue_bytes),
             append_line: RefCell::default(),
-            topic_shares: TopicShares::default(),
+            outstanding: OutstandingBytes::default(),
             arena: Arena::new(config.recent_bytes),
             journal,
             oldest_write: Cell::default(),

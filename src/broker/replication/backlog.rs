@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::Offset;
+use millrace_load::is_light;
 
 /// The least window, in bytes. It is below librdkafka's largest batch, so that a slow link gets one of those at a time.
 const WINDOW_MIN: u64 = 512 << 10;
@@ -30,8 +31,6 @@ const WINDOW_MIN: u64 = 512 << 10;
 const PERIODS_IN_LAG: i64 = 10;
 /// The longest period, ms.
 const PERIOD_MS_MAX: i64 = 1_000;
-/// A partition is *light* while a follower lacks at most this many of its bytes: two batches of Kafka's Java producer.
-const LIGHT_BYTES: u64 = 32 << 10;
 /// The bytes of light partitions that may pass a follower's full window.
 const LIGHT_BYTES_TOTAL: u64 = 256 << 10;
 /// A follower is slow if it has lacked this many bytes of heavy partitions for [`SLOW_MS`], and needs as long for them.
@@ -102,9 +101,8 @@ impl FollowerBacklogs {
             return true;
         };
         let window = WINDOW_MIN.max(follower.recently_stored(self.period_ms, now_ms));
-        let is_light =
-            || partition.counted_for(node) + bytes <= LIGHT_BYTES && follower.light_bytes < LIGHT_BYTES_TOTAL;
-        follower.bytes < window || is_light()
+        let passes = || is_light(partition.counted_for(node) + bytes) && follower.light_bytes < LIGHT_BYTES_TOTAL;
+        follower.bytes < window || passes()
     }
 
     /// Whether a follower is behind the other replicas of a partition because of the load that this shard has put on it.
@@ -121,7 +119,7 @@ impl FollowerBacklogs {
             *other != node && follower.has_stored_slowly(period_ms, now_ms)
         };
         self.followers.get(&node).is_some_and(is_slow)
-            && (partition.counted_for(node) <= LIGHT_BYTES || self.followers.iter().any(is_other_slow))
+            && (is_light(partition.counted_for(node)) || self.followers.iter().any(is_other_slow))
     }
 
     /// Replaces what a partition has counted for a follower, which has `stored` more bytes meanwhile.
@@ -134,7 +132,7 @@ impl FollowerBacklogs {
             follower.stored_bytes = follower.recently_stored(self.period_ms, now_ms) + stored;
             follower.stored_ms = now_ms;
         }
-        let light = |bytes: u64| if bytes <= LIGHT_BYTES { bytes } else { 0 };
+        let light = |bytes: u64| if is_light(bytes) { bytes } else { 0 };
         follower.bytes = (follower.bytes + after)
             .checked_sub(before)
             .expect("the partition has counted them");
@@ -264,6 +262,7 @@ impl PartitionBacklog {
 
 #[cfg(test)]
 mod tests {
+    use millrace_load::LIGHT_BYTES;
     use proptest::prelude::*;
 
     use super::*;
@@ -328,7 +327,7 @@ mod tests {
         assert!(heavy.try_append(1 << 20, &mut backlogs, 0));
         assert!(!heavy.try_append(1, &mut backlogs, 0));
         let passed = (0..100).filter(|_| Log::default().try_append(LIGHT_BYTES, &mut backlogs, 0));
-        assert_eq!(passed.count() as u64, LIGHT_BYTES_TOTAL / LIGHT_BYTES);
+        assert_eq!(passed.count() as u64, LIGHT_BYTES_TOTAL.div_ceil(LIGHT_BYTES));
         for (now_ms, is_open) in [(LAG_MS, false), (LAG_MS + 1, true)] {
             // The follower still stores the records of another partition.
             backlogs.recount(FOLLOWER, LIGHT_BYTES, 0, LIGHT_BYTES, now_ms);

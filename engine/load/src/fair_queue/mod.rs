@@ -6,7 +6,7 @@
 //! This is weighted fair queuing (Demers, Keshav and Shenker). Imagine that the resource served all waiting flows at
 //! once, each at the rate of its shares. The *virtual time* is the work that one share would have had by now. An item is
 //! *due* at the virtual time at which it would be complete, and the item that is due first goes next. So cheap work
-//! passes expensive work, and an idle flow saves nothing up.
+//! passes expensive work, and an idle flow saves up for one item at most.
 //!
 //! Round robin was rejected, because a light flow would wait for one large item of every other flow. Self-clocked
 //! queuing, which takes the last item's due time for the virtual time, has the same fault: after the first of a hundred
@@ -152,7 +152,14 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
         let number = self.numbers;
         self.len += 1;
         self.cost += cost;
-        self.change(flow, |state| state.items.push_back(Waiting { number, cost, item }));
+        let virtual_time = self.virtual_time;
+        self.change(flow, |state| {
+            if state.items.is_empty() {
+                // The flow may have been waiting for the end of its last item, while others took its turn.
+                state.start = state.start.max(virtual_time.saturating_sub(span(cost, state.shares)));
+            }
+            state.items.push_back(Waiting { number, cost, item });
+        });
         QueueKey { flow, number }
     }
 
@@ -170,7 +177,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
     /// Serves the first item of `flow`, even if others are due before it.
     pub fn pop_of(&mut self, flow: F) -> Option<Served<F, T>> {
         let cost = self.flows.get(&flow)?.items.front()?.cost;
-        self.virtual_time += span(cost, self.shares);
+        let step = span(cost, self.shares);
         self.len -= 1;
         self.cost -= cost;
         let first = self.change(flow, |state| {
@@ -180,6 +187,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
             state.start += span(cost, state.shares);
             first
         });
+        self.advance(step, flow);
         Some(Served {
             key: QueueKey {
                 flow,
@@ -214,18 +222,30 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
                 state.start = state.start.saturating_sub(span(amount, state.shares));
             }
         });
+        let idle_shares = if self.has(flow) { 0 } else { (self.shares_of)(flow) };
+        let step = span(amount, self.shares + idle_shares);
         if cost > 0 {
-            let idle_shares = if self.has(flow) { 0 } else { (self.shares_of)(flow) };
-            self.virtual_time += span(amount, self.shares + idle_shares);
+            self.advance(step, flow);
+        } else {
+            // The estimate has moved the virtual time too far.
+            self.virtual_time = self.virtual_time.saturating_sub(step);
             self.end_step();
         }
+    }
+
+    /// Moves the virtual time for work of `flow`, but not beyond the end of that work. A flow whose only item is being
+    /// served does not count among the waiting shares, and would otherwise lose a part of its share at each turn.
+    fn advance(&mut self, step: u128, flow: F) {
+        let end = self.flows.get(&flow).map_or(0, |state| state.start);
+        self.virtual_time += step.min(end.saturating_sub(self.virtual_time));
+        self.end_step();
     }
 
     /// Changes a flow, and moves it to its new place in the order.
     fn change<R>(&mut self, flow: F, change: impl FnOnce(&mut FlowState<T>) -> R) -> R {
         let state = self.flows.entry(flow).or_insert_with(|| FlowState {
             shares: (self.shares_of)(flow),
-            start: 0,
+            start: self.virtual_time,
             served: 0,
             items: VecDeque::new(),
         });
@@ -233,7 +253,6 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
             self.order.remove(&rank);
             self.shares -= state.shares;
         } else {
-            state.start = state.start.max(self.virtual_time);
             state.items = self.spare_lists.pop().unwrap_or_default();
         }
         let result = change(state);
@@ -252,7 +271,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
 
     fn end_step(&mut self) {
         if let Some((first, _)) = self.order.first_key_value() {
-            // Estimates that were too high have moved the virtual time too far.
+            // A correction or an item out of turn may have left a flow behind.
             self.virtual_time = self.virtual_time.min(first.due);
         }
         if self.flows.len() > self.flows_max {

@@ -103,12 +103,26 @@ fn a_small_item_passes_large_ones_at_any_moment() {
 }
 
 #[test]
-fn a_flow_that_was_idle_has_saved_nothing_up() {
+fn a_flow_that_sends_its_next_item_only_after_the_last_is_complete_keeps_its_share() {
+    let mut resource = Resource::new(&[source(1, 100, 50)]);
+    let passed: usize = (0..1_000)
+        .map(|_| {
+            let passed = resource.passed_by(7, 100);
+            // The resource has two items in flight.
+            resource.serve();
+            passed + 1
+        })
+        .sum();
+    assert!((1_000..=1_002).contains(&passed), "{passed}");
+}
+
+#[test]
+fn a_flow_that_was_idle_has_saved_up_for_one_item_at_most() {
     let mut resource = Resource::new(&[source(1, 10, 1)]);
     resource.passed_by(7, 10);
     (0..1_000).for_each(|_| _ = resource.serve());
     (0..100).for_each(|_| _ = resource.queue.push((7, 1), 10, ()));
-    assert_eq!((0..100).filter(|_| resource.serve() == 7).count(), 50);
+    assert!((50..=51).contains(&(0..100).filter(|_| resource.serve() == 7).count()));
 }
 
 #[test]

@@ -8,13 +8,13 @@ mod damage_marks;
 mod disk_space;
 mod file_reaper;
 mod flush_timer;
+mod outstanding;
 mod producer_shares;
 mod read_memory;
 mod recent_memory;
 mod replica_removal;
 mod small_segments;
 mod staging;
-mod topic_shares;
 mod write_back_schedule;
 
 use std::{
@@ -29,9 +29,9 @@ use std::{
 
 pub(super) use self::{
     append_line::AppendLine, cleaner_turn::CleanerTurn, completion::Completion, damage_marks::DamageMarks,
-    disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer, producer_shares::ProducerShares,
-    read_memory::ReadMemory, recent_memory::RecentMemory, replica_removal::ReplicaRemoval,
-    small_segments::SmallSegments, staging::Staging, topic_shares::TopicShares, write_back_schedule::WriteBack,
+    disk_space::DiskSpace, file_reaper::FileReaper, flush_timer::FlushTimer, outstanding::OutstandingBytes,
+    producer_shares::ProducerShares, read_memory::ReadMemory, recent_memory::RecentMemory,
+    replica_removal::ReplicaRemoval, small_segments::SmallSegments, staging::Staging, write_back_schedule::WriteBack,
 };
 use crate::{
     collections::arena::Arena,
@@ -90,7 +90,7 @@ pub(super) struct Inner<H: Host> {
     /// Appends that wait for the disk, in bytes.
     pub queue: Rc<Budget>,
     pub append_line: RefCell<AppendLine>,
-    pub topic_shares: TopicShares,
+    pub outstanding: OutstandingBytes,
     pub arena: Arena,
     pub journal: Journal<H, Completion>,
     /// When the oldest journal write in flight was submitted ([`Host::uptime`]).

@@ -174,12 +174,17 @@ impl<H: Host> Shard<H> {
         &self,
         partition: &Rc<Partition>,
         batches: Vec<Batch>,
-        permit: Permit,
+        mut permit: Permit,
         source: Source<'_>,
     ) -> Appended {
         let inner = &self.0;
         let now = self.timestamp_ms();
         let config = partition.config();
+        if !inner.disk.device.is_open() || inner.append_line.borrow().is_in_use() {
+            inner
+                .outstanding
+                .count(partition.key.topic, &mut permit, inner.host.turn_uptime());
+        }
         let permit = Rc::new(permit);
         let base_offset = partition.state.borrow().log_end();
         let (mut payload_bytes, mut stored_bytes) = (0, 0);
@@ -258,7 +263,7 @@ impl<H: Host> Shard<H> {
         if !must_flush {
             self.arm_flush_timer(config.flush_ms);
         }
-        let is_bulk = self.count_as_bulk(&batch.header);
+        let is_bulk = self.is_bulk(&batch.header);
         // The journal must write staged batches in their order, so none may wait in its backlog.
         let is_deferred =
             || is_bulk && self.0.disk.wants_direct_writes() || self.0.journal.has_backlog(&partition.key.topic);
@@ -287,14 +292,14 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    /// Counts a batch for its topic, and returns whether it must wait for that topic's share of the disk.
-    fn count_as_bulk(&self, header: &BatchHeader) -> bool {
+    /// Whether a batch must wait for its topic's share of the disk.
+    fn is_bulk(&self, header: &BatchHeader) -> bool {
         let inner = &self.0;
         let goes_first = inner.disk.is_urgent.get() || header.format == PayloadFormat::Metadata;
         if goes_first || inner.disk.device.is_open() {
             return false;
         }
-        (inner.topic_shares).count(header.key.topic, header.stored_len(), inner.host.turn_uptime())
+        !(inner.outstanding).is_light(&header.key.topic, 0, inner.host.turn_uptime())
     }
 
     /// Sends a batch to its segment, and leaves only its header for the journal.

@@ -68,7 +68,7 @@ use super::{
     },
     handlers::produce,
     limits::{connection_counts::RefusalReason, response_memory::ConnectionUnread},
-    service::{Reply, Service, admission::Ticket, quotas},
+    service::{Reply, Service, quotas},
     share,
 };
 use crate::{
@@ -476,7 +476,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let mut watches = Watches::default();
     let dismissals = context.dismissals.get();
     let mut dismissed_until: Option<Instant> = None;
-    let ticket = Rc::new(Ticket::default());
+    let ticket = service.admission.new_ticket();
     let mut has_given_up = false;
     while !responses.closed.get() {
         if std::mem::replace(&mut was_handled_here, true) && reader.has_more() {
@@ -606,11 +606,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             // Once it is admitted, a request that waits keeps others out of the window.
             produce::wait_for_moves(service, request.version, body).await;
         }
-        let has_appends_in_flight = responses.in_flight.get() > 0;
-        let Some(admitted) = ticket
-            .wait(service, peer, &request, elements, has_appends_in_flight)
-            .await
-        else {
+        let Some(admitted) = ticket.wait(service, peer, &request, elements).await else {
             has_given_up = true;
             responses.fill(&slot, Reply::Nothing);
             continue;

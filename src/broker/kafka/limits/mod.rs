@@ -1,13 +1,13 @@
 //! Limits on clients: memory for requests ([`request_memory`]), responses ([`response_memory`],
 //! [`long_responses`]) and decompression ([`unpacking_memory`]), connections
-//! ([`connection_counts`]), rates ([`buckets`]) and a shard's time (`rounds`, `window`).
+//! ([`connection_counts`]), rates ([`buckets`]) and a shard's time (`rounds`, `append_window`).
 
+pub(crate) mod append_window;
 pub mod buckets;
 pub mod connection_counts;
-pub(crate) mod fair_queue;
 pub mod long_responses;
 pub mod request_memory;
 pub mod response_memory;
 pub(crate) mod rounds;
 pub mod unpacking_memory;
-pub(crate) mod window;
+pub(crate) mod waiting;

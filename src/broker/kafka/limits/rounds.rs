@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::fair_queue::FairQueue;
+use super::waiting::WaitingRequests;
 
 /// The time that a round should take at most. A replicated append needs about twenty rounds.
 const ROUND_MAX: Duration = Duration::from_millis(4);
@@ -20,7 +20,7 @@ pub(crate) struct Rounds<T> {
     quantum: u64,
     /// The work that this round may still admit.
     left: u64,
-    pub(crate) waiting: FairQueue<T>,
+    pub(crate) waiting: WaitingRequests<T>,
 }
 
 impl<T> Default for Rounds<T> {
@@ -28,7 +28,7 @@ impl<T> Default for Rounds<T> {
         Self {
             quantum: QUANTUM_MAX,
             left: QUANTUM_MAX,
-            waiting: FairQueue::default(),
+            waiting: WaitingRequests::default(),
         }
     }
 }
@@ -73,7 +73,7 @@ mod tests {
     fn backlog(costs: &[u64]) -> Rounds<usize> {
         let mut rounds = Rounds::default();
         for (connection, cost) in costs.iter().enumerate() {
-            rounds.waiting.enqueue(connection, *cost);
+            rounds.waiting.enqueue(connection as u64, connection, *cost);
         }
         rounds
     }
@@ -83,7 +83,9 @@ mod tests {
         let mut served = Vec::new();
         rounds.begin(|connection| served.push(connection));
         for connection in &served {
-            rounds.waiting.enqueue(*connection, costs[*connection]);
+            rounds
+                .waiting
+                .enqueue(*connection as u64, *connection, costs[*connection]);
         }
         rounds.end(unit * served.iter().map(|connection| costs[*connection] as u32).sum());
         served

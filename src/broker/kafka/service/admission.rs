@@ -1,4 +1,4 @@
-//! Holds requests back while the shard has more work than it can do. [`Window`] and [`Rounds`] decide which go on.
+//! Holds requests back while the shard has more work than it can do. [`AppendWindow`] and [`Rounds`] decide which go on.
 
 use std::{
     cell::{Cell, RefCell},
@@ -9,11 +9,12 @@ use std::{
 
 use futures_lite::future;
 use millrace_engine::{host::Host, sync::WaitList};
+use millrace_load::is_light;
 use millrace_net::kafka::{apis::Api, envelope::Decoded, messages::Body};
 
 use super::{Peer, Reply, Service};
 use crate::{
-    kafka::limits::{rounds::Rounds, window::Window},
+    kafka::limits::{append_window::AppendWindow, rounds::Rounds, waiting::ConnectionNumber},
     log_rate_limiter::LogRateLimiter,
     node::services::NodePlatform,
 };
@@ -22,11 +23,8 @@ use crate::{
 const RECORD_BYTES: usize = 2 << 10;
 /// The same for a response that is built field by field, such as that to Metadata.
 const FIELD_BYTES: usize = 1 << 10;
-/// An append of at most this cost passes the window, unless its connection has another in flight. That covers a
-/// batch of 16 KiB, the default of Kafka's Java producer.
-const LIGHT_COST: u64 = 12;
-/// The cost of all further such appends that may pass the window. A window of large batches seldom has room, and
-/// a quiet producer has several appends in flight as soon as one is slow.
+/// The cost of the appends of light connections that may pass the window, not counting the first of each connection. A
+/// quiet producer has several appends in flight as soon as one is slow.
 const LIGHT_TOTAL: u64 = 256;
 /// A client that waits for longer is named in the log, and may have given up.
 const LONG_WAIT: Duration = Duration::from_secs(1);
@@ -51,10 +49,11 @@ pub struct LongWait {
 /// The requests that wait to begin on one shard.
 #[derive(Default)]
 pub struct Admission {
-    window: RefCell<Window<Rc<Ticket>>>,
+    window: RefCell<AppendWindow<Rc<Ticket>>>,
     rounds: RefCell<Rounds<Rc<Ticket>>>,
     /// The part of [`LIGHT_TOTAL`] that is in flight.
     beside_window: Cell<u64>,
+    connections: Cell<ConnectionNumber>,
     /// A task runs the rounds.
     is_running: Cell<bool>,
     waited: Cell<Duration>,
@@ -106,8 +105,17 @@ impl Admission {
         latest.push(wait);
     }
 
+    /// The part of a new connection.
+    pub(crate) fn new_ticket(&self) -> Rc<Ticket> {
+        Rc::new(Ticket {
+            connection: self.connections.replace(self.connections.get() + 1),
+            ..Ticket::default()
+        })
+    }
+
     /// Notes that a request has its response.
     pub(crate) fn complete(&self, admitted: Admitted) {
+        admitted.ticket.outstanding_bytes.update(|sum| sum - admitted.bytes);
         self.beside_window.update(|sum| sum - admitted.beside_window);
         self.window
             .borrow_mut()
@@ -137,15 +145,21 @@ async fn run_rounds(service: Rc<Service<impl NodePlatform>>) {
 
 /// A request that may begin. That of a Produce request must be [completed](Admission::complete).
 pub(crate) struct Admitted {
+    ticket: Rc<Ticket>,
+    /// The request's part of [`Ticket::outstanding_bytes`].
+    bytes: u64,
     in_window: u64,
     beside_window: u64,
-    /// The [`Window::ticks`] when the request passed the window.
+    /// The [`AppendWindow::ticks`] when the request passed the window.
     tick: u64,
 }
 
 /// One connection's part of the [`Admission`].
 #[derive(Default)]
 pub(crate) struct Ticket {
+    connection: ConnectionNumber,
+    /// The bytes of the connection's appends in flight.
+    outstanding_bytes: Cell<u64>,
     is_admitted: Cell<bool>,
     changed: WaitList,
     /// The cost of the last response, which the next request pays.
@@ -158,7 +172,7 @@ impl Ticket {
         self.changed.wake_all();
     }
 
-    /// Waits until a request with so many array `elements` may begin. Returns `None` if it is dropped instead: a client
+    /// Waits until a request with this number of array `elements` may begin. Returns `None` if it is dropped instead: a client
     /// that has timed out hangs up, and sends its requests again on another connection.
     pub(crate) async fn wait(
         self: &Rc<Self>,
@@ -166,37 +180,44 @@ impl Ticket {
         peer: &Peer,
         request: &Decoded,
         elements: usize,
-        has_appends_in_flight: bool,
     ) -> Option<Admitted> {
         let admission = &service.admission;
         let cost = (1 + elements + request.frame_len / RECORD_BYTES + self.owed.take()) as u64;
-        let is_counted = request.api == Api::Produce && (has_appends_in_flight || cost > LIGHT_COST);
-        let passes = is_counted && cost <= LIGHT_COST && admission.beside_window.get() < LIGHT_TOTAL;
+        let is_append = request.api == Api::Produce;
+        let outstanding_bytes = self.outstanding_bytes.get();
+        // A request for many partitions is as much work as a large one.
+        let is_light = is_light(outstanding_bytes + cost * RECORD_BYTES as u64);
+        let is_counted = is_append && (outstanding_bytes > 0 || !is_light);
+        let passes = is_counted && is_light && admission.beside_window.get() < LIGHT_TOTAL;
         let beside_window = if passes { cost } else { 0 };
         admission.beside_window.update(|sum| sum + beside_window);
         let needs_window = is_counted && !passes;
         if needs_window && !admission.window.borrow_mut().try_admit(cost) {
-            let place = admission.window.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
+            let key = (admission.window.borrow_mut().waiting).enqueue(self.connection, Rc::clone(self), cost);
             if !self
                 .queue(service, peer, request, "earlier appends and their replicas")
                 .await
             {
-                admission.window.borrow_mut().waiting.withdraw(place);
+                admission.window.borrow_mut().waiting.withdraw(key);
                 return None;
             }
         }
+        let bytes = if is_append { request.frame_len as u64 } else { 0 };
+        self.outstanding_bytes.update(|sum| sum + bytes);
         let admitted = Admitted {
+            ticket: Rc::clone(self),
+            bytes,
             in_window: if needs_window { cost } else { 0 },
             beside_window,
             tick: admission.window.borrow().ticks(),
         };
         if !admission.rounds.borrow_mut().try_admit(cost) {
-            let place = admission.rounds.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
+            let key = (admission.rounds.borrow_mut().waiting).enqueue(self.connection, Rc::clone(self), cost);
             if !admission.is_running.replace(true) {
                 service.context.host.spawn(run_rounds(Rc::clone(service)));
             }
             if !self.queue(service, peer, request, "CPU time").await {
-                admission.rounds.borrow_mut().waiting.withdraw(place);
+                admission.rounds.borrow_mut().waiting.withdraw(key);
                 admission.complete(admitted);
                 return None;
             }

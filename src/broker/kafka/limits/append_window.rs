@@ -5,7 +5,7 @@
 //! - While a shard or a follower is busy, no more is admitted than has been completed in about [`TICKS`] ticks.
 //! - Otherwise the window grows at every tick, so a long link or a stuck partition holds up no other append.
 
-use super::fair_queue::FairQueue;
+use super::waiting::WaitingRequests;
 
 /// With ticks of 130 ms, an append queues for about 0.4 s.
 const TICKS: u64 = 3;
@@ -13,29 +13,29 @@ const TICKS: u64 = 3;
 const BUSY_MIN: u64 = 256;
 const CALM_MIN: u64 = 2_048;
 
-pub(crate) struct Window<T> {
+pub(crate) struct AppendWindow<T> {
     in_flight: u64,
     /// The work that has been completed, of which each tick forgets a part.
     completed: u64,
     /// The least size until the next tick.
     floor: u64,
     ticks: u64,
-    pub(crate) waiting: FairQueue<T>,
+    pub(crate) waiting: WaitingRequests<T>,
 }
 
-impl<T> Default for Window<T> {
+impl<T> Default for AppendWindow<T> {
     fn default() -> Self {
         Self {
             in_flight: 0,
             completed: 0,
             floor: CALM_MIN,
             ticks: 0,
-            waiting: FairQueue::default(),
+            waiting: WaitingRequests::default(),
         }
     }
 }
 
-impl<T> Window<T> {
+impl<T> AppendWindow<T> {
     fn has_room(&self) -> bool {
         self.in_flight < self.floor.max(self.completed)
     }
@@ -89,10 +89,10 @@ mod tests {
 
     /// The work in flight after 20 ticks, each of which completes so much, if 50,000 units always want to be.
     fn in_flight(is_busy: bool, per_tick: u64) -> u64 {
-        let mut window = Window::default();
-        let offer = |window: &mut Window<()>| {
+        let mut window = AppendWindow::default();
+        let offer = |window: &mut AppendWindow<()>| {
             if !window.try_admit(100) {
-                window.waiting.enqueue((), 100);
+                window.waiting.enqueue(0, (), 100);
             }
         };
         (0..500).for_each(|_| offer(&mut window));
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_slow_backlog_that_ends_at_once_is_replaced_by_a_smaller_one() {
-        let mut window = Window::default();
+        let mut window = AppendWindow::default();
         assert!(window.try_admit(10_000));
         (0..5 * TICKS).for_each(|_| window.tick(true, |()| {}));
         window.complete(10_000, 0, drop);
