@@ -22,6 +22,9 @@ const SILENCE_MS: u64 = 200;
 const OUTAGE_MS: u64 = 300;
 /// Time until a lost packet is sent again, ms. It doubles with each further timeout.
 const RETRANSMISSION_MS: i64 = 30;
+/// The time for which the unsent bytes of a short send buffer last, ms, and their least number.
+const SEND_BUFFER_MS: i64 = 20;
+const SEND_BUFFER_BYTES_MIN: usize = 32 << 10;
 
 /// Two nodes, the smaller number first.
 type Pair = (usize, usize);
@@ -60,6 +63,10 @@ struct Pipe {
     /// Frames on their way, with their time of arrival.
     frames: RefCell<VecDeque<(i64, Bytes)>>,
     reader: RefCell<Option<Waker>>,
+    /// When the last frame will have left the sender, if the bandwidth is limited.
+    sent_at: Cell<i64>,
+    /// Waits for room in a short send buffer.
+    writer: RefCell<Option<Waker>>,
 }
 
 /// A connection.
@@ -70,6 +77,10 @@ pub(crate) struct Link {
     lost_at: Cell<i64>,
     /// Nothing that is sent from now on arrives.
     is_severed: Cell<bool>,
+    /// The node that was dialled.
+    to: usize,
+    /// See [`Platform::fit_send_buffer`].
+    has_short_buffer: Cell<bool>,
 }
 
 impl Link {
@@ -131,8 +142,23 @@ impl SendFrames for Sender {
             let bandwidth = network.0.bandwidths.borrow().get(&self.0.direction.1).copied();
             let transfer_ms = bandwidth.map_or(0, |bytes| frame.len() / bytes) as i64;
             queue.push_back((arrives.max(last).max(held.unwrap_or(0)) + transfer_ms, frame));
+            self.0.sent_at.update(|at| at.max(network.0.now.get()) + transfer_ms);
         }
-        Ok(())
+        poll_fn(|cx| {
+            if self.0.has_room() {
+                return Poll::Ready(Ok(()));
+            }
+            self.0.writer.replace(Some(cx.waker().clone()));
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+impl Pipe {
+    fn has_room(&self) -> bool {
+        let is_short = self.link.has_short_buffer.get() && self.direction.1 == self.link.to;
+        !is_short || self.sent_at.get() - self.link.network.0.now.get() <= SEND_BUFFER_MS
     }
 }
 
@@ -189,6 +215,14 @@ impl Platform for Simulated {
     fn path(_connection: &Rc<Link>) -> PathStats {
         PathStats::default()
     }
+
+    fn fit_send_buffer(connection: &Rc<Link>) -> usize {
+        connection.has_short_buffer.set(true);
+        let bandwidth = connection.network.0.bandwidths.borrow().get(&connection.to).copied();
+        bandwidth.map_or(usize::MAX, |bytes_per_ms| {
+            (bytes_per_ms.saturating_mul(SEND_BUFFER_MS as usize)).max(SEND_BUFFER_BYTES_MIN)
+        })
+    }
 }
 
 /// The ends of a stream at one node.
@@ -240,6 +274,8 @@ impl Network {
             ends,
             lost_at: Cell::new(i64::MAX),
             is_severed: Cell::new(false),
+            to,
+            has_short_buffer: Cell::new(false),
         });
         let pipe = |direction| {
             let pipe = Rc::new(Pipe {
@@ -247,6 +283,8 @@ impl Network {
                 direction,
                 frames: RefCell::default(),
                 reader: RefCell::default(),
+                sent_at: Cell::new(0),
+                writer: RefCell::default(),
             });
             self.0.pipes.borrow_mut().push(Rc::downgrade(&pipe));
             pipe
@@ -329,6 +367,9 @@ impl Network {
                 && let Some(reader) = pipe.reader.take()
             {
                 reader.wake();
+            }
+            if let Some(writer) = pipe.writer.borrow_mut().take_if(|_| pipe.has_room()) {
+                writer.wake();
             }
             true
         });

@@ -23,6 +23,7 @@ use thiserror::Error;
 use super::{
     mtu::{self, MTU_MAX},
     runtime::ShardRuntime,
+    send_buffer,
     silence::{self, Expectation, Silence},
     stream::{FrameReceiver, FrameSender},
     tls::{self, Credentials},
@@ -499,6 +500,19 @@ impl Connection {
             sent_packets: path.sent_packets,
             lost_packets: path.lost_packets,
         }
+    }
+
+    /// Makes senders wait once the connection has more unsent bytes than its path now carries in a moment. Returns that
+    /// number of bytes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fit_send_buffer(&self) -> usize {
+        let path = self.0.quinn.stats().path;
+        let unsent = send_buffer::bytes(path.cwnd, path.rtt).min(CONNECTION_WINDOW.into());
+        // This window counts the bytes in flight, too.
+        let window = path.cwnd.saturating_add(unsent).min(CONNECTION_WINDOW.into());
+        self.0.quinn.set_send_window(window);
+        usize::try_from(unsent).expect("the connection's window fits")
     }
 
     /// Opens a stream of frames both ways. The peer sees it with the first frame.

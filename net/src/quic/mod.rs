@@ -7,6 +7,7 @@
 pub mod endpoint;
 mod mtu;
 mod runtime;
+mod send_buffer;
 mod silence;
 pub mod stream;
 pub mod tls;

@@ -4,14 +4,17 @@
 //! A stream to in-sync followers stays open however long its partitions are quiet, so that no append waits for a
 //! handshake and for probes. Its connection notices a failure only when it sends. So the stream has heartbeats for a
 //! while after its last request, and then rests.
+//!
+//! The connection to in-sync followers buffers little. So on a link that is the bottleneck, bulk waits among the
+//! [`DuePartitions`], and a light topic waits only for the batch that is being sent.
 
 use std::{
     cell::{Cell, RefCell},
-    collections::VecDeque,
     rc::Rc,
     time::Duration,
 };
 
+use bytes::Bytes;
 use millrace_cluster::{
     metadata::NodeId,
     peer::{BUSY_VERSION, LOG_START_VERSION},
@@ -24,10 +27,13 @@ use millrace_cluster::{
 use millrace_engine::{
     Offset, PartitionKey, PartitionSet, ReadError, ShardId, format::batch::Batch, host::Host, sync::WaitList,
 };
+use millrace_load::is_light;
 use millrace_net::quic::{LinkError, PathStats};
 
 use super::{
-    Replication, after, leading,
+    Replication, after,
+    due_partitions::DuePartitions,
+    leading,
     services::{Platform, ReceiveFrames, SendFrames},
     slot::Slot,
     stragglers,
@@ -40,6 +46,8 @@ use crate::shard::context::Context;
 const FRAME_BYTES: usize = 512 << 10;
 /// Bytes of frames that are handed to the stream at once.
 const SEND_BYTES: usize = 1 << 20;
+/// Time between two fits of the send buffer while it is full. The path's rate may double with each round trip.
+const REFIT: Duration = Duration::from_millis(20);
 /// Partitions that are looked at before other tasks have their turn.
 const AT_ONCE: usize = 128;
 /// Pause after the first failure to connect; each further one doubles it.
@@ -91,10 +99,9 @@ fn has_next(slot: &Slot, follower: NodeId) -> bool {
 /// The stream from this shard to one shard of another node, which is open while it is needed.
 pub(super) struct Link<P: Platform> {
     to: Destination,
-    /// Partitions of which something may have to be sent.
-    due: RefCell<VecDeque<PartitionKey>>,
-    /// The same, to keep them unique.
-    is_due: RefCell<PartitionSet>,
+    due: RefCell<DuePartitions>,
+    /// The unsent bytes that the connection takes.
+    buffer_bytes: Cell<usize>,
     wake: WaitList,
     /// Partitions that have been due since the stream was opened.
     sent: RefCell<PartitionSet>,
@@ -166,7 +173,7 @@ pub(super) fn to<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, fol
     let link = Rc::new(Link {
         to,
         due: RefCell::default(),
-        is_due: RefCell::default(),
+        buffer_bytes: Cell::new(usize::MAX),
         wake: WaitList::default(),
         sent: RefCell::default(),
         throttled: RefCell::default(),
@@ -210,8 +217,7 @@ impl<P: Platform> Link<P> {
 
     /// Looks soon whether something of a partition is to be sent.
     pub(super) fn push(&self, key: PartitionKey) {
-        if self.is_due.borrow_mut().insert(key) {
-            self.due.borrow_mut().push_back(key);
+        if self.due.borrow_mut().push(key, 0) {
             self.wake.wake_all();
         }
     }
@@ -288,8 +294,7 @@ impl<P: Platform> Link<P> {
                     );
                     logged = error;
                 }
-                self.is_due.take();
-                let due = Vec::from(self.due.take());
+                let due = self.due.borrow_mut().drain();
                 // Else it was removed from the cluster.
                 if context.view().image.broker(follower).is_some() {
                     for keys in due.chunks(AT_ONCE) {
@@ -329,7 +334,7 @@ impl<P: Platform> Link<P> {
         let (follower, _, lane) = self.to;
         let is_fenced = || (context.view().image.broker(follower)).is_some_and(|broker| broker.fenced);
         let is_compared = |key: &PartitionKey| replication.slot(key).is_some_and(|slot| slot.replica().is_comparing());
-        while lane != Lane::Live && is_fenced() && !self.due.borrow().iter().any(is_compared) && !context.is_stopping()
+        while lane != Lane::Live && is_fenced() && !self.due.borrow().keys().any(is_compared) && !context.is_stopping()
         {
             context.sleep(RETRY_MAX).await;
         }
@@ -405,50 +410,87 @@ impl<P: Platform> Link<P> {
             self.wake
                 .wait(|| (due() || restarted() || self.owes_heartbeat.get()).then_some(()))
                 .await;
-            // A stream whose window is full sends nothing, so its connection does not notice that the follower has died.
-            let mut send = async |frames| {
-                let died = async {
-                    self.wake.wait(|| restarted().then_some(())).await;
-                    Err(has_died())
-                };
-                futures_lite::future::or(tx.send(frames), died).await
-            };
             if restarted() {
                 return Ended::Failed(has_died());
             }
             if self.owes_heartbeat.take() && !due() {
-                if let Err(error) = send(frames::encode_heartbeat(self.version.get())).await {
+                if let Err(error) = self
+                    .write(
+                        replication,
+                        &mut tx,
+                        frames::encode_heartbeat(self.version.get()),
+                        restarts,
+                    )
+                    .await
+                {
                     return Ended::Failed(error);
                 }
                 continue;
             }
             self.unused_since.set(None);
-            let (mut bytes, mut looked_at) = (0, 0);
-            while bytes < SEND_BYTES && looked_at < AT_ONCE {
-                let Some(key) = self.due.borrow_mut().pop_front() else {
-                    break;
-                };
-                looked_at += 1;
-                self.is_due.borrow_mut().remove(&key);
-                if let Some(shipment) = self.next_shipment(replication, key).await {
-                    bytes += shipment.bytes();
-                    shipments.push(shipment);
-                    // After the other partitions.
-                    if replication.slot(&key).is_some_and(|slot| has_next(&slot, self.to.0)) {
-                        self.push(key);
-                    }
-                }
+            let looked_at = self.gather(replication, &mut shipments).await;
+            if !is_light(shipments.iter().map(Shipment::bytes).sum::<usize>() as u64) {
+                self.fit_buffer();
             }
             let frames = frames::encode_requests(self.version.get(), &shipments);
             shipments.clear();
             if !frames.is_empty()
-                && let Err(error) = send(frames).await
+                && let Err(error) = self.write(replication, &mut tx, frames, restarts).await
             {
                 return Ended::Failed(error);
             }
             if looked_at == AT_ONCE {
                 replication.context.host.yield_now().await;
             }
+        }
+    }
+
+    /// Adds the requests of one write to `shipments`. Returns the number of partitions that have had their turn.
+    async fn gather(self: &Rc<Self>, replication: &Rc<Replication<P>>, shipments: &mut Vec<Shipment>) -> usize {
+        let mut bytes = 0;
+        let mut looked_at = 0;
+        while bytes < SEND_BYTES.min(self.buffer_bytes.get()) && looked_at < AT_ONCE {
+            let Some(due) = self.due.borrow_mut().pop() else { break };
+            looked_at += 1;
+            let shipment = self.next_shipment(replication, due.key).await;
+            let sent_bytes = shipment.as_ref().map_or(0, Shipment::bytes);
+            self.due.borrow_mut().note_sent(&due, sent_bytes);
+            let Some(shipment) = shipment else { continue };
+            bytes += sent_bytes;
+            shipments.push(shipment);
+            if replication
+                .slot(&due.key)
+                .is_some_and(|slot| has_next(&slot, self.to.0))
+            {
+                self.due.borrow_mut().push(due.key, sent_bytes);
+            }
+        }
+        looked_at
+    }
+
+    /// Writes frames to the stream that was opened after `restarts`, and waits for room in its buffer.
+    async fn write(
+        &self,
+        replication: &Replication<P>,
+        tx: &mut P::Sender,
+        frames: Vec<Vec<Bytes>>,
+        restarts: u64,
+    ) -> Result<(), LinkError> {
+        let waiting = async {
+            // A stream whose window is full sends nothing, so its connection does not notice that the follower has died.
+            let has_restarted = || self.restarts.get() != restarts;
+            while !has_restarted() {
+                after(&replication.context, REFIT, &self.wake, has_restarted).await;
+                self.fit_buffer();
+            }
+            Err(has_died())
+        };
+        futures_lite::future::or(tx.send(frames), waiting).await
+    }
+
+    fn fit_buffer(&self) {
+        if let Some(connection) = self.connection.borrow().as_ref().filter(|_| self.to.2 == Lane::Live) {
+            self.buffer_bytes.set(P::fit_send_buffer(connection));
         }
     }
 
@@ -498,7 +540,7 @@ impl<P: Platform> Link<P> {
             self.push_throttled(replication, key, wait);
             return None;
         }
-        let bytes_max = rate.map_or(FRAME_BYTES, |rate| FRAME_BYTES.min(rate as usize));
+        let bytes_max = FRAME_BYTES.min(rate.map_or(self.buffer_bytes.get(), |rate| rate as usize));
         let batches = match read_for_follower(context, &slot, from, bytes_max).await {
             Ok(batches) => batches,
             Err(error) => {

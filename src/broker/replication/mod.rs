@@ -19,6 +19,7 @@ mod channel;
 mod comparing;
 pub(crate) mod cuts;
 mod deletions;
+mod due_partitions;
 pub mod following;
 pub(crate) mod handover;
 pub mod high_watermark_checkpoints;

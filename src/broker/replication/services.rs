@@ -30,6 +30,13 @@ pub trait Platform: Sized + 'static {
 
     /// The state of a connection's network path.
     fn path(connection: &Self::Connection) -> PathStats;
+
+    /// Makes a sender wait once the connection has more unsent bytes than its path now carries in about 20 ms. Returns
+    /// that number of bytes. The default sets no limit.
+    #[doc(hidden)]
+    fn fit_send_buffer(_connection: &Self::Connection) -> usize {
+        usize::MAX
+    }
 }
 
 /// Sends frames in order.
@@ -65,6 +72,10 @@ impl Platform for LinuxQuic {
 
     fn path(connection: &Connection) -> PathStats {
         connection.path()
+    }
+
+    fn fit_send_buffer(connection: &Connection) -> usize {
+        connection.fit_send_buffer()
     }
 }
 

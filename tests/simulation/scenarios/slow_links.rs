@@ -163,7 +163,7 @@ fn slow_links_slow_the_producer_and_keep_the_isr() {
 }
 
 #[test]
-fn a_light_partition_behind_bulk_makes_no_straggler_of_a_follower_on_a_slow_link() {
+fn a_light_partition_waits_for_one_batch_of_bulk_on_a_slow_link_and_makes_no_straggler() {
     let pair = first_partition(Uuid::from_u128(20));
     let plan = with_room_for_bulk(default_timeouts(1)).with(topic_on(pair, "pair", &[0, 1], &[]));
     let scene = &mut Scene::new(Plan { shards: 1, ..plan });
@@ -172,7 +172,11 @@ fn a_light_partition_behind_bulk_makes_no_straggler_of_a_follower_on_a_slow_link
     let light = Load::start(scene, &[key(0)]);
     light.progress(scene);
     let _bulk = send_bulk(scene, pair, -1);
-    assert!(light.longest_wait(scene, 5_000) > 500, "a straggler is less late");
+    // The follower's window of bulk takes a second. A straggler is late by 150 ms.
+    scene.wait(1_000);
+    let waited_ms = light.longest_wait(scene, 5_000);
+    let batch_ms = (BULK_BATCH_BYTES / BYTES_PER_MS) as i64;
+    assert!((batch_ms..2 * batch_ms).contains(&waited_ms), "{waited_ms} ms");
     assert_eq!(scene.cluster.version(), version);
 }
 
