@@ -39,6 +39,7 @@
 pub mod checkpoint;
 pub mod high_watermark_checkpoint;
 mod leftovers;
+mod log_replay;
 #[doc(hidden)]
 pub mod mismatch;
 pub mod salvage;
@@ -49,18 +50,17 @@ use std::{
     sync::Arc,
 };
 
-use self::checkpoint::{Captured, Name};
+use self::{
+    checkpoint::{Captured, Name},
+    log_replay::{FileChanges, LogReplay},
+};
 use crate::{
     config::ShardConfig,
     error::StorageError,
-    format::batch::{Batch, BatchHeader, RecordKind},
+    format::batch::Batch,
     host::{Host, HostFile},
-    journal::{
-        Position,
-        pending_extents::{self, Resolved},
-        replay, tally,
-    },
-    log::{LogState, Truncation},
+    journal::{Position, pending_extents, replay, tally},
+    log::LogState,
     memory_journal,
     segment::{self, FileCache, Missing, SegmentName, segment_path},
     sync::concurrently,
@@ -226,16 +226,17 @@ async fn recover_once<H: Host>(host: &H, config: &ShardConfig, shards: u32) -> R
         // While a shard has no checkpoint of its own, its journal holds all that was appended.
         let known = known.get(&shard);
         let has_left = |key: &PartitionKey| known.is_some_and(|known| !known.contains(key));
-        apply(
-            host,
-            &files,
-            config.sync_all_min,
-            (journal, staged),
-            &has_left,
-            &mut logs,
-            &mut out.replayed,
-        )
-        .await?;
+        let mut replay = LogReplay::new(&mut logs, files.logs(), &has_left, host.now_ms());
+        replay.run(journal, staged)?;
+        for last in replay.last_extents() {
+            if pending_extents::is_followed(host, files.logs(), &last).await? {
+                replay.end_segment(last.key);
+            }
+        }
+        let changes = replay.finish();
+        out.replayed += changes.replayed;
+        remove_files(host, files.logs(), &logs, &changes).await?;
+        write_batches(host, &files, config.sync_all_min, &changes.to_write).await?;
     }
     for log in logs.values_mut() {
         // Retention removes the last segment, too, once all in it has expired. The checkpoint may
@@ -302,142 +303,33 @@ pub async fn store_base<H: Host>(
     checkpoint::store(host, &config.checkpoint_dir(), name, Position::START, shards, captured).await
 }
 
-async fn apply<H: Host>(
+/// Removes the segments and indexes that a replay has outdated.
+async fn remove_files<H: Host>(
     host: &H,
-    files: &FileCache<H>,
-    sync_all_min: usize,
-    (journal, staged): (Resolved, Vec<Batch>),
-    has_left: &impl Fn(&PartitionKey) -> bool,
-    logs: &mut BTreeMap<PartitionKey, LogState>,
-    replayed: &mut u64,
+    logs_dir: &Path,
+    logs: &BTreeMap<PartitionKey, LogState>,
+    changes: &FileChanges,
 ) -> Result<(), StorageError> {
-    let (now, logs_dir) = (host.now_ms(), files.logs());
-    let mut to_write: BTreeMap<PartitionKey, Vec<Batch>> = BTreeMap::new();
-    let mut last_truncation: BTreeMap<PartitionKey, usize> = (journal.records.iter().enumerate())
-        .filter(|(_, r)| Truncation::of(&r.header).is_some())
-        .map(|(at, r)| (r.header.key, at))
-        .collect();
-    // Of these there may be segment files that begin behind the log end.
-    let mut torn: BTreeSet<PartitionKey> = journal.unfinished.into_keys().collect();
-    for key in &torn {
-        logs.entry(*key).or_insert_with(|| LogState::new(*key));
+    for (key, base) in &changes.removed {
+        remove_segment(host, logs_dir, *key, *base).await?;
     }
-    // Batches that were carried forward are in the journal twice, the second time behind later
-    // ones: those wait here.
-    let mut early: BTreeMap<PartitionKey, BTreeMap<Offset, Batch>> = BTreeMap::new();
-    let mut starts: BTreeMap<PartitionKey, Offset> = BTreeMap::new();
-    // Segments that the log gave up. Their files may be gone, or belong to a segment with the same
-    // base since a later restart.
-    let mut removed: Vec<(PartitionKey, Offset)> = Vec::new();
-    let mut last_batches: BTreeMap<PartitionKey, BatchHeader> = BTreeMap::new();
-    let journaled = journal.records.len();
-    for (at, record) in journal.records.into_iter().chain(staged).enumerate() {
-        let key = record.header.key;
-        if at >= journaled && record.header.base_offset != logs.get(&key).map_or(Offset(0), LogState::log_end) {
-            continue;
-        }
-        let log = logs.entry(key).or_insert_with(|| LogState::new(key));
-        if record.header.kind == RecordKind::LogStart {
-            starts.insert(key, record.header.base_offset);
-            let gone = log.advance_log_start(record.header.base_offset.min(log.log_end()));
-            removed.extend(gone.into_iter().map(|s| (key, s.base)));
-            continue;
-        }
-        if let Some(truncation) = Truncation::of(&record.header) {
-            early.remove(&key);
-            if matches!(truncation, Truncation::Restart { .. }) {
-                starts.remove(&key);
-            }
-            // The checkpoint may be older than the truncation.
-            if truncation.log_end() <= log.log_end() || matches!(truncation, Truncation::Restart { .. }) {
-                log.truncate(&truncation, now);
-                if let Some(batches) = to_write.get_mut(&key) {
-                    batches.retain(|b| {
-                        b.header.base_offset < truncation.log_end() && !matches!(truncation, Truncation::Restart { .. })
-                    });
-                }
-            }
-            continue;
-        }
-        if record.header.last_offset < log.log_end() {
-            continue;
-        }
-        if record.header.base_offset < log.log_end() {
-            // The checkpoint may be younger than a truncation that removes this batch further on.
-            if last_truncation.get(&key).is_some_and(|truncation| at < *truncation) || has_left(&key) {
-                continue;
-            }
-            return Err(gap(logs_dir, log, &record.header));
-        }
-        // The same, where the batch begins at the log end: the truncation began a new segment.
-        if (log.segments().last()).is_some_and(|last| record.header.segment_base < last.base) {
-            continue;
-        }
-        let waiting = early.entry(key).or_default();
-        waiting.insert(record.header.base_offset, record);
-        while let Some(record) = waiting.remove(&log.log_end()) {
-            log.apply(&record.header, now);
-            log.advance_durable_end(record.header.last_offset + 1);
-            log.advance_high_watermark(record.header.last_offset + 1);
-            *replayed += 1;
-            last_batches.insert(key, record.header);
-            if record.header.kind == RecordKind::Batch {
-                to_write.entry(key).or_default().push(record);
-            }
-        }
-    }
-    for (key, waiting) in early {
-        let log = &logs[&key];
-        let Some(record) = (waiting.into_values()).find(|r| r.header.base_offset >= log.log_end()) else {
-            continue;
-        };
-        if !has_left(&key) {
-            return Err(gap(logs_dir, log, &record.header));
-        }
-        tracing::debug!(
-            partition = %key,
-            offset = %record.header.base_offset,
-            "records of a removed replica are left out"
-        );
-        // Its files are removed below.
-        last_truncation.entry(key).or_default();
-    }
-    for (key, last) in last_batches {
-        let log = logs.get_mut(&key).expect("the batch was applied to it");
-        let is_open = log
-            .segments()
-            .last()
-            .is_some_and(|segment| segment.base == last.segment_base);
-        if last.kind == RecordKind::Extent && is_open && pending_extents::is_followed(host, logs_dir, &last).await? {
-            // Readers would take the rest of the run for the next batch, and a block with acknowledged bytes is never
-            // rewritten. As after a truncation, the end of the segment makes that rest void.
-            log.roll(now);
-            torn.insert(key);
-        }
-    }
-    for (key, start) in starts {
-        let Some(log) = logs.get_mut(&key) else { continue };
-        let gone = log.advance_log_start(start.min(log.log_end()));
-        removed.extend(gone.into_iter().map(|s| (key, s.base)));
-    }
-    for (key, base) in removed {
-        if logs[&key].segments().iter().all(|s| s.base != base) {
-            remove_segment(host, logs_dir, key, base).await?;
-        }
-    }
-    for (key, batches) in &mut to_write {
-        if let Some(log) = logs.get(key) {
-            // Segments that a later record removed are not written.
-            batches.retain(|b| log.segments().iter().any(|s| s.base == b.header.segment_base));
-        }
-    }
-    for key in last_truncation.keys() {
+    for key in &changes.truncated {
         remove_truncated_segments(host, logs_dir, &logs[key], usize::MAX).await?;
     }
-    for key in &torn {
+    for key in &changes.torn {
         // The last segment may be a new one, without batches.
         remove_truncated_segments(host, logs_dir, &logs[key], 2).await?;
     }
+    Ok(())
+}
+
+/// Writes replayed batches to their segments, durably.
+async fn write_batches<H: Host>(
+    host: &H,
+    files: &FileCache<H>,
+    sync_all_min: usize,
+    to_write: &BTreeMap<PartitionKey, Vec<Batch>>,
+) -> Result<(), StorageError> {
     // As in a pass of write-back: one flush for many partitions.
     let missing = match to_write.len() >= sync_all_min {
         true => Missing::MakeUnsynced,
@@ -453,21 +345,9 @@ async fn apply<H: Host>(
     written.into_iter().collect::<Result<(), _>>()?;
     if missing == Missing::MakeUnsynced {
         let synced = host.sync_all().await;
-        synced.map_err(StorageError::io("sync", logs_dir))?;
+        synced.map_err(StorageError::io("sync", files.logs()))?;
     }
     Ok(())
-}
-
-fn gap(logs_dir: &Path, log: &LogState, header: &BatchHeader) -> StorageError {
-    StorageError::Corrupt {
-        path: segment_path(logs_dir, &log.key, header.segment_base),
-        position: header.segment_position,
-        reason: format!(
-            "the journal continues at offset {} but the log ends at {}: acknowledged records are missing",
-            header.base_offset,
-            log.log_end()
-        ),
-    }
 }
 
 async fn remove_segment<H: Host>(
