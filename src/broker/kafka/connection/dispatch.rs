@@ -133,7 +133,7 @@ async fn respond(
             produce(service, version, id, prepared, held).await
         }
         Body::Fetch(r) => {
-            let reply = h::fetch::handle_next(service, (version, id), peer, held, r, &mut watches.fetch).await;
+            let reply = h::fetch::handle_next(service, version, id, peer, held, r, &mut watches.fetch).await;
             watches.keep_within(service);
             reply
         }

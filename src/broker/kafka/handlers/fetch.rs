@@ -27,7 +27,7 @@ use uuid::Uuid;
 use crate::{
     error::BrokerError,
     kafka::{
-        access,
+        access::{self, Correction},
         common::topics::view_for,
         errors::Failure,
         fetch::{
@@ -59,7 +59,8 @@ pub async fn handle(
 ) -> Reply {
     handle_next(
         service,
-        (version, correlation_id),
+        version,
+        correlation_id,
         peer,
         held,
         request,
@@ -71,50 +72,161 @@ pub async fn handle(
 /// As [`handle`], with what the connection's earlier fetches have found.
 pub(crate) async fn handle_next(
     service: &Rc<Service<impl NodePlatform>>,
-    (version, correlation_id): (i16, i32),
+    version: i16,
+    correlation_id: i32,
     peer: &Peer,
     held: RequestPermit,
     mut request: FetchRequest,
     watch: &mut FetchWatch,
 ) -> Reply {
-    let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
-    let mut owner = Owner::of(service, peer);
-    let outdated = service.sessions.borrow().outdated(request.session_id, &owner);
-    if let Some(partitions) = outdated.filter(|_| request.session_epoch > 0) {
-        // The client keeps its session if it may still read all partitions.
-        let mut whole = request_for(&partitions);
-        let (_, denied) = access::guard(service, peer, version, &mut whole).await.parts();
-        if denied.is_none() {
-            (service.sessions.borrow_mut()).renew(request.session_id, &partitions, owner.clone());
-        }
-    }
-    let encode_with = |response: &FetchResponse, continuations: Continuations, permit: Permit| {
+    let encode = |response: &FetchResponse, continuations: Continuations, permit: Permit| {
         let pieces = envelope::encode_continued::<FetchRequest>(response, continuations, version, correlation_id);
         Reply::encoded(service, Api::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))
     };
-    let encode = |response: &FetchResponse, permit| encode_with(response, Continuations::default(), permit);
-    let by_id = version >= 13;
+    let without_records = |response| encode(&response, Continuations::default(), service.answers.nothing());
+
+    let mut client = Client::authorize(service, peer, version, &mut request).await;
     let asked = Asked {
-        by_id,
+        by_id: version >= 13,
         followers: version >= 11,
         rack: Asked::rack(service, &request.rack_id),
     };
+    let by_id = asked.by_id;
     let isolation = Isolation::of_level(request.isolation_level);
-    let (session_id, epoch) = (request.session_id, request.session_epoch);
-    let max_bytes = usize::try_from(request.max_bytes)
-        .unwrap_or(0)
-        .min(peer.quotas.fetch_bytes_max());
-    let min_bytes = u64::try_from(request.min_bytes).unwrap_or(0);
+    let wanted = Amount::of(service, peer, &request);
     watch.appetite.note_fetch(service.context.host.turn_time());
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(idle::wait_max(service));
     // Brings the metadata up to date for the topics of the request.
     view_for(service, request.topics.iter().map(|t| (t.topic.as_str(), t.topic_id))).await;
-    let incremental = epoch > 0;
     let deferred_ms = peer.quotas.defer_fetch(service);
-    let mut session_id = if incremental {
+    if !client.is_incremental {
+        client.begin_session(&request, watch, deferred_ms.is_none());
+    } else if let Err(error) = client.continue_session(&request, watch) {
+        return without_records(refusal(error));
+    }
+    drop((request, held));
+    if let Some(throttle_time_ms) = deferred_ms {
+        // As in Kafka, the response has no partitions. An existing session continues, and no new
+        // one begins.
+        return without_records(FetchResponse {
+            throttle_time_ms,
+            session_id: client.session_id,
+            ..Default::default()
+        });
+    }
+
+    let fetching = Fetching {
+        service,
+        watch,
+        asked,
+        isolation,
+    };
+    let (outcomes, permit) = match client.read_enough(fetching, wanted).await {
+        Ok(read) => read,
+        Err(error) => return without_records(refusal(error)),
+    };
+    watch
+        .appetite
+        .note_response(permit.bytes(), service.context.host.turn_time());
+    let (responses, continuations) = topics_of(watch, by_id, outcomes);
+    let mut response = FetchResponse {
+        session_id: client.session_id,
+        responses,
+        ..Default::default()
+    };
+    for correct in client.corrections {
+        correct(&mut response);
+    }
+    response.throttle_time_ms = peer.quotas.fetched(service, permit.bytes() as usize);
+    encode(&response, continuations, permit)
+}
+
+fn refusal(error: SessionError) -> FetchResponse {
+    let code = match error {
+        SessionError::NotFound => ResponseError::FetchSessionIdNotFound,
+        SessionError::InvalidEpoch => ResponseError::InvalidFetchSessionEpoch,
+    };
+    FetchResponse {
+        error_code: code.code(),
+        ..Default::default()
+    }
+}
+
+/// How much a fetch wants, and how long it waits for that.
+struct Amount {
+    min_bytes: u64,
+    max_bytes: usize,
+    wait: Duration,
+}
+
+impl Amount {
+    fn of(service: &Rc<Service<impl NodePlatform>>, peer: &Peer, request: &FetchRequest) -> Self {
+        Self {
+            min_bytes: u64::try_from(request.min_bytes).unwrap_or(0),
+            max_bytes: (usize::try_from(request.max_bytes).unwrap_or(0)).min(peer.quotas.fetch_bytes_max()),
+            wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(idle::wait_max(service)),
+        }
+    }
+}
+
+/// The sender of one fetch: its rights and its session.
+struct Client<'a, P: NodePlatform> {
+    service: &'a Rc<Service<P>>,
+    peer: &'a Peer,
+    version: i16,
+    /// The user and the ACLs with which the fetch was last authorized.
+    owner: Owner,
+    /// They add the errors of the partitions that the client may not read.
+    corrections: Vec<Correction<FetchResponse>>,
+    session_id: i32,
+    is_incremental: bool,
+}
+
+impl<'a, P: NodePlatform> Client<'a, P> {
+    /// Takes the partitions that the client may not read out of `request`.
+    async fn authorize(service: &'a Rc<Service<P>>, peer: &'a Peer, version: i16, request: &mut FetchRequest) -> Self {
+        let (_, correct) = access::guard(service, peer, version, request).await.parts();
+        let owner = Owner::of(service, peer);
+        let is_incremental = request.session_epoch > 0;
+        let outdated = service.sessions.borrow().outdated(request.session_id, &owner);
+        if let Some(partitions) = outdated.filter(|_| is_incremental) {
+            // The client keeps its session if it may still read all partitions.
+            let mut whole = request_for(&partitions);
+            let (_, denied) = access::guard(service, peer, version, &mut whole).await.parts();
+            if denied.is_none() {
+                (service.sessions.borrow_mut()).renew(request.session_id, &partitions, owner.clone());
+            }
+        }
+        Self {
+            service,
+            peer,
+            version,
+            owner,
+            corrections: Vec::from_iter(correct),
+            session_id: request.session_id,
+            is_incremental,
+        }
+    }
+
+    /// Ends the session that a full fetch names, and begins another if the client wants one and `may_begin`.
+    fn begin_session(&mut self, request: &FetchRequest, watch: &mut FetchWatch, may_begin: bool) {
+        let mut sessions = self.service.sessions.borrow_mut();
+        sessions.remove(std::mem::take(&mut self.session_id));
+        watch.replace(named(request));
+        if may_begin && request.session_epoch == 0 && watch.partition_count() > 0 && self.corrections.is_empty() {
+            self.session_id = sessions.create(self.owner.clone(), watch.partitions(), self.service.context.now());
+        }
+        watch.begin(self.session_id);
+    }
+
+    fn continue_session(&self, request: &FetchRequest, watch: &mut FetchWatch) -> Result<(), SessionError> {
+        if !self.corrections.is_empty() {
+            // The session would lack what was taken out, and the client does not name it again: it
+            // has to begin anew.
+            return Err(SessionError::InvalidEpoch);
+        }
         // A repeated partition is fetched once.
         let mut seen = HashSet::new();
-        let changed: Vec<_> = named(&request).filter(|(p, _)| seen.insert(p.clone())).collect();
+        let changed: Vec<_> = named(request).filter(|(p, _)| seen.insert(p.clone())).collect();
         let forgotten = request
             .forgotten_topics_data
             .iter()
@@ -127,120 +239,62 @@ pub(crate) async fn handle_next(
                 })
             })
             .collect();
-        let updated = match &correct {
-            None => (service.sessions.borrow_mut()).update(
-                session_id,
-                &owner,
-                epoch,
-                changed.clone(),
-                &forgotten,
-                service.context.now(),
-            ),
-            // The session would lack what was taken out, and the client does not name it again: it
-            // has to begin anew.
-            Some(_) => Err(SessionError::InvalidEpoch),
-        };
-        match updated {
-            Ok(all) => watch.change((session_id, epoch), (changed, &forgotten), &all),
-            Err(error) => {
-                let code = match error {
-                    SessionError::NotFound => ResponseError::FetchSessionIdNotFound,
-                    SessionError::InvalidEpoch => ResponseError::InvalidFetchSessionEpoch,
-                };
-                return encode(
-                    &FetchResponse {
-                        error_code: code.code(),
-                        ..Default::default()
-                    },
-                    service.answers.nothing(),
-                );
+        let all = (self.service.sessions.borrow_mut()).update(
+            self.session_id,
+            &self.owner,
+            request.session_epoch,
+            changed.clone(),
+            &forgotten,
+            self.service.context.now(),
+        )?;
+        watch.change((self.session_id, request.session_epoch), (changed, &forgotten), &all);
+        Ok(())
+    }
+
+    /// Reads until there is enough to respond with, or the wait is over.
+    async fn read_enough(
+        &mut self,
+        mut fetching: Fetching<'_, P>,
+        wanted: Amount,
+    ) -> Result<(Outcomes, Permit), SessionError> {
+        let context = &self.service.context;
+        let deadline = context.now() + wanted.wait;
+        let max_bytes = wanted.max_bytes.min(fetching.bytes_max());
+        let min_bytes = wanted.min_bytes.min(max_bytes as u64);
+        let mut is_over = wanted.wait.is_zero();
+        loop {
+            let (outcomes, permit) = fetching.read(max_bytes).await;
+            if is_over
+                || is_enough(&outcomes, permit.bytes(), min_bytes)
+                || is_urgent(&outcomes, fetching.watch.partition_count())
+            {
+                return Ok((outcomes, permit));
+            }
+            drop((outcomes, permit));
+            let time = deadline.saturating_duration_since(context.now());
+            is_over = time.is_zero() || fetching.wait(min_bytes, time, &self.peer.hangup).await;
+            if Owner::of(self.service, self.peer) != self.owner {
+                is_over |= self.authorize_again(fetching.watch).await?;
             }
         }
-        session_id
-    } else {
-        let mut sessions = service.sessions.borrow_mut();
-        sessions.remove(session_id);
-        watch.replace(named(&request));
-        let begins = epoch == 0 && watch.partition_count() > 0 && correct.is_none() && deferred_ms.is_none();
-        let id = match begins {
-            true => sessions.create(owner.clone(), watch.partitions(), service.context.now()),
-            false => 0,
-        };
-        watch.begin(id);
-        id
-    };
+    }
 
-    drop((request, held));
-    if let Some(throttle_time_ms) = deferred_ms {
-        // As in Kafka, the response has no partitions. An existing session continues, and no new
-        // one begins.
-        let response = FetchResponse {
-            throttle_time_ms,
-            session_id,
-            ..Default::default()
+    /// Authorizes a waiting fetch after the ACLs have changed. Returns whether it has lost partitions.
+    async fn authorize_again(&mut self, watch: &mut FetchWatch) -> Result<bool, SessionError> {
+        let mut request = request_for(&watch.all_partitions());
+        let guarded = access::guard(self.service, self.peer, self.version, &mut request).await;
+        self.owner = Owner::of(self.service, self.peer);
+        let (_, Some(correct)) = guarded.parts() else {
+            return Ok(false);
         };
-        return encode(&response, service.answers.nothing());
-    }
-    let deadline = service.context.now() + wait;
-    let mut fetching = Fetching {
-        service,
-        watch,
-        asked,
-        isolation,
-    };
-    let max_bytes = max_bytes.min(fetching.bytes_max());
-    let min_bytes = min_bytes.min(max_bytes as u64);
-    let mut corrections = Vec::from_iter(correct);
-    let mut is_over = wait.is_zero();
-    let (outcomes, permit) = loop {
-        let (outcomes, permit) = fetching.read(max_bytes).await;
-        if is_over
-            || is_enough(&outcomes, permit.bytes(), min_bytes)
-            || is_urgent(&outcomes, fetching.watch.partition_count())
-        {
-            break (outcomes, permit);
-        }
-        drop((outcomes, permit));
-        let time = deadline.saturating_duration_since(service.context.now());
-        is_over = time.is_zero() || fetching.wait(min_bytes, time, &peer.hangup).await;
-        if Owner::of(service, peer) == owner {
-            continue;
-        }
-        // ACLs have changed, so the fetch is authorized again.
-        let mut request = request_for(&fetching.watch.all_partitions());
-        let (_, correct) = access::guard(service, peer, version, &mut request).await.parts();
-        owner = Owner::of(service, peer);
-        let Some(correct) = correct else {
-            continue;
-        };
-        if incremental {
+        if self.is_incremental {
             // The client begins another session, and then gets the errors.
-            let response = FetchResponse {
-                error_code: ResponseError::FetchSessionIdNotFound.code(),
-                ..Default::default()
-            };
-            return encode(&response, service.answers.nothing());
+            return Err(SessionError::NotFound);
         }
-        service.sessions.borrow_mut().remove(std::mem::take(&mut session_id));
-        fetching.watch.replace(named(&request));
-        fetching.watch.begin(0);
-        corrections.push(correct);
-        is_over = true;
-    };
-    watch
-        .appetite
-        .note_response(permit.bytes(), service.context.host.turn_time());
-    let (responses, continuations) = topics_of(watch, by_id, outcomes);
-    let mut response = FetchResponse {
-        session_id,
-        responses,
-        ..Default::default()
-    };
-    for correct in corrections {
-        correct(&mut response);
+        self.corrections.push(correct);
+        self.begin_session(&request, watch, false);
+        Ok(true)
     }
-    response.throttle_time_ms = peer.quotas.fetched(service, permit.bytes() as usize);
-    encode_with(&response, continuations, permit)
 }
 
 /// Whether a response of `bytes` need not wait for more. A full one may have less than `min_bytes`, because it has
