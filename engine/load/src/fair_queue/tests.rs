@@ -144,9 +144,9 @@ proptest! {
         let per_share = |work: u64, index: usize| work as f64 / sources[index].shares as f64;
         for _ in 0..2_000 {
             let served = resource.serve();
-            for other in 0..sources.len() {
+            for (other, source) in sources.iter().enumerate() {
                 let lead = per_share(resource.work[served], served) - per_share(resource.work[other], other);
-                prop_assert!(lead <= per_share(sources[other].cost, other) + 0.01, "{served} leads {other} by {lead}");
+                prop_assert!(lead <= per_share(source.cost, other) + 0.01, "{served} leads {other} by {lead}");
             }
         }
     }

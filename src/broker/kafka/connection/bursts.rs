@@ -10,7 +10,11 @@ use std::{net::SocketAddr, rc::Rc};
 use millrace_engine::host::Host;
 use millrace_net::kafka::apis::Api;
 
-use super::{ReplySlot, Responses, dispatch, slow_requests::Stages};
+use super::{
+    dispatch,
+    responses::{ReplySlot, Responses},
+    slow_requests::Stages,
+};
 use crate::{
     kafka::{
         handlers::produce::{

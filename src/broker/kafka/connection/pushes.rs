@@ -24,7 +24,7 @@ use millrace_net::kafka::{
     messages::{Body, FetchResponse, GrantCreditRequest, GrantCreditResponse, SubscribeRequest},
 };
 
-use super::Responses;
+use super::responses::Responses;
 use crate::{
     kafka::{
         access::Ask,

@@ -1,4 +1,7 @@
-//! The requests that wait for admission. Each connection is a flow, and has at most one of them.
+//! The requests that wait for admission.
+//!
+//! A connection has at most one of them, so connections get equal shares if each request is a flow of its own. A flow
+//! for each connection would hold back a quick succession of cheap requests, which cost the others next to nothing.
 
 use millrace_load::{FairQueue, QueueKey};
 
@@ -6,48 +9,48 @@ use millrace_load::{FairQueue, QueueKey};
 /// fetch among thousands of light clients would always time out.
 const BACKLOGS_MAX: u64 = 8;
 
-/// Tells the connections of a shard apart.
-pub(crate) type ConnectionNumber = u64;
-
 pub(super) struct WaitingRequest<T> {
     pub(super) request: T,
     pub(super) cost: u64,
 }
 
-pub(crate) struct WaitingRequests<T>(FairQueue<ConnectionNumber, WaitingRequest<T>>);
+pub(crate) struct WaitingRequests<T> {
+    queue: FairQueue<u64, WaitingRequest<T>>,
+    arrivals: u64,
+}
 
 impl<T> Default for WaitingRequests<T> {
     fn default() -> Self {
-        Self(FairQueue::default())
+        Self {
+            queue: FairQueue::default(),
+            arrivals: 0,
+        }
     }
 }
 
 impl<T> WaitingRequests<T> {
-    pub(crate) fn enqueue(
-        &mut self,
-        connection: ConnectionNumber,
-        request: T,
-        cost: u64,
-    ) -> QueueKey<ConnectionNumber> {
-        let cost_max = (BACKLOGS_MAX * self.0.cost()).checked_div(self.len() as u64);
+    pub(crate) fn enqueue(&mut self, request: T, cost: u64) -> QueueKey<u64> {
+        let cost_max = (BACKLOGS_MAX * self.queue.cost()).checked_div(self.len() as u64);
         let counted = cost.min(cost_max.unwrap_or(cost));
-        self.0.push(connection, counted, WaitingRequest { request, cost })
+        self.arrivals += 1;
+        self.queue
+            .push(self.arrivals, counted, WaitingRequest { request, cost })
     }
 
     /// Takes a request out, unless it has been admitted.
-    pub(crate) fn withdraw(&mut self, key: QueueKey<ConnectionNumber>) {
-        self.0.withdraw(key);
+    pub(crate) fn withdraw(&mut self, key: QueueKey<u64>) {
+        self.queue.withdraw(key);
     }
 
     pub(super) fn pop(&mut self) -> Option<WaitingRequest<T>> {
-        self.0.pop().map(|served| served.item)
+        self.queue.pop().map(|served| served.item)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.queue.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.queue.is_empty()
     }
 }

@@ -14,7 +14,7 @@ use millrace_net::kafka::{apis::Api, envelope::Decoded, messages::Body};
 
 use super::{Peer, Reply, Service};
 use crate::{
-    kafka::limits::{append_window::AppendWindow, rounds::Rounds, waiting::ConnectionNumber},
+    kafka::limits::{append_window::AppendWindow, rounds::Rounds},
     log_rate_limiter::LogRateLimiter,
     node::services::NodePlatform,
 };
@@ -53,7 +53,6 @@ pub struct Admission {
     rounds: RefCell<Rounds<Rc<Ticket>>>,
     /// The part of [`LIGHT_TOTAL`] that is in flight.
     beside_window: Cell<u64>,
-    connections: Cell<ConnectionNumber>,
     /// A task runs the rounds.
     is_running: Cell<bool>,
     waited: Cell<Duration>,
@@ -105,14 +104,6 @@ impl Admission {
         latest.push(wait);
     }
 
-    /// The part of a new connection.
-    pub(crate) fn new_ticket(&self) -> Rc<Ticket> {
-        Rc::new(Ticket {
-            connection: self.connections.replace(self.connections.get() + 1),
-            ..Ticket::default()
-        })
-    }
-
     /// Notes that a request has its response.
     pub(crate) fn complete(&self, admitted: Admitted) {
         admitted.ticket.outstanding_bytes.update(|sum| sum - admitted.bytes);
@@ -157,7 +148,6 @@ pub(crate) struct Admitted {
 /// One connection's part of the [`Admission`].
 #[derive(Default)]
 pub(crate) struct Ticket {
-    connection: ConnectionNumber,
     /// The bytes of the connection's appends in flight.
     outstanding_bytes: Cell<u64>,
     is_admitted: Cell<bool>,
@@ -193,7 +183,7 @@ impl Ticket {
         admission.beside_window.update(|sum| sum + beside_window);
         let needs_window = is_counted && !passes;
         if needs_window && !admission.window.borrow_mut().try_admit(cost) {
-            let key = (admission.window.borrow_mut().waiting).enqueue(self.connection, Rc::clone(self), cost);
+            let key = admission.window.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
             if !self
                 .queue(service, peer, request, "earlier appends and their replicas")
                 .await
@@ -212,7 +202,7 @@ impl Ticket {
             tick: admission.window.borrow().ticks(),
         };
         if !admission.rounds.borrow_mut().try_admit(cost) {
-            let key = (admission.rounds.borrow_mut().waiting).enqueue(self.connection, Rc::clone(self), cost);
+            let key = admission.rounds.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
             if !admission.is_running.replace(true) {
                 service.context.host.spawn(run_rounds(Rc::clone(service)));
             }
