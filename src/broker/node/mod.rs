@@ -2,8 +2,9 @@
 //!
 //! [`Node`] has one shard's layers, and `wiring.rs` lets the lower ones call the higher ones. The
 //! rest runs on the first shard, where [`member`] starts it. [`quorum`] is the node's member of the
-//! metadata quorum, and [`controller`] makes changes through it. [`brokers`] registers this
-//! broker, `fencing.rs` fences others, [`lease`] bounds how long this node trusts its metadata, and [`liveness`] and
+//! metadata quorum, and [`controller`] makes changes through it. `leader_requests.rs` has those that replicas
+//! ask for. [`brokers`] keeps this broker registered (`registration.rs`) and fences others (`fencing.rs`).
+//! [`lease`] bounds how long this node trusts its metadata, and [`liveness`] and
 //! [`suspicion`] notice dead processes. [`join`] and [`admission`] bring nodes into a cluster,
 //! [`core_transfer`], [`balance`] and `pins.rs` move partitions between cores, and [`producer_ids`]
 //! hands out ids for producers. `slow_disk.rs` hands partitions over while the disk is slow, and
@@ -25,6 +26,7 @@ mod handovers;
 #[doc(hidden)]
 pub mod held_names;
 pub mod join;
+mod leader_requests;
 pub mod lease;
 mod linux;
 pub mod liveness;
@@ -35,6 +37,7 @@ pub mod producer_ids;
 mod promises;
 pub mod quorum;
 mod rebalancing;
+mod registration;
 pub mod services;
 pub(crate) mod slow_disk;
 mod state;

@@ -25,8 +25,8 @@ use millrace_engine::{LeaderEpoch, Offset, PartitionKey, ProducerId, ShardId, ka
 use uuid::Uuid;
 
 use super::{
-    brokers,
     controller::{self, CaughtUp},
+    leader_requests,
     services::NodePlatform,
     state::Node,
 };
@@ -60,37 +60,39 @@ pub(super) fn connect_groups<P: NodePlatform>(node: &Rc<Node<P>>, groups: &Group
 impl<P: NodePlatform> Controller for Rc<Node<P>> {
     fn alter_isr(&self, changes: Vec<IsrChange>) -> BoxedLocal<Result<(), BrokerError>> {
         let node = Rc::clone(self);
-        Box::pin(async move { brokers::alter_isr(&node, changes).await })
+        Box::pin(async move { leader_requests::alter_isr(&node, changes).await })
     }
 
     fn alter_isr_and_slack(&self, changes: Vec<(IsrChange, Option<usize>)>) -> BoxedLocal<Result<(), BrokerError>> {
         let node = Rc::clone(self);
-        Box::pin(async move { brokers::alter_isr_and_slack(&node, changes).await })
+        Box::pin(async move { leader_requests::alter_isr_and_slack(&node, changes).await })
     }
 
     fn give_up(&self, partitions: Vec<(Uuid, u32)>) -> BoxedLocal<Result<(), BrokerError>> {
         let node = Rc::clone(self);
-        Box::pin(async move { brokers::give_up(&node, partitions).await })
+        Box::pin(async move { leader_requests::give_up(&node, partitions).await })
     }
 
     fn is_spare(&self, partition: PartitionKey, leader: NodeId) -> BoxedLocal<bool> {
         let node = Rc::clone(self);
-        Box::pin(async move { brokers::is_spare(&node, partition.topic, partition.partition, leader).await })
+        Box::pin(async move { leader_requests::is_spare(&node, partition.topic, partition.partition, leader).await })
     }
 
     fn yield_leaderships(&self, yields: Vec<Yield>) -> BoxedLocal<Result<(), BrokerError>> {
         let node = Rc::clone(self);
-        Box::pin(async move { brokers::yield_leaderships(&node, yields).await })
+        Box::pin(async move { leader_requests::yield_leaderships(&node, yields).await })
     }
 
     fn report(&self, reports: Vec<(PartitionKey, LeaderEpoch, Report)>) -> BoxedLocal<Result<(), BrokerError>> {
         let node = Rc::clone(self);
-        Box::pin(async move { brokers::report(&node, reports).await })
+        Box::pin(async move { leader_requests::report(&node, reports).await })
     }
 
     fn note_cleaned(&self, cleaned: Vec<(PartitionKey, Offset)>) -> BoxedLocal<Result<(), BrokerError>> {
         let node = Rc::clone(self);
-        Box::pin(async move { brokers::change(&node, move |image| deletions::note_cleaned(image, &cleaned)).await })
+        Box::pin(
+            async move { leader_requests::change(&node, move |image| deletions::note_cleaned(image, &cleaned)).await },
+        )
     }
 }
 
