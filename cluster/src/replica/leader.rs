@@ -26,23 +26,19 @@
 mod catch_up;
 mod matching;
 mod proposals;
+mod responses;
+mod sending;
 mod watermarks;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    ops::Range,
-};
+use std::collections::{BTreeMap, VecDeque};
 
-use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
+use millrace_engine::{LeaderEpoch, Offset};
 
-use self::{
-    catch_up::CatchUp,
-    matching::{compare_logs, start_beside_store},
-};
+use self::catch_up::CatchUp;
 use super::{
     comparison::{Comparison, Tip, Verdict},
     majority::CommitRule,
-    message::{FollowerStatus, Order, Stated},
+    message::Order,
     stopwatch::Stopwatch,
 };
 use crate::metadata::{NodeId, PartitionImage};
@@ -56,11 +52,6 @@ const CUT_OFF_MS: i64 = 2_000;
 /// Bytes of one partition that one follower may be sent before it has answered that earlier ones
 /// are durable.
 pub const IN_FLIGHT_BYTES: usize = 4 << 20;
-/// The same at first for a replica that a reassignment adds. A disk's budget needs about a second of load to find a
-/// cap. Until then the copy queues in the disk, in front of the writes of producers.
-const FIRST_IN_FLIGHT_BYTES: usize = 256 << 10;
-/// That limit grows by one byte for so many that the new replica has made durable.
-const GROWTH_DIVISOR: usize = 16;
 
 /// What a follower is to be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -479,122 +470,6 @@ impl Leader {
         }
     }
 
-    /// What to send to a follower now, if anything. Call it until it returns `None`.
-    pub fn next(&mut self, node: NodeId) -> Option<Next> {
-        let in_flight_max = self.in_flight_max(node);
-        let follower = self.followers.get_mut(&node)?;
-        match &follower.progress {
-            Progress::Due(order) => {
-                let order = *order;
-                assert!(
-                    order == Order::Probe || self.comparison.as_ref().and_then(Comparison::first_tip).is_none(),
-                    "node {node:?} is sent {order:?} during {:?}",
-                    self.comparison
-                );
-                follower.round += 1;
-                follower.progress = Progress::Ordered;
-                follower.has_restarted = matches!(order, Order::Restart { .. });
-                Some(Next::Order {
-                    round: follower.round,
-                    order,
-                })
-            }
-            Progress::Ordered => None,
-            Progress::Following { next, unacked } => {
-                let has_note = follower.owes_note && takes_note(*next, self.isr.contains(&node), self.epoch_start);
-                // A new log start offset goes first: there are always more batches for a busy
-                // follower.
-                let has_new_log_start = has_note && follower.lacks_log_start(self.log_start);
-                if !has_new_log_start && *next < self.log_end && in_flight(unacked) < in_flight_max {
-                    return Some(Next::Batches {
-                        round: follower.round,
-                        from: *next,
-                    });
-                }
-                if !has_note {
-                    return None;
-                }
-                follower.owes_note = false;
-                follower.told_high_watermark = self.high_watermark;
-                Some(Next::Order {
-                    round: follower.round,
-                    order: Order::Note,
-                })
-            }
-        }
-    }
-
-    /// Whether a follower holds the whole log, and no request to it or response from it is outstanding.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn is_at_rest(&self, node: NodeId) -> bool {
-        self.followers.get(&node).is_none_or(|follower| {
-            matches!(follower.progress, Progress::Following { .. })
-                && follower.durable_end >= self.log_end
-                && !follower.lacks_log_start(self.log_start)
-        })
-    }
-
-    /// Whether [`next`](Self::next) has something for a follower.
-    #[must_use]
-    pub fn has_next(&self, node: NodeId) -> bool {
-        self.followers
-            .get(&node)
-            .is_some_and(|follower| match &follower.progress {
-                Progress::Due(_) => true,
-                Progress::Ordered => false,
-                Progress::Following { next, unacked } => {
-                    follower.owes_note && takes_note(*next, self.isr.contains(&node), self.epoch_start)
-                        || *next < self.log_end && in_flight(unacked) < self.in_flight_max(node)
-                }
-            })
-    }
-
-    /// A follower is sent batches while it has fewer bytes in flight.
-    fn in_flight_max(&self, node: NodeId) -> usize {
-        if self.adding.contains(&node)
-            && !self.isr.contains(&node)
-            && let Some(follower) = self.followers.get(&node)
-        {
-            IN_FLIGHT_BYTES.min(FIRST_IN_FLIGHT_BYTES + follower.acknowledged_bytes / GROWTH_DIVISOR)
-        } else {
-            IN_FLIGHT_BYTES
-        }
-    }
-
-    /// Has [`next`](Self::next) give an [`Order::Note`] if an idle follower was not told the high
-    /// watermark, or has yet to answer that its log starts where the leader's does. Returns whether
-    /// it will. Call it every 100 ms or so: batches carry the high watermark too, and make most
-    /// notes unnecessary.
-    pub fn schedule_note(&mut self, node: NodeId) -> bool {
-        let (high_watermark, log_start) = (self.high_watermark, self.log_start);
-        let Some(follower) = self.followers.get_mut(&node) else {
-            return false;
-        };
-        let is_idle = match &follower.progress {
-            Progress::Following { next, unacked } => *next == self.log_end && unacked.is_empty(),
-            _ => false,
-        };
-        follower.owes_note =
-            is_idle && follower.told_high_watermark < high_watermark || follower.lacks_log_start(log_start);
-        follower.owes_note
-    }
-
-    /// Has [`next`](Self::next) give a note at once to the in-sync followers that lack the high watermark, unless
-    /// batches are about to carry it. Returns whether there are any.
-    #[doc(hidden)]
-    pub fn schedule_high_watermark(&mut self) -> bool {
-        let mut has_scheduled = false;
-        for (node, follower) in &mut self.followers {
-            let has_all = matches!(follower.progress, Progress::Following { next, .. } if next == self.log_end);
-            if has_all && follower.told_high_watermark < self.high_watermark && self.isr.contains(node) {
-                follower.owes_note = true;
-                has_scheduled = true;
-            }
-        }
-        has_scheduled
-    }
-
     /// Whether time alone changes nothing: until something else happens,
     /// [`isr_proposal`](Self::isr_proposal) and [`schedule_note`](Self::schedule_note) have
     /// nothing to do and need not be called.
@@ -617,21 +492,6 @@ impl Leader {
             && self.followers.iter().all(needs_nothing)
     }
 
-    /// Batches with these offsets, of `bytes`, are on their way to a follower.
-    pub fn sent(&mut self, node: NodeId, round: u32, offsets: Range<Offset>, bytes: usize) {
-        let high_watermark = self.high_watermark;
-        if let Some(follower) = self.followers.get_mut(&node).filter(|f| f.round == round)
-            && let Progress::Following { next, unacked } = &mut follower.progress
-        {
-            // An empty log that is to begin inside the first batch begins with that batch, and the
-            // follower answers where it ends then. What was sent meanwhile would be sent again.
-            let bytes = if offsets.start < *next { IN_FLIGHT_BYTES } else { bytes };
-            *next = offsets.end;
-            unacked.push_back((offsets.end, bytes));
-            follower.told_high_watermark = high_watermark;
-        }
-    }
-
     /// Requests to a follower may be lost, its broker runs in a new process, or batches for it
     /// cannot be read: it is probed again, and does not join the ISR before it has answered.
     pub fn lost(&mut self, node: NodeId) {
@@ -646,124 +506,6 @@ impl Leader {
             follower.probe_again();
             follower.is_checked = false;
         }
-    }
-
-    /// The bytes of batches that followers have made durable since the last call.
-    #[doc(hidden)]
-    pub fn take_acknowledged_bytes(&mut self) -> usize {
-        std::mem::take(&mut self.acknowledged_bytes)
-    }
-
-    /// A follower has answered a request of `round`. `epochs` and `log_start` are of the leader's
-    /// log. Returns whether the answer told something about the follower's log.
-    pub fn answered(
-        &mut self,
-        node: NodeId,
-        round: u32,
-        status: FollowerStatus,
-        epochs: &EpochCache,
-        log_start: Offset,
-        now_ms: i64,
-    ) -> bool {
-        let log_end = self.log_end;
-        let Some(follower) = self.followers.get_mut(&node).filter(|f| f.round == round) else {
-            return false;
-        };
-        // A replica that is being added may have a stale log from an earlier assignment.
-        if let (None, Some(own), FollowerStatus::Log(ends)) = (&self.comparison, self.unproven_tip, status)
-            && epochs.latest().unwrap_or(LeaderEpoch::NONE) == own.0
-            && !self.adding.contains(&node)
-        {
-            self.comparison = Comparison::with_late(own, (node, (ends.last_epoch, ends.log_end)), now_ms);
-        }
-        if let Some(comparison) = &mut self.comparison {
-            match status {
-                FollowerStatus::Log(ends) => {
-                    comparison.note_doubt(node, ends.stated().doubt());
-                    comparison.handle_response(node, Some((ends.last_epoch, ends.log_end)));
-                    return true;
-                }
-                FollowerStatus::Failed => comparison.handle_response(node, None),
-                _ => {}
-            }
-        }
-        match status {
-            // It has the batch already, or lacks one before it. All requests on the way would be
-            // answered like this one, and have more sent again: none of their answers counts.
-            FollowerStatus::Log(ends) if matches!(&follower.progress, Progress::Following { next, .. } if *next != ends.log_end) =>
-            {
-                follower.probe_again();
-                return false;
-            }
-            FollowerStatus::Log(ends) => {
-                let is_in_sync = self.isr.contains(&node);
-                // It may have crashed between a restart and storing the producers, or a truncation has emptied it.
-                let may_lack_producers =
-                    self.has_producers && !is_in_sync && ends.last_epoch <= LeaderEpoch::NONE && log_start > Offset(0);
-                let start = start_beside_store(ends, is_in_sync, log_start, self.uploaded_end);
-                follower.progress = match start.or(may_lack_producers.then_some(log_start)) {
-                    Some(at) if at != ends.log_end || !follower.has_restarted => Progress::Due(Order::Restart { at }),
-                    Some(at) => compare_logs(ends, is_in_sync, epochs, at, log_end),
-                    None => compare_logs(ends, is_in_sync, epochs, log_start, log_end),
-                };
-                let stale_below = self.removals.stale_below(self.adding.contains(&node));
-                let is_stale =
-                    !follower.is_checked && ends.last_epoch > LeaderEpoch::NONE && ends.log_end < stale_below;
-                if is_stale && matches!(follower.progress, Progress::Following { .. }) {
-                    // A follower refuses a restart below its committed records. Once it is empty,
-                    // `compare_logs` sends it to the log start, unless it is in sync.
-                    let at = if is_in_sync { log_start } else { stale_below };
-                    follower.progress = Progress::Due(Order::Restart { at });
-                }
-                follower.note_quiet_time(log_end, now_ms);
-                // Earlier answers do not count: it may have lost its disk since.
-                follower.durable_end = Offset(-1);
-                follower.log_start = Offset(0);
-                // The request that told it may be lost.
-                follower.told_high_watermark = Offset(-1);
-                if let Progress::Following { .. } = follower.progress {
-                    follower.is_checked = true;
-                    if let Stated::DurableEnd(end) = ends.stated() {
-                        follower.moved_to(end, log_end, now_ms);
-                    }
-                }
-            }
-            FollowerStatus::Durable(end) => {
-                // At most what it was sent: a faulty follower must not move the high watermark.
-                let Progress::Following { next, unacked } = &mut follower.progress else {
-                    return false;
-                };
-                let end = end.min(*next);
-                if end > follower.durable_end {
-                    follower.refused_ms = None;
-                }
-                while let Some((_, bytes)) = unacked.pop_front_if(|(e, _)| *e <= end) {
-                    self.acknowledged_bytes += bytes;
-                    follower.acknowledged_bytes += bytes;
-                }
-                follower.moved_to(end, log_end, now_ms);
-                match self.isr.contains(&node) {
-                    true => follower.catch_up = CatchUp::default(),
-                    false => follower.catch_up.note(log_end - end, now_ms, self.lag_ms),
-                }
-            }
-            FollowerStatus::LogStart(at) => follower.log_start = follower.log_start.max(at),
-            FollowerStatus::NotYet | FollowerStatus::Stale | FollowerStatus::Elsewhere { .. } => {
-                follower.progress = Progress::Due(Order::Probe);
-                return false;
-            }
-            FollowerStatus::Failed => {
-                // It leaves the ISR at once.
-                follower.progress = Progress::Due(Order::Probe);
-                follower.durable_end = Offset(-1);
-                follower.refused_ms = Some(now_ms);
-                follower.caught_up_ms = now_ms - self.lag_ms - 1;
-                return false;
-            }
-        }
-        self.update();
-        self.note_time(now_ms);
-        true
     }
 }
 
@@ -814,15 +556,4 @@ impl Follower {
             self.log_end_to_reach = (log_end, now_ms);
         }
     }
-}
-
-/// The bytes of the batches in these requests.
-fn in_flight(unacked: &VecDeque<(Offset, usize)>) -> usize {
-    unacked.iter().map(|(_, bytes)| bytes).sum()
-}
-
-/// Whether a follower that has been sent the log up to `next` may get a note. An in-sync follower
-/// takes a note as proof that it lacks no record which an earlier leader may have committed.
-fn takes_note(next: Offset, is_in_sync: bool, epoch_start: Offset) -> bool {
-    !is_in_sync || next >= epoch_start
 }
