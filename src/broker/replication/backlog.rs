@@ -167,7 +167,8 @@ pub(super) struct PartitionBacklog {
 }
 
 impl PartitionBacklog {
-    fn counted_for(&self, follower: NodeId) -> u64 {
+    /// The bytes that an in-sync follower has yet to store.
+    pub(super) fn counted_for(&self, follower: NodeId) -> u64 {
         self.counted
             .iter()
             .find(|counted| counted.follower == follower)

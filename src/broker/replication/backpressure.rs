@@ -79,6 +79,11 @@ pub(super) fn explains_delay<P: Platform>(replication: &Replication<P>, slot: &S
     (replication.backpressure.backlogs.borrow()).explains_delay(follower, &backlog, replication.context.turn_ms())
 }
 
+/// The bytes of a partition that a follower has yet to store, if that follower is in sync.
+pub(super) fn outstanding_bytes(slot: &Slot, follower: NodeId) -> u64 {
+    slot.backpressure.backlog.borrow().counted_for(follower)
+}
+
 /// An append's room in the windows of its followers. It is given back unless the append adds records.
 pub(super) struct Reservation<'a, P: Platform> {
     replication: &'a Replication<P>,

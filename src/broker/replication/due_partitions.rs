@@ -74,18 +74,16 @@ mod tests {
     #[test]
     fn a_light_topic_passes_the_many_partitions_of_one_that_sends_bulk() {
         let mut due = DuePartitions::default();
-        (0..100).for_each(|partition| assert!(due.push(key(1, partition), 0)));
+        (0..100).for_each(|partition| assert!(due.push(key(1, partition), 100_000)));
         assert!(!due.push(key(1, 7), 0));
         for turn in 0..300 {
             let bulk = due.pop().expect("bulk waits");
             assert_eq!(bulk.key, key(1, turn % 100));
             due.note_sent(&bulk, 500_000);
             due.push(bulk.key, 500_000);
-            if turn > 0 {
-                due.push(key(2, 0), 0);
-                let next = due.pop().expect("two topics wait");
-                assert_eq!(next.key, key(2, 0), "at turn {turn}");
-            }
+            due.push(key(2, 0), 200);
+            let next = due.pop().expect("two topics wait");
+            assert_eq!(next.key, key(2, 0), "at turn {turn}");
         }
     }
 }

@@ -187,7 +187,7 @@ pub(super) fn notify_links<P: Platform>(replication: &Rc<Replication<P>>, slot: 
         None => return,
     };
     for follower in followers {
-        link::to(replication, slot, follower).push(slot.key);
+        link::to(replication, slot, follower).push_batches(slot);
     }
 }
 

@@ -31,7 +31,7 @@ use millrace_load::is_light;
 use millrace_net::quic::{LinkError, PathStats};
 
 use super::{
-    Replication, after,
+    Replication, after, backpressure,
     due_partitions::DuePartitions,
     leading,
     services::{Platform, ReceiveFrames, SendFrames},
@@ -218,6 +218,14 @@ impl<P: Platform> Link<P> {
     /// Looks soon whether something of a partition is to be sent.
     pub(super) fn push(&self, key: PartitionKey) {
         if self.due.borrow_mut().push(key, 0) {
+            self.wake.wake_all();
+        }
+    }
+
+    /// As [`push`](Self::push), for a partition that may have batches to send. Bulk queues behind light topics.
+    pub(super) fn push_batches(&self, slot: &Slot) {
+        let expected_bytes = backpressure::outstanding_bytes(slot, self.to.0).min(FRAME_BYTES as u64);
+        if self.due.borrow_mut().push(slot.key, expected_bytes as usize) {
             self.wake.wake_all();
         }
     }
@@ -627,7 +635,7 @@ impl<P: Platform> Link<P> {
             | FollowerStatus::LogStart(_)
             | FollowerStatus::Elsewhere { .. } => {
                 if has_next(&slot, follower) {
-                    to(replication, &slot, follower).push(key);
+                    to(replication, &slot, follower).push_batches(&slot);
                 }
             }
             FollowerStatus::NotYet => self.push_later(replication, key, NOT_YET),
