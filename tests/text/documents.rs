@@ -12,6 +12,7 @@ const PROSE_COLUMNS: usize = 100;
 /// Source folders of the crates that make up the program.
 const PRODUCT: &[&str] = &[
     "engine/src",
+    "engine/load/src",
     "engine/runtime/src",
     "net/src",
     "net/wire/src",
