@@ -42,11 +42,11 @@ impl<C> Backlog<C> {
         self.entries.push(header.key.topic, header.journal_len(), entry);
     }
 
-    /// Moves entries of at most `bytes_max` to `queue`, but at least one. They are of as few topics as possible, because
-    /// the disk charges the first one for the whole write.
-    pub(super) fn release(&mut self, bytes_max: u64, queue: &mut VecDeque<Entry<C>>) {
+    /// Moves entries of at most `bytes_max` to `queue`, but at least one. They begin with those of the topic that has
+    /// `paid` for the disk's turn, even if another topic has become due since.
+    pub(super) fn release(&mut self, mut paid: Option<Uuid>, bytes_max: u64, queue: &mut VecDeque<Entry<C>>) {
         let mut bytes = 0;
-        while let Some(topic) = self.next_topic() {
+        while let Some(topic) = paid.take().or_else(|| self.next_topic()) {
             while let Some(length) = self.entries.next_cost_of(topic) {
                 if bytes > 0 && bytes + length > bytes_max {
                     return;

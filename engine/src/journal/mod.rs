@@ -391,12 +391,12 @@ impl<H: Host, C> Journal<H, C> {
         }
     }
 
-    /// Makes entries of the backlog due, for a group of about so many bytes.
-    pub(crate) fn release_backlog(&self, group_bytes: u64) {
+    /// Makes entries of the backlog due, for a group of about `group_bytes`. Those of topic `paid` go first.
+    pub(crate) fn release_backlog(&self, paid: Option<Uuid>, group_bytes: u64) {
         let mut backlog = self.backlog.borrow_mut();
         if backlog.next_topic().is_some() {
             let bytes = (group_bytes - format::HEADER_LEN as u64).min(self.config.group_bytes_max);
-            backlog.release(bytes, &mut self.queues.borrow_mut()[Priority::Append as usize]);
+            backlog.release(paid, bytes, &mut self.queues.borrow_mut()[Priority::Append as usize]);
             self.gathered.take();
         }
     }
@@ -453,7 +453,7 @@ impl<H: Host, C> Journal<H, C> {
             void.extend(some);
         }
         let mut deferred = VecDeque::new();
-        self.backlog.borrow_mut().release(u64::MAX, &mut deferred);
+        self.backlog.borrow_mut().release(None, u64::MAX, &mut deferred);
         for entry in deferred {
             if is_void(&entry.context) {
                 void.push(entry);

@@ -1,6 +1,7 @@
 //! Takes the journal's groups, each when the [disk](crate::device) has room for it.
 
 use futures_lite::future;
+use uuid::Uuid;
 
 use crate::{
     device::{Flow, Lane, Turn},
@@ -14,6 +15,8 @@ pub(super) struct Groups<'a, H: Host> {
     shard: &'a Inner<H>,
     quiet: Option<Turn<'a, H>>,
     bulk: Option<Turn<'a, H>>,
+    /// The topic whose share of the disk pays for `bulk`.
+    bulk_topic: Option<Uuid>,
 }
 
 enum Event {
@@ -37,6 +40,7 @@ impl<'a, H: Host> Groups<'a, H> {
             shard,
             quiet: None,
             bulk: None,
+            bulk_topic: None,
         }
     }
 
@@ -50,7 +54,7 @@ impl<'a, H: Host> Groups<'a, H> {
             if self.quiet.is_none() && self.bulk.is_none() {
                 journal.wait_queued(|| self.lacks_place()).await;
                 if disk.device.is_open() {
-                    journal.release_backlog(u64::MAX);
+                    journal.release_backlog(None, u64::MAX);
                     let last = journal.due().expect("entries were due, or have been released");
                     return (journal.take_group(last), None);
                 }
@@ -64,7 +68,10 @@ impl<'a, H: Host> Groups<'a, H> {
                 Event::BulkTurn => {
                     // The group has the entries of quiet topics, too.
                     self.quiet = None;
-                    self.bulk.take().inspect(|turn| journal.release_backlog(turn.piece()))
+                    let paid = self.bulk_topic.take();
+                    self.bulk
+                        .take()
+                        .inspect(|turn| journal.release_backlog(paid, turn.piece()))
                 }
             };
             disk.waits_since.set(None);
@@ -96,6 +103,7 @@ impl<'a, H: Host> Groups<'a, H> {
         if self.bulk.is_none()
             && let Some(topic) = journal.due_in_backlog()
         {
+            self.bulk_topic = Some(topic);
             self.bulk = Some(disk.ask_for_journal(host, Lane::Bulk, disk.flow_of(topic), journal.queue_bytes()));
         }
     }
