@@ -82,7 +82,11 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             .quorum
             .changes()
             .wait(|| (!leads && controller.quorum.is_leader()).then_some(()));
-        futures_lite::future::or(elected, node.context.host.sleep(if leads { LOOK } else { LOOK_IDLY })).await;
+        let pause = if leads { LOOK } else { LOOK_IDLY };
+        let due = node.context.host.uptime() + pause;
+        futures_lite::future::or(elected, node.context.host.sleep(pause)).await;
+        // The shard's probe is too rare to see every stall that must make fencing patient.
+        node.context.note_delay(node.context.host.uptime().saturating_sub(due));
         let fenced = controller
             .quorum
             .with(|q| q.image().broker(me).is_some_and(|b| b.fenced));
