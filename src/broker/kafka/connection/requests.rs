@@ -94,7 +94,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
             workarounds: Workarounds::new(service, peer.address),
             peer,
             watches: Watches::default(),
-            ticket: Rc::default(),
+            ticket: service.admission.new_ticket(),
             in_flight_max: service.context.settings().max_inflight_requests_per_connection,
             dismissals: service.context.dismissals.get(),
             dismissed_until: None,

@@ -92,7 +92,7 @@ mod tests {
         let mut window = AppendWindow::default();
         let offer = |window: &mut AppendWindow<()>| {
             if !window.try_admit(100) {
-                window.waiting.enqueue((), 100);
+                window.waiting.enqueue(0, (), 100);
             }
         };
         (0..500).for_each(|_| offer(&mut window));

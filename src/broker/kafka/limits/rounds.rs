@@ -73,7 +73,7 @@ mod tests {
     fn backlog(costs: &[u64]) -> Rounds<usize> {
         let mut rounds = Rounds::default();
         for (connection, cost) in costs.iter().enumerate() {
-            rounds.waiting.enqueue(connection, *cost);
+            rounds.waiting.enqueue(connection as u64, connection, *cost);
         }
         rounds
     }
@@ -83,7 +83,9 @@ mod tests {
         let mut served = Vec::new();
         rounds.begin(|connection| served.push(connection));
         for connection in &served {
-            rounds.waiting.enqueue(*connection, costs[*connection]);
+            rounds
+                .waiting
+                .enqueue(*connection as u64, *connection, costs[*connection]);
         }
         rounds.end(unit * served.iter().map(|connection| costs[*connection] as u32).sum());
         served

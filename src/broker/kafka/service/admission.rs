@@ -14,14 +14,12 @@ use millrace_net::kafka::{apis::Api, envelope::Decoded, messages::Body};
 
 use super::{Peer, Reply, Service};
 use crate::{
-    kafka::limits::{append_window::AppendWindow, rounds::Rounds},
+    kafka::limits::{append_window::AppendWindow, rounds::Rounds, waiting::RECORD_BYTES},
     log_rate_limiter::LogRateLimiter,
     node::services::NodePlatform,
 };
 
-/// Bytes of records that cost about as much as one small batch.
-const RECORD_BYTES: usize = 2 << 10;
-/// The same for a response that is built field by field, such as that to Metadata.
+/// As [`RECORD_BYTES`], for a response that is built field by field, such as that to Metadata.
 const FIELD_BYTES: usize = 1 << 10;
 /// The cost of the appends of light connections that may pass the window, not counting the first of each connection. A
 /// quiet producer has several appends in flight as soon as one is slow.
@@ -53,6 +51,8 @@ pub struct Admission {
     rounds: RefCell<Rounds<Rc<Ticket>>>,
     /// The part of [`LIGHT_TOTAL`] that is in flight.
     beside_window: Cell<u64>,
+    /// The number of connections so far.
+    connections: Cell<u64>,
     /// A task runs the rounds.
     is_running: Cell<bool>,
     waited: Cell<Duration>,
@@ -104,6 +104,14 @@ impl Admission {
         latest.push(wait);
     }
 
+    /// The part of a new connection.
+    pub(crate) fn new_ticket(&self) -> Rc<Ticket> {
+        Rc::new(Ticket {
+            connection: self.connections.replace(self.connections.get() + 1),
+            ..Ticket::default()
+        })
+    }
+
     /// Notes that a request has its response.
     pub(crate) fn complete(&self, admitted: Admitted) {
         admitted.ticket.outstanding_bytes.update(|sum| sum - admitted.bytes);
@@ -148,6 +156,7 @@ pub(crate) struct Admitted {
 /// One connection's part of the [`Admission`].
 #[derive(Default)]
 pub(crate) struct Ticket {
+    connection: u64,
     /// The bytes of the connection's appends in flight.
     outstanding_bytes: Cell<u64>,
     is_admitted: Cell<bool>,
@@ -183,7 +192,7 @@ impl Ticket {
         admission.beside_window.update(|sum| sum + beside_window);
         let needs_window = is_counted && !passes;
         if needs_window && !admission.window.borrow_mut().try_admit(cost) {
-            let key = admission.window.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
+            let key = (admission.window.borrow_mut().waiting).enqueue(self.connection, Rc::clone(self), cost);
             if !self
                 .queue(service, peer, request, "earlier appends and their replicas")
                 .await
@@ -202,7 +211,7 @@ impl Ticket {
             tick: admission.window.borrow().ticks(),
         };
         if !admission.rounds.borrow_mut().try_admit(cost) {
-            let key = admission.rounds.borrow_mut().waiting.enqueue(Rc::clone(self), cost);
+            let key = (admission.rounds.borrow_mut().waiting).enqueue(self.connection, Rc::clone(self), cost);
             if !admission.is_running.replace(true) {
                 service.context.host.spawn(run_rounds(Rc::clone(service)));
             }
