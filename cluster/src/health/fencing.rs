@@ -12,7 +12,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use millrace_load::{Health, Limits, Watch};
+use millrace_load::{Health, Watch, WatchLimits};
 
 use crate::{lease, metadata::NodeId};
 
@@ -58,7 +58,7 @@ impl Fencing {
         is_overloaded: bool,
         now_ms: i64,
     ) -> bool {
-        let limits = Limits::broker(self.failover.as_millis() as i64, self.session.as_millis() as i64);
+        let limits = WatchLimits::broker(self.failover.as_millis() as i64, self.session.as_millis() as i64);
         let watch = self.watches.entry(broker).or_insert_with(|| Watch::new(limits, now_ms));
         let is_patient = is_overloaded || contact.has_long_lease;
         let health = watch.look(contact.silence.as_millis() as i64, is_patient, now_ms);

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use millrace_load::{Health, Limits, Watch};
+use millrace_load::{Health, Watch, WatchLimits};
 
 use crate::metadata::{Image, NodeId, PROOF_LEVEL};
 
@@ -54,8 +54,8 @@ impl Resignation {
         let look_ms = interval.as_millis() as i64;
         let session_ms = session.as_millis() as i64;
         Self {
-            lease: Watch::new(Limits::own_lease(look_ms, session_ms), now_ms),
-            shards: Watch::new(Limits::shard(look_ms, session_ms), now_ms),
+            lease: Watch::new(WatchLimits::own_lease(look_ms, session_ms), now_ms),
+            shards: Watch::new(WatchLimits::shard(look_ms, session_ms), now_ms),
             lapsed_ms: None,
             has_failed_to_mark: false,
         }

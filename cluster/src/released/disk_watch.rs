@@ -4,10 +4,10 @@
 //! timeout. Either makes it slow until it has had no such write for a quiet period. A write that
 //! waits while the disk completes many others shows only that the disk is busy.
 
-use millrace_load::{Limits, Watch};
+use millrace_load::{Watch, WatchLimits};
 
 /// Time between two calls of [`DiskWatch::observe`], ms.
-pub const INTERVAL_MS: i64 = Limits::disk(0).look_ms;
+pub const INTERVAL_MS: i64 = WatchLimits::disk(0).look_ms;
 
 /// The health of one shard's disk.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl DiskWatch {
     #[must_use]
     pub fn new(timeout_ms: i64, now_ms: i64) -> Self {
         Self {
-            watch: Watch::new(Limits::disk(timeout_ms), now_ms),
+            watch: Watch::new(WatchLimits::disk(timeout_ms), now_ms),
             written_bytes: 0,
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_load::{Excuse, Health, Limits, Watch};
+use millrace_load::{Excuse, Health, Watch, WatchLimits};
 
 use crate::metadata::NodeId;
 
@@ -33,7 +33,7 @@ pub struct Findings {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Stragglers {
-    pub(crate) limits: Limits,
+    pub(crate) limits: WatchLimits,
     followers: BTreeMap<NodeId, WatchedFollower>,
     /// The stragglers of this round of proposals.
     pub(crate) leaving: Vec<NodeId>,
@@ -54,7 +54,7 @@ impl Stragglers {
     #[must_use]
     pub fn new(floor_ms: i64) -> Self {
         Self {
-            limits: Limits::follower(floor_ms),
+            limits: WatchLimits::follower(floor_ms),
             followers: BTreeMap::new(),
             leaving: Vec::new(),
             slow_disks: Vec::new(),

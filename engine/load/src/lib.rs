@@ -3,7 +3,7 @@
 //! | question | type |
 //! |---|---|
 //! | Is this shard busy? | [`Pressure`] |
-//! | Is a follower, disk, broker, shard or link healthy, busy or stopped? | [`Watch`], with a row of [`Limits`] |
+//! | Is a follower, disk, broker, shard or link healthy, busy or stopped? | [`Watch`], with a row of [`WatchLimits`] |
 //! | Whose work goes next? | [`FairQueue`] |
 //! | Whose work need not queue at all? | [`is_light`] |
 //!
@@ -16,7 +16,7 @@ mod light;
 mod pressure;
 mod watch;
 
-pub use fair_queue::{FairQueue, QueueKey, Served};
+pub use fair_queue::{FairQueue, QueueKey, ServedItem};
 pub use light::{LIGHT_BYTES, is_light};
 pub use pressure::{BUSY_MS, DELAY_MAX_MS, Pressure};
-pub use watch::{Excuse, Health, Limits, Watch};
+pub use watch::{Excuse, Health, Watch, WatchLimits};

@@ -13,7 +13,7 @@ use super::{
     load::{Activity, Load},
     request::{Flow, LANES, Lane, Request, Sample},
     throttle::{self, Throttle},
-    window::{self, PIECE_MAX, PIECE_MIN, Window},
+    window::{self, DiskWindow, PIECE_MAX, PIECE_MIN},
 };
 
 /// Time between two renewals of a request in flight, and between two checks of a waiting shard.
@@ -76,7 +76,7 @@ impl LaneQueue {
 /// tick while a request waits.
 #[derive(Debug)]
 pub(super) struct DiskBudget {
-    window: Window,
+    window: DiskWindow,
     throttle: Throttle,
     pub(super) load: Load,
     queues: [LaneQueue; LANES.len()],
@@ -91,7 +91,7 @@ pub(super) struct DiskBudget {
 impl DiskBudget {
     pub(super) fn new(shards: usize) -> Self {
         Self {
-            window: Window::new(shards),
+            window: DiskWindow::new(shards),
             throttle: Throttle::default(),
             load: Load::default(),
             queues: Default::default(),

@@ -36,7 +36,7 @@ use uuid::Uuid;
 pub(crate) use self::{
     request::{Flow, Lane},
     share::Share,
-    shared::Turn,
+    shared::DiskTurn,
     window::{PIECE_MAX, PIECE_MIN},
 };
 use self::{
@@ -215,7 +215,13 @@ impl DeviceUser {
     }
 
     /// Waits for the turn of a request for the first piece of so many bytes of a segment.
-    pub(crate) async fn turn<'a, H: Host>(&'a self, host: &'a H, lane: Lane, flow: Flow, bytes: u64) -> Turn<'a, H> {
+    pub(crate) async fn turn<'a, H: Host>(
+        &'a self,
+        host: &'a H,
+        lane: Lane,
+        flow: Flow,
+        bytes: u64,
+    ) -> DiskTurn<'a, H> {
         let budget = &self.device.0.segments;
         let turn = budget.ask(host, &self.segment_timer, Request { lane, flow, bytes });
         turn.wait().await;
@@ -229,7 +235,7 @@ impl DeviceUser {
         lane: Lane,
         flow: Flow,
         bytes: u64,
-    ) -> Turn<'a, H> {
+    ) -> DiskTurn<'a, H> {
         let budget = self.device.journals();
         budget.ask(host, &self.journal_timer, Request { lane, flow, bytes })
     }

@@ -2,7 +2,7 @@
 
 use std::{io, path::Path};
 
-use super::{DeviceUser, Flow, Lane, PIECE_MAX, Request, Turn};
+use super::{DeviceUser, DiskTurn, Flow, Lane, PIECE_MAX, Request};
 use crate::host::Host;
 
 /// The part of a disk that a series of requests may use.
@@ -21,7 +21,7 @@ impl<'a> Share<'a> {
         if let Some(turn) = &turn {
             turn.wait().await;
         }
-        let bytes = bytes.min(turn.as_ref().map_or(PIECE_MAX, Turn::piece));
+        let bytes = bytes.min(turn.as_ref().map_or(PIECE_MAX, DiskTurn::piece));
         Piece { bytes, turn }
     }
 
@@ -36,7 +36,7 @@ impl<'a> Share<'a> {
         self.flush(host, host.sync_dir(dir)).await
     }
 
-    fn ask<H: Host>(self, host: &'a H, lane: Lane, bytes: u64) -> Option<Turn<'a, H>> {
+    fn ask<H: Host>(self, host: &'a H, lane: Lane, bytes: u64) -> Option<DiskTurn<'a, H>> {
         match self {
             Self::Whole => None,
             Self::Segments(disk, flow) => {
@@ -52,7 +52,7 @@ impl<'a> Share<'a> {
 pub(crate) struct Piece<'a, H: Host> {
     /// Whole blocks, except in the last piece.
     pub(crate) bytes: u64,
-    turn: Option<Turn<'a, H>>,
+    turn: Option<DiskTurn<'a, H>>,
 }
 
 impl<H: Host> Piece<'_, H> {

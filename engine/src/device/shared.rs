@@ -78,7 +78,12 @@ impl SharedBudget {
 
     /// Queues the first piece of a request. Of the waiting requests with the same `timer`, only one checks the budget
     /// at each tick.
-    pub(super) fn ask<'a, H: Host>(&'a self, host: &'a H, timer: &'a Rc<Budget>, mut request: Request) -> Turn<'a, H> {
+    pub(super) fn ask<'a, H: Host>(
+        &'a self,
+        host: &'a H,
+        timer: &'a Rc<Budget>,
+        mut request: Request,
+    ) -> DiskTurn<'a, H> {
         let mut piece = 0;
         let ticket = self.change(host, |budget, now| {
             budget.note_arrival(now);
@@ -90,7 +95,7 @@ impl SharedBudget {
             request.bytes = request.bytes.min(piece);
             budget.ask(request)
         });
-        Turn {
+        DiskTurn {
             ticket,
             piece,
             shared: self,
@@ -103,7 +108,7 @@ impl SharedBudget {
 }
 
 /// A place in the queue for the disk, and then a part of the window. Both are given up on drop.
-pub(crate) struct Turn<'a, H: Host> {
+pub(crate) struct DiskTurn<'a, H: Host> {
     shared: &'a SharedBudget,
     host: &'a H,
     timer: &'a Rc<Budget>,
@@ -121,7 +126,7 @@ struct Completed {
     watched: Duration,
 }
 
-impl<H: Host> Turn<'_, H> {
+impl<H: Host> DiskTurn<'_, H> {
     /// Waits until the request may begin. May be dropped and called again.
     pub(crate) async fn wait(&self) {
         let granted = poll_fn(|cx| {
@@ -188,7 +193,7 @@ impl<H: Host> Turn<'_, H> {
     }
 }
 
-impl<H: Host> Drop for Turn<'_, H> {
+impl<H: Host> Drop for DiskTurn<'_, H> {
     fn drop(&mut self) {
         self.shared.change(self.host, |budget, now| {
             let sample = self.completed.map(|completed| Sample {

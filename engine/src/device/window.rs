@@ -64,7 +64,7 @@ impl Fastest {
 
 /// The window of one disk. Times are by a clock that all shards share.
 #[derive(Debug)]
-pub(super) struct Window {
+pub(super) struct DiskWindow {
     limit: u64,
     /// The window of an idle disk.
     initial: u64,
@@ -81,7 +81,7 @@ pub(super) struct Window {
     is_fast: bool,
 }
 
-impl Window {
+impl DiskWindow {
     /// A disk that counts as fast until a shard [doubts](Self::doubt) that.
     pub(super) fn new(shards: usize) -> Self {
         let initial = 2 * PIECE_MAX.max(shards as u64 * PIECE_MIN);
@@ -184,14 +184,14 @@ mod tests {
 
     /// Busy shards on a disk whose latency depends on the number of requests in flight.
     struct Load {
-        window: Window,
+        window: DiskWindow,
         now: Duration,
         bytes: u64,
     }
 
     impl Load {
         fn new(bytes: u64) -> Self {
-            let mut window = Window::new(SHARDS);
+            let mut window = DiskWindow::new(SHARDS);
             window.doubt(Duration::ZERO);
             let now = Duration::ZERO;
             Self { window, now, bytes }

@@ -3,7 +3,7 @@
 use std::{cell::Cell, rc::Rc};
 
 use crate::{
-    device::{Device, DeviceUser, Flow, Lane, PIECE_MAX, Share, Turn},
+    device::{Device, DeviceUser, DiskTurn, Flow, Lane, PIECE_MAX, Share},
     host::Host,
     sync::WaitList,
 };
@@ -46,7 +46,7 @@ impl Pace {
         self.allowed_changed.wake_all();
     }
 
-    async fn turn<'a, H: Host>(&'a self, host: &'a H, bytes: u64) -> Turn<'a, H> {
+    async fn turn<'a, H: Host>(&'a self, host: &'a H, bytes: u64) -> DiskTurn<'a, H> {
         let may_write = || (bytes == 0 || self.allowed.get().is_none_or(|left| left > 0)).then_some(());
         self.allowed_changed.wait(may_write).await;
         self.disk.turn(host, Lane::Bulk, self.flow(), bytes).await
@@ -78,7 +78,7 @@ enum Purpose<'a> {
 /// [`run`](Self::run).
 pub(crate) struct Writer<'a, H: Host> {
     purpose: Purpose<'a>,
-    turn: Option<Turn<'a, H>>,
+    turn: Option<DiskTurn<'a, H>>,
 }
 
 impl<'a, H: Host> Writer<'a, H> {
@@ -114,7 +114,7 @@ impl<'a, H: Host> Writer<'a, H> {
 
     /// The most bytes for this turn.
     pub(crate) fn piece(&self) -> u64 {
-        self.turn.as_ref().map_or(PIECE_MAX, Turn::piece)
+        self.turn.as_ref().map_or(PIECE_MAX, DiskTurn::piece)
     }
 
     pub(crate) async fn run<T>(&mut self, bytes: u64, operation: impl Future<Output = T>) -> T {

@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use millrace_load::{Health, Limits, Watch};
+use millrace_load::{Health, Watch, WatchLimits};
 
 /// Time between two looks at a connection.
-pub(super) const LOOK: Duration = Duration::from_millis(Limits::LINK.look_ms.unsigned_abs());
+pub(super) const LOOK: Duration = Duration::from_millis(WatchLimits::LINK.look_ms.unsigned_abs());
 /// Silence after which a connection counts as lost.
-pub(super) const LIMIT: Duration = Duration::from_millis(Limits::LINK.timeout_ms.unsigned_abs());
+pub(super) const LIMIT: Duration = Duration::from_millis(WatchLimits::LINK.timeout_ms.unsigned_abs());
 
 /// What the peer has to send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +38,7 @@ impl Silence {
             sent: 0,
             received: 0,
             due_ms: None,
-            watch: Watch::new(Limits::LINK, 0),
+            watch: Watch::new(WatchLimits::LINK, 0),
         }
     }
 
@@ -80,7 +80,7 @@ mod tests {
             let found = looks.chars().position(|look| {
                 sent += u64::from("sb".contains(look));
                 received += u64::from("rb".contains(look));
-                now_ms += Limits::LINK.look_ms;
+                now_ms += WatchLimits::LINK.look_ms;
                 silence.is_too_long(sent, received, now_ms)
             });
             assert_eq!(found, lost_at, "{expectation:?} {looks}");

@@ -7,7 +7,7 @@ use millrace_cluster::{
     metadata::{Image, Registration},
 };
 use millrace_engine::host::Host;
-use millrace_load::Limits;
+use millrace_load::WatchLimits;
 
 use super::{
     controller::{self, Standing},
@@ -32,7 +32,7 @@ const LOG_TARGET: &str = "millrace::coordinator::brokers";
 /// Time between two checks for silent brokers, on the quorum's leader.
 const LOOK: Duration = Duration::from_millis(20);
 /// Time between two checks whether this broker was fenced, on other nodes.
-const LOOK_IDLY: Duration = Duration::from_millis(Limits::broker(0, 0).look_ms.unsigned_abs());
+const LOOK_IDLY: Duration = Duration::from_millis(WatchLimits::broker(0, 0).look_ms.unsigned_abs());
 /// Time between two checks that internal topics have all their replicas.
 const LOOK_FOR_SHORT: Duration = Duration::from_secs(5);
 /// Time between two questions to the other members why the quorum is lost.

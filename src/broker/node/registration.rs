@@ -181,7 +181,8 @@ pub async fn register<P: NodePlatform>(
     cause: Cause,
 ) -> Result<(), RegisterError> {
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
-    let (mut told, mut waits) = (false, false);
+    let mut has_logged_no_quorum = false;
+    let mut has_logged_wait = false;
     // A new member first has to receive the metadata.
     let knows = || {
         quorum
@@ -228,7 +229,7 @@ pub async fn register<P: NodePlatform>(
             }
             Ok(Ok(Progress::Doubted)) => continue,
             Ok(Ok(Progress::Waits)) => {
-                if !std::mem::replace(&mut waits, true) {
+                if !std::mem::replace(&mut has_logged_wait, true) {
                     let what = match loss.as_ref().and_then(|loss| loss.power) {
                         Some(_) => "power",
                         None => "a memory journal",
@@ -241,7 +242,7 @@ pub async fn register<P: NodePlatform>(
             }
             Ok(Err(refused)) => return Err(refused.into()),
             Err(MetadataError::NoQuorum) if !node.context.is_stop_wanted() => {
-                let is_first = !std::mem::replace(&mut told, true);
+                let is_first = !std::mem::replace(&mut has_logged_no_quorum, true);
                 if is_first {
                     tracing::warn!(
                         target: LOG_TARGET,

@@ -10,7 +10,7 @@ use millrace_cluster::{
     metadata::{Image, RECOVERY_LEVEL},
 };
 use millrace_engine::host::Host;
-use millrace_load::{Limits, Watch};
+use millrace_load::{Watch, WatchLimits};
 
 use super::{
     services::{NodePlatform, Surroundings},
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::error::MetadataError;
 
-const INTERVAL: Duration = Duration::from_millis(Limits::disk(0).look_ms.unsigned_abs());
+const INTERVAL: Duration = Duration::from_millis(WatchLimits::disk(0).look_ms.unsigned_abs());
 /// The wait between a report and the handover, as a multiple of the time that the report took. A slow commit
 /// means that other disks are slow too, and their reports must arrive first.
 const REPORT_TIMES: u32 = 4;
@@ -40,7 +40,7 @@ pub(crate) fn start<P: NodePlatform>(node: &Rc<Node<P>>) {
 async fn watch<P: NodePlatform>(node: &Node<P>) {
     let (context, shard) = (&node.context, node.context.shard);
     let timeout = context.added_settings().broker_slow_disk_timeout;
-    let mut watch = Watch::new(Limits::disk(timeout.as_millis() as i64), context.monotonic_ms());
+    let mut watch = Watch::new(WatchLimits::disk(timeout.as_millis() as i64), context.monotonic_ms());
     let mut written_bytes = context.engine.disk_written_bytes();
     let mut was_slow = false;
     while !context.is_stopping() {

@@ -10,7 +10,7 @@ use millrace_cluster::{
     replica::{Leader, follower::Log, message::FollowerStatus},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
-use millrace_load::Limits;
+use millrace_load::WatchLimits;
 
 use super::{
     Replication, after, backpressure, comparing::Verdicts, deletions, link, remote_log, removals, services::Platform,
@@ -24,7 +24,7 @@ use crate::{
 
 /// How often leaderships that are not settled are looked at: for followers that lag, and for high
 /// watermarks that no batch has carried to them.
-const TICK: Duration = Duration::from_millis(Limits::follower(0).look_ms.unsigned_abs());
+const TICK: Duration = Duration::from_millis(WatchLimits::follower(0).look_ms.unsigned_abs());
 /// Shortest time between two looks for stragglers.
 const TICK_MIN: Duration = Duration::from_millis(10);
 

@@ -105,7 +105,8 @@ impl Leader {
     /// it will. Call it every 100 ms or so: batches carry the high watermark too, and make most
     /// notes unnecessary.
     pub fn schedule_note(&mut self, node: NodeId) -> bool {
-        let (high_watermark, log_start) = (self.high_watermark, self.log_start);
+        let high_watermark = self.high_watermark;
+        let log_start = self.log_start;
         let Some(follower) = self.followers.get_mut(&node) else {
             return false;
         };

@@ -50,7 +50,7 @@ impl<F: Copy> QueueKey<F> {
 /// An item that has had its turn.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Served<F, T> {
+pub struct ServedItem<F, T> {
     /// What [`FairQueue::push`] has returned.
     pub key: QueueKey<F>,
     /// The cost that the flow has been charged.
@@ -66,10 +66,10 @@ struct Waiting<T> {
     item: T,
 }
 
-/// Orders the first items of the flows.
+/// Orders the first items of the flows. Of two that are due together, the earlier one goes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Rank {
-    due: u128,
+struct DueTime {
+    virtual_time: u128,
     number: u64,
 }
 
@@ -84,10 +84,10 @@ struct FlowState<T> {
 }
 
 impl<T> FlowState<T> {
-    fn rank(&self) -> Option<Rank> {
+    fn due_time(&self) -> Option<DueTime> {
         let first = self.items.front()?;
-        Some(Rank {
-            due: self.start + span(first.cost, self.shares),
+        Some(DueTime {
+            virtual_time: self.start + span(first.cost, self.shares),
             number: first.number,
         })
     }
@@ -111,7 +111,7 @@ pub struct FairQueue<F, T> {
     flows: BTreeMap<F, FlowState<T>>,
     /// The size of `flows` at which idle ones are forgotten.
     flows_max: usize,
-    order: BTreeMap<Rank, F>,
+    order: BTreeMap<DueTime, F>,
     spare_lists: Vec<VecDeque<Waiting<T>>>,
     numbers: u64,
     /// Totals of the waiting items and flows.
@@ -164,7 +164,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
     }
 
     /// Serves the item that is due first.
-    pub fn pop(&mut self) -> Option<Served<F, T>> {
+    pub fn pop(&mut self) -> Option<ServedItem<F, T>> {
         let flow = self.next_flow()?;
         let start = self.flows[&flow].start;
         let served = self.pop_of(flow);
@@ -175,7 +175,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
     }
 
     /// Serves the first item of `flow`, even if others are due before it.
-    pub fn pop_of(&mut self, flow: F) -> Option<Served<F, T>> {
+    pub fn pop_of(&mut self, flow: F) -> Option<ServedItem<F, T>> {
         let cost = self.flows.get(&flow)?.items.front()?.cost;
         let step = span(cost, self.shares);
         self.len -= 1;
@@ -188,7 +188,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
             first
         });
         self.advance(step, flow);
-        Some(Served {
+        Some(ServedItem {
             key: QueueKey {
                 flow,
                 number: first.number,
@@ -249,15 +249,15 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
             served: 0,
             items: VecDeque::new(),
         });
-        if let Some(rank) = state.rank() {
-            self.order.remove(&rank);
+        if let Some(due_time) = state.due_time() {
+            self.order.remove(&due_time);
             self.shares -= state.shares;
         } else {
             state.items = self.spare_lists.pop().unwrap_or_default();
         }
         let result = change(state);
-        if let Some(rank) = state.rank() {
-            self.order.insert(rank, flow);
+        if let Some(due_time) = state.due_time() {
+            self.order.insert(due_time, flow);
             self.shares += state.shares;
         } else {
             let list = std::mem::take(&mut state.items);
@@ -272,7 +272,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
     fn end_step(&mut self) {
         if let Some((first, _)) = self.order.first_key_value() {
             // A correction or an item out of turn may have left a flow behind.
-            self.virtual_time = self.virtual_time.min(first.due);
+            self.virtual_time = self.virtual_time.min(first.virtual_time);
         }
         if self.flows.len() > self.flows_max {
             let virtual_time = self.virtual_time;

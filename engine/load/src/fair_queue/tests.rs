@@ -181,7 +181,7 @@ proptest! {
             }
             prop_assert_eq!(queue.len(), waiting.len());
             prop_assert_eq!(queue.cost(), waiting.iter().map(|(_, cost)| cost).sum::<u64>());
-            prop_assert!(queue.order.keys().all(|rank| rank.due >= queue.virtual_time));
+            prop_assert!(queue.order.keys().all(|due| due.virtual_time >= queue.virtual_time));
         }
     }
 }

@@ -6,7 +6,7 @@ const UNLIMITED: i64 = i64::MAX;
 /// When a [`Watch`](super::Watch) takes one kind of subject for stopped. All times are in ms.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-pub struct Limits {
+pub struct WatchLimits {
     /// The longest time that the driver sleeps between two looks.
     pub look_ms: i64,
     /// The wait after which the subject needs an excuse.
@@ -23,7 +23,7 @@ pub struct Limits {
     pub(super) may_crawl: bool,
 }
 
-impl Limits {
+impl WatchLimits {
     /// A subject without excuses, which is trusted again as soon as it responds.
     const fn strict(look_ms: i64, timeout_ms: i64) -> Self {
         Self {

@@ -8,7 +8,7 @@
 //! debt is, and the watch decides in three steps.
 //!
 //! 1. Only the time for which the watch has been looking counts, so a pause of the observer accuses nobody.
-//! 2. Progress on other work shortens the wait, by a millisecond for every [`Limits::bytes_per_ms`].
+//! 2. Progress on other work shortens the wait, by a millisecond for every [`WatchLimits::bytes_per_ms`].
 //! 3. A subject that is late all the same is *busy* while it has an [`Excuse`], and otherwise *stopped*. A stopped
 //!    subject is not trusted for a [quiet period](quiet_period).
 //!
@@ -28,7 +28,7 @@ mod quiet_period;
 #[cfg(test)]
 mod tests;
 
-pub use self::limits::Limits;
+pub use self::limits::WatchLimits;
 use self::{clock::LookClock, quiet_period::QuietPeriod};
 use crate::pressure::BUSY_MS;
 
@@ -71,7 +71,7 @@ struct LongWaits {
 /// The health of one subject.
 #[derive(Clone, Debug)]
 pub struct Watch {
-    limits: Limits,
+    limits: WatchLimits,
     clock: LookClock,
     /// When the oldest debt began, by `clock`.
     owed_since_ms: i64,
@@ -89,7 +89,7 @@ pub struct Watch {
 impl Watch {
     /// A subject that owes nothing yet.
     #[must_use]
-    pub fn new(limits: Limits, now_ms: i64) -> Self {
+    pub fn new(limits: WatchLimits, now_ms: i64) -> Self {
         Self {
             limits,
             clock: LookClock::new(limits.look_ms, now_ms),
@@ -124,7 +124,7 @@ impl Watch {
         self.report_until_ms
     }
 
-    /// Judges the subject. `age_ms` is the real age of its oldest debt, or 0. Call it every [`Limits::look_ms`].
+    /// Judges the subject. `age_ms` is the real age of its oldest debt, or 0. Call it every [`WatchLimits::look_ms`].
     pub fn look(&mut self, age_ms: i64, is_observer_busy: bool, now_ms: i64) -> Health {
         let age_ms = age_ms.max(0);
         let counted_ms = self.clock.look(now_ms);

@@ -2,11 +2,11 @@ use proptest::prelude::*;
 
 use super::*;
 
-const FOLLOWER: Limits = Limits::follower(150);
-const DISK: Limits = Limits::disk(1_000);
-const BROKER: Limits = Limits::broker(900, 3_000);
-const OWN_LEASE: Limits = Limits::own_lease(100, 3_000);
-const SHARD: Limits = Limits::shard(100, 3_000);
+const FOLLOWER: WatchLimits = WatchLimits::follower(150);
+const DISK: WatchLimits = WatchLimits::disk(1_000);
+const BROKER: WatchLimits = WatchLimits::broker(900, 3_000);
+const OWN_LEASE: WatchLimits = WatchLimits::own_lease(100, 3_000);
+const SHARD: WatchLimits = WatchLimits::shard(100, 3_000);
 const ALWAYS: i64 = i64::MAX;
 
 /// What happens while a subject owes something from the time 0 on.
@@ -21,7 +21,7 @@ struct Circumstances {
 }
 
 /// When the subject is first stopped, within a minute of looks every 10 ms.
-fn stopped_ms(limits: Limits, circumstances: Circumstances) -> Option<i64> {
+fn stopped_ms(limits: WatchLimits, circumstances: Circumstances) -> Option<i64> {
     let mut watch = Watch::new(limits, 0);
     let is_running = |now_ms: &i64| !(51..circumstances.paused_until_ms).contains(now_ms);
     (10..60_000).step_by(10).filter(is_running).find(|&now_ms| {
@@ -61,7 +61,7 @@ fn each_kind_of_subject_has_its_excuses() {
         (BROKER, [900, 3_000, 900, 900, 20_720].map(Some)),
         (OWN_LEASE, [Some(3_000), None, Some(3_000), Some(3_000), Some(22_820)]),
         (SHARD, [3_000, 3_000, 3_000, 3_000, 22_820].map(Some)),
-        (Limits::LINK, [3_000, 3_000, 3_000, 3_000, 21_920].map(Some)),
+        (WatchLimits::LINK, [3_000, 3_000, 3_000, 3_000, 21_920].map(Some)),
     ] {
         let all = [silent, busy_observer, reports, backlog, pause];
         assert_eq!(all.map(|one| stopped_ms(limits, one)), expected, "{limits:?}");
@@ -166,8 +166,8 @@ fn histories(gap_ms_max: i64) -> impl Strategy<Value = Vec<(i64, Event)>> {
     prop::collection::vec((0..=gap_ms_max, event), 0..300)
 }
 
-fn any_limits() -> impl Strategy<Value = Limits> {
-    prop::sample::select(vec![FOLLOWER, DISK, BROKER, OWN_LEASE, SHARD, Limits::LINK])
+fn any_limits() -> impl Strategy<Value = WatchLimits> {
+    prop::sample::select(vec![FOLLOWER, DISK, BROKER, OWN_LEASE, SHARD, WatchLimits::LINK])
 }
 
 proptest! {

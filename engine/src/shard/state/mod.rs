@@ -37,7 +37,7 @@ use crate::{
     collections::arena::Arena,
     config::ShardConfig,
     delays::Delays,
-    device::{DeviceUser, Flow, JournalPlace, Lane, Turn},
+    device::{DeviceUser, DiskTurn, Flow, JournalPlace, Lane},
     error::StorageError,
     host::Host,
     journal::Journal,
@@ -137,7 +137,7 @@ impl<H: Host> Inner<H> {
         self.disk.device.journal_place() != JournalPlace::SameFileSystem
     }
 
-    pub(super) async fn read_turn(&self, flow: Flow, bytes: usize) -> Turn<'_, H> {
+    pub(super) async fn read_turn(&self, flow: Flow, bytes: usize) -> DiskTurn<'_, H> {
         self.disk.turn(&self.host, Lane::Read, flow, bytes as u64).await
     }
 

@@ -4,7 +4,7 @@ use futures_lite::future;
 use uuid::Uuid;
 
 use crate::{
-    device::{Flow, Lane, Turn},
+    device::{DiskTurn, Flow, Lane},
     host::Host,
     journal::Group,
     shard::state::{Completion, Inner},
@@ -13,8 +13,8 @@ use crate::{
 /// The journal's places in the queue for the disk. The backlog has its own, so that quiet topics do not wait for it.
 pub(super) struct Groups<'a, H: Host> {
     shard: &'a Inner<H>,
-    quiet: Option<Turn<'a, H>>,
-    bulk: Option<Turn<'a, H>>,
+    quiet: Option<DiskTurn<'a, H>>,
+    bulk: Option<DiskTurn<'a, H>>,
     /// The topic whose share of the disk pays for `bulk`.
     bulk_topic: Option<Uuid>,
 }
@@ -26,7 +26,7 @@ enum Event {
     Entries,
 }
 
-async fn granted<'t, 'a, H: Host>(turn: Option<&'t Turn<'a, H>>) -> &'t Turn<'a, H> {
+async fn granted<'t, 'a, H: Host>(turn: Option<&'t DiskTurn<'a, H>>) -> &'t DiskTurn<'a, H> {
     let Some(turn) = turn else {
         return future::pending().await;
     };
@@ -46,7 +46,7 @@ impl<'a, H: Host> Groups<'a, H> {
 
     /// Waits for entries and for the disk, and takes the entries that have gathered by then. May be dropped and called
     /// again.
-    pub(super) async fn next(&mut self) -> (Group<Completion>, Option<Turn<'a, H>>) {
+    pub(super) async fn next(&mut self) -> (Group<Completion>, Option<DiskTurn<'a, H>>) {
         let Inner {
             host, journal, disk, ..
         } = self.shard;

@@ -25,8 +25,7 @@ use crate::{
     node::services::NodePlatform,
 };
 
-/// Bytes of responses that are sent with one write. With so much unsent, no further request is
-/// read.
+/// Bytes of responses that are sent with one write. While `WRITE_BYTES` are unsent, no request is read.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// The response to one request; `None` while the request is handled.

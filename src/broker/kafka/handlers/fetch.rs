@@ -220,8 +220,8 @@ impl<'a, P: NodePlatform> Client<'a, P> {
 
     fn continue_session(&self, request: &FetchRequest, watch: &mut FetchWatch) -> Result<(), SessionError> {
         if !self.corrections.is_empty() {
-            // The session would lack what was taken out, and the client does not name it again: it
-            // has to begin anew.
+            // The session would lack what was taken out, and the client does not name it again. So
+            // the client has to begin a new session.
             return Err(SessionError::InvalidEpoch);
         }
         // A repeated partition is fetched once.

@@ -87,7 +87,7 @@ impl<T> AppendWindow<T> {
 mod tests {
     use super::*;
 
-    /// The work in flight after 20 ticks, each of which completes so much, if 50,000 units always want to be.
+    /// The work in flight after 20 ticks, each of which completes `per_tick`, if 50,000 units always want to be.
     fn in_flight(is_busy: bool, per_tick: u64) -> u64 {
         let mut window = AppendWindow::default();
         let offer = |window: &mut AppendWindow<()>| {
