@@ -160,6 +160,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
             }
             state.items.push_back(Waiting { number, cost, item });
         });
+        self.end_step();
         QueueKey { flow, number }
     }
 
@@ -167,7 +168,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
     pub fn pop(&mut self) -> Option<ServedItem<F, T>> {
         let flow = self.next_flow()?;
         let start = self.flows[&flow].start;
-        let served = self.pop_of(flow);
+        let served = self.serve(flow);
         // The virtual time lags after items were withdrawn, and newcomers would pass this flow for ever.
         self.virtual_time = self.virtual_time.max(start);
         self.end_step();
@@ -176,6 +177,12 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
 
     /// Serves the first item of `flow`, even if others are due before it.
     pub fn pop_of(&mut self, flow: F) -> Option<ServedItem<F, T>> {
+        let served = self.serve(flow);
+        self.end_step();
+        served
+    }
+
+    fn serve(&mut self, flow: F) -> Option<ServedItem<F, T>> {
         let cost = self.flows.get(&flow)?.items.front()?.cost;
         let step = span(cost, self.shares);
         self.len -= 1;
@@ -206,6 +213,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
         self.len -= 1;
         self.cost -= cost;
         self.change(key.flow, |state| state.items.remove(index));
+        self.end_step();
         Some(cost)
     }
 
@@ -228,9 +236,9 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
             self.advance(step, flow);
         } else {
             // The estimate has moved the virtual time too far.
-            self.virtual_time = self.virtual_time.saturating_sub(step);
-            self.end_step();
+            self.virtual_time = self.virtual_time.min(self.first_due()).saturating_sub(step);
         }
+        self.end_step();
     }
 
     /// Moves the virtual time for work of `flow`, but not beyond the end of that work. A flow whose only item is being
@@ -238,7 +246,6 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
     fn advance(&mut self, step: u128, flow: F) {
         let end = self.flows.get(&flow).map_or(0, |state| state.start);
         self.virtual_time += step.min(end.saturating_sub(self.virtual_time));
-        self.end_step();
     }
 
     /// Changes a flow, and moves it to its new place in the order.
@@ -265,21 +272,27 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
                 self.spare_lists.push(list);
             }
         }
-        self.end_step();
         result
     }
 
+    fn first_due(&self) -> u128 {
+        self.order.keys().next().map_or(u128::MAX, |due| due.virtual_time)
+    }
+
     fn end_step(&mut self) {
-        if let Some((first, _)) = self.order.first_key_value() {
-            // A correction or an item out of turn may have left a flow behind.
-            self.virtual_time = self.virtual_time.min(first.virtual_time);
-        }
+        // A correction or an item out of turn may have left a flow behind.
+        self.virtual_time = self.virtual_time.min(self.first_due());
         if self.flows.len() > self.flows_max {
             let virtual_time = self.virtual_time;
             self.flows
                 .retain(|_, state| !state.items.is_empty() || state.start > virtual_time);
             self.flows_max = 2 * self.flows.len() + IDLE_FLOWS;
         }
+        self.assert_invariants();
+    }
+
+    fn assert_invariants(&self) {
+        assert!(self.virtual_time <= self.first_due(), "an item is overdue");
         let is_empty = self.order.is_empty();
         assert!(
             [self.len == 0, self.cost == 0, self.shares == 0] == [is_empty; 3],
