@@ -18,5 +18,5 @@ mod watch;
 
 pub use fair_queue::{FairQueue, QueueKey, ServedItem};
 pub use light::{LIGHT_BYTES, is_light};
-pub use pressure::{BUSY_MS, DELAY_MAX_MS, Pressure};
+pub use pressure::{BUSY_MS, Pressure};
 pub use watch::{Excuse, Health, Watch, WatchLimits};

@@ -14,7 +14,7 @@
 //! Invariant: a delay that overloads a shard also makes it busy.
 
 /// The longest delay of a task on a shard that keeps up, ms.
-pub const DELAY_MAX_MS: i64 = 30;
+pub(crate) const DELAY_MAX_MS: i64 = 30;
 /// Time for which one sign of load counts, ms.
 pub const BUSY_MS: i64 = 1_000;
 /// A longer delay overloads the shard, ms.
@@ -41,12 +41,18 @@ impl Default for Pressure {
 }
 
 impl Pressure {
-    /// Notes that a task has waited `delay_ms` for the shard's thread. Returns whether that is a sign of load.
-    pub fn note_delay(&mut self, delay_ms: i64, now_ms: i64) -> bool {
+    /// Notes that work has queued for `delay_ms` while other tasks ran. Returns whether that is a sign of load.
+    pub fn note_queueing(&mut self, delay_ms: i64, now_ms: i64) -> bool {
         let is_load = delay_ms > DELAY_MAX_MS;
         if is_load {
             self.note_backlog(now_ms);
         }
+        is_load
+    }
+
+    /// Notes that a task has waited `delay_ms` for the shard's thread. Returns whether that is a sign of load.
+    pub fn note_delay(&mut self, delay_ms: i64, now_ms: i64) -> bool {
+        let is_load = self.note_queueing(delay_ms, now_ms);
         if delay_ms > OVERLOAD_DELAY_MS {
             self.expect_delays(now_ms);
             assert!(self.is_busy(now_ms), "{self:?} after a delay of {delay_ms} ms");
@@ -86,11 +92,12 @@ mod tests {
     #[test]
     fn each_sign_of_load_counts_for_its_levels() {
         type Sign = fn(&mut Pressure);
-        let signs: [(Sign, usize, usize); 6] = [
+        let signs: [(Sign, usize, usize); 7] = [
             (|pressure| assert!(!pressure.note_delay(30, 0)), 0, 0),
             (|pressure| assert!(pressure.note_delay(31, 0)), 1_000, 0),
             (|pressure| assert!(pressure.note_delay(100, 0)), 1_000, 0),
             (|pressure| assert!(pressure.note_delay(101, 0)), 1_000, 10_000),
+            (|pressure| assert!(pressure.note_queueing(101, 0)), 1_000, 0),
             (|pressure| pressure.note_backlog(0), 1_000, 0),
             (|pressure| pressure.expect_delays(0), 0, 10_000),
         ];

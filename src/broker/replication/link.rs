@@ -217,15 +217,17 @@ impl<P: Platform> Link<P> {
 
     /// Looks soon whether something of a partition is to be sent.
     pub(super) fn push(&self, key: PartitionKey) {
-        if self.due.borrow_mut().push(key, 0) {
-            self.wake.wake_all();
-        }
+        self.push_expecting(key, 0);
     }
 
     /// As [`push`](Self::push), for a partition that may have batches to send. Bulk queues behind light topics.
     pub(super) fn push_batches(&self, slot: &Slot) {
         let expected_bytes = backpressure::outstanding_bytes(slot, self.to.0).min(FRAME_BYTES as u64);
-        if self.due.borrow_mut().push(slot.key, expected_bytes as usize) {
+        self.push_expecting(slot.key, expected_bytes as usize);
+    }
+
+    fn push_expecting(&self, key: PartitionKey, bytes: usize) {
+        if self.due.borrow_mut().push(key, bytes) {
             self.wake.wake_all();
         }
     }

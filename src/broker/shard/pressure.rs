@@ -6,29 +6,29 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use millrace_engine::host::Host;
-use millrace_load::{BUSY_MS, DELAY_MAX_MS};
+use millrace_load::BUSY_MS;
 
 use super::context::Context;
 
 impl<H: Host> Context<H> {
-    /// Notes how long a task has waited for this shard. A saturated disk makes the shard busy, too.
+    /// Notes how long a task has waited for this shard.
     pub(crate) fn note_delay(&self, delay: Duration) {
-        let is_late = (self.pressure.borrow_mut()).note_delay(delay.as_millis() as i64, self.turn_ms());
-        if is_late || self.engine.is_disk_saturated() {
-            self.note_backlog();
-        }
+        let is_load = (self.pressure.borrow_mut()).note_delay(delay.as_millis() as i64, self.turn_ms());
+        self.share_load(is_load);
     }
 
     /// Notes that a stream has had more frames to read for the whole of `length`. Other tasks have run meanwhile.
     pub(crate) fn note_unread_frames(&self, length: Duration) {
-        if length.as_millis() as i64 > DELAY_MAX_MS || self.engine.is_disk_saturated() {
-            self.note_backlog();
-        }
+        let is_load = (self.pressure.borrow_mut()).note_queueing(length.as_millis() as i64, self.turn_ms());
+        self.share_load(is_load);
     }
 
-    fn note_backlog(&self) {
-        self.pressure.borrow_mut().note_backlog(self.turn_ms());
-        self.slow_down_node();
+    /// A saturated disk makes the shard busy, too.
+    fn share_load(&self, is_load: bool) {
+        if is_load || self.engine.is_disk_saturated() {
+            self.pressure.borrow_mut().note_backlog(self.turn_ms());
+            self.slow_down_node();
+        }
     }
 
     /// Tells all shards that this one, or a follower of it, is busy.
