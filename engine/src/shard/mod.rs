@@ -26,8 +26,8 @@ use std::{
 };
 
 use self::state::{
-    CleanerTurn, DamageMarks, DiskSpace, FileReaper, FlushTimer, Inner, OutstandingBytes, ProducerShares, ReadMemory,
-    RecentMemory, ReplicaRemoval, SmallSegments, Staging, WriteBack,
+    AppendLine, CleanerTurn, DamageMarks, DiskSpace, FileReaper, FlushTimer, Inner, OutstandingBytes, ProducerShares,
+    ReadMemory, RecentMemory, ReplicaRemoval, SmallSegments, Staging, WriteBack,
 };
 pub use self::{
     partition::{BytesBehind, Partition, PartitionStatus, Traffic, Waits},
@@ -94,7 +94,7 @@ impl<H: Host> Shard<H> {
         let shard = Self(Rc::new(Inner {
             partitions: RefCell::default(),
             queue: Budget::new(config.queue_bytes),
-            append_line: RefCell::default(),
+            append_line: AppendLine::default(),
             outstanding: OutstandingBytes::default(),
             arena: Arena::new(config.recent_bytes),
             journal,

@@ -2,13 +2,9 @@
 //!
 //! Invariant: the appends to one topic are admitted in the order of the calls.
 
-use std::{
-    cell::RefCell,
-    future::poll_fn,
-    task::{Poll, Waker},
-};
+use std::cell::Cell;
 
-use millrace_load::{FairQueue, QueueKey};
+use millrace_load::{FairLock, QueueKey};
 use uuid::Uuid;
 
 use crate::{host::Host, shard::Shard, sync::Permit};
@@ -18,72 +14,29 @@ const OVERDRAFT_DIVISOR: u64 = 8;
 
 #[derive(Default)]
 pub(in crate::shard) struct AppendLine {
-    /// The append that gets the next room in the queue.
-    first: Option<QueueKey<Uuid>>,
-    others: FairQueue<Uuid, Option<Waker>>,
-    /// The bytes that have passed `first`. Their limit keeps that append from starving.
-    passed_bytes: u64,
+    /// Held by the append that gets the next room in the queue.
+    first: FairLock<Uuid>,
+    /// The last append that others have passed, and their bytes. The limit on those keeps that append from starving.
+    passed: Cell<Option<QueueKey<Uuid>>>,
+    passed_bytes: Cell<u64>,
 }
 
 impl AppendLine {
     pub(in crate::shard) fn is_in_use(&self) -> bool {
-        self.first.is_some()
+        self.first.holder().is_some()
     }
 
     /// Lets an append of a light topic pass the line, unless an earlier one of that topic is in it.
-    fn pass(&mut self, topic: Uuid, bytes: u64, passed_max: u64) -> bool {
-        let is_next_of_topic = self.first.is_some_and(|first| first.flow() != topic) && !self.others.has(topic);
-        let passes = is_next_of_topic && self.passed_bytes + bytes <= passed_max;
+    fn pass(&self, topic: Uuid, bytes: u64, passed_max: u64) -> bool {
+        if self.passed.replace(self.first.holder()) != self.first.holder() {
+            self.passed_bytes.set(0);
+        }
+        let passed_bytes = self.passed_bytes.get() + bytes;
+        let passes = self.is_in_use() && !self.first.is_claimed_by(topic) && passed_bytes <= passed_max;
         if passes {
-            self.passed_bytes += bytes;
+            self.passed_bytes.set(passed_bytes);
         }
         passes
-    }
-
-    fn join(&mut self, topic: Uuid, bytes: u64) -> QueueKey<Uuid> {
-        let key = self.others.push(topic, bytes, None);
-        if self.first.is_none() {
-            self.advance();
-        }
-        key
-    }
-
-    fn poll_first(&mut self, key: QueueKey<Uuid>, waker: &Waker) -> Poll<()> {
-        let Some(waiting) = self.others.get_mut(key) else {
-            assert_eq!(self.first, Some(key), "an append has left the line unawares");
-            return Poll::Ready(());
-        };
-        *waiting = Some(waker.clone());
-        Poll::Pending
-    }
-
-    /// Returns the task of the append that has become the first.
-    fn leave(&mut self, key: QueueKey<Uuid>) -> Option<Waker> {
-        if self.first == Some(key) {
-            return self.advance();
-        }
-        self.others.withdraw(key);
-        None
-    }
-
-    fn advance(&mut self) -> Option<Waker> {
-        let next = self.others.pop();
-        self.first = next.as_ref().map(|next| next.key);
-        self.passed_bytes = 0;
-        next?.item
-    }
-}
-
-/// An append in the line, which it leaves on drop.
-struct LinedUpAppend<'a> {
-    line: &'a RefCell<AppendLine>,
-    key: QueueKey<Uuid>,
-}
-
-impl Drop for LinedUpAppend<'_> {
-    fn drop(&mut self) {
-        let next = self.line.borrow_mut().leave(self.key);
-        next.into_iter().for_each(Waker::wake);
     }
 }
 
@@ -96,20 +49,18 @@ impl<H: Host> Shard<H> {
         let bytes = bytes as u64;
         let limit = self.0.config.queue_bytes;
         let overdraft = limit / OVERDRAFT_DIVISOR;
-        let fits = !line.borrow().is_in_use() && !queue.is_waited_for() && bytes <= queue.free();
+        let fits = !line.is_in_use() && !queue.is_waited_for() && bytes <= queue.free();
         let passes = || {
             (self.0.outstanding).is_light(&topic, bytes, self.0.host.turn_uptime())
                 && (queue.used() + bytes).saturating_sub(limit) <= overdraft
-                && line.borrow_mut().pass(topic, bytes, overdraft)
+                && line.pass(topic, bytes, overdraft)
         };
         if fits || passes() {
             let mut permit = queue.nothing();
             permit.resize(bytes);
             return permit;
         }
-        let key = line.borrow_mut().join(topic, bytes);
-        let _lined_up = LinedUpAppend { line, key };
-        poll_fn(|cx| line.borrow_mut().poll_first(key, cx.waker())).await;
+        let _first = line.first.lock(topic, bytes).await;
         queue.acquire(bytes).await
     }
 }

@@ -89,7 +89,7 @@ pub(super) struct Inner<H: Host> {
     pub partitions: RefCell<PartitionMap<Rc<Partition>>>,
     /// Appends that wait for the disk, in bytes.
     pub queue: Rc<Budget>,
-    pub append_line: RefCell<AppendLine>,
+    pub append_line: AppendLine,
     pub outstanding: OutstandingBytes,
     pub arena: Arena,
     pub journal: Journal<H, Completion>,

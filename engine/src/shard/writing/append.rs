@@ -180,7 +180,7 @@ impl<H: Host> Shard<H> {
         let inner = &self.0;
         let now = self.timestamp_ms();
         let config = partition.config();
-        if !inner.disk.device.is_open() || inner.append_line.borrow().is_in_use() {
+        if !inner.disk.device.is_open() || inner.append_line.is_in_use() {
             inner
                 .outstanding
                 .count(partition.key.topic, &mut permit, inner.host.turn_uptime());
