@@ -207,6 +207,35 @@ def test_credit_bounds_what_is_pushed_and_partitions_take_turns(server):
         assert reader.grant(MOST) == (OK, MOST)
 
 
+@pytest.mark.parametrize("cores", [1, 8])
+def test_a_new_record_passes_the_backlogs_of_other_partitions(make_broker, cores):
+    server = Server(make_broker, cores=cores)
+    light, partitions = 0, 8
+    topic = server.client.create(partitions=partitions)
+    for _ in range(12):
+        for partition in range(1, partitions):
+            server.produce(topic, partition, "x" * 30_000)
+    with Subscriber(server.broker.port) as reader:
+
+        def push_one_batch():
+            before = reader.record_bytes()
+            reader.grant(1 - reader.grant(0)[1])
+            reader.until(lambda: reader.record_bytes() > before)
+
+        assert reader.subscribe(reader.topic_id(topic), dict.fromkeys(range(partitions), 0), credit=0) == OK
+        for _ in range(2 * partitions):
+            push_one_batch()
+        for n in range(10):
+            server.produce(topic, light, str(n))
+            # The core that waits for credit has its turn already, and one more may be due just then.
+            for _ in range(3):
+                push_one_batch()
+            assert len(reader.values[light]) == n + 1
+        counts = [len(reader.values[partition]) for partition in range(1, partitions)]
+        assert max(counts) - min(counts) <= 1
+    server.client.close()
+
+
 def test_a_push_does_not_wait_behind_a_fetch(server):
     topic = server.client.create(partitions=2)
     server.produce(topic, 0, "backlog")

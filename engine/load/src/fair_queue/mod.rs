@@ -309,6 +309,11 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
         self.order.values().next().copied()
     }
 
+    /// The first item of each flow, in the order in which they are due.
+    pub fn first_items(&self) -> impl Iterator<Item = &T> {
+        self.order.values().map(|flow| &self.flows[flow].items[0].item)
+    }
+
     /// The cost of the first item of `flow`.
     pub fn next_cost_of(&self, flow: F) -> Option<u64> {
         Some(self.flows.get(&flow)?.items.front()?.cost)

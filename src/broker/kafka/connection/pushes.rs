@@ -16,7 +16,8 @@ use std::{
 use bytestring::ByteString;
 use futures_lite::future;
 use millrace_cluster::access::acl::Operation;
-use millrace_engine::sync::{Budget, concurrently};
+use millrace_engine::sync::concurrently;
+use millrace_load::FairLock;
 use millrace_net::kafka::{
     apis::Api,
     envelope::{self, Decoded},
@@ -152,7 +153,7 @@ pub(super) fn handle<'a>(
                         version,
                         correlation_id,
                         max_bytes: subscription.max_bytes,
-                        turn: Budget::new(1),
+                        turn: FairLock::default(),
                     };
                     responses.pushes.credit_bytes.set(subscription.credit_bytes);
                     responses.pushes.running.replace(Some(Box::pin(async move {
@@ -178,8 +179,8 @@ struct Pusher<P: NodePlatform> {
     version: i16,
     correlation_id: i32,
     max_bytes: usize,
-    /// Held by the feed that is reading, so that feeds use the credit one at a time and in turn.
-    turn: Rc<Budget>,
+    /// Held by the feed that is reading, so that feeds use the credit one at a time. Their shards share it by bytes.
+    turn: FairLock<usize>,
 }
 
 impl<P: NodePlatform> Pusher<P> {
@@ -190,13 +191,15 @@ impl<P: NodePlatform> Pusher<P> {
         // The count of grants before the last read of all partitions.
         let mut seen = 0;
         loop {
-            let turn = self.turn.acquire(1).await;
+            let expected_bytes = feed.expected_bytes(&due).min(self.max_bytes as u64);
+            let turn = self.turn.lock(feed.shard(), expected_bytes).await;
             self.wait_until_allowed().await;
             if matches!(due, Due::All) {
                 seen = responses.pushes.grants.get();
             }
             responses.pushes.is_reading.set(true);
-            self.push(&mut feed, due).await;
+            let bytes = self.push(&mut feed, due).await;
+            turn.charge(bytes as i64 - expected_bytes.cast_signed());
             responses.pushes.is_reading.set(false);
             responses.changed.wake_all();
             // Let the sending task write this push before the feed prepares the next one.
@@ -241,8 +244,8 @@ impl<P: NodePlatform> Pusher<P> {
     }
 
     /// Reads the partitions that are due, and queues a response if any has records, new offsets or
-    /// an error.
-    async fn push(&self, feed: &mut Feed, due: Due) {
+    /// an error. Returns the bytes of records.
+    async fn push(&self, feed: &mut Feed, due: Due) -> usize {
         let (service, pushes, quotas) = (&self.service, &self.responses.pushes, &self.peer.quotas);
         service.context.wait_for_lease().await;
         let wanted = (self.max_bytes)
@@ -278,5 +281,6 @@ impl<P: NodePlatform> Pusher<P> {
             self.responses.queue_push(reply);
         }
         self.take_pause();
+        push.record_bytes
     }
 }

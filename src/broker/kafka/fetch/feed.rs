@@ -17,6 +17,7 @@ use millrace_net::kafka::{errors::ResponseError, messages::fetch::FetchableTopic
 use uuid::Uuid;
 
 use super::{
+    read_order::{Candidate, ReadOrder},
     reads::{MOVING_LOOKS, MOVING_PAUSE, Results},
     response,
 };
@@ -25,7 +26,7 @@ use crate::{
     kafka::{errors::Failure, service::Service},
     node::services::NodePlatform,
     remote::reader::Presence,
-    replication::partition_operations::{self, Given, Isolation, Read, Sharing},
+    replication::partition_operations::{self, Given, Isolation, More, Read, Sharing},
     router::Stopping,
     shard::view::{View, check_epoch},
 };
@@ -58,6 +59,8 @@ struct Progress {
     told: Option<(Offset, Offset)>,
     /// The partition has had its last push.
     has_ended: bool,
+    /// While pushes leave records of the partition behind: the bytes of its last read, and at least 1. Otherwise 0.
+    expected_bytes: u64,
 }
 
 /// Subscribed partitions of one shard.
@@ -70,9 +73,7 @@ pub(crate) struct Feed {
     reads: Arc<Vec<Read>>,
     /// One for each of `reads`.
     progress: Vec<Progress>,
-    /// Position after the last partition that returned records. The next read begins there, so that
-    /// no partition starves.
-    next: usize,
+    order: ReadOrder,
     /// The metadata under which all partitions were last found readable.
     checked: Weak<View>,
     /// Reads in a row in which the shard lacked a partition that the metadata assigns to it.
@@ -89,7 +90,7 @@ impl Feed {
             presence,
             progress: vec![Progress::default(); reads.len()],
             reads: Arc::new(reads),
-            next: 0,
+            order: ReadOrder::default(),
             checked: Weak::new(),
             misses: 0,
             is_stalled: false,
@@ -99,6 +100,18 @@ impl Feed {
     /// Whether all partitions have left.
     pub(crate) fn is_empty(&self) -> bool {
         self.reads.is_empty()
+    }
+
+    pub(crate) fn shard(&self) -> usize {
+        self.shard
+    }
+
+    /// An estimate of the next push's size, if it had no limit. New records count only once they are pushed.
+    pub(crate) fn expected_bytes(&self, due: &Due) -> u64 {
+        match due {
+            Due::All => self.progress.iter().map(|progress| progress.expected_bytes).sum(),
+            Due::News(places) => places.iter().map(|place| self.progress[*place].expected_bytes).sum(),
+        }
     }
 
     /// Waits until there is something to read. Dropping the future ends the wait on the other
@@ -145,8 +158,14 @@ impl Feed {
             Due::News(places) => places,
         };
         places.retain(|place| !self.progress[*place].has_ended);
-        let first = places.partition_point(|place| *place < self.next);
-        places.rotate_left(first);
+        // Most pushes have room for all partitions.
+        if places.iter().any(|place| self.progress[*place].expected_bytes > 0) {
+            places = self.order.begin(places.iter().map(|place| Candidate {
+                key: self.reads[*place].key,
+                position: *place,
+                expected_bytes: self.progress[*place].expected_bytes,
+            }));
+        }
         let outcomes = self.ask(service, &places, room).await;
 
         let mut has_missed = false;
@@ -167,6 +186,7 @@ impl Feed {
                 Ok(()) => self.end(place, Failure::from(error).code(), &mut push),
             }
         }
+        self.order.end();
         self.misses = if has_missed { self.misses + 1 } else { 0 };
         self.is_stalled = has_missed || expects_news && push.topics.is_empty();
         self.remove_ended();
@@ -224,6 +244,14 @@ impl Feed {
     /// Adds a partition's read to the push, unless it has nothing new for the client.
     fn take(&mut self, place: usize, given: Given<Served>, push: &mut Push) {
         let progress = &mut self.progress[place];
+        let bytes = given.bytes.len();
+        let is_left_out = bytes == 0 && given.more != More::None;
+        if is_left_out {
+            progress.expected_bytes = progress.expected_bytes.max(1);
+        } else {
+            progress.expected_bytes = if given.more == More::None { 0 } else { bytes as u64 };
+            self.order.note_read(self.reads[place].key, bytes);
+        }
         let offsets = Some((given.high_watermark, given.log_start));
         let is_known = std::mem::replace(&mut progress.told, offsets) == offsets;
         progress.has_ended = given.diverging.is_some() || given.preferred.is_some();
@@ -232,11 +260,10 @@ impl Feed {
             read.offset = next_offset;
             // The client's log was found to be a prefix of this one, and now grows with it.
             read.last_fetched_epoch = LeaderEpoch::NONE;
-            self.next = place + 1;
         } else if is_known && !progress.has_ended {
             return;
         }
-        push.record_bytes += given.bytes.len();
+        push.record_bytes += bytes;
         push.memory_bytes += given.size();
         let key = self.reads[place].key;
         let data = response::of_served(key.partition.cast_signed(), given, &mut push.continuations);

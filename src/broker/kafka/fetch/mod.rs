@@ -4,6 +4,7 @@
 
 mod appetite;
 pub(crate) mod feed;
+mod read_order;
 pub mod reads;
 pub mod response;
 pub(crate) mod table;
