@@ -29,6 +29,8 @@ pub(super) enum Case {
     LeaderDiskStalls,
     /// 1 % of the packets between nodes are lost
     PacketLoss,
+    /// Bulk fills links of 160 Mbit/s, beside at most 50 records/s
+    SaturatedLinks,
 }
 
 /// What happens to the victim.
@@ -54,7 +56,7 @@ impl Case {
     /// The victim and its fault, unless the case treats all nodes alike.
     pub(super) fn victim(self) -> Option<(Role, Fault)> {
         match self {
-            Self::None | Self::PacketLoss => None,
+            Self::None | Self::PacketLoss | Self::SaturatedLinks => None,
             Self::FollowerPaused => Some((Role::Follower, Fault::Pause)),
             Self::FollowerCutOff => Some((Role::Follower, Fault::CutOff)),
             Self::FollowerDiskHangs => Some((Role::Follower, Fault::DiskHang)),
@@ -63,6 +65,15 @@ impl Case {
             Self::LeaderPaused => Some((Role::Leader, Fault::Pause)),
             Self::LeaderDiskHangs => Some((Role::Leader, Fault::DiskHang)),
             Self::LeaderDiskStalls => Some((Role::Leader, Fault::DiskStalls)),
+        }
+    }
+
+    /// The records per second of the measured producer, given the option.
+    pub(super) fn rate(self, wanted: u64) -> u64 {
+        match self {
+            // A faster producer would send bulk itself.
+            Self::SaturatedLinks => wanted.min(50),
+            _ => wanted,
         }
     }
 

@@ -36,12 +36,20 @@ pub(super) fn client_address(node: u8) -> String {
     format!("{}:{CLIENT_PORT}", address(node))
 }
 
+/// Which of the measured Millrace clusters it is.
+#[derive(Clone, Copy)]
+pub(super) enum Variant {
+    Usual,
+    Majority,
+    Baseline,
+}
+
 /// The program that the nodes run.
 pub(super) enum Broker {
     Millrace {
         binary: PathBuf,
         version: String,
-        at_majority: bool,
+        variant: Variant,
     },
     Kafka {
         lib: PathBuf,
@@ -51,17 +59,23 @@ pub(super) enum Broker {
 impl Broker {
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Self::Millrace { at_majority: true, .. } => "Millrace, majority",
-            Self::Millrace { .. } => "Millrace",
+            Self::Millrace { variant, .. } => match variant {
+                Variant::Usual => "Millrace",
+                Variant::Majority => "Millrace, majority",
+                Variant::Baseline => "Millrace, baseline",
+            },
             Self::Kafka { .. } => "Kafka",
         }
     }
 
-    /// The number of its colour in charts: blue, green and orange.
+    /// The number of its colour in charts: blue, green, grey and orange.
     pub(super) fn colour(&self) -> usize {
         match self {
-            Self::Millrace { at_majority: true, .. } => 4,
-            Self::Millrace { .. } => 0,
+            Self::Millrace { variant, .. } => match variant {
+                Variant::Usual => 0,
+                Variant::Majority => 4,
+                Variant::Baseline => 6,
+            },
             Self::Kafka { .. } => 2,
         }
     }
@@ -76,7 +90,14 @@ impl Broker {
 
     /// The settings of its nodes that the options give.
     fn settings<'a>(&self, options: &'a Options) -> impl Iterator<Item = &'a str> {
-        let majority = matches!(self, Self::Millrace { at_majority: true, .. }).then_some("commit.quorum=majority");
+        let majority = matches!(
+            self,
+            Self::Millrace {
+                variant: Variant::Majority,
+                ..
+            }
+        )
+        .then_some("commit.quorum=majority");
         options.settings.iter().map(String::as_str).chain(majority)
     }
 

@@ -7,6 +7,7 @@
 //! Whatever is made on the [`host`] belongs to a value that removes it when dropped. A signal only
 //! makes the next wait fail, so it takes the same path as an error.
 
+mod bulk;
 mod cases;
 mod cluster;
 mod network;
@@ -16,11 +17,18 @@ mod roles;
 mod statistics;
 mod trial;
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use clap::{ValueEnum, value_parser};
 
-use self::{cases::Case, cluster::Broker, results::Results};
+use self::{
+    cases::Case,
+    cluster::{Broker, Variant},
+    results::Results,
+};
 use crate::{
     Outcome,
     machine::host::{self, Interrupt},
@@ -37,6 +45,9 @@ pub(crate) struct Options {
     /// The millrace binary [default: the one beside this program]
     #[arg(long, value_name = "BINARY")]
     millrace: Option<PathBuf>,
+    /// Another millrace binary to compare with, such as the last release.
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
     /// Setting of the Millrace nodes. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
@@ -110,21 +121,33 @@ fn brokers(options: &Options) -> Outcome<Vec<Broker>> {
         return Err(format!("--set takes NAME=VALUE, not {setting:?}").into());
     }
     let binary = target::millrace(options.millrace.as_deref())?;
-    let version = target::version(&binary);
-    if version.is_empty() {
-        let binary = binary.display();
-        return Err(format!("{binary} does not run; build it with `cargo build --release`, or give --millrace").into());
+    let mut brokers = vec![millrace(&binary, Variant::Usual)?];
+    if options.majority {
+        brokers.push(millrace(&binary, Variant::Majority)?);
     }
-    let millrace = |at_majority| Broker::Millrace {
-        binary: binary.clone(),
-        version: version.clone(),
-        at_majority,
-    };
-    let mut brokers = vec![millrace(false)];
-    brokers.extend(options.majority.then(|| millrace(true)));
+    if let Some(baseline) = &options.baseline {
+        brokers.push(millrace(baseline, Variant::Baseline)?);
+    }
     if !options.no_kafka {
         let lib = kafka::fetch(&options.cache, &options.kafka_version)?;
         brokers.push(Broker::Kafka { lib });
     }
     Ok(brokers)
+}
+
+fn millrace(binary: &Path, variant: Variant) -> Outcome<Broker> {
+    let version = target::version(binary);
+    if version.is_empty() {
+        let binary = binary.display();
+        let remedy = match variant {
+            Variant::Baseline => "give --baseline the path of a millrace binary",
+            Variant::Usual | Variant::Majority => "build it with `cargo build --release`, or give --millrace",
+        };
+        return Err(format!("{binary} does not run; {remedy}").into());
+    }
+    Ok(Broker::Millrace {
+        binary: binary.to_owned(),
+        version,
+        variant,
+    })
 }

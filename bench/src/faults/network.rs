@@ -14,6 +14,9 @@ const CLIENT: u8 = 254;
 /// Without the limit on segments, a veth passes up to 64 KB as one packet, whatever its MTU.
 const LINK: &str = "mtu 1500 gso_max_segs 1";
 
+/// A saturated interface: 20 MB/s for two followers, and a queue as long as a switch's.
+const CAPPED: &str = "tbf rate 160mbit burst 64k latency 20ms";
+
 /// The address of a node, from a range that is reserved for benchmarks (RFC 2544).
 pub(super) fn address(node: u8) -> Ipv4Addr {
     Ipv4Addr::new(198, 18, 0, node)
@@ -35,6 +38,10 @@ impl Namespace {
 
     fn ip(&self, arguments: &str) -> Outcome<()> {
         host::run(Command::new("ip").args(["-n", &self.name]).args(arguments.split(' ')))
+    }
+
+    fn tc(&self, arguments: &str) -> Outcome<()> {
+        host::run(Command::new("tc").args(["-n", &self.name]).args(arguments.split(' ')))
     }
 
     fn nft(&self, commands: &str) -> Outcome<()> {
@@ -103,6 +110,14 @@ impl Network {
     fn drop_from_nodes(&self, id: u8, condition: &str) -> Outcome<()> {
         let from_nodes = format!("iifname eth0 ip saddr != {}", address(CLIENT));
         (self.node(id)).nft(&format!("add rule ip faults input {from_nodes} {condition} drop"))
+    }
+
+    /// Caps what each node sends, while `work` runs.
+    pub(super) fn with_caps<T>(&self, work: impl FnOnce() -> Outcome<T>) -> Outcome<T> {
+        (self.nodes.iter()).try_for_each(|node| node.tc(&format!("qdisc add dev eth0 root {CAPPED}")))?;
+        let result = work()?;
+        (self.nodes.iter()).try_for_each(|node| node.tc("qdisc delete dev eth0 root"))?;
+        Ok(result)
     }
 
     pub(super) fn heal(&self) -> Outcome<()> {

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-const HEAD: [&str; 9] = [
+const HEAD: [&str; 10] = [
     "case",
     "broker",
     "victim led the quorum",
@@ -23,6 +23,7 @@ const HEAD: [&str; 9] = [
     "longest pause ms",
     "failed",
     "never acknowledged",
+    "bulk MB/s",
 ];
 const LEGEND: &str = "\
 Percentiles are of the records that were due during the fault. The other figures include the
@@ -53,6 +54,7 @@ impl Row {
             format!("{at_least}{:.0}", summary.longest_pause_ms),
             summary.failed.to_string(),
             summary.never_acknowledged.to_string(),
+            (self.measured.bulk_mb_per_s).map_or("–".into(), |rate| format!("{rate:.1}")),
         ]
     }
 }

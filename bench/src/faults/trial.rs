@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde::Serialize;
 
 use super::{
-    Options,
+    Options, bulk,
     cases::{Case, Fault},
     cluster::{Broker, Cluster},
     network::Network,
@@ -39,6 +39,8 @@ pub(super) struct Victim {
 #[derive(Serialize)]
 pub(super) struct Measured {
     pub victim: Option<Victim>,
+    /// What the bulk producer has got acknowledged, if the case has one.
+    pub bulk_mb_per_s: Option<f64>,
     #[serde(flatten)]
     pub summary: Summary,
     /// See [`statistics::curve`].
@@ -57,6 +59,7 @@ pub(super) fn run(options: &Options, broker: &Broker, case: Case, interrupt: &In
         interrupt,
         network: &network,
         cluster: Cluster::start(options, broker, &network, &logs, interrupt)?,
+        bulk_mb_per_s: None,
     };
     network.client.within(|| trial.measure(case, broker.warm_up(options)))
 }
@@ -66,14 +69,18 @@ struct Trial<'a> {
     interrupt: &'a Interrupt,
     network: &'a Network,
     cluster: Cluster,
+    bulk_mb_per_s: Option<f64>,
 }
 
 impl Trial<'_> {
     fn measure(&mut self, case: Case, warm_up_s: u64) -> Outcome<Measured> {
         roles::create_topic(self.retry(roles::quorum_leader)?)?;
         self.retry(Roles::read)?;
+        if case == Case::SaturatedLinks {
+            bulk::create_topic()?;
+        }
         let producer = Producer::new(case)?;
-        let (victim, fault) = producer.send_during(self.options.rate, || -> Outcome<_> {
+        let (victim, fault) = producer.send_during(case.rate(self.options.rate), || -> Outcome<_> {
             self.retry(|| {
                 Ok(producer
                     .has_acknowledgement()
@@ -96,6 +103,7 @@ impl Trial<'_> {
         let records = producer.finish();
         Ok(Measured {
             victim,
+            bulk_mb_per_s: self.bulk_mb_per_s,
             summary: statistics::summary(&records, &fault).ok_or("no record was due during the fault")?,
             curve: statistics::curve(&records, fault.start),
         })
@@ -106,6 +114,10 @@ impl Trial<'_> {
     fn apply(&mut self, case: Case, roles: Roles) -> Outcome<Option<Victim>> {
         let began = Instant::now();
         let end = began + Duration::from_secs(self.options.seconds);
+        if case == Case::SaturatedLinks {
+            self.bulk_mb_per_s = Some(self.network.with_caps(|| bulk::send_until(end, self.interrupt))?);
+            return Ok(None);
+        }
         let Some((role, fault)) = case.victim() else {
             if case == Case::PacketLoss {
                 self.network.lose_packets()?;
