@@ -57,3 +57,40 @@ impl<C> Backlog<C> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::{
+        format::batch::{Batch, BatchHeader},
+        types::{Offset, PartitionKey},
+    };
+
+    #[test]
+    fn the_topic_that_has_paid_goes_first_although_another_has_become_due() {
+        let topic = Uuid::from_u128;
+        for (paid, released) in [(None, 1), (Some(topic(2)), 2)] {
+            let mut backlog = Backlog::default();
+            for id in [1, 2] {
+                let key = PartitionKey {
+                    topic: topic(id),
+                    partition: 0,
+                };
+                backlog.push(Entry {
+                    batch: Batch {
+                        header: BatchHeader::marker(RecordKind::Batch, key, Offset(0)),
+                        payload: Bytes::new(),
+                    },
+                    must_flush: true,
+                    context: id,
+                    permit: None,
+                });
+            }
+            let mut queue = VecDeque::new();
+            backlog.release(paid, 1, &mut queue);
+            assert_eq!(Vec::from_iter(queue.iter().map(|entry| entry.context)), [released]);
+        }
+    }
+}

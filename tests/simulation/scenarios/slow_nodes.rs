@@ -312,3 +312,18 @@ fn a_broker_gets_the_whole_session_timeout_after_a_large_change() {
         assert_eq!(count_logged(scene, "fencing a broker"), fences);
     }
 }
+
+#[test]
+fn a_broker_gets_the_whole_session_timeout_after_a_short_stall_of_the_quorums_leader() {
+    let scene = &mut with_default_timeouts(1);
+    let coordinating = scene.cluster.quorum_leader();
+    // The stalls begin at different times between two probes of the shard.
+    for offset_ms in [0, 40, 80] {
+        scene.wait(10_000 + offset_ms);
+        scene.pause(coordinating, 130);
+        scene.wait(300);
+        scene.pause((coordinating + 1) % NODES, 1_500);
+        scene.wait(2_000);
+        assert_eq!(count_logged(scene, "fencing a broker"), 0, "at {offset_ms} ms");
+    }
+}
