@@ -4,7 +4,7 @@ use std::{cell::Cell, rc::Rc};
 
 use bytes::Bytes;
 use millrace_engine::{
-    PartitionKey,
+    LeaderEpoch, Offset, PartitionKey,
     host::Host,
     kafka_batch::{self, NewRecord},
 };
@@ -21,7 +21,7 @@ use crate::{
     connection::{self, CLIENT_IP, Connection},
     node::{self, SESSION_MS, key},
     plan::Plan,
-    requests::{self, PRODUCE},
+    requests::{self, FETCH, PRODUCE},
 };
 
 const FLOODED: Uuid = Uuid::from_u128(30);
@@ -77,7 +77,22 @@ fn wide_request(scene: &Scene, node: usize, acks: i16, value_bytes: usize) -> By
     )
 }
 
-/// Producers that each keep five requests in flight, until this is dropped.
+/// A fetch of each flooded partition that a node leads, which does not wait for records.
+fn wide_fetch(node: usize) -> Bytes {
+    let fetch = |partition| {
+        let key = PartitionKey {
+            topic: FLOODED,
+            partition,
+        };
+        requests::fetch(key, LeaderEpoch::NONE, Offset(0), 1 << 10)
+    };
+    let led = (node as u32..FLOODED_PARTITIONS).step_by(NODES);
+    let mut request = fetch(0);
+    request.topics[0].partitions = led.map(|index| fetch(index).topics[0].partitions.remove(0)).collect();
+    connection::encode(FETCH, &request)
+}
+
+/// Clients that each keep five requests in flight, until this is dropped.
 struct Flood {
     responses: Vec<Rc<Cell<usize>>>,
 }
@@ -88,8 +103,14 @@ impl Flood {
     }
 
     fn of_values(scene: &Scene, producers_per_node: usize, value_bytes: usize) -> Self {
+        Self::of_requests(scene, producers_per_node, |node| {
+            wide_request(scene, node, -1, value_bytes)
+        })
+    }
+
+    fn of_requests(scene: &Scene, clients_per_node: usize, request_to: impl Fn(usize) -> Bytes) -> Self {
         let start = |number| {
-            let request = wide_request(scene, number % NODES, -1, value_bytes);
+            let request = request_to(number % NODES);
             let connection = Connection::open(&scene.cluster, number % NODES, CLIENT_IP).expect("it runs");
             let responses = Rc::new(Cell::new(0));
             let wanted = Rc::downgrade(&responses);
@@ -105,7 +126,7 @@ impl Flood {
             responses
         };
         Self {
-            responses: (0..NODES * producers_per_node).map(start).collect(),
+            responses: (0..NODES * clients_per_node).map(start).collect(),
         }
     }
 }
@@ -173,6 +194,21 @@ fn light_clients_are_served_while_heavy_ones_wait() {
         drop(flood);
         light.finish(scene);
     }
+}
+
+#[test]
+fn light_clients_are_served_beside_a_flood_of_fetches() {
+    let scene = &mut slow_cluster(1, 1);
+    let version = scene.cluster.version();
+    let light = Load::start(scene, &[key(0), key(1), key(2)]);
+    let flood = Flood::of_requests(scene, 300, wide_fetch);
+    scene.wait(1_000);
+    let waited_ms = light.longest_wait(scene, 2_000);
+    assert!(waited_ms < 300, "{waited_ms} ms");
+    assert!(flood.responses.iter().all(|count| count.get() > 0), "nobody starves");
+    assert_calm(scene, version);
+    drop(flood);
+    light.finish(scene);
 }
 
 #[test]
