@@ -210,10 +210,10 @@ def test_credit_bounds_what_is_pushed_and_partitions_take_turns(server):
 @pytest.mark.parametrize("cores", [1, 8])
 def test_a_new_record_passes_the_backlogs_of_other_partitions(make_broker, cores):
     server = Server(make_broker, cores=cores)
-    light, partitions = 0, 8
+    light, partitions = 7, 8
     topic = server.client.create(partitions=partitions)
     for _ in range(12):
-        for partition in range(1, partitions):
+        for partition in range(light):
             server.produce(topic, partition, "x" * 30_000)
     with Subscriber(server.broker.port) as reader:
 
@@ -223,15 +223,17 @@ def test_a_new_record_passes_the_backlogs_of_other_partitions(make_broker, cores
             reader.until(lambda: reader.record_bytes() > before)
 
         assert reader.subscribe(reader.topic_id(topic), dict.fromkeys(range(partitions), 0), credit=0) == OK
-        for _ in range(2 * partitions):
+        # Each core learns of its backlogs with its first push, which is not charged to a partition.
+        for _ in range(min(cores, light)):
             push_one_batch()
+        reader.values.clear()
         for n in range(10):
             server.produce(topic, light, str(n))
             # The core that waits for credit has its turn already, and one more may be due just then.
             for _ in range(3):
                 push_one_batch()
             assert len(reader.values[light]) == n + 1
-        counts = [len(reader.values[partition]) for partition in range(1, partitions)]
+        counts = [len(reader.values[partition]) for partition in range(light)]
         assert max(counts) - min(counts) <= 1
     server.client.close()
 

@@ -49,6 +49,16 @@ pub(crate) struct Push {
     pub record_bytes: usize,
     /// Bytes of records and of aborted transactions.
     pub memory_bytes: usize,
+    /// The offsets that the records span.
+    offsets: u64,
+}
+
+impl Push {
+    /// Estimates the bytes of another partition's `offsets` from the records of this push.
+    fn estimate_bytes(&self, offsets: u64) -> u64 {
+        let per_offset = (self.record_bytes as u64).checked_div(self.offsets);
+        offsets.saturating_mul(per_offset.unwrap_or(1))
+    }
 }
 
 /// What a feed knows of a partition besides its next read.
@@ -59,7 +69,7 @@ struct Progress {
     told: Option<(Offset, Offset)>,
     /// The partition has had its last push.
     has_ended: bool,
-    /// While pushes leave records of the partition behind: the bytes of its last read, and at least 1. Otherwise 0.
+    /// While pushes leave records of the partition behind: an estimate of its next read, at least 1. Otherwise 0.
     expected_bytes: u64,
 }
 
@@ -172,6 +182,7 @@ impl Feed {
         for (place, outcome) in places.into_iter().zip(outcomes) {
             let error = match outcome {
                 Ok(given) => {
+                    self.note_turn(place, &given, room, &push);
                     self.take(place, given, &mut push);
                     continue;
                 }
@@ -241,29 +252,37 @@ impl Feed {
         }
     }
 
+    /// Charges a partition for its read, unless `push` had no room for it, and estimates its next read.
+    fn note_turn(&mut self, place: usize, given: &Given<Served>, room: usize, push: &Push) {
+        let read = &self.reads[place];
+        let expected_bytes = &mut self.progress[place].expected_bytes;
+        let bytes = given.bytes.len();
+        if given.more == More::None || bytes > 0 {
+            self.order.note_read(read.key, bytes);
+            *expected_bytes = if given.more == More::None { 0 } else { bytes as u64 };
+        } else if *expected_bytes == 0 {
+            let lacked_bytes = push.estimate_bytes(given.high_watermark.0.abs_diff(read.offset.0));
+            let read_max = room.min(read.max_bytes).max(push.record_bytes);
+            *expected_bytes = lacked_bytes.min(read_max as u64).max(1);
+        }
+    }
+
     /// Adds a partition's read to the push, unless it has nothing new for the client.
     fn take(&mut self, place: usize, given: Given<Served>, push: &mut Push) {
         let progress = &mut self.progress[place];
-        let bytes = given.bytes.len();
-        let is_left_out = bytes == 0 && given.more != More::None;
-        if is_left_out {
-            progress.expected_bytes = progress.expected_bytes.max(1);
-        } else {
-            progress.expected_bytes = if given.more == More::None { 0 } else { bytes as u64 };
-            self.order.note_read(self.reads[place].key, bytes);
-        }
         let offsets = Some((given.high_watermark, given.log_start));
         let is_known = std::mem::replace(&mut progress.told, offsets) == offsets;
         progress.has_ended = given.diverging.is_some() || given.preferred.is_some();
         if let Some(next_offset) = given.bytes.next_offset() {
             let read = &mut Arc::make_mut(&mut self.reads)[place];
+            push.offsets += next_offset.0.abs_diff(read.offset.0);
             read.offset = next_offset;
             // The client's log was found to be a prefix of this one, and now grows with it.
             read.last_fetched_epoch = LeaderEpoch::NONE;
         } else if is_known && !progress.has_ended {
             return;
         }
-        push.record_bytes += bytes;
+        push.record_bytes += given.bytes.len();
         push.memory_bytes += given.size();
         let key = self.reads[place].key;
         let data = response::of_served(key.partition.cast_signed(), given, &mut push.continuations);
