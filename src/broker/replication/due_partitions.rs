@@ -1,13 +1,24 @@
 //! The partitions of a link of which something may have to be sent. Topics share the link by bytes.
 //!
+//! While one write takes all that is due, the order does not matter. The partitions then skip the fair queue, which would
+//! cost a flood of small batches a tenth of its CPU time.
+//!
 //! Invariant: a partition waits at most once.
+
+use std::collections::VecDeque;
 
 use millrace_engine::{PartitionKey, PartitionSet};
 use millrace_load::{FairQueue, is_light};
 use uuid::Uuid;
 
+/// About the bytes of a request without batches.
+const REQUEST_BYTES: u64 = 64;
+
 #[derive(Default)]
 pub(super) struct DuePartitions {
+    /// The partitions that are not in `queue` yet, in the order in which they came.
+    arrived: VecDeque<DuePartition>,
+    arrived_bytes: u64,
     queue: FairQueue<Uuid, PartitionKey>,
     keys: PartitionSet,
 }
@@ -23,25 +34,46 @@ impl DuePartitions {
     pub(super) fn push(&mut self, key: PartitionKey, expected_bytes: usize) -> bool {
         let is_new = self.keys.insert(key);
         if is_new {
-            self.queue.push(key.topic, expected_bytes as u64, key);
+            let expected_bytes = expected_bytes as u64;
+            self.arrived.push_back(DuePartition { key, expected_bytes });
+            self.arrived_bytes += REQUEST_BYTES + expected_bytes;
         }
         is_new
     }
 
-    pub(super) fn pop(&mut self) -> Option<DuePartition> {
-        assert_eq!(self.queue.len(), self.keys.len());
+    /// The next partition. One write takes `write_bytes`.
+    pub(super) fn pop(&mut self, write_bytes: usize) -> Option<DuePartition> {
+        assert_eq!(self.arrived.len() + self.queue.len(), self.keys.len());
+        let next = if self.queue.is_empty() && self.arrived_bytes <= write_bytes as u64 {
+            self.pop_oldest()
+        } else {
+            self.pop_fairly()
+        }?;
+        self.keys.remove(&next.key);
+        Some(next)
+    }
+
+    fn pop_oldest(&mut self) -> Option<DuePartition> {
+        let next = self.arrived.pop_front()?;
+        self.arrived_bytes -= REQUEST_BYTES + next.expected_bytes;
+        Some(next)
+    }
+
+    fn pop_fairly(&mut self) -> Option<DuePartition> {
+        while let Some(due) = self.pop_oldest() {
+            self.queue.push(due.key.topic, due.expected_bytes, due.key);
+        }
         let next = self.queue.pop()?;
-        self.keys.remove(&next.item);
         Some(DuePartition {
             key: next.item,
             expected_bytes: next.cost,
         })
     }
 
-    /// Charges a topic for the bytes that its partition has sent. Small ones are not worth the time.
+    /// Charges a topic for the bytes that its partition has sent while others wait. Small ones are not worth the time.
     pub(super) fn note_sent(&mut self, partition: &DuePartition, bytes: usize) {
         let bytes = bytes as u64;
-        if !is_light(bytes.max(partition.expected_bytes)) {
+        if !self.queue.is_empty() && !is_light(bytes.max(partition.expected_bytes)) {
             let correction = bytes.cast_signed() - partition.expected_bytes.cast_signed();
             self.queue.charge(partition.key.topic, correction);
         }
@@ -58,13 +90,15 @@ impl DuePartitions {
 
     /// Takes all partitions out, in the order of their turns.
     pub(super) fn drain(&mut self) -> Vec<PartitionKey> {
-        std::iter::from_fn(|| self.pop()).map(|due| due.key).collect()
+        std::iter::from_fn(|| self.pop(usize::MAX)).map(|due| due.key).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const WRITE_BYTES: usize = 1 << 20;
 
     fn key(topic: u128, partition: u32) -> PartitionKey {
         let topic = Uuid::from_u128(topic);
@@ -77,13 +111,25 @@ mod tests {
         (0..100).for_each(|partition| assert!(due.push(key(1, partition), 100_000)));
         assert!(!due.push(key(1, 7), 0));
         for turn in 0..300 {
-            let bulk = due.pop().expect("bulk waits");
+            let bulk = due.pop(WRITE_BYTES).expect("bulk waits");
             assert_eq!(bulk.key, key(1, turn % 100));
             due.note_sent(&bulk, 500_000);
             due.push(bulk.key, 500_000);
             due.push(key(2, 0), 200);
-            let next = due.pop().expect("two topics wait");
+            let next = due.pop(WRITE_BYTES).expect("two topics wait");
             assert_eq!(next.key, key(2, 0), "at turn {turn}");
+        }
+    }
+
+    #[test]
+    fn partitions_keep_their_order_only_while_one_write_takes_them_all() {
+        for (write_bytes, topics) in [(WRITE_BYTES, [1, 2]), (100_000, [2, 1])] {
+            let mut due = DuePartitions::default();
+            due.push(key(1, 0), 100_000);
+            due.push(key(2, 0), 200);
+            let order = std::iter::from_fn(|| due.pop(write_bytes)).map(|next| next.key);
+            assert_eq!(Vec::from_iter(order), topics.map(|topic| key(topic, 0)));
+            assert_eq!(due.arrived_bytes, 0);
         }
     }
 }

@@ -459,8 +459,11 @@ impl<P: Platform> Link<P> {
     async fn gather(self: &Rc<Self>, replication: &Rc<Replication<P>>, shipments: &mut Vec<Shipment>) -> usize {
         let mut bytes = 0;
         let mut looked_at = 0;
-        while bytes < SEND_BYTES.min(self.buffer_bytes.get()) && looked_at < AT_ONCE {
-            let Some(due) = self.due.borrow_mut().pop() else { break };
+        let write_bytes = SEND_BYTES.min(self.buffer_bytes.get());
+        while bytes < write_bytes && looked_at < AT_ONCE {
+            let Some(due) = self.due.borrow_mut().pop(write_bytes) else {
+                break;
+            };
             looked_at += 1;
             let shipment = self.next_shipment(replication, due.key).await;
             let sent_bytes = shipment.as_ref().map_or(0, Shipment::bytes);
