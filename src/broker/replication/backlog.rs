@@ -149,6 +149,8 @@ struct CountedBytes {
     follower: NodeId,
     /// The [`PartitionBacklog::appended`] up to which no record waits for the follower.
     position: u64,
+    /// The offset that `position` was found for. Most counts follow an append, which changes neither.
+    offset: Offset,
     /// Since when the follower has lacked bytes of the partition, and has stored none.
     waits_since_ms: Option<i64>,
     bytes: u64,
@@ -221,13 +223,17 @@ impl PartitionBacklog {
             has_shrunk = true;
         }
         for (follower, offset) in awaited {
-            let position = self.position_of(offset);
             let known = self.counted.iter().position(|counted| counted.follower == follower);
+            let position = match known.map(|index| &self.counted[index]) {
+                Some(counted) if counted.offset == offset => counted.position,
+                _ => self.position_of(offset),
+            };
             let counted = match known {
                 Some(index) => &mut self.counted[index],
                 None => self.counted.push_mut(CountedBytes {
                     follower,
                     position,
+                    offset,
                     waits_since_ms: None,
                     bytes: 0,
                 }),
@@ -235,6 +241,7 @@ impl PartitionBacklog {
             // A probe makes the leader forget what the follower has.
             let stored = position.saturating_sub(counted.position);
             counted.position += stored;
+            counted.offset = offset;
             let lacked = self.appended + self.reserved - counted.position;
             let since_ms = counted.waits_since_ms.filter(|_| stored == 0).unwrap_or(now_ms);
             counted.waits_since_ms = (lacked > 0).then_some(since_ms);
