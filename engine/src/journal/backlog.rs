@@ -47,12 +47,14 @@ impl<C> Backlog<C> {
     pub(super) fn release(&mut self, mut paid: Option<Uuid>, bytes_max: u64, queue: &mut VecDeque<Entry<C>>) {
         let mut bytes = 0;
         while let Some(topic) = paid.take().or_else(|| self.next_topic()) {
-            while let Some(length) = self.entries.next_cost_of(topic) {
-                if bytes > 0 && bytes + length > bytes_max {
-                    return;
-                }
+            let fits = |length| {
+                let fits = bytes == 0 || bytes + length <= bytes_max;
                 bytes += length;
-                queue.extend(self.entries.pop_of(topic).map(|served| served.item));
+                fits
+            };
+            self.entries.pop_while(topic, fits, |entry| queue.push_back(entry));
+            if self.entries.has(topic) {
+                return;
             }
         }
     }

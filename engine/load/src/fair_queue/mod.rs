@@ -92,6 +92,13 @@ impl<T> FlowState<T> {
         })
     }
 
+    fn take_first(&mut self) -> Waiting<T> {
+        let first = self.items.pop_front().expect("the flow waits");
+        assert!(self.served < first.number, "item {} was passed", first.number);
+        self.served = first.number;
+        first
+    }
+
     fn index_of(&self, number: u64) -> Option<usize> {
         self.items.binary_search_by_key(&number, |item| item.number).ok()
     }
@@ -152,14 +159,17 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
         let number = self.numbers;
         self.len += 1;
         self.cost += cost;
-        let virtual_time = self.virtual_time;
-        self.change(flow, |state| {
-            if state.items.is_empty() {
+        let waiting = Waiting { number, cost, item };
+        if let Some(state) = self.flows.get_mut(&flow).filter(|state| !state.items.is_empty()) {
+            state.items.push_back(waiting);
+        } else {
+            let virtual_time = self.virtual_time;
+            self.change(flow, |state| {
                 // The flow may have been waiting for the end of its last item, while others took its turn.
                 state.start = state.start.max(virtual_time.saturating_sub(span(cost, state.shares)));
-            }
-            state.items.push_back(Waiting { number, cost, item });
-        });
+                state.items.push_back(waiting);
+            });
+        }
         self.end_step();
         QueueKey { flow, number }
     }
@@ -182,17 +192,34 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
         served
     }
 
+    /// Serves the first items of `flow` in one step, for as long as `is_wanted` accepts their costs.
+    pub fn pop_while(&mut self, flow: F, mut is_wanted: impl FnMut(u64) -> bool, mut take: impl FnMut(T)) {
+        let shares = self.shares.max(1);
+        let mut count = 0;
+        let mut cost = 0;
+        self.change(flow, |state| {
+            while state.items.front().is_some_and(|first| is_wanted(first.cost)) {
+                let first = state.take_first();
+                count += 1;
+                cost += first.cost;
+                take(first.item);
+            }
+            state.start += span(cost, state.shares);
+        });
+        self.len -= count;
+        self.cost -= cost;
+        self.advance(span(cost, shares), flow);
+        self.end_step();
+    }
+
     fn serve(&mut self, flow: F) -> Option<ServedItem<F, T>> {
         let cost = self.flows.get(&flow)?.items.front()?.cost;
         let step = span(cost, self.shares);
         self.len -= 1;
         self.cost -= cost;
         let first = self.change(flow, |state| {
-            let first = state.items.pop_front().expect("the flow waits");
-            assert!(state.served < first.number, "item {} was passed", first.number);
-            state.served = first.number;
             state.start += span(cost, state.shares);
-            first
+            state.take_first()
         });
         self.advance(step, flow);
         Some(ServedItem {

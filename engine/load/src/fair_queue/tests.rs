@@ -153,7 +153,7 @@ proptest! {
 
     #[test]
     fn every_item_leaves_once_and_in_the_order_of_its_flow(
-        steps in prop::collection::vec((0..6, 0..100_u8, 0..5_000_u64), 0..500),
+        steps in prop::collection::vec((0..7, 0..100_u8, 0..5_000_u64), 0..500),
     ) {
         let mut queue = FairQueue::with_shares(|flow| u64::from(flow % 3 + 1));
         let mut waiting: Vec<(QueueKey<u8>, u64)> = Vec::new();
@@ -168,6 +168,15 @@ proptest! {
                 }
                 3 => {
                     queue.charge(flow, cost as i64 - 2_500);
+                    None
+                }
+                4 => {
+                    let is_taken = |(key, item_cost): &mut (QueueKey<u8>, u64)| key.flow() == flow && *item_cost < cost;
+                    let end = waiting.iter().position(|(key, item_cost)| key.flow() == flow && *item_cost >= cost);
+                    let expected = waiting.extract_if(..end.unwrap_or(waiting.len()), is_taken).count();
+                    let mut taken = 0;
+                    queue.pop_while(flow, |item_cost| item_cost < cost, |()| taken += 1);
+                    prop_assert_eq!(taken, expected);
                     None
                 }
                 _ => {
