@@ -6,7 +6,8 @@
 //! This is weighted fair queuing (Demers, Keshav and Shenker). Imagine that the resource served all waiting flows at
 //! once, each at the rate of its shares. The *virtual time* is the work that one share would have had by now. An item is
 //! *due* at the virtual time at which it would be complete, and the item that is due first goes next. So cheap work
-//! passes expensive work, and an idle flow saves up for one item at most.
+//! passes expensive work. An idle flow saves up for one item at most, which lets a flow with one item at a time keep its
+//! share. Where many idle flows return at once, the queue has [no savings](FairQueue::without_savings).
 //!
 //! Round robin was rejected, because a light flow would wait for one large item of every other flow. Self-clocked
 //! queuing, which takes the last item's due time for the virtual time, has the same fault: after the first of a hundred
@@ -18,7 +19,8 @@
 //! # Invariants
 //!
 //! - The items of one flow are served in the order in which they came.
-//! - No item is due before the virtual time, so a new flow waits for at most its own cost of each other share.
+//! - No item is due before the virtual time, so a new flow waits for at most its own cost of each other share, and for
+//!   the items that idle flows have saved up for.
 //! - The totals of items, costs and shares are zero exactly while nothing waits.
 
 #[cfg(test)]
@@ -113,6 +115,7 @@ fn span(cost: u64, shares: u64) -> u128 {
 #[derive(Debug)]
 pub struct FairQueue<F, T> {
     shares_of: fn(F) -> u64,
+    allows_savings: bool,
     virtual_time: u128,
     /// The flows that wait, and idle ones that may have had more than their shares.
     flows: BTreeMap<F, FlowState<T>>,
@@ -140,6 +143,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
     pub fn with_shares(shares_of: fn(F) -> u64) -> Self {
         Self {
             shares_of,
+            allows_savings: true,
             virtual_time: 0,
             flows: BTreeMap::new(),
             flows_max: IDLE_FLOWS,
@@ -150,6 +154,13 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
             cost: 0,
             shares: 0,
         }
+    }
+
+    /// Lets idle flows save nothing, so that a cheap item passes even a burst of flows that have been idle.
+    #[must_use]
+    pub fn without_savings(mut self) -> Self {
+        self.allows_savings = false;
+        self
     }
 
     /// Adds an item behind the others of its flow. Its cost counts as at least 1, or it could pass others for ever.
@@ -164,9 +175,9 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
             state.items.push_back(waiting);
         } else {
             let virtual_time = self.virtual_time;
+            let saved = if self.allows_savings { cost } else { 0 };
             self.change(flow, |state| {
-                // The flow may have been waiting for the end of its last item, while others took its turn.
-                state.start = state.start.max(virtual_time.saturating_sub(span(cost, state.shares)));
+                state.start = state.start.max(virtual_time.saturating_sub(span(saved, state.shares)));
                 state.items.push_back(waiting);
             });
         }

@@ -126,6 +126,19 @@ fn a_flow_that_was_idle_has_saved_up_for_one_item_at_most() {
 }
 
 #[test]
+fn without_savings_a_small_item_passes_a_burst_of_flows_that_were_idle() {
+    for (mut queue, passed) in [(FairQueue::default(), 20), (FairQueue::default().without_savings(), 0)] {
+        (0..20).for_each(|flow| _ = queue.push(flow, 100, ()));
+        queue.push(20, 10_000, ());
+        while queue.pop().is_some() {}
+        (0..20).for_each(|flow| _ = queue.push(flow, 100, ()));
+        queue.push(21, 1, ());
+        let served = std::iter::from_fn(|| queue.pop());
+        assert_eq!(served.take_while(|item| item.key.flow() != 21).count(), passed);
+    }
+}
+
+#[test]
 fn flows_that_have_gone_are_forgotten() {
     let mut resource = Resource::new(&[source(1, 1_000, 1); 10]);
     for newcomer in 1_000..20_000 {

@@ -112,6 +112,20 @@ mod tests {
     }
 
     #[test]
+    fn a_cheap_request_passes_a_burst_of_connections_that_were_idle() {
+        let mut rounds = Rounds::default();
+        let mut serve = |connections: &[u64], cost_of: fn(u64) -> u64| {
+            for connection in connections {
+                rounds.waiting.enqueue(*connection, *connection, cost_of(*connection));
+            }
+            Vec::from_iter(std::iter::from_fn(|| rounds.waiting.pop()).map(|next| next.request))
+        };
+        serve(&[1, 2, 3], |_| 100);
+        serve(&[4], |_| 1_000);
+        assert_eq!(serve(&[1, 2, 3, 0], |connection| 1 + 100 * connection), [0, 1, 2, 3]);
+    }
+
+    #[test]
     fn a_wide_request_waits_for_a_few_backlogs_of_light_ones() {
         let costs = [vec![1; 1_000], vec![5_000]].concat();
         let rounds = &mut backlog(&costs);

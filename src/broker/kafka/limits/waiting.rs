@@ -30,7 +30,8 @@ pub(crate) struct WaitingRequests<T> {
 impl<T> Default for WaitingRequests<T> {
     fn default() -> Self {
         Self {
-            queue: FairQueue::default(),
+            // One flush completes the appends of many connections, whose next requests then come together.
+            queue: FairQueue::default().without_savings(),
             arrivals: 0,
         }
     }
