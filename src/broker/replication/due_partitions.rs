@@ -1,7 +1,7 @@
 //! The partitions of a link of which something may have to be sent. Topics share the link by bytes.
 //!
 //! While one write takes all that is due, the order does not matter. The partitions then skip the fair queue, which would
-//! cost a flood of small batches a tenth of its CPU time.
+//! cost a flood of small batches several percent of its CPU time.
 //!
 //! Invariant: a partition waits at most once.
 
@@ -14,7 +14,6 @@ use uuid::Uuid;
 /// About the bytes of a request without batches.
 const REQUEST_BYTES: u64 = 64;
 
-#[derive(Default)]
 pub(super) struct DuePartitions {
     /// The partitions that are not in `queue` yet, in the order in which they came.
     arrived: VecDeque<DuePartition>,
@@ -27,6 +26,18 @@ pub(super) struct DuePartitions {
 pub(super) struct DuePartition {
     pub(super) key: PartitionKey,
     expected_bytes: u64,
+}
+
+impl Default for DuePartitions {
+    fn default() -> Self {
+        Self {
+            arrived: VecDeque::new(),
+            arrived_bytes: 0,
+            // Topics that have waited for the follower's window become due together.
+            queue: FairQueue::default().without_savings(),
+            keys: PartitionSet::default(),
+        }
+    }
 }
 
 impl DuePartitions {
@@ -119,6 +130,20 @@ mod tests {
             let next = due.pop(WRITE_BYTES).expect("two topics wait");
             assert_eq!(next.key, key(2, 0), "at turn {turn}");
         }
+    }
+
+    #[test]
+    fn a_light_topic_passes_bulk_topics_that_were_idle() {
+        let mut due = DuePartitions::default();
+        let mut first_of = |topics: &[(u128, usize)]| {
+            topics
+                .iter()
+                .for_each(|(topic, bytes)| _ = due.push(key(*topic, 0), *bytes));
+            Vec::from_iter(std::iter::from_fn(|| due.pop(0)))[0].key
+        };
+        first_of(&[(1, 100_000), (2, 100_000)]);
+        first_of(&[(3, 500_000)]);
+        assert_eq!(first_of(&[(1, 100_000), (2, 100_000), (4, 200)]), key(4, 0));
     }
 
     #[test]
