@@ -17,9 +17,9 @@ use std::{
 use bytes::BytesMut;
 
 use crate::{
-    buffer::AlignedBuffer,
     driver::{Descriptor, FileCall},
     executor,
+    memory::AlignedBuffer,
 };
 
 /// Most attempts at an operation that keeps being interrupted.
@@ -103,7 +103,6 @@ impl File {
             };
             buffer = back;
             if from + written == buffer.len() || written < BLOCK {
-                buffer.recycle();
                 return Ok(from + written);
             }
             // A short write reports no cause. The next write succeeds, or returns the error.

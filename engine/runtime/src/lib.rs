@@ -7,12 +7,13 @@
 //! Where io_uring is refused, the same loop runs on epoll and threads ([`IoDriver`]).
 
 mod blocking;
-mod buffer;
 mod choice;
 mod cores;
 mod driver;
 mod executor;
 pub mod fs;
+#[doc(hidden)]
+pub mod memory;
 pub mod net;
 mod on_glommio;
 mod remote;
@@ -20,12 +21,12 @@ mod timers;
 mod watch;
 pub mod writers;
 
-pub use buffer::AlignedBuffer;
 pub use choice::{IoDriver, Reactor, Refusal};
 pub use cores::set_of;
 pub use executor::{
     Builder, Task, block_on, busy, spawn, spawn_background, spawn_blocking, spawn_disk_call, spawn_urgent, turn_time,
     yield_now,
 };
+pub use memory::AlignedBuffer;
 pub use timers::{Sleep, sleep};
 pub use watch::Watch;

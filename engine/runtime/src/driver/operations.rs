@@ -12,7 +12,7 @@ use std::{
 use bytes::BytesMut;
 use slab::Slab;
 
-use crate::buffer::AlignedBuffer;
+use crate::memory::AlignedBuffer;
 
 /// An open file, as its operations need it.
 pub(crate) struct Descriptor {

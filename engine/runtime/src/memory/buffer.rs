@@ -1,0 +1,97 @@
+//! Buffers from the pool of the calling thread, or else from the heap.
+
+use std::ops::{Deref, DerefMut};
+
+use bytes::Bytes;
+
+use super::{
+    BLOCK_BYTES,
+    pool::{self, CHUNK_BYTES, Loan},
+};
+
+/// The longest payload that shares a chunk with others. The unused end of a chunk is shorter than this.
+pub const PACKED_BYTES_MAX: usize = CHUNK_BYTES / 16;
+
+enum Memory {
+    Pool(Loan),
+    Heap { bytes: Vec<u8>, start: usize },
+}
+
+/// Memory that is aligned for direct I/O. A new buffer holds zeros or what an earlier one of this thread held, which
+/// may be another client's records. So its user must overwrite all that it passes on.
+pub struct AlignedBuffer {
+    memory: Memory,
+    len: usize,
+}
+
+impl AlignedBuffer {
+    /// Makes a buffer of `len` bytes.
+    ///
+    /// # Panics
+    /// `len` is 0 or larger than an allocation may be.
+    #[must_use]
+    pub fn new(len: usize) -> Self {
+        assert!(len > 0, "a buffer has bytes");
+        let on_heap = || {
+            let bytes = vec![0; len.saturating_add(BLOCK_BYTES)];
+            let start = bytes.as_ptr().align_offset(BLOCK_BYTES);
+            Memory::Heap { bytes, start }
+        };
+        let memory = Loan::take(len, len).map_or_else(on_heap, Memory::Pool);
+        Self { memory, len }
+    }
+
+    /// Makes a buffer of `len` bytes that begins with `start`.
+    ///
+    /// # Panics
+    /// As [`new`](Self::new), or `start` is longer than `len`.
+    #[must_use]
+    pub fn starting_with(start: &[u8], len: usize) -> Self {
+        let mut buffer = Self::new(len);
+        buffer[..start.len()].copy_from_slice(start);
+        buffer
+    }
+
+    /// Shares the bytes without a copy. The whole buffer stays in use until the last slice of it is dropped.
+    #[must_use]
+    pub fn freeze(self) -> Bytes {
+        Bytes::from_owner(self)
+    }
+}
+
+impl Deref for AlignedBuffer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match &self.memory {
+            Memory::Pool(loan) => &loan[..self.len],
+            Memory::Heap { bytes, start } => &bytes[*start..][..self.len],
+        }
+    }
+}
+
+impl DerefMut for AlignedBuffer {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        match &mut self.memory {
+            Memory::Pool(loan) => &mut loan[..self.len],
+            Memory::Heap { bytes, start } => &mut bytes[*start..][..self.len],
+        }
+    }
+}
+
+impl AsRef<[u8]> for AlignedBuffer {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
+/// Copies a batch into this thread's pool. One of up to [`PACKED_BYTES_MAX`] keeps a chunk of 256 KiB in use, so it must
+/// not outlive the batches before and after it for long.
+#[must_use]
+pub fn copy_to_pool(payload: &[u8]) -> Bytes {
+    match payload.len() {
+        0 => Bytes::new(),
+        1..=PACKED_BYTES_MAX => pool::pack(payload).unwrap_or_else(|| Bytes::copy_from_slice(payload)),
+        len => AlignedBuffer::starting_with(payload, len).freeze(),
+    }
+}
