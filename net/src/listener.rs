@@ -14,9 +14,12 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use millrace_runtime::net::{TcpListener, TcpStream};
+use millrace_runtime::{
+    AlignedBuffer,
+    net::{TcpListener, TcpStream},
+};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::{
@@ -116,7 +119,7 @@ const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 /// Small reads after which a grown buffer is given back.
 const SMALL_READS: u32 = 64;
-/// Frames longer than this get memory of their own.
+/// Frames longer than this get memory of their own, from the shard's pool.
 const LARGE_FRAME: usize = 8 << 10;
 /// Memory for a frame of which less has come; from there on it doubles.
 const TRUSTED: usize = LARGE_FRAME;
@@ -200,7 +203,12 @@ impl<R: futures_lite::AsyncRead + Unpin> FrameReader<R> {
         room(length, length).await;
         let begin = self.filled.start;
         self.filled.start += length;
-        Ok(Bytes::copy_from_slice(&self.buffer[begin..begin + length]))
+        let frame = &self.buffer[begin..begin + length];
+        Ok(if is_trusted && length > LARGE_FRAME {
+            AlignedBuffer::starting_with(frame, length).freeze()
+        } else {
+            Bytes::copy_from_slice(frame)
+        })
     }
 
     async fn large_frame(
@@ -209,12 +217,13 @@ impl<R: futures_lite::AsyncRead + Unpin> FrameReader<R> {
         mut room: impl AsyncFnMut(usize, usize) -> usize,
     ) -> io::Result<Bytes> {
         let mut have = self.filled.len();
-        let mut frame = BytesMut::zeroed(self.wait_for_room(&mut room, have, length).await);
-        frame[..have].copy_from_slice(&self.buffer[self.filled.clone()]);
+        let allowed = self.wait_for_room(&mut room, have, length).await;
+        let mut frame = AlignedBuffer::starting_with(&self.buffer[self.filled.clone()], allowed);
         self.filled = 0..0;
         while have < length {
             if have == frame.len() {
-                frame.resize(self.wait_for_room(&mut room, have, length).await, 0);
+                let allowed = self.wait_for_room(&mut room, have, length).await;
+                frame = AlignedBuffer::starting_with(&frame, allowed);
             }
             match self.stream.read(&mut frame[have..]).await? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),

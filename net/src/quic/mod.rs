@@ -6,6 +6,7 @@
 
 pub mod endpoint;
 mod mtu;
+mod reassembly;
 mod runtime;
 mod send_buffer;
 mod silence;

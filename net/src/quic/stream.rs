@@ -1,18 +1,11 @@
 //! Frames on a QUIC stream: four bytes of length, little-endian, then so many bytes.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::endpoint::LinkError;
+use super::{endpoint::LinkError, reassembly::Reassembly};
 
 /// Bytes asked of a stream at once.
 const READ_BYTES: usize = 256 << 10;
-
-/// Memory taken for the stated length of a frame before any of its bytes have come; then as much
-/// again as has come.
-const TRUSTED: usize = 1 << 20;
-
-/// Bytes that a frame lacks from which on it is worth to look at its length first.
-const LARGE: usize = 16 << 10;
 
 /// Shorter parts are copied into one chunk. For each chunk that it sends, quinn walks through all that are not
 /// acknowledged, so a backlog of small ones takes quadratic time.
@@ -85,7 +78,7 @@ fn chunks_of(frames: impl IntoIterator<Item = Vec<Bytes>>) -> Vec<Bytes> {
 /// Receives frames in order.
 pub struct FrameReceiver {
     stream: quinn::RecvStream,
-    buffer: BytesMut,
+    frames: Reassembly,
     frame_max: usize,
 }
 
@@ -93,7 +86,7 @@ impl FrameReceiver {
     pub(super) fn new(stream: quinn::RecvStream, frame_max: usize) -> Self {
         Self {
             stream,
-            buffer: BytesMut::new(),
+            frames: Reassembly::default(),
             frame_max,
         }
     }
@@ -113,29 +106,12 @@ impl FrameReceiver {
             if let Some(frame) = self.take()? {
                 return Ok(Some(frame));
             }
-            let wanted = self.make_room();
-            match self.stream.read_chunk(wanted, true).await? {
-                Some(chunk) => self.buffer.extend_from_slice(&chunk.bytes),
-                None if self.buffer.is_empty() => return Ok(None),
+            match self.stream.read_chunk(READ_BYTES, true).await? {
+                Some(chunk) => self.frames.push(chunk.bytes),
+                None if self.frames.is_empty() => return Ok(None),
                 None => return Err(LinkError::Garbage("a frame that ends before its length".into())),
             }
         }
-    }
-
-    /// Takes memory for a large frame once, or, if it is larger than [`TRUSTED`], as its parts
-    /// come. How many bytes to ask for: all that is there, or what such a frame lacks, so that the
-    /// next one's begin does not make the buffer grow after all.
-    fn make_room(&mut self) -> usize {
-        let Some(length) = self.buffer.first_chunk::<4>() else {
-            return READ_BYTES;
-        };
-        let lacks = (4 + u32::from_le_bytes(*length) as usize).saturating_sub(self.buffer.len());
-        if lacks < LARGE {
-            return READ_BYTES;
-        }
-        let wanted = lacks.min(TRUSTED.max(self.buffer.len()));
-        self.buffer.reserve(wanted);
-        wanted
     }
 
     /// A further frame that has come already.
@@ -143,21 +119,7 @@ impl FrameReceiver {
     /// # Errors
     /// As [`next`](Self::next).
     pub fn take(&mut self) -> Result<Option<Bytes>, LinkError> {
-        let Some(length) = self.buffer.first_chunk::<4>() else {
-            return Ok(None);
-        };
-        let length = u32::from_le_bytes(*length) as usize;
-        if length > self.frame_max {
-            return Err(LinkError::Garbage(format!(
-                "a frame of {length} bytes where {} are the most",
-                self.frame_max
-            )));
-        }
-        if self.buffer.len() < 4 + length {
-            return Ok(None);
-        }
-        let mut frame = self.buffer.split_to(4 + length);
-        Ok(Some(frame.split_off(4).freeze()))
+        self.frames.next(self.frame_max)
     }
 }
 
