@@ -12,10 +12,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use uuid::Uuid;
 
 use crate::types::{BLOCK, align_up};
+
+/// An append copies a payload of up to this length with [`Host::copy_payload`], and keeps a longer one as it is.
+#[doc(hidden)]
+pub const COPIED_PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
 /// An open file. Writes and reads are direct: positions and lengths are multiples of [`BLOCK`].
 pub trait HostFile: 'static {
@@ -93,6 +97,11 @@ pub trait Host: Clone + 'static {
     /// A buffer of `len` bytes, a multiple of [`BLOCK`]. It holds old bytes, and the caller must
     /// overwrite all of them: clearing it first costs 2–3 % of the CPU at saturation.
     fn buffer(&self, len: usize) -> <Self::File as HostFile>::Buf;
+    /// Copies a payload into the memory of recent batches, so that the batch does not keep its whole request.
+    #[doc(hidden)]
+    fn copy_payload(&self, payload: &[u8]) -> Bytes {
+        Bytes::copy_from_slice(payload)
+    }
     /// Runs work that takes long, or blocks, on a helper thread.
     fn spawn_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T>;
     /// Opens a file; a folder is [`io::ErrorKind::IsADirectory`]. The engine calls it through

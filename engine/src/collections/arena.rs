@@ -1,10 +1,6 @@
-//! Memory for the payloads of small recent batches.
+//! Chunks on the heap for small payloads that are dropped in about the order in which they came.
 //!
-//! A batch must not keep the whole buffer of its request, and fresh memory costs a page fault for
-//! every 4 KiB, tens of microseconds each on some hypervisors (kernel-notes.md#page-faults). So
-//! small payloads are copied side by side into chunks. Recent batches are dropped in about the
-//! order they came, so that whole chunks become free and are filled again. New chunks are
-//! [`touched`] by a helper thread before they are needed.
+//! This module stays for programs that were written against it. Shards keep their payloads in the runtime's pools.
 
 use std::{cell::RefCell, collections::VecDeque, mem::MaybeUninit};
 

@@ -15,8 +15,8 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use bytes::BytesMut;
-use millrace_runtime::{AlignedBuffer, fs::File, writers};
+use bytes::{Bytes, BytesMut};
+use millrace_runtime::{AlignedBuffer, fs::File, memory, writers};
 use uuid::Uuid;
 
 use super::{page_cache::PageCache, tmpfs};
@@ -231,6 +231,10 @@ impl Host for LinuxHost {
 
     fn buffer(&self, len: usize) -> AlignedBuffer {
         AlignedBuffer::new(len)
+    }
+
+    fn copy_payload(&self, payload: &[u8]) -> Bytes {
+        memory::copy_to_pool(payload)
     }
 
     async fn spawn_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {

@@ -41,7 +41,6 @@ pub use self::{
 };
 pub use crate::config::ShardConfig;
 use crate::{
-    collections::arena::{self, Arena},
     device::{Device, DeviceUser, Flow, JournalPlace, Lane, Share},
     error::StorageError,
     format::layout,
@@ -96,7 +95,6 @@ impl<H: Host> Shard<H> {
             queue: Budget::new(config.queue_bytes),
             append_line: AppendLine::default(),
             outstanding: OutstandingBytes::default(),
-            arena: Arena::new(config.recent_bytes),
             journal,
             oldest_write: Cell::default(),
             staging: Staging::default(),
@@ -143,14 +141,6 @@ impl<H: Host> Shard<H> {
             while !is_closing() {
                 shard.0.reaper.remove_next(is_closing).await;
                 shard.0.check_disk_space();
-            }
-        });
-        let shard = self.clone();
-        host.spawn_background(async move {
-            while !shard.0.is_closing.get() {
-                let chunk = shard.0.arena.next_wanted().await;
-                let touched = shard.0.host.spawn_blocking(|| arena::touched(chunk)).await;
-                shard.0.arena.add(touched);
             }
         });
         let shard = self.clone();
@@ -360,8 +350,7 @@ impl<H: Host> Shard<H> {
         Ok(())
     }
 
-    /// Once a second, for as long as the shard lives: free space, unused memory, expiry of
-    /// producers and retention.
+    /// Once a second, for as long as the shard lives: free space, expiry of producers and retention.
     pub async fn run_housekeeping(&self) {
         let inner = &self.0;
         let retention_check = (inner.config.retention_check.as_millis() as u64).div_ceil(1_000).max(1);
@@ -369,7 +358,6 @@ impl<H: Host> Shard<H> {
         while !inner.is_closing.get() {
             inner.host.sleep(Duration::from_secs(1)).await;
             inner.check_disk_space();
-            inner.arena.give_back();
             inner.write_back.want_for_large(inner.is_journal_apart());
             // Notices when the clock steps, however seldom retention runs.
             self.expiry_ms();

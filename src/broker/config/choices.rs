@@ -25,6 +25,19 @@ words! {
 }
 
 words! {
+    /// The huge pages that shards may use.
+    #[non_exhaustive]
+    pub enum HugePages {
+        /// Reserved ones while the host has any, and then transparent ones.
+        Auto = "auto",
+        /// Only transparent ones.
+        Transparent = "transparent",
+        /// None.
+        Never = "never",
+    }
+}
+
+words! {
     /// The kind of io_uring that the setting `runtime` demands.
     /// [`StaticSettings::io_driver`](super::StaticSettings::io_driver) has all values of that setting.
     pub enum Runtime {

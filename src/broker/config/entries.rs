@@ -10,8 +10,8 @@ use millrace_net::text::Secret;
 
 use super::{
     choices::{
-        AdminProtocol, AuthorizerClass, GroupAssignor, GroupMigration, LocalSocketUsers, LogFormat, ReplicaSelector,
-        Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth, TlsVersion,
+        AdminProtocol, AuthorizerClass, GroupAssignor, GroupMigration, HugePages, LocalSocketUsers, LogFormat,
+        ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth, TlsVersion,
     },
     cpu_list::CpuList,
     registry::{Entry, Scope, define_broker_settings, is_dynamic, settings_struct},
@@ -568,6 +568,11 @@ define_broker_settings! {
             /// online and in the cgroup's cpuset. `cores` must be 0 or their number, and `shard.placement`
             /// not `floating`. If empty, the broker chooses, and `millrace doctor` shows its choice.
             shard_cpus: CpuList = "shard.cpus", List, "";
+        }
+        "Huge pages" {
+            /// The pages that hold records in memory. `auto` takes the host's reserved huge pages while any are free,
+            /// then transparent ones, and then small pages. `transparent` leaves the reserved ones to other programs.
+            memory_huge_pages: HugePages = "memory.huge.pages", OneOf(HugePages::WORDS), "auto";
         }
         "Journal disk" {
             /// Folder for the journals, best on a disk of its own. By default they are in the data folder. After a

@@ -48,6 +48,7 @@ mod value;
 
 pub use alterable::Alterable;
 pub(crate) use alterable::{AlterableWith, BACKUP_RETENTION, check_defaults};
+pub(crate) use choices::HugePages;
 pub use choices::{
     AdminProtocol, AuthorizerClass, CleanupPolicy, CompressionType, Durability, GroupAssignor, GroupMigration,
     LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,

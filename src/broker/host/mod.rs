@@ -15,6 +15,7 @@ pub mod cpu_plan;
 pub mod cpus;
 pub mod doctor;
 pub(crate) mod https;
+pub(crate) mod huge_pages;
 #[doc(hidden)]
 pub mod io_driver;
 pub(crate) mod leftovers;

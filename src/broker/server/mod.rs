@@ -28,7 +28,10 @@ use std::{
 };
 
 use millrace_cluster::metadata::{ClientListener, NodeId};
-use millrace_runtime::Builder;
+use millrace_runtime::{
+    Builder,
+    memory::{NodeMemory, PoolThread, keep_heap_on_small_pages},
+};
 use rustix::fs::Mode;
 
 pub use self::error::{MonitoringError, ServeError};
@@ -42,7 +45,7 @@ use crate::{
     data_dir::{disks, identity, power_loss, registrations},
     hangups::Hangups,
     host::{
-        container, cpu_plan::CpuPlan, cpus, doctor, io_driver, placement::ShardThreads, sizing::Sizing,
+        container, cpu_plan::CpuPlan, cpus, doctor, huge_pages, io_driver, placement::ShardThreads, sizing::Sizing,
         topology::Topology,
     },
     kafka::{
@@ -167,9 +170,7 @@ pub fn run(
     // has.
     let umask = rustix::process::umask(Mode::RWXO);
     rustix::process::umask(umask | Mode::RWXO);
-    // The first access to a huge page clears 2 MiB at once, which stops the shard for milliseconds
-    // (kernel-notes.md#page-faults). An old kernel that cannot disable them is only slower.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    keep_heap_on_small_pages();
     check_host(&dir, &static_settings)?;
     let driver = io_driver::chosen(&static_settings);
     let node_id = static_settings.is_set("node.id").then_some(NodeId(settings.node_id));
@@ -235,6 +236,7 @@ pub fn run(
     let journal_place = disks::journal_place(&dir);
     let was_unclean = power_loss::was_unclean(&dir);
     let storage = sizes.storage(&settings, &dir, cpus.len());
+    let memory = NodeMemory::new(sizes.pools, cpus.len(), huge_pages::allowed(&static_settings));
     let shared = Shared {
         client_listeners,
         static_settings,
@@ -295,10 +297,17 @@ pub fn run(
             spin: settings.spin,
             ..Builder::default()
         };
+        let memory = memory.clone();
+        let mapper_cores = executor.helper_cores.clone();
         let thread = executor
             .spawn_on(driver, move || async move {
                 shard_threads.add_shard(cpu);
-                let result = role.run(&setup.shared.data_dir, &quic).await;
+                let result = match PoolThread::start(&memory, format!("shard-{shard}-pages"), mapper_cores) {
+                    Ok(_pool) => role.run(&setup.shared.data_dir, &quic).await,
+                    Err(error) => Err(ServeError::Host(format!(
+                        "cannot start the thread that maps a shard's memory: {error}"
+                    ))),
+                };
                 if let Err(error) = &result {
                     tracing::error!(shard, %error, "a shard failed; the broker stops");
                     setup.shared.stopping.store(true, Ordering::Release);

@@ -72,6 +72,8 @@ pub(super) fn check_memory(memory: ByteSize, limit: &Limit) -> Result<(), Config
 pub(super) struct Sizes {
     pub(super) journal_slot: u64,
     pub(super) journal_slots: u32,
+    /// The most that the pools of all shards map: for recent batches, the read cache, requests and responses.
+    pub(super) pools: usize,
     pub(super) recent: usize,
     pub(super) read_cache: usize,
     pub(super) queue: u64,
@@ -116,6 +118,7 @@ impl Sizes {
             connections: connections as usize,
             journal_slot: slot_bytes & !((1 << 12) - 1),
             journal_slots: slots as u32,
+            pools: (part * shards) as usize,
             recent: (part / 2) as usize,
             read_cache: (part / 4) as usize,
             queue: part / 8,

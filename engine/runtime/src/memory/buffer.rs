@@ -10,7 +10,7 @@ use super::{
 };
 
 /// The longest payload that shares a chunk with others. The unused end of a chunk is shorter than this.
-pub const PACKED_BYTES_MAX: usize = CHUNK_BYTES / 16;
+const PACKED_BYTES_MAX: usize = CHUNK_BYTES / 16;
 
 enum Memory {
     Pool(Loan),

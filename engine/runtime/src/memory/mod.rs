@@ -22,7 +22,7 @@ mod stock;
 mod transparent;
 
 pub use self::{
-    buffer::{AlignedBuffer, PACKED_BYTES_MAX, copy_to_pool},
+    buffer::{AlignedBuffer, copy_to_pool},
     mapper::{PoolThread, probe},
     node::{NodeMemory, PageKind},
     pool::{PoolUsage, usage},

@@ -34,7 +34,6 @@ pub(super) use self::{
     replica_removal::ReplicaRemoval, small_segments::SmallSegments, staging::Staging, write_back_schedule::WriteBack,
 };
 use crate::{
-    collections::arena::Arena,
     config::ShardConfig,
     delays::Delays,
     device::{DeviceUser, DiskTurn, Flow, JournalPlace, Lane},
@@ -91,7 +90,6 @@ pub(super) struct Inner<H: Host> {
     pub queue: Rc<Budget>,
     pub append_line: AppendLine,
     pub outstanding: OutstandingBytes,
-    pub arena: Arena,
     pub journal: Journal<H, Completion>,
     /// When the oldest journal write in flight was submitted ([`Host::uptime`]).
     pub oldest_write: Cell<Option<Duration>>,

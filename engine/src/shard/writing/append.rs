@@ -9,13 +9,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::{
-    collections::arena::PLACED_MAX,
     error::{AppendError, BatchError, StorageError},
     format::{
         batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
         layout::Features,
     },
-    host::Host,
+    host::{COPIED_PAYLOAD_BYTES_MAX, Host},
     journal::{Entry, Priority},
     kafka_batch::BatchInfo,
     log::{LogConfig, SequenceCheck, User},
@@ -192,8 +191,8 @@ impl<H: Host> Shard<H> {
             payload_bytes += batch.payload.len();
             stored_bytes += batch.header.stored_len();
             let route = self.route(partition, &batch.header);
-            if batch.payload.len() <= PLACED_MAX {
-                batch.payload = inner.arena.place(&batch.payload);
+            if batch.payload.len() <= COPIED_PAYLOAD_BYTES_MAX {
+                batch.payload = inner.host.copy_payload(&batch.payload);
             }
             let (user, rolls_by) = match source {
                 Source::Producer(user) => (user, config),

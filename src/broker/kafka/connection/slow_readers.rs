@@ -6,7 +6,7 @@
 use std::{cell::RefCell, collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
-use millrace_engine::{collections::arena::CHUNK, host::Host};
+use millrace_engine::host::Host;
 
 use crate::kafka::service::Reply;
 
@@ -15,10 +15,12 @@ use crate::kafka::service::Reply;
 pub(super) const PATIENCE: Duration = Duration::from_millis(50);
 /// Bytes that are copied before other tasks have their turn.
 const TURN_BYTES: usize = 512 << 10;
+/// A piece beyond this length takes a noticeable time to copy.
+const LONG_BYTES: usize = 256 << 10;
 
 fn copy(piece: &mut Bytes) {
-    // A long read from the disk has a buffer of its own, whose copy would only stall the shard.
-    if piece.len() <= CHUNK || !piece.is_unique() {
+    // A long read of small batches has a buffer of its own, whose copy would only stall the shard.
+    if piece.len() <= LONG_BYTES || !piece.is_unique() {
         *piece = Bytes::copy_from_slice(piece);
     }
 }
@@ -59,9 +61,9 @@ mod tests {
 
     #[test]
     fn only_a_long_piece_with_a_buffer_of_its_own_is_not_copied() {
-        let long = Bytes::from(vec![1; 2 * CHUNK]);
+        let long = Bytes::from(vec![1; 2 * LONG_BYTES]);
         assert!(is_copied(long.clone()));
         assert!(!is_copied(long));
-        assert!(is_copied(Bytes::from(vec![1; CHUNK]).slice(..4_096)));
+        assert!(is_copied(Bytes::from(vec![1; LONG_BYTES]).slice(..4_096)));
     }
 }

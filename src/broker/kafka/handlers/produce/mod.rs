@@ -12,7 +12,11 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_cluster::{controller::leadership, metadata::TopicImage};
-use millrace_engine::{AppendError, BatchError, PartitionKey, collections::arena::PLACED_MAX, kafka_batch};
+use millrace_engine::{
+    AppendError, BatchError, PartitionKey,
+    host::{COPIED_PAYLOAD_BYTES_MAX, Host},
+    kafka_batch,
+};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -385,8 +389,8 @@ async fn prepare_one(
     check::fits_followers(batch.len())?;
     // The engine copies small batches. A larger one keeps the memory of the whole request, which
     // must not be much larger than the batch.
-    if (PLACED_MAX + 1..asked.frame_len / 4).contains(&batch.len()) {
-        batch = Bytes::copy_from_slice(&batch);
+    if (COPIED_PAYLOAD_BYTES_MAX + 1..asked.frame_len / 4).contains(&batch.len()) {
+        batch = service.context.host.copy_payload(&batch);
     }
     batches.push((info, batch));
     Ok((

@@ -1,0 +1,14 @@
+//! The pages that the shards' pools get on this host.
+
+use millrace_runtime::memory::PageKind;
+
+use crate::config::{HugePages, StaticSettings};
+
+/// The best pages that the settings allow.
+pub(crate) fn allowed(settings: &StaticSettings) -> PageKind {
+    match settings.added(|_| None).memory_huge_pages {
+        HugePages::Auto => PageKind::Reserved,
+        HugePages::Transparent => PageKind::Transparent,
+        HugePages::Never => PageKind::Small,
+    }
+}
