@@ -553,6 +553,7 @@ mod tests {
             journal_bytes: (0, 0),
             memory: [("appends", Usage { used: 0, limit: 0 }); 7],
             local_connections: 0,
+            pool: Default::default(),
             disk: DiskCounts::default(),
             paths: Vec::new(),
             journal_groups: 0,

@@ -33,6 +33,7 @@ use millrace_engine::{
     sync::Usage,
 };
 use millrace_net::quic::PathStats;
+use millrace_runtime::memory::{self, PoolUsage};
 
 use super::scrubber_metrics::ScrubberReport;
 
@@ -58,6 +59,8 @@ pub(super) struct ShardReport {
     pub memory: [(&'static str, Usage); 7],
     /// Connections over its local socket, with or without a ring.
     pub local_connections: usize,
+    /// The memory of payloads.
+    pub pool: PoolUsage,
     /// I/O on files.
     pub disk: DiskCounts,
     /// Network paths to other nodes' shards.
@@ -236,6 +239,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
             ("rings", service.local.rings.usage()),
         ],
         local_connections: service.local.connections.get(),
+        pool: memory::usage(),
         disk: service.context.host.disk_counts(),
         paths: service.replication.paths(),
         journal_groups: counters.groups.get(),

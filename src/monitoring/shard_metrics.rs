@@ -147,6 +147,29 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
             r.budgets().map(|(of, usage)| (of, usage.limit as f64)).collect()
         }),
     );
+    page.gauges(
+        "millrace_memory_pool",
+        "Resident memory of the shard's pool, in reserved huge pages, transparent ones and small pages.",
+        Some(Unit::Bytes),
+        by("pages", |r| {
+            r.pool
+                .mapped_bytes()
+                .map(|(kind, bytes)| (kind.name(), bytes as f64))
+                .collect()
+        }),
+    );
+    page.gauges(
+        "millrace_memory_pool_used",
+        "Memory of the pool that holds requests, records and buffers for the disk.",
+        Some(Unit::Bytes),
+        of(|r| r.pool.used_bytes as f64),
+    );
+    page.counters(
+        "millrace_memory_pool_missed",
+        "Bytes of the buffers that came from the heap, because the pool had no room for them.",
+        Some(Unit::Bytes),
+        of(|r| r.pool.missed_bytes as f64),
+    );
     page.counters(
         "millrace_disk_operations",
         "Operations on files of the data folder.",

@@ -74,6 +74,16 @@ def test_check_says_what_is_wrong_and_changes_nothing(host):
     assert files(host) == before
 
 
+@pytest.mark.parametrize("choice, reserved, state", [("madvise", 0, "as-wanted"), ("never", 0, "apply"), ("never", 512, "as-wanted")])
+def test_a_host_must_have_some_huge_pages(host, choice, reserved, state):
+    (host / "sys/kernel/mm/transparent_hugepage/enabled").write_text("always madvise never\n".replace(choice, f"[{choice}]"))
+    pages = host / "sys/kernel/mm/hugepages/hugepages-2048kB"
+    pages.mkdir(parents=True)
+    (pages / "nr_hugepages").write_text(f"{reserved}\n")
+    found = findings(host)["transparent huge pages"]
+    assert found["state"] == state and ("512 reserved" in found["present"]) == bool(reserved)
+
+
 def test_the_disk_of_the_journal_is_checked_too(host):
     def of_devices(journal_dir):
         checked = json.loads(on(host, "check", "--output", "json", "--set", f"journal.dir={journal_dir}").stdout)

@@ -10,7 +10,10 @@ use std::{
 };
 
 use millrace_cluster::metadata::NodeId;
-use millrace_runtime::IoDriver;
+use millrace_runtime::{
+    IoDriver,
+    memory::{PageKind, probe},
+};
 use serde::Serialize;
 
 use crate::{
@@ -19,6 +22,7 @@ use crate::{
         container::{self, Limit},
         cpu_plan::CpuPlan,
         cpus::format_list,
+        huge_pages,
         io_driver::{self, RAISE_MEMLOCK},
         sizing::Sizing,
         topology::Topology,
@@ -115,7 +119,9 @@ pub fn examine_for(dir: &Path, settings: &StaticSettings) -> Vec<Finding> {
 #[doc(hidden)]
 #[must_use]
 pub fn examine_node(dir: &Path, settings: &StaticSettings, node_id: NodeId) -> Vec<Finding> {
-    run_checks(dir, settings, node_id, |shards| shards)
+    let mut findings = run_checks(dir, settings, node_id, |shards| shards);
+    findings.push(pages(huge_pages::allowed(settings)));
+    findings
 }
 
 fn run_checks(dir: &Path, settings: &StaticSettings, node_id: NodeId, rings_for: fn(usize) -> usize) -> Vec<Finding> {
@@ -132,6 +138,30 @@ fn run_checks(dir: &Path, settings: &StaticSettings, node_id: NodeId, rings_for:
         cores(&topology, settings, &sizing, node_id),
         memory(&sizing, limit.as_ref()),
     ]
+}
+
+/// Maps a page as a shard would, because a container or a fragmented host may refuse what the host's settings allow.
+fn pages(allowed: PageKind) -> Finding {
+    const WHAT: &str = "huge pages";
+    match probe(allowed) {
+        Some(PageKind::Reserved) => finding(
+            WHAT,
+            Level::Good,
+            "records are kept in reserved huge pages while any are free",
+        ),
+        Some(PageKind::Transparent) => finding(WHAT, Level::Good, "records are kept in transparent huge pages"),
+        _ if allowed == PageKind::Small => finding(
+            WHAT,
+            Level::Good,
+            "records are kept in small pages, by memory.huge.pages",
+        ),
+        _ => finding(
+            WHAT,
+            Level::Warning,
+            "the kernel gives this process none, so records are kept in small pages, which takes more CPU time: see \
+             `millrace tune check`",
+        ),
+    }
 }
 
 /// The release of the kernel, and its first two numbers.

@@ -52,6 +52,8 @@ pub(super) struct Facts {
     /// Clock sources that can be chosen.
     pub(super) clocks: String,
     pub(super) huge_pages: Option<Value>,
+    /// The number of pages of 2 MiB that the host has set aside.
+    pub(super) reserved_huge_pages: u64,
     pub(super) swappiness: Option<Value>,
     pub(super) has_swap: bool,
     /// Largest buffers that a socket may ask for, bytes: to receive and to send.
@@ -189,6 +191,10 @@ impl Facts {
             clock: tree.read("/sys/devices/system/clocksource/clocksource0/current_clocksource"),
             clocks: tree.text("/sys/devices/system/clocksource/clocksource0/available_clocksource"),
             huge_pages: tree.read("/sys/kernel/mm/transparent_hugepage/enabled"),
+            reserved_huge_pages: tree
+                .read("/sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages")
+                .and_then(|count| count.text.parse().ok())
+                .unwrap_or(0),
             swappiness: tree.read("/proc/sys/vm/swappiness"),
             socket_buffers: (["rmem_max", "wmem_max"].iter())
                 .filter_map(|name| tree.read(format!("/proc/sys/net/core/{name}")))

@@ -24,13 +24,17 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
 fn huge_pages(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "transparent huge pages",
-        why: "the first touch of a huge page clears 2 MiB; a broker does without, other programs on its cores may not",
+        why: "a broker asks for huge pages for its records; with `always`, programs on its cores clear 2 MiB at a first touch",
         notes: "kernel-notes.md#page-faults",
     };
     let value = facts.huge_pages.as_ref()?;
-    let always = (value.chosen() == "always").then_some(value);
-    let finding = CHECK.found(&value.path, value.chosen(), "madvise or never");
-    Some(finding.change(always, "madvise"))
+    let present = match facts.reserved_huge_pages {
+        0 => value.chosen().to_owned(),
+        count => format!("{}; a broker first takes the {count} reserved ones", value.chosen()),
+    };
+    let is_wanted = value.chosen() == "madvise" || value.chosen() == "never" && facts.reserved_huge_pages > 0;
+    let finding = CHECK.found(&value.path, present, "madvise, or never with reserved ones");
+    Some(finding.change((!is_wanted).then_some(value), "madvise"))
 }
 
 fn swappiness(facts: &Facts) -> Option<Finding> {
