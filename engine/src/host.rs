@@ -7,7 +7,7 @@
 use std::{
     future::Future,
     io,
-    ops::{Deref, DerefMut},
+    ops::{Deref, DerefMut, Range},
     path::Path,
     time::{Duration, Instant},
 };
@@ -44,6 +44,26 @@ pub trait HostFile: 'static {
             read.truncate(len);
             Ok(read)
         }
+    }
+    /// Reads into a `part` of `buf`, which is whole blocks. Returns the buffer and the number of bytes read, which is
+    /// less than the part only at the end of the file.
+    #[doc(hidden)]
+    fn read_into(
+        &self,
+        mut buf: Self::Buf,
+        part: Range<usize>,
+        position: u64,
+    ) -> impl Future<Output = io::Result<(Self::Buf, usize)>> {
+        async move {
+            let read = self.read_behind(aligned(part.len()), position, part.len()).await?;
+            buf[part][..read.len()].copy_from_slice(&read);
+            Ok((buf, read.len()))
+        }
+    }
+    /// Makes the bytes of a buffer shareable.
+    #[doc(hidden)]
+    fn freeze(buf: Self::Buf) -> Bytes {
+        Bytes::copy_from_slice(&buf)
     }
     /// Makes every completed write durable, as `fdatasync` does.
     fn flush(&self) -> impl Future<Output = io::Result<()>>;

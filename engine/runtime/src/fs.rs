@@ -6,6 +6,7 @@ use std::{
         self,
         ErrorKind::{Interrupted, WouldBlock},
     },
+    ops::Range,
     os::{
         fd::{AsFd, BorrowedFd},
         unix::ffi::OsStrExt,
@@ -133,6 +134,35 @@ impl File {
         // room.
         unsafe { memory.set_len(memory.len() + read.min(len)) };
         Ok(memory)
+    }
+
+    /// Reads at `position` into a `part` of `buffer`. Returns the buffer, and the number of bytes read.
+    ///
+    /// # Errors
+    /// The system's.
+    ///
+    /// # Panics
+    /// `part` is not within `buffer`.
+    #[doc(hidden)]
+    pub async fn read_into(
+        &self,
+        buffer: AlignedBuffer,
+        part: Range<usize>,
+        position: u64,
+    ) -> io::Result<(AlignedBuffer, usize)> {
+        u32::try_from(buffer[part.clone()].len()).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let file = Arc::clone(&self.0);
+        let (read, FileCall::ReadInto { buffer, .. }) = run(FileCall::ReadInto {
+            file,
+            buffer,
+            part,
+            position,
+        })
+        .await?
+        else {
+            unreachable!("an operation gives back its memory");
+        };
+        Ok((buffer, read))
     }
 
     /// Makes every completed write durable, as fdatasync(2) does.

@@ -8,6 +8,7 @@ use std::{
     cell::Cell,
     future::Future,
     io::{self, Read},
+    ops::{ControlFlow, Range},
     os::fd::AsFd,
     path::Path,
     rc::Rc,
@@ -118,6 +119,19 @@ impl LinuxFile {
         }
     }
 
+    /// Counts a read of `bytes`. Breaks if the read has reached the end of the file: it is empty, or ends inside a block.
+    fn count_read(&self, bytes: usize) -> ControlFlow<()> {
+        self.count(|counts| {
+            counts.reads += 1;
+            counts.read_bytes += bytes as u64;
+        });
+        if bytes > 0 && bytes.is_multiple_of(BLOCK as usize) {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    }
+
     fn count(&self, add: impl FnOnce(&mut DiskCounts)) {
         let mut counts = self.counts.get();
         add(&mut counts);
@@ -144,18 +158,41 @@ impl HostFile for LinuxFile {
             let before = memory.len();
             memory = self.file.read_at(memory, position, len).await?;
             let read = memory.len() - before;
-            self.count(|counts| {
-                counts.reads += 1;
-                counts.read_bytes += read as u64;
-            });
             position += read as u64;
             len -= read;
-            // A short read that ends inside a block has reached the end of the file.
-            if read == 0 || !position.is_multiple_of(BLOCK) {
+            if self.count_read(read).is_break() {
                 break;
             }
         }
         Ok(memory)
+    }
+
+    async fn read_into(
+        &self,
+        mut buf: AlignedBuffer,
+        part: Range<usize>,
+        position: u64,
+    ) -> io::Result<(AlignedBuffer, usize)> {
+        if let Some(page_cache) = &self.page_cache {
+            page_cache.bypass().await;
+        }
+        let mut filled = 0;
+        while filled < part.len() {
+            let read;
+            (buf, read) = self
+                .file
+                .read_into(buf, part.start + filled..part.end, position + filled as u64)
+                .await?;
+            filled += read;
+            if self.count_read(read).is_break() {
+                break;
+            }
+        }
+        Ok((buf, filled))
+    }
+
+    fn freeze(buf: AlignedBuffer) -> Bytes {
+        buf.freeze()
     }
 
     async fn flush(&self) -> io::Result<()> {

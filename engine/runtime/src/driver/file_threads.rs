@@ -230,6 +230,12 @@ fn make(call: &mut FileCall) -> Result<usize, Errno> {
             let (read, _) = pread(&file.fd, &mut memory.spare_capacity_mut()[..*len as usize], *position)?;
             Ok(read.len())
         }
+        FileCall::ReadInto {
+            file,
+            buffer,
+            part,
+            position,
+        } => pread(&file.fd, &mut buffer[part.clone()], *position),
         FileCall::Write {
             file,
             buffer,

@@ -4,6 +4,7 @@ use std::{
     cell::{Cell, RefCell},
     ffi::CString,
     io,
+    ops::Range,
     os::fd::{OwnedFd, RawFd},
     sync::Arc,
     task::{Context, Poll, Waker},
@@ -37,6 +38,13 @@ pub(crate) enum FileCall {
         memory: BytesMut,
         position: u64,
         len: u32,
+    },
+    /// Reads into a `part` of `buffer`, of less than 4 GiB.
+    ReadInto {
+        file: Arc<Descriptor>,
+        buffer: AlignedBuffer,
+        part: Range<usize>,
+        position: u64,
     },
     /// Writes the `len` last bytes of `buffer`.
     Write {

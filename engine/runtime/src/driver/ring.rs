@@ -31,7 +31,7 @@ pub(crate) struct Ring {
     signal: RawFd,
 }
 
-/// The entry points only to the call's memory on the heap, so the call may move.
+/// The entry points only to memory outside of the call itself, so the call may move.
 fn entry_of(call: &mut FileCall) -> squeue::Entry {
     let fd = |file: &Descriptor| types::Fd(file.fd.as_raw_fd());
     match call {
@@ -45,6 +45,14 @@ fn entry_of(call: &mut FileCall) -> squeue::Entry {
             position,
             len,
         } => opcode::Read::new(fd(file), memory.spare_capacity_mut().as_mut_ptr().cast(), *len)
+            .offset(*position)
+            .build(),
+        FileCall::ReadInto {
+            file,
+            buffer,
+            part,
+            position,
+        } => opcode::Read::new(fd(file), buffer[part.clone()].as_mut_ptr(), part.len() as u32)
             .offset(*position)
             .build(),
         FileCall::Write {

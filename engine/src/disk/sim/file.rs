@@ -2,7 +2,7 @@
 
 use std::io;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use super::{SimHost, contents::Submitted, count_down, eio, enospc};
 use crate::{
@@ -92,6 +92,10 @@ impl HostFile for SimFile {
         memory.extend_from_slice(&bytes[start..end]);
         s.bytes_read += (end - start) as u64;
         Ok(memory)
+    }
+
+    fn freeze(buf: SimBuf) -> Bytes {
+        buf.0.into()
     }
 
     async fn flush(&self) -> io::Result<()> {

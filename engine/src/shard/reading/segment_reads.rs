@@ -11,7 +11,7 @@ use super::window::Window;
 use crate::{
     error::{ReadError, StorageError},
     format::{batch::BatchHeader, layout::BLOCK},
-    host::{self, Host, HostFile},
+    host::{Host, HostFile},
     segment::{
         Missing, Part, SegmentName,
         cache::{CHUNK, ChunkKey},
@@ -261,49 +261,54 @@ impl<H: Host> Shard<H> {
         partition.map_or(SegmentName::first(chunk.base), |p| p.name_of(chunk.base))
     }
 
-    /// Fills `out` with a segment's bytes from `start` on until it has `len`, or the file ends. It may
-    /// have the first blocks already.
+    /// A segment's `len` bytes from `start` on, or fewer if the file ends. The first blocks are `known` already.
     pub(in crate::shard) async fn read_paced(
         &self,
         key: PartitionKey,
         name: SegmentName,
-        mut out: BytesMut,
+        known: &[u8],
         start: u64,
         len: usize,
-    ) -> Result<BytesMut, StorageError> {
+    ) -> Result<Bytes, StorageError> {
         let inner = &self.0;
         let file = inner.files.get_named(key, name, Missing::Refuse).await?;
-        while out.len() < len {
-            let turn = inner.read_turn(inner.disk.flow_of(key.topic), len - out.len()).await;
-            let piece = (turn.piece() as usize).min(len - out.len());
-            let (position, expected) = (start + out.len() as u64, out.len() + piece);
-            let read = turn.run(piece as u64, file.read_behind(out, position, piece)).await;
-            out = read.map_err(|source| StorageError::Io {
-                operation: "read",
-                path: name.path(inner.files.logs(), &key, Part::Segment),
-                source,
-            })?;
-            if out.len() < expected {
-                break;
+        if known.len() >= len {
+            return Ok(Bytes::copy_from_slice(known));
+        }
+        let mut buffer = inner.host.buffer(len);
+        let mut filled = known.len();
+        buffer[..filled].copy_from_slice(known);
+        while filled < len {
+            let turn = inner.read_turn(inner.disk.flow_of(key.topic), len - filled).await;
+            let piece = (turn.piece() as usize).min(len - filled);
+            let reading = file.read_into(buffer, filled..filled + piece, start + filled as u64);
+            let read;
+            (buffer, read) = turn
+                .run(piece as u64, reading)
+                .await
+                .map_err(|source| StorageError::Io {
+                    operation: "read",
+                    path: name.path(inner.files.logs(), &key, Part::Segment),
+                    source,
+                })?;
+            filled += read;
+            if read < piece {
+                // The rest of the buffer has old bytes, and the cache counts only the length of a chunk.
+                return Ok(Bytes::copy_from_slice(&buffer[..filled]));
             }
         }
-        Ok(out)
+        Ok(H::File::freeze(buffer))
     }
 
     /// At least the first `until` bytes of a chunk, but not the room that is allocated behind its segment's end.
     async fn read_chunk(&self, key: ChunkKey, until: usize) -> Result<Bytes, StorageError> {
-        let (memory, start) = (host::aligned(CHUNK as usize), key.index * CHUNK);
+        let start = key.index * CHUNK;
         let segment = self
             .partition(&key.key)
             .and_then(|partition| partition.segment(key.base));
         let used = segment.map_or(CHUNK, |segment| segment.end.saturating_sub(start));
         let len = align_up(used.clamp(until as u64, CHUNK), BLOCK) as usize;
-        let out = (self.read_paced(key.key, self.name_of(key), memory, start, len)).await?;
-        // The cache counts what a chunk holds: a short one must not keep the memory of a whole one.
-        Ok(match out.len() < CHUNK as usize / 2 {
-            true => Bytes::copy_from_slice(&out),
-            false => out.freeze(),
-        })
+        self.read_paced(key.key, self.name_of(key), &[], start, len).await
     }
 
     /// Bytes `[from, until)` of a chunk, from no more blocks than they are in.

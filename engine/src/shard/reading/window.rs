@@ -13,7 +13,7 @@ use crate::{
         batch::{BATCH_ALIGN, HEADER_LEN},
         layout::BLOCK,
     },
-    host::{self, Host},
+    host::Host,
     segment::cache::{CHUNK, ChunkKey},
     shard::{Shard, partition::SegmentSnapshot},
     types::align_up,
@@ -71,8 +71,8 @@ impl<H: Host> Shard<H> {
         let likely_end = window.likely_end.min(segment.meta.end).min((chunk.index + 1) * CHUNK);
         let len = (align_up(likely_end.max(wanted.end), BLOCK) - window.start) as usize;
         let _memory = self.0.read_memory.for_load().await;
-        let read = self.read_paced(chunk.key, self.name_of(chunk), host::aligned(len), window.start, len);
-        window.bytes = read.await.ok()?.freeze();
+        let read = self.read_paced(chunk.key, self.name_of(chunk), &[], window.start, len);
+        window.bytes = read.await.ok()?;
         window.get(&wanted)
     }
 }

@@ -1,6 +1,6 @@
 //! Reads a closed segment from front to back for the cleaner, past the read cache.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::{
     compaction::{CleanError, plan::ClosedSegment},
@@ -8,7 +8,7 @@ use crate::{
         batch::{Batch, HEADER_LEN},
         layout::BLOCK,
     },
-    host::{self, Host},
+    host::Host,
     segment::cursor::{Fault, FaultKind, SegmentCursor},
     shard::{partition::SegmentSnapshot, upkeep::rewrite::RewriteJob},
     types::align_up,
@@ -51,7 +51,7 @@ impl<'a, H: Host> Scan<'a, H> {
             self.needs_until.max(read_from + WINDOW).min(self.segment.meta.end),
             BLOCK,
         );
-        let window = self.read(start, end.max(read_from)).await?.freeze();
+        let window = self.read(start, end.max(read_from)).await?;
         let read_bytes = (window.len() - self.rest.len()) as u64;
         job.note(|report| report.read_bytes += read_bytes);
         job.throttle(read_bytes).await?;
@@ -71,12 +71,13 @@ impl<'a, H: Host> Scan<'a, H> {
     }
 
     /// The file's bytes from `start` to `end`, of which [`rest`](Self::rest) has the first.
-    async fn read(&self, start: u64, end: u64) -> Result<BytesMut, CleanError> {
+    async fn read(&self, start: u64, end: u64) -> Result<Bytes, CleanError> {
         let (job, len) = (self.job, (end - start) as usize);
-        let mut memory = host::aligned(len);
-        memory.extend_from_slice(&self.rest);
         let name = job.partition.name_of(self.segment.meta.base);
-        let read = job.shard.read_paced(job.partition.key, name, memory, start, len).await;
+        let read = job
+            .shard
+            .read_paced(job.partition.key, name, &self.rest, start, len)
+            .await;
         job.check()?;
         Ok(read.inspect_err(|error| {
             if !error.is_shortage() {
