@@ -349,6 +349,14 @@ impl BatchHeader {
         self.segment_position + self.stored_len()
     }
 
+    /// Sets the base offset and the leader epoch in a copy of the payload's start.
+    pub(crate) fn stamp_served(&self, payload: &mut [u8]) {
+        if self.is_kafka() {
+            payload[..8].copy_from_slice(&self.base_offset.0.to_be_bytes());
+            payload[12..16].copy_from_slice(&self.leader_epoch.0.to_be_bytes());
+        }
+    }
+
     /// Writes the 128 bytes, checksum included.
     pub fn encode(&self, out: &mut [u8; HEADER_LEN]) {
         let (format, format_details) = self.format.encode();
@@ -478,17 +486,9 @@ impl Batch {
     /// Appends the payload to a Fetch response. Base offset and leader epoch of a Kafka batch are
     /// outside its CRC, and are set here.
     pub fn write_served(&self, out: &mut Vec<u8>) {
-        self.write_served_part(self.payload.len(), out);
-    }
-
-    /// As [`write_served`](Self::write_served), for the first `len` bytes, which include the leader epoch.
-    pub(crate) fn write_served_part(&self, len: usize, out: &mut Vec<u8>) {
         let start = out.len();
-        out.extend_from_slice(&self.payload[..len]);
-        if self.header.is_kafka() {
-            out[start..start + 8].copy_from_slice(&self.header.base_offset.0.to_be_bytes());
-            out[start + 12..start + 16].copy_from_slice(&self.header.leader_epoch.0.to_be_bytes());
-        }
+        out.extend_from_slice(&self.payload);
+        self.header.stamp_served(&mut out[start..]);
     }
 }
 

@@ -7,6 +7,7 @@
 //! behind damage.
 
 mod indexes;
+mod pieces;
 pub(super) mod read;
 mod read_ahead;
 mod segment_reads;

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use super::{served::Uncopied, window::Window};
+use super::{pieces::FoundBatch, served::Uncopied, window::Window};
 use crate::{
     error::ReadError,
     format::{
@@ -103,7 +103,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// As [`read`](Self::read), below the offset that `limit` gives when the call begins. It counts
-    /// no traffic. Long batches that are in memory go to `uncopied`, if there is one.
+    /// no traffic. Long batches go to `uncopied`, if there is one.
     pub(super) async fn read_below(
         &self,
         partition: &Partition,
@@ -120,28 +120,27 @@ impl<H: Host> Shard<H> {
         let limit = |_: &LogState| if nothing_fits { offset } else { limit };
         let room = Room::new(max_bytes, at_least_one);
         let (mut last_gap, mut has_reserved) = (None, false);
-        let mut take = |batch: &Batch| {
-            if batch.header.is_gap() {
-                last_gap = Some(batch.header);
+        let mut take = |batch: FoundBatch<'_>| {
+            let header = batch.header();
+            if header.is_gap() {
+                last_gap = Some(*header);
                 return true;
             }
-            // The read cache is too small to lend its chunks.
-            let is_shared = (uncopied.as_deref_mut()).is_some_and(|uncopied| {
-                partition.is_in_memory(batch.header.base_offset) && uncopied.take(batch, &mut out.bytes)
-            });
+            let len = header.payload_len as usize;
+            let is_shared = (uncopied.as_deref_mut()).is_some_and(|uncopied| uncopied.take(&batch, &mut out.bytes));
             if !is_shared {
                 if !std::mem::replace(&mut has_reserved, true) {
                     // Growing step by step would copy a large response several times.
                     out.bytes
                         .reserve(expected.min(max_bytes).saturating_sub(room.taken.get()));
                 }
-                batch.write_served(&mut out.bytes);
+                batch.write_served(len, &mut out.bytes);
             }
-            room.taken.update(|taken| taken + batch.payload.len());
-            next = batch.header.last_offset + 1;
+            room.taken.update(|taken| taken + len);
+            next = header.last_offset + 1;
             true
         };
-        match self.visit_below(key, offset, limit, &room, &mut take).await {
+        match self.find_below(key, offset, limit, &room, &mut take).await {
             // Damage further on is reported to the read that begins there. The batches before it
             // are sound.
             Err(ReadError::Storage(_)) if next > offset => {}
@@ -197,6 +196,19 @@ impl<H: Host> Shard<H> {
         room: &Room,
         visit: &mut impl FnMut(&Batch) -> bool,
     ) -> Result<(), ReadError> {
+        let mut visit = |batch: FoundBatch<'_>| visit(&batch.joined());
+        self.find_below(key, offset, limit, room, &mut visit).await
+    }
+
+    /// As [`visit_below`](Self::visit_below), without a copy of any payload.
+    async fn find_below(
+        &self,
+        key: PartitionKey,
+        offset: Offset,
+        limit: impl FnOnce(&LogState) -> Offset,
+        room: &Room,
+        visit: &mut impl FnMut(FoundBatch<'_>) -> bool,
+    ) -> Result<(), ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
         let limit = {
             let state = partition.state.borrow();
@@ -207,8 +219,8 @@ impl<H: Host> Shard<H> {
         };
         // Behind the last batch shown: no batch is shown twice if this has to start over.
         let next = Cell::new(offset);
-        let mut visit = |batch: &Batch| {
-            next.set(batch.header.last_offset + 1);
+        let mut visit = |batch: FoundBatch<'_>| {
+            next.set(batch.header().last_offset + 1);
             visit(batch)
         };
         let mut truncations = partition.truncations();
@@ -223,7 +235,10 @@ impl<H: Host> Shard<H> {
                 counters.memory_reads.set(counters.memory_reads.get() + 1);
                 let mut bytes = 0;
                 for batch in partition.recent.borrow().batches_from(next.get()) {
-                    if batch.header.last_offset >= limit || !room.fits(batch.header.payload_len) || !visit(batch) {
+                    if batch.header.last_offset >= limit
+                        || !room.fits(batch.header.payload_len)
+                        || !visit(FoundBatch::Recent(batch))
+                    {
                         return Ok(());
                     }
                     bytes += batch.payload.len();
@@ -270,7 +285,7 @@ impl<H: Host> Shard<H> {
         offset: Offset,
         until: Offset,
         room: &Room,
-        visit: &mut impl FnMut(&Batch) -> bool,
+        visit: &mut impl FnMut(FoundBatch<'_>) -> bool,
     ) -> Result<bool, ReadError> {
         let truncations = partition.truncations();
         let known = (partition.take_read_position(offset)).filter(|at| partition.segment(at.base).is_some());
@@ -330,12 +345,15 @@ impl<H: Host> Shard<H> {
             let after = header.segment_end()..header.segment_end() + CHUNK;
             let is_read_again = header.base_offset < next && partition.has_read_position(meta.base, &after);
             let through = (room.is_limited() && !is_read_again).then_some(&mut window);
-            let payload = self.read_bytes(partition, &segment, payload_at, len, through).await?;
-            let checked = in_segment.check_payload(&header, &payload);
+            let payload = self.read_pieces(partition, &segment, payload_at, len, through).await?;
+            let checked = in_segment.check_payload_crc(&header, len, payload.crc());
             checked.map_err(|fault| self.corrupt(partition, &segment, fault))?;
             next = header.last_offset + 1;
             (reached.offset, reached.position, reached.payload_len) = (next, header.segment_end(), None);
-            wants_more = visit(&Batch { header, payload });
+            wants_more = visit(FoundBatch::Stored {
+                header: &header,
+                payload,
+            });
         }
         let is_kept = partition.keep_read_position(reached, truncations);
         if next >= until {

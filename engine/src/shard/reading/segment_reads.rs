@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
-use super::window::Window;
+use super::{pieces::Pieces, window::Window};
 use crate::{
     error::{ReadError, StorageError},
     format::{batch::BatchHeader, layout::BLOCK},
@@ -115,20 +115,30 @@ impl<H: Host> Shard<H> {
         Err(self.corrupt(partition, segment, Fault { position, kind }).into())
     }
 
-    /// Bytes of a segment, `len` of them. A single chunk's are not copied. Fails with
-    /// [`StorageError::Truncated`] if the snapshot is out of date: the bytes may be another generation's.
-    /// Without a `window`, whole chunks are read into the cache.
+    /// As [`read_pieces`](Self::read_pieces), in one piece. The bytes of a single chunk are not copied.
     pub(super) async fn read_bytes(
         &self,
         partition: &Partition,
         segment: &SegmentSnapshot,
         position: u64,
         len: usize,
-        mut window: Option<&mut Window>,
+        window: Option<&mut Window>,
     ) -> Result<Bytes, ReadError> {
-        if len == 0 {
-            return Ok(Bytes::new());
-        }
+        let pieces = self.read_pieces(partition, segment, position, len, window).await?;
+        Ok(pieces.joined())
+    }
+
+    /// Bytes of a segment, `len` of them. Fails with [`StorageError::Truncated`] if the snapshot is out of date: the
+    /// bytes may be another generation's. Without a `window`, whole chunks are read into the cache.
+    pub(super) async fn read_pieces(
+        &self,
+        partition: &Partition,
+        segment: &SegmentSnapshot,
+        position: u64,
+        len: usize,
+        mut window: Option<&mut Window>,
+    ) -> Result<Pieces, ReadError> {
+        let mut pieces = Pieces::default();
         let end = position + len as u64;
         let _memory = match position % CHUNK + len as u64 > CHUNK {
             true => {
@@ -142,9 +152,8 @@ impl<H: Host> Shard<H> {
             }
             false => None,
         };
-        let mut gathered: Option<BytesMut> = None;
         let mut at = position;
-        loop {
+        while at < end {
             let index = at / CHUNK;
             let chunk_start = index * CHUNK;
             let until = (end.min(chunk_start + CHUNK) - chunk_start) as usize;
@@ -170,21 +179,9 @@ impl<H: Host> Shard<H> {
                 }
             })?;
             at += piece.len() as u64;
-            match (&mut gathered, at == end) {
-                (None, true) => return Ok(piece),
-                (None, false) => {
-                    let mut all = BytesMut::with_capacity(len);
-                    all.extend_from_slice(&piece);
-                    gathered = Some(all);
-                }
-                (Some(all), last) => {
-                    all.extend_from_slice(&piece);
-                    if last {
-                        return Ok(gathered.take().unwrap_or_default().freeze());
-                    }
-                }
-            }
+            pieces.push(piece);
         }
+        Ok(pieces)
     }
 
     /// Bytes of a chunk, through the cache.

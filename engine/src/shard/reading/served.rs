@@ -1,19 +1,24 @@
-//! Batches for a response that refer to the recent batches in memory, instead of copying them.
+//! Batches for a response that refer to recent batches and to chunks of segments, instead of copying them.
 
 use bytes::Bytes;
 
-use crate::{format::batch::Batch, types::Offset};
+use super::pieces::FoundBatch;
+use crate::{segment::cache::CHUNK, types::Offset};
 
 /// Shortest batch that is not copied. A shorter one takes less time to copy than to name to the kernel.
 const SHARED_MIN: usize = 4 << 10;
 /// The start of a Kafka batch, up to the leader epoch. A response has other values there than the stored batch.
 const HEAD_BYTES: usize = 16;
+/// A shorter read from segments is copied. Its first and its last batch each keep a whole chunk, which the read cache may
+/// have dropped, and the memory of a response is counted by its length.
+const STORED_SHARED_MIN: usize = CHUNK as usize / 2;
 
 /// The parts of batches that a read has not copied, each with its position among the copied bytes.
 #[derive(Default)]
 pub(super) struct Uncopied {
     parts: Vec<(usize, Bytes)>,
     bytes: usize,
+    has_stored: bool,
 }
 
 impl Uncopied {
@@ -22,14 +27,22 @@ impl Uncopied {
     }
 
     /// Copies only the head of a long batch to `out`. Returns false for any other batch.
-    pub(super) fn take(&mut self, batch: &Batch, out: &mut Vec<u8>) -> bool {
-        let is_long = batch.payload.len() >= SHARED_MIN;
-        if is_long {
-            batch.write_served_part(HEAD_BYTES, out);
-            self.parts.push((out.len(), batch.payload.slice(HEAD_BYTES..)));
-            self.bytes += batch.payload.len() - HEAD_BYTES;
+    pub(super) fn take(&mut self, batch: &FoundBatch<'_>, out: &mut Vec<u8>) -> bool {
+        let len = batch.header().payload_len as usize;
+        if len < SHARED_MIN {
+            return false;
         }
-        is_long
+        batch.write_served(HEAD_BYTES, out);
+        let mut copied = HEAD_BYTES;
+        for piece in batch.pieces() {
+            if copied < piece.len() {
+                self.parts.push((out.len(), piece.slice(copied..)));
+            }
+            copied = copied.saturating_sub(piece.len());
+        }
+        self.bytes += len - HEAD_BYTES;
+        self.has_stored |= matches!(batch, FoundBatch::Stored { .. });
+        true
     }
 
     /// All batches of a read that ends at `next_offset`.
@@ -47,12 +60,16 @@ impl Uncopied {
         }
         rest.extend((!copied.is_empty()).then_some(copied));
         let next_offset = Some(next_offset);
-        Served {
+        let served = Served {
             first,
             rest,
             len,
             next_offset,
+        };
+        if self.has_stored && len < STORED_SHARED_MIN {
+            return Bytes::from(served).into();
         }
+        served
     }
 }
 
@@ -120,28 +137,41 @@ mod tests {
 
     use super::*;
     use crate::{
-        format::batch::{BatchHeader, PayloadFormat, RecordKind},
+        format::batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
+        shard::reading::pieces::Pieces,
         types::{LeaderEpoch, PartitionKey},
     };
 
     proptest! {
         #[test]
-        fn pieces_make_up_the_copied_batches(lens in prop::collection::vec(61..2 * SHARED_MIN, 0..8)) {
+        fn pieces_make_up_the_copied_batches(
+            lens in prop::collection::vec(prop_oneof![61..2 * SHARED_MIN, Just(STORED_SHARED_MIN / 3)], 0..8),
+            cut in prop::option::of(1..2 * HEAD_BYTES),
+        ) {
             let key = PartitionKey { topic: uuid::Uuid::from_u128(3), partition: 0 };
             let (mut expected, mut copied, mut uncopied) = (Vec::new(), Vec::new(), Uncopied::default());
             for (number, len) in (1..).zip(&lens) {
                 let mut header = BatchHeader::marker(RecordKind::Batch, key, Offset(number.into()));
                 (header.format, header.leader_epoch) = (PayloadFormat::KafkaV2, LeaderEpoch(number));
+                header.payload_len = *len as u32;
                 let batch = Batch { header, payload: (0..*len).map(|i| (i + len) as u8).collect() };
                 batch.write_served(&mut expected);
-                if !uncopied.take(&batch, &mut copied) {
-                    batch.write_served(&mut copied);
+                let found = cut.map_or(FoundBatch::Recent(&batch), |cut| {
+                    let mut payload = Pieces::default();
+                    payload.push(batch.payload.slice(..cut));
+                    payload.push(batch.payload.slice(cut..));
+                    FoundBatch::Stored { header: &header, payload }
+                });
+                if !uncopied.take(&found, &mut copied) {
+                    found.write_served(*len, &mut copied);
                 }
             }
             let copied_len: usize = lens.iter().map(|len| if *len < SHARED_MIN { *len } else { HEAD_BYTES }).sum();
             prop_assert_eq!(copied.len(), copied_len);
             let served = uncopied.with_copied(copied, Offset(9));
             prop_assert_eq!(served.len(), expected.len());
+            let may_share = cut.is_none() || expected.len() >= STORED_SHARED_MIN;
+            prop_assert_eq!(!served.rest.is_empty(), may_share && copied_len < expected.len());
             prop_assert_eq!(Bytes::from(served), expected);
         }
     }

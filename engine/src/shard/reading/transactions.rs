@@ -42,7 +42,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// As [`read`](Self::read) or [`read_committed`](Self::read_committed), without a copy of the long
-    /// batches that are in memory. Also returns the offset at which the next read begins.
+    /// batches. Also returns the offset at which the next read begins.
     ///
     /// # Errors
     /// As [`read`](Self::read).
