@@ -24,8 +24,14 @@ use millrace_load::Pressure;
 use uuid::Uuid;
 
 use super::{
-    cleaner_stats::CleanerStats, disk_health::DiskHealth, durability, pools::Pools, produce_gate::ProduceGates,
-    scrubber_stats::ScrubberStats, settings::KnownGroups, view::View,
+    cleaner_stats::CleanerStats,
+    disk_health::DiskHealth,
+    durability,
+    pools::Pools,
+    produce_gate::ProduceGates,
+    scrubber_stats::ScrubberStats,
+    settings::{KnownGroups, KnownTopic},
+    view::View,
 };
 use crate::config::{AddedSettings, AllTopicSettings, BrokerSettings, StaticSettings};
 
@@ -128,7 +134,7 @@ pub struct Context<H: Host = LinuxHost> {
     pub(super) settings: RefCell<Rc<BrokerSettings>>,
     pub(super) added_settings: RefCell<Rc<AddedSettings>>,
     /// Settings of the topics that were used since the metadata changed.
-    pub(super) topic_settings: RefCell<HashMap<Uuid, AllTopicSettings>>,
+    pub(super) topic_settings: RefCell<HashMap<Uuid, KnownTopic>>,
     /// Settings of topics without a configuration of their own.
     pub(super) topic_defaults: RefCell<AllTopicSettings>,
     /// Settings of the groups that were used since they changed.

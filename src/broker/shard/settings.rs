@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use bytestring::ByteString;
 use millrace_cluster::{
     controller::safe_defaults,
     group::settings::GroupSettings,
@@ -24,6 +25,12 @@ use super::{
 use crate::config::{
     AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, TopicTiering,
 };
+
+/// What a shard keeps of a topic that is in use.
+pub(super) struct KnownTopic {
+    settings: AllTopicSettings,
+    name: ByteString,
+}
 
 /// Typed settings of groups. Only groups with settings in the metadata have an entry, so the
 /// metadata's limit also bounds this map.
@@ -73,16 +80,26 @@ impl<H: Host> Context<H> {
     /// As [`topic_settings`](Self::topic_settings), with those that [`TopicSettings`] lacks.
     pub(crate) fn all_topic_settings(&self, topic: &TopicImage) -> AllTopicSettings {
         if let Some(known) = self.topic_settings.borrow().get(&topic.id) {
-            return known.clone();
+            return known.settings.clone();
         }
         // The caller's view may be older than the latest one.
         let view = self.view.borrow();
         let resource = ConfigResource::Topic(topic.name.clone());
         let settings = self.topic_defaults.borrow().with_own(view.image.configs(&resource));
         if view.image.topic_by_id(&topic.id).is_some() {
-            self.topic_settings.borrow_mut().insert(topic.id, settings.clone());
+            let known = KnownTopic {
+                settings: settings.clone(),
+                name: topic.name.as_str().into(),
+            };
+            self.topic_settings.borrow_mut().insert(topic.id, known);
         }
         settings
+    }
+
+    /// A topic's name for a response. This does not allocate while the topic's settings are known.
+    pub(crate) fn topic_name(&self, topic: &TopicImage) -> ByteString {
+        let known = self.topic_settings.borrow();
+        (known.get(&topic.id)).map_or_else(|| topic.name.as_str().into(), |known| known.name.clone())
     }
 
     /// Settings of a topic that has none of its own.

@@ -173,10 +173,11 @@ pub async fn prepare(
             partitions.push(response);
         }
         responses.push(TopicProduceResponse {
-            // A copy: a part of the request's frame would keep all of it.
-            name: match version {
-                ..13 => ByteString::from(&*topic.name),
-                _ => ByteString::default(),
+            // Not the request's name: a part of its frame would keep all of it.
+            name: match &found {
+                _ if version >= 13 => ByteString::default(),
+                Ok((image, _)) => service.context.topic_name(image),
+                Err(_) => ByteString::from(&*topic.name),
             },
             topic_id: topic.topic_id,
             partition_responses: partitions,
