@@ -22,6 +22,9 @@ pub(super) const TICK: Duration = Duration::from_millis(5);
 const LEASE: Duration = Duration::from_millis(10);
 /// Reads in flight for each shard while a journal is in use (kernel-notes.md#reads-beside-the-journal).
 const READS_BESIDE_JOURNAL: u64 = 2;
+/// Each such read may have [`PIECE_MIN`] for this much of the disk's base latency, so a shard can read about 1 GB/s at
+/// any latency. If the disk is slower than that, the window admits less.
+const LATENCY_PER_READ_PIECE: Duration = Duration::from_micros(250);
 
 /// Names a request in its lane.
 pub(super) type Ticket = QueueKey<Flow>;
@@ -119,12 +122,19 @@ impl DiskBudget {
     /// The bytes of a request's next piece. A journal write stands behind all earlier requests in the disk's queue, so
     /// reads stay small beside it. So does background work, while the disk has requests to spare.
     pub(super) fn piece_of(&self, request: Request, now: Duration) -> u64 {
-        let gives_way = request.lane == Lane::Read || request.is_background() && self.is_open(now);
-        if gives_way && self.is_journal_in_use {
+        let piece = self.piece(now);
+        if self.is_journal_in_use && request.lane == Lane::Read {
+            piece.min(self.read_bytes_beside_journal())
+        } else if self.is_journal_in_use && request.is_background() && self.is_open(now) {
             PIECE_MIN
         } else {
-            self.piece(now)
+            piece
         }
+    }
+
+    fn read_bytes_beside_journal(&self) -> u64 {
+        let pieces = self.window.base().div_duration_f64(LATENCY_PER_READ_PIECE) as u64;
+        pieces.max(1) * PIECE_MIN
     }
 
     /// A journal write that has not asked was slow.
@@ -260,7 +270,7 @@ impl DiskBudget {
             Lane::Read if self.is_journal_in_use => self
                 .window
                 .limit(now)
-                .min(READS_BESIDE_JOURNAL * self.shards * PIECE_MIN),
+                .min(READS_BESIDE_JOURNAL * self.shards * self.read_bytes_beside_journal()),
             Lane::Quiet | Lane::Bulk | Lane::Read => self.window.limit(now),
             Lane::Sync => 1,
         }

@@ -383,6 +383,47 @@ fn reads_give_way_to_the_journals_of_other_shards_unless_those_are_on_another_di
     assert!(read_at_once(JournalPlace::OtherDisk) >= 8 * (512 << 10));
 }
 
+#[test]
+fn a_trickle_of_writes_leaves_readers_the_rate_of_a_volume_with_latency() {
+    const READERS: u32 = 8;
+    let rate_and_slowest_append = |appends: usize| {
+        run(async move |host| {
+            let device = Device::new(1, JournalPlace::SameFileSystem);
+            let node = Node::open(&host, 1, Some(device), 8 << 20).await;
+            for partition in (0..READERS).cycle().take(128) {
+                let (partition, end) = node.send(partition, &batch(500_000)).await;
+                partition.wait_high_watermark(end).await.expect("durable");
+            }
+            node.flush_all().await;
+            host.set_disk_latency(3 * MS);
+            host.limit_bytes(250_000_000, 0);
+            host.sleep(2_000 * MS).await;
+            node.slowest_append(READERS, appends).await;
+            let began = host.uptime();
+            let read_before = host.bytes_read();
+            let slowest = Cell::new(Duration::ZERO);
+            let trickle = async {
+                loop {
+                    slowest.set(slowest.get().max(node.slowest_append(READERS, appends.min(1)).await));
+                    host.sleep(20 * MS).await;
+                }
+            };
+            let read = async |n| node.shard(n).visit(key(n), Offset(0), |_| true).await.expect("read");
+            future::or(concurrently(READERS as usize, (0..READERS).map(read)), trickle).await;
+            let rate = (host.bytes_read() - read_before) as f64 / 1e6 / (host.uptime() - began).as_secs_f64();
+            (rate, slowest.get())
+        })
+    };
+    let (alone, _) = rate_and_slowest_append(0);
+    let (beside, slowest) = rate_and_slowest_append(20);
+    println!("{alone:.0} MB/s alone, {beside:.0} MB/s beside appends of up to {slowest:?}");
+    assert!(
+        alone > 150.0 && beside > 0.8 * alone,
+        "{beside} MB/s, and {alone} alone"
+    );
+    assert!(slowest <= 20 * MS, "{slowest:?}");
+}
+
 /// Appends to enough partitions that each shard's next pass flushes the whole file system.
 async fn with_many_partitions(host: &SimHost, has_budget: bool) -> Node {
     let device = has_budget.then(|| Device::new(SHARDS as usize, JournalPlace::default()));
