@@ -36,7 +36,7 @@ pub(super) struct ShardRuntime {
 
 impl Runtime for ShardRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        Box::pin(LazyTimer(SendWrapper::new(Armed { due: at, timer: None })))
+        Box::pin(Timer(SendWrapper::new(Sleep::until(at))))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
@@ -57,44 +57,23 @@ impl Runtime for ShardRuntime {
     }
 }
 
-struct Armed {
-    due: Instant,
-    /// Fires at that time, at or before `due`.
-    timer: Option<(Instant, Sleep)>,
-}
+/// quinn moves its timer with every packet. A timer that stayed at an earlier time would wake the shard for nothing
+/// (kernel-notes.md#a-lone-replicated-record).
+struct Timer(SendWrapper<Sleep>);
 
-/// quinn moves its timers with every packet; the executor's is moved only if it would fire too
-/// late, and armed again if it fires too early.
-struct LazyTimer(SendWrapper<Armed>);
-
-impl fmt::Debug for LazyTimer {
+impl fmt::Debug for Timer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LazyTimer").finish_non_exhaustive()
+        f.debug_struct("Timer").finish_non_exhaustive()
     }
 }
 
-impl AsyncTimer for LazyTimer {
+impl AsyncTimer for Timer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
-        let armed = &mut *self.0;
-        armed.due = at;
-        armed.timer.take_if(|(fires, _)| *fires > at);
+        *self.0 = Sleep::until(at);
     }
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let armed = &mut *self.0;
-        loop {
-            let now = Instant::now();
-            if now >= armed.due {
-                armed.timer = None;
-                return Poll::Ready(());
-            }
-            let due = armed.due;
-            let (_, timer) = armed
-                .timer
-                .get_or_insert_with(|| (due, sleep(due.saturating_duration_since(now))));
-            ready!(Pin::new(timer).poll(cx));
-            armed.timer = None;
-        }
+        Pin::new(&mut *self.0).poll(cx)
     }
 }
 
@@ -226,6 +205,27 @@ impl UdpPoller for Writable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timer_that_is_moved_does_not_wake_its_task_at_the_earlier_time() {
+        let polls = millrace_runtime::block_on(async {
+            let began = Instant::now();
+            let mut timer = ShardRuntime { mtu_max: 1_200 }.new_timer(began + Duration::from_millis(20));
+            let mut polls = 0;
+            std::future::poll_fn(|cx| {
+                polls += 1;
+                if polls == 1 {
+                    let _ = timer.as_mut().poll(cx);
+                    timer.as_mut().reset(began + Duration::from_millis(200));
+                }
+                timer.as_mut().poll(cx)
+            })
+            .await;
+            assert!(began.elapsed() >= Duration::from_millis(200));
+            polls
+        });
+        assert_eq!(polls.expect("an executor"), 2);
+    }
 
     #[test]
     fn a_send_has_as_many_datagrams_as_fit_at_the_mtu_of_its_path() {
