@@ -81,8 +81,8 @@ pub fn handle<'a>(
 /// Handles a request of any API; the future ends when it is done. Handlers that wait for something
 /// drop the request and `held`, its memory, before.
 ///
-/// In a box, because its state is as large as that of the largest handler (5.6 kB), and would
-/// otherwise be part of each idle connection.
+/// The future is in a box, so that it is no part of an idle connection. Each handler has another, so that a waiting
+/// fetch does not take the memory of the largest one (30 kB).
 pub(super) fn start<'a>(
     service: &'a Rc<Service<impl NodePlatform>>,
     request: Decoded,
@@ -105,21 +105,24 @@ async fn respond(
 ) -> Reply {
     let (api, version, id) = (request.api, request.version, request.correlation_id);
     macro_rules! answer {
-        ($request:ident, $response:expr) => {{
-            let encode = encoder(&$request);
-            let (refused, correct) = access::guard(service, peer, version, &mut $request).await.parts();
-            let response = match refused {
-                Some(refused) => refused,
-                None => {
-                    let mut response = $response;
-                    if let Some(correct) = correct {
-                        correct(&mut response);
+        ($request:ident, $response:expr) => {
+            Box::pin(async {
+                let encode = encoder(&$request);
+                let (refused, correct) = access::guard(service, peer, version, &mut $request).await.parts();
+                let response = match refused {
+                    Some(refused) => refused,
+                    None => {
+                        let mut response = $response;
+                        if let Some(correct) = correct {
+                            correct(&mut response);
+                        }
+                        response
                     }
-                    response
-                }
-            };
-            Reply::encoded(service, api, encode(&response, version, id), Reply::Bytes)
-        }};
+                };
+                Reply::encoded(service, api, encode(&response, version, id), Reply::Bytes)
+            })
+            .await
+        };
     }
     // The client id keeps the memory of the whole request.
     let joins = matches!(
@@ -129,16 +132,33 @@ async fn respond(
     let client_id = request.client_id.filter(|_| joins);
     match request.body {
         Body::Produce(r) => {
-            let prepared = h::produce::prepare(service, version, peer, request.frame_len, r).await;
-            produce(service, version, id, prepared, held).await
+            let prepared = Box::pin(h::produce::prepare(service, version, peer, request.frame_len, r)).await;
+            Box::pin(produce(service, version, id, prepared, held)).await
         }
         Body::Fetch(r) => {
-            let reply = h::fetch::handle_next(service, version, id, peer, held, r, &mut watches.fetch).await;
+            let fetching = Box::pin(h::fetch::handle_next(
+                service,
+                version,
+                id,
+                peer,
+                held,
+                r,
+                &mut watches.fetch,
+            ));
+            let reply = fetching.await;
             watches.keep_within(service);
             reply
         }
         Body::ShareFetch(r) => {
-            let reply = h::share_fetch::handle_next(service, (version, id), peer, held, r, &mut watches.share).await;
+            let fetching = Box::pin(h::share_fetch::handle_next(
+                service,
+                (version, id),
+                peer,
+                held,
+                r,
+                &mut watches.share,
+            ));
+            let reply = fetching.await;
             watches.keep_within(service);
             reply
         }
@@ -219,12 +239,13 @@ async fn respond(
         Body::Subscribe(_) | Body::GrantCredit(_) => unreachable!("the connection's pushes handle these"),
         Body::AdminCommand(r) => {
             let encode = encoder(&r);
-            let response = commands::response(h::admin_command::handle(service, peer, r).await);
+            let response = commands::response(Box::pin(h::admin_command::handle(service, peer, r)).await);
             Reply::encoded(service, api, encode(&response, version, id), Reply::Bytes)
         }
         Body::DescribeConfigs(mut r) => match released::command_in(&r) {
             Some(command) => {
-                let response = released::response(&r, h::admin_command::handle(service, peer, command).await);
+                let result = Box::pin(h::admin_command::handle(service, peer, command)).await;
+                let response = released::response(&r, result);
                 Reply::encoded(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
             }
             None => answer!(r, {

@@ -263,7 +263,8 @@ impl<'a, P: NodePlatform> Client<'a, P> {
         let min_bytes = wanted.min_bytes.min(max_bytes as u64);
         let mut is_over = wanted.wait.is_zero();
         loop {
-            let (outcomes, permit) = fetching.read(max_bytes).await;
+            // In a box, so that a waiting fetch does not keep the memory of a read.
+            let (outcomes, permit) = Box::pin(fetching.read(max_bytes)).await;
             if is_over
                 || is_enough(&outcomes, permit.bytes(), min_bytes)
                 || is_urgent(&outcomes, fetching.watch.partition_count())
