@@ -94,7 +94,8 @@ define_broker_settings! {
             /// connection. Rings take at most 1/32 of `memory`; further connections use the socket.
             local_rings: bool = "local.rings", Bool, "false";
             /// Maximum number of client connections. Further ones are closed at once. The limit is
-            /// lower if `ulimit -Hn` does not allow that many open files.
+            /// lower if `ulimit -Hn` does not allow that many open files. If this is not set, the limit
+            /// is also at most one connection for each 32KiB of `memory`.
             max_connections: usize = "max.connections", Int(1, INT), "10000";
             /// Maximum number of client connections from one IP address. Further ones are closed at
             /// once.

@@ -204,6 +204,7 @@ pub fn run(
                       LimitNOFILE=65536 in the unit file; or run fewer shards, with --cores";
         return Err(ServeError::Host(reason.into()));
     }
+    let connections = sizes.connections_within(settings.memory, static_settings.is_set("max.connections"));
     let connections_by_ip = security::connections_by_ip(&settings)?;
     let dir = dir.canonicalize().unwrap_or(dir);
     let members = Members::parse(&settings, identity.node_id)?;
@@ -254,7 +255,7 @@ pub fn run(
         is_offline: cpus.iter().map(|_| AtomicBool::new(false)).collect(),
     };
     let clients = Clients {
-        connections: ConnectionCounts::new(sizes.connections, connections_by_ip),
+        connections: ConnectionCounts::new(connections, connections_by_ip),
         hangups,
         authorizer,
         listeners: security,

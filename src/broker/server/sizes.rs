@@ -23,6 +23,9 @@ const PRODUCER_BYTES: u64 = 512;
 /// default `message.max.bytes` that its segment cannot.
 const SMALL_JOURNAL_FILE_BYTES: u64 = 1_280 << 10;
 
+/// The most memory that a connection takes while it waits, without its requests and responses.
+const CONNECTION_BYTES: u64 = 32 << 10;
+
 /// Open files of a process and of each of its shards, apart from segments and connections:
 /// journals, io_urings, sockets, checkpoints.
 const FILES_OF_PROCESS: u64 = 96;
@@ -136,6 +139,23 @@ impl Sizes {
                 settings_told: (whole / 2) as usize / SETTING_BYTES,
             },
         }
+    }
+
+    /// The most connections of clients. Unless the user has set `max.connections`, they must also fit into `memory`.
+    pub(super) fn connections_within(&self, memory: ByteSize, is_limit_set: bool) -> usize {
+        let fitting = (memory.0 / CONNECTION_BYTES) as usize;
+        if !is_limit_set {
+            return self.connections.min(fitting);
+        }
+        if self.connections > fitting {
+            tracing::warn!(
+                "max.connections allows {} connections, but only {fitting} fit into memory: the broker may take up to \
+                 {} MiB for them. Raise memory, or leave that room",
+                self.connections,
+                (self.connections as u64 * CONNECTION_BYTES) >> 20
+            );
+        }
+        self.connections
     }
 
     /// The settings of the first shard's storage, before the number of the start is known.

@@ -46,7 +46,9 @@ impl RefusalReason {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ConnectionRefused {
     /// All clients together have as many as they may.
-    #[error("{limit} clients are connected, the limit by max.connections and `ulimit -n`")]
+    #[error(
+        "{limit} clients are connected, the limit by max.connections and `ulimit -n`, or by memory if max.connections is not set"
+    )]
     Broker {
         /// Connections.
         limit: usize,
