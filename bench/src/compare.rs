@@ -26,7 +26,7 @@ use crate::{
     load::{self, Measured},
     process, report,
     result::{self, Circumstances, RunResult},
-    target::{Broker, Running, Target},
+    target::{Broker, Product, Running, Target},
     tls,
     workload::{self, Client, Workload},
 };
@@ -37,6 +37,8 @@ pub(crate) struct Options {
     /// The targets.
     #[command(flatten)]
     choice: entrants::Choice,
+    #[command(flatten)]
+    hosts: entrants::Hosts,
     /// Folder for results, report and the brokers' data.
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
@@ -88,7 +90,7 @@ impl Options {
     fn warm_up_of(&self, target: &Target) -> u64 {
         match target {
             _ if !warms_up(target) => 0,
-            Target::Kafka { .. } => self.kafka_warm_up.unwrap_or(self.warm_up),
+            _ if target.product() == Some(Product::Kafka) => self.kafka_warm_up.unwrap_or(self.warm_up),
             _ => self.warm_up,
         }
     }
@@ -196,7 +198,11 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
             w.jars = Some(options.choice.jars()?);
         }
     }
-    let entrants = entrants::select(entrants::all(&options.choice)?, &options.variants)?;
+    let entrants = match options.hosts.entrants(&options.choice) {
+        running if running.is_empty() => entrants::all(&options.choice)?,
+        running => running,
+    };
+    let entrants = entrants::select(entrants, &options.variants)?;
     let is_run = |name: &String| entrants.iter().flat_map(|e| &e.variants).any(|v| v.name == *name);
     fs::create_dir_all(&options.dir)?;
     let needs_tls = workloads.iter().any(|w| w.tls);
@@ -284,7 +290,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
 
 /// Only a JVM and Millrace's memory have to warm up.
 fn warms_up(target: &Target) -> bool {
-    matches!(target, Target::Millrace { .. } | Target::Kafka { .. })
+    matches!(target.product(), Some(Product::Millrace | Product::Kafka))
 }
 
 fn seconds_of_a_round(workloads: &[Workload], entrants: &[Entrant], options: &Options) -> u64 {
@@ -514,7 +520,7 @@ mod tests {
         };
         let seconds = |line: &str| {
             let Line { options } = clap::Parser::parse_from(line.split(' '));
-            [&millrace, &kafka, &Target::Floor].map(|target| options.warm_up_of(target))
+            [&millrace, &kafka, &Target::Floor { nodes: 1 }].map(|target| options.warm_up_of(target))
         };
         assert_eq!(seconds("compare --warm-up 7"), [7, 7, 0]);
         assert_eq!(seconds("compare --warm-up 7 --kafka-warm-up 120"), [7, 120, 0]);

@@ -6,7 +6,7 @@ use std::{path::PathBuf, thread};
 use crate::{
     Outcome,
     memory::Memory,
-    target::{self, Target, kafka},
+    target::{self, Product, Target, kafka},
 };
 
 /// Options that choose the targets.
@@ -69,7 +69,79 @@ impl Choice {
     fn is_cluster(&self) -> bool {
         self.nodes > 1
     }
+
+    /// A variant with these topic settings, and with those that all variants have.
+    fn variant(&self, name: &str, configs: &[(&str, &str)]) -> Variant {
+        let shared = self.is_cluster().then_some(&("min.insync.replicas", "2"));
+        let configs = shared.into_iter().chain(configs);
+        Variant {
+            name: name.into(),
+            configs: configs.map(|(name, value)| ((*name).into(), (*value).into())).collect(),
+        }
+    }
+
+    fn variants_of(&self, product: Product) -> Vec<Variant> {
+        let never = i64::MAX.to_string();
+        let unflushed = [("flush.messages", never.as_str())];
+        match product {
+            Product::Millrace => {
+                let mut variants = vec![
+                    self.variant("Millrace", &[]),
+                    self.variant("Millrace, relaxed flush", &unflushed),
+                    self.variant(MEMORY, &IN_MEMORY),
+                ];
+                variants.extend((self.is_cluster()).then(|| self.variant(MAJORITY, &[("commit.quorum", "majority")])));
+                variants
+            }
+            Product::Kafka => vec![
+                self.variant("Kafka", &[]),
+                self.variant("Kafka, flushing", &[("flush.messages", "1")]),
+            ],
+            Product::Floor => vec![self.variant(FLOOR, &[]), self.variant(FLOOR_WRITTEN, &unflushed)],
+        }
+    }
 }
+
+/// Clusters that run already, usually on other hosts. With any of them `compare` starts no target, because one on
+/// loopback would be no fair match.
+#[derive(clap::Args)]
+pub(crate) struct Hosts {
+    /// Measure the running Millrace at this address, and start no target. Give its number of nodes as --nodes.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = STARTED, conflicts_with = "millrace")]
+    millrace_at: Option<String>,
+    /// The same for a running Kafka.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = STARTED, conflicts_with = "no_kafka")]
+    kafka_at: Option<String>,
+    /// The same for a running `floor-server`.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = STARTED)]
+    floor_at: Option<String>,
+}
+
+/// The options of [`Choice`] that add targets.
+const STARTED: [&str; 4] = ["baseline", "nats", "redis", "targets"];
+
+impl Hosts {
+    pub(crate) fn entrants(&self, choice: &Choice) -> Vec<Entrant> {
+        let entrant = |name: &str, product, address: &Option<String>| {
+            Some(Entrant {
+                name: name.into(),
+                target: Target::External {
+                    address: address.clone()?,
+                    product: Some(product),
+                },
+                variants: choice.variants_of(product),
+            })
+        };
+        let entrants = [
+            entrant("millrace", Product::Millrace, &self.millrace_at),
+            entrant("floor", Product::Floor, &self.floor_at),
+            entrant("kafka", Product::Kafka, &self.kafka_at),
+        ];
+        entrants.into_iter().flatten().collect()
+    }
+}
+
+const IN_MEMORY: [(&str, &str); 1] = [("durability", "memory")];
 
 /// Name in reports of Millrace with a shard on each core and `core.endpoints`.
 const CORES: &str = "Millrace, core endpoints";
@@ -133,20 +205,7 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         target,
         variants,
     };
-    let variant = |name: &str, flush: Option<&str>| {
-        let mut configs = Vec::new();
-        if choice.is_cluster() {
-            configs.push(("min.insync.replicas".to_owned(), "2".to_owned()));
-        }
-        if let Some(flush) = flush {
-            configs.push(("flush.messages".to_owned(), flush.to_owned()));
-        }
-        Variant {
-            name: name.into(),
-            configs,
-        }
-    };
-    let never = i64::MAX.to_string();
+    let variant = |name: &str| choice.variant(name, &[]);
     let nodes = usize::from(choice.nodes);
     let binary = target::millrace(choice.millrace.as_deref())?;
     let millrace = |binary: &PathBuf, settings: &[String]| Target::Millrace {
@@ -155,32 +214,16 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         settings: settings.to_vec(),
         nodes,
     };
-    let in_memory = |name| {
-        let mut variant = variant(name, None);
-        variant.configs.push(("durability".to_owned(), "memory".to_owned()));
-        variant
-    };
     let mut all = vec![entrant(
         "millrace",
         millrace(&binary, &[]),
-        vec![
-            variant("Millrace", None),
-            variant("Millrace, relaxed flush", Some(&never)),
-            in_memory(MEMORY),
-        ],
+        choice.variants_of(Product::Millrace),
     )];
-    if choice.is_cluster() {
-        let mut at_majority = variant(MAJORITY, None);
-        at_majority
-            .configs
-            .push(("commit.quorum".to_owned(), "majority".to_owned()));
-        all[0].variants.push(at_majority);
-    }
     if let Some(binary) = &choice.baseline {
         all.push(entrant(
             "baseline",
             millrace(binary, &[]),
-            vec![variant(BASELINE, None), in_memory(BASELINE_MEMORY)],
+            vec![variant(BASELINE), choice.variant(BASELINE_MEMORY, &IN_MEMORY)],
         ));
     }
     if !choice.is_cluster() {
@@ -189,14 +232,11 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         all.push(entrant(
             "millrace-cores",
             millrace(&binary, &settings),
-            vec![variant(CORES, None)],
-        ));
-        all.push(entrant(
-            "floor",
-            Target::Floor,
-            vec![variant(FLOOR, None), variant(FLOOR_WRITTEN, Some(&never))],
+            vec![variant(CORES)],
         ));
     }
+    let floor = Target::Floor { nodes: nodes.min(3) };
+    all.push(entrant("floor", floor, choice.variants_of(Product::Floor)));
     if !choice.no_kafka {
         let target = Target::Kafka {
             lib: choice.jars()?,
@@ -204,15 +244,14 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
             heap: choice.memory.heap(),
             nodes,
         };
-        let variants = vec![variant("Kafka", None), variant("Kafka, flushing", Some("1"))];
-        all.push(entrant("kafka", target, variants));
+        all.push(entrant("kafka", target, choice.variants_of(Product::Kafka)));
     }
     // They are started alone, and not compared with a cluster.
     let flushing: &[bool] = if choice.is_cluster() { &[] } else { &[false, true] };
     for is_flushing in flushing.iter().copied() {
         let mut add = |name: &str, target| {
             let name = format!("{name}{}", if is_flushing { FLUSHING } else { "" });
-            all.push(entrant(&name, target, vec![variant(&name, None)]));
+            all.push(entrant(&name, target, vec![variant(&name)]));
         };
         if let Some(binary) = choice.nats.clone() {
             add(NATS, Target::Nats { binary, is_flushing });
@@ -225,8 +264,9 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         let (name, address) = given.split_once('=').ok_or("--target takes NAME=HOST:PORT")?;
         let target = Target::External {
             address: address.into(),
+            product: None,
         };
-        all.push(entrant(name, target, vec![variant(name, None)]));
+        all.push(entrant(name, target, vec![variant(name)]));
     }
     Ok(all)
 }
@@ -281,12 +321,14 @@ pub(crate) fn pairs(choice: &Choice) -> Vec<(String, String, String)> {
         ));
     }
     if kafka && alone {
+        pairs.push(pair(
+            CORES,
+            "Kafka",
+            "defaults, but with one shard on each core, to which clients connect directly",
+        ));
+    }
+    if kafka {
         pairs.extend([
-            pair(
-                CORES,
-                "Kafka",
-                "defaults, but with one shard on each core, to which clients connect directly",
-            ),
             pair(
                 FLOOR,
                 "Kafka",
@@ -323,12 +365,12 @@ pub(crate) fn pairs(choice: &Choice) -> Vec<(String, String, String)> {
             pairs.push(pair("Millrace", name, "each with its defaults"));
         }
     }
+    let distance = "distance to the floor at equal durability";
+    pairs.push(pair("Millrace", FLOOR, distance));
+    pairs.push(pair("Millrace, relaxed flush", FLOOR_WRITTEN, distance));
     if alone {
-        let distance = "distance to the floor at equal durability";
         pairs.extend([
-            pair("Millrace", FLOOR, distance),
             pair(CORES, FLOOR, distance),
-            pair("Millrace, relaxed flush", FLOOR_WRITTEN, distance),
             pair(
                 CORES,
                 "Millrace",

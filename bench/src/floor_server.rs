@@ -2,19 +2,23 @@
 //! thread for each connection writes what has arrived to a prewritten file of its own, with one
 //! durable direct write, and answers. It has no log and no index, and nothing can be read. Topics
 //! with a `flush.messages` above 1 are written without a flush.
+//!
+//! A leader first forwards the requests to its followers, which are floors too, over plain TCP. It responds once they
+//! have responded, and its own write has ended.
 
 use std::{
-    fs::{OpenOptions, create_dir_all},
-    io::{Read, Write},
+    fs::{OpenOptions, create_dir_all, remove_file},
+    io::{BufReader, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
     os::unix::fs::OpenOptionsExt,
-    path::Path,
+    path::{Path, PathBuf},
     sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering},
     thread,
 };
 
 use bytes::{Buf, Bytes, BytesMut};
 use bytestring::ByteString;
+use millrace_client::requests::wire;
 use millrace_net::kafka::{
     codec,
     messages::{
@@ -57,21 +61,41 @@ pub(crate) fn flushes() -> bool {
     FLUSHES.load(Ordering::Relaxed)
 }
 
+/// Options of `floor-server`.
+#[derive(clap::Args, Clone)]
+pub(crate) struct Options {
+    /// New folder for its files.
+    #[arg(long)]
+    dir: PathBuf,
+    /// Address to listen on. The floor has no logins, so keep it on a private network.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:0")]
+    listen: String,
+    /// Another floor that must have written each request before this one responds. May be repeated.
+    #[arg(long = "follower", value_name = "HOST:PORT", conflicts_with = "event_loop")]
+    followers: Vec<String>,
+    /// One thread with one io_uring serves all connections, instead of one for each.
+    #[arg(long)]
+    event_loop: bool,
+}
+
 /// Serves until the process is ended. The port is printed.
 ///
 /// # Errors
-/// No port, or no folder.
-pub(crate) fn run(dir: &Path, is_loop: bool) -> Outcome<()> {
-    create_dir_all(dir)?;
-    let listener = TcpListener::bind("127.0.0.1:0")?;
+/// No port, no folder, or a follower that does not listen.
+pub(crate) fn run(options: &Options) -> Outcome<()> {
+    create_dir_all(&options.dir).map_err(|error| format!("{}: {error}", options.dir.display()))?;
+    Followers::connect(&options.followers)?;
+    let listener =
+        TcpListener::bind(&options.listen).map_err(|error| format!("cannot listen on {}: {error}", options.listen))?;
     println!("ready on {}", listener.local_addr()?);
-    if is_loop {
-        return floor_ring::run(listener, dir);
+    if options.event_loop {
+        return floor_ring::run(listener, &options.dir);
     }
     for stream in listener.incoming() {
-        let (stream, dir) = (stream?, dir.to_owned());
+        let stream = stream?;
+        let options = options.clone();
         thread::spawn(move || {
-            if let Err(error) = serve(stream, &dir) {
+            if let Err(error) = serve(stream, &options) {
                 eprintln!("connection ended: {error}");
             }
         });
@@ -79,10 +103,70 @@ pub(crate) fn run(dir: &Path, is_loop: bool) -> Outcome<()> {
     Ok(())
 }
 
-fn serve(mut stream: TcpStream, dir: &Path) -> Outcome<()> {
+/// The connections over which a leader forwards the requests of one client.
+struct Followers {
+    streams: Vec<BufReader<TcpStream>>,
+    unsent: Vec<u8>,
+    response: Vec<u8>,
+}
+
+impl Followers {
+    fn connect(addresses: &[String]) -> Outcome<Self> {
+        let connect = |address: &String| match wire::connect(address) {
+            Ok(stream) => Ok(BufReader::new(stream)),
+            Err(error) => Err(format!(
+                "cannot reach the follower {address}, which must start first: {error}"
+            )),
+        };
+        Ok(Self {
+            streams: addresses.iter().map(connect).collect::<Result<_, _>>()?,
+            unsent: Vec::new(),
+            response: Vec::new(),
+        })
+    }
+
+    fn add(&mut self, frame: &[u8]) {
+        if !self.streams.is_empty() {
+            self.unsent.extend_from_slice(&(frame.len() as u32).to_be_bytes());
+            self.unsent.extend_from_slice(frame);
+        }
+    }
+
+    fn send(&mut self) -> Outcome<()> {
+        for stream in &mut self.streams {
+            stream.get_mut().write_all(&self.unsent)?;
+        }
+        self.unsent.clear();
+        Ok(())
+    }
+
+    fn wait_for(&mut self, responses: usize) -> Outcome<()> {
+        for stream in &mut self.streams {
+            for _ in 0..responses {
+                wire::answer(stream, &mut self.response)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A new file without a name, so that its space is free when its connection ends.
+fn new_file(dir: &Path) -> Outcome<Prewritten> {
+    let path = dir.join(FILES.fetch_add(1, Ordering::Relaxed).to_string());
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .custom_flags(O_DIRECT)
+        .open(&path)?;
+    remove_file(path)?;
+    Prewritten::new(file)
+}
+
+fn serve(mut stream: TcpStream, options: &Options) -> Outcome<()> {
     stream.set_nodelay(true)?;
     let address = stream.local_addr()?;
-    let path = dir.join(FILES.fetch_add(1, Ordering::Relaxed).to_string());
+    let mut followers = Followers::connect(&options.followers)?;
     let mut file = None;
     let mut piece = vec![0; READ];
     let mut unread = BytesMut::with_capacity(READ);
@@ -91,26 +175,22 @@ fn serve(mut stream: TcpStream, dir: &Path) -> Outcome<()> {
         let mut frames = 0;
         while let Some(frame) = next_frame(&mut unread) {
             frames += 1;
+            followers.add(&frame);
             answer(address, frame, &mut payloads, &mut answers)?;
             if payloads.len() >= READ {
                 break;
             }
         }
+        followers.send()?;
         if !payloads.is_empty() {
             let file = match &mut file {
                 Some(file) => file,
-                none => none.insert(Prewritten::new(
-                    OpenOptions::new()
-                        .read(true)
-                        .write(true)
-                        .create_new(true)
-                        .custom_flags(O_DIRECT)
-                        .open(&path)?,
-                )?),
+                none => none.insert(new_file(&options.dir)?),
             };
             file.append(&payloads, flushes())?;
             payloads.clear();
         }
+        followers.wait_for(frames)?;
         if !answers.is_empty() {
             stream.write_all(&answers)?;
             answers.clear();

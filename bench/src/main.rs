@@ -114,14 +114,7 @@ enum Command {
         count: usize,
     },
     /// Serves as the floor in `compare`: writes, flushes and answers, and does nothing else.
-    FloorServer {
-        /// New folder for its files.
-        #[arg(long)]
-        dir: PathBuf,
-        /// One thread with one io_uring serves all connections, instead of one for each.
-        #[arg(long)]
-        event_loop: bool,
-    },
+    FloorServer(floor_server::Options),
     /// Serves as the floor in `latency`: copies bytes from one connection to another.
     RelayServer(latency::relay::Options),
 }
@@ -199,7 +192,7 @@ fn main() -> ExitCode {
         Command::RelayServer(options) => latency::relay::serve(&options),
         Command::Tune(options) => tune::run(&options),
         Command::Report { dir, before } => report::write(&dir, before.as_deref()),
-        Command::FloorServer { dir, event_loop } => floor_server::run(&dir, event_loop),
+        Command::FloorServer(options) => floor_server::run(&options),
         Command::Floor { dir, size, count } => {
             floor::run(&dir, size, floor::Extent::full(count)).map(|floor| println!("{}", floor.lines().join("\n")))
         }

@@ -160,7 +160,7 @@ fn run(common: &Common, feature: &str, measure: impl Fn(&mut Subject) -> Outcome
     entrants.retain(|entrant| match &entrant.target {
         Target::Millrace { settings, .. } => settings.is_empty(),
         Target::Kafka { .. } | Target::External { .. } => true,
-        Target::Floor | Target::Relay { .. } | Target::Nats { .. } | Target::Redis { .. } => false,
+        Target::Floor { .. } | Target::Relay { .. } | Target::Nats { .. } | Target::Redis { .. } => false,
     });
     run_each(entrants, common, feature, measure)
 }

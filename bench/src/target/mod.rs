@@ -53,7 +53,10 @@ pub(crate) enum Target {
         nodes: usize,
     },
     /// The floor server of this program.
-    Floor,
+    Floor {
+        /// The leader and its followers.
+        nodes: usize,
+    },
     /// The relay of this program, for one producer and one consumer.
     Relay {
         /// Whether it listens on a Unix socket instead of TCP.
@@ -79,7 +82,17 @@ pub(crate) enum Target {
     External {
         /// HOST:PORT.
         address: String,
+        /// What it is, if the user has said so.
+        product: Option<Product>,
     },
+}
+
+/// The targets that may run elsewhere.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Product {
+    Millrace,
+    Kafka,
+    Floor,
 }
 
 /// A listener of a target.
@@ -236,20 +249,13 @@ impl Target {
 
     fn launch(&self, dir: &Path, keystore: Option<&Path>) -> Outcome<Running> {
         match self {
-            Self::External { address } => Ok(Running {
+            Self::External { address, .. } => Ok(Running {
                 address: address.clone(),
                 encrypted: None,
                 start: Duration::ZERO,
                 nodes: Vec::new(),
             }),
-            Self::Floor => {
-                let args = [
-                    "floor-server".into(),
-                    "--dir".into(),
-                    dir.join("data").display().to_string(),
-                ];
-                start_and_listen(&[Program::new(&std::env::current_exe()?, &args, dir)], None)
-            }
+            Self::Floor { nodes } => start_floor(*nodes, dir),
             Self::Relay { is_unix, spin_on } => {
                 let mut args = vec!["relay-server".to_owned()];
                 args.extend(is_unix.then(|| "--unix".to_owned()));
@@ -281,6 +287,16 @@ impl Target {
         }
     }
 
+    pub(crate) fn product(&self) -> Option<Product> {
+        match self {
+            Self::Millrace { .. } => Some(Product::Millrace),
+            Self::Kafka { .. } => Some(Product::Kafka),
+            Self::Floor { .. } => Some(Product::Floor),
+            Self::External { product, .. } => *product,
+            Self::Relay { .. } | Self::Nats { .. } | Self::Redis { .. } => None,
+        }
+    }
+
     /// Whether a workload can be run against it: the floor stores nothing that could be read, and
     /// from others than Kafka's protocol nothing is read. Only Millrace and Kafka are started with TLS.
     pub(crate) fn takes(&self, w: &Workload) -> bool {
@@ -288,7 +304,7 @@ impl Target {
         match (self, self.protocol()) {
             (Self::Millrace { .. } | Self::Kafka { .. }, _) => true,
             _ if w.tls => false,
-            (Self::Floor, _) => only_produces && w.client != Client::Java,
+            _ if self.product() == Some(Product::Floor) => only_produces && w.client != Client::Java,
             (_, Protocol::Kafka) => true,
             _ => only_produces && w.client == Client::Own && w.compression == Codec::None,
         }
@@ -341,9 +357,16 @@ impl Target {
             Self::Kafka {
                 version, heap, nodes, ..
             } => kafka::describe(version, heap, *nodes),
-            Self::Floor => "the floor: `millrace-bench floor-server`; one thread for each connection writes what has \
-                arrived with one RWF_DSYNC write and answers; nothing can be read"
-                .into(),
+            Self::Floor { nodes } => {
+                let followers = match nodes - 1 {
+                    0 => String::new(),
+                    count => format!("; it first forwards the requests to {count} such servers, and waits for them"),
+                };
+                format!(
+                    "the floor: `millrace-bench floor-server`; one thread for each connection writes what has arrived \
+                     with one RWF_DSYNC write and answers{followers}; nothing can be read"
+                )
+            }
             Self::Relay { .. } => "the relay: `millrace-bench relay-server`".into(),
             Self::Nats { binary, is_flushing } => {
                 let (version, sync) = (version(binary), peers::nats_sync(*is_flushing));
@@ -353,9 +376,32 @@ impl Target {
                 let (version, sync) = (version(binary), peers::redis_sync(*is_flushing));
                 format!("{version}: streams, `appendonly yes`, `appendfsync {sync}`")
             }
-            Self::External { address } => format!("the broker at {address}"),
+            Self::External { address, .. } => format!("the broker at {address}"),
         }
     }
+}
+
+/// Starts the followers of a floor, and then their leader.
+fn start_floor(nodes: usize, dir: &Path) -> Outcome<Running> {
+    let start = |number: usize, followers: &[Running]| {
+        let dir = dir.join(number.to_string());
+        let mut args = vec![
+            "floor-server".to_owned(),
+            format!("--dir={}", dir.join("data").display()),
+        ];
+        args.extend(
+            followers
+                .iter()
+                .map(|running| format!("--follower={}", running.address)),
+        );
+        start_and_listen(&[Program::new(&std::env::current_exe()?, &args, &dir)], None)
+    };
+    let mut followers: Vec<Running> = (2..=nodes).map(|number| start(number, &[])).collect::<Outcome<_>>()?;
+    let mut leader = start(1, &followers)?;
+    for follower in &mut followers {
+        leader.nodes.append(&mut follower.nodes);
+    }
+    Ok(leader)
 }
 
 /// A program that says where it listens as the last word of its first line.
