@@ -1,6 +1,6 @@
 //! Readers of a backlog: a topic is filled before the measured time and read from its first record
 //! while producers continue. The operating system's page cache is dropped first, if this program
-//! runs as root; caches of the broker stay.
+//! runs as root and the workload does not keep it; caches of the broker stay.
 
 use std::{
     io::{self, Write},
@@ -66,10 +66,12 @@ fn acknowledged(stream: &mut TcpStream) -> Outcome<()> {
     }
 }
 
-/// Drops clean pages of files from memory, for whoever reads through the operating system's cache.
-pub(crate) fn drop_caches() {
+/// Waits until the backlog is on the disk. Then drops the clean pages of all files, unless it `keeps_page_cache`.
+pub(crate) fn settle(keeps_page_cache: bool) {
     let _ = Command::new("sync").status();
-    let _ = std::fs::write("/proc/sys/vm/drop_caches", "1");
+    if !keeps_page_cache {
+        let _ = std::fs::write("/proc/sys/vm/drop_caches", "1");
+    }
 }
 
 /// What a reader read.

@@ -72,6 +72,8 @@ pub(crate) struct Workload {
     pub backlog_mb: u64,
     /// Connections that each read the backlog from its beginning during the measured time.
     pub backlog_readers: usize,
+    /// Whether the backlog stays in the operating system's page cache, from which Kafka reads.
+    pub keep_page_cache: bool,
     /// Open connections that send nothing.
     pub idle_connections: usize,
     /// Acknowledgements: -1 all, 1 leader, 0 none, which needs consumers to measure a latency.
@@ -110,6 +112,7 @@ impl Default for Workload {
             fan_out: false,
             backlog_mb: 0,
             backlog_readers: 0,
+            keep_page_cache: false,
             idle_connections: 0,
             acks: -1,
             in_flight: 5,

@@ -1,10 +1,13 @@
 """Short runs of the benchmark harness, as a user starts them."""
 
+import contextlib
 import json
 import os
 import pathlib
 import re
 import shutil
+import signal
+import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor, wait
 
@@ -14,6 +17,7 @@ from conftest import BINARY, free_port
 from kafka_tools import LIB, needs_java
 from needs import has
 from programs import BENCH
+from raw_requests import produce
 
 pytestmark = pytest.mark.runs("millrace-bench")
 
@@ -193,3 +197,48 @@ def test_volume_caps_the_writes_and_removes_its_device(tmp_path):
         # The producers offer twice the cap.
         assert 0 < dict(figures)[f"{size}: MB/s"][0] < 15
     assert str(tmp_path) not in pathlib.Path("/proc/mounts").read_text()
+
+
+@contextlib.contextmanager
+def floor(folder, *followers):
+    """Yields the process and its address."""
+    command = [BENCH, "floor-server", "--dir", folder, *(f"--follower={address}" for address in followers)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process, process.stdout.readline().split()[-1]
+        finally:
+            process.kill()
+
+
+def test_a_floor_responds_only_after_its_followers(disk_path):
+    with floor(disk_path / "2") as (_, second), floor(disk_path / "3") as (last, third), floor(disk_path / "1", second, third) as (_, leader):
+        host, port = leader.split(":")
+        with socket.create_connection((host, int(port)), 30) as connection:
+            assert produce(connection, b"t", (0, b"x" * 100)) == [0]
+            last.send_signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, last.pid, os.WSTOPPED)
+            with ThreadPoolExecutor() as pool:
+                producing = pool.submit(produce, connection, b"t", (0, b"x" * 100))
+                is_early = bool(wait([producing], 0.5).done)
+                last.send_signal(signal.SIGCONT)
+            assert not is_early and producing.result() == [0]
+    alone = subprocess.run([BENCH, "floor-server", "--dir", disk_path, "--follower", third], capture_output=True, text=True, timeout=30)
+    assert alone.returncode == 1 and f"cannot reach the follower {third}" in alone.stderr
+
+
+def test_a_comparison_of_running_targets_starts_none(broker, disk_path, tmp_path):
+    (tmp_path / "workloads.toml").write_text("""workload = [
+        {name = "light", rate = 200, warm_up = 0},
+        {name = "read", client = "librdkafka", rate = 0, producers = 0, backlog_mb = 1, backlog_readers = 1, keep_page_cache = true, warm_up = 0},
+    ]""")
+    with floor(disk_path / "floor") as (_, address):
+        command = [BENCH, "compare", "--millrace-at", broker.bootstrap, "--floor-at", address, "--brief-floor", "--cold", "--dir", disk_path,
+                   "--file", tmp_path / "workloads.toml", "--variant", "Millrace", "--variant", "Floor",
+                   "--rounds", "1", "--warm-up", "0", "--seconds", "4"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=200)
+    assert done.returncode == 0 and "FAILED" not in done.stdout, done.stdout + done.stderr
+    runs = {path.stem: json.loads(path.read_text()) for path in (disk_path / "runs").glob("*.json")}
+    assert set(runs) == {"light-Millrace-1", "light-Floor-1", "read-Millrace-1"}
+    # Each of the eight partitions has one batch of 131 records.
+    assert runs["read-Millrace-1"]["read_bytes"] == 8 * 131 * 1000
+    assert all(run["broker"]["resident"] == 0 for run in runs.values())

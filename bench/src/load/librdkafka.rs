@@ -3,7 +3,7 @@
 
 use std::sync::{
     Mutex, OnceLock, PoisonError,
-    atomic::{AtomicBool, AtomicU64},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use bytestring::ByteString;
@@ -19,10 +19,11 @@ use rdkafka::{
 use super::{
     BEHIND_MAX, Produced, Share, Times,
     records::{Acknowledged, POLL, receive_all, send_all},
+    sleep_until,
 };
 use crate::{
-    Outcome,
-    payload::{Codec, time_in},
+    Outcome, catch_up,
+    payload::{Codec, now_ns, time_in},
     target::Endpoint,
     workload::Workload,
 };
@@ -129,4 +130,34 @@ pub(super) fn consume(
     receive_all(times, done, || {
         consumer.poll(POLL).map(|record| time_in(record?.payload())).transpose()
     })
+}
+
+/// As [`catch_up::read`], through a client of its own. Only the values count as bytes.
+pub(super) fn read_backlog(
+    from: &Endpoint,
+    topic: &ByteString,
+    partitions: &[i32],
+    records: i64,
+    begin: u64,
+    stop: &AtomicBool,
+) -> Outcome<catch_up::Read> {
+    let mut config = config(&from.address);
+    // By default the client pauses for a second whenever its queue is full.
+    config.set("fetch.queue.backoff.ms", "1");
+    sleep_until(begin);
+    let consumer = consumer(config, topic, partitions, Offset::Offset(0))?;
+    let mut read = catch_up::Read::default();
+    let mut unread = records * partitions.len() as i64;
+    while unread > 0 && !stop.load(Ordering::Acquire) {
+        if let Some(record) = consumer
+            .poll(POLL)
+            .transpose()?
+            .filter(|record| record.offset() < records)
+        {
+            read.bytes += record.payload_len() as u64;
+            unread -= 1;
+        }
+    }
+    read.nanoseconds = now_ns() - begin;
+    Ok(read)
 }

@@ -127,7 +127,7 @@ pub(crate) fn run(broker: &Broker, topic: &str, w: &Workload, mut on_measure: im
             let bytes = w.backlog_mb * 1_000_000 * led.len() as u64 / w.partitions as u64;
             backlog = catch_up::fill(&leader.address, &topic, led, bytes)?;
         }
-        catch_up::drop_caches();
+        catch_up::settle(w.keep_page_cache);
     }
     if w.tls {
         leaders[0].0 =
@@ -171,11 +171,16 @@ pub(crate) fn run(broker: &Broker, topic: &str, w: &Workload, mut on_measure: im
         }));
     }
     let over = Arc::new(AtomicBool::new(false));
+    let read_backlog = match w.client {
+        #[cfg(feature = "rdkafka")]
+        Client::Librdkafka => librdkafka::read_backlog,
+        _ => catch_up::read,
+    };
     let mut readers = Vec::new();
     for (address, led) in (0..w.backlog_readers).flat_map(|_| &leaders) {
         let (address, topic, led, over) = (address.clone(), topic.clone(), led.clone(), Arc::clone(&over));
         readers.push(thread::spawn(move || {
-            catch_up::read(&address, &topic, &led, backlog, times.measure_from, &over)
+            read_backlog(&address, &topic, &led, backlog, times.measure_from, &over)
         }));
     }
     let watch = w.explain_tail.then(|| Watch::start(&broker.pids, times)).transpose()?;
