@@ -23,6 +23,7 @@ use crate::{
     caches::Ballast,
     entrants::{self, Entrant, Variant},
     floor,
+    hosts::Hosts,
     load::{self, Measured},
     process, report,
     result::{self, Circumstances, RunResult},
@@ -38,7 +39,7 @@ pub(crate) struct Options {
     #[command(flatten)]
     choice: entrants::Choice,
     #[command(flatten)]
-    hosts: entrants::Hosts,
+    hosts: Hosts,
     /// Folder for results, report and the brokers' data.
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
@@ -198,9 +199,12 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
             w.jars = Some(options.choice.jars()?);
         }
     }
-    let entrants = match options.hosts.entrants(&options.choice) {
-        running if running.is_empty() => entrants::all(&options.choice)?,
-        running => running,
+    let mut remarks = Vec::new();
+    let entrants = if options.hosts.is_empty() {
+        entrants::all(&options.choice)?
+    } else {
+        remarks.push("the machine, disk and network are those of the load generator, not of the targets".to_owned());
+        options.hosts.entrants(&options.choice)?
     };
     let entrants = entrants::select(entrants, &options.variants)?;
     let is_run = |name: &String| entrants.iter().flat_map(|e| &e.variants).any(|v| v.name == *name);
@@ -222,7 +226,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         started: std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)?
             .as_secs(),
-        machine: machine(&options.dir),
+        machine: [remarks, machine(&options.dir)].concat(),
         targets: entrants
             .iter()
             .map(|e| e.target.describe())

@@ -80,7 +80,7 @@ impl Choice {
         }
     }
 
-    fn variants_of(&self, product: Product) -> Vec<Variant> {
+    pub(crate) fn variants_of(&self, product: Product) -> Vec<Variant> {
         let never = i64::MAX.to_string();
         let unflushed = [("flush.messages", never.as_str())];
         match product {
@@ -99,45 +99,6 @@ impl Choice {
             ],
             Product::Floor => vec![self.variant(FLOOR, &[]), self.variant(FLOOR_WRITTEN, &unflushed)],
         }
-    }
-}
-
-/// Clusters that run already, usually on other hosts. With any of them `compare` starts no target, because one on
-/// loopback would be no fair match.
-#[derive(clap::Args)]
-pub(crate) struct Hosts {
-    /// Measure the running Millrace at this address, and start no target. Give its number of nodes as --nodes.
-    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = STARTED, conflicts_with = "millrace")]
-    millrace_at: Option<String>,
-    /// The same for a running Kafka.
-    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = STARTED, conflicts_with = "no_kafka")]
-    kafka_at: Option<String>,
-    /// The same for a running `floor-server`.
-    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = STARTED)]
-    floor_at: Option<String>,
-}
-
-/// The options of [`Choice`] that add targets.
-const STARTED: [&str; 4] = ["baseline", "nats", "redis", "targets"];
-
-impl Hosts {
-    pub(crate) fn entrants(&self, choice: &Choice) -> Vec<Entrant> {
-        let entrant = |name: &str, product, address: &Option<String>| {
-            Some(Entrant {
-                name: name.into(),
-                target: Target::External {
-                    address: address.clone()?,
-                    product: Some(product),
-                },
-                variants: choice.variants_of(product),
-            })
-        };
-        let entrants = [
-            entrant("millrace", Product::Millrace, &self.millrace_at),
-            entrant("floor", Product::Floor, &self.floor_at),
-            entrant("kafka", Product::Kafka, &self.kafka_at),
-        ];
-        entrants.into_iter().flatten().collect()
     }
 }
 

@@ -12,7 +12,7 @@ use std::{
     net::{SocketAddr, TcpListener, TcpStream},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering},
     thread,
 };
 
@@ -54,11 +54,21 @@ pub(crate) const READ: usize = 1 << 20;
 static PARTITIONS: AtomicI32 = AtomicI32::new(1);
 /// Whether it is to be flushed.
 static FLUSHES: AtomicBool = AtomicBool::new(true);
+static FOLLOWERS: AtomicUsize = AtomicUsize::new(0);
 static FILES: AtomicU64 = AtomicU64::new(0);
 
 /// Whether records of the topic made last are to be flushed.
 pub(crate) fn flushes() -> bool {
     FLUSHES.load(Ordering::Relaxed)
+}
+
+/// A floor's cluster id is this, followed by the number of its followers.
+const CLUSTER_ID: &str = "floor-with-followers-";
+
+/// The number of nodes that write each request, if `cluster_id` is that of a floor.
+pub(crate) fn nodes_in(cluster_id: &str) -> Option<usize> {
+    let followers: u16 = cluster_id.strip_prefix(CLUSTER_ID)?.parse().ok()?;
+    Some(usize::from(followers) + 1)
 }
 
 /// Options of `floor-server`.
@@ -85,6 +95,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Outcome<()> {
     create_dir_all(&options.dir).map_err(|error| format!("{}: {error}", options.dir.display()))?;
     Followers::connect(&options.followers)?;
+    FOLLOWERS.store(options.followers.len(), Ordering::Relaxed);
     let listener =
         TcpListener::bind(&options.listen).map_err(|error| format!("cannot listen on {}: {error}", options.listen))?;
     println!("ready on {}", listener.local_addr()?);
@@ -279,6 +290,7 @@ pub(crate) fn answer(address: SocketAddr, frame: Bytes, payloads: &mut Vec<u8>, 
                     port: address.port().into(),
                     rack: None,
                 }],
+                cluster_id: Some(format!("{CLUSTER_ID}{}", FOLLOWERS.load(Ordering::Relaxed)).into()),
                 topics: topics.collect(),
                 ..Default::default()
             };

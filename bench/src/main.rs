@@ -19,6 +19,7 @@ mod floor;
 mod floor_calls;
 mod floor_ring;
 mod floor_server;
+mod hosts;
 mod latency;
 mod load;
 mod machine;

@@ -242,3 +242,17 @@ def test_a_comparison_of_running_targets_starts_none(broker, disk_path, tmp_path
     # Each of the eight partitions has one batch of 131 records.
     assert runs["read-Millrace-1"]["read_bytes"] == 8 * 131 * 1000
     assert all(run["broker"]["resident"] == 0 for run in runs.values())
+
+
+def test_a_comparison_refuses_a_running_target_that_is_not_what_it_is_called(broker, tmp_path):
+    with floor(tmp_path / "floor") as (_, address):
+        for arguments, error in [
+            (["--kafka-at", broker.bootstrap], f"--kafka-at: {broker.bootstrap} is Millrace, not Kafka"),
+            (["--millrace-at", address], f"--millrace-at: {address} is the floor, not Millrace"),
+            (["--millrace-at", broker.bootstrap, "--nodes", "3"], "needs --nodes 1"),
+            (["--floor-at", address, "--nodes", "3"], "has 0 followers, and --nodes 3 needs 2"),
+            (["--floor-at", f"127.0.0.1:{free_port()}"], "--floor-at: 127.0.0.1"),
+        ]:
+            done = subprocess.run([BENCH, "compare", "--dir", tmp_path / "report", *arguments], capture_output=True, text=True, timeout=60)
+            assert done.returncode == 1 and error in done.stderr, done.stderr
+    assert not (tmp_path / "report").exists()

@@ -95,6 +95,16 @@ pub(crate) enum Product {
     Floor,
 }
 
+impl Product {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Millrace => "Millrace",
+            Self::Kafka => "Kafka",
+            Self::Floor => "the floor",
+        }
+    }
+}
+
 /// A listener of a target.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
@@ -376,7 +386,9 @@ impl Target {
                 let (version, sync) = (version(binary), peers::redis_sync(*is_flushing));
                 format!("{version}: streams, `appendonly yes`, `appendfsync {sync}`")
             }
-            Self::External { address, .. } => format!("the broker at {address}"),
+            Self::External { address, product } => {
+                format!("{} at {address}", product.map_or("the broker", Product::name))
+            }
         }
     }
 }
