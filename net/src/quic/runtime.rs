@@ -36,7 +36,7 @@ pub(super) struct ShardRuntime {
 
 impl Runtime for ShardRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        Box::pin(Timer(SendWrapper::new(Sleep::until(at))))
+        Box::pin(ExactTimer(SendWrapper::new(Sleep::until(at))))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
@@ -59,15 +59,15 @@ impl Runtime for ShardRuntime {
 
 /// quinn moves its timer with every packet. A timer that stayed at an earlier time would wake the shard for nothing
 /// (kernel-notes.md#a-lone-replicated-record).
-struct Timer(SendWrapper<Sleep>);
+struct ExactTimer(SendWrapper<Sleep>);
 
-impl fmt::Debug for Timer {
+impl fmt::Debug for ExactTimer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Timer").finish_non_exhaustive()
+        f.debug_struct("ExactTimer").finish_non_exhaustive()
     }
 }
 
-impl AsyncTimer for Timer {
+impl AsyncTimer for ExactTimer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
         *self.0 = Sleep::until(at);
     }

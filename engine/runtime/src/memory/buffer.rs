@@ -6,21 +6,21 @@ use bytes::Bytes;
 
 use super::{
     BLOCK_BYTES,
-    pool::{self, CHUNK_BYTES, Loan},
+    pool::{self, CHUNK_BYTES, PoolBlocks},
 };
 
 /// The longest payload that shares a chunk with others. The unused end of a chunk is shorter than this.
 const PACKED_BYTES_MAX: usize = CHUNK_BYTES / 16;
 
-enum Memory {
-    Pool(Loan),
+enum BufferMemory {
+    Pool(PoolBlocks),
     Heap { bytes: Vec<u8>, start: usize },
 }
 
 /// Memory that is aligned for direct I/O. A new buffer holds zeros or what an earlier one of this thread held, which
 /// may be another client's records. So its user must overwrite all that it passes on.
 pub struct AlignedBuffer {
-    memory: Memory,
+    memory: BufferMemory,
     len: usize,
 }
 
@@ -35,9 +35,9 @@ impl AlignedBuffer {
         let on_heap = || {
             let bytes = vec![0; len.saturating_add(BLOCK_BYTES)];
             let start = bytes.as_ptr().align_offset(BLOCK_BYTES);
-            Memory::Heap { bytes, start }
+            BufferMemory::Heap { bytes, start }
         };
-        let memory = Loan::take(len, len).map_or_else(on_heap, Memory::Pool);
+        let memory = PoolBlocks::take(len, len).map_or_else(on_heap, BufferMemory::Pool);
         Self { memory, len }
     }
 
@@ -64,8 +64,8 @@ impl Deref for AlignedBuffer {
 
     fn deref(&self) -> &[u8] {
         match &self.memory {
-            Memory::Pool(loan) => &loan[..self.len],
-            Memory::Heap { bytes, start } => &bytes[*start..][..self.len],
+            BufferMemory::Pool(blocks) => &blocks[..self.len],
+            BufferMemory::Heap { bytes, start } => &bytes[*start..][..self.len],
         }
     }
 }
@@ -73,8 +73,8 @@ impl Deref for AlignedBuffer {
 impl DerefMut for AlignedBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         match &mut self.memory {
-            Memory::Pool(loan) => &mut loan[..self.len],
-            Memory::Heap { bytes, start } => &mut bytes[*start..][..self.len],
+            BufferMemory::Pool(blocks) => &mut blocks[..self.len],
+            BufferMemory::Heap { bytes, start } => &mut bytes[*start..][..self.len],
         }
     }
 }

@@ -4,19 +4,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{PAGE_BYTES, raw::Span};
+use super::{PAGE_BYTES, raw::ByteSpan};
 
 /// A span from this length on is *spare*: it fits a batch of the default `message.max.bytes`.
 pub(super) const SPARE_BYTES_MIN: usize = (1 << 20) + (64 << 10);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Extent {
+struct SpanKey {
     len: usize,
     address: usize,
 }
 
-impl Extent {
-    fn of(span: &Span) -> Self {
+impl SpanKey {
+    fn of(span: &ByteSpan) -> Self {
         Self {
             len: span.len(),
             address: span.address(),
@@ -36,8 +36,8 @@ impl Extent {
 
 #[derive(Default)]
 pub(super) struct FreeSpans {
-    by_address: BTreeMap<usize, Span>,
-    by_len: BTreeSet<Extent>,
+    by_address: BTreeMap<usize, ByteSpan>,
+    by_len: BTreeSet<SpanKey>,
     spare_bytes: usize,
 }
 
@@ -47,7 +47,7 @@ impl FreeSpans {
         self.spare_bytes
     }
 
-    pub(super) fn take(&mut self, len: usize) -> Option<Span> {
+    pub(super) fn take(&mut self, len: usize) -> Option<ByteSpan> {
         let shortest = self.at_least(len).next()?;
         let mut rest = self.remove(shortest);
         let taken = rest.split_to(len);
@@ -56,47 +56,47 @@ impl FreeSpans {
     }
 
     /// Takes a page of which no byte is in use.
-    pub(super) fn take_page(&mut self) -> Option<Span> {
-        let extent = self.at_least(PAGE_BYTES).rfind(|extent| extent.last_page().is_some())?;
-        let offset = extent.last_page()?;
-        let mut rest = self.remove(extent);
+    pub(super) fn take_page(&mut self) -> Option<ByteSpan> {
+        let key = self.at_least(PAGE_BYTES).rfind(|key| key.last_page().is_some())?;
+        let offset = key.last_page()?;
+        let mut rest = self.remove(key);
         self.insert(rest.split_to(offset));
         let page = rest.split_to(PAGE_BYTES);
         self.insert(rest);
         Some(page)
     }
 
-    pub(super) fn put(&mut self, mut span: Span) {
+    pub(super) fn put(&mut self, mut span: ByteSpan) {
         if let Some((_, before)) = self.by_address.range(..span.address()).next_back()
             && before.precedes(&span)
         {
-            span = self.remove(Extent::of(before)).join(span);
+            span = self.remove(SpanKey::of(before)).join(span);
         }
         if let Some(after) = self.by_address.get(&(span.address() + span.len()))
             && span.precedes(after)
         {
-            span = span.join(self.remove(Extent::of(after)));
+            span = span.join(self.remove(SpanKey::of(after)));
         }
         self.insert(span);
     }
 
-    fn at_least(&self, len: usize) -> impl DoubleEndedIterator<Item = Extent> {
-        self.by_len.range(Extent { len, address: 0 }..).copied()
+    fn at_least(&self, len: usize) -> impl DoubleEndedIterator<Item = SpanKey> {
+        self.by_len.range(SpanKey { len, address: 0 }..).copied()
     }
 
-    fn insert(&mut self, span: Span) {
-        let extent = Extent::of(&span);
-        if extent.len > 0 {
-            self.spare_bytes += extent.spare_bytes();
-            self.by_len.insert(extent);
-            self.by_address.insert(extent.address, span);
+    fn insert(&mut self, span: ByteSpan) {
+        let key = SpanKey::of(&span);
+        if key.len > 0 {
+            self.spare_bytes += key.spare_bytes();
+            self.by_len.insert(key);
+            self.by_address.insert(key.address, span);
         }
     }
 
-    fn remove(&mut self, extent: Extent) -> Span {
-        self.spare_bytes -= extent.spare_bytes();
-        self.by_len.remove(&extent);
-        (self.by_address.remove(&extent.address)).expect("both indexes have each span")
+    fn remove(&mut self, key: SpanKey) -> ByteSpan {
+        self.spare_bytes -= key.spare_bytes();
+        self.by_len.remove(&key);
+        (self.by_address.remove(&key.address)).expect("both indexes have each span")
     }
 }
 
@@ -113,7 +113,7 @@ mod tests {
         fn spans_never_overlap_and_all_come_together_again(steps in vec((0..9, 1..300_usize, any::<Index>()), 0..200)) {
             let mut free = FreeSpans::default();
             resident_pages(3).for_each(|page| free.put(page));
-            let mut held: Vec<Span> = Vec::new();
+            let mut held: Vec<ByteSpan> = Vec::new();
             for (step, blocks, index) in steps {
                 let len = blocks * BLOCK_BYTES;
                 if step == 0 {
@@ -126,7 +126,7 @@ mod tests {
                 } else if !held.is_empty() {
                     free.put(held.swap_remove(index.index(held.len())));
                 }
-                let mut all: Vec<&Span> = held.iter().chain(free.by_address.values()).collect();
+                let mut all: Vec<&ByteSpan> = held.iter().chain(free.by_address.values()).collect();
                 all.sort_by_key(|span| span.address());
                 prop_assert!(all.windows(2).all(|pair| pair[0].precedes(pair[1])));
             }

@@ -13,8 +13,8 @@ use std::{
 use super::{
     BLOCK_BYTES,
     node::{NodeMemory, PageKind},
-    pool::Pool,
-    raw::{self, Span, VacantPage},
+    pool::ShardPool,
+    raw::{self, ByteSpan, VacantPage},
     transparent,
 };
 use crate::cores::set_affinity;
@@ -32,7 +32,7 @@ struct Addresses {
 }
 
 struct ResidentPage {
-    span: Span,
+    span: ByteSpan,
     kind: PageKind,
 }
 
@@ -101,7 +101,7 @@ pub fn probe(best_kind: PageKind) -> Option<PageKind> {
 }
 
 struct Mapper {
-    pool: Arc<Pool>,
+    pool: Arc<ShardPool>,
     node: NodeMemory,
     source: PageSource,
     /// The kinds of the resident pages, by their addresses.
@@ -166,7 +166,7 @@ impl Mapper {
 
 /// The calling thread has a pool for as long as this value lives.
 pub struct PoolThread {
-    pool: Arc<Pool>,
+    pool: Arc<ShardPool>,
     mapper: Option<JoinHandle<()>>,
     /// The drop must run on the thread that has the pool.
     not_send: PhantomData<*const ()>,
@@ -182,7 +182,7 @@ impl PoolThread {
     /// # Panics
     /// The calling thread has a pool already.
     pub fn start(node: &NodeMemory, name: String, cores: Vec<usize>) -> io::Result<Self> {
-        let pool = Pool::new(node.headroom);
+        let pool = ShardPool::new(node.headroom);
         let has_numa = Path::new("/sys/devices/system/node/node1").exists();
         let mapper = Mapper {
             pool: Arc::clone(&pool),

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::{
     BLOCK_BYTES, PAGE_BYTES,
     node::PageKind,
-    raw::Span,
+    raw::ByteSpan,
     stock::{Headroom, Stock},
 };
 
@@ -23,9 +23,9 @@ use super::{
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
 
 thread_local! {
-    static CURRENT: RefCell<Option<Arc<Pool>>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<Arc<ShardPool>>> = const { RefCell::new(None) };
     /// The unused end of this thread's last chunk.
-    static CHUNK: RefCell<Option<Span>> = const { RefCell::new(None) };
+    static CHUNK: RefCell<Option<ByteSpan>> = const { RefCell::new(None) };
 }
 
 /// The memory of one pool.
@@ -46,7 +46,7 @@ impl PoolUsage {
     }
 }
 
-pub(super) struct State {
+pub(super) struct PoolState {
     pub(super) stock: Stock,
     /// The number of resident pages, by [`PageKind`].
     pub(super) pages: [usize; PageKind::ALL.len()],
@@ -56,15 +56,15 @@ pub(super) struct State {
     pub(super) is_closed: bool,
 }
 
-pub(super) struct Pool {
-    state: Mutex<State>,
+pub(super) struct ShardPool {
+    state: Mutex<PoolState>,
     mapper_needed: Condvar,
 }
 
-impl Pool {
+impl ShardPool {
     pub(super) fn new(headroom: Headroom) -> Arc<Self> {
         Arc::new(Self {
-            state: Mutex::new(State {
+            state: Mutex::new(PoolState {
                 stock: Stock::new(headroom),
                 pages: Default::default(),
                 missed_bytes: 0,
@@ -75,7 +75,7 @@ impl Pool {
         })
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, PoolState> {
         self.state.lock().expect("nothing panics with the pool locked")
     }
 
@@ -104,13 +104,13 @@ impl Pool {
 }
 
 /// Whole blocks that return to their pool when they are dropped.
-pub(super) struct Loan {
+pub(super) struct PoolBlocks {
     /// `None` only during the drop.
-    span: Option<Span>,
-    pool: Arc<Pool>,
+    span: Option<ByteSpan>,
+    pool: Arc<ShardPool>,
 }
 
-impl Loan {
+impl PoolBlocks {
     /// At least `len` bytes from this thread's pool. Without them, the caller takes `heap_bytes` from the heap.
     pub(super) fn take(len: usize, heap_bytes: usize) -> Option<Self> {
         let pool = CURRENT.with_borrow(Clone::clone)?;
@@ -132,7 +132,7 @@ impl Loan {
     }
 }
 
-impl Deref for Loan {
+impl Deref for PoolBlocks {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -140,13 +140,13 @@ impl Deref for Loan {
     }
 }
 
-impl DerefMut for Loan {
+impl DerefMut for PoolBlocks {
     fn deref_mut(&mut self) -> &mut [u8] {
         self.span.as_deref_mut().unwrap_or_default()
     }
 }
 
-impl Drop for Loan {
+impl Drop for PoolBlocks {
     fn drop(&mut self) {
         if let Some(span) = self.span.take() {
             self.pool.lock().stock.take_back(span);
@@ -158,7 +158,7 @@ impl Drop for Loan {
 pub(super) fn pack(payload: &[u8]) -> Option<Bytes> {
     CHUNK.with_borrow_mut(|chunk| {
         if chunk.as_ref().is_none_or(|rest| rest.len() < payload.len()) {
-            *chunk = Loan::take(CHUNK_BYTES, payload.len()).map(Span::of);
+            *chunk = PoolBlocks::take(CHUNK_BYTES, payload.len()).map(ByteSpan::of);
         }
         let mut copy = chunk.as_mut()?.split_to(payload.len());
         copy.copy_from_slice(payload);

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //!
-//! - A byte belongs to at most one [`Span`] or [`VacantPage`]. Neither can be cloned, and both are only split or joined.
+//! - A byte belongs to at most one [`ByteSpan`] or [`VacantPage`]. Neither can be cloned, and both are only split or joined.
 //! - A span keeps its owner alive, and nothing else reads or writes the owner's bytes.
 //! - All bytes of a span are initialised. A vacant page gives no access to its bytes.
 
@@ -22,17 +22,17 @@ use rustix::{
 use super::{PAGE_BYTES, node::PageKind};
 
 /// Bytes that belong to this value alone.
-pub(super) struct Span {
+pub(super) struct ByteSpan {
     bytes: NonNull<[u8]>,
     owner: Arc<dyn Send + Sync + RefUnwindSafe>,
 }
 
 // SAFETY: a span has the only access to its bytes, as a `Box<[u8]>` has.
-unsafe impl Send for Span {}
+unsafe impl Send for ByteSpan {}
 // SAFETY: a shared reference only reads them.
-unsafe impl Sync for Span {}
+unsafe impl Sync for ByteSpan {}
 
-impl Span {
+impl ByteSpan {
     /// All bytes of `owner`, which is dropped with the last part of the span.
     pub(super) fn of(owner: impl DerefMut<Target = [u8]> + Send + Sync + RefUnwindSafe + 'static) -> Self {
         let mut owner = Arc::new(owner);
@@ -84,7 +84,7 @@ impl Span {
     }
 }
 
-impl Deref for Span {
+impl Deref for ByteSpan {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -93,14 +93,14 @@ impl Deref for Span {
     }
 }
 
-impl DerefMut for Span {
+impl DerefMut for ByteSpan {
     fn deref_mut(&mut self) -> &mut [u8] {
         // SAFETY: as in `deref`, and no other span has these bytes.
         unsafe { self.bytes.as_mut() }
     }
 }
 
-impl AsRef<[u8]> for Span {
+impl AsRef<[u8]> for ByteSpan {
     fn as_ref(&self) -> &[u8] {
         self
     }
@@ -125,7 +125,7 @@ impl Drop for Mapping {
 }
 
 /// The addresses of one page, without memory.
-pub(super) struct VacantPage(Span);
+pub(super) struct VacantPage(ByteSpan);
 
 impl VacantPage {
     /// Reserves the addresses of `count` adjacent pages. Their memory will come from `numa_node` while that has any.
@@ -161,7 +161,7 @@ impl VacantPage {
                 )
             };
         }
-        let mut all = Span {
+        let mut all = ByteSpan {
             bytes: NonNull::slice_from_raw_parts(NonNull::new(start.cast()).expect("no mapping is at 0"), len),
             owner: Arc::new(Mapping { start, len }),
         };
@@ -188,7 +188,7 @@ impl VacantPage {
     }
 
     /// Makes a page of this `kind` resident. If the kernel has no such memory, the page is the error.
-    pub(super) fn populate(mut self, kind: PageKind) -> Result<Span, Self> {
+    pub(super) fn populate(mut self, kind: PageKind) -> Result<ByteSpan, Self> {
         match self.0.advise(Advice::LinuxPopulateWrite) {
             Ok(()) => Ok(self.0),
             // Linux before 5.14.
@@ -235,7 +235,7 @@ pub(super) fn disable_huge_pages_except_advised() -> bool {
 
 /// Adjacent pages for tests.
 #[cfg(test)]
-pub(super) fn resident_pages(count: usize) -> impl Iterator<Item = Span> {
+pub(super) fn resident_pages(count: usize) -> impl Iterator<Item = ByteSpan> {
     let pages = VacantPage::reserve(PageKind::Small, count, None).expect("addresses");
     (pages.into_iter()).map(|page| page.populate(PageKind::Small).ok().expect("memory"))
 }
@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn the_owner_lives_until_its_last_span_is_dropped() {
-        let mut rest = Span::of(vec![1, 2, 3]);
+        let mut rest = ByteSpan::of(vec![1, 2, 3]);
         let owner = Arc::downgrade(&rest.owner);
         let first = rest.split_to(1);
         rest.fill(9);
@@ -261,13 +261,13 @@ mod tests {
     #[test]
     #[should_panic(expected = "within its bytes")]
     fn a_span_is_not_split_beyond_its_end() {
-        Span::of(vec![0; 4]).split_to(5);
+        ByteSpan::of(vec![0; 4]).split_to(5);
     }
 
     #[test]
     #[should_panic(expected = "only neighbours")]
     fn spans_are_not_joined_across_another() {
-        let mut last = Span::of(vec![0; 3]);
+        let mut last = ByteSpan::of(vec![0; 3]);
         let first = last.split_to(1);
         let _middle = last.split_to(1);
         first.join(last);
@@ -276,8 +276,8 @@ mod tests {
     #[test]
     #[should_panic(expected = "only neighbours")]
     fn adjacent_spans_of_two_owners_are_not_joined() {
-        let mut last = Span::of(vec![0; 2]);
-        Span::of(last.split_to(1)).join(last);
+        let mut last = ByteSpan::of(vec![0; 2]);
+        ByteSpan::of(last.split_to(1)).join(last);
     }
 
     #[test]
@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn a_vacated_page_loses_its_memory_and_its_neighbours_keep_theirs() {
-        let mut pages: Vec<Span> = resident_pages(3).collect();
+        let mut pages: Vec<ByteSpan> = resident_pages(3).collect();
         pages.iter_mut().for_each(|page| page.fill(7));
         let mut vacant = pages.remove(1).vacate().ok().expect("the kernel takes the page");
         assert!(!vacant.touch(), "most of the page is not resident");

@@ -6,7 +6,7 @@
 use super::{
     PAGE_BYTES,
     free_spans::{FreeSpans, SPARE_BYTES_MIN},
-    raw::Span,
+    raw::ByteSpan,
 };
 
 /// An empty pool that is asked for fewer bytes in a period is idle. The heap has such amounts resident.
@@ -47,7 +47,7 @@ impl Stock {
         self.used_bytes
     }
 
-    pub(super) fn lend(&mut self, len: usize) -> Option<Span> {
+    pub(super) fn lend(&mut self, len: usize) -> Option<ByteSpan> {
         let span = self.free.take(len);
         self.asked_bytes += len;
         self.spare_bytes_min = self.spare_bytes_min.min(self.free.spare_bytes());
@@ -58,7 +58,7 @@ impl Stock {
         span
     }
 
-    pub(super) fn take_back(&mut self, span: Span) {
+    pub(super) fn take_back(&mut self, span: ByteSpan) {
         self.used_bytes -= span.len();
         self.free.put(span);
     }
@@ -67,13 +67,13 @@ impl Stock {
         self.free.spare_bytes() < self.wanted_spare_bytes() || self.has_missed && !self.is_idle()
     }
 
-    pub(super) fn add_page(&mut self, page: Span) {
+    pub(super) fn add_page(&mut self, page: ByteSpan) {
         self.has_missed = false;
         self.free.put(page);
     }
 
     /// Takes a page that this period has not needed.
-    pub(super) fn take_surplus_page(&mut self) -> Option<Span> {
+    pub(super) fn take_surplus_page(&mut self) -> Option<ByteSpan> {
         let left = self.spare_bytes_min.checked_sub(PAGE_BYTES)?;
         if left < self.wanted_spare_bytes() {
             return None;
@@ -121,7 +121,7 @@ mod tests {
         })
     }
 
-    fn grow(stock: &mut Stock, pages: &mut impl Iterator<Item = Span>) {
+    fn grow(stock: &mut Stock, pages: &mut impl Iterator<Item = ByteSpan>) {
         while stock.wants_page() {
             stock.add_page(pages.next().expect("the stock wants few pages"));
         }
@@ -159,7 +159,7 @@ mod tests {
         let mut stock = stock(0);
         resident_pages(4).for_each(|page| stock.add_page(page));
         for _ in 0..3 {
-            let held: Vec<Span> = (0..3).map(|_| stock.lend(PAGE_BYTES).expect("a page")).collect();
+            let held: Vec<ByteSpan> = (0..3).map(|_| stock.lend(PAGE_BYTES).expect("a page")).collect();
             held.into_iter().for_each(|span| stock.take_back(span));
             assert_eq!(end_period(&mut stock), 0);
         }
@@ -181,7 +181,7 @@ mod tests {
     fn short_gaps_are_no_headroom() {
         let mut stock = stock(0);
         resident_pages(4).for_each(|page| stock.add_page(page));
-        let held: Vec<Span> = (0..16).map(|_| stock.lend(PAGE_BYTES / 4).expect("a span")).collect();
+        let held: Vec<ByteSpan> = (0..16).map(|_| stock.lend(PAGE_BYTES / 4).expect("a span")).collect();
         held.into_iter().step_by(2).for_each(|span| stock.take_back(span));
         stock.begin_period();
         assert!(stock.wants_page());
