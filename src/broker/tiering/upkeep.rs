@@ -172,6 +172,16 @@ impl<P: NodePlatform> Led<P> {
         self.slot.partition.status().log_start
     }
 
+    /// Fails unless uploads can be committed: the store must have the claim with which this look began.
+    pub(super) async fn check_store(&self) -> Result<(), TierError> {
+        self.tiering.check_store().await?;
+        let claim = self.tiering.context.view().image.row(&rows::CLAIM);
+        if claim.as_deref() != self.claim.as_deref() {
+            return Err(TierError::Superseded);
+        }
+        Ok(())
+    }
+
     /// Commits a changed catalog.
     pub(super) async fn commit(&self, next: Catalog) -> Result<(), TierError> {
         (self

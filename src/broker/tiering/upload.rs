@@ -207,7 +207,7 @@ impl<P: NodePlatform> Led<P> {
         if next.objects() >= OBJECTS_MAX {
             return Err(TierError::TooManyObjects);
         }
-        tiering.check_store().await?;
+        self.check_store().await?;
         let mut puts = Vec::new();
         while puts.len() < OBJECTS_AT_ONCE {
             let from = next.next_offset().max(self.local_start());

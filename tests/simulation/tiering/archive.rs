@@ -45,6 +45,13 @@ pub(super) struct Archive {
 impl Archive {
     /// The records are on the disk, and the topic is not tiered yet. A shard's cache has room for three chunks.
     pub(super) fn new(shards: usize, partitions: u32, records: i64) -> Outcome<Self> {
+        let mut stage = Self::stage(shards, partitions);
+        stage.heal()?;
+        Self::filled(stage, partitions, records)
+    }
+
+    /// A cluster with the empty topic, which has not taken a step yet.
+    pub(super) fn stage(shards: usize, partitions: u32) -> Stage {
         let mut topic = node::topic(ID, NAME, 0, &[("min.insync.replicas", "1")]);
         topic.extend((0..partitions).map(|partition| MetadataRecord::Partition {
             topic: ID.into_bytes(),
@@ -59,8 +66,10 @@ impl Archive {
             .with(topic)
             .set("log.scrubber.io.max.bytes.per.second", 0);
         (plan.shards, plan.buffers.answers) = (shards, 256 << 20);
-        let mut stage = Stage::new(plan);
-        stage.heal()?;
+        Stage::new(plan)
+    }
+
+    pub(super) fn filled(mut stage: Stage, partitions: u32, records: i64) -> Outcome<Self> {
         let wire = Rc::clone(&stage.wire);
         // Every request then takes the same time.
         wire.cluster.bucket.latency_ms.set(1);

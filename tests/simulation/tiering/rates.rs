@@ -1,11 +1,11 @@
-//! The rate limits of uploads and downloads, which change while transfers wait.
+//! Uploads and downloads that wait: for rate limits, which change meanwhile, or for the claim to the store.
 
 use std::rc::Rc;
 
 use millrace_cluster::metadata::ConfigResource;
 
 use super::archive::{Archive, CHUNK, MIB, Outcome, RECORD_BYTES, key};
-use crate::node;
+use crate::{cluster::NODES, node, world::World};
 
 const UPLOADS: &str = "remote.log.manager.copy.max.bytes.per.second";
 const DOWNLOADS: &str = "remote.log.manager.fetch.max.bytes.per.second";
@@ -41,6 +41,25 @@ fn uploads_that_wait_follow_a_new_rate_of_the_node() -> Outcome {
     assert!((2 * CHUNK..=3 * CHUNK).contains(&archive.uploaded_records()));
     archive.stage.step_for(1_500)?;
     assert_eq!(archive.uploaded_records(), 4 * CHUNK);
+    Ok(())
+}
+
+#[test]
+fn records_that_wait_for_the_first_claim_are_uploaded_once() -> Outcome {
+    for latency_ms in [20, 50, 100, 200] {
+        let mut stage = Archive::stage(2, PARTITIONS);
+        let bucket = Rc::clone(&stage.wire.cluster.bucket);
+        (0..NODES).for_each(|node| bucket.shut_out(node, 60_000));
+        stage.step_until("all replicas are in sync", World::is_restored)?;
+        let mut archive = Archive::filled(stage, PARTITIONS, 1)?;
+        archive.tier()?;
+        bucket.heal();
+        bucket.latency_ms.set(latency_ms);
+        archive.stage.step_for(500 + 20 * latency_ms as i64)?;
+        assert_eq!(archive.uploaded_records(), i64::from(PARTITIONS));
+        let uploads = bucket.requests("write", &format!("{}/topics/", bucket.cluster_id));
+        assert_eq!(uploads, PARTITIONS as usize, "at {latency_ms} ms");
+    }
     Ok(())
 }
 
