@@ -67,17 +67,25 @@ impl FreeSpans {
     }
 
     pub(super) fn put(&mut self, mut span: ByteSpan) {
-        if let Some((_, before)) = self.by_address.range(..span.address()).next_back()
-            && before.precedes(&span)
-        {
-            span = self.remove(SpanKey::of(before)).join(span);
+        if let Some(before) = self.before(&span) {
+            span = self.remove(before).join(span);
         }
-        if let Some(after) = self.by_address.get(&(span.address() + span.len()))
-            && span.precedes(after)
-        {
-            span = span.join(self.remove(SpanKey::of(after)));
+        if let Some(after) = self.after(&span) {
+            span = span.join(self.remove(after));
         }
         self.insert(span);
+    }
+
+    /// The free span that `span` continues.
+    fn before(&self, span: &ByteSpan) -> Option<SpanKey> {
+        let (_, before) = self.by_address.range(..span.address()).next_back()?;
+        before.precedes(span).then(|| SpanKey::of(before))
+    }
+
+    /// The free span that continues `span`.
+    fn after(&self, span: &ByteSpan) -> Option<SpanKey> {
+        let after = self.by_address.get(&(span.address() + span.len()))?;
+        span.precedes(after).then(|| SpanKey::of(after))
     }
 
     fn at_least(&self, len: usize) -> impl DoubleEndedIterator<Item = SpanKey> {
@@ -87,6 +95,10 @@ impl FreeSpans {
     fn insert(&mut self, span: ByteSpan) {
         let key = SpanKey::of(&span);
         if key.len > 0 {
+            debug_assert!(
+                self.before(&span).or(self.after(&span)).is_none(),
+                "free spans are joined"
+            );
             self.spare_bytes += key.spare_bytes();
             self.by_len.insert(key);
             self.by_address.insert(key.address, span);

@@ -45,6 +45,7 @@ impl PageKind {
 pub struct NodeMemory {
     pub(super) best_kind: PageKind,
     pub(super) headroom: Headroom,
+    pages_max: usize,
     unclaimed_pages: Arc<AtomicUsize>,
 }
 
@@ -53,6 +54,7 @@ impl NodeMemory {
     #[must_use]
     pub fn new(limit_bytes: usize, pools: usize, best_kind: PageKind) -> Self {
         let pools = pools.max(1);
+        let pages_max = limit_bytes / PAGE_BYTES;
         let share = limit_bytes / HEADROOM_SHARE / pools;
         Self {
             best_kind,
@@ -60,7 +62,8 @@ impl NodeMemory {
                 idle_bytes: share.min(IDLE_BYTES_MAX / pools) / PAGE_BYTES * PAGE_BYTES,
                 bytes_max: share.min(HEADROOM_BYTES_MAX),
             },
-            unclaimed_pages: Arc::new(AtomicUsize::new(limit_bytes / PAGE_BYTES)),
+            pages_max,
+            unclaimed_pages: Arc::new(AtomicUsize::new(pages_max)),
         }
     }
 
@@ -73,6 +76,7 @@ impl NodeMemory {
     }
 
     pub(super) fn release_page(&self) {
-        self.unclaimed_pages.fetch_add(1, Relaxed);
+        let unclaimed = self.unclaimed_pages.fetch_add(1, Relaxed);
+        assert!(unclaimed < self.pages_max, "only a claimed page is released");
     }
 }
