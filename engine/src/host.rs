@@ -17,9 +17,10 @@ use uuid::Uuid;
 
 use crate::types::{BLOCK, align_up};
 
-/// An append copies a payload of up to this length with [`Host::copy_payload`], and keeps a longer one as it is.
+/// An append copies a payload of up to this length with [`Host::copy_payload`], and keeps a longer one as it is. The
+/// full batches of Kafka's default `batch.size` are longer. Whole blocks waste at most a quarter of their memory.
 #[doc(hidden)]
-pub const COPIED_PAYLOAD_BYTES_MAX: usize = 16 << 10;
+pub const COPIED_PAYLOAD_BYTES_MAX: usize = 12 << 10;
 
 /// An open file. Writes and reads are direct: positions and lengths are multiples of [`BLOCK`].
 pub trait HostFile: 'static {

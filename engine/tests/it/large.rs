@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use crate::common::{LOG, append, config, key, open_shards, recover};
 use millrace_engine::{
-    Offset,
+    LeaderEpoch, Offset,
     disk::sim::{SimHost, SimRng},
     format::layout::BLOCK,
     host::Host,
+    kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},
     recovery,
     shard::{Shard, ShardConfig},
@@ -155,4 +156,28 @@ fn a_batch_that_fits_no_journal_file_goes_to_its_segment_whatever_the_threshold(
     .expect("ends");
     let recovered = recover(&host.after_kill(), 1, "after a kill");
     assert_eq!(recovered.partitions[0].log_end(), Offset(2));
+}
+
+#[test]
+fn a_full_batch_of_kafkas_default_size_is_kept_without_a_copy() {
+    let host = SimHost::new();
+    let h = host.clone();
+    host.run(async move {
+        recovery::recover(&h, &config(0, 0), 1).await.expect("sound");
+        let shard = open_shards(&h, 1, 1).await.expect("opens").remove(0);
+        shard.add_partition(LogState::new(key(0)), LOG);
+        for (value_bytes, is_copied) in [(1_000, true), (15_000, false)] {
+            let record = NewRecord {
+                value: Some(vec![7; value_bytes].into()),
+                ..NewRecord::default()
+            };
+            let sent = kafka_batch::build(&[record], (-1, -1, -1));
+            let permit = shard.admit(sent.len()).await;
+            let batches = kafka_batch::split(sent.clone()).expect("built");
+            let appended = shard.append(key(0), LeaderEpoch(1), batches, permit).expect("appended");
+            let kept = shard.batches_from(key(0), appended.base_offset, 1).await.expect("read");
+            assert_eq!(kept[0].payload.as_ptr() != sent.as_ptr(), is_copied, "{value_bytes}");
+        }
+    })
+    .expect("it ends");
 }

@@ -9,8 +9,8 @@ use millrace_runtime::AlignedBuffer;
 use super::endpoint::LinkError;
 
 const PREFIX_BYTES: usize = 4;
-/// A longer frame gets a buffer of its own.
-const SMALL_BYTES_MAX: usize = 16 << 10;
+/// A longer frame gets a buffer of its own, because it may have a batch that the engine keeps without a copy.
+const SMALL_BYTES_MAX: usize = 12 << 10;
 /// Memory taken for the stated length of a frame before any of its bytes have come; then as much again as has come.
 const TRUSTED_BYTES: usize = 1 << 20;
 
