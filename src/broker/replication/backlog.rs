@@ -213,16 +213,9 @@ impl PartitionBacklog {
         now_ms: i64,
     ) -> bool {
         let mut has_shrunk = false;
-        let has_left = |counted: &mut CountedBytes| awaited.clone().all(|(node, _)| node != counted.follower);
-        let has_ended = awaited.clone().next().is_none();
-        for left in self.counted.extract_if(.., has_left) {
-            if has_ended && left.bytes >= SLOW_BYTES {
-                backlogs.followers.entry(left.follower).or_default().abandoned_ms = Some(now_ms);
-            }
-            backlogs.recount(left.follower, left.bytes, 0, 0, now_ms);
-            has_shrunk = true;
-        }
-        for (follower, offset) in awaited {
+        let mut awaited_count = 0;
+        for (follower, offset) in awaited.clone() {
+            awaited_count += 1;
             let known = self.counted.iter().position(|counted| counted.follower == follower);
             let position = match known.map(|index| &self.counted[index]) {
                 Some(counted) if counted.offset == offset => counted.position,
@@ -252,6 +245,16 @@ impl PartitionBacklog {
                 has_shrunk |= bytes < counted.bytes;
                 counted.bytes = bytes;
             }
+        }
+        if self.counted.len() > awaited_count {
+            let has_left = |counted: &mut CountedBytes| awaited.clone().all(|(node, _)| node != counted.follower);
+            for left in self.counted.extract_if(.., has_left) {
+                if awaited_count == 0 && left.bytes >= SLOW_BYTES {
+                    backlogs.followers.entry(left.follower).or_default().abandoned_ms = Some(now_ms);
+                }
+                backlogs.recount(left.follower, left.bytes, 0, 0, now_ms);
+            }
+            has_shrunk = true;
         }
         let stored_by_all = self
             .counted
