@@ -216,8 +216,12 @@ fn of_first_shard(service: &Service<impl NodePlatform>, image: &Image) -> [Limit
             usage(taken.offsets, max.offsets),
             "delete unused groups, lower offsets.retention.minutes, or raise `memory`",
         ),
-        LimitUsage::new("connections", connections, "raise max.connections and `ulimit -Hn`")
-            .allowing_for_failover(image),
+        LimitUsage::new(
+            "connections",
+            connections,
+            "raise max.connections, `memory` and `ulimit -Hn`",
+        )
+        .allowing_for_failover(image),
         LimitUsage::new("connections_per_address", of_address, "raise max.connections.per.ip")
             .allowing_for_failover(image),
         LimitUsage::new(
