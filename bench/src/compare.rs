@@ -6,6 +6,7 @@
 //! the topic setting `flush.messages`.
 
 use std::{
+    cell::Cell,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -180,7 +181,7 @@ pub(crate) fn machine(dir: &Path) -> Vec<String> {
 /// Runs all rounds and writes the report.
 ///
 /// # Errors
-/// A target does not start, or the folder cannot be written. The results so far are reported.
+/// A target does not start, no run has a result, or the folder cannot be written. The results so far are reported.
 pub(crate) fn run(options: &Options) -> Outcome<()> {
     let mut workloads = workload::load(options.file.as_deref())?;
     if let Some(unknown) = options.only.iter().find(|o| workloads.iter().all(|w| w.name != **o)) {
@@ -274,6 +275,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         keystore: keystore.as_deref(),
         bar: &bar,
         stop: &stop,
+        has_result: Cell::new(false),
     };
     let result = series.iter().try_for_each(|workloads| match options.together {
         true => comparison.run_together(workloads),
@@ -289,7 +291,11 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     if options.ratios && reported.is_ok() {
         print!("{}", report::ratios(&options.dir)?);
     }
-    result.and(reported)
+    result.and(reported)?;
+    if !comparison.has_result.get() && !stop.load(Ordering::Acquire) {
+        return Err("no run has a result: each has failed, or no target takes these workloads".into());
+    }
+    Ok(())
 }
 
 /// Only a JVM and Millrace's memory have to warm up.
@@ -348,6 +354,7 @@ struct Comparison<'a> {
     bar: &'a ProgressBar,
     /// The user has had enough.
     stop: &'a AtomicBool,
+    has_result: Cell<bool>,
 }
 
 impl Comparison<'_> {
@@ -460,6 +467,7 @@ impl Comparison<'_> {
                     // Printed also where no progress bar can be shown.
                     bar.suspend(|| println!("{}", report::line(&result)));
                     result::store(self.runs, &result, &measured)?;
+                    self.has_result.set(true);
                 }
                 // A target that fails under load is a result; the others continue.
                 Err(error) => {

@@ -38,6 +38,13 @@ def test_librdkafka_receives_all_that_it_produced(broker, tmp_path):
     assert result["produce"]["count"] == result["end_to_end"]["count"] == 1000, done.stdout + done.stderr
 
 
+def test_a_comparison_fails_if_each_of_its_runs_does(disk_path, tmp_path):
+    (tmp_path / "workloads.toml").write_text('workload = [{name = "oversized", rate = 5, record_bytes = 2000000, warm_up = 0}]')
+    done = bench("compare", "--no-kafka", "--brief-floor", "--cold", "--dir", disk_path, "--memory", "64MiB", "--variant", "Millrace",
+                 "--file", tmp_path / "workloads.toml", "--rounds", 1, "--warm-up", 0, "--seconds", 1)
+    assert done.returncode == 1 and "FAILED" in done.stdout and "no run has a result" in done.stderr, done.stdout + done.stderr
+
+
 @needs_java
 def test_a_comparison_fills_the_caches_and_measures_tls_java_and_the_tail(disk_path, tmp_path):
     jars = tmp_path / "kafka-tested"

@@ -174,8 +174,8 @@ pub(super) fn page(results: &Results, changes: Option<&Table>) -> Outcome<String
     writeln!(
         out,
         "<p><code>{}</code>: {} rounds, {}. Values are medians over the rounds \
-         (lowest–highest); ratios are taken within a round, and below 1 the first side needs less. Latency counts from \
-         the time at which the record was due.</p>",
+         (lowest–highest); ratios are taken within a round, and divide the first side's value by the second's. Latency \
+         counts from the time at which the record was due.</p>",
         escape(&c.command),
         c.rounds,
         c.warm_up_text()
