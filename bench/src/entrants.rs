@@ -45,10 +45,15 @@ pub(crate) struct Choice {
     nodes: u16,
 }
 
+/// Replicas of each partition on this number of `nodes`.
+pub(crate) fn replicas_on<N: Ord + From<u8>>(nodes: N) -> N {
+    nodes.min(3.into())
+}
+
 impl Choice {
     /// Replicas of each partition in a cluster; `None` leaves them to the workload.
     pub(crate) fn replicas(&self) -> Option<i16> {
-        self.is_cluster().then(|| self.nodes.min(3).cast_signed())
+        self.is_cluster().then(|| replicas_on(self.nodes).cast_signed())
     }
 
     /// Nodes of each side.
@@ -58,7 +63,7 @@ impl Choice {
 
     /// Bytes of records that fill the caches of all nodes. Millrace keeps up to 3/8 of `memory`.
     pub(crate) fn cached_bytes(&self) -> u64 {
-        self.memory.0 / 2 * u64::from(self.nodes) / u64::from(self.nodes.min(3))
+        self.memory.0 / 2 * u64::from(self.nodes) / u64::from(replicas_on(self.nodes))
     }
 
     /// The folder of Kafka's jars, which are fetched once.
@@ -196,7 +201,9 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
             vec![variant(CORES)],
         ));
     }
-    let floor = Target::Floor { nodes: nodes.min(3) };
+    let floor = Target::Floor {
+        nodes: replicas_on(nodes),
+    };
     all.push(entrant("floor", floor, choice.variants_of(Product::Floor)));
     if !choice.no_kafka {
         let target = Target::Kafka {

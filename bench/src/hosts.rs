@@ -6,7 +6,7 @@ use millrace_net::kafka::messages::{ApiVersionsRequest, MetadataRequest};
 
 use crate::{
     Outcome,
-    entrants::{Choice, Entrant},
+    entrants::{Choice, Entrant, replicas_on},
     floor_server,
     target::{Product, Target},
 };
@@ -85,8 +85,8 @@ fn check(address: &str, product: Product, nodes: usize) -> Outcome<()> {
         return Err(format!("{address} is {}, not {}", found.name(), product.name()).into());
     }
     // With `core.endpoints` each core is a broker, so only the replicas are compared.
-    let possible = metadata.brokers.len().min(3);
-    let replicas = nodes.min(3);
+    let possible = replicas_on(metadata.brokers.len());
+    let replicas = replicas_on(nodes);
     match floor_nodes {
         Some(count) if count != replicas => Err(format!(
             "{address} has {} followers, and --nodes {nodes} needs {}: name the leader, and start it with --follower",
