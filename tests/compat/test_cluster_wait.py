@@ -34,6 +34,14 @@ def test_it_waits_for_a_node_and_its_replicas(make_cluster):
     assert json.loads(cluster.command("status", "--output", "json"))["under_replicated"] == 0
 
 
+def test_it_waits_until_all_nodes_of_a_new_cluster_take_replicas(make_cluster):
+    cluster = make_cluster(start=False)
+    for node in cluster.nodes:
+        node.launch()
+    millrace("cluster", "wait", "--bootstrap", cluster.bootstrap, "--timeout", "1m")
+    millrace("topic", "create", "t", "--replicas", 3, "--bootstrap", cluster.bootstrap)
+
+
 def test_a_silent_broker_is_waited_for_and_a_wrong_address_is_not():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         wait = ["cluster", "wait", "--bootstrap", f"127.0.0.1:{silent.getsockname()[1]}", "--timeout"]

@@ -50,6 +50,11 @@ fn known(client: &mut Connection) -> Result<Option<Known>, ClientError> {
     }))
 }
 
+/// Whether the broker is one of Millrace, and not of Apache Kafka.
+pub(super) fn is_millrace(client: &mut Connection) -> Result<bool, ClientError> {
+    Ok(known(client)?.is_some())
+}
+
 /// The `compact` topics, without the internal ones.
 fn compact_topics(client: &mut Connection, snapshot: &Snapshot) -> Result<Vec<String>, ClientError> {
     let names = snapshot.metadata.topics.iter().filter_map(|topic| topic.name.as_ref());

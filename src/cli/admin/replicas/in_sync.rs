@@ -2,10 +2,14 @@
 
 use millrace_broker::address;
 use millrace_client::requests::{ClientError, Connection, Target};
+use millrace_cluster::controller::placement::Place;
 use thiserror::Error;
 
 use super::ids;
-use crate::admin::snapshot::{Snapshot, listed, names};
+use crate::admin::{
+    snapshot::{Snapshot, listed, names},
+    upgrade::is_millrace,
+};
 
 /// Why a cluster is not known to be in sync.
 #[derive(Debug, Error)]
@@ -54,7 +58,12 @@ fn check_view(client: &mut Connection) -> Result<Snapshot, NotInSync> {
         return Err(NotInSync::NoQuorum);
     }
     let places = snapshot.places(client)?;
-    let down: Vec<i32> = places.iter().filter(|p| !p.active).map(|p| p.node.0).collect();
+    // Kafka's controllers never register as brokers.
+    let members = match is_millrace(client)? {
+        true => [&snapshot.quorum.voters[..], &snapshot.quorum.learners].concat(),
+        false => Vec::new(),
+    };
+    let down = down_nodes(&places, members);
     if !down.is_empty() {
         return Err(NotInSync::Down(down));
     }
@@ -65,5 +74,36 @@ fn check_view(client: &mut Connection) -> Result<Snapshot, NotInSync> {
     match behind.is_empty() {
         true => Ok(snapshot),
         false => Err(NotInSync::Partitions(behind)),
+    }
+}
+
+/// The registered nodes that are down, and the `members` that have yet to register, as in a new cluster.
+fn down_nodes(registered: &[Place], members: Vec<i32>) -> Vec<i32> {
+    let mut down = members;
+    down.retain(|member| registered.iter().all(|place| place.node.0 != *member));
+    down.extend(
+        registered
+            .iter()
+            .filter(|place| !place.active)
+            .map(|place| place.node.0),
+    );
+    down.sort_unstable();
+    down
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_cluster::metadata::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_member_that_has_not_registered_is_down() {
+        let place = |node, active| Place {
+            node: NodeId(node),
+            rack: None,
+            active,
+        };
+        assert_eq!(down_nodes(&[place(1, true), place(2, false)], vec![1, 2, 3]), [2, 3]);
     }
 }
