@@ -85,7 +85,7 @@ fn payloads_keep_their_bytes_while_memory_is_reused_and_after_the_pool_has_close
     let pool = start(&NodeMemory::new(192 * MIB, 1, PageKind::Transparent));
     wait_until(|| mapped_bytes() >= 8 * MIB);
     let payload = |number: usize| vec![number as u8; number * 7_919 % 40_000];
-    let kept = memory::copy_to_pool(b"kept");
+    let kept = memory::copy_to_pool(&payload(1));
     let mut recent: VecDeque<Bytes> = (0..50).map(|number| memory::copy_to_pool(&payload(number))).collect();
     for number in 50..10_000 {
         recent.push_back(memory::copy_to_pool(&payload(number)));
@@ -95,5 +95,23 @@ fn payloads_keep_their_bytes_while_memory_is_reused_and_after_the_pool_has_close
     assert!(memory::usage().used_bytes < 3 * MIB, "{:?}", memory::usage());
     drop(pool);
     drop(recent);
-    assert_eq!(kept, b"kept"[..]);
+    assert!(kept == payload(1));
+}
+
+#[test]
+fn tiny_payloads_lie_side_by_side_outside_the_pool() {
+    let _pool = start(&NodeMemory::new(192 * MIB, 1, PageKind::Transparent));
+    wait_until(|| mapped_bytes() >= 8 * MIB);
+    let copies = Vec::from_iter((0..10_000).map(|number| memory::copy_to_pool(&[number as u8; 100])));
+    assert!(
+        copies
+            .iter()
+            .enumerate()
+            .all(|(number, copy)| *copy == [number as u8; 100][..])
+    );
+    let gaps = copies
+        .windows(2)
+        .filter(|pair| pair[0].as_ptr_range().end != pair[1].as_ptr());
+    assert!(gaps.count() <= 3, "they fill four chunks");
+    assert_eq!(memory::usage().used_bytes, 0);
 }

@@ -1,8 +1,11 @@
 //! Buffers from the pool of the calling thread, or else from the heap.
 
-use std::ops::{Deref, DerefMut};
+use std::{
+    cell::RefCell,
+    ops::{Deref, DerefMut},
+};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::{
     BLOCK_BYTES,
@@ -11,6 +14,14 @@ use super::{
 
 /// The longest payload that shares a chunk with others. The unused end of a chunk is shorter than this.
 const PACKED_BYTES_MAX: usize = CHUNK_BYTES / 16;
+/// The longest payload that stays on the heap. Each payload in a pool has a handle of its own, whose allocation and
+/// cache misses cost more than small pages do (kernel-notes.md#allocations).
+const TINY_BYTES_MAX: usize = 512;
+
+thread_local! {
+    /// The unused end of this thread's last chunk on the heap.
+    static HEAP_CHUNK: RefCell<BytesMut> = RefCell::default();
+}
 
 enum BufferMemory {
     Pool(PoolBlocks),
@@ -85,13 +96,24 @@ impl AsRef<[u8]> for AlignedBuffer {
     }
 }
 
-/// Copies a batch into this thread's pool. One of up to [`PACKED_BYTES_MAX`] keeps a chunk of 256 KiB in use, so it must
-/// not outlive the batches before and after it for long.
+/// Copies a batch into this thread's pool, unless the batch is tiny. One of up to 16 KiB keeps a chunk of 256 KiB in use,
+/// so it must not outlive the batches before and after it for long.
 #[must_use]
 pub fn copy_to_pool(payload: &[u8]) -> Bytes {
     match payload.len() {
         0 => Bytes::new(),
-        1..=PACKED_BYTES_MAX => pool::pack(payload).unwrap_or_else(|| Bytes::copy_from_slice(payload)),
+        1..=TINY_BYTES_MAX => pack_on_heap(payload),
+        len if len <= PACKED_BYTES_MAX => pool::pack(payload).unwrap_or_else(|| pack_on_heap(payload)),
         len => AlignedBuffer::starting_with(payload, len).freeze(),
     }
+}
+
+fn pack_on_heap(payload: &[u8]) -> Bytes {
+    HEAP_CHUNK.with_borrow_mut(|chunk| {
+        if chunk.capacity() < payload.len() {
+            *chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        }
+        chunk.extend_from_slice(payload);
+        chunk.split().freeze()
+    })
 }
