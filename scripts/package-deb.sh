@@ -14,8 +14,8 @@ fi
 cd "$(dirname "$0")/.."
 to="${1:-target}" program="${2:-}"
 if [ -z "$program" ]; then
-  # A plain release leaves some crates unoptimised to shorten a first build.
-  RUSTFLAGS="-Copt-level=3 ${RUSTFLAGS:-}" cargo build --release --bin millrace
+  # A plain release favours the time of a first build (docs/performance.md#build-profiles).
+  RUSTFLAGS="-Copt-level=3 ${RUSTFLAGS:-}" CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 cargo build --release --bin millrace
   program=target/release/millrace
 fi
 version=$("$program" --version | cut -d' ' -f2)
