@@ -17,6 +17,7 @@ use millrace_net::kafka::{
 };
 use serde::Serialize;
 
+pub use super::snapshot::ids;
 use super::{
     moves::Moves,
     reassignments::{begin, by_topic, running},
@@ -200,10 +201,4 @@ pub fn set_count(target: &Target, topic: &str, count: usize) -> Result<String, C
         carry_out(cluster.any(), &wanted)?;
     }
     Ok(format!("each partition of topic {topic} has {count} replicas\n"))
-}
-
-/// Node ids, separated by commas.
-#[must_use]
-pub fn ids(all: &[i32]) -> String {
-    all.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }

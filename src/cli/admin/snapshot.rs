@@ -150,6 +150,12 @@ pub(super) fn names<'a>(partitions: impl Iterator<Item = (&'a str, &'a MetadataR
     partitions.map(name).collect()
 }
 
+/// Node ids, separated by commas.
+#[must_use]
+pub fn ids(all: &[i32]) -> String {
+    all.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
+}
+
 /// The first [`NAMED_MAX`] names of a list, and how many more there are.
 pub(super) fn listed(names: &[String]) -> String {
     let more = names.len().saturating_sub(NAMED_MAX);

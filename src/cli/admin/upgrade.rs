@@ -19,7 +19,7 @@ use millrace_net::kafka::{
 };
 use serde::Serialize;
 
-use super::{replicas::ids, snapshot::Snapshot};
+use super::snapshot::{Snapshot, ids};
 
 /// Topics per DescribeConfigs request. A broker refuses requests whose response needs much memory.
 const TOPICS_AT_ONCE: usize = 50;
