@@ -26,6 +26,16 @@ pub enum SchemaId {
     Guid(Uuid),
 }
 
+impl SchemaId {
+    /// The id after the magic byte at the start of a key, a value or the value of a header.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn at_start_of(bytes: &[u8]) -> Option<Self> {
+        split_id(bytes).map(|(id, _)| id)
+    }
+}
+
 impl fmt::Display for SchemaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -98,6 +108,7 @@ impl<'a> Framed<'a> {
     }
 }
 
+#[inline]
 fn split_id(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     match bytes.split_first()? {
         (0, rest) => {

@@ -20,6 +20,8 @@ mod protobuf;
 mod registry;
 mod subject;
 
+#[doc(hidden)]
+pub use self::protobuf::{Tokens as ProtobufTokens, built_in_file, measure_descriptor};
 pub use self::{
     cache::{Cache, Loaded},
     decoder::{Decoder, ValueType},

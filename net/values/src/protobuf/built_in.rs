@@ -82,7 +82,8 @@ const COMMON: [(&str, &str); 16] = [
 ];
 const DECIMAL: &str = "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }";
 
-pub(super) fn file(path: &str) -> Option<FileDescriptorProto> {
+/// The built-in file that an import of `path` names.
+pub fn file(path: &str) -> Option<FileDescriptorProto> {
     let (package, declarations) = match path.strip_suffix(".proto")?.rsplit_once('/')? {
         ("google/protobuf", _) => {
             let file = DescriptorPool::global().get_file_by_name(path)?;

@@ -18,6 +18,7 @@ use prost_reflect::{
     prost_types::{DescriptorProto, FileDescriptorProto, MessageOptions, field_descriptor_proto::Type},
 };
 
+pub use self::{built_in::file as built_in_file, source::Tokens};
 use crate::{
     avro,
     error::{SchemaError, SchemaMemory, ValueError},
@@ -107,9 +108,14 @@ fn parse(text: &str, memory: &mut SchemaMemory) -> Result<FileDescriptorProto, S
         file.message_type.iter_mut().for_each(put_implied_last);
         return Ok(file);
     };
-    let descriptor = FileDescriptorProto::default().descriptor();
-    measure::check(&descriptor, &encoded, SCHEMA_MEMORY_MAX).map_err(SchemaError::invalid)?;
+    measure_descriptor(&encoded).map_err(SchemaError::invalid)?;
     FileDescriptorProto::decode(encoded.as_slice()).map_err(SchemaError::invalid)
+}
+
+/// Checks that an encoded `FileDescriptorProto` can be decoded within the limits of a schema.
+pub fn measure_descriptor(encoded: &[u8]) -> Result<(), ValueError> {
+    let descriptor = FileDescriptorProto::default().descriptor();
+    measure::check(&descriptor, encoded, SCHEMA_MEMORY_MAX)
 }
 
 /// In a text, Confluent's message indexes count only `message` declarations (`toMessageIndexes` of

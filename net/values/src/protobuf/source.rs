@@ -16,7 +16,7 @@ const TOKEN_BYTES: usize = 150;
 
 /// Words, strings with their quotes, and single other characters.
 #[derive(Clone)]
-struct Tokens<'a>(&'a str);
+pub struct Tokens<'a>(pub &'a str);
 
 impl<'a> Iterator for Tokens<'a> {
     type Item = &'a str;
