@@ -1,0 +1,104 @@
+//! The routes that delete. A soft deletion hides a version from its subject, and only a permanent one
+//! after it makes the id unknown.
+
+use super::{
+    access::Operation,
+    error::Refusal,
+    request::Request,
+    response::{Decision, Response},
+    route::Chosen,
+};
+use crate::store::{Context, Found, Key, Record, Subject};
+
+/// The subject's settings go with it.
+pub(super) fn subject(request: &Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+    request.rights.need(Operation::Delete, subject)?;
+    let store = request.store;
+    let mut deleted = request.versions(subject, true)?;
+    request.need_writable(subject)?;
+    let last = deleted[0].name;
+    let is_live = deleted.iter().any(|found| !found.version.is_deleted);
+    let subject = subject.clone();
+    let mut records = Vec::new();
+    match (request.query.permanent, is_live) {
+        (true, true) => return Err(Refusal::SubjectNotDeleted { subject }),
+        (false, false) => return Err(Refusal::SubjectDeleted { subject }),
+        (true, false) => {
+            let keys = deleted.iter().rev().map(|found| Key::Schema(found.name.clone()));
+            let keys = keys.chain([Key::DeleteSubject(subject.clone())]);
+            records.extend(keys.flat_map(|key| store.tombstones(&key)));
+        }
+        (false, true) => {
+            deleted.retain(|found| !found.version.is_deleted);
+            records.push(Record::of_deletion(last));
+        }
+    }
+    for found in &deleted {
+        need_unreferenced(request, *found, |referrer| referrer.name.subject == subject)?;
+    }
+    if store.own_config(&subject).is_some() {
+        records.extend(store.tombstones(&Key::Config(subject.clone())));
+    }
+    if store.own_mode(&subject).is_some() {
+        records.extend(store.tombstones(&Key::Mode(subject)));
+    }
+    let numbers: Vec<i32> = deleted.iter().rev().map(|found| found.name.number).collect();
+    Ok(Decision::json(&numbers).after(records))
+}
+
+pub(super) fn version(request: &Request<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
+    request.rights.need(Operation::Delete, subject)?;
+    let store = request.store;
+    let is_permanent = request.query.permanent;
+    let found = request.choose(subject, chosen, is_permanent || matches!(chosen, Chosen::Number(_)))?;
+    request.need_writable(subject)?;
+    let name = found.name.clone();
+    let records = match (is_permanent, found.version.is_deleted) {
+        (true, false) => return Err(Refusal::VersionNotDeleted { name }),
+        (false, true) => return Err(Refusal::VersionDeleted { name }),
+        (true, true) => store.tombstones(&Key::Schema(name)),
+        (false, false) => vec![Record::of_version(
+            &name,
+            found.version,
+            true,
+            store.highest_id(&subject.context),
+        )],
+    };
+    need_unreferenced(request, found, |referrer| referrer.name == found.name)?;
+    Ok(Decision::json(&found.name.number).after(records))
+}
+
+/// A softly deleted schema is still served by its id, so its references must stay too.
+fn need_unreferenced(
+    request: &Request<'_>,
+    found: Found<'_>,
+    is_deleted_too: impl Fn(&Found<'_>) -> bool,
+) -> Result<(), Refusal> {
+    let mut referrers = request
+        .store
+        .referring_to(found.name)
+        .filter(|referrer| !is_deleted_too(referrer));
+    match referrers.find(|referrer| request.query.permanent || !referrer.version.is_deleted) {
+        Some(referrer) => Err(Refusal::Referenced {
+            name: found.name.clone(),
+            referrer_id: referrer.version.id,
+        }),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn context(request: &Request<'_>, context: &Context) -> Result<Decision, Refusal> {
+    request.rights.need_on_cluster(Operation::AlterConfigs)?;
+    let store = request.store;
+    if store.within(&context.subject("")).next().is_some() {
+        return Err(Refusal::ContextNotEmpty);
+    }
+    let mut decision = Decision::from(Response {
+        status: 204,
+        body: String::new(),
+    });
+    if store.declared_contexts().contains(context) {
+        decision.records = store.tombstones(&Key::Context(context.clone()));
+    }
+    Ok(decision)
+}

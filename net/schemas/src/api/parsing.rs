@@ -1,0 +1,80 @@
+//! Parses a schema together with its references, which are in the store.
+
+use std::collections::HashMap;
+
+use super::error::Refusal;
+use crate::{
+    formats::{Budget, FormatError, Parsed, Referenced, Strictness},
+    limits::REFERENCES_MAX,
+    store::{Context, Found, Reference, Schema, Store},
+};
+
+pub(super) fn parse(
+    store: &Store,
+    context: &Context,
+    schema: &Schema,
+    strictness: Strictness,
+    budget: &mut Budget,
+) -> Result<Parsed, Refusal> {
+    let mut loader = Loader {
+        store,
+        is_loaded: HashMap::new(),
+        loaded: Vec::new(),
+    };
+    loader.load(&schema.references, context)?;
+    Ok(Parsed::parse(
+        schema.format,
+        &schema.text,
+        &loader.loaded,
+        strictness,
+        budget,
+    )?)
+}
+
+/// An error names the version, unless the request has only run out of steps.
+pub(super) fn parse_stored(store: &Store, found: Found<'_>, budget: &mut Budget) -> Result<Parsed, Refusal> {
+    let context = &found.name.subject.context;
+    parse(store, context, &found.version.schema, Strictness::Stored, budget).map_err(|refusal| {
+        let source = match refusal {
+            Refusal::InvalidSchema(FormatError::TooSlow) => return refusal,
+            Refusal::InvalidSchema(source) => source,
+            other => FormatError::invalid(other),
+        };
+        let name = found.name.clone();
+        Refusal::UnusableVersion { name, source }
+    })
+}
+
+struct Loader<'a> {
+    store: &'a Store,
+    /// By name, of which the first use counts. It is false while that schema's references are loaded.
+    is_loaded: HashMap<&'a str, bool>,
+    /// Each after those that it refers to.
+    loaded: Vec<Referenced<'a>>,
+}
+
+impl<'a> Loader<'a> {
+    /// Each level of the recursion adds a name, so [`REFERENCES_MAX`] bounds it.
+    fn load(&mut self, references: &'a [Reference], context: &Context) -> Result<(), Refusal> {
+        for reference in references {
+            let name = reference.name.as_str();
+            let target = reference.target(context);
+            match self.is_loaded.get(name) {
+                Some(true) => continue,
+                Some(false) => return Err(Refusal::ReferenceCycle { target }),
+                None if self.is_loaded.len() == REFERENCES_MAX => return Err(Refusal::TooManyReferences),
+                None => {}
+            }
+            let Some(found) = self.store.version(&target) else {
+                return Err(Refusal::MissingReference { target });
+            };
+            let schema = &found.version.schema;
+            self.is_loaded.insert(name, false);
+            self.load(&schema.references, &target.subject.context)?;
+            self.is_loaded.insert(name, true);
+            let text = &schema.text;
+            self.loaded.push(Referenced { name, text });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,251 @@
+//! A schema that a client has sent, and how it relates to the versions of a subject.
+
+use md5::{Digest, Md5};
+use serde::Deserialize;
+
+use super::{
+    access::Operation,
+    error::Refusal,
+    parsing::{parse, parse_stored},
+    request::Request,
+    route::Chosen,
+};
+use crate::{
+    formats::{Budget, Format, FormatError, Parsed, Strictness},
+    limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX},
+    store::{Config, Found, Layered, Metadata, Reference, RuleSet, Schema, Subject, or_default},
+};
+
+/// The version that stands for the latest in a reference.
+const LATEST: i32 = -1;
+
+/// The body of a registration, a lookup or a check.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Body {
+    #[serde(default, deserialize_with = "or_default")]
+    pub(super) schema: String,
+    #[serde(default, deserialize_with = "or_default")]
+    schema_type: String,
+    #[serde(default, deserialize_with = "or_default")]
+    references: Vec<Reference>,
+    metadata: Option<Metadata>,
+    rule_set: Option<RuleSet>,
+    pub(super) id: Option<i32>,
+    pub(super) version: Option<i32>,
+}
+
+impl Body {
+    fn format(&self) -> Result<Format, FormatError> {
+        match self.schema_type.to_ascii_uppercase().as_str() {
+            "" | "AVRO" => Ok(Format::Avro),
+            "JSON" => Ok(Format::Json),
+            "PROTOBUF" => Ok(Format::Protobuf),
+            other => Err(FormatError::invalid(format_args!(
+                "`{other}` is not a schemaType; use AVRO, JSON or PROTOBUF"
+            ))),
+        }
+    }
+}
+
+pub(super) struct Proposal {
+    pub(super) config: Config,
+    /// The printed text, with the metadata and rules of the request.
+    pub(super) schema: Schema,
+    pub(super) parsed: Parsed,
+    is_normalized: bool,
+    has_metadata: bool,
+    has_rule_set: bool,
+}
+
+impl Proposal {
+    /// Reads the schema by the lenient rules, so that a client finds what another registry has stored.
+    pub(super) fn new(request: &mut Request<'_>, subject: &Subject, body: &Body) -> Result<Self, Refusal> {
+        let mut schema = Schema {
+            format: body.format()?,
+            text: body.schema.clone(),
+            references: resolve_references(request, subject, &body.references)?,
+            metadata: Metadata::merge([None, body.metadata.as_ref(), None]).map(Box::new),
+            rule_set: RuleSet::merge([None, body.rule_set.as_ref(), None]).map(Box::new),
+        };
+        if schema.text.trim().is_empty() {
+            // A request may change only the metadata or the rules.
+            let is_amendment = body.metadata.is_some() || body.rule_set.is_some();
+            let latest = request.newest_first(subject, false).next().filter(|_| is_amendment);
+            let latest = &latest.ok_or(FormatError::invalid("`schema` is empty"))?.version.schema;
+            schema.format = latest.format;
+            schema.text.clone_from(&latest.text);
+            schema.references.clone_from(&latest.references);
+        }
+        if schema.text.len() > SCHEMA_BYTES_MAX {
+            return Err(FormatError::TooLong.into());
+        }
+        let config = request.store.config(subject);
+        let is_normalized = request.query.normalize || config.normalize == Some(true);
+        let budget = &mut request.budget;
+        let parsed = parse(request.store, &subject.context, &schema, Strictness::Stored, budget)?;
+        schema.text = parsed.print(is_normalized, budget)?;
+        Ok(Self {
+            config,
+            schema,
+            parsed,
+            is_normalized,
+            has_metadata: body.metadata.is_some(),
+            has_rule_set: body.rule_set.is_some(),
+        })
+    }
+
+    /// Checks the printed text, which is what later requests will parse.
+    pub(super) fn check_strictly(&mut self, request: &mut Request<'_>, subject: &Subject) -> Result<(), Refusal> {
+        let context = &subject.context;
+        self.parsed = parse(
+            request.store,
+            context,
+            &self.schema,
+            Strictness::New,
+            &mut request.budget,
+        )?;
+        Ok(())
+    }
+
+    /// The schema as a new version: with the metadata and rules of the `latest` one if the request has
+    /// none, and between the defaults and the overrides of the settings.
+    pub(super) fn completed(&self, latest: Option<Found<'_>>) -> Schema {
+        let latest = latest.map(|found| &*found.version.schema);
+        let source = |is_given| if is_given { Some(&self.schema) } else { latest };
+        let metadata = source(self.has_metadata).and_then(|schema| schema.metadata.as_deref());
+        let rule_set = source(self.has_rule_set).and_then(|schema| schema.rule_set.as_deref());
+        let config = &self.config;
+        let metadata = [
+            config.default_metadata.as_ref(),
+            metadata,
+            config.override_metadata.as_ref(),
+        ];
+        let rule_set = [
+            config.default_rule_set.as_ref(),
+            rule_set,
+            config.override_rule_set.as_ref(),
+        ];
+        Schema {
+            metadata: Metadata::merge(metadata).map(Box::new),
+            rule_set: RuleSet::merge(rule_set).map(Box::new),
+            ..self.schema.clone()
+        }
+    }
+
+    /// Whether a version has the metadata and rules that the request gives, if it gives any.
+    pub(super) fn accepts_contract_of(&self, stored: &Schema) -> bool {
+        (!self.has_metadata || stored.metadata == self.schema.metadata)
+            && (!self.has_rule_set || stored.rule_set == self.schema.rule_set)
+    }
+
+    /// The first of `versions` that has this schema's text and references. A text that another
+    /// registry has printed counts as this one would print it.
+    pub(super) fn find_text_among<'a>(
+        &self,
+        request: &mut Request<'a>,
+        mut versions: Vec<Found<'a>>,
+    ) -> Result<Option<Found<'a>>, Refusal> {
+        versions.retain(|found| {
+            let stored = &found.version.schema;
+            stored.format == self.schema.format && stored.references == self.schema.references
+        });
+        let identical = versions
+            .iter()
+            .find(|found| found.version.schema.text == self.schema.text);
+        if identical.is_some() || versions.is_empty() {
+            return Ok(identical.copied());
+        }
+        let digest = md5_of(&self.parsed.print(true, &mut request.budget)?);
+        for found in versions {
+            if normalized_digest(request, found) == Some(digest) {
+                let stored = parse_stored(request.store, found, &mut request.budget)?;
+                if stored.print(self.is_normalized, &mut request.budget)? == self.schema.text {
+                    return Ok(Some(found));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Why the subject's level forbids `completed` after `earlier`, which runs from the latest version
+    /// to the oldest. Only the latest incompatible version is explained.
+    pub(super) fn incompatibilities<'a>(
+        &self,
+        request: &mut Request<'a>,
+        completed: &Schema,
+        earlier: impl Iterator<Item = Found<'a>>,
+    ) -> Result<Vec<String>, Refusal> {
+        let level = self.config.level.unwrap_or_default();
+        let group_of = |schema: &Schema| {
+            let property = self.config.compatibility_group.as_ref()?;
+            schema.metadata.as_ref()?.properties.get(property).cloned()
+        };
+        let group = group_of(completed);
+        let compared = earlier.filter(|found| group.is_none() || group_of(&found.version.schema) == group);
+        let compared_count = match level {
+            _ if level.is_transitive() => usize::MAX,
+            _ => usize::from(level.is_backward() || level.is_forward()),
+        };
+        let mut reasons = Vec::new();
+        for found in compared.take(compared_count) {
+            let budget = &mut request.budget;
+            let old = parse_stored(request.store, found, budget)?;
+            let number = found.name.number;
+            if level.is_backward() {
+                let explain = |reason| format!("The new schema cannot read data of version {number}: {reason}.");
+                reasons.extend(self.parsed.breaks_reading(&old, budget)?.into_iter().map(explain));
+            }
+            if level.is_forward() {
+                let explain = |reason| format!("Version {number} cannot read data of the new schema: {reason}.");
+                reasons.extend(old.breaks_reading(&self.parsed, budget)?.into_iter().map(explain));
+            }
+            if !reasons.is_empty() {
+                break;
+            }
+        }
+        Ok(reasons)
+    }
+}
+
+/// The result names numbers. A reference gives access to its target, so the client must have that
+/// access already.
+fn resolve_references(
+    request: &Request<'_>,
+    subject: &Subject,
+    given: &[Reference],
+) -> Result<Vec<Reference>, Refusal> {
+    if given.len() > REFERENCES_MAX {
+        return Err(Refusal::TooManyReferences);
+    }
+    let mut references = given.to_vec();
+    for reference in &mut references {
+        let mut target = reference.target(&subject.context);
+        if reference.version == LATEST {
+            request.rights.need(Operation::Describe, &target.subject)?;
+            if let Ok(latest) = request.choose(&target.subject, Chosen::Latest, false) {
+                target.number = latest.name.number;
+            }
+        }
+        request.rights.need_to_read(&target)?;
+        if request.store.version(&target).is_none() {
+            return Err(Refusal::MissingReference { target });
+        }
+        reference.version = target.number;
+    }
+    Ok(references)
+}
+
+/// Each version is parsed for this only once, with a budget of its own. Otherwise a subject with many
+/// versions would refuse the first registration after a start.
+fn normalized_digest(request: &Request<'_>, found: Found<'_>) -> Option<[u8; 16]> {
+    *found.version.normalized_digest.get_or_init(|| {
+        let budget = &mut Budget::new();
+        let parsed = parse_stored(request.store, found, budget).ok()?;
+        Some(md5_of(&parsed.print(true, budget).ok()?))
+    })
+}
+
+fn md5_of(text: &str) -> [u8; 16] {
+    Md5::digest(text).into()
+}

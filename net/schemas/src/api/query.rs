@@ -1,0 +1,110 @@
+//! The parameters of a request. Unknown ones are ignored, because newer clients send them unasked.
+
+use super::error::Refusal;
+
+/// How a response has the text of a schema: the parameter `format`.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) enum Form {
+    #[default]
+    Stored,
+    /// Protobuf as a descriptor in Base64.
+    Serialized,
+    /// For people. Only this registry has it.
+    Indented,
+    /// In a list. Only this registry has it.
+    Omitted,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Query {
+    pub(super) normalize: bool,
+    pub(super) deleted: bool,
+    pub(super) deleted_only: bool,
+    pub(super) latest_only: bool,
+    pub(super) permanent: bool,
+    pub(super) verbose: bool,
+    pub(super) force: bool,
+    pub(super) default_to_global: bool,
+    pub(super) form: Form,
+    /// The version with which another one is compared.
+    pub(super) since: Option<i32>,
+    pub(super) subject: Option<String>,
+    pub(super) subject_prefix: Option<String>,
+    /// The names and the values of properties that a version's metadata must have.
+    pub(super) keys: Vec<String>,
+    pub(super) values: Vec<String>,
+    offset: usize,
+    limit: Option<usize>,
+}
+
+impl Query {
+    pub(super) fn parse(text: &str) -> Result<Self, Refusal> {
+        let mut query = Self::default();
+        for (name, value) in form_urlencoded::parse(text.as_bytes()) {
+            match &*name {
+                "normalize" => query.normalize = flag(&name, &value)?,
+                "deleted" => query.deleted = flag(&name, &value)?,
+                "deletedOnly" => query.deleted_only = flag(&name, &value)?,
+                "latestOnly" => query.latest_only = flag(&name, &value)?,
+                "permanent" => query.permanent = flag(&name, &value)?,
+                "verbose" => query.verbose = flag(&name, &value)?,
+                "force" => query.force = flag(&name, &value)?,
+                "defaultToGlobal" => query.default_to_global = flag(&name, &value)?,
+                "format" => query.form = form(&value),
+                "since" => query.since = Some(value.parse().map_err(|_| malformed(&name, &value, "a version"))?),
+                "subject" => query.subject = Some(value.into_owned()).filter(|subject| !subject.is_empty()),
+                "subjectPrefix" => query.subject_prefix = Some(value.into_owned()),
+                "key" => query.keys.push(value.into_owned()),
+                "value" => query.values.push(value.into_owned()),
+                "offset" => query.offset = count(&name, &value)?.unwrap_or(0),
+                "limit" => query.limit = count(&name, &value)?.filter(|limit| *limit > 0),
+                _ => {}
+            }
+        }
+        Ok(query)
+    }
+
+    /// Whether a list includes a version or a subject that is softly deleted, or one that is not.
+    pub(super) fn includes(&self, is_deleted: bool) -> bool {
+        if is_deleted {
+            self.deleted || self.deleted_only
+        } else {
+            !self.deleted_only
+        }
+    }
+
+    pub(super) fn page<T>(&self, items: impl IntoIterator<Item = T>) -> Vec<T> {
+        let limit = self.limit.unwrap_or(usize::MAX);
+        items.into_iter().skip(self.offset).take(limit).collect()
+    }
+}
+
+/// Confluent's registry ignores the forms that it does not know.
+fn form(value: &str) -> Form {
+    match value.to_ascii_lowercase().as_str() {
+        "serialized" => Form::Serialized,
+        "indented" => Form::Indented,
+        "omitted" => Form::Omitted,
+        _ => Form::Stored,
+    }
+}
+
+/// Python's client writes `True`.
+fn flag(name: &str, value: &str) -> Result<bool, Refusal> {
+    match value.to_ascii_lowercase().as_str() {
+        "true" => Ok(true),
+        "false" | "" => Ok(false),
+        _ => Err(malformed(name, value, "`true` or `false`")),
+    }
+}
+
+/// Clients send a negative number for none.
+fn count(name: &str, value: &str) -> Result<Option<usize>, Refusal> {
+    let number: i64 = value.parse().map_err(|_| malformed(name, value, "a number"))?;
+    Ok(usize::try_from(number).ok())
+}
+
+fn malformed(name: &str, value: &str, expected: &str) -> Refusal {
+    let reason = format!("`{name}` must be {expected}, and not `{value}`");
+    Refusal::Malformed { reason }
+}

@@ -1,0 +1,198 @@
+//! The routes that return one schema, or what belongs to it.
+
+use std::{borrow::Cow, collections::BTreeSet};
+
+use millrace_values::SchemaId;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::{
+    access::Operation,
+    error::Refusal,
+    parsing::parse_stored,
+    query::Form,
+    request::Request,
+    response::{Decision, Shown},
+    route::{Chosen, IdRoute},
+};
+use crate::{
+    formats::Format,
+    store::{Context, Found, Store, Subject},
+};
+
+pub(super) fn show(request: &mut Request<'_>, found: Found<'_>) -> Result<Decision, Refusal> {
+    let text = text_of(request, found)?;
+    Ok(Decision::json(&Shown::of(found).with_text(&text)))
+}
+
+/// In the form that `format` asks for.
+fn text_of<'a>(request: &mut Request<'_>, found: Found<'a>) -> Result<Cow<'a, str>, Refusal> {
+    let schema = &found.version.schema;
+    if request.query.form == Form::Indented {
+        return Ok(schema.format.indent(&schema.text, &mut request.budget)?.into());
+    }
+    if request.query.form == Form::Serialized && schema.format == Format::Protobuf {
+        let parsed = parse_stored(request.store, found, &mut request.budget)?;
+        if let Some(descriptor) = parsed.serialize(&mut request.budget)? {
+            return Ok(descriptor.into());
+        }
+    }
+    Ok(schema.text.as_str().into())
+}
+
+pub(super) fn version(request: &mut Request<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
+    let found = readable_version(request, subject, chosen)?;
+    show(request, found)
+}
+
+pub(super) fn text(request: &mut Request<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
+    let found = readable_version(request, subject, chosen)?;
+    Ok(Decision::text(text_of(request, found)?.into_owned()))
+}
+
+fn readable_version<'a>(request: &Request<'a>, subject: &Subject, chosen: Chosen) -> Result<Found<'a>, Refusal> {
+    let subject = &request.existing_namesake(subject);
+    match chosen {
+        Chosen::Latest => request.rights.need(Operation::Describe, subject)?,
+        Chosen::Number(number) => request.rights.need_to_read(&subject.version(number))?,
+    }
+    request.choose(subject, chosen, request.query.deleted)
+}
+
+/// The ids of the schemas that refer to a version.
+pub(super) fn referrers(request: &Request<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
+    request.rights.need(Operation::Describe, subject)?;
+    let target = request.choose(subject, chosen, true)?;
+    let referrers = request.store.referring_to(target.name);
+    let referrers = referrers.filter(|found| request.query.includes(found.version.is_deleted));
+    let ids: BTreeSet<i32> = referrers.map(|found| found.version.id).collect();
+    Ok(Decision::json(&request.query.page(ids)))
+}
+
+/// The latest version whose metadata has all properties of the query.
+pub(super) fn with_metadata(request: &mut Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+    request.rights.need(Operation::Describe, subject)?;
+    let query = request.query;
+    if query.keys.len() != query.values.len() {
+        let reason = "each `key` needs one `value`".to_owned();
+        return Err(Refusal::Malformed { reason });
+    }
+    let has_properties = |found: &Found<'_>| {
+        let metadata = found.version.schema.metadata.as_ref();
+        let mut sought = query.keys.iter().zip(&query.values);
+        sought.all(|(key, value)| metadata.and_then(|metadata| metadata.properties.get(key)) == Some(value))
+    };
+    let found = request
+        .versions(subject, query.deleted)?
+        .into_iter()
+        .find(has_properties);
+    let sought = format!("no version of `{subject}` has these properties");
+    show(request, found.ok_or(Refusal::NoSchema { sought })?)
+}
+
+pub(super) fn by_id(request: &mut Request<'_>, id: i32, route: IdRoute) -> Result<Decision, Refusal> {
+    let context = request.context.cloned().unwrap_or_default();
+    let named = Subject::parse(request.query.subject.as_deref().unwrap_or_default(), &context);
+    let named = request.store.follow_alias(&named);
+    let store = request.store;
+    let within = |subject: Subject| {
+        store
+            .with_id(&subject.context, id)
+            .find(|found| found.name.subject == subject)
+    };
+    let of_subject = request
+        .namesakes(&named)
+        .take_while(|subject| !subject.is_context())
+        .find_map(within);
+    let context = of_subject.map_or(&named.context, |found| &found.name.subject.context);
+    let readable = first_readable(request, of_subject.into_iter().chain(store.with_id(context, id)))?;
+    let found = readable.ok_or_else(|| Refusal::NoSchema {
+        sought: format!("the id {id} is unknown"),
+    })?;
+    let query = request.query;
+    let rights = request.rights;
+    let listed = store
+        .with_id(context, id)
+        .filter(|found| query.includes(found.version.is_deleted));
+    let names = listed
+        .map(|found| found.name)
+        .filter(|name| rights.may_describe(&name.subject));
+    let mut decision = match route {
+        IdRoute::Subjects => {
+            let subjects: BTreeSet<&Subject> = names.map(|name| &name.subject).collect();
+            return Ok(Decision::json(&request.query.page(subjects)));
+        }
+        IdRoute::Versions => {
+            let versions = names.map(|name| json!({ "subject": name.subject, "version": name.number }));
+            return Ok(Decision::json(&request.query.page(versions)));
+        }
+        IdRoute::Text => Decision::text(text_of(request, found)?.into_owned()),
+        IdRoute::Schema if of_subject.is_some_and(|own| own.name == found.name) => show(request, found)?,
+        IdRoute::Schema => show_schema(request, found)?,
+    };
+    // A newer state might have the id under the named subject, in another context.
+    decision.holds_if_behind = named.is_context() || found.name.subject == named;
+    Ok(decision)
+}
+
+pub(super) fn by_guid(request: &mut Request<'_>, guid: Uuid) -> Result<Decision, Refusal> {
+    let found = first_readable(request, request.store.with_guid(guid))?;
+    let mut decision = show_schema(request, found.ok_or_else(|| unknown_guid(guid))?)?;
+    decision.holds_if_behind = true;
+    Ok(decision)
+}
+
+pub(super) fn ids_of_guid(request: &Request<'_>, guid: Uuid) -> Result<Decision, Refusal> {
+    first_readable(request, request.store.with_guid(guid))?.ok_or_else(|| unknown_guid(guid))?;
+    let mut ids = Vec::new();
+    for found in request.store.with_guid(guid) {
+        if request.rights.may_describe(&found.name.subject) {
+            ids.push(json!({ "context": found.name.subject.context.name(), "id": found.version.id }));
+        }
+    }
+    ids.dedup();
+    Ok(Decision::json(&ids))
+}
+
+/// As in a lookup by id, `subject` may be an alias, and its namesakes in other contexts count.
+pub(crate) fn has_version(store: &Store, subject: &str, id: SchemaId) -> bool {
+    let named = store.follow_alias(&Context::default().subject(subject));
+    let is_meant = |found: Found<'_>| {
+        let subject = &found.name.subject;
+        subject.name == named.name && (named.context.is_default() || subject.context == named.context)
+    };
+    match id {
+        SchemaId::Number(id) => i32::try_from(id).is_ok_and(|id| {
+            store
+                .used_contexts()
+                .any(|context| store.with_id(context, id).any(is_meant))
+        }),
+        SchemaId::Guid(guid) => store.with_guid(guid).any(is_meant),
+        _ => false,
+    }
+}
+
+fn unknown_guid(guid: Uuid) -> Refusal {
+    let sought = format!("the GUID {guid} is unknown");
+    Refusal::NoSchema { sought }
+}
+
+fn show_schema(request: &mut Request<'_>, found: Found<'_>) -> Result<Decision, Refusal> {
+    let text = text_of(request, found)?;
+    Ok(Decision::json(&Shown::of(found).with_text(&text).schema_only()))
+}
+
+/// `None` if there are no versions. The refusal does not name them.
+fn first_readable<'a>(
+    request: &Request<'_>,
+    versions: impl Iterator<Item = Found<'a>>,
+) -> Result<Option<Found<'a>>, Refusal> {
+    let mut versions = versions.peekable();
+    if versions.peek().is_none() {
+        return Ok(None);
+    }
+    let readable = versions.find(|found| request.rights.need_to_read(found.name).is_ok());
+    readable.map(Some).ok_or_else(|| Refusal::Denied {
+        needed: "Describe on a topic that uses the schema".to_owned(),
+    })
+}

@@ -1,0 +1,218 @@
+//! The routes that take a schema: registration, import, lookup and the check of compatibility.
+
+use serde_json::json;
+
+use super::{
+    access::Operation,
+    error::Refusal,
+    proposal::{Body, Proposal},
+    read::show,
+    request::Request,
+    response::{Decision, Shown},
+    route::Chosen,
+};
+use crate::{
+    formats::FormatError,
+    limits::{CONTEXTS_MAX, SCHEMA_BYTES_MAX, VERSIONS_MAX},
+    store::{Found, Mode, Record, Schema, Subject, Version, VersionName},
+};
+
+/// A schema that the subject has already changes nothing, so a client can repeat the call.
+pub(super) fn register(request: &mut Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+    request.rights.need(Operation::Write, subject)?;
+    let body: Body = request.parse_body()?;
+    let mut proposal = Proposal::new(request, subject, &body)?;
+    let is_importing = request.store.mode(subject) == Mode::Import;
+    if is_importing && let Some(id) = body.id.filter(|id| *id >= 0) {
+        return import(request, subject, id, &body, proposal);
+    }
+    let given_id = body.id.filter(|id| *id > 0);
+    let given_number = body.version.filter(|number| *number > 0);
+    let schema = proposal.completed(request.newest_first(subject, false).next());
+    let mut versions: Vec<Found<'_>> = request.newest_first(subject, false).collect();
+    versions.retain(|found| given_id.is_none_or(|id| id == found.version.id));
+    versions.retain(|found| given_number.is_none_or(|number| number == found.name.number));
+    if let Some(found) = find_registered(request, &proposal, &schema, versions)? {
+        return Ok(Decision::json(&Shown::of(found)));
+    }
+    request.need_writable(subject)?;
+    let subject = subject.clone();
+    match (is_importing, given_id) {
+        (true, _) => return Err(Refusal::ImportWithoutId { subject }),
+        (false, Some(_)) => return Err(Refusal::NotImporting { subject }),
+        (false, None) => {}
+    }
+    let next = next_version(request, &subject)?;
+    if given_number.is_some_and(|number| number != next.number) {
+        return Err(Refusal::NotNextVersion { next });
+    }
+    proposal.check_strictly(request, &subject)?;
+    let earlier = request.newest_first(&subject, false);
+    let reasons = proposal.incompatibilities(request, &schema, earlier)?;
+    if !reasons.is_empty() {
+        return Err(Refusal::Incompatible { subject, reasons });
+    }
+    let version = identify(request, &subject, schema)?;
+    add(request, &next, &version)
+}
+
+/// The version that has the schema as it was sent, or else as it would be stored now.
+fn find_registered<'a>(
+    request: &mut Request<'a>,
+    proposal: &Proposal,
+    completed: &Schema,
+    versions: Vec<Found<'a>>,
+) -> Result<Option<Found<'a>>, Refusal> {
+    for sought in [completed, &proposal.schema] {
+        let has_contract = |stored: &Schema| stored.metadata == sought.metadata && stored.rule_set == sought.rule_set;
+        let candidates = versions.iter().filter(|found| has_contract(&found.version.schema));
+        if let Some(found) = proposal.find_text_among(request, candidates.copied().collect())? {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
+}
+
+fn next_version(request: &Request<'_>, subject: &Subject) -> Result<VersionName, Refusal> {
+    let number = request.store.last_number(subject).max(0).checked_add(1);
+    number
+        .map(|number| subject.version(number))
+        .ok_or(Refusal::NumbersUsedUp {
+            numbers: "version numbers",
+            scope: "subject",
+        })
+}
+
+/// Gives the schema the id that it has in the subject's context, or else the next one.
+fn identify(request: &Request<'_>, subject: &Subject, schema: Schema) -> Result<Version, Refusal> {
+    let mut version = Version::new(0, schema);
+    let mut alike = request.store.with_guid(version.guid);
+    let is_same =
+        |found: &Found<'_>| found.name.subject.context == subject.context && found.version.schema == version.schema;
+    if let Some(same) = alike.find(is_same) {
+        version.id = same.version.id;
+        version.guid = same.version.guid;
+        return Ok(version);
+    }
+    let id = request.store.highest_id(&subject.context).checked_add(1);
+    version.id = id.ok_or(Refusal::NumbersUsedUp {
+        numbers: "ids",
+        scope: "context",
+    })?;
+    Ok(version)
+}
+
+/// Stores the schema under the id and the version that it had in another registry.
+fn import(
+    request: &mut Request<'_>,
+    subject: &Subject,
+    id: i32,
+    body: &Body,
+    proposal: Proposal,
+) -> Result<Decision, Refusal> {
+    // Ids are shared by all subjects of a context, and records of other topics may name this one.
+    request.rights.need_on_cluster(Operation::AlterConfigs)?;
+    let mut schema = proposal.schema.clone();
+    if !request.query.normalize && !body.schema.trim().is_empty() && schema.format.is_imported_verbatim(&body.schema) {
+        schema.text.clone_from(&body.schema);
+    }
+    let mut version = Version::new(id, schema);
+    if let Some(holder) = request.store.with_id(&subject.context, id).next() {
+        let held = &holder.version.schema;
+        let has_same_contract = held.metadata == version.schema.metadata && held.rule_set == version.schema.rule_set;
+        if !has_same_contract || proposal.find_text_among(request, vec![holder])?.is_none() {
+            return Err(Refusal::IdTaken { id });
+        }
+        version.schema = held.clone();
+        version.guid = holder.version.guid;
+    }
+    let mut live = request.newest_first(subject, false);
+    let name = match body.version.filter(|number| *number > 0) {
+        Some(number) => subject.version(number),
+        None => match live.find(|found| found.version.id == id) {
+            Some(found) => found.name.clone(),
+            None => next_version(request, subject)?,
+        },
+    };
+    match request.store.version(&name) {
+        Some(found) if found.version.id == id && !found.version.is_deleted => Ok(Decision::json(&Shown::of(found))),
+        Some(found) if found.version.id != id => Err(Refusal::VersionTaken { name }),
+        None if request.store.is_unreadable(&name) => Err(Refusal::VersionTaken { name }),
+        _ => add(request, &name, &version),
+    }
+}
+
+fn add(request: &Request<'_>, name: &VersionName, version: &Version) -> Result<Decision, Refusal> {
+    let store = request.store;
+    let subject = &name.subject;
+    let context = &subject.context;
+    // The factor leaves room for the metadata and the rules of the longest text.
+    if version.schema.text.len() > SCHEMA_BYTES_MAX || version.schema.weight() > 2 * SCHEMA_BYTES_MAX {
+        return Err(FormatError::TooLong.into());
+    }
+    request.need_room(subject, version.weight(subject))?;
+    if store.versions_of(subject).count() >= VERSIONS_MAX {
+        let subject = subject.clone();
+        return Err(Refusal::TooManyVersions { subject });
+    }
+    if store.used_contexts().len() >= CONTEXTS_MAX && !store.used_contexts().any(|used| used == context) {
+        return Err(Refusal::TooManyContexts);
+    }
+    if (store.with_guid(version.guid).next()).is_some_and(|holder| holder.version.schema != version.schema) {
+        return Err(Refusal::GuidTaken);
+    }
+    let mut records = Vec::new();
+    if !context.is_default() && !store.declared_contexts().contains(context) {
+        records.push(Record::of_context(context));
+    }
+    records.push(Record::of_version(name, version, false, store.highest_id(context)));
+    Ok(Decision::json(&Shown::of(Found { name, version })).after(records))
+}
+
+pub(super) fn look_up(request: &mut Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+    request.rights.need(Operation::Describe, subject)?;
+    let subject = &request.existing_namesake(subject);
+    let mut versions = request.versions(subject, request.query.deleted)?;
+    versions.sort_by_key(|found| found.version.is_deleted);
+    let body: Body = request.parse_body()?;
+    let proposal = Proposal::new(request, subject, &body)?;
+    let completed = proposal.completed(request.newest_first(subject, false).next());
+    let mut found = find_registered(request, &proposal, &completed, versions.clone())?;
+    if found.is_none() {
+        versions.retain(|found| proposal.accepts_contract_of(&found.version.schema));
+        found = proposal.find_text_among(request, versions)?;
+    }
+    let sought = format!("the subject `{subject}` has no version with this schema");
+    show(request, found.ok_or(Refusal::NoSchema { sought })?)
+}
+
+/// Without `chosen`, the level says which versions count.
+pub(super) fn check(request: &mut Request<'_>, subject: &Subject, chosen: Option<Chosen>) -> Result<Decision, Refusal> {
+    request.rights.need(Operation::Describe, subject)?;
+    let earlier: Vec<Found<'_>> = match chosen {
+        None => request.newest_first(subject, false).collect(),
+        Some(Chosen::Latest) => request.newest_first(subject, false).take(1).collect(),
+        Some(number) => vec![request.choose(subject, number, false)?],
+    };
+    let reasons = match reasons_against(request, subject, earlier) {
+        Err(refusal @ Refusal::InvalidSchema(_)) if request.query.verbose => vec![refusal.to_string()],
+        other => other?,
+    };
+    let mut verdict = json!({ "is_compatible": reasons.is_empty() });
+    if request.query.verbose {
+        verdict["messages"] = reasons.into();
+    }
+    Ok(Decision::json(&verdict))
+}
+
+fn reasons_against<'a>(
+    request: &mut Request<'a>,
+    subject: &Subject,
+    earlier: Vec<Found<'a>>,
+) -> Result<Vec<String>, Refusal> {
+    let body: Body = request.parse_body()?;
+    let mut proposal = Proposal::new(request, subject, &body)?;
+    proposal.check_strictly(request, subject)?;
+    let completed = proposal.completed(request.newest_first(subject, false).next());
+    proposal.incompatibilities(request, &completed, earlier.into_iter())
+}

@@ -1,0 +1,337 @@
+//! Reads the JSON of an Avro schema, by the rules of Avro's Java library.
+
+use std::collections::HashSet;
+
+use indexmap::{IndexMap, IndexSet};
+
+use super::{
+    defaults,
+    types::{Body, Definition, Field, Name, PRIMITIVES, Schema, Type},
+};
+use crate::{
+    formats::{
+        error::{FormatError, refuse},
+        json::{Json, Members},
+        work::{Budget, Referenced, Strictness},
+    },
+    limits::NAME_BYTES_MAX,
+};
+
+/// Attributes of a type that are not its properties. An enum also has `default`.
+const TYPE_ATTRIBUTES: [&str; 10] = [
+    "doc",
+    "fields",
+    "items",
+    "name",
+    "namespace",
+    "size",
+    "symbols",
+    "values",
+    "type",
+    "aliases",
+];
+const FIELD_ATTRIBUTES: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
+
+/// Each of `references` uses only the names of those before it.
+pub(crate) fn parse(
+    text: &str,
+    references: &[Referenced<'_>],
+    strictness: Strictness,
+    budget: &mut Budget,
+) -> Result<Schema, FormatError> {
+    let mut parser = Parser {
+        definitions: IndexMap::new(),
+        strictness: Strictness::Stored,
+    };
+    for reference in references {
+        parser.parse_text(reference.text)?;
+    }
+    let referenced_count = parser.definitions.len();
+    parser.strictness = strictness;
+    let root = parser.parse_text(text)?;
+    let schema = Schema {
+        definitions: parser.definitions,
+        referenced_count,
+        root,
+    };
+    if strictness == Strictness::New {
+        defaults::check(&schema, budget)?;
+    }
+    Ok(schema)
+}
+
+struct Parser {
+    definitions: IndexMap<Name, Definition>,
+    strictness: Strictness,
+}
+
+impl Parser {
+    fn parse_text(&mut self, text: &str) -> Result<Type, FormatError> {
+        let mut json = Json::parse(text)?;
+        json.respell_numbers(as_in_java);
+        self.parse_type(&json, "")
+    }
+
+    fn parse_type(&mut self, json: &Json, namespace: &str) -> Result<Type, FormatError> {
+        match json {
+            Json::String(name) => self.find(name, namespace, Members::new()),
+            Json::Array(branches) => self.parse_union(branches, namespace),
+            Json::Object(attributes) => self.parse_object(attributes, namespace),
+            _ => refuse!("{json} is not a type; write a name, a union or an object"),
+        }
+    }
+
+    /// Only a primitive type keeps `properties`.
+    fn find(&self, name: &str, namespace: &str, properties: Members) -> Result<Type, FormatError> {
+        if let Some(name) = PRIMITIVES.into_iter().find(|primitive| *primitive == name) {
+            return Ok(Type::Primitive { name, properties });
+        }
+        let index_in = |namespace| self.definitions.get_index_of(&Name::new(name, namespace));
+        match index_in(namespace).or_else(|| index_in("")) {
+            Some(index) => Ok(Type::Named(index)),
+            None => refuse!("the type `{name}` is not defined; define it before its first use, or add a reference"),
+        }
+    }
+
+    fn parse_union(&mut self, branches: &[Json], namespace: &str) -> Result<Type, FormatError> {
+        let mut parsed = Vec::new();
+        let mut unnamed = HashSet::new();
+        let mut named = HashSet::new();
+        for json in branches {
+            let branch = self.parse_type(json, namespace)?;
+            let is_first = match &branch {
+                Type::Primitive { name, .. } => unnamed.insert(*name),
+                Type::Array { .. } => unnamed.insert("array"),
+                Type::Map { .. } => unnamed.insert("map"),
+                Type::Named(index) => named.insert(*index),
+                Type::Union(_) => refuse!("a union contains the union {json}; list all branches in one union"),
+            };
+            if !is_first {
+                refuse!("a union has two branches of the type {json}; remove one");
+            }
+            parsed.push(branch);
+        }
+        Ok(Type::Union(parsed))
+    }
+
+    fn parse_object(&mut self, attributes: &Members, namespace: &str) -> Result<Type, FormatError> {
+        let keyword = match required(attributes, "type")? {
+            Json::String(keyword) => keyword.as_str(),
+            // Avro's Python library accepts this, and so do the registries that use it.
+            inner if self.strictness == Strictness::Stored => return self.parse_type(inner, namespace),
+            inner => refuse!("the attribute `type` of a type must be a name, and not {inner}"),
+        };
+        let properties = properties(attributes, &TYPE_ATTRIBUTES);
+        match keyword {
+            "record" | "error" | "enum" | "fixed" => self.define(keyword, attributes, properties, namespace),
+            "array" => {
+                let items = Box::new(self.parse_type(required(attributes, "items")?, namespace)?);
+                Ok(Type::Array { items, properties })
+            }
+            "map" => {
+                let values = Box::new(self.parse_type(required(attributes, "values")?, namespace)?);
+                Ok(Type::Map { values, properties })
+            }
+            name => self.find(name, namespace, properties),
+        }
+    }
+
+    fn define(
+        &mut self,
+        keyword: &str,
+        attributes: &Members,
+        mut properties: Members,
+        enclosing_namespace: &str,
+    ) -> Result<Type, FormatError> {
+        let name = self.parse_name(attributes, enclosing_namespace)?;
+        if keyword == "enum" {
+            properties.shift_remove("default");
+        }
+        let aliases = strings(attributes, "aliases")?;
+        let aliases = aliases.iter().map(|alias| Name::new(alias, &name.namespace));
+        let is_repeated = self.definitions.contains_key(&name);
+        // The name is defined before the body is read, because a record's fields may use the record.
+        let entry = self.definitions.entry(name.clone());
+        let index = entry.index();
+        entry.or_insert(Definition {
+            doc: text(attributes, "doc"),
+            aliases: aliases.collect(),
+            properties,
+            body: Body::Fixed { size: u32::MAX },
+        });
+        let body = match keyword {
+            "enum" => self.parse_enum(attributes, &name)?,
+            "fixed" => parse_fixed(attributes, &name)?,
+            _ => Body::Record {
+                is_error: keyword == "error",
+                fields: self.parse_fields(attributes, &name)?,
+            },
+        };
+        if !is_repeated {
+            self.definitions[index].body = body;
+        } else if !self.definitions[index].body.is_same_in_order(&body) {
+            refuse!("the type `{name}` has two different definitions; rename one, or use the name alone");
+        }
+        Ok(Type::Named(index))
+    }
+
+    fn parse_name(&self, attributes: &Members, enclosing_namespace: &str) -> Result<Name, FormatError> {
+        let namespace = attributes.get("namespace").and_then(Json::as_str);
+        let name = Name::new(required_name(attributes)?, namespace.unwrap_or(enclosing_namespace));
+        if name.namespace.len() > NAME_BYTES_MAX {
+            return Err(FormatError::LongName);
+        }
+        if name.namespace.is_empty() && PRIMITIVES.contains(&name.simple.as_str()) {
+            refuse!("`{name}` is a primitive type, and cannot be defined");
+        }
+        if !name.namespace.is_empty() {
+            name.namespace.split('.').try_for_each(|part| self.check_name(part))?;
+        }
+        self.check_name(&name.simple)?;
+        Ok(name)
+    }
+
+    fn check_name(&self, name: &str) -> Result<(), FormatError> {
+        if name.len() > NAME_BYTES_MAX {
+            return Err(FormatError::LongName);
+        }
+        let is_valid = name.starts_with(|c: char| c.is_alphabetic() || c == '_')
+            && name.chars().all(|c| c.is_alphanumeric() || c == '_');
+        if !is_valid && self.strictness == Strictness::New {
+            refuse!("`{name}` is not a valid name; use letters, digits and `_`, and begin with no digit");
+        }
+        Ok(())
+    }
+
+    fn parse_enum(&self, attributes: &Members, name: &Name) -> Result<Body, FormatError> {
+        required(attributes, "symbols")?;
+        let mut symbols = IndexSet::new();
+        for symbol in strings(attributes, "symbols")? {
+            self.check_name(symbol)?;
+            if !symbols.insert(symbol.to_owned()) {
+                refuse!("the enum `{name}` has the symbol `{symbol}` twice");
+            }
+        }
+        let default = text(attributes, "default");
+        if let Some(default) = &default
+            && !symbols.contains(default)
+            && self.strictness == Strictness::New
+        {
+            refuse!("the default `{default}` of the enum `{name}` is not among its symbols");
+        }
+        Ok(Body::Enum { symbols, default })
+    }
+
+    fn parse_fields(&mut self, attributes: &Members, record: &Name) -> Result<IndexMap<String, Field>, FormatError> {
+        let Some(listed) = attributes.get("fields").and_then(Json::as_array) else {
+            refuse!("the record `{record}` needs a list of `fields`");
+        };
+        let mut fields = IndexMap::new();
+        for json in listed {
+            let Some(attributes) = json.as_object() else {
+                refuse!("a field of `{record}` must be an object, and not {json}");
+            };
+            let name = required_name(attributes)?;
+            self.check_name(name)?;
+            let field = self.parse_field(attributes, &record.namespace)?;
+            if fields.insert(name.to_owned(), field).is_some() {
+                refuse!("the record `{record}` has the field `{name}` twice");
+            }
+        }
+        Ok(fields)
+    }
+
+    fn parse_field(&mut self, attributes: &Members, namespace: &str) -> Result<Field, FormatError> {
+        let field_type = self.parse_type(required(attributes, "type")?, namespace)?;
+        let order = match text(attributes, "order").map(|order| order.to_lowercase()).as_deref() {
+            None | Some("ascending") => None,
+            Some("descending") => Some("descending"),
+            Some("ignore") => Some("ignore"),
+            Some(other) => refuse!("`{other}` is not an order; use `ascending`, `descending` or `ignore`"),
+        };
+        let mut default = attributes.get("default").cloned();
+        if let Type::Primitive {
+            name: "float" | "double",
+            ..
+        } = field_type
+            && let Some(Json::String(quoted)) = &default
+            && let Some(number) = quoted.parse::<f64>().ok().filter(|number| number.is_finite())
+        {
+            default = Some(Json::Number(java_double(number)));
+        }
+        Ok(Field {
+            field_type,
+            doc: text(attributes, "doc"),
+            default,
+            order,
+            aliases: strings(attributes, "aliases")?.into_iter().map(str::to_owned).collect(),
+            properties: properties(attributes, &FIELD_ATTRIBUTES),
+        })
+    }
+}
+
+fn parse_fixed(attributes: &Members, name: &Name) -> Result<Body, FormatError> {
+    let size = attributes.get("size").and_then(Json::as_number::<i32>);
+    match size.and_then(|size| u32::try_from(size).ok()) {
+        Some(size) => Ok(Body::Fixed { size }),
+        None => refuse!("the fixed type `{name}` needs a `size`, as a whole number of bytes"),
+    }
+}
+
+fn required<'a>(attributes: &'a Members, attribute: &str) -> Result<&'a Json, FormatError> {
+    match attributes.get(attribute) {
+        Some(value) => Ok(value),
+        None => refuse!(
+            "the attribute `{attribute}` is missing in {}",
+            Json::from(attributes.clone())
+        ),
+    }
+}
+
+fn required_name(attributes: &Members) -> Result<&str, FormatError> {
+    match required(attributes, "name")? {
+        Json::String(name) => Ok(name),
+        other => refuse!("a name must be a string, and not {other}"),
+    }
+}
+
+fn text(attributes: &Members, attribute: &str) -> Option<String> {
+    attributes.get(attribute)?.as_str().map(str::to_owned)
+}
+
+/// An absent list is empty.
+fn strings<'a>(attributes: &'a Members, attribute: &str) -> Result<Vec<&'a str>, FormatError> {
+    let Some(value) = attributes.get(attribute) else {
+        return Ok(Vec::new());
+    };
+    match value.as_strings() {
+        Some(strings) => Ok(strings),
+        None => refuse!("`{attribute}` must be a list of strings, and not {value}"),
+    }
+}
+
+fn properties(attributes: &Members, reserved: &[&str]) -> Members {
+    let own = attributes.iter().filter(|(name, _)| !reserved.contains(&name.as_str()));
+    own.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// Java keeps the digits of a whole number, and reads any other number as a double.
+fn as_in_java(digits: &str) -> String {
+    match digits.parse() {
+        Ok(number) if digits.contains(['.', 'e', 'E']) => java_double(number),
+        _ => digits.to_owned(),
+    }
+}
+
+/// As Java's `Double.toString`.
+fn java_double(number: f64) -> String {
+    if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
+        return format!("{number:?}");
+    }
+    let scientific = format!("{number:E}");
+    if scientific.contains('.') {
+        scientific
+    } else {
+        scientific.replace('E', ".0E")
+    }
+}

@@ -1,0 +1,134 @@
+//! Avro, Protobuf and JSON Schema: each is parsed, printed in the one spelling that is stored, and
+//! compared with another version.
+//!
+//! Schemas are untrusted, and a panic or a stack overflow ends the broker. Every recursion has a
+//! bound, and all work that can grow faster than a text spends the request's [`Budget`].
+
+mod avro;
+mod error;
+mod indented;
+mod json;
+mod json_schema;
+mod protobuf;
+mod work;
+
+use std::fmt::{self, Display};
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::{
+    error::{FormatError, shortened},
+    work::{Budget, Referenced, Strictness},
+};
+use crate::limits::SCHEMA_BYTES_MAX;
+
+/// Bytes of a text that one step of parsing reads.
+const BYTES_PER_STEP: usize = 8;
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(crate) enum Format {
+    #[default]
+    Avro,
+    Json,
+    Protobuf,
+}
+
+impl Format {
+    pub(crate) const ALL: [Self; 3] = [Self::Json, Self::Protobuf, Self::Avro];
+
+    /// A stored text in lines, for people.
+    pub(crate) fn indent(self, text: &str, budget: &mut Budget) -> Result<String, FormatError> {
+        match self {
+            Self::Avro | Self::Json => indented::indent(&json::Json::parse(text)?, budget),
+            Self::Protobuf => Ok(text.to_owned()),
+        }
+    }
+
+    /// Whether an import stores `text` as it is. Registries print Protobuf in different ways, and the
+    /// GUID follows the text.
+    pub(crate) fn is_imported_verbatim(self, text: &str) -> bool {
+        self == Self::Protobuf && !protobuf::is_descriptor(text) && !text.starts_with('\u{feff}')
+    }
+}
+
+impl Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Avro => "Avro",
+            Self::Json => "JSON Schema",
+            Self::Protobuf => "Protobuf",
+        })
+    }
+}
+
+pub(crate) enum Parsed {
+    Avro(avro::Schema),
+    Json(json_schema::Schema),
+    Protobuf(protobuf::Schema),
+}
+
+impl Parsed {
+    /// Each of `references` comes after those that it refers to.
+    pub(crate) fn parse(
+        format: Format,
+        text: &str,
+        references: &[Referenced<'_>],
+        strictness: Strictness,
+        budget: &mut Budget,
+    ) -> Result<Self, FormatError> {
+        let text = text.trim_start_matches('\u{feff}');
+        let bytes = text.len() + references.iter().map(|reference| reference.text.len()).sum::<usize>();
+        if bytes > SCHEMA_BYTES_MAX && strictness == Strictness::New {
+            return Err(FormatError::TooLong);
+        }
+        budget.spend(bytes / BYTES_PER_STEP)?;
+        Ok(match format {
+            Format::Avro => Self::Avro(avro::parse(text, references, strictness, budget)?),
+            Format::Json => Self::Json(json_schema::parse(text, references, strictness, budget)?),
+            Format::Protobuf => Self::Protobuf(protobuf::parse(text, references, strictness, budget)?),
+        })
+    }
+
+    fn format(&self) -> Format {
+        match self {
+            Self::Avro(_) => Format::Avro,
+            Self::Json(_) => Format::Json,
+            Self::Protobuf(_) => Format::Protobuf,
+        }
+    }
+
+    /// The text to store. `normalize` also sorts whatever has no meaningful order.
+    pub(crate) fn print(&self, normalize: bool, budget: &mut Budget) -> Result<String, FormatError> {
+        match self {
+            Self::Avro(schema) => Ok(avro::print(schema, normalize)),
+            Self::Json(schema) => Ok(json_schema::print(schema, normalize)),
+            Self::Protobuf(schema) => protobuf::print(schema, normalize, budget),
+        }
+    }
+
+    /// A Protobuf schema's descriptor in Base64. The other formats have no such form.
+    pub(crate) fn serialize(&self, budget: &mut Budget) -> Result<Option<String>, FormatError> {
+        match self {
+            Self::Protobuf(schema) => protobuf::serialize(schema, budget).map(Some),
+            Self::Avro(_) | Self::Json(_) => Ok(None),
+        }
+    }
+
+    /// The reasons for which a reader with this schema cannot read the data of `writer`.
+    pub(crate) fn breaks_reading(&self, writer: &Self, budget: &mut Budget) -> Result<Vec<String>, FormatError> {
+        let breaks = match (self, writer) {
+            (Self::Avro(reader), Self::Avro(writer)) => avro::compare(reader, writer, budget)?,
+            (Self::Json(reader), Self::Json(writer)) => json_schema::compare(&reader.graph, &writer.graph, budget)?,
+            (Self::Protobuf(reader), Self::Protobuf(writer)) => protobuf::compare(reader, writer, budget)?,
+            _ => {
+                let written = writer.format();
+                let read = self.format();
+                return Ok(vec![format!(
+                    "the writer uses {written}, and the reader {read}; use another subject"
+                )]);
+            }
+        };
+        Ok(breaks.into_reasons())
+    }
+}

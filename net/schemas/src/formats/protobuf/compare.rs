@@ -1,0 +1,278 @@
+//! Whether a reader's messages can read a writer's, by the rules of Confluent's registry. Messages
+//! match by their names, and fields by their numbers.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use indexmap::IndexSet;
+
+use super::{
+    descriptor::{Field, Label, Message, Type},
+    options::is_map_entry,
+    symbols::{Item, Symbol, Symbols},
+};
+use crate::formats::{
+    error::FormatError,
+    work::{Breaks, Budget},
+};
+
+pub(super) fn compare(reader: &Symbols<'_>, writer: &Symbols<'_>, budget: &mut Budget) -> Result<Breaks, FormatError> {
+    let mut breaks = Breaks::default();
+    let read_package = &reader.own_file.package;
+    let written_package = &writer.own_file.package;
+    if read_package != written_package {
+        breaks.add(format_args!(
+            "the writer's package is `{written_package}`, but the reader's is `{read_package}`; keep the package"
+        ));
+        return Ok(breaks);
+    }
+    let own = writer.all().filter(|symbol| std::ptr::eq(symbol.file, writer.own_file));
+    let own = own.filter(|symbol| matches!(symbol.item, Item::Message(message) if !is_map_entry(message)));
+    let mut comparison = Comparison {
+        reader,
+        writer,
+        budget,
+        breaks,
+        messages: own.map(|symbol| symbol.name).collect(),
+    };
+    let mut compared_count = 0;
+    while let Some(&name) = comparison.messages.get_index(compared_count) {
+        comparison.compare_message(name)?;
+        compared_count += 1;
+    }
+    Ok(comparison.breaks)
+}
+
+/// Two types can read each other if their encodings are equal.
+#[derive(PartialEq, Eq)]
+enum Encoding<'a> {
+    /// The first of the scalar types that share the encoding.
+    Scalar(Type),
+    Message(&'a str),
+    Group(&'a str),
+    /// Of the key and the value.
+    Map(Vec<Encoding<'a>>),
+    /// A stored schema may name a type that nothing defines.
+    Undefined(&'a str),
+}
+
+/// A message on one side of the comparison.
+#[derive(Clone, Copy)]
+struct Side<'a> {
+    symbol: Symbol<'a>,
+    message: &'a Message,
+}
+
+impl<'a> Side<'a> {
+    fn of(symbol: Symbol<'a>) -> Option<Self> {
+        match symbol.item {
+            Item::Message(message) => Some(Self { symbol, message }),
+            _ => None,
+        }
+    }
+
+    fn fields(self) -> BTreeMap<i32, &'a Field> {
+        self.message
+            .fields
+            .iter()
+            .map(|field| (field.number(), field))
+            .collect()
+    }
+
+    fn oneof_of(self, field: &Field) -> Option<&'a str> {
+        Some(&self.message.oneofs.get(field.declared_oneof()?)?.name)
+    }
+
+    /// The label that the text gives to the field.
+    fn written_label(self, field: &Field) -> Option<Label> {
+        let is_implicit = field.declared_oneof().is_some() || self.symbol.file.is_proto3() && !field.proto3_optional();
+        Some(field.label()).filter(|label| *label != Label::Optional || !is_implicit)
+    }
+}
+
+struct Comparison<'a> {
+    reader: &'a Symbols<'a>,
+    writer: &'a Symbols<'a>,
+    budget: &'a mut Budget,
+    breaks: Breaks,
+    /// The writer's own messages, and the imported ones that their fields have led to so far.
+    messages: IndexSet<&'a str>,
+}
+
+impl<'a> Comparison<'a> {
+    fn compare_message(&mut self, name: &'a str) -> Result<(), FormatError> {
+        let writer = self.writer.get(name).and_then(Side::of);
+        let writer = writer.expect("only the writer's messages are listed");
+        let Some(reader) = self.reader.get(name).and_then(Side::of) else {
+            (self.breaks).add(format_args!(
+                "the reader lacks the message `{name}`; keep it, even if it is unused"
+            ));
+            return Ok(());
+        };
+        let read_fields = reader.fields();
+        let written_fields = writer.fields();
+        self.budget.spend(4 + 2 * (read_fields.len() + written_fields.len()))?;
+        let is_required = |field: Option<&&Field>| field.is_some_and(|field| field.label() == Label::Required);
+        for (number, written) in &written_fields {
+            if written.label() == Label::Required && !is_required(read_fields.get(number)) {
+                self.add_break(writer, written, "is required only by the writer; keep it required");
+            }
+        }
+        for (number, read) in &read_fields {
+            if read.label() == Label::Required && !is_required(written_fields.get(number)) {
+                self.add_break(reader, read, "is required only by the reader; make it optional");
+            }
+            if let Some(written) = written_fields.get(number) {
+                self.compare_fields(reader, read, writer, written)?;
+            }
+        }
+        self.compare_oneofs(reader, writer);
+        Ok(())
+    }
+
+    fn compare_fields(
+        &mut self,
+        reader: Side<'a>,
+        read: &'a Field,
+        writer: Side<'a>,
+        written: &'a Field,
+    ) -> Result<(), FormatError> {
+        let read_encoding = encoding(self.reader, reader, read, self.budget)?;
+        let written_encoding = encoding(self.writer, writer, written, self.budget)?;
+        if read_encoding != written_encoding {
+            let written_type = describe(&written_encoding, written);
+            let read_type = describe(&read_encoding, read);
+            let change =
+                format!("is written as {written_type}, but read as {read_type}; give the new type a new number");
+            self.add_break(reader, read, &change);
+            return Ok(());
+        }
+        // A repeated number may be packed, which a reader of a single number cannot parse.
+        let is_number = matches!(read_encoding, Encoding::Scalar(scalar) if scalar != Type::String);
+        if let Some(read_label) = reader.written_label(read)
+            && let Some(written_label) = writer.written_label(written)
+            && (read_label == Label::Repeated) != (written_label == Label::Repeated)
+            && is_number
+        {
+            self.add_break(
+                reader,
+                read,
+                "is repeated on one side only; give the new field a new number",
+            );
+        }
+        let parts = match written_encoding {
+            Encoding::Map(parts) => parts,
+            single => vec![single],
+        };
+        for part in parts {
+            if let Encoding::Message(name) | Encoding::Group(name) = part {
+                self.messages.insert(name);
+            }
+        }
+        Ok(())
+    }
+
+    /// A reader keeps one field of a oneof, so no two of them may have been written together.
+    fn compare_oneofs(&mut self, reader: Side<'a>, writer: Side<'a>) {
+        let read_fields = reader.fields();
+        let oneofs_of = |side: Side<'a>| side.message.fields.iter().filter_map(move |field| side.oneof_of(field));
+        let read_oneofs: HashSet<&str> = oneofs_of(reader).collect();
+        let written_oneofs: HashSet<&str> = oneofs_of(writer).collect();
+        // For each new oneof, where the first of its written fields comes from.
+        let mut origins: HashMap<&str, Option<&str>> = HashMap::new();
+        for written in &writer.message.fields {
+            let from = writer.oneof_of(written);
+            let to = read_fields
+                .get(&written.number())
+                .and_then(|read| reader.oneof_of(read));
+            if from == to {
+                continue;
+            }
+            if let Some(from) = from.filter(|from| read_oneofs.contains(from)) {
+                self.add_break(
+                    writer,
+                    written,
+                    &format!("is missing from the reader's oneof `{from}`; keep it there"),
+                );
+            }
+            let Some(to) = to else { continue };
+            let joins_others = match origins.insert(to, from) {
+                Some(earlier) => earlier.is_none() || earlier != from,
+                None => false,
+            };
+            if joins_others || written_oneofs.contains(to) {
+                let change = format!("joins other written fields in the oneof `{to}`; leave it outside of that oneof");
+                self.add_break(writer, written, &change);
+            }
+        }
+    }
+
+    fn add_break(&mut self, side: Side<'_>, field: &Field, change: &str) {
+        let message = side.symbol.name;
+        (self.breaks).add(format_args!(
+            "the field `{}` = {} of `{message}` {change}",
+            field.name,
+            field.number()
+        ));
+    }
+}
+
+fn encoding<'a>(
+    symbols: &'a Symbols<'a>,
+    side: Side<'a>,
+    field: &'a Field,
+    budget: &mut Budget,
+) -> Result<Encoding<'a>, FormatError> {
+    let plain = plain_encoding(symbols, side, field, budget)?;
+    let Encoding::Message(name) = plain else {
+        return Ok(plain);
+    };
+    let entry = symbols.get(name).and_then(Side::of).expect("the name is resolved");
+    budget.spend(entry.message.options.len() / 8)?;
+    if !is_map_entry(entry.message) {
+        return Ok(plain);
+    }
+    let parts = entry.message.fields.iter().take(2);
+    let parts = parts.map(|part| plain_encoding(symbols, entry, part, budget));
+    Ok(Encoding::Map(parts.collect::<Result<_, _>>()?))
+}
+
+/// Takes a map for the messages that are its entries.
+fn plain_encoding<'a>(
+    symbols: &'a Symbols<'a>,
+    side: Side<'a>,
+    field: &'a Field,
+    budget: &mut Budget,
+) -> Result<Encoding<'a>, FormatError> {
+    if field.type_name.is_empty() {
+        return Ok(Encoding::Scalar(match field.field_type() {
+            Type::Int32 | Type::Uint32 | Type::Int64 | Type::Uint64 | Type::Bool => Type::Int32,
+            Type::Sint32 | Type::Sint64 => Type::Sint32,
+            Type::Fixed32 | Type::Sfixed32 => Type::Fixed32,
+            Type::Fixed64 | Type::Sfixed64 => Type::Fixed64,
+            Type::String | Type::Bytes => Type::String,
+            other => other,
+        }));
+    }
+    Ok(match symbols.find_type(&field.type_name, side.symbol.name, budget)? {
+        Some(symbol) if matches!(symbol.item, Item::Enum(_)) => Encoding::Scalar(Type::Int32),
+        Some(symbol) if field.field_type() == Type::Group => Encoding::Group(symbol.name),
+        Some(symbol) => Encoding::Message(symbol.name),
+        None => Encoding::Undefined(&field.type_name),
+    })
+}
+
+fn describe(encoding: &Encoding<'_>, field: &Field) -> String {
+    let describe_part = |part: &Encoding<'_>| match part {
+        Encoding::Scalar(scalar) => scalar.as_str_name()["TYPE_".len()..].to_lowercase(),
+        named => describe(named, field),
+    };
+    match encoding {
+        Encoding::Scalar(_) => field.type_text(),
+        Encoding::Message(name) | Encoding::Undefined(name) => (*name).to_owned(),
+        Encoding::Group(name) => format!("the group {name}"),
+        Encoding::Map(parts) => format!(
+            "map<{}>",
+            parts.iter().map(describe_part).collect::<Vec<_>>().join(", ")
+        ),
+    }
+}

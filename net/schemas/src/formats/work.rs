@@ -1,0 +1,67 @@
+//! What all formats share while they parse and compare: the bound on the work, and the findings.
+
+use std::fmt::Display;
+
+use super::error::{FormatError, shortened};
+use crate::limits::STEPS_MAX;
+
+/// Reasons that one comparison lists.
+const BREAKS_MAX: usize = 10;
+
+/// How strictly a schema is checked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Strictness {
+    /// For a schema that a client registers.
+    New,
+    /// For a schema that some registry has accepted, perhaps under other rules.
+    Stored,
+}
+
+/// The text of a schema that another one refers to.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Referenced<'a> {
+    /// An Avro type's name, a Protobuf import's path or a JSON Schema's address.
+    pub(crate) name: &'a str,
+    pub(crate) text: &'a str,
+}
+
+/// The steps that are left to one request.
+pub(crate) struct Budget {
+    steps_left: usize,
+}
+
+impl Budget {
+    pub(crate) fn new() -> Self {
+        Self { steps_left: STEPS_MAX }
+    }
+
+    pub(crate) fn spend(&mut self, steps: usize) -> Result<(), FormatError> {
+        self.steps_left = self.steps_left.checked_sub(steps).ok_or(FormatError::TooSlow)?;
+        Ok(())
+    }
+}
+
+/// The reasons for which a reader cannot read a writer's data.
+#[derive(Default)]
+pub(crate) struct Breaks {
+    listed: Vec<String>,
+    unlisted_count: usize,
+}
+
+impl Breaks {
+    pub(crate) fn add(&mut self, reason: impl Display) {
+        if self.listed.len() < BREAKS_MAX {
+            self.listed.push(shortened(reason));
+        } else {
+            self.unlisted_count += 1;
+        }
+    }
+
+    pub(crate) fn into_reasons(mut self) -> Vec<String> {
+        if self.unlisted_count > 0 {
+            let rest = format!("there are {} more such differences", self.unlisted_count);
+            self.listed.push(rest);
+        }
+        self.listed
+    }
+}

@@ -1,0 +1,350 @@
+//! The state of a registry, which is the result of the records of `_schemas`.
+//!
+//! Invariants:
+//! - Records are applied in the order of their offsets.
+//! - The indexes have exactly the entries of the stored versions.
+//! - A context's highest id never falls, and is at least the id of each of its versions.
+//! - A log gives the same state before and after compaction, if its tombstones are kept.
+
+mod contract;
+mod index;
+mod records;
+mod schema;
+mod settings;
+mod subject;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
+
+use uuid::Uuid;
+
+use self::index::Index;
+pub use self::records::{HIGHEST_ID_HEADER, Record, SkippedRecord};
+pub(crate) use self::{
+    contract::{Layered, Metadata, RuleSet, or_default},
+    records::Key,
+    schema::{Reference, Schema, Version, weight_of},
+    settings::{Config, Mode},
+    subject::{Context, Subject, VersionName},
+};
+
+/// Estimated bytes of a setting's place in its map.
+const SETTING_BYTES: usize = 600;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct IdInContext {
+    id: i32,
+    context: Context,
+}
+
+/// A version and its name.
+#[derive(Clone, Copy)]
+pub(crate) struct Found<'a> {
+    pub(crate) name: &'a VersionName,
+    pub(crate) version: &'a Version,
+}
+
+/// All subjects, versions and settings, as of one offset of the log.
+#[derive(Default, Debug)]
+pub struct Store {
+    log_end: i64,
+    versions: BTreeMap<VersionName, Version>,
+    /// Versions whose values only another registry can read. Their keys are not written over.
+    unreadable: BTreeSet<VersionName>,
+    by_id: Index<IdInContext>,
+    by_guid: Index<Uuid>,
+    by_reference: Index<VersionName>,
+    highest_ids: BTreeMap<Context, i32>,
+    /// The contexts that have a record of their own.
+    contexts: BTreeSet<Context>,
+    configs: BTreeMap<Subject, Config>,
+    modes: BTreeMap<Subject, Mode>,
+    /// How other registries have spelled a key. Compaction needs a tombstone for each spelling.
+    other_spellings: BTreeMap<Key, BTreeSet<Vec<u8>>>,
+    stored_bytes: usize,
+}
+
+impl Store {
+    /// The offset of the next record. A [`Decision`](crate::Decision)'s records may be appended only
+    /// there.
+    #[must_use]
+    pub fn log_end(&self) -> i64 {
+        self.log_end
+    }
+
+    /// Estimated bytes of memory, to which [`STORED_BYTES_MAX`](crate::limits::STORED_BYTES_MAX) applies.
+    #[must_use]
+    pub fn stored_bytes(&self) -> usize {
+        self.stored_bytes
+    }
+
+    /// With the softly deleted ones.
+    #[must_use]
+    pub fn version_count(&self) -> usize {
+        self.versions.len()
+    }
+
+    /// Notes that the log has no further record below `offset`.
+    ///
+    /// # Panics
+    /// If `offset` is below [`Self::log_end`].
+    pub fn advance_to(&mut self, offset: i64) {
+        assert!(offset >= self.log_end, "offset {offset} after {}", self.log_end);
+        self.log_end = offset;
+    }
+
+    /// Applies a committed record.
+    ///
+    /// # Errors
+    /// [`SkippedRecord`] if the record cannot be read. The store has moved past it.
+    ///
+    /// # Panics
+    /// If `offset` is below [`Self::log_end`].
+    pub fn apply(&mut self, offset: i64, record: &Record) -> Result<(), SkippedRecord> {
+        self.advance_to(offset);
+        self.log_end += 1;
+        let read = Key::read(&record.key)?;
+        let value = record.value.as_deref();
+        self.note_spelling(&read.key, record);
+        // A tombstone repeats the key that it removes, and so has that key's offset.
+        if value.is_some() && read.intended_offset.is_some_and(|intended| intended != offset) {
+            return Ok(());
+        }
+        match read.key {
+            Key::Schema(name) => {
+                let ids = record.highest_id.into_iter().chain(value.and_then(records::read_id));
+                ids.for_each(|id| self.raise_highest_id(&name.subject.context, id));
+                self.set_version(name, value)
+            }
+            Key::Config(subject) => self.set_config(subject, value),
+            Key::Mode(subject) => self.set_mode(subject, value),
+            Key::Context(context) if value.is_some() => Ok(_ = self.contexts.insert(context)),
+            Key::Context(context) => Ok(_ = self.contexts.remove(&context)),
+            Key::DeleteSubject(subject) => value.map_or(Ok(()), |value| self.delete_softly(&subject, value)),
+            Key::ClearSubject(subject) if value.is_some() => {
+                self.clear(&subject);
+                Ok(())
+            }
+            Key::ClearSubject(_) | Key::Noop => Ok(()),
+        }
+    }
+
+    fn note_spelling(&mut self, key: &Key, record: &Record) {
+        if *key == Key::Noop || record.key == key.to_bytes() {
+            return;
+        }
+        let spellings = self.other_spellings.entry(key.clone()).or_default();
+        if record.value.is_some() {
+            spellings.insert(record.key.clone());
+        } else {
+            spellings.remove(&record.key);
+        }
+        if spellings.is_empty() {
+            self.other_spellings.remove(key);
+        }
+    }
+
+    fn raise_highest_id(&mut self, context: &Context, id: i32) {
+        let highest = self.highest_ids.entry(context.clone()).or_default();
+        *highest = id.max(*highest);
+    }
+
+    fn set_version(&mut self, name: VersionName, value: Option<&[u8]>) -> Result<(), SkippedRecord> {
+        self.remove_version(&name);
+        let Some(value) = value else { return Ok(()) };
+        let mut version = records::read_version(value).inspect_err(|_| _ = self.unreadable.insert(name.clone()))?;
+        assert!(version.id <= self.highest_id(&name.subject.context), "{name}");
+        if let Some(equal) = self.with_guid(version.guid).next()
+            && equal.version.schema == version.schema
+        {
+            version.schema = equal.version.schema.clone();
+        }
+        self.index(&name, &version, true);
+        self.stored_bytes += version.weight(&name.subject);
+        self.versions.insert(name, version);
+        Ok(())
+    }
+
+    fn remove_version(&mut self, name: &VersionName) {
+        self.unreadable.remove(name);
+        if let Some(version) = self.versions.remove(name) {
+            self.index(name, &version, false);
+            self.stored_bytes -= version.weight(&name.subject);
+        }
+    }
+
+    fn index(&mut self, name: &VersionName, version: &Version, is_present: bool) {
+        let context = &name.subject.context;
+        let id = IdInContext {
+            id: version.id,
+            context: context.clone(),
+        };
+        self.by_id.set(id, name, is_present);
+        self.by_guid.set(version.guid, name, is_present);
+        // The GUID that another registry has stored may differ from the one that a registration derives.
+        self.by_guid.set(version.schema.guid(), name, is_present);
+        for reference in &version.schema.references {
+            self.by_reference.set(reference.target(context), name, is_present);
+        }
+    }
+
+    fn set_config(&mut self, subject: Subject, value: Option<&[u8]>) -> Result<(), SkippedRecord> {
+        let weight = |config: &Config| SETTING_BYTES + subject.name.len() + weight_of(config);
+        self.stored_bytes -= self.configs.remove(&subject).as_ref().map_or(0, weight);
+        if let Some(config) = value.map(records::read_value).transpose()? {
+            self.stored_bytes += weight(&config);
+            self.configs.insert(subject, config);
+        }
+        Ok(())
+    }
+
+    fn set_mode(&mut self, subject: Subject, value: Option<&[u8]>) -> Result<(), SkippedRecord> {
+        let weight = SETTING_BYTES + subject.name.len();
+        self.stored_bytes -= self.modes.remove(&subject).map_or(0, |_| weight);
+        if let Some(mode) = value.map(records::read_mode).transpose()? {
+            self.stored_bytes += weight;
+            self.modes.insert(subject, mode);
+        }
+        Ok(())
+    }
+
+    fn delete_softly(&mut self, subject: &Subject, value: &[u8]) -> Result<(), SkippedRecord> {
+        let last = records::read_last_deleted(value)?;
+        let deleted = self
+            .versions
+            .range_mut(subject.version(i32::MIN)..=subject.version(last));
+        deleted.for_each(|(_, version)| version.is_deleted = true);
+        Ok(())
+    }
+
+    fn clear(&mut self, scope: &Subject) {
+        let deleted = self.within(scope).filter(|found| found.version.is_deleted);
+        let names: Vec<VersionName> = deleted.map(|found| found.name.clone()).collect();
+        names.iter().for_each(|name| self.remove_version(name));
+    }
+}
+
+/// Queries. Each includes the softly deleted versions.
+impl Store {
+    pub(crate) fn version(&self, name: &VersionName) -> Option<Found<'_>> {
+        let (name, version) = self.versions.get_key_value(name)?;
+        Some(Found { name, version })
+    }
+
+    pub(crate) fn all_versions(&self) -> impl Iterator<Item = Found<'_>> {
+        self.versions.iter().map(|(name, version)| Found { name, version })
+    }
+
+    pub(crate) fn versions_of(&self, subject: &Subject) -> impl DoubleEndedIterator<Item = Found<'_>> + use<'_> {
+        let versions = self.versions.range(all_numbers(subject));
+        versions.map(|(name, version)| Found { name, version })
+    }
+
+    /// The versions of a subject, or of all subjects of a context.
+    pub(crate) fn within(&self, scope: &Subject) -> impl Iterator<Item = Found<'_>> {
+        let is_within =
+            move |subject: &Subject| subject == scope || scope.is_context() && subject.context == scope.context;
+        let versions = self.versions.range(scope.version(i32::MIN)..);
+        let versions = versions.take_while(move |(name, _)| is_within(&name.subject));
+        versions.map(|(name, version)| Found { name, version })
+    }
+
+    pub(crate) fn with_id(&self, context: &Context, id: i32) -> impl Iterator<Item = Found<'_>> + use<'_> {
+        let context = context.clone();
+        self.by_id
+            .get(IdInContext { id, context })
+            .map(|name| self.indexed(name))
+    }
+
+    pub(crate) fn with_guid(&self, guid: Uuid) -> impl Iterator<Item = Found<'_>> {
+        self.by_guid.get(guid).map(|name| self.indexed(name))
+    }
+
+    pub(crate) fn referring_to(&self, target: &VersionName) -> impl Iterator<Item = Found<'_>> + use<'_> {
+        self.by_reference.get(target.clone()).map(|name| self.indexed(name))
+    }
+
+    fn indexed(&self, name: &VersionName) -> Found<'_> {
+        self.version(name).expect("an index names only stored versions")
+    }
+
+    pub(crate) fn is_unreadable(&self, name: &VersionName) -> bool {
+        self.unreadable.contains(name)
+    }
+
+    /// Zero if the subject has no version.
+    pub(crate) fn last_number(&self, subject: &Subject) -> i32 {
+        let readable = self.versions_of(subject).next_back().map(|found| found.name);
+        let unreadable = self.unreadable.range(all_numbers(subject)).next_back();
+        readable.max(unreadable).map_or(0, |name| name.number)
+    }
+
+    /// Zero if the context has never had a schema.
+    pub(crate) fn highest_id(&self, context: &Context) -> i32 {
+        self.highest_ids.get(context).copied().unwrap_or(0)
+    }
+
+    /// Those that have ever had a schema.
+    pub(crate) fn used_contexts(&self) -> impl ExactSizeIterator<Item = &Context> {
+        self.highest_ids.keys()
+    }
+
+    pub(crate) fn declared_contexts(&self) -> &BTreeSet<Context> {
+        &self.contexts
+    }
+
+    pub(crate) fn own_config(&self, subject: &Subject) -> Option<&Config> {
+        self.configs.get(subject)
+    }
+
+    /// The subject to which requests for `subject` go. An alias of an alias is not followed.
+    pub(crate) fn follow_alias(&self, subject: &Subject) -> Subject {
+        let alias = self.own_config(subject).and_then(|config| config.alias.as_deref());
+        let target = alias.map(|alias| Subject::parse(alias, &subject.context));
+        target
+            .filter(|target| !target.is_context())
+            .unwrap_or_else(|| subject.clone())
+    }
+
+    /// With what the subject inherits from its context. No context inherits from another.
+    pub(crate) fn config(&self, subject: &Subject) -> Config {
+        let own = self.own_config(subject).cloned().unwrap_or_default();
+        let mut inherited = self
+            .own_config(&subject.context.subject(""))
+            .cloned()
+            .unwrap_or_default();
+        inherited.alias = None;
+        inherited.level.get_or_insert_default();
+        own.or(inherited)
+    }
+
+    pub(crate) fn own_mode(&self, subject: &Subject) -> Option<Mode> {
+        self.modes.get(subject).copied()
+    }
+
+    pub(crate) fn mode(&self, subject: &Subject) -> Mode {
+        let of_context = self.own_mode(&subject.context.subject(""));
+        let of_registry = self.own_mode(&Context::default().subject(""));
+        if [of_context, of_registry].contains(&Some(Mode::ReadOnlyOverride)) {
+            return Mode::ReadOnlyOverride;
+        }
+        self.own_mode(subject).or(of_context).unwrap_or_default()
+    }
+
+    /// One for each spelling of the key.
+    pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
+        let highest_id = match key {
+            Key::Schema(name) => Some(self.highest_id(&name.subject.context)),
+            _ => None,
+        };
+        let others = self.other_spellings.get(key).into_iter().flatten().cloned();
+        let spellings = others.chain([key.to_bytes()]);
+        spellings.map(|key| Record::new(key, None, highest_id)).collect()
+    }
+}
+
+fn all_numbers(subject: &Subject) -> RangeInclusive<VersionName> {
+    subject.version(i32::MIN)..=subject.version(i32::MAX)
+}

@@ -1,0 +1,127 @@
+//! Which schema can read the data of which, and what a refusal says.
+
+use serde_json::{Value, json};
+
+use crate::registry::{Registry, body, proto, record};
+
+/// Checks that `new` may follow `old`, or else that the refusal has `reason`.
+#[track_caller]
+fn check(old: Value, new: Value, reason: Option<&str>) {
+    let mut registry = Registry::default();
+    registry.register("s", &old);
+    match reason {
+        None => assert_eq!(registry.register("s", &new), 2),
+        Some(reason) => {
+            let message = registry.reject("s", &new, 40901);
+            assert!(message.contains(reason) && message.contains("version 1"), "{message}");
+        }
+    }
+}
+
+#[test]
+fn avro_follows_schema_resolution() {
+    let of = |kind: Value| record(json!([{ "name": "total", "type": kind }]));
+    let suit = |symbols: Value| json!({ "type": "enum", "name": "Suit", "symbols": symbols });
+    let list = |kind: &str| json!([{ "name": "head", "type": kind }, { "name": "tail", "type": ["null", "Order"] }]);
+    check(of(json!("int")), of(json!("double")), None);
+    check(of(json!("long")), of(json!("int")), Some("total"));
+    check(of(json!("int")), of(json!(["null", "long"])), None);
+    check(of(json!(["null", "int"])), of(json!("int")), Some("total"));
+    check(of(suit(json!(["A"]))), of(suit(json!(["B", "A"]))), None);
+    check(of(suit(json!(["A", "CLUBS"]))), of(suit(json!(["A"]))), Some("CLUBS"));
+    check(record(json!([])), of(json!(["null", "int"])), Some("default"));
+    check(
+        record(json!([])),
+        record(json!([{ "name": "n", "type": "int", "default": 0 }])),
+        None,
+    );
+    check(
+        of(json!("int")),
+        record(json!([{ "name": "sum", "aliases": ["total"], "type": "int" }])),
+        None,
+    );
+    check(record(list("int")), record(list("long")), None);
+    check(record(list("long")), record(list("int")), Some("head"));
+}
+
+#[test]
+fn protobuf_matches_fields_by_number() {
+    let of = |fields: &str| proto(&format!("message Order {{ {fields} }}"));
+    check(of("int32 total = 1;"), of("int64 sum = 1; string note = 2;"), None);
+    check(of("int32 total = 1;"), of("string total = 1;"), Some("total"));
+    check(
+        of("int32 total = 1;"),
+        of("oneof o { int32 total = 1; int32 other = 2; }"),
+        None,
+    );
+    check(
+        of("int32 a = 1; int32 b = 2;"),
+        of("oneof choice { int32 a = 1; int32 b = 2; }"),
+        Some("choice"),
+    );
+    check(proto("message Order {} message Item {}"), of(""), Some("Item"));
+    check(
+        of(""),
+        body("PROTOBUF", "syntax = \"proto3\"; package mall; message Order {}"),
+        Some("package"),
+    );
+}
+
+#[test]
+fn a_json_schema_must_accept_all_that_the_old_one_has() {
+    let of = |schema: Value| body("JSON", schema);
+    let object = |properties: Value, is_open: bool| {
+        of(json!({ "type": "object", "properties": properties, "additionalProperties": is_open }))
+    };
+    let note = || json!({ "note": { "type": "string" } });
+    check(of(json!({ "type": "integer" })), of(json!({ "type": "number" })), None);
+    check(
+        of(json!({ "type": "string" })),
+        of(json!({ "type": "string", "maxLength": 3 })),
+        Some("maxLength"),
+    );
+    check(object(json!({}), false), object(note(), false), None);
+    check(object(json!({}), true), object(note(), true), Some("note"));
+    check(object(note(), false), object(json!({}), false), Some("note"));
+    check(
+        object(note(), true),
+        of(json!({ "type": "object", "properties": note(), "required": ["note"] })),
+        Some("note"),
+    );
+    check(object(note(), true), proto("message Order {}"), Some("Protobuf"));
+}
+
+#[test]
+fn the_level_chooses_the_direction_and_the_versions() {
+    let with_default = || record(json!([{ "name": "n", "type": "int", "default": 0 }]));
+    let required = || record(json!([{ "name": "n", "type": "int" }]));
+    let empty = || record(json!([]));
+    // The third schema of the first history cannot read the first one, and the second history is the reverse.
+    let histories = [
+        [empty(), with_default(), required()],
+        [required(), with_default(), empty()],
+    ];
+    for (level, expected) in [
+        ("NONE", [true, true]),
+        ("BACKWARD", [true, true]),
+        ("FULL", [true, true]),
+        ("BACKWARD_TRANSITIVE", [false, true]),
+        ("FORWARD_TRANSITIVE", [true, false]),
+        ("FULL_TRANSITIVE", [false, false]),
+    ] {
+        for ([first, second, third], is_compatible) in histories.iter().zip(expected) {
+            let mut registry = Registry::default();
+            registry.send("PUT /config", &json!({ "compatibility": level }));
+            registry.register("s", first);
+            registry.register("s", second);
+            let verdict = registry.send("POST /compatibility/subjects/s/versions?verbose=true", third);
+            assert_eq!(verdict["is_compatible"], is_compatible, "{level}");
+            assert_eq!(verdict["messages"] == json!([]), is_compatible, "{level}");
+            assert_eq!(
+                registry.call("POST /subjects/s/versions", third).is_ok(),
+                is_compatible,
+                "{level}"
+            );
+        }
+    }
+}
