@@ -336,11 +336,33 @@ pub(crate) fn record_head<'a>(records: &mut &'a [u8], info: &BatchInfo) -> Resul
     Ok((timestamp, offset_delta, body))
 }
 
+/// A part of a record that has bytes of the producer.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum FieldKind {
+    Key,
+    Value,
+    HeaderName,
+    HeaderValue,
+}
+
 /// Checks a record's key, value and headers, and returns the first two.
 #[inline]
-pub(crate) fn record_fields(mut body: &[u8]) -> Result<[Option<&[u8]>; 2], BatchError> {
+pub(crate) fn record_fields(body: &[u8]) -> Result<[Option<&[u8]>; 2], BatchError> {
+    visit_fields(body, |_, _| {})
+}
+
+/// As [`record_fields`], and shows each field that precedes an error.
+#[inline]
+pub(crate) fn visit_fields(
+    mut body: &[u8],
+    mut visit: impl FnMut(FieldKind, Option<&[u8]>),
+) -> Result<[Option<&[u8]>; 2], BatchError> {
     let key = take_nullable(&mut body)?;
+    visit(FieldKind::Key, key);
     let value = take_nullable(&mut body)?;
+    visit(FieldKind::Value, value);
     let headers = varint(&mut body)?;
     if headers < 0 || headers > body.len() as i64 {
         return Err(BatchError::Invalid {
@@ -349,8 +371,8 @@ pub(crate) fn record_fields(mut body: &[u8]) -> Result<[Option<&[u8]>; 2], Batch
     }
     for _ in 0..headers {
         let name = varint(&mut body)?;
-        take(&mut body, name)?;
-        take_nullable(&mut body)?;
+        visit(FieldKind::HeaderName, Some(take(&mut body, name)?));
+        visit(FieldKind::HeaderValue, take_nullable(&mut body)?);
     }
     if !body.is_empty() {
         return Err(BatchError::Invalid {

@@ -8,9 +8,11 @@
 //! Source: Kafka protocol guide, "Record". The rules are those of
 //! [`for_each_record`](crate::kafka_batch::for_each_record).
 
+#[doc(hidden)]
+pub use crate::kafka_batch::FieldKind;
 use crate::{
     error::{BatchError, invalid},
-    kafka_batch::{BatchInfo, Times, record_fields, record_head},
+    kafka_batch::{BatchInfo, Times, record_head, visit_fields},
     stored,
 };
 
@@ -26,6 +28,37 @@ enum Field {
     HeaderCount,
     HeaderNameLength,
     HeaderValueLength,
+}
+
+impl Field {
+    fn length_of(self) -> Option<FieldKind> {
+        match self {
+            Self::KeyLength => Some(FieldKind::Key),
+            Self::ValueLength => Some(FieldKind::Value),
+            Self::HeaderNameLength => Some(FieldKind::HeaderName),
+            Self::HeaderValueLength => Some(FieldKind::HeaderValue),
+            Self::Length | Self::Attributes | Self::TimestampDelta | Self::OffsetDelta | Self::HeaderCount => None,
+        }
+    }
+}
+
+/// Receives the fields of a walk's records. After an error of the walk, what it has received means nothing.
+#[doc(hidden)]
+pub trait Fields {
+    /// The next field begins, and a key begins the next record. `length` is `None` for a null field.
+    fn begin(&mut self, kind: FieldKind, length: Option<usize>);
+
+    /// The next bytes of that field.
+    fn push(&mut self, bytes: &[u8]);
+}
+
+/// Ignores them.
+impl Fields for () {
+    #[inline]
+    fn begin(&mut self, _: FieldKind, _: Option<usize>) {}
+
+    #[inline]
+    fn push(&mut self, _: &[u8]) {}
 }
 
 /// A pass over the records of one batch.
@@ -107,17 +140,28 @@ impl RecordWalk {
     ///
     /// # Errors
     /// [`BatchError::Invalid`] at the first malformed record.
-    pub fn push_with_keys(
+    pub fn push_with_keys(&mut self, bytes: &[u8], visit: &mut impl FnMut(i32, i64, bool)) -> Result<(), BatchError> {
+        self.push_with_fields(bytes, visit, &mut ())
+    }
+
+    /// As [`push_with_keys`](Self::push_with_keys), and gives `fields` the keys, values and headers.
+    ///
+    /// # Errors
+    /// [`BatchError::Invalid`] at the first malformed record.
+    #[doc(hidden)]
+    pub fn push_with_fields(
         &mut self,
         mut bytes: &[u8],
         visit: &mut impl FnMut(i32, i64, bool),
+        fields: &mut impl Fields,
     ) -> Result<(), BatchError> {
         loop {
             let skipped = self.skip.min(bytes.len());
             self.skip -= skipped;
+            fields.push(&bytes[..skipped]);
             bytes = &bytes[skipped..];
             if self.field == Field::Length && self.bits == 0 {
-                while let Some(rest) = self.take_whole(bytes, visit) {
+                while let Some(rest) = self.take_whole(bytes, visit, fields) {
                     bytes = rest;
                 }
             }
@@ -135,7 +179,11 @@ impl RecordWalk {
             if self.field == Field::Attributes {
                 self.field = Field::TimestampDelta;
             } else if let Some(number) = self.number(byte)? {
+                let kind = self.field.length_of();
                 self.take(number, visit)?;
+                if let Some(kind) = kind {
+                    fields.begin(kind, usize::try_from(number).ok());
+                }
             }
         }
     }
@@ -158,12 +206,21 @@ impl RecordWalk {
     /// Takes a record that `bytes` have whole, and returns the bytes after it. A record that is cut off or malformed is
     /// left to the walk by bytes, so that its error does not depend on the pieces.
     #[inline]
-    fn take_whole<'a>(&mut self, mut bytes: &'a [u8], visit: &mut impl FnMut(i32, i64, bool)) -> Option<&'a [u8]> {
+    fn take_whole<'a>(
+        &mut self,
+        mut bytes: &'a [u8],
+        visit: &mut impl FnMut(i32, i64, bool),
+        fields: &mut impl Fields,
+    ) -> Option<&'a [u8]> {
         if self.records == self.info.record_count {
             return None;
         }
-        let (timestamp, offset_delta, fields) = record_head(&mut bytes, &self.info).ok()?;
-        let [key, _] = record_fields(fields).ok()?;
+        let (timestamp, offset_delta, body) = record_head(&mut bytes, &self.info).ok()?;
+        let give = |kind, field: Option<&[u8]>| {
+            fields.begin(kind, field.map(<[u8]>::len));
+            fields.push(field.unwrap_or_default());
+        };
+        let [key, _] = visit_fields(body, give).ok()?;
         self.offset_delta = self.next_offset_delta(offset_delta).ok()?;
         self.timestamp = timestamp;
         self.times.note(timestamp);
