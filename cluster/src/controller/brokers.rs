@@ -296,11 +296,13 @@ pub fn elect_preferred<'a>(image: &'a Image, partitions: impl Iterator<Item = Pa
 }
 
 /// Elects any active replica, whatever it lacks, for those of these partitions that have no leader
-/// (KIP-460). A leader that waits for other replicas goes on without them.
+/// (KIP-460). A leader that waits for other replicas goes on without them. The schema registry's
+/// topic is left out.
 #[must_use]
 pub fn elect_unclean<'a>(image: &'a Image, partitions: impl Iterator<Item = PartitionOf<'a>>) -> Vec<MetadataRecord> {
     let may_lead = |n: NodeId| image.is_active(n);
-    let offline = partitions.filter(|partition| image.serving_leader(*partition).is_none());
+    let allowed = partitions.filter(|(topic, ..)| !super::registry_topic::is_managed(image, &topic.name));
+    let offline = allowed.filter(|partition| image.serving_leader(*partition).is_none());
     let (leaderless, waiting): (Vec<_>, Vec<_>) = offline.partition(|(_, _, p)| p.leader.is_none());
     let mut records = change_each(image, leaderless.into_iter(), may_lead, |change| {
         change.elect();

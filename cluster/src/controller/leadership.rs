@@ -17,7 +17,7 @@
 //! New replicas skip uploaded records, so any replica that a reassignment removes may have their last local copy.
 //! Such a reassignment ends only with the leader's *confirmation*: a proposal that changes nothing else.
 
-use super::safe_defaults;
+use super::{registry_topic, safe_defaults};
 use crate::metadata::{
     ConfigResource, Image, NodeId, PartitionImage, PartitionOf, RECOVERY_LEVEL, TopicImage,
     tier::{Catalog, Role},
@@ -61,7 +61,8 @@ pub(crate) fn min_insync_of_broker(image: &Image, node: NodeId) -> Option<usize>
 /// Whether a replica that is not in sync may lead if no other can.
 #[must_use]
 pub fn unclean_allowed(image: &Image, topic: &TopicImage) -> bool {
-    own_or_default(image, topic, UNCLEAN) == Some("true")
+    // The registry would give the ids of lost records out again.
+    own_or_default(image, topic, UNCLEAN) == Some("true") && !registry_topic::is_managed(image, &topic.name)
 }
 
 /// A topic's setting, or else the cluster's default of the same name.

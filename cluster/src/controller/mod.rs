@@ -26,6 +26,8 @@ pub mod load;
 pub mod members;
 pub mod reassign;
 #[doc(hidden)]
+pub mod registry_topic;
+#[doc(hidden)]
 pub mod safe_defaults;
 pub mod size;
 pub mod slow_disks;

@@ -44,7 +44,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 20);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 21);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -88,3 +88,6 @@ pub const UPKEEP_LEVEL: u16 = 19;
 /// topic's restore can take several rows.
 #[doc(hidden)]
 pub const HELD_NAMES_LEVEL: u16 = 20;
+/// Since this level there is a schema registry, and topics can require its ids.
+#[doc(hidden)]
+pub const REGISTRY_LEVEL: u16 = 21;
