@@ -5,8 +5,9 @@
 //! run on; [`replication`] appends to partitions, reads them and replicates them; [`compaction`]
 //! cleans their logs; [`peers`] connects nodes; [`share`] hands out records to share groups;
 //! [`coordinator`] runs groups, transactions and share state; [`node`] runs the metadata quorum and the
-//! controller; [`scrubber`] finds and repairs damaged segments; [`tiering`] writes to the object store;
-//! [`mirror`] copies other clusters; [`kafka`] serves the protocol; [`server`] starts and stops all of it.
+//! controller; [`registry_topic`] is the log of the schema registry; [`scrubber`] finds and repairs
+//! damaged segments; [`tiering`] writes to the object store; [`mirror`] copies other clusters; [`kafka`]
+//! serves the protocol; [`server`] starts and stops all of it.
 //!
 //! Below them, [`router`] carries work between shards, [`config`] is the one registry of settings,
 //! [`host`] looks at the machine and [`data_dir`] at the data folder. [`commands`] is how
@@ -35,6 +36,8 @@ pub mod mirror;
 pub mod node;
 pub mod peers;
 pub mod random;
+#[doc(hidden)]
+pub mod registry_topic;
 #[doc(hidden)]
 pub mod remote;
 pub mod replication;

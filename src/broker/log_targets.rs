@@ -19,7 +19,7 @@ pub(crate) struct Part {
     public_path: &'static str,
 }
 
-const PARTS: [Part; 3] = [
+const PARTS: [Part; 4] = [
     Part {
         crate_name: "millrace_broker",
         public_path: "millrace",
@@ -31,6 +31,10 @@ const PARTS: [Part; 3] = [
     Part {
         crate_name: "millrace_monitoring",
         public_path: "millrace::monitoring",
+    },
+    Part {
+        crate_name: "millrace_registry",
+        public_path: "millrace::registry",
     },
 ];
 

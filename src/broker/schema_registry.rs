@@ -16,7 +16,10 @@ use percent_encoding::percent_decode_str;
 use thiserror::Error;
 use ureq::Agent;
 
-use crate::kafka::auth::provider_keys::tls_config;
+use crate::kafka::{
+    auth::provider_keys::tls_config,
+    schemas::mailbox::{ApiRequest, ApiResponse},
+};
 
 /// Time for all requests for one schema and its references.
 const LOOKUP_TIME: Duration = Duration::from_secs(5);
@@ -188,6 +191,20 @@ impl Registry {
         let body = body.read_to_vec()?;
         Ok((response.status(), body))
     }
+}
+
+/// As [`Registry::load`], from the built-in registry, which `call` reaches.
+pub fn load_built_in(
+    subject: Option<&Subject>,
+    id: SchemaId,
+    mut call: impl FnMut(ApiRequest) -> Result<ApiResponse, String>,
+) -> Result<Decoder, String> {
+    let get = |path: &str| match call(ApiRequest::get(path))? {
+        response if response.is_ok() => Ok(Some(response.body.into_bytes())),
+        response if response.status == StatusCode::NOT_FOUND => Ok(None),
+        response => Err(response.message()),
+    };
+    millrace_values::load_in(subject, id, get).map_err(|error| error.to_string())
 }
 
 /// The body is not quoted, since the address may lead to any server.

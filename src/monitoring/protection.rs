@@ -2,7 +2,6 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::{Request, header::AUTHORIZATION};
 use millrace_broker::{
     config::{AdminProtocol, BrokerSettings, SecurityProtocol},
@@ -10,10 +9,11 @@ use millrace_broker::{
         access,
         auth::{
             authorizer::{ANONYMOUS, Access},
+            basic,
             security::{Security, SecurityError},
         },
-        connection::login,
         limits::connection_counts::RefusalReason,
+        linux_calls,
     },
 };
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
@@ -100,11 +100,15 @@ impl Protection {
         if !self.has_users {
             return Ok(None);
         }
-        let (user, password) = credentials(request).ok_or(Refused::NotAllowed)?;
+        let header = request
+            .headers()
+            .get(AUTHORIZATION)
+            .and_then(|header| header.to_str().ok());
+        let (user, password) = header.and_then(basic::credentials).ok_or(Refused::NotAllowed)?;
         let name = user.clone();
         // If they may not, it says for how long to wait before the answer.
         let checked = monitor.ask(move |service| async move {
-            if !login::is_password(&service, &user, &password).await {
+            if !linux_calls::is_password(&service, &user, &password).await {
                 service.clients.connections.note_refused(RefusalReason::Login);
                 Access::new(ANONYMOUS, from.ip())
                     .note_refused_login("HTTP authentication failed: the user or the password is wrong");
@@ -123,36 +127,6 @@ impl Protection {
                 tokio::time::sleep(delay).await;
                 Err(Refused::NotAllowed)
             }
-        }
-    }
-}
-
-/// The user and the password of a request (RFC 7617).
-fn credentials<B>(request: &Request<B>) -> Option<(String, String)> {
-    let (kind, encoded) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let decoded = STANDARD
-        .decode(encoded.trim())
-        .ok()
-        .filter(|_| kind.eq_ignore_ascii_case("basic"))?;
-    let (user, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
-    Some((user.to_owned(), password.to_owned()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn passwords_may_have_colons() {
-        let with = |value: &str| {
-            let request = Request::builder().header(AUTHORIZATION, value).body(());
-            credentials(&request.expect("valid"))
-        };
-        let known = Some(("alice".to_owned(), "a:b".to_owned()));
-        assert_eq!(with("Basic YWxpY2U6YTpi"), known);
-        assert_eq!(with("basic  YWxpY2U6YTpi"), known);
-        for wrong in ["Bearer YWxpY2U6YTpi", "Basic YWxpY2U=", "Basic %", "Basic"] {
-            assert_eq!(with(wrong), None, "{wrong}");
         }
     }
 }

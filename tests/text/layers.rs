@@ -37,6 +37,7 @@ const LAYERS: &[&str] = &[
     "share",
     "coordinator",
     "node",
+    "registry_topic",
     "scrubber",
     "tiering",
     "mirror",

@@ -583,9 +583,17 @@ define_broker_settings! {
             journal_dir: Option<PathBuf> = "journal.dir", Text, "";
         }
         "Schema registry" {
-            /// URL of a Confluent-compatible schema registry, with which the console shows and
-            /// searches Avro, Protobuf and JSON Schema records. Several are separated by commas.
-            /// Give all nodes the same value.
+            /// HTTP address of the built-in schema registry, such as `0.0.0.0:8081`. If empty, the
+            /// registry is off. Set it on all nodes. Needs feature level 21.
+            registry_listen: Option<String> = "registry.listen", Text, "";
+            /// Protection of `registry.listen`. `SSL` uses HTTPS. `SASL_SSL` also requires a password
+            /// (HTTP Basic) or a token. The default is the protocol of the listener that asks most of
+            /// its clients.
+            registry_security_protocol: AdminProtocol =
+                "registry.security.protocol", OneOf(AdminProtocol::WORDS), "";
+            /// URL of another Confluent-compatible schema registry, with which the console shows and
+            /// searches Avro, Protobuf and JSON Schema records. Several are separated by commas. If
+            /// empty, the console uses the built-in registry. Give all nodes the same value.
             schema_registry_url: Option<String> = "schema.registry.url", Text, "";
             /// USER:PASSWORD for the schema registry (HTTP Basic).
             schema_registry_basic_auth_user_info: Option<Secret> = "schema.registry.basic.auth.user.info", Password, "";

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt};
 use millrace_runtime::IoDriver;
 
 use super::{
-    choices::{AdminProtocol, SecurityProtocol},
+    choices::{AdminProtocol, SecurityProtocol, SslClientAuth},
     entries::{AddedSettings, BrokerSettings},
     registry::{Entry, Scope, find_broker_setting, find_topic_setting},
     topic_entries::TopicSettings,
@@ -38,6 +38,16 @@ pub(crate) enum ImageUse {
 impl fmt::Debug for StaticSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.given()).finish()
+    }
+}
+
+/// How much a listener asks of its clients.
+fn strictness(settings: &BrokerSettings) -> u8 {
+    match settings.security_protocol {
+        SecurityProtocol::Plaintext => 0,
+        SecurityProtocol::Ssl => 1,
+        SecurityProtocol::SaslPlaintext => 2,
+        SecurityProtocol::SaslSsl => 3,
     }
 }
 
@@ -83,18 +93,34 @@ impl StaticSettings {
     #[must_use]
     pub fn of_admin(&self) -> BrokerSettings {
         let own = self.broker(|_| None);
-        let strictness = |settings: &BrokerSettings| match settings.security_protocol {
-            SecurityProtocol::Plaintext => 0,
-            SecurityProtocol::Ssl => 1,
-            SecurityProtocol::SaslPlaintext => 2,
-            SecurityProtocol::SaslSsl => 3,
-        };
         let mut all = self.listeners().into_iter().map(|(_, settings)| settings);
         let found = match own.admin_security_protocol {
             AdminProtocol::AsClients => all.max_by_key(strictness),
             _ => all.next(),
         };
         found.unwrap_or(own)
+    }
+
+    /// The settings that protect `registry.listen`: those of the listener that asks most of its
+    /// clients, among the listeners with `registry.security.protocol` if there are any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_registry(&self) -> BrokerSettings {
+        let wanted = match self.added(|_| None).registry_security_protocol {
+            AdminProtocol::AsClients => None,
+            AdminProtocol::Plaintext => Some(SecurityProtocol::Plaintext),
+            AdminProtocol::Ssl => Some(SecurityProtocol::Ssl),
+            AdminProtocol::SaslSsl => Some(SecurityProtocol::SaslSsl),
+        };
+        let rank = |settings: &BrokerSettings| {
+            let is_wanted = Some(settings.security_protocol) == wanted;
+            let needs_certificate = settings.ssl_client_auth == SslClientAuth::Required;
+            (is_wanted, strictness(settings), needs_certificate)
+        };
+        let all = self.listeners().into_iter().map(|(_, settings)| settings);
+        let mut found = all.max_by_key(rank).unwrap_or_else(|| self.broker(|_| None));
+        found.security_protocol = wanted.unwrap_or(found.security_protocol);
+        found
     }
 
     /// Kafka's settings that were given and have no effect.

@@ -10,6 +10,8 @@ use super::{
     value::{ByteSize, Decimal, Kind::*},
 };
 
+const SUBJECT_STRATEGIES: &[&str] = &["io.confluent.kafka.serializers.subject.TopicNameStrategy"];
+
 define_topic_settings! {
     /// Settings of a topic that the broker's code reads, with the values in force.
     pub struct TopicSettings {
@@ -135,6 +137,17 @@ define_topic_settings! {
             commit_quorum: CommitQuorum =
                 "commit.quorum", OneOf(CommitQuorum::WORDS), "isr", default in "commit.quorum";
         }
+        "Schemas" {
+            /// Leaves the topic `_schemas` to the built-in schema registry, which sets this when it creates the topic.
+            /// Clients can then neither write to the topic nor delete it. Whatever its other settings say, it is
+            /// compacted, keeps its tombstones, is flushed, and has no unclean elections. Needs feature level 21.
+            registry_managed: bool = "registry.managed", Bool, "false";
+            /// Rejects a batch with INVALID_RECORD unless each key is null or has the id of a schema in the subject
+            /// `TOPIC-key` of the built-in registry. Needs feature level 21.
+            validates_keys: bool = "confluent.key.schema.validation", Bool, "false";
+            /// The same for values and the subject `TOPIC-value`.
+            validates_values: bool = "confluent.value.schema.validation", Bool, "false";
+        }
         "Tiered storage" {
             /// Uploads the topic's records to the object store of `remote.storage.url`. `retention.ms` and
             /// `retention.bytes` then apply to the whole log, and `local.retention.ms` and
@@ -179,6 +192,14 @@ define_topic_settings! {
             /// Replicas that their leaders send to no faster than
             /// `leader.replication.throttled.rate`.
             "follower.replication.throttled.replicas", Replicas, "";
+        }
+        "Subjects of schemas" {
+            /// How the subject of the topic's keys is named. Only the topic's name is supported.
+            "confluent.key.subject.name.strategy", OneOf(SUBJECT_STRATEGIES),
+                "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+            /// The same for values.
+            "confluent.value.subject.name.strategy", OneOf(SUBJECT_STRATEGIES),
+                "io.confluent.kafka.serializers.subject.TopicNameStrategy";
         }
         "Accepted without effect" {
             /// Deleted files are renamed at once, and their space is freed in the background.

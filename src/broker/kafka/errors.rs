@@ -112,7 +112,7 @@ impl<E: Into<BrokerError>> From<E> for Failure {
 impl From<Guarded> for Failure {
     fn from(error: Guarded) -> Self {
         let code = match error {
-            Guarded::Copy { .. } => ResponseError::PolicyViolation,
+            Guarded::Copy { .. } | Guarded::Registry => ResponseError::PolicyViolation,
             // Every producer retries it, and the switch may be called off.
             Guarded::Frozen { .. } => ResponseError::NotEnoughReplicas,
         };

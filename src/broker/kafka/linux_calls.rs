@@ -1,4 +1,4 @@
-//! Calls of the console into the broker, for Linux alone.
+//! Calls of the console and of the schema registry into the broker, for Linux alone.
 //!
 //! A generic or `async` function is compiled in each crate that calls it, with all that it calls in turn. These
 //! functions are neither, so they use the code that the broker's crate has anyway.
@@ -10,11 +10,12 @@ use millrace_cluster::metadata::NodeId;
 use millrace_engine::{Offset, PartitionKey, ReadError, log::Aborted, shard::Records};
 use serde_json::Value;
 
-use super::{common::topics, service::Service};
+use super::{common::topics, connection::login, service::Service};
 use crate::{
     error::BrokerError,
     mirror::api::{Command, Refusal},
     node::controller::CaughtUp,
+    registry_topic::client::{self as registry_topic, Found, Position, TopicError},
     replication::{
         calls::Channel,
         node_calls::{self, NodeCallError},
@@ -67,4 +68,23 @@ pub fn inspect(
     is_committed: bool,
 ) -> Boxed<'_, Result<(Records, Vec<Aborted>), ReadError>> {
     Box::pin(service.context.engine.inspect(key, offset, max_bytes, is_committed))
+}
+
+/// As [`registry_topic::read`].
+pub fn read_registry_topic(service: &Service, from: Position) -> Boxed<'_, Result<Found, TopicError>> {
+    Box::pin(registry_topic::read(&service.node, from))
+}
+
+/// As [`registry_topic::append`].
+pub fn append_to_registry_topic(
+    service: &Service,
+    after: Position,
+    batch: Bytes,
+) -> Boxed<'_, Result<Position, TopicError>> {
+    Box::pin(registry_topic::append(&service.node, after, batch))
+}
+
+/// As [`login::is_password`].
+pub fn is_password<'a>(service: &'a Rc<Service>, user: &'a str, password: &'a str) -> Boxed<'a, bool> {
+    Box::pin(login::is_password(service, user, password))
 }

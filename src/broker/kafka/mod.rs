@@ -2,7 +2,7 @@
 //!
 //! 1. [`errors`] maps our errors to Kafka's codes.
 //! 2. [`limits`] bounds the memory, connections and rates of clients.
-//! 3. [`auth`] says who clients are and what they may do.
+//! 3. [`auth`] says who clients are and what they may do, and [`schemas`] which schemas there are.
 //! 4. [`service`] is the state of a shard, and of each of its clients.
 //! 5. [`common`] is what handlers share.
 //! 6. [`access`] takes out of a request what its client may not do; [`fetch`] reads partitions,
@@ -10,7 +10,7 @@
 //! 7. [`handlers`] has one file for each API.
 //! 8. [`connection`] reads requests, calls handlers and keeps the order of responses.
 //! 9. [`listen`] accepts connections over TCP, and [`local_sockets`] those within the host.
-//! 10. [`linux_calls`] has what the console calls.
+//! 10. [`linux_calls`] has what the console and the schema registry call.
 
 pub mod access;
 pub mod auth;
@@ -26,6 +26,8 @@ pub mod limits;
 pub mod linux_calls;
 pub mod listen;
 pub(crate) mod local_sockets;
+#[doc(hidden)]
+pub mod schemas;
 pub mod service;
 pub mod share;
 

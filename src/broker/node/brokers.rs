@@ -3,7 +3,7 @@
 use std::{rc::Rc, time::Duration};
 
 use millrace_cluster::{
-    controller::{brokers, reassign},
+    controller::{brokers, reassign, registry_topic},
     metadata::{Image, Registration},
 };
 use millrace_engine::host::Host;
@@ -23,7 +23,7 @@ pub use super::{
 };
 use crate::{
     error::MetadataError,
-    shard::topics::{INTERNAL_TOPICS, InternalTopic},
+    shard::topics::{INTERNAL_TOPICS, OFFSETS},
 };
 
 /// Name of this module in the log and in `logging.level`.
@@ -37,17 +37,33 @@ const LOOK_IDLY: Duration = Duration::from_millis(WatchLimits::broker(0, 0).look
 const LOOK_FOR_SHORT: Duration = Duration::from_secs(5);
 /// Time between two questions to the other members why the quorum is lost.
 const ASK_WHY: Duration = Duration::from_secs(1);
-/// Adds replicas to an internal topic that was created when there were fewer brokers, or by a
-/// client.
-async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, internal: &InternalTopic) {
-    let records = |image: &Image| match image.topic(internal.name) {
-        Some(topic) if image.feature_level >= internal.level => {
-            let factor = internal.replication_factor(&node.context.settings());
+
+/// Adds replicas to the topics of the coordinators and of the registry, if those were created when there
+/// were fewer brokers, or by a client.
+async fn widen_all<P: NodePlatform>(node: &Rc<Node<P>>) {
+    let settings = node.context.settings();
+    for internal in INTERNAL_TOPICS {
+        let is_in_use = |image: &Image| image.feature_level >= internal.level;
+        widen(node, internal.name, internal.replication_factor(&settings), &is_in_use).await;
+    }
+    let is_in_use = |image: &Image| registry_topic::is_managed(image, registry_topic::TOPIC);
+    widen(
+        node,
+        registry_topic::TOPIC,
+        OFFSETS.replication_factor(&settings),
+        &is_in_use,
+    )
+    .await;
+}
+
+async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, name: &str, factor: usize, is_in_use: &dyn Fn(&Image) -> bool) {
+    let records = |image: &Image| match image.topic(name) {
+        Some(topic) if is_in_use(image) => {
             reassign::widen(image, topic, factor, &controller::defaults(node, image).brokers)
         }
         _ => Vec::new(),
     };
-    let (name, controller) = (internal.name, &node.coordinator().controller);
+    let controller = &node.coordinator().controller;
     let partitions = controller.quorum.with(|q| records(q.image()).len());
     if partitions > 0 {
         tracing::info!(
@@ -137,9 +153,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
         }
         if elapsed(&node.context, looked_for_short) >= LOOK_FOR_SHORT {
             looked_for_short = node.context.host.uptime();
-            for internal in INTERNAL_TOPICS {
-                widen(node, internal).await;
-            }
+            widen_all(node).await;
         }
     }
 }

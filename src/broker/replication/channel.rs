@@ -46,6 +46,8 @@ channels! {
     ShareLeader = ShareLeader 0,
     /// To a partition of a dead-letter topic: append a batch.
     DeadLetters = DeadLetters 0,
+    /// To the partition of the registry's topic: read it, or append to it. From feature level 21 on.
+    Registry = DeadLetters 1,
     /// To a node, for the console: its cores and replicas.
     ConsoleState = ConsoleState 0,
     /// To a node, for the console: the groups and transactions that it coordinates.
@@ -121,6 +123,7 @@ mod tests {
             (Channel::ShareState, 1, CallKind::ShareState, 1),
             (Channel::ShareLeader, 1, CallKind::ShareLeader, 1),
             (Channel::DeadLetters, 1, CallKind::DeadLetters, 1),
+            (Channel::Registry, 0, CallKind::DeadLetters, 1 << INDEX_BITS),
             (Channel::ConsoleState, 0, CallKind::ConsoleState, 0),
             (Channel::ConsoleGroups, 0, CallKind::ConsoleGroups, 0),
             (Channel::ConsoleRecords, 0, CallKind::ConsoleRecords, 0),

@@ -40,6 +40,7 @@ use crate::{
         services::{NodePlatform, Surroundings},
         slow_disk,
     },
+    registry_topic,
     replication::{Replication, high_watermark_checkpoints},
     router::{self, Job, Router},
     scrubber,
@@ -374,6 +375,7 @@ impl<P: NodePlatform> NewShard<P> {
         let (router, clients) = (setup.services.on(shard), Arc::clone(&setup.clients));
         let service = Service::new(Rc::clone(&node), router, clients, setup.buffers);
         dead_letters::validate_with(&service);
+        registry_topic::serve_calls(&service.replication);
         let mirrors = service.connect_mirrors(setup.mirrors.on(shard));
 
         let s = Rc::clone(&service);

@@ -10,7 +10,7 @@ use std::{
 
 use bytestring::ByteString;
 use millrace_cluster::{
-    controller::safe_defaults,
+    controller::{registry_topic, safe_defaults},
     group::settings::GroupSettings,
     metadata::{ConfigResource, Entries, Image, TopicImage, tier::Role},
     share::partition::Waits,
@@ -20,7 +20,7 @@ use millrace_engine::{PartitionKey, host::Host, log::LogConfig};
 use super::{
     context::Context,
     durability,
-    topics::{InternalTopic, is_internal},
+    topics::{InternalTopic, REGISTRY_SETTINGS, is_internal},
 };
 use crate::config::{
     AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, TopicTiering,
@@ -85,7 +85,10 @@ impl<H: Host> Context<H> {
         // The caller's view may be older than the latest one.
         let view = self.view.borrow();
         let resource = ConfigResource::Topic(topic.name.clone());
-        let settings = self.topic_defaults.borrow().with_own(view.image.configs(&resource));
+        let mut settings = self.topic_defaults.borrow().with_own(view.image.configs(&resource));
+        if registry_topic::is_managed(&view.image, &topic.name) {
+            settings = settings.with_own(REGISTRY_SETTINGS.into_iter());
+        }
         if view.image.topic_by_id(&topic.id).is_some() {
             let known = KnownTopic {
                 settings: settings.clone(),

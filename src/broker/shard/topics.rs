@@ -1,7 +1,10 @@
 //! Topics that the broker itself uses.
 
 use millrace_cluster::{
-    controller::{leadership::MIN_INSYNC, topics::NewTopic},
+    controller::{
+        leadership::{MIN_INSYNC, UNCLEAN},
+        topics::NewTopic,
+    },
     metadata::{FEATURE_LEVELS, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL},
 };
 use millrace_engine::PartitionKey;
@@ -116,6 +119,14 @@ impl InternalTopic {
 pub fn is_internal(name: &str) -> bool {
     InternalTopic::find(name).is_some()
 }
+
+/// What the registry's topic has, whatever its own settings say. Tombstones carry the highest id.
+pub(crate) const REGISTRY_SETTINGS: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact"),
+    ("delete.retention.ms", "9223372036854775807"),
+    ("durability", "flushed"),
+    (UNCLEAN, "false"),
+];
 
 /// Topic id of the metadata log, as Kafka's `__cluster_metadata`.
 pub const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);

@@ -4,6 +4,7 @@ use millrace_cluster::metadata::mirror::WriteGuard;
 use std::sync::Arc;
 
 use millrace_cluster::{
+    controller::registry_topic,
     cores::Placement,
     metadata::{Image, NodeId, TopicImage},
 };
@@ -94,11 +95,19 @@ pub(crate) enum Guarded {
          release the topic with `millrace mirror delete {mirror}`"
     )]
     Frozen { topic: String, mirror: String },
+    #[error(
+        "topic _schemas belongs to the built-in schema registry: use registry.listen, or take the topic from the \
+         registry with `millrace config set topic _schemas registry.managed=false`"
+    )]
+    Registry,
 }
 
 /// Fails unless clients may change a topic's logs and its number of partitions.
 pub(crate) fn check_unguarded(image: &Image, topic: &TopicImage) -> Result<(), Guarded> {
     let Some(guard) = image.mirrored().guard_of(&topic.id) else {
+        if registry_topic::is_managed(image, &topic.name) {
+            return Err(Guarded::Registry);
+        }
         return Ok(());
     };
     let mirror = image.mirrored().mirror_of(&topic.id).unwrap_or_default().to_owned();

@@ -24,6 +24,8 @@ enum Right<'a> {
         name: &'a str,
         topic: &'a str,
     },
+    /// The schema registry checks and audits the rights on subjects.
+    Subjects,
 }
 
 #[deny(clippy::wildcard_enum_match_arm, reason = "no command may get a right by default")]
@@ -83,6 +85,7 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
         // The handler leaves out the topics that the client may not describe.
         AdminCommand::Jobs(query) => Right::Group(Operation::Describe, &query.group),
         AdminCommand::ChangeCores(change) => Right::Change("CORES", change.topic.clone()),
+        AdminCommand::Schemas(_) => Right::Subjects,
     }
 }
 
@@ -93,6 +96,7 @@ impl Restricted for AdminCommand {
 
     fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<Self::Response> {
         let (may, denial) = match right(self, ask) {
+            Right::Subjects => return Guard::Open,
             Right::Cluster(wanted) => (ask.cluster(wanted), CommandError::ClusterDenied { wanted }),
             Right::Topic(wanted, name) => (ask.topic(wanted, name), CommandError::TopicDenied { wanted }),
             Right::Group(wanted, id) => (ask.group(wanted, id), CommandError::GroupDenied { wanted }),

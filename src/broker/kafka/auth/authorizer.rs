@@ -145,6 +145,25 @@ impl Access {
         }
     }
 
+    /// The same client, without remembered decisions, so that it can go to another thread.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        Self {
+            principal: self.principal.clone(),
+            alias: self.alias.clone(),
+            host: self.host.clone(),
+            remembered: RefCell::default(),
+        }
+    }
+
+    /// The client's address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
     /// A second principal whose permissions and quotas the client has.
     #[must_use]
     pub fn granting_alias(&self) -> Option<String> {

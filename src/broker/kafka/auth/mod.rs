@@ -6,6 +6,8 @@
 
 pub mod audit;
 pub mod authorizer;
+#[doc(hidden)]
+pub mod basic;
 pub mod provider_keys;
 pub mod security;
 pub mod token_keys;

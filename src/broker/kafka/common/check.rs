@@ -21,7 +21,7 @@ use millrace_net::kafka::{
 
 use crate::{
     config::{CleanupPolicy, CompressionType, TimestampType, TopicSettings},
-    kafka::{errors::Failure, service::Service},
+    kafka::{errors::Failure, schemas::batch_ids::BatchIds, service::Service},
     node::services::NodePlatform,
     peers::FRAME_MAX,
     shard::context::Context,
@@ -103,8 +103,20 @@ pub async fn batch(
     topic: &TopicSettings,
     now: i64,
 ) -> Result<(BatchInfo, Bytes), Refused> {
+    batch_with_ids(service, info, batch, topic, now, None).await
+}
+
+/// As [`batch`], and collects the schema ids of the records in `ids`.
+pub(in crate::kafka) async fn batch_with_ids(
+    service: &Rc<Service<impl NodePlatform>>,
+    info: BatchInfo,
+    batch: Bytes,
+    topic: &TopicSettings,
+    now: i64,
+    ids: Option<&mut BatchIds>,
+) -> Result<(BatchInfo, Bytes), Refused> {
     check_header(&info, &batch, topic)?;
-    let mut invalid = InvalidRecords::new(topic, now);
+    let mut invalid = InvalidRecords::new(topic, now, ids);
     let (times, unpacked) = if info.compression() == 0 {
         let times = info.times();
         if invalid.may_be_among(times) {
@@ -113,7 +125,7 @@ pub async fn batch(
                 if n > 0 {
                     service.context.host.yield_now().await;
                 }
-                walk.push_with_keys(piece, &mut |index, time, has_key| invalid.note(index, time, has_key))?;
+                invalid.walk(&mut walk, piece)?;
             }
             walk.finish()?;
         }
@@ -203,7 +215,9 @@ enum Flaw {
 }
 
 /// The records of a batch that the topic does not allow.
-struct InvalidRecords {
+struct InvalidRecords<'a> {
+    /// Only the registry can tell which of these are invalid.
+    ids: Option<&'a mut BatchIds>,
     needs_keys: bool,
     now: i64,
     /// What the topic allows, ms. Every record of a compressed batch is compared with it.
@@ -215,14 +229,15 @@ struct InvalidRecords {
     has_bad_timestamp: bool,
 }
 
-impl InvalidRecords {
-    fn new(topic: &TopicSettings, now: i64) -> Self {
+impl<'a> InvalidRecords<'a> {
+    fn new(topic: &TopicSettings, now: i64, ids: Option<&'a mut BatchIds>) -> Self {
         // The broker's time, which replaces the records', is always allowed.
         let max_ms = |max: Duration| match sets_append_time(topic) {
             true => i64::MAX,
             false => i64::try_from(max.as_millis()).unwrap_or(i64::MAX),
         };
         Self {
+            ids,
             needs_keys: topic.cleanup_policy.contains(&CleanupPolicy::Compact),
             now,
             before_max_ms: max_ms(topic.message_timestamp_before_max),
@@ -241,7 +256,22 @@ impl InvalidRecords {
 
     /// Whether a batch with this smallest and largest timestamp may have an invalid record.
     fn may_be_among(&self, times: Times) -> bool {
-        self.needs_keys || (times.min != i64::MAX && self.is_out(times.min)) || self.is_out(times.max)
+        self.needs_keys
+            || self.ids.is_some()
+            || (times.min != i64::MAX && self.is_out(times.min))
+            || self.is_out(times.max)
+    }
+
+    /// Looks at the next piece of the records.
+    fn walk(&mut self, walk: &mut RecordWalk, piece: &[u8]) -> Result<(), BatchError> {
+        let mut ids = self.ids.take();
+        let mut note = |index, time, has_key| self.note(index, time, has_key);
+        let walked = match ids.as_deref_mut() {
+            Some(ids) => walk.push_with_fields(piece, &mut note, ids),
+            None => walk.push_with_keys(piece, &mut note),
+        };
+        self.ids = ids;
+        walked
     }
 
     fn note(&mut self, index: i32, timestamp: i64, has_key: bool) {
@@ -306,7 +336,7 @@ async fn open(
     unpacker: &mut Unpacker,
     info: &BatchInfo,
     batch: &Bytes,
-    invalid: &mut InvalidRecords,
+    invalid: &mut InvalidRecords<'_>,
 ) -> Result<(RecordWalk, usize), Refused> {
     let packed = &batch[BATCH_HEADER_LEN..];
     if info.compression() == LZ4 && compression::has_dependent_lz4_blocks(packed) {
@@ -322,11 +352,10 @@ async fn open(
     while let Some(piece) = pieces.next_piece().map_err(unpack_failure)? {
         bytes += piece.len();
         turn += piece.len();
-        walk.push_with_keys(piece, &mut |index, time, has_key| invalid.note(index, time, has_key))
-            .map_err(|error| Refused {
-                records: vec![(walk.records(), error.to_string())],
-                failure: error.into(),
-            })?;
+        invalid.walk(&mut walk, piece).map_err(|error| Refused {
+            records: vec![(walk.records(), error.to_string())],
+            failure: error.into(),
+        })?;
         if turn >= TURN {
             turn = 0;
             context.host.yield_now().await;

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     commands::{ARGUMENTS_BYTES_MAX, Arguments, CommandError},
+    kafka::schemas::mailbox::ApiRequest,
     mirror::api as mirror,
     node::usage::UsageQuery,
     share::partitions::jobs::JobsQuery,
@@ -36,6 +37,7 @@ pub enum AdminCommand {
     Survival(SurvivalQuery),
     Usage(UsageQuery),
     Jobs(JobsQuery),
+    Schemas(ApiRequest),
 }
 
 impl AdminCommand {
@@ -57,6 +59,7 @@ impl AdminCommand {
             SurvivalQuery::NAME => Self::Survival(serde_json::from_slice(json)?),
             UsageQuery::NAME => Self::Usage(serde_json::from_slice(json)?),
             JobsQuery::NAME => Self::Jobs(serde_json::from_slice(json)?),
+            ApiRequest::NAME => Self::Schemas(serde_json::from_slice(json)?),
             other => {
                 let name = other.chars().take(SHOWN_MAX).collect();
                 return Err(CommandError::Unknown { name });
@@ -113,6 +116,7 @@ impl AdminCommand {
             Self::Survival(_) => SurvivalQuery::NAME,
             Self::Usage(_) => UsageQuery::NAME,
             Self::Jobs(_) => JobsQuery::NAME,
+            Self::Schemas(_) => ApiRequest::NAME,
             Self::ChangeCores(change) => match change.action {
                 cores::Action::Pin { .. } => "cores.pin",
                 cores::Action::Unpin => "cores.unpin",

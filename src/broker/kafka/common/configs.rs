@@ -21,6 +21,7 @@ use crate::{
         service::{Service, endpoints::node_of},
     },
     node::{controller::propose_each, services::NodePlatform},
+    registry_topic,
     shard::{context::Shared, topics::is_internal},
 };
 
@@ -297,6 +298,7 @@ pub(super) fn check_topic(
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
     let given = &shared.static_settings;
+    registry_topic::check_settings(given, image, topic, records)?;
     config::check_topic(given, shared.node_id, image, topic, is_internal(topic), records)
 }
 

@@ -8,12 +8,13 @@ use millrace_engine::host::Host;
 use millrace_net::kafka::messages::AdminCommandRequest;
 
 use crate::{
-    commands::{CommandError, Outcome, json},
+    commands::{Arguments, CommandError, Outcome, json},
     kafka::{
         access::{self, Ask},
         common::{
             commands::AdminCommand, cores::NodeCores, set_aside::Listing, survival, tier_status::TierStatus, usage,
         },
+        schemas::mailbox::{ApiRequest, MailboxError},
         service::{Peer, Service},
     },
     mirror::api::Refusal,
@@ -36,7 +37,9 @@ pub(crate) async fn handle(
     request: AdminCommandRequest,
 ) -> Outcome {
     let wanted = Operation::Alter;
-    let decoded = match request.arguments.len() <= UNCHECKED_BYTES_MAX || Ask::new(service, peer).cluster(wanted) {
+    // A request to the schema registry has only three strings.
+    let is_harmless = request.arguments.len() <= UNCHECKED_BYTES_MAX || request.name == ApiRequest::NAME;
+    let decoded = match is_harmless || Ask::new(service, peer).cluster(wanted) {
         true => AdminCommand::decode(&request),
         false => Err(CommandError::ClusterDenied { wanted }),
     };
@@ -122,6 +125,18 @@ async fn run<P: NodePlatform>(
             let mut topics = TopicJobs::merge(all);
             topics.retain(|jobs| Ask::new(service, peer).topic(Operation::Describe, &jobs.topic));
             json(&topics)
+        }
+        AdminCommand::Schemas(request) => {
+            let refused = |error: MailboxError| CommandError::Refused {
+                reason: error.to_string(),
+                is_passing: !matches!(error, MailboxError::Off),
+            };
+            let mailbox = service
+                .schemas
+                .mailbox(&service.context.added_settings())
+                .map_err(refused)?;
+            let response = mailbox.call(request, Some(peer.access.copy())).await.map_err(refused)?;
+            service.context.host.spawn_blocking(move || json(&response)).await
         }
         AdminCommand::Usage(_) => {
             let usage = node::usage::collect(&service.node, &service.context.view().image).await;

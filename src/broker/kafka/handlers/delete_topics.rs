@@ -17,6 +17,7 @@ use crate::{
         service::{Peer, Service, quotas::TOO_MANY_CHANGES},
     },
     node::{controller::propose_each, services::NodePlatform},
+    shard::view::{Guarded, check_unguarded},
     tiering::deletion,
 };
 
@@ -85,6 +86,9 @@ pub async fn handle(
             ));
         }
         let topic = find(image, name.as_deref(), *id)?;
+        if let Err(guarded @ Guarded::Registry) = check_unguarded(image, topic) {
+            return Err(guarded.into());
+        }
         if has_store && !(is_current && known.image.topic_by_id(&topic.id).is_some()) {
             return Err(Failure::new(
                 ResponseError::RequestTimedOut,

@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_cluster::controller::registry_topic;
 use millrace_cluster::{controller::brokers, metadata::Image};
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -28,6 +29,11 @@ fn check(image: &Image, topic: &str, partition: i32, unclean: bool) -> Result<()
     let (topic, index, found) = found.ok_or_else(Failure::unknown_partition)?;
     if unclean {
         return match image.serving_leader((topic, index, found)) {
+            None if registry_topic::is_managed(image, &topic.name) => Err(Failure::new(
+                ResponseError::EligibleLeadersNotAvailable,
+                "the schema registry would give the ids of lost schemas out again: start a broker that has them, or \
+                 accept that with `millrace config set topic _schemas registry.managed=false`",
+            )),
             None if found.replicas.iter().any(|n| image.is_active(*n)) => Ok(()),
             None => Err(Failure::new(
                 ResponseError::EligibleLeadersNotAvailable,

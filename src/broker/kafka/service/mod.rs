@@ -54,6 +54,7 @@ use super::{
         buckets::Buckets, connection_counts::ConnectionCounts, long_responses::LongResponses,
         request_memory::RequestMemory, response_memory::UnreadResponses, unpacking_memory::UnpackingMemory,
     },
+    schemas::validation::Schemas,
 };
 use crate::{
     hangups::{Hangup, Hangups},
@@ -185,6 +186,9 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub refused_creations: LogRateLimiter,
     /// Limits log lines about slow requests.
     pub slow_requests: LogRateLimiter,
+    /// The way to the built-in schema registry.
+    #[doc(hidden)]
+    pub schemas: Schemas,
     mirrors: OnceCell<Rc<Mirrors<P>>>,
     tiering: Rc<Tiering<P>>,
 }
@@ -248,6 +252,7 @@ impl<P: NodePlatform> Service<P> {
             bad_connections: LogRateLimiter::default(),
             refused_creations: LogRateLimiter::default(),
             slow_requests: LogRateLimiter::default(),
+            schemas: Schemas::default(),
             mirrors: OnceCell::new(),
         });
         if shards > 1 {

@@ -47,9 +47,10 @@ const ALWAYS: &[&str] = &[
     "retention.bytes",
     "retention.ms",
 ];
-/// Beginnings of the settings of replication, flushing and tiering, which are this cluster's own.
+/// Beginnings of the settings of replication, flushing, tiering and validation, which are this cluster's own.
 const OWN: &[&str] = &[
     "commit.quorum",
+    "confluent.",
     "durability",
     "flush.",
     "follower.replication.",
