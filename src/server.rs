@@ -1,4 +1,4 @@
-//! Start and stop of a broker, with its metrics, health checks and console.
+//! Start and stop of a broker, with its metrics, health checks, console and schema registry.
 
 use std::{io, sync::Arc};
 
@@ -14,12 +14,18 @@ use millrace_broker::{
 };
 use millrace_monitoring::{self as monitoring, Bound, Monitor};
 
-/// The socket of `admin.listen`, from when it is bound until its thread starts.
-struct AdminSocket(Option<Bound>);
+/// The sockets of `admin.listen` and `registry.listen`, from when they are bound until their threads start.
+#[derive(Default)]
+struct HttpSockets {
+    admin: Option<Bound>,
+    registry: Option<millrace_registry::Bound>,
+}
 
-impl Monitoring for AdminSocket {
+impl Monitoring for HttpSockets {
     fn bind(&mut self, given: &StaticSettings, settings: &BrokerSettings) -> Result<(), MonitoringError> {
-        self.0 = monitoring::bind(given, settings)?;
+        // First, because the default of `admin.listen` gives way.
+        self.registry = millrace_registry::bind(given)?;
+        self.admin = monitoring::bind(given, settings)?;
         Ok(())
     }
 
@@ -30,12 +36,15 @@ impl Monitoring for AdminSocket {
         clients: Arc<Clients>,
         cores: &[usize],
     ) -> io::Result<()> {
+        if let Some(registry) = self.registry.take() {
+            registry.start(services.clone(), Arc::clone(&shared), Arc::clone(&clients), cores)?;
+        }
         let monitor = Monitor {
             services,
             shared,
             clients,
         };
-        monitoring::start(self.0.take(), monitor, cores)
+        monitoring::start(self.admin.take(), monitor, cores)
     }
 }
 
@@ -58,5 +67,5 @@ pub fn serve_announcing(
     static_settings: StaticSettings,
     announcement: fn(&[String]) -> String,
 ) -> Result<(), ServeError> {
-    server::run(static_settings, announcement, &mut AdminSocket(None))
+    server::run(static_settings, announcement, &mut HttpSockets::default())
 }
