@@ -36,6 +36,7 @@ SECTIONS = {
     "scrubber_metrics.rs": "Scrubber",
     "mirror_metrics.rs": "Mirrors",
     "tiering_metrics.rs": "Tiered storage",
+    "registry_metrics.rs": "Schema registry",
 }
 # Labels that appear only in a state that this script does not produce.
 RARE_LABELS = {"millrace_partition_damaged_segments": ["topic", "partition", "offsets"]}
@@ -100,15 +101,15 @@ def free_addresses(count: int) -> list[str]:
 @contextlib.contextmanager
 def cluster(binary: str, count: int, has_store: bool = False) -> Iterator[tuple[str, list[str]]]:
     """Runs `count` nodes, and yields a bootstrap address and their admin addresses."""
-    addresses = free_addresses(3 * count)
-    kafka, peers, admin = addresses[0::3], addresses[1::3], addresses[2::3]
+    addresses = free_addresses(4 * count)
+    kafka, peers, admin, registry = (addresses[first::4] for first in range(4))
     founders = ",".join(f"{node}@{address}" for node, address in enumerate(peers))
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="millrace-metrics-"))
         for node in range(count):
             serve = [binary, "serve", "--node-id", str(node), "--data-dir", f"{folder}/{node}", "--cores", "1", "--memory", "128MiB",
                      "--kafka-listen", kafka[node], "--cluster-listen", peers[node], "--admin-listen", admin[node],
-                     "--peers", founders, "--set", "logging.level=error",
+                     "--peers", founders, "--set", "logging.level=error", "--set", f"registry.listen={registry[node]}",
                      "--set", "offsets.topic.replication.factor=1"]
             if has_store:
                 pathlib.Path(folder, "store").mkdir(exist_ok=True)

@@ -19,6 +19,7 @@ mod monitor;
 mod page;
 mod process;
 mod protection;
+mod registry_metrics;
 mod report;
 mod scrubber_metrics;
 mod shard_metrics;
@@ -291,12 +292,16 @@ impl Server {
             "/metrics" => {
                 let _turn = self.console.scraping.acquire(1).await;
                 let reports = self.monitor.reports().await;
+                let registry = self.console.registry().await.ok();
                 let connections = &self.monitor.clients.connections;
                 let data_dir = &self.monitor.shared.data_dir;
                 let totals = &mut self.totals.borrow_mut();
                 let mut page = metrics::broker(&reports, totals, connections, data_dir);
                 metrics::add_io_driver(&mut page, &self.monitor.shared.static_settings);
                 self.stalls.add_to(&mut page);
+                if let Some(registry) = registry {
+                    registry_metrics::add(&mut page, &registry.counters);
+                }
                 metrics_text(page)
             }
             "/metrics/partitions" => {

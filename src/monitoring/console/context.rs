@@ -1,6 +1,7 @@
 //! The state that the console's routes share, its memory, and its access to the shards.
 
 use std::{
+    cell::OnceCell,
     rc::Rc,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -8,7 +9,15 @@ use std::{
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
-use millrace_broker::{kafka::service::Service, mirror::api::Status, replication::calls::Channel, shard::view::View};
+use millrace_broker::{
+    kafka::{
+        schemas::mailbox::{Mailbox, MailboxError},
+        service::Service,
+    },
+    mirror::api::Status,
+    replication::calls::Channel,
+    shard::view::View,
+};
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::sync::{Budget, Permit, concurrently};
 
@@ -60,6 +69,7 @@ pub(crate) struct Console {
     pub(super) unsent: Unsent,
     pub(super) readers: Readers,
     pub(super) lookups: Lookups,
+    registry: OnceCell<Mailbox>,
     pub(super) replicas: Replicas,
     pub(super) group_copier: Copier,
     pub(super) transaction_copier: Copier,
@@ -84,6 +94,7 @@ impl Console {
             scraping: Budget::new(1),
             me: monitor.shared.node_id,
             lookups: Lookups::new(&monitor.shared.static_settings),
+            registry: OnceCell::new(),
             monitor,
             respond,
             memory: Budget::new((memory / MEMORY_DIVISOR).max(MEMORY_MIN)),
@@ -113,6 +124,20 @@ impl Console {
             .monitor
             .ask(|service| async move { service.context.view() })
             .await?)
+    }
+
+    /// The built-in schema registry of this node.
+    pub(crate) async fn registry(&self) -> Result<&Mailbox, Failure> {
+        if let Some(mailbox) = self.registry.get() {
+            return Ok(mailbox);
+        }
+        if !self.lookups.has_built_in() {
+            return Err(Failure::not_found(MailboxError::Off));
+        }
+        let find =
+            |service: Rc<Service>| async move { service.schemas.mailbox(&service.context.added_settings()).cloned() };
+        let mailbox = self.on_shard(0, find).await?.map_err(Failure::unavailable)?;
+        Ok(self.registry.get_or_init(|| mailbox))
     }
 
     /// Takes some of the console's memory.

@@ -30,6 +30,7 @@ mod records;
 mod replicas;
 mod routes;
 mod saturation;
+mod schemas;
 mod security;
 mod set_aside;
 mod state;

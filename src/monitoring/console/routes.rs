@@ -15,7 +15,7 @@ use super::{
     },
     mirrors, nodes, overview,
     questions::Question,
-    records, replicas, security, state, topic, topics, transactions,
+    records, replicas, schemas, security, state, topic, topics, transactions,
     viewer::{Viewer, Visitor, serves_stranger},
 };
 use crate::monitor::Monitor;
@@ -56,6 +56,9 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
         "/console/group" => groups::describe(console, &viewer, query).await,
         "/console/transactions" => transactions::list(console, &viewer, query).await,
         "/console/mirrors" => mirrors::list(console, &viewer, query).await,
+        "/console/schemas" => schemas::list(console, &viewer, query).await,
+        "/console/subject" => schemas::subject(console, &viewer, query).await,
+        "/console/schema" => schemas::version(console, &viewer, query).await,
         "/console/users" => security::users(console, &viewer, query),
         "/console/acls" => security::acls(console, &viewer, query),
         "/console/topics" => topics::list(console, &viewer, query).await,

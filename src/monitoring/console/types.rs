@@ -8,9 +8,11 @@ use std::{
     sync::Arc,
 };
 
+use futures_lite::future;
 use millrace_broker::{
     config::StaticSettings,
-    schema_registry::{Login, Registry},
+    kafka::schemas::mailbox::Mailbox,
+    schema_registry::{self, Login, Registry},
 };
 use millrace_engine::sync::Budget;
 use millrace_values::{Decoder, SchemaId, Subject};
@@ -26,6 +28,7 @@ pub(super) struct Lookups {
     pub(super) layout_turn: Rc<Budget>,
     /// `None` without `schema.registry.url`. An address that cannot be used fails each lookup.
     registry: Option<Result<Arc<Registry>, String>>,
+    has_built_in: bool,
     /// Waits for the registry, so that records which need no schema are not held up.
     thread: OnceCell<Worker>,
 }
@@ -55,17 +58,27 @@ impl Lookups {
             schema_turn: Budget::new(1),
             layout_turn: Budget::new(1),
             registry,
+            has_built_in: added.registry_listen.is_some(),
             thread: OnceCell::new(),
         }
     }
 
     pub(super) fn has_registry(&self) -> bool {
-        self.registry.is_some()
+        self.registry.is_some() || self.has_built_in
     }
 
-    /// Gets and parses a schema on a thread of low priority, which the first lookup starts.
-    pub(super) async fn schema(&self, subject: Option<Subject>, id: SchemaId) -> Result<Decoder, String> {
-        let registry = self.registry.clone().ok_or("schema.registry.url is not set")??;
+    pub(super) fn has_built_in(&self) -> bool {
+        self.has_built_in
+    }
+
+    /// Gets and parses a schema on a thread of low priority, which the first lookup starts. The built-in registry is
+    /// asked only without `schema.registry.url`.
+    pub(super) async fn schema(
+        &self,
+        built_in: Result<Mailbox, String>,
+        subject: Option<Subject>,
+        id: SchemaId,
+    ) -> Result<Decoder, String> {
         let thread = match self.thread.get() {
             Some(thread) => thread,
             None => {
@@ -74,6 +87,14 @@ impl Lookups {
                 self.thread.get_or_init(|| started)
             }
         };
-        thread.run(move || registry.load(subject.as_ref(), id)).await
+        if let Some(registry) = self.registry.clone().transpose()? {
+            return thread.run(move || registry.load(subject.as_ref(), id)).await;
+        }
+        let mailbox = built_in?;
+        // All viewers share the result, and only those who may read a record get it decoded.
+        let call = move |request| future::block_on(mailbox.call(request, None)).map_err(|error| error.to_string());
+        thread
+            .run(move || schema_registry::load_built_in(subject.as_ref(), id, call))
+            .await
     }
 }

@@ -65,6 +65,11 @@ impl Viewer {
         }
     }
 
+    /// The viewer as a client of the schema registry.
+    pub(super) fn client(&self) -> Access {
+        self.access.copy()
+    }
+
     /// `User:NAME`.
     pub(super) fn principal(&self) -> Arc<str> {
         self.access.principal()

@@ -58,7 +58,10 @@ async fn look_up(console: Rc<Console>, reader: Reader, wanted: Missing) {
     if is_wanted {
         let began = Instant::now();
         let loaded = match id {
-            TypeId::Schema(schema) => lookups.schema(subject.cloned(), schema).await,
+            TypeId::Schema(schema) => {
+                let built_in = console.registry().await.cloned().map_err(|failure| failure.message);
+                lookups.schema(built_in, subject.cloned(), schema).await
+            }
             TypeId::Layout(layout) => description(&console, reader, layout).await,
         };
         _ = lookups

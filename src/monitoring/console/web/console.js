@@ -7,6 +7,7 @@ import { groupsPage } from './pages/groups.js'
 import { mirrorsPage } from './pages/mirrors.js'
 import { overviewPage } from './pages/overview.js'
 import { showRecords } from './pages/records.js'
+import { schemasPage, subjectPage } from './pages/schemas.js'
 import { topicGroupsPage, topicPage, topicRecordsPage, topicSettingsPage } from './pages/topic.js'
 import { topicsPage } from './pages/topics.js'
 import { transactionsPage } from './pages/transactions.js'
@@ -51,6 +52,8 @@ const ROUTES = new Map(/** @type {[string, Route][]} */ ([
   ['groups', { menu: 'Groups', page: groupsPage }],
   ['group', { menu: 'Groups', page: groupPage }],
   ['transactions', { menu: 'Transactions', page: transactionsPage }],
+  ['schemas', { menu: 'Schemas', page: schemasPage }],
+  ['subject', { menu: 'Schemas', page: subjectPage }],
   ['mirrors', { menu: 'Mirrors', page: mirrorsPage }],
   ['users', { menu: 'Users', page: usersPage }],
   ['acls', { menu: 'ACLs', page: aclsPage }],

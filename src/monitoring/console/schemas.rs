@@ -1,0 +1,106 @@
+//! `/console/schemas`, `/console/subject` and `/console/schema`: what the built-in registry of this node tells the
+//! viewer. The registry checks the viewer's ACLs.
+
+use std::rc::Rc;
+
+use hyper::StatusCode;
+use millrace_broker::kafka::schemas::mailbox::{ApiRequest, subject_path};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+
+use super::{
+    context::Console,
+    http::{
+        list::{Key, List, Page},
+        query::Query,
+        reply::{Failure, Reply, json},
+    },
+    viewer::Viewer,
+};
+
+#[derive(Serialize)]
+struct Subjects {
+    /// False without `registry.listen`.
+    is_on: bool,
+    #[serde(flatten)]
+    page: Page<Row>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    name: String,
+}
+
+#[derive(Serialize)]
+struct Subject {
+    name: String,
+    versions: Vec<i32>,
+    compatibility: Value,
+    mode: Value,
+}
+
+async fn ask(console: &Console, viewer: &Viewer, target: String) -> Result<String, Failure> {
+    viewer.require_login()?;
+    let call = console
+        .registry()
+        .await?
+        .call(ApiRequest::get(target), Some(viewer.client()));
+    let response = call.await.map_err(Failure::unavailable)?;
+    match StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR) {
+        StatusCode::OK => Ok(response.body),
+        status => Err(Failure::new(status, response.message())),
+    }
+}
+
+async fn ask_for<T: DeserializeOwned>(console: &Console, viewer: &Viewer, target: String) -> Result<T, Failure> {
+    serde_json::from_str(&ask(console, viewer, target).await?).map_err(Failure::unavailable)
+}
+
+pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+    let list = List::read(&mut query, &["name"])?;
+    query.finish()?;
+    let is_on = console.lookups.has_built_in();
+    let names: Vec<String> = if is_on {
+        ask_for(console, viewer, "/subjects".into()).await?
+    } else {
+        Vec::new()
+    };
+    let page = list.page(names, |name| list.matches(name), |name, _| Key::Text(name));
+    let page = page.map(|name| Row { name });
+    json(&Subjects { is_on, page })
+}
+
+pub(super) async fn subject(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+    let name = query.required("name")?;
+    query.finish()?;
+    let path = subject_path(&name);
+    let versions = ask_for(console, viewer, format!("/subjects{path}/versions")).await?;
+    let mut config: Value = ask_for(console, viewer, format!("/config{path}?defaultToGlobal=true")).await?;
+    let mut mode: Value = ask_for(console, viewer, format!("/mode{path}?defaultToGlobal=true")).await?;
+    json(&Subject {
+        name,
+        versions,
+        compatibility: config["compatibilityLevel"].take(),
+        mode: mode["mode"].take(),
+    })
+}
+
+/// A version, and what has changed since another one.
+pub(super) async fn version(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+    let path = subject_path(&query.required("name")?);
+    let version = query
+        .parsed::<u32>("version")?
+        .map_or("latest".into(), |number| number.to_string());
+    let since = query
+        .parsed::<u32>("since")?
+        .map(|number| format!("?since={number}"))
+        .unwrap_or_default();
+    query.finish()?;
+    Ok(ask(
+        console,
+        viewer,
+        format!("/subjects{path}/versions/{version}/changes{since}"),
+    )
+    .await?
+    .into())
+}
