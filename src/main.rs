@@ -17,7 +17,7 @@ use millrace::{
             acl::Acl, backup_options::ManageBackup, cert::Cert, chosen_cluster, cluster_restore::Restore,
             cluster_strict::Manage, cluster_wait::Wait, config::Config, consume::Consume, core::Core, core_pins::Pins,
             group::Group, mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota,
-            set_aside::SetAside, support_bundle::SupportBundle, topic_options::ManageTopic,
+            schema::Schema, set_aside::SetAside, support_bundle::SupportBundle, topic_options::ManageTopic,
             topic_restore::TopicRestore, txn::Txn, user::User,
         },
         exposure, node_id_of,
@@ -102,6 +102,8 @@ enum Command {
     /// Shows transactions, finds those that hang, and aborts them.
     #[command(subcommand)]
     Txn(Txn),
+    /// Lists, shows, registers, checks and compares the schemas of the built-in registry.
+    Schema(Schema),
     /// Copies topics of another cluster with the same offsets, and switches over to the copies.
     Mirror(Mirror),
     /// Lists, checks and takes the restore points in the object store.
@@ -338,6 +340,10 @@ fn main() -> ExitCode {
         Command::Consume(consume) => finish(consume.run().map(|()| String::new())),
         Command::Group(group) => finish(group.run()),
         Command::Txn(txn) => finish(txn.run()),
+        Command::Schema(schema) => match schema.run() {
+            Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
+            Err(error) => fail(error),
+        },
         Command::Mirror(mirror) => finish(mirror.run()),
         Command::User(user) => finish(user.run()),
         Command::Acl(acl) => finish(acl.run()),

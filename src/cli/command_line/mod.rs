@@ -35,6 +35,8 @@ pub mod profile;
 mod question;
 pub mod quota;
 #[doc(hidden)]
+pub mod schema;
+#[doc(hidden)]
 pub mod set_aside;
 mod steps;
 pub mod support_bundle;

@@ -12,9 +12,11 @@ use millrace_cli_common::profile_file::{REGISTRY_LOGIN, REGISTRY_PREFIX, REGISTR
 use millrace_client::{
     Config, Error,
     consumer::{Record, fetch_description},
-    requests::{ClientError, tell, terminal::escaped},
+    requests::{ClientError, Target, tell, terminal::escaped},
 };
-use millrace_values::{Cache, Decoder, Framed, Loaded, Part, Subject, TypeId};
+use millrace_values::{Cache, Decoder, Framed, Loaded, Part, SchemaId, Subject, TypeId};
+
+use super::built_in::BuiltIn;
 
 /// Bytes of the JSON of one key or value.
 const JSON_BYTES_MAX: usize = 16 << 20;
@@ -51,10 +53,33 @@ impl Decoded {
     }
 }
 
+/// Where schemas come from.
+pub(super) enum Source {
+    Url(Box<Registry>),
+    BuiltIn(BuiltIn),
+}
+
+impl Source {
+    /// The registry that the user has named, or else that of the cluster.
+    pub(super) fn of(named: Option<Registry>, cluster: &Target) -> Self {
+        match named {
+            Some(registry) => Self::Url(Box::new(registry)),
+            None => Self::BuiltIn(BuiltIn::new(cluster.clone())),
+        }
+    }
+
+    fn load(&mut self, subject: Option<&Subject>, id: SchemaId) -> Result<Decoder, String> {
+        match self {
+            Self::Url(registry) => registry.load(subject, id),
+            Self::BuiltIn(registry) => registry.load(subject, id),
+        }
+    }
+}
+
 /// The sources of types, and what was loaded from them.
 pub(super) struct Decoding {
     config: Config,
-    registry: Option<Registry>,
+    registry: Option<Source>,
     schemas: Cache,
     layouts: Cache,
     /// The subjects of each topic's keys and values.
@@ -97,7 +122,7 @@ pub(super) fn registry(flag: Option<&str>, all: &BTreeMap<String, String>) -> Re
 }
 
 impl Decoding {
-    pub(super) fn new(config: Config, registry: Option<Registry>) -> Self {
+    pub(super) fn new(config: Config, registry: Option<Source>) -> Self {
         Self {
             config,
             registry,
@@ -151,14 +176,19 @@ impl Decoding {
     fn decoder(&mut self, topic: &str, part: Part, id: TypeId) -> Option<Loaded> {
         Some(match id {
             TypeId::Schema(schema) => {
-                let registry = self.registry.as_ref()?;
+                let registry = self.registry.as_mut()?;
                 let subjects = match self.subjects.get(topic) {
                     Some(subjects) => subjects,
                     None => (self.subjects.entry(topic.to_owned()))
                         .or_insert([Part::Key, Part::Value].map(|part| Subject::of(topic, part))),
                 };
                 let subject = Some(&subjects[usize::from(part == Part::Value)]);
-                cached(&mut self.schemas, subject, id, || registry.load(subject, schema))
+                let loaded = cached(&mut self.schemas, subject, id, || registry.load(subject, schema));
+                if matches!(registry, Source::BuiltIn(built_in) if built_in.is_missing()) {
+                    self.registry = None;
+                    return None;
+                }
+                loaded
             }
             TypeId::Layout(layout) => cached(&mut self.layouts, None, id, || {
                 let description = fetch_description(&self.config, layout, DESCRIPTION_TIME);

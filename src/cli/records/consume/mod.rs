@@ -3,6 +3,7 @@
 //! The start is checked with single requests, so that a wrong name or a missing leader fails at once.
 //! [`reading`] then runs the consumer, or [`working`] the member of a share group.
 
+mod built_in;
 mod decoding;
 mod plan;
 mod printer;
@@ -27,7 +28,7 @@ use millrace_client::{
     Config, Consumer, ConsumerConfig, ShareConfig, ShareConsumer,
     consumer::{Seek, TopicPartition},
     requests::{
-        ClientError, Cluster,
+        ClientError, Cluster, Target,
         cluster::PATIENCE,
         isolation::Isolation,
         offsets::{self, Place},
@@ -117,7 +118,7 @@ pub struct Consume {
     #[arg(long, conflicts_with_all = ["decode", "schema_registry"])]
     no_decode: bool,
     /// Decode with this Confluent-compatible schema registry [default: schema.registry.url of
-    /// --command-config, or else of the profile]
+    /// --command-config, or else of the profile, or else the cluster's own registry]
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
     /// The cluster.
@@ -137,7 +138,7 @@ impl Consume {
         })?;
         let (target, properties) = self.at.target_and_properties()?;
         let config = Config::from(&target).request_timeout(SILENCE).metadata_max_age(REFRESH);
-        let decoding = self.decoding(&config, &properties)?;
+        let decoding = self.decoding(&target, &config, &properties)?;
         let mut cluster = Cluster::connect(&target)?;
         let (mut topics, mut partitions) = (BTreeMap::new(), Partitions::new());
         for topic in self.topics.iter().map(|topic| ByteString::from(topic.as_str())) {
@@ -197,6 +198,7 @@ impl Consume {
     /// A pipe or file gets the stored bytes unless a flag asks for JSON, whatever the profile says.
     fn decoding(
         &self,
+        target: &Target,
         config: &Config,
         properties: &BTreeMap<String, String>,
     ) -> Result<Option<Decoding>, ClientError> {
@@ -210,7 +212,7 @@ impl Consume {
                 tell(format_args!("millrace: no schemas are looked up: {error}"));
                 None
             }
-            registry => registry?,
+            registry => Some(decoding::Source::of(registry?, target)),
         };
         Ok(Some(Decoding::new(config.clone(), registry)))
     }
