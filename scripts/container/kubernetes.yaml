@@ -77,6 +77,7 @@ data:
       esac
       export MILLRACE_CLUSTER_LISTEN="$any:9192"
       export MILLRACE_ADMIN_LISTEN="$any:9644"
+      [ -z "${REGISTRY_PORT:-}" ] || export MILLRACE_REGISTRY_LISTEN="$any:$REGISTRY_PORT"
       export MILLRACE_LISTENERS="$PROTOCOL://$any:9092"
       export MILLRACE_ADVERTISED_LISTENERS="$PROTOCOL://$host:9092"
       [ -n "${OUTSIDE_HOST:-}" ] || return 0
@@ -183,7 +184,7 @@ spec:
         app: millrace
       annotations:
         # Another script restarts the pods.
-        checksum/script: "79a24294a3f5dfe105ea95fc3388daa7f725340cbf75abeed116824cf849fae8"
+        checksum/script: "2a339b3be133322b5639916e244819f4d8271af1f14fb45f34ddd6395a393308"
     spec:
       # It includes preStop. The stop then moves leaderships away and writes everything to segments.
       terminationGracePeriodSeconds: 240

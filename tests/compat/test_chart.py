@@ -195,3 +195,10 @@ def test_wrong_values_are_refused(values, message):
 
 def test_a_release_whose_name_is_no_host_name_is_refused():
     assert "use no dot" in helm("template", "kafka.shop", values={}).stderr
+
+
+def test_the_registry_gets_an_address_and_a_service_only_if_it_is_wanted(tmp_path):
+    assert "Service/kafka-registry" not in render({})
+    objects = render({"schemaRegistry": True})
+    assert objects["Service/kafka-registry"]["spec"]["ports"] == [{"name": "registry", "port": 8081}]
+    assert settings_of(start_fifth_pod(tmp_path, objects, address="fd00::1"))["registry.listen"] == "[::]:8081"

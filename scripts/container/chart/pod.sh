@@ -41,6 +41,7 @@ set_listeners() {
   esac
   export MILLRACE_CLUSTER_LISTEN="$any:9192"
   export MILLRACE_ADMIN_LISTEN="$any:9644"
+  [ -z "${REGISTRY_PORT:-}" ] || export MILLRACE_REGISTRY_LISTEN="$any:$REGISTRY_PORT"
   export MILLRACE_LISTENERS="$PROTOCOL://$any:9092"
   export MILLRACE_ADVERTISED_LISTENERS="$PROTOCOL://$host:9092"
   [ -n "${OUTSIDE_HOST:-}" ] || return 0

@@ -51,6 +51,9 @@ outside:
   # Their values may have {n}, too.
   annotations: {}
 
+# Serves the schema registry at the Service NAME-registry, on port 8081.
+schemaRegistry: false
+
 objectStore:
   # s3://, gs:// or az://, with the bucket and a prefix.
   url: ""

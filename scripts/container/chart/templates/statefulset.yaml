@@ -94,6 +94,9 @@ spec:
             - {name: OUTSIDE_PORT, value: {{ quote .Values.outside.port }}}
             {{- end }}
             {{- end }}
+            {{- if .Values.schemaRegistry }}
+            - {name: REGISTRY_PORT, value: "8081"}
+            {{- end }}
             - name: MILLRACE_PEERS
               value: {{ include "millrace.founders" . }}
             - {name: MILLRACE_DEFAULT_REPLICATION_FACTOR, value: {{ min 3 .Values.replicas | quote }}}
@@ -104,6 +107,9 @@ spec:
             - {name: cluster, containerPort: 9192, protocol: UDP}
             - {name: liveness, containerPort: 9192, protocol: TCP}
             - {name: metrics, containerPort: 9644}
+            {{- if .Values.schemaRegistry }}
+            - {name: registry, containerPort: 8081}
+            {{- end }}
             {{- if .Values.outside.host }}
             - {name: outside, containerPort: 9094}
             {{- end }}
