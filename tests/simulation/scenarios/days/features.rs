@@ -14,6 +14,7 @@ use crate::{
     mirrors::standby::Standby,
     node::{self, TOPIC_NAME},
     plan::{Plan, UNPROVEN_ELECTIONS, one_of},
+    registry::Registries,
     scenarios::{
         producers::with_room_for_bulk,
         steps::{first_partition, topic_on},
@@ -49,6 +50,7 @@ pub(super) struct Features {
     records: Records,
     has_consumer_groups: bool,
     has_standby: bool,
+    has_registry: bool,
 }
 
 /// Nodes whose sessions and elections have the default timeouts.
@@ -154,6 +156,7 @@ impl Features {
             records,
             has_consumer_groups,
             has_standby: rng.below(4) == 0,
+            has_registry: seed % 2 == 1,
         }
     }
 
@@ -165,6 +168,9 @@ impl Features {
             topics.extend((self.records == Records::Transactions).then_some(TOPIC_NAME));
             let plan = with_default_timeouts(Plan::new(!self.plan.seed));
             workloads.push(Box::new(Standby::start(stage, plan, topics)?));
+        }
+        if self.has_registry {
+            workloads.push(Box::new(Registries::start(stage, 3_000)?));
         }
         if self.has_consumer_groups {
             workloads.push(Box::new(ConsumerGroups::start(&stage.wire)));
@@ -180,14 +186,15 @@ impl Features {
     pub(super) fn describe(&self) -> String {
         let plan = &self.plan;
         format!(
-            "{} nodes of {} shards, {} of which vote; records: {:?}; consumer groups: {}; standby: {}; bad disk: {:?}; \
-             in memory: {}; settings: {:?}",
+            "{} nodes of {} shards, {} of which vote; records: {:?}; consumer groups: {}; standby: {}; registry: {}; \
+             bad disk: {:?}; in memory: {}; settings: {:?}",
             plan.nodes,
             plan.shards,
             plan.founders(),
             self.records,
             self.has_consumer_groups,
             self.has_standby,
+            self.has_registry,
             plan.bad_disk,
             plan.keeps_unflushed,
             plan.overrides

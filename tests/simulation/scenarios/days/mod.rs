@@ -141,6 +141,7 @@ fn an_ordinary_day_accuses_nobody_without_a_fault_and_loses_nothing() {
                 ("histories with consumer groups", 1),
                 ("mirrored records compared", 100),
                 ("remote reads", 10),
+                ("schemas registered", 100),
                 ("topics created again during a cut", 0),
             ]);
         }
