@@ -55,6 +55,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         "survival {}",
         r#"jobs {"group":"g"}"#,
         "usage {}",
+        r#"schemas {"method":"GET","target":"/subjects"}"#,
         r#"cores {"has_load":true}"#,
         r#"change_cores {"topic":"t","action":"pin","cores":2}"#,
         r#"change_cores {"topic":"t","action":"release","partition":null}"#,

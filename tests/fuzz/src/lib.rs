@@ -16,6 +16,7 @@ mod layouts;
 mod local_greeting;
 mod memory_journal;
 mod modern_group_record;
+mod registry;
 mod schemas;
 mod share_state;
 mod stored;
@@ -154,6 +155,16 @@ pub const TARGETS: &[Target] = &[
         name: "layouts",
         run: layouts::run,
         seeds: layouts::seeds,
+    },
+    Target {
+        name: "registry_schemas",
+        run: registry::schemas,
+        seeds: registry::schema_seeds,
+    },
+    Target {
+        name: "registry_history",
+        run: registry::history,
+        seeds: registry::history_seeds,
     },
     Target {
         name: "schema_values",
