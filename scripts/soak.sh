@@ -33,6 +33,7 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
     are killed on both sides
   - moves from Kafka 2.8 and 3.9, which come from Maven Central: `programs 1 -k old_kafka` runs only those
   - the test suites of Kafka, franz-go and kafka-python, and a schema registry, Apicurio
+  - Confluent's serializers for Go, and writers to the schema registry while its leader is killed
   - the tests of the object store against SeaweedFS, a real S3 server, which needs micromamba
   - the tests of the benchmark harness
   - very large requests, random requests and long waits

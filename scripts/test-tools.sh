@@ -219,6 +219,7 @@ go_clients() {
   go build -C tests/compat/go-old-sarama -buildvcs=false -o "$WORK/go/old-sarama" .
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
     go test -C tests/compat/go -c -vet=off -o "$WORK/go/franz-tests" github.com/twmb/franz-go/pkg/kgo
+    go build -C tests/compat/go-confluent -buildvcs=false -o "$WORK/go/confluent-serializers" .
   fi
 }
 

@@ -55,8 +55,8 @@ def run(broker, *arguments, input="", code=0):
     return error
 
 
-def shown(broker, *arguments, code=0):
-    return json.loads(run(broker, *arguments, "--output", "json", code=code))
+def shown(broker, *arguments, **options):
+    return json.loads(run(broker, *arguments, "--output", "json", **options))
 
 
 def completed(*arguments, **options):
