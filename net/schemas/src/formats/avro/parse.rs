@@ -89,6 +89,7 @@ impl Parser {
         let index_in = |namespace| self.definitions.get_index_of(&Name::new(name, namespace));
         match index_in(namespace).or_else(|| index_in("")) {
             Some(index) => Ok(Type::Named(index)),
+            None if name == "object" => refuse!("Avro has no type `object`; for a JSON Schema, choose the format JSON"),
             None => refuse!("the type `{name}` is not defined; define it before its first use, or add a reference"),
         }
     }
@@ -305,6 +306,8 @@ fn strings<'a>(attributes: &'a Members, attribute: &str) -> Result<Vec<&'a str>,
         return Ok(Vec::new());
     };
     match value.as_strings() {
+        // The list has aliases or symbols, which a comparison looks up many times.
+        Some(strings) if strings.iter().any(|name| name.len() > 2 * NAME_BYTES_MAX + 1) => Err(FormatError::LongName),
         Some(strings) => Ok(strings),
         None => refuse!("`{attribute}` must be a list of strings, and not {value}"),
     }

@@ -7,6 +7,9 @@ use percent_encoding::percent_decode_str;
 
 use crate::formats::json::Json;
 
+/// Bytes of names that one step compares with an address.
+const BYTES_PER_STEP: usize = 16;
+
 /// A schema, and where it is.
 #[derive(Clone, Copy)]
 pub(super) struct Located<'a> {
@@ -47,6 +50,8 @@ struct Anchor<'a> {
 pub(super) struct Addresses<'a> {
     /// By the name of a reference, and by `$id`.
     resources: IndexMap<&'a str, Located<'a>>,
+    /// Of all those names.
+    name_bytes: usize,
     anchors: HashMap<Anchor<'a>, Located<'a>>,
 }
 
@@ -54,6 +59,7 @@ impl<'a> Addresses<'a> {
     pub(super) fn add_document(&mut self, name: &'a str, document: &'a Json) {
         let located = Located::document(document);
         if !name.is_empty() {
+            self.name_bytes += name.len();
             self.resources.insert(name.trim_end_matches('#'), located);
         }
         self.add_ids(located);
@@ -72,14 +78,18 @@ impl<'a> Addresses<'a> {
             self.anchors.entry(Anchor { document, name }).or_insert(located);
         }
         if !id.is_empty() && !id.starts_with('#') {
+            self.name_bytes += id.len();
             self.resources.entry(id.trim_end_matches('#')).or_insert(located);
         }
         members.values().for_each(|value| self.add_ids(located.inner(value)));
     }
 
     /// The steps that [`Self::find`] may take.
-    pub(super) fn search_steps(&self) -> usize {
-        1 + self.resources.len()
+    pub(super) fn search_steps(&self, reference: &str) -> usize {
+        if reference.starts_with('#') {
+            return 1;
+        }
+        1 + self.resources.len() + self.name_bytes / BYTES_PER_STEP
     }
 
     pub(super) fn find(&self, reference: &str, from: Located<'a>) -> Option<Located<'a>> {
@@ -97,11 +107,13 @@ impl<'a> Addresses<'a> {
 
     /// A relative address matches the end of a name, and a relative name the end of an address.
     fn find_resource(&self, address: &str) -> Option<Located<'a>> {
-        let is_end_of = |whole: &str, relative: &str| {
-            let rest = whole.strip_suffix(relative.trim_start_matches(['.', '/']));
+        let is_end_of = |whole: &str, end: &str| {
+            let rest = whole.strip_suffix(end);
             rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('/'))
         };
-        let is_alike = |name: &str| is_end_of(name, address) || is_end_of(address, name);
+        let address_end = address.trim_start_matches(['.', '/']);
+        let is_alike =
+            |name: &str| is_end_of(name, address_end) || is_end_of(address, name.trim_start_matches(['.', '/']));
         let alike = || self.resources.iter().find(|(name, _)| is_alike(name));
         let exact = self.resources.get(address);
         exact.or_else(|| alike().map(|(_, located)| located)).copied()

@@ -44,10 +44,30 @@ pub(super) fn compile<'a>(
         let is_strict = strictness == Strictness::New && std::ptr::eq(waiting.located.document, root);
         compiler.nodes[waiting.id] = compiler.compile_node(waiting.located, waiting.keywords, is_strict)?;
     }
+    if strictness == Strictness::New && has_endless_cycle(&compiler.nodes) {
+        refuse!("a `$ref` leads back to itself without passing through a property or an item; remove that `$ref`");
+    }
     Ok(Graph {
         nodes: compiler.nodes,
         root: root_id,
     })
+}
+
+/// Whether some schemas apply each other to the same value, on which a validator would never end.
+fn has_endless_cycle(nodes: &[Node]) -> bool {
+    let applied = |id: NodeId| nodes[id].all_of.iter().chain(&nodes[id].any_of).chain(&nodes[id].not);
+    let mut user_counts = vec![0_usize; nodes.len()];
+    (0..nodes.len()).flat_map(applied).for_each(|id| user_counts[*id] += 1);
+    let mut unused: Vec<NodeId> = (0..nodes.len()).filter(|id| user_counts[*id] == 0).collect();
+    while let Some(user) = unused.pop() {
+        for id in applied(user) {
+            user_counts[*id] -= 1;
+            if user_counts[*id] == 0 {
+                unused.push(*id);
+            }
+        }
+    }
+    user_counts.iter().any(|count| *count > 0)
 }
 
 /// A schema that has an id, and no node yet.
@@ -180,7 +200,7 @@ impl<'a> Compiler<'a, '_> {
     }
 
     fn follow(&mut self, reference: &str, from: Located<'a>) -> Result<NodeId, FormatError> {
-        self.budget.spend(self.addresses.search_steps())?;
+        self.budget.spend(self.addresses.search_steps(reference))?;
         let host = reference.split_once("://").map(|(_, rest)| rest);
         match self.addresses.find(reference, from) {
             Some(target) => self.id_of(target),

@@ -22,7 +22,9 @@ const DESCRIPTOR_PATH: &str = "google/protobuf/descriptor.proto";
 /// The steps of loading a built-in file.
 const BUILT_IN_STEPS: usize = 200;
 /// The parser copies the options of an `extensions` statement for each of its ranges.
-const COPIED_OPTION_BYTES_MAX: usize = 1 << 20;
+const COPIED_TOKENS_MAX: usize = 100_000;
+/// Bytes of a long token that count as one more.
+const TOKEN_BYTES: usize = 32;
 
 /// The options with which Confluent's clients tag fields.
 const META_PATH: &str = "confluent/meta.proto";
@@ -172,29 +174,29 @@ fn measure(text: &str) -> Result<usize, FormatError> {
     Ok(token_count)
 }
 
-/// Follows the `extensions` statements of a text.
+/// Bounds the copies of the options of `extensions` statements. A value in those options may have any
+/// brackets, so all the rest of the text counts as options.
 #[derive(Default)]
 struct ExtensionRanges {
-    /// Zero outside of such a statement.
-    range_count: usize,
-    /// Of square brackets.
-    depth: usize,
-    copied_bytes: usize,
+    /// The commas since `extensions`, while only ranges have followed.
+    commas: Option<usize>,
+    /// Of each further token.
+    copies: usize,
+    copied_tokens: usize,
 }
 
 impl ExtensionRanges {
     fn read(&mut self, token: &str) -> Result<(), FormatError> {
         match token {
-            "[" => self.depth += 1,
-            "]" => self.depth = self.depth.saturating_sub(1),
-            _ if self.depth > 0 => self.copied_bytes += self.range_count.saturating_sub(1) * (32 + token.len()),
-            "extensions" => self.range_count = 1,
-            "," if self.range_count > 0 => self.range_count += 1,
-            ";" | "{" | "=" => self.range_count = 0,
+            "extensions" => self.commas = Some(0),
+            "," => self.commas = self.commas.map(|commas| commas + 1),
+            "[" => self.copies += self.commas.take().unwrap_or(0),
+            ";" | "{" | "}" | "=" | ":" | "]" => self.commas = None,
             _ => {}
         }
-        if self.copied_bytes > COPIED_OPTION_BYTES_MAX {
-            refuse!("an `extensions` statement has too many ranges and options; split it");
+        self.copied_tokens += self.copies * (1 + token.len() / TOKEN_BYTES);
+        if self.copied_tokens > COPIED_TOKENS_MAX {
+            refuse!("an `extensions` statement has several ranges and options; write one statement for each range");
         }
         Ok(())
     }
