@@ -19,6 +19,7 @@ use crate::{
 
 /// The exit code of `check` for an incompatible schema.
 const INCOMPATIBLE: u8 = 3;
+const NOT_FOUND: u16 = 404;
 
 /// `millrace schema …`
 #[derive(clap::Args)]
@@ -115,6 +116,9 @@ struct Line {
 struct Verdict {
     is_compatible: bool,
     messages: Vec<String>,
+    /// The subject has no version to compare with.
+    #[serde(default)]
+    is_first: bool,
 }
 
 impl Schema {
@@ -144,7 +148,8 @@ impl Schema {
                     subject, version, id, ..
                 } = &added;
                 let text = format!(
-                    "the schema is version {version} of {}, with the id {id}\n",
+                    "the {} schema is version {version} of {}, with the id {id}\n",
+                    added.format,
                     escaped(subject)
                 );
                 report(options.output, &added, text)
@@ -167,8 +172,12 @@ impl Options {
     }
 }
 
+fn send(connection: &mut Connection, request: &ApiRequest) -> Result<ApiResponse, ClientError> {
+    admin_command::send(connection, None, request)?.map_err(admin_command::refused)
+}
+
 fn ask<T: DeserializeOwned>(connection: &mut Connection, request: &ApiRequest) -> Result<T, ClientError> {
-    let response: ApiResponse = admin_command::send(connection, None, request)?.map_err(admin_command::refused)?;
+    let response = send(connection, request)?;
     if !response.is_ok() {
         return Err(ClientError::Refused(escaped(&response.message()).into_owned()));
     }
@@ -233,11 +242,16 @@ fn show(options: &Options, target: &str) -> Result<String, ClientError> {
 
 fn check(options: &Options, proposal: &Proposal) -> Result<(String, u8), ClientError> {
     let request = proposal.request("/compatibility/subjects")?;
-    let verdict: Verdict = ask(&mut options.connect()?, &request)?;
-    let mut text = String::from(if verdict.is_compatible {
-        "compatible\n"
-    } else {
-        "not compatible\n"
+    let mut connection = options.connect()?;
+    let mut verdict: Verdict = ask(&mut connection, &request)?;
+    let versions = ApiRequest::get(format!("/subjects{}/versions?limit=1", subject_path(&proposal.subject)));
+    verdict.is_first = send(&mut connection, &versions)?.status == NOT_FOUND;
+    let mut text = String::from(match verdict {
+        Verdict {
+            is_compatible: false, ..
+        } => "not compatible\n",
+        Verdict { is_first: true, .. } => "valid, and compared with nothing: the subject has no versions\n",
+        _ => "compatible\n",
     });
     for message in &verdict.messages {
         _ = writeln!(text, "{}", escaped(message));

@@ -33,7 +33,7 @@ struct Reference {
 #[derive(clap::Args)]
 pub(super) struct Proposal {
     /// The subject, such as orders-value for the values of the topic orders.
-    subject: String,
+    pub(super) subject: String,
     /// The file with the schema, or - for standard input.
     file: PathBuf,
     /// The schema's format [default: by the file's extension, which is .avsc, .proto or .json].
@@ -101,13 +101,15 @@ impl Proposal {
         if let Some(format) = self.format {
             return Ok(format);
         }
-        // Avro's schemas are often saved as .json too.
-        let is_avro_record =
-            || serde_json::from_str(schema).is_ok_and(|json: serde_json::Value| json["type"] == "record");
+        let json: serde_json::Value = serde_json::from_str(schema).unwrap_or_default();
         match self.file.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
             Some("avsc" | "avro") => Ok(Format::Avro),
             Some("proto") => Ok(Format::Protobuf),
-            Some("json") if is_avro_record() => Ok(Format::Avro),
+            Some("json") if json["schema"].is_string() => {
+                Err(self.refused("this is a request for the registry's API; give a file with only the schema"))
+            }
+            // Avro's schemas are often saved as .json too.
+            Some("json") if json["type"] == "record" => Ok(Format::Avro),
             Some("json") => Ok(Format::Json),
             _ => Err(self.refused("the name does not show the format; add --format avro, protobuf or json")),
         }
