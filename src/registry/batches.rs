@@ -11,7 +11,7 @@ use millrace_records::{
 use millrace_schemas::{HIGHEST_ID_HEADER, Record};
 use thiserror::Error;
 
-/// Bytes of another registry's batch after decompression.
+/// Bytes of the batches of one read after decompression. Only other registries compress.
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 /// Headers of a record among which the highest id is looked for.
 const HEADERS_MAX: usize = 100;
@@ -58,6 +58,7 @@ pub(crate) fn encode(records: &[Record], now_ms: i64) -> Option<Encoded> {
 /// The records of whole batches, with their offsets.
 pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<(i64, Record)>, UnreadableBatch> {
     let mut records = Vec::new();
+    let mut bytes_left = DECOMPRESSED_BYTES_MAX;
     while let Some((base_offset, info, packed)) = fetched::take_batch(&mut batches)? {
         // A batch that compaction has emptied may still name a codec.
         if info.is_control() || info.record_count <= 0 {
@@ -65,8 +66,9 @@ pub(crate) fn decode(mut batches: Bytes) -> Result<Vec<(i64, Record)>, Unreadabl
         }
         let mut encoded = match info.compression() {
             0 => packed,
-            codec => compression::decompress(codec, &packed, DECOMPRESSED_BYTES_MAX)?,
+            codec => compression::decompress(codec, &packed, bytes_left)?,
         };
+        bytes_left = bytes_left.saturating_sub(encoded.len());
         let mut previous_delta = -1;
         for _ in 0..info.record_count {
             let (delta, record, _) = fetched::read_record(&mut encoded, HEADERS_MAX)?;

@@ -5,15 +5,12 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use millrace_broker::kafka::{
-    auth::authorizer::Access as Client,
-    schemas::mailbox::{ApiResponse, Question},
-};
-use millrace_schemas::{Call, Response, Unrestricted};
+use millrace_broker::kafka::schemas::mailbox::{ApiResponse, Caller, Question};
+use millrace_schemas::{Call, Response};
 
 use crate::{
     keeper::Handle,
-    rights::{self, Rights},
+    rights::{self, Reader, Rights},
     shards::Shards,
 };
 
@@ -23,7 +20,7 @@ pub(crate) struct Front {
 }
 
 pub(crate) fn starting() -> Response {
-    Response::error(503, "the broker is starting; try again")
+    Response::error(503, "the broker is starting, or waits for other nodes; try again")
 }
 
 impl Front {
@@ -31,8 +28,8 @@ impl Front {
         Self { shards, keeper }
     }
 
-    /// `client` is `None` for the broker itself. The future must run to its end, or a change is not audited.
-    pub(crate) async fn serve(&self, method: &str, target: &str, body: Vec<u8>, client: Option<Client>) -> Response {
+    /// The future must run to its end, or a change is not audited.
+    pub(crate) async fn serve(&self, method: &str, target: &str, body: Vec<u8>, caller: Caller) -> Response {
         let Some(view) = self.shards.view() else {
             return starting();
         };
@@ -40,8 +37,12 @@ impl Front {
             Ok(call) => call,
             Err(refusal) => return refusal,
         };
-        let Some(client) = client else {
-            return self.keeper.call(call, Unrestricted::default()).await;
+        let client = match caller {
+            Caller::Client(client) => client,
+            Caller::ReaderOf(topic) => {
+                let only_topic = self.shards.clients.authorizer.is_on.then_some(topic);
+                return self.keeper.call(call, Reader { only_topic }).await;
+            }
         };
         let operation = call.operation();
         let rights = Rights {
@@ -69,10 +70,9 @@ impl Front {
     /// A reply fails if its client has gone.
     async fn answer_one(self: Rc<Self>, question: Question) {
         match question {
-            Question::Call { request, client, reply } => {
-                let client = client.map(|client| *client);
+            Question::Call { request, caller, reply } => {
                 let response = self
-                    .serve(&request.method, &request.target, request.body.into(), client)
+                    .serve(&request.method, &request.target, request.body.into(), caller)
                     .await;
                 self.count(&response);
                 _ = reply.send(ApiResponse {

@@ -179,7 +179,7 @@ impl Server {
         let front = Rc::clone(&self.front);
         // In a task of its own, which a failure of the connection does not end.
         let served =
-            tokio::task::spawn_local(async move { front.serve(method.as_str(), &target, body, Some(client)).await });
+            tokio::task::spawn_local(async move { front.serve(method.as_str(), &target, body, client.into()).await });
         Ok(served.await.expect("a panic ends the process"))
     }
 

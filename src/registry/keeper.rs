@@ -70,11 +70,14 @@ impl<B: Broker> Handle<B> {
         ids.retain(is_unknown);
         if !ids.is_empty() {
             self.queue(None, IDS_PATIENCE).await.map_or(Ok(()), Err)?;
-            // The keeper may have begun to read a replaced topic since.
-            if !self.lookups.is_loaded() {
-                return Err(busy());
-            }
+            let knows_all = self.lookups.knows_all();
             ids.retain(is_unknown);
+            if !ids.is_empty() && !knows_all {
+                return Err(Response::error(
+                    503,
+                    "the registry's topic is still being copied or read",
+                ));
+            }
         }
         Ok(ids)
     }
@@ -85,12 +88,27 @@ impl<B: Broker> Handle<B> {
         if self.jobs.try_send(Job { work, deadline, reply }).is_err() {
             return Some(busy());
         }
-        replied.recv_async().await.unwrap_or_else(|_| Some(busy()))
+        // The keeper may be busy with an earlier job, or with its last attempt at this one.
+        let late = async {
+            self.broker.sleep(2 * patience).await;
+            Some(Response::error(
+                503,
+                "the registry has not finished in time; a change may still be made",
+            ))
+        };
+        future::or(
+            async { replied.recv_async().await.unwrap_or_else(|_| Some(busy())) },
+            late,
+        )
+        .await
     }
 }
 
 fn busy() -> Response {
-    Response::error(503, "the registry is busy; try again")
+    Response::error(
+        503,
+        "the registry is busy, or waits for replicas of its topic; try again, and see `millrace cluster status`",
+    )
 }
 
 /// The owner of the node's [`Replica`].

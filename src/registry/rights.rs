@@ -42,6 +42,22 @@ impl Access for Rights {
     }
 }
 
+/// The rights of the console while it decodes the records of a topic.
+pub(crate) struct Reader {
+    /// `None` on a cluster without ACLs.
+    pub(crate) only_topic: Option<String>,
+}
+
+impl Access for Reader {
+    fn allows_on_topic(&self, operation: Operation, topic: &str) -> bool {
+        operation == Operation::Describe && self.only_topic.as_ref().is_none_or(|only| only == topic)
+    }
+
+    fn allows_on_cluster(&self, _: Operation) -> bool {
+        false
+    }
+}
+
 fn of_kafka(operation: Operation) -> acl::Operation {
     match operation {
         Operation::Describe => acl::Operation::Describe,

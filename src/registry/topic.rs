@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_broker::registry_topic::client::{BATCH_BYTES_MAX, Found, Position, TopicError};
-use millrace_schemas::{AppendError, Fetched, Log, Record, Response, SkippedRecord, Unavailable};
+use millrace_schemas::{AppendError, Fetched, Log, Record, Response, SkippedRecord, Standing, Unavailable};
 
 use crate::batches;
 
@@ -79,10 +79,14 @@ impl<B: Broker> Log for Topic<B> {
                 let unreadable = |error| format!("a batch after offset {offset} cannot be read: {error}");
                 let records = batches::decode(bytes).map_err(|error| self.give_up(unreadable(error)))?;
                 self.position = next;
+                let mut standing = Standing::default();
+                standing.id_min = next.id_min;
+                standing.is_copy = next.is_copy;
                 Ok(Fetched::Records {
                     records,
                     end: next.offset(),
                     is_complete: is_last,
+                    standing,
                 })
             }
             Ok(Found::Replaced) => {

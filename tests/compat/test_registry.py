@@ -97,6 +97,7 @@ def test_the_commands_register_check_show_and_compare(broker, tmp_path):
     second.write_bytes(json.dumps(order({"name": "note", "type": "string", "default": "", "doc": "\x1b[2J"})).encode("utf-16"))
     wrong.write_text(json.dumps(order({"name": "total", "type": "int"})))
     subject = "shop/orders value"
+    assert "compared with nothing" in run(broker, "schema", "check", subject, first)
     added = shown(broker, "schema", "register", subject, first)
     assert added == {"subject": subject, "version": 1, "id": added["id"], "format": "AVRO"}
     assert run(broker, "schema", "check", subject, second) == "compatible\n"
@@ -177,6 +178,8 @@ def test_clients_cannot_change_the_registrys_topic(broker):
     assert errors_of(broker, "_schemas", [{"key": "k", "value": "v"}]) == [KafkaError.POLICY_VIOLATION]
     for command in [["delete", "_schemas"], ["add-partitions", "_schemas", "--partitions", 2]]:
         assert "registry.managed=false" in run(broker, "topic", *command, code=1)
+    for setting, cause in [("cleanup.policy=delete", "would lose schemas"), ("durability=memory", "always has durability=flushed")]:
+        assert cause in run(broker, "config", "set", "topic", "_schemas", setting, code=1)
     assert "only for the topic _schemas" in run(broker, "topic", "create", "other", "--config", "registry.managed=true", code=1)
     assert '{"keytype":"SCHEMA","subject":"guarded","version":1,"magic":1}\n' in run(broker, "consume", "_schemas", "--format", r"%k\n")
 

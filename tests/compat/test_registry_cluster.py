@@ -17,6 +17,7 @@ from tiering import Store
 from transaction_requests import wait
 
 WRITERS = 8
+SKIPPED_IDS = 1_000_000
 
 
 def attempt(registry, method, target, body=None):
@@ -112,6 +113,7 @@ def test_a_mirror_serves_the_ids_and_gives_out_the_next_after_its_promotion(make
     code, message = standby.registry.rejection("c", numbered("c"))
     assert code == 42205 and "millrace mirror promote dr" in message
     assert standby.registry.register("a", numbered("a")) == 1
+    assert standby.registry.refusal("GET", "/schemas/ids/4")[0] == 503
 
     assert main.registry.register("c", numbered("c")) == 4
     site.mirror("promote", "dr")
@@ -119,6 +121,22 @@ def test_a_mirror_serves_the_ids_and_gives_out_the_next_after_its_promotion(make
     assert code == 503 and "frozen" in message
     assert standby.registry.register("d", numbered("d")) == 5
     assert standby.registry.get("/config/a")["compatibilityLevel"] == "FULL"
+
+
+def test_a_failover_does_not_give_out_the_ids_that_it_has_lost(make_broker):
+    main, standby = (with_registry(make_broker, restoring.SMALL) for _ in range(2))
+    versions = fill(main.registry)
+    site = mirror_sites.Site(standby)
+    site.follow(main)
+    wait("the copy has all schemas", lambda: standby.registry.get("/schemas?deleted=true") == versions)
+    standby.kill()
+    lost = main.registry.register("lost", numbered("lost"))
+    main.kill()
+    standby.start()
+    assert restoring.has_note(site.mirror("failover", "dr", "--yes"), "registry.id.min")
+    assert standby.registry.register("c", numbered("c")) >= SKIPPED_IDS
+    assert standby.registry.refusal("GET", f"/schemas/ids/{lost}")[0] == 40403
+    assert standby.registry.register("other", numbered("a")) == 1
 
 
 def test_a_restore_brings_the_ids_back(make_broker, tmp_path):
@@ -130,6 +148,6 @@ def test_a_restore_brings_the_ids_back(make_broker, tmp_path):
     old.wait_for_backup()
     wait("the topic is backed up", lambda: restoring.ends(new.restore("--dry-run")).get("_schemas") == [end])
     old.lose()
-    new.restore()
+    assert restoring.has_note(new.restore(), "registry.id.min")
     assert new.served.registry.get("/schemas") == versions
-    assert new.served.registry.register("c", numbered("c")) == 4
+    assert new.served.registry.register("c", numbered("c")) >= SKIPPED_IDS

@@ -8,12 +8,12 @@ import time
 import logins
 import pytest
 from commands import millrace
+from conftest import free_port
 from logins import ADMIN, AUTHORIZER
 from monitoring import get_by_tls
 from pki import refusal
 from programs import HERE, JS
-from registries import Registry, numbered
-from conftest import free_port
+from registries import Registry, framed, numbered
 from timing import wait
 
 ROOT = "admin:admin:secret"
@@ -45,7 +45,7 @@ def test_passwords_and_acls_hold_by_http_in_commands_and_in_the_console(make_bro
     assert alice.rejection("orders-value", numbered(2)) == (40301, "this needs Write on the topic `orders`; ask an administrator for that ACL")
     command(ADMIN, "acl", "add", "--user", "alice", "--topic", "orders", "--operation", "write")
     command(ADMIN, "acl", "add", "--user", "alice", "--cluster", "--operation", "describe")
-    alice.register("orders-value", numbered(2))
+    own = alice.register("orders-value", numbered(2))
     assert alice.get("/subjects") == ["orders-value"]
     assert alice.refusal("GET", f"/schemas/ids/{secret}")[0] == alice.refusal("DELETE", "/subjects/orders-value")[0] == 40301
     assert stranger.of("alice:wrong").refusal("GET", "/subjects")[0] == 401
@@ -54,8 +54,15 @@ def test_passwords_and_acls_hold_by_http_in_commands_and_in_the_console(make_bro
     assert [row["subject"] for row in json.loads(command(as_alice, "schema", "list", "--output", "json")[0])] == ["orders-value"]
     assert "needs Describe" in command(as_alice, "schema", "show", "--id", secret, code=1)[1]
     listed = json.loads(get_by_tls(certificates, console, "/console/schemas", "alice:first")[1])
-    assert listed["rows"] == [{"name": "orders-value"}]
+    assert listed["rows"] == [{"name": "orders-value", "version": 1, "id": own, "format": "AVRO"}]
     assert get_by_tls(certificates, console, "/console/schema?name=secret-value", "alice:first")[0] == 403
+
+    # A writer chooses the id, so a record must not open the schema of another topic.
+    command(ADMIN, "topic", "create", "orders", "--partitions", 1)
+    command(ADMIN, "acl", "add", "--user", "alice", "--topic", "orders", "--operation", "read")
+    command(as_alice, "produce", "orders", input=framed(own) + b"\n" + framed(secret) + b"\n")
+    records = json.loads(get_by_tls(certificates, console, "/console/browse?topic=orders", "alice:first")[1])["records"]
+    assert {record["offset"]: record["value_decoded"].get("text") for record in records} == {0: '"x"', 1: None}
 
     command(ADMIN, "user", "add", "alice", input=b"second\n")
     assert alice.refusal("GET", "/subjects")[0] == 401

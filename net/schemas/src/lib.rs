@@ -26,5 +26,5 @@ mod store;
 pub use self::{
     api::{Access, Call, Decision, Operation, Response, Unrestricted},
     replica::{AppendError, Fetched, Log, Lookups, Replica, Unavailable},
-    store::{HIGHEST_ID_HEADER, Record, SkippedRecord, Store},
+    store::{HIGHEST_ID_HEADER, Record, SkippedRecord, Standing, Store},
 };

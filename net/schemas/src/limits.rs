@@ -21,5 +21,7 @@ pub const SUBJECT_BYTES_MAX: usize = 1024;
 pub const VERSIONS_MAX: usize = 10_000;
 /// Contexts that have, or have had, a schema. The registry keeps the highest id of each for ever.
 pub const CONTEXTS_MAX: usize = 1_000;
+/// Contexts from which a further one needs a right on the cluster, so that one writer cannot use all up.
+pub const CONTEXTS_OF_ANYONE_MAX: usize = 100;
 /// Estimated bytes of memory of all versions and settings.
 pub const STORED_BYTES_MAX: usize = 256 << 20;

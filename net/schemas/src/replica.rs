@@ -18,7 +18,7 @@ use thiserror::Error;
 
 use crate::{
     api::{self, Access, Call, Response},
-    store::{Record, SkippedRecord, Store},
+    store::{Record, SkippedRecord, Standing, Store},
 };
 
 /// The HTTP status after which clients try again.
@@ -53,6 +53,8 @@ pub enum Fetched {
         end: i64,
         /// Whether no committed record follows.
         is_complete: bool,
+        /// An append must fail if this has changed.
+        standing: Standing,
     },
     /// The log is not the one that was read so far: it was cut, or deleted. Reads begin again at 0.
     Replaced,
@@ -111,9 +113,8 @@ impl Lookups {
     /// `None` if the call needs the [`Replica`].
     #[must_use]
     pub fn serve(&self, call: &Call, access: &dyn Access) -> Option<Response> {
-        let state = call.is_lookup_by_id().then(|| self.state())?;
-        let decision = state.is_loaded.then(|| call.decide(&state.store, access))?;
-        decision.holds_if_behind.then_some(decision.response)
+        let state = self.state();
+        state.is_loaded.then(|| call.look_up(&state.store, access))?
     }
 
     /// Whether this copy has the schema as a version of `subject`, even a softly deleted one. False
@@ -124,10 +125,11 @@ impl Lookups {
         state.is_loaded && api::has_version(&state.store, subject, id)
     }
 
-    /// Whether this copy has once reached the end of the log that it follows.
+    /// Whether an id that this copy lacks after a [`Replica::catch_up`] does not exist.
     #[must_use]
-    pub fn is_loaded(&self) -> bool {
-        self.state().is_loaded
+    pub fn knows_all(&self) -> bool {
+        let state = self.state();
+        state.is_loaded && !state.store.standing().is_copy
     }
 
     fn state(&self) -> RwLockReadGuard<'_, State> {
@@ -170,12 +172,14 @@ impl Replica {
                     records,
                     end,
                     is_complete,
+                    standing,
                 }) => {
                     let log_end = self.log_end();
                     for (offset, record) in records.iter().filter(|(offset, _)| *offset >= log_end) {
                         self.apply(log, *offset, record);
                     }
                     self.shared.state_mut().store.advance_to(end);
+                    self.shared.state_mut().store.set_standing(standing);
                     if is_complete {
                         self.shared.state_mut().is_loaded = true;
                         return Ok(());
@@ -183,7 +187,9 @@ impl Replica {
                 }
                 Err(_) if log.pause().await => {}
                 Err(cause) => {
-                    let message = format!("the registry cannot read its topic now; try again: {cause}");
+                    let message = format!(
+                        "the registry cannot read its topic now; try again, and see `millrace cluster status`: {cause}"
+                    );
                     return Err(Response::error(UNAVAILABLE, &message));
                 }
             }
@@ -193,9 +199,8 @@ impl Replica {
     /// Serves a call that has arrived before the last [`catch_up`](Self::catch_up) began.
     pub async fn serve(&mut self, log: &mut impl Log, call: &Call, access: &dyn Access) -> Response {
         // An earlier call has found the log replaced, and has not read the new one to its end.
-        if !self.shared.is_loaded()
-            && let Err(response) = self.catch_up(log).await
-        {
+        let is_loaded = self.shared.state().is_loaded;
+        if !is_loaded && let Err(response) = self.catch_up(log).await {
             return response;
         }
         // Whether records of an earlier attempt may be in the log.

@@ -19,6 +19,13 @@ impl Subject {
         }))
     }
 
+    /// The topic that it is named after.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        self.0.rsplit_once('-').map_or("", |(topic, _)| topic)
+    }
+
     pub(crate) fn name(&self) -> &str {
         &self.0
     }

@@ -138,10 +138,6 @@ define_topic_settings! {
                 "commit.quorum", OneOf(CommitQuorum::WORDS), "isr", default in "commit.quorum";
         }
         "Schemas" {
-            /// Leaves the topic `_schemas` to the built-in schema registry, which sets this when it creates the topic.
-            /// Clients can then neither write to the topic nor delete it. Whatever its other settings say, it is
-            /// compacted, keeps its tombstones, is flushed, and has no unclean elections. Needs feature level 21.
-            registry_managed: bool = "registry.managed", Bool, "false";
             /// Rejects a batch with INVALID_RECORD unless each key is null or has the id of a schema in the subject
             /// `TOPIC-key` of the built-in registry. Needs feature level 21.
             validates_keys: bool = "confluent.key.schema.validation", Bool, "false";
@@ -192,6 +188,15 @@ define_topic_settings! {
             /// Replicas that their leaders send to no faster than
             /// `leader.replication.throttled.rate`.
             "follower.replication.throttled.replicas", Replicas, "";
+        }
+        "The topic of the schema registry" {
+            /// Leaves the topic `_schemas` to the built-in schema registry, which sets this when it creates the topic.
+            /// Clients can then neither write to the topic nor delete it. It is compacted, keeps its tombstones, is
+            /// flushed, and has no unclean elections. Needs feature level 21.
+            "registry.managed", Bool, "false";
+            /// The lowest id that the registry gives to a new schema. A failover and a restore raise it above the ids
+            /// that they may have lost. Needs feature level 21.
+            "registry.id.min", Int(0, INT), "0";
         }
         "Subjects of schemas" {
             /// How the subject of the topic's keys is named. Only the topic's name is supported.

@@ -42,6 +42,10 @@ pub struct Position {
     /// Nil while nothing was read.
     topic: Uuid,
     end: End,
+    /// The topic's `registry.id.min` at that time.
+    pub id_min: i32,
+    /// Whether a mirror filled the topic at that time.
+    pub is_copy: bool,
 }
 
 impl Position {
@@ -80,8 +84,8 @@ pub enum TopicError {
     #[error("the topic {TOPIC} has {count} partitions, and a registry needs one: delete that topic if it is unused")]
     Partitions { count: usize },
     #[error(
-        "the registry is read-only, because it has not created the topic {TOPIC}. Stop any other registry that \
-         writes to that topic, and then run `millrace config set topic {TOPIC} {MANAGED}=true`"
+        "the registry is read-only, because the topic {TOPIC} does not belong to it. Stop any other registry that \
+         writes to that topic, and then run `millrace config set topic {TOPIC} {MANAGED}=true cleanup.policy=compact`"
     )]
     Foreign,
     #[error(
@@ -178,10 +182,11 @@ pub async fn read<P: NodePlatform>(node: &Rc<Node<P>>, from: Position) -> Result
     let Some(key) = key else {
         return Ok(Found::Batches {
             bytes: Bytes::new(),
-            next: from,
+            next: Position::default(),
             is_last: true,
         });
     };
+    let view = node.context.view();
     let mut bytes = Vec::new();
     let mut expected = None;
     loop {
@@ -205,6 +210,8 @@ pub async fn read<P: NodePlatform>(node: &Rc<Node<P>>, from: Position) -> Result
                 next: Position {
                     topic: key.topic,
                     end: piece.end,
+                    id_min: registry_topic::id_min(&view.image),
+                    is_copy: view.image.mirrored().guard_of(&key.topic) == Some(WriteGuard::Copy),
                 },
                 is_last: piece.is_last,
             });
@@ -226,12 +233,19 @@ pub async fn append<P: NodePlatform>(
     }
     let key = key.filter(|key| after.is_in(Some(*key)));
     let key = key.ok_or_else(|| passing("the topic was deleted"))?;
+    if after.id_min != registry_topic::id_min(&node.context.view().image) {
+        return Err(passing("the lowest id of new schemas has changed"));
+    }
     let request = Request::Append {
         after: after.end,
         batch: batch.into(),
     };
     match call(node, key, &request).await {
-        Ok(Response::Appended(end)) => Ok(Position { topic: key.topic, end }),
+        Ok(Response::Appended(end)) => Ok(Position {
+            topic: key.topic,
+            end,
+            ..after
+        }),
         Ok(other) => Err(error_of(other)),
         Err(reason) => Err(TopicError::Unconfirmed { reason }),
     }

@@ -47,7 +47,10 @@ pub(crate) fn serve_calls<P: Platform>(replication: &Rc<Replication<P>>) {
 
 fn failed(error: &BrokerError) -> Response {
     Response::Failed {
-        reason: error.to_string(),
+        reason: match error {
+            BrokerError::NotLeader | BrokerError::EndUnknown => "its leader is changing, or is cut off".into(),
+            other => other.to_string(),
+        },
         is_lasting: matches!(error, BrokerError::NotEnoughReplicas { .. } | BrokerError::Append(_)),
     }
 }
@@ -178,7 +181,11 @@ impl<P: Platform> Leader<'_, P> {
             Err(BrokerError::AcknowledgementTimeout)
         };
         let appended = match future::or(request.submit(self.replication), late).await {
-            Err(_) if is_behind.get() => return Ok(not_now("other changes are in progress")),
+            Err(_) if is_behind.get() => {
+                return Ok(not_now(
+                    "other changes are in progress, or wait for replicas that are down",
+                ));
+            }
             appended => appended?,
         };
         Ok(match appended.committed_within(&context.host, PATIENCE).await {

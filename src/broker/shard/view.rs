@@ -96,8 +96,8 @@ pub(crate) enum Guarded {
     )]
     Frozen { topic: String, mirror: String },
     #[error(
-        "topic _schemas belongs to the built-in schema registry: use registry.listen, or take the topic from the \
-         registry with `millrace config set topic _schemas registry.managed=false`"
+        "topic _schemas belongs to the built-in schema registry, and records cannot be decoded without it: use the \
+         registry's API. `millrace config set topic _schemas registry.managed=false` lifts this protection"
     )]
     Registry,
 }

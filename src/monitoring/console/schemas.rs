@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use hyper::StatusCode;
 use millrace_broker::kafka::schemas::mailbox::{ApiRequest, subject_path};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::{
@@ -26,9 +26,15 @@ struct Subjects {
     page: Page<Row>,
 }
 
-#[derive(Serialize)]
+/// A subject with its latest version.
+#[derive(Serialize, Deserialize)]
 struct Row {
+    #[serde(alias = "subject")]
     name: String,
+    version: i32,
+    id: i32,
+    #[serde(alias = "schemaType")]
+    format: String,
 }
 
 #[derive(Serialize)]
@@ -44,7 +50,7 @@ async fn ask(console: &Console, viewer: &Viewer, target: String) -> Result<Strin
     let call = console
         .registry()
         .await?
-        .call(ApiRequest::get(target), Some(viewer.client()));
+        .call(ApiRequest::get(target), viewer.client().into());
     let response = call.await.map_err(Failure::unavailable)?;
     match StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR) {
         StatusCode::OK => Ok(response.body),
@@ -56,17 +62,24 @@ async fn ask_for<T: DeserializeOwned>(console: &Console, viewer: &Viewer, target
     serde_json::from_str(&ask(console, viewer, target).await?).map_err(Failure::unavailable)
 }
 
+fn key<'a>(row: &'a Row, column: &'static str) -> Key<'a> {
+    match column {
+        "version" => row.version.into(),
+        "id" => row.id.into(),
+        "format" => Key::Text(&row.format),
+        _ => Key::Text(&row.name),
+    }
+}
+
 pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
-    let list = List::read(&mut query, &["name"])?;
+    let list = List::read(&mut query, &["name", "version", "id", "format"])?;
     query.finish()?;
     let is_on = console.lookups.has_built_in();
-    let names: Vec<String> = if is_on {
-        ask_for(console, viewer, "/subjects".into()).await?
-    } else {
-        Vec::new()
-    };
-    let page = list.page(names, |name| list.matches(name), |name, _| Key::Text(name));
-    let page = page.map(|name| Row { name });
+    let mut rows: Vec<Row> = Vec::new();
+    if is_on {
+        rows = ask_for(console, viewer, "/schemas?latestOnly=true&format=omitted".into()).await?;
+    }
+    let page = list.page(rows, |row| list.matches(&row.name), key);
     json(&Subjects { is_on, page })
 }
 

@@ -11,7 +11,7 @@ use std::{
 use futures_lite::future;
 use millrace_broker::{
     config::StaticSettings,
-    kafka::schemas::mailbox::Mailbox,
+    kafka::schemas::mailbox::{Caller, Mailbox},
     schema_registry::{self, Login, Registry},
 };
 use millrace_engine::sync::Budget;
@@ -91,8 +91,12 @@ impl Lookups {
             return thread.run(move || registry.load(subject.as_ref(), id)).await;
         }
         let mailbox = built_in?;
-        // All viewers share the result, and only those who may read a record get it decoded.
-        let call = move |request| future::block_on(mailbox.call(request, None)).map_err(|error| error.to_string());
+        // All viewers share the result. A writer chooses the id, so that must not open the schemas of other topics.
+        let topic = subject.as_ref().map_or("", Subject::topic).to_owned();
+        let call = move |request| {
+            let response = future::block_on(mailbox.call(request, Caller::ReaderOf(topic.clone())));
+            response.map_err(|error| error.to_string())
+        };
         thread
             .run(move || schema_registry::load_built_in(subject.as_ref(), id, call))
             .await

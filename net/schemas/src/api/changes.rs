@@ -13,7 +13,7 @@ use super::{
     route::Chosen,
 };
 use crate::{
-    formats::{Budget, Format},
+    formats::{Budget, Format, without_advice},
     store::{Found, Subject},
 };
 
@@ -65,8 +65,9 @@ pub(super) fn changes(request: &mut Request<'_>, subject: &Subject, chosen: Chos
     if let Some(old) = old {
         let old = parse_stored(request.store, old, budget)?;
         let new = parse_stored(request.store, new, budget)?;
-        changes.backward = new.breaks_reading(&old, budget)?;
-        changes.forward = old.breaks_reading(&new, budget)?;
+        let causes = |reasons: Vec<String>| reasons.iter().map(|reason| without_advice(reason).to_owned()).collect();
+        changes.backward = causes(new.breaks_reading(&old, budget)?);
+        changes.forward = causes(old.breaks_reading(&new, budget)?);
     }
     Ok(Decision::json(&changes))
 }

@@ -57,8 +57,6 @@ pub(super) enum Refusal {
     ReferenceCycle { target: VersionName },
     #[error("Invalid schema: it refers to more than {REFERENCES_MAX} others, directly or not")]
     TooManyReferences,
-    #[error("Invalid schema: another schema has the same GUID; change a name or a comment in it")]
-    GuidTaken,
     #[error("Invalid schema: the next version of `{}` is {}; leave `version` out", next.subject, next.number)]
     NotNextVersion { next: VersionName },
     #[error("the stored {name} cannot be used: {source}. Delete that version, or set the compatibility level NONE")]
@@ -104,6 +102,11 @@ pub(super) enum Refusal {
     NumbersUsedUp { numbers: &'static str, scope: &'static str },
     #[error("the registry holds {} MiB; delete unused subjects permanently", STORED_BYTES_MAX >> 20)]
     Full,
+
+    #[error("the registry is still reading the subject's versions; try again")]
+    Preparing,
+    #[error("{sought} is unknown so far, but this registry is a mirror's copy, which may get it soon; try again")]
+    NotCopiedYet { sought: String },
 }
 
 impl Refusal {
@@ -130,7 +133,6 @@ impl Refusal {
             | Self::MissingReference { .. }
             | Self::ReferenceCycle { .. }
             | Self::TooManyReferences
-            | Self::GuidTaken
             | Self::NotNextVersion { .. }
             | Self::UnusableVersion { .. } => 42201,
             Self::InvalidVersion { .. } => 42202,
@@ -149,6 +151,7 @@ impl Refusal {
             Self::Referenced { .. } => 42206,
             Self::InvalidSubject => 42208,
             Self::ContextNotEmpty => 42211,
+            Self::Preparing | Self::NotCopiedYet { .. } => 503,
         }
     }
 }

@@ -20,9 +20,13 @@ const ANY_CONTEXT: &str = ":*:";
 pub(super) fn contexts(request: &Request<'_>) -> Decision {
     let store = request.store;
     let default = Context::default();
-    let filled = store.used_contexts();
-    let filled = filled.filter(|context| store.within(&context.subject("")).next().is_some());
-    let all = filled.chain(store.declared_contexts()).chain([&default]);
+    let sees_all = request.rights.need_on_cluster(Operation::Describe).is_ok();
+    let is_seen = |found: Found<'_>| sees_all || request.rights.may_describe(&found.name.subject);
+    let filled = store
+        .used_contexts()
+        .filter(|context| store.within(&context.subject("")).any(is_seen));
+    let declared = store.declared_contexts().iter().filter(|_| sees_all);
+    let all = filled.chain(declared).chain([&default]);
     let names: BTreeSet<&str> = all.map(Context::name).collect();
     Decision::json(&request.query.page(names))
 }

@@ -71,7 +71,7 @@ impl Call {
     }
 
     /// Whether the decision may hold on a store that is behind the log.
-    pub(crate) fn is_lookup_by_id(&self) -> bool {
+    fn is_lookup_by_id(&self) -> bool {
         matches!(
             self.route,
             Route::Id(_, IdRoute::Schema | IdRoute::Text) | Route::Guid(_)
@@ -103,13 +103,26 @@ impl Call {
     /// [`STEPS_MAX`](crate::limits::STEPS_MAX) steps for the request's schema.
     #[must_use]
     pub fn decide(&self, store: &Store, access: &dyn Access) -> Decision {
+        self.decide_within(store, access, Budget::new())
+    }
+
+    /// The response, if a store that may be behind the log can give it in a moment.
+    pub(crate) fn look_up(&self, store: &Store, access: &dyn Access) -> Option<Response> {
+        let decision = self
+            .is_lookup_by_id()
+            .then(|| self.decide_within(store, access, Budget::small()))?;
+        decision.holds_if_behind.then_some(decision.response)
+    }
+
+    fn decide_within(&self, store: &Store, access: &dyn Access, budget: Budget) -> Decision {
         let mut request = Request {
             store,
             rights: Rights { access, store },
             context: self.context.as_ref(),
             query: &self.query,
             body: &self.body,
-            budget: Budget::new(),
+            budget,
+            preparation_steps: 0,
         };
         let decision = dispatch(&mut request, &self.route).unwrap_or_else(|refusal| Response::from(refusal).into());
         assert!(

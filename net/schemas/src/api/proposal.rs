@@ -11,8 +11,8 @@ use super::{
     route::Chosen,
 };
 use crate::{
-    formats::{Budget, Format, FormatError, Parsed, Strictness},
-    limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX},
+    formats::{Budget, Format, FormatError, Parsed, Strictness, without_advice},
+    limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX, STEPS_MAX},
     store::{Config, Found, Layered, Metadata, Reference, RuleSet, Schema, Subject, or_default},
 };
 
@@ -72,7 +72,12 @@ impl Proposal {
             // A request may change only the metadata or the rules.
             let is_amendment = body.metadata.is_some() || body.rule_set.is_some();
             let latest = request.newest_first(subject, false).next().filter(|_| is_amendment);
-            let latest = &latest.ok_or(FormatError::invalid("`schema` is empty"))?.version.schema;
+            let latest = &latest
+                .ok_or(FormatError::invalid(
+                    "`schema` is missing or empty; send the text as a string in it",
+                ))?
+                .version
+                .schema;
             schema.format = latest.format;
             schema.text.clone_from(&latest.text);
             schema.references.clone_from(&latest.references);
@@ -158,7 +163,7 @@ impl Proposal {
         }
         let digest = md5_of(&self.parsed.print(true, &mut request.budget)?);
         for found in versions {
-            if normalized_digest(request, found) == Some(digest) {
+            if normalized_digest(request, found)? == Some(digest) {
                 let stored = parse_stored(request.store, found, &mut request.budget)?;
                 if stored.print(self.is_normalized, &mut request.budget)? == self.schema.text {
                     return Ok(Some(found));
@@ -197,7 +202,10 @@ impl Proposal {
                 reasons.extend(self.parsed.breaks_reading(&old, budget)?.into_iter().map(explain));
             }
             if level.is_forward() {
-                let explain = |reason| format!("Version {number} cannot read data of the new schema: {reason}.");
+                let explain = |reason: String| {
+                    let cause = without_advice(&reason);
+                    format!("Version {number} cannot read data of the new schema: {cause}; keep that as it is there.")
+                };
                 reasons.extend(old.breaks_reading(&self.parsed, budget)?.into_iter().map(explain));
             }
             if !reasons.is_empty() {
@@ -223,9 +231,8 @@ fn resolve_references(
         let mut target = reference.target(&subject.context);
         if reference.version == LATEST {
             request.rights.need(Operation::Describe, &target.subject)?;
-            if let Ok(latest) = request.choose(&target.subject, Chosen::Latest, false) {
-                target.number = latest.name.number;
-            }
+            let latest = request.choose(&target.subject, Chosen::Latest, false);
+            target.number = latest.map_or(1, |latest| latest.name.number);
         }
         request.rights.need_to_read(&target)?;
         if request.store.version(&target).is_none() {
@@ -236,14 +243,20 @@ fn resolve_references(
     Ok(references)
 }
 
-/// Each version is parsed for this only once, with a budget of its own. Otherwise a subject with many
-/// versions would refuse the first registration after a start.
-fn normalized_digest(request: &Request<'_>, found: Found<'_>) -> Option<[u8; 16]> {
-    *found.version.normalized_digest.get_or_init(|| {
-        let budget = &mut Budget::new();
-        let parsed = parse_stored(request.store, found, budget).ok()?;
-        Some(md5_of(&parsed.print(true, budget).ok()?))
-    })
+/// Each version is parsed for this only once, with a budget of its own. If a subject has too many for one request,
+/// the client's next attempt goes on with the others.
+fn normalized_digest(request: &mut Request<'_>, found: Found<'_>) -> Result<Option<[u8; 16]>, Refusal> {
+    let known = &found.version.normalized_digest;
+    if known.get().is_none() && request.preparation_steps >= STEPS_MAX {
+        return Err(Refusal::Preparing);
+    }
+    let mut budget = Budget::new();
+    let digest = *known.get_or_init(|| {
+        let parsed = parse_stored(request.store, found, &mut budget).ok()?;
+        Some(md5_of(&parsed.print(true, &mut budget).ok()?))
+    });
+    request.preparation_steps += budget.spent();
+    Ok(digest)
 }
 
 fn md5_of(text: &str) -> [u8; 16] {

@@ -106,9 +106,7 @@ pub(super) fn by_id(request: &mut Request<'_>, id: i32, route: IdRoute) -> Resul
         .find_map(within);
     let context = of_subject.map_or(&named.context, |found| &found.name.subject.context);
     let readable = first_readable(request, of_subject.into_iter().chain(store.with_id(context, id)))?;
-    let found = readable.ok_or_else(|| Refusal::NoSchema {
-        sought: format!("the id {id} is unknown"),
-    })?;
+    let found = readable.ok_or_else(|| unknown(store, format!("the id {id}"), id > store.highest_id(context)))?;
     let query = request.query;
     let rights = request.rights;
     let listed = store
@@ -136,16 +134,16 @@ pub(super) fn by_id(request: &mut Request<'_>, id: i32, route: IdRoute) -> Resul
 }
 
 pub(super) fn by_guid(request: &mut Request<'_>, guid: Uuid) -> Result<Decision, Refusal> {
-    let found = first_readable(request, request.store.with_guid(guid))?;
-    let mut decision = show_schema(request, found.ok_or_else(|| unknown_guid(guid))?)?;
+    let found = first_readable(request, request.store.named_by_guid(guid))?;
+    let mut decision = show_schema(request, found.ok_or_else(|| unknown_guid(request.store, guid))?)?;
     decision.holds_if_behind = true;
     Ok(decision)
 }
 
 pub(super) fn ids_of_guid(request: &Request<'_>, guid: Uuid) -> Result<Decision, Refusal> {
-    first_readable(request, request.store.with_guid(guid))?.ok_or_else(|| unknown_guid(guid))?;
+    first_readable(request, request.store.named_by_guid(guid))?.ok_or_else(|| unknown_guid(request.store, guid))?;
     let mut ids = Vec::new();
-    for found in request.store.with_guid(guid) {
+    for found in request.store.named_by_guid(guid) {
         if request.rights.may_describe(&found.name.subject) {
             ids.push(json!({ "context": found.name.subject.context.name(), "id": found.version.id }));
         }
@@ -167,13 +165,21 @@ pub(crate) fn has_version(store: &Store, subject: &str, id: SchemaId) -> bool {
                 .used_contexts()
                 .any(|context| store.with_id(context, id).any(is_meant))
         }),
-        SchemaId::Guid(guid) => store.with_guid(guid).any(is_meant),
+        SchemaId::Guid(guid) => store.named_by_guid(guid).any(is_meant),
         _ => false,
     }
 }
 
-fn unknown_guid(guid: Uuid) -> Refusal {
-    let sought = format!("the GUID {guid} is unknown");
+fn unknown_guid(store: &Store, guid: Uuid) -> Refusal {
+    unknown(store, format!("the GUID {guid}"), true)
+}
+
+/// A mirror may copy a record before its schema.
+fn unknown(store: &Store, sought: String, may_be_new: bool) -> Refusal {
+    if may_be_new && store.standing().is_copy {
+        return Refusal::NotCopiedYet { sought };
+    }
+    let sought = format!("{sought} is unknown");
     Refusal::NoSchema { sought }
 }
 

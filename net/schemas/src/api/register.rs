@@ -1,6 +1,8 @@
 //! The routes that take a schema: registration, import, lookup and the check of compatibility.
 
+use md5::{Digest, Md5};
 use serde_json::json;
+use uuid::Uuid;
 
 use super::{
     access::Operation,
@@ -13,8 +15,8 @@ use super::{
 };
 use crate::{
     formats::FormatError,
-    limits::{CONTEXTS_MAX, SCHEMA_BYTES_MAX, VERSIONS_MAX},
-    store::{Found, Mode, Record, Schema, Subject, Version, VersionName},
+    limits::{CONTEXTS_MAX, CONTEXTS_OF_ANYONE_MAX, SCHEMA_BYTES_MAX, VERSIONS_MAX},
+    store::{Found, Mode, Record, Schema, Store, Subject, Version, VersionName},
 };
 
 /// A schema that the subject has already changes nothing, so a client can repeat the call.
@@ -85,7 +87,7 @@ fn next_version(request: &Request<'_>, subject: &Subject) -> Result<VersionName,
 
 /// Gives the schema the id that it has in the subject's context, or else the next one.
 fn identify(request: &Request<'_>, subject: &Subject, schema: Schema) -> Result<Version, Refusal> {
-    let mut version = Version::new(0, schema);
+    let mut version = with_own_guid(request.store, Version::new(0, schema));
     let mut alike = request.store.with_guid(version.guid);
     let is_same =
         |found: &Found<'_>| found.name.subject.context == subject.context && found.version.schema == version.schema;
@@ -95,11 +97,27 @@ fn identify(request: &Request<'_>, subject: &Subject, schema: Schema) -> Result<
         return Ok(version);
     }
     let id = request.store.highest_id(&subject.context).checked_add(1);
+    let id = id.map(|id| id.max(request.store.standing().id_min));
     version.id = id.ok_or(Refusal::NumbersUsedUp {
         numbers: "ids",
         scope: "context",
     })?;
     Ok(version)
+}
+
+/// Two schemas can be made to derive the same GUID. The later one then gets another.
+fn with_own_guid(store: &Store, mut version: Version) -> Version {
+    if let Some(same) = store
+        .with_guid(version.guid)
+        .find(|found| found.version.schema == version.schema)
+    {
+        version.guid = same.version.guid;
+        return version;
+    }
+    while store.with_guid(version.guid).next().is_some() {
+        version.guid = Uuid::from_bytes(Md5::digest(version.guid).into());
+    }
+    version
 }
 
 /// Stores the schema under the id and the version that it had in another registry.
@@ -116,7 +134,7 @@ fn import(
     if !request.query.normalize && !body.schema.trim().is_empty() && schema.format.is_imported_verbatim(&body.schema) {
         schema.text.clone_from(&body.schema);
     }
-    let mut version = Version::new(id, schema);
+    let mut version = with_own_guid(request.store, Version::new(id, schema));
     if let Some(holder) = request.store.with_id(&subject.context, id).next() {
         let held = &holder.version.schema;
         let has_same_contract = held.metadata == version.schema.metadata && held.rule_set == version.schema.rule_set;
@@ -155,11 +173,11 @@ fn add(request: &Request<'_>, name: &VersionName, version: &Version) -> Result<D
         let subject = subject.clone();
         return Err(Refusal::TooManyVersions { subject });
     }
-    if store.used_contexts().len() >= CONTEXTS_MAX && !store.used_contexts().any(|used| used == context) {
-        return Err(Refusal::TooManyContexts);
-    }
-    if (store.with_guid(version.guid).next()).is_some_and(|holder| holder.version.schema != version.schema) {
-        return Err(Refusal::GuidTaken);
+    match store.used_contexts().len() {
+        _ if store.used_contexts().any(|used| used == context) => {}
+        CONTEXTS_MAX.. => return Err(Refusal::TooManyContexts),
+        CONTEXTS_OF_ANYONE_MAX.. => request.rights.need_on_cluster(Operation::AlterConfigs)?,
+        _ => {}
     }
     let mut records = Vec::new();
     if !context.is_default() && !store.declared_contexts().contains(context) {

@@ -17,6 +17,8 @@ pub(super) struct Request<'a> {
     pub(super) query: &'a Query,
     pub(super) body: &'a [u8],
     pub(super) budget: Budget,
+    /// Steps of preparing stored versions for their first comparison of texts.
+    pub(super) preparation_steps: usize,
 }
 
 impl<'a> Request<'a> {

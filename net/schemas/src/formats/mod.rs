@@ -25,6 +25,11 @@ use crate::limits::SCHEMA_BYTES_MAX;
 /// Bytes of a text that one step of parsing reads.
 const BYTES_PER_STEP: usize = 8;
 
+/// A reason of [`Parsed::breaks_reading`] without its advice, which is for the reader's author.
+pub(crate) fn without_advice(reason: &str) -> &str {
+    reason.rsplit_once("; ").map_or(reason, |(cause, _)| cause)
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub(crate) enum Format {
@@ -39,6 +44,7 @@ impl Format {
 
     /// A stored text in lines, for people.
     pub(crate) fn indent(self, text: &str, budget: &mut Budget) -> Result<String, FormatError> {
+        budget.spend(text.len() / BYTES_PER_STEP)?;
         match self {
             Self::Avro | Self::Json => indented::indent(&json::Json::parse(text)?, budget),
             Self::Protobuf => Ok(text.to_owned()),
@@ -83,6 +89,15 @@ impl Parsed {
             return Err(FormatError::TooLong);
         }
         budget.spend(bytes / BYTES_PER_STEP)?;
+        if format != Format::Protobuf
+            && ["syntax", "message"]
+                .iter()
+                .any(|word| text.trim_start().starts_with(word))
+        {
+            return Err(FormatError::invalid(format_args!(
+                "it is not {format}; choose the format PROTOBUF"
+            )));
+        }
         Ok(match format {
             Format::Avro => Self::Avro(avro::parse(text, references, strictness, budget)?),
             Format::Json => Self::Json(json_schema::parse(text, references, strictness, budget)?),

@@ -35,6 +35,17 @@ impl Budget {
         Self { steps_left: STEPS_MAX }
     }
 
+    /// For work that delays other lookups: a few milliseconds.
+    pub(crate) fn small() -> Self {
+        Self {
+            steps_left: STEPS_MAX / 400,
+        }
+    }
+
+    pub(crate) fn spent(&self) -> usize {
+        STEPS_MAX - self.steps_left
+    }
+
     pub(crate) fn spend(&mut self, steps: usize) -> Result<(), FormatError> {
         self.steps_left = self.steps_left.checked_sub(steps).ok_or(FormatError::TooSlow)?;
         Ok(())

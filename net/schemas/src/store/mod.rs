@@ -46,10 +46,21 @@ pub(crate) struct Found<'a> {
     pub(crate) version: &'a Version,
 }
 
+/// What the cluster knows of the log, beside its records.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub struct Standing {
+    /// The lowest id of a new schema. Lower ones may have belonged to records that the log has lost.
+    pub id_min: i32,
+    /// The log follows that of another registry, which may have more.
+    pub is_copy: bool,
+}
+
 /// All subjects, versions and settings, as of one offset of the log.
 #[derive(Default, Debug)]
 pub struct Store {
     log_end: i64,
+    standing: Standing,
     versions: BTreeMap<VersionName, Version>,
     /// Versions whose values only another registry can read. Their keys are not written over.
     unreadable: BTreeSet<VersionName>,
@@ -78,6 +89,17 @@ impl Store {
     #[must_use]
     pub fn stored_bytes(&self) -> usize {
         self.stored_bytes
+    }
+
+    /// As it was last set.
+    #[must_use]
+    pub fn standing(&self) -> Standing {
+        self.standing
+    }
+
+    /// It holds for the next decisions.
+    pub fn set_standing(&mut self, standing: Standing) {
+        self.standing = standing;
     }
 
     /// With the softly deleted ones.
@@ -258,8 +280,16 @@ impl Store {
             .map(|name| self.indexed(name))
     }
 
+    /// Those that have the GUID, or would derive it.
     pub(crate) fn with_guid(&self, guid: Uuid) -> impl Iterator<Item = Found<'_>> {
         self.by_guid.get(guid).map(|name| self.indexed(name))
+    }
+
+    /// Those that have the GUID. Without any, those that would derive it.
+    pub(crate) fn named_by_guid(&self, guid: Uuid) -> impl Iterator<Item = Found<'_>> {
+        let has_it = move |found: &Found<'_>| found.version.guid == guid;
+        let is_held = self.with_guid(guid).any(|found| has_it(&found));
+        self.with_guid(guid).filter(move |found| !is_held || has_it(found))
     }
 
     pub(crate) fn referring_to(&self, target: &VersionName) -> impl Iterator<Item = Found<'_>> + use<'_> {

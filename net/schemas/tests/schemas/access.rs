@@ -1,6 +1,6 @@
 //! Subjects have the rights of their topics.
 
-use millrace_schemas::{Access, Operation};
+use millrace_schemas::{Access, Operation, limits::CONTEXTS_OF_ANYONE_MAX};
 use serde_json::{Value, json};
 
 use crate::registry::{Registry, body, numbered, record, referring, with};
@@ -120,4 +120,18 @@ fn no_reference_alias_or_import_reaches_beyond_the_rights() {
         &highest,
     );
     assert_eq!(refused.expect_err("it would use all ids up")["error_code"], 40301);
+}
+
+#[test]
+fn a_writer_neither_uses_the_contexts_up_nor_sees_those_of_others() {
+    let mut registry = filled();
+    let writer = Only(Operation::Write, "mine");
+    let mut is_added = |number| {
+        let request = format!("POST /subjects/:.c{number}:mine/versions");
+        registry.call_as(&writer, &request, &numbered(1)).is_ok()
+    };
+    assert!((1..CONTEXTS_OF_ANYONE_MAX).all(&mut is_added) && !is_added(0));
+    registry.register(":.c0:other", &numbered(1));
+    let seen = registry.call_as(&Only(Operation::Describe, "other"), "GET /contexts", &Value::Null);
+    assert_eq!(seen, Ok(json!([".", ".c0"])));
 }

@@ -125,3 +125,15 @@ fn the_level_chooses_the_direction_and_the_versions() {
         }
     }
 }
+
+#[test]
+fn no_refusal_asks_to_change_an_old_version() {
+    let mut registry = Registry::default();
+    registry.send("PUT /config", &json!({ "compatibility": "FORWARD" }));
+    registry.register("s", &record(json!([{ "name": "total", "type": "int" }])));
+    let message = registry.reject("s", &record(json!([])), 40901);
+    assert!(
+        message.contains("`total`") && message.ends_with("no default for it; keep that as it is there."),
+        "{message}"
+    );
+}

@@ -26,6 +26,16 @@ fn an_invalid_schema_is_refused_with_its_cause() {
             record(json!([{ "name": "count", "type": "int", "default": "x" }])),
             "count",
         ),
+        (body("AVRO", "syntax = \"proto3\";"), "PROTOBUF"),
+        (body("AVRO", json!({ "type": "object" })), "JSON Schema"),
+        (
+            record(json!([{ "name": "a", "type": "int", "aliases": ["a".repeat(600)] }])),
+            "shorten",
+        ),
+        (
+            body("JSON", json!({ "anyOf": [{ "type": "null" }, { "$ref": "#" }] })),
+            "back to itself",
+        ),
         (proto("message M { Missing a = 1; }"), "Missing"),
         (proto("message M { int32 a = 7; int32 b = 7; }"), "7"),
         (proto("import \"/etc/passwd\";"), "relative path"),
@@ -136,4 +146,44 @@ fn a_chain_of_references_has_a_limit() {
             .reject("last", &link(REFERENCES_MAX + 1), 42201)
             .contains("more than")
     );
+}
+
+#[test]
+fn stray_brackets_do_not_hide_the_copies_of_options() {
+    let ranges = Vec::from_iter((1..2_000).map(|number| number.to_string())).join(",");
+    let long = "x".repeat(10_000);
+    for text in [
+        format!("option (b) = {{ [ }}; message M {{ extensions {ranges} [(a) = \"{long}\"]; }}"),
+        format!("message M {{ extensions {ranges} [(b) = {{ ] ; }}, (a) = \"{long}\"]; }}"),
+    ] {
+        let message = Registry::default().reject("s", &body("PROTOBUF", text), 42201);
+        assert!(message.contains("one statement for each range"), "{message}");
+    }
+}
+
+#[test]
+fn the_search_for_addresses_counts_their_bytes() {
+    let ids = (0..100).map(|number| json!({ "$id": format!("{}{number}", ".".repeat(5_000)) }));
+    let references = (0..1_000).map(|_| json!({ "$ref": "99" }));
+    let schema = json!({ "allOf": Vec::from_iter(ids.chain(references)) });
+    assert!(
+        Registry::default()
+            .reject("s", &body("JSON", schema), 42201)
+            .contains("steps")
+    );
+}
+
+#[test]
+fn many_versions_with_a_large_reference_are_read_in_several_attempts() {
+    let mut registry = Registry::default();
+    registry.send("PUT /mode", &json!({ "mode": "IMPORT" }));
+    let large = body("JSON", json!({ "title": "x".repeat(900_000) }));
+    registry.register("large", &with(large, "id", json!(1)));
+    let version = |number| referring(body("JSON", json!({ "title": number })), "large", "large");
+    // An import compares no texts, so nothing is prepared.
+    for number in 2..42 {
+        registry.register("s", &with(version(number), "id", json!(number)));
+    }
+    assert_eq!(registry.refusal("POST /subjects/s", &version(0)), 503);
+    assert_eq!(registry.refusal("POST /subjects/s", &version(0)), 40403);
 }

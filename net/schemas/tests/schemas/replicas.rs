@@ -6,11 +6,13 @@ use std::{
 };
 
 use futures_lite::future::{self, block_on};
-use millrace_schemas::{AppendError, Call, Fetched, Log, Record, Replica, SkippedRecord, Unavailable, Unrestricted};
+use millrace_schemas::{
+    AppendError, Call, Fetched, Log, Record, Replica, SkippedRecord, Standing, Unavailable, Unrestricted,
+};
 use millrace_values::SchemaId;
 use serde_json::Value;
 
-use crate::registry::numbered;
+use crate::registry::{numbered, proto};
 
 #[derive(Default)]
 struct Topic {
@@ -79,6 +81,7 @@ impl Log for Link<'_> {
             records,
             end,
             is_complete,
+            standing: Standing::default(),
         })
     }
 
@@ -221,10 +224,16 @@ fn only_known_ids_are_served_without_the_log() {
     assert!(lookups.has_version("s", SchemaId::Number(1)));
     assert!(!lookups.has_version("other", SchemaId::Number(1)) && !lookups.has_version("s", SchemaId::Number(2)));
 
+    let long = proto(&String::from_iter(
+        (0..2_000).map(|number| format!("message M{number} {{}}")),
+    ));
+    block_on(serve(&mut replica, link, "POST /subjects/long/versions", &long)).expect("registered");
+    assert!(serves("/schemas/ids/2").is_some() && serves("/schemas/ids/2?format=serialized").is_none());
+
     link.failure_odds = 1;
     link.pauses_left = 3;
     assert_eq!(
-        block_on(serve(&mut replica, link, "GET /schemas/ids/2", &Value::Null)),
+        block_on(serve(&mut replica, link, "GET /schemas/ids/3", &Value::Null)),
         Err(503)
     );
 }

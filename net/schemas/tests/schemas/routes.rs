@@ -1,5 +1,6 @@
 //! Ids, deletions, settings, modes, contexts and references.
 
+use millrace_schemas::Standing;
 use serde_json::{Value, json};
 
 use crate::registry::{Registry, body, numbered, record, referring, with};
@@ -170,4 +171,53 @@ fn a_subject_inherits_its_settings_and_can_be_an_alias() {
     assert_eq!(registry.refusal("PUT /config", &json!({ "validateFields": true })), 422);
     registry.register("old", &numbered(1));
     assert_eq!(registry.ask("GET /subjects"), json!(["new"]));
+}
+
+#[test]
+fn after_a_loss_new_ids_begin_at_the_minimum_and_a_copy_calls_no_new_id_unknown() {
+    let mut registry = Registry::default();
+    registry.register("gone", &numbered(1));
+    registry.register("a", &numbered(2));
+    registry.ask("DELETE /subjects/gone");
+    registry.ask("DELETE /subjects/gone?permanent=true");
+    let mut standing = Standing::default();
+    standing.is_copy = true;
+    registry.store.set_standing(standing);
+    assert_eq!(registry.refusal("GET /schemas/ids/1", NONE), 40403);
+    assert_eq!(registry.refusal("GET /schemas/ids/3", NONE), 503);
+    assert_eq!(
+        registry.refusal("GET /schemas/guids/00000000-0000-0000-0000-000000000000", NONE),
+        503
+    );
+
+    standing.is_copy = false;
+    standing.id_min = 500;
+    registry.store.set_standing(standing);
+    assert_eq!(registry.register("b", &numbered(2)), 2);
+    assert_eq!(registry.register("a", &numbered(3)), 500);
+    assert_eq!(registry.register("a", &numbered(4)), 501);
+    assert_eq!(registry.register(":.new:a", &numbered(4)), 500);
+}
+
+#[test]
+fn schemas_that_derive_one_guid_get_different_ones() {
+    let mut registry = Registry::default();
+    let twin = with(numbered(1), "metadata", json!({ "properties": { "": "" } }));
+    let first = registry.send("POST /subjects/z/versions", &twin);
+    let second = registry.send("POST /subjects/a/versions", &numbered(1));
+    assert_ne!(first["guid"], second["guid"]);
+    assert_eq!(
+        registry.send("POST /subjects/b/versions", &numbered(1))["id"],
+        second["id"]
+    );
+    for added in [first, second] {
+        let found = registry.ask(&format!(
+            "GET /schemas/guids/{}",
+            added["guid"].as_str().expect("a GUID")
+        ));
+        assert_eq!(
+            [&found["guid"], &found["metadata"]],
+            [&added["guid"], &added["metadata"]]
+        );
+    }
 }

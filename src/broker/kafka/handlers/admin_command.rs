@@ -135,7 +135,10 @@ async fn run<P: NodePlatform>(
                 .schemas
                 .mailbox(&service.context.added_settings())
                 .map_err(refused)?;
-            let response = mailbox.call(request, Some(peer.access.copy())).await.map_err(refused)?;
+            let response = mailbox
+                .call(request, peer.access.copy().into())
+                .await
+                .map_err(refused)?;
             service.context.host.spawn_blocking(move || json(&response)).await
         }
         AdminCommand::Usage(_) => {

@@ -31,8 +31,8 @@ fn check(image: &Image, topic: &str, partition: i32, unclean: bool) -> Result<()
         return match image.serving_leader((topic, index, found)) {
             None if registry_topic::is_managed(image, &topic.name) => Err(Failure::new(
                 ResponseError::EligibleLeadersNotAvailable,
-                "the schema registry would give the ids of lost schemas out again: start a broker that has them, or \
-                 accept that with `millrace config set topic _schemas registry.managed=false`",
+                "the schema registry would lose schemas, and give their ids out again: start a broker that has them, \
+                 or see docs/registry.md",
             )),
             None if found.replicas.iter().any(|n| image.is_active(*n)) => Ok(()),
             None => Err(Failure::new(

@@ -64,12 +64,24 @@ pub fn subject_path(subject: &str) -> String {
     format!("/{}", utf8_percent_encode(subject, ESCAPED))
 }
 
+/// Whose rights a request has.
+pub enum Caller {
+    Client(Box<Access>),
+    /// Whoever may read the records of this topic.
+    ReaderOf(String),
+}
+
+impl From<Access> for Caller {
+    fn from(client: Access) -> Self {
+        Self::Client(Box::new(client))
+    }
+}
+
 /// What the registry is asked.
 pub enum Question {
     Call {
         request: ApiRequest,
-        /// `None` for the broker itself, which may do everything.
-        client: Option<Box<Access>>,
+        caller: Caller,
         reply: flume::Sender<ApiResponse>,
     },
     /// Which of the ids are not those of versions of the subject.
@@ -114,9 +126,8 @@ pub struct Mailbox {
 }
 
 impl Mailbox {
-    pub async fn call(&self, request: ApiRequest, client: Option<Access>) -> Result<ApiResponse, MailboxError> {
-        let client = client.map(Box::new);
-        self.ask(|reply| Question::Call { request, client, reply }).await
+    pub async fn call(&self, request: ApiRequest, caller: Caller) -> Result<ApiResponse, MailboxError> {
+        self.ask(|reply| Question::Call { request, caller, reply }).await
     }
 
     pub(super) async fn unknown(&self, subject: String, ids: Vec<SchemaId>) -> Result<Vec<SchemaId>, MailboxError> {

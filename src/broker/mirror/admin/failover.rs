@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use millrace_cluster::controller::registry_topic;
 use millrace_engine::PartitionKey;
 
 use super::{
@@ -69,15 +70,19 @@ pub(super) async fn failover<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) 
         Ok(Vec::from_iter(aborts::add(image, *key, Range::clone(range))))
     });
     MirrorError::all(&stored.await)?;
+    let mut notes = Vec::from_iter(reports.iter().flat_map(|(topic, reports)| losses(topic, reports)));
+    if reports
+        .iter()
+        .any(|(topic, _)| registry_topic::is_managed(&mirrors.context.view().image, topic.name()))
+    {
+        let skipped = mirrors.change_each(name, &link, vec![mirrors.context.wall_ms()], |_, image, now_ms| {
+            Ok(Vec::from_iter(registry_topic::skip_ids(image, *now_ms)))
+        });
+        MirrorError::all(&skipped.await)?;
+        notes.push(registry_topic::SKIPPED_NOTE.into());
+    }
     mirrors.enter(name, &link, Phase::Promoted).await?;
-    Ok(switch_of(
-        mirrors,
-        (name, None),
-        reports
-            .iter()
-            .flat_map(|(topic, reports)| losses(topic, reports))
-            .collect(),
-    ))
+    Ok(switch_of(mirrors, (name, None), notes))
 }
 
 /// The offsets of the abort markers that the failover has appended.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millrace_cluster::{
     controller::{
-        size,
+        registry_topic, size,
         topics::{self, Defaults, NewTopic},
     },
     metadata::{
@@ -93,7 +93,8 @@ pub(super) async fn run<P: NodePlatform>(
                     point,
                     keeps_records,
                 };
-                let old = read(tiering, &here, point).await?.image;
+                let mut old = read(tiering, &here, point).await?.image;
+                old.extend(registry_topic::skip_ids(&old, tiering.context.wall_ms()).as_slice());
                 propose(tiering, old, wanted, false).await?;
             } else if keeps_records
                 && RETENTIONS

@@ -24,6 +24,7 @@ mod take_over;
 
 use millrace_cluster::{
     access::acl::Acls,
+    controller::registry_topic,
     metadata::{Image, POINTS_LEVEL, TIERING_LEVEL, restore::Extent, rows},
 };
 use millrace_engine::host::Host;
@@ -131,11 +132,15 @@ async fn metadata<P: NodePlatform>(
         return Err(RestoreError::NoPointsAtLevel { level });
     }
     let given = &tiering.context.shared.static_settings;
-    let old = Chosen {
+    let mut old = Chosen {
         image: plan::keep_retention(&source.chosen.image, &here, given, &mut source.notes),
         newest: source.newest.image.clone(),
         point_ms: source.point.map(|point| point.id.time_ms),
     };
+    if let Some(record) = registry_topic::skip_ids(&old.image, tiering.context.wall_ms()) {
+        old.image.extend(&[record]);
+        source.notes.push(registry_topic::SKIPPED_NOTE.into());
+    }
     let access = access_of(&tiering.context.settings());
     if plan::lacks_authorizer(&old.newest, access) && !is_without_authorizer {
         let node = tiering.context.shared.node_id;

@@ -17,9 +17,12 @@ const LINE_TAGS = { '+': 'ins', '-': 'del', ' ': 'div' }
 /** A comparison is repeated only after this time, because it can take the registry a second. */
 const COMPARISON_KEPT_MS = 60_000
 
-/** @type {Column<{ name: string }>[]} */
+/** @type {Column<{ name: string, version: number, id: number, format: string }>[]} */
 const COLUMNS = [
   { title: 'Subject', sort: 'name', cell: row => h('a', { href: href('subject', { name: row.name }) }, name(row.name)) },
+  { title: 'Format', sort: 'format', cell: row => FORMATS[row.format] },
+  { title: 'Latest version', sort: 'version', kind: 'number', cell: row => plain(row.version) },
+  { title: 'Schema id', sort: 'id', kind: 'number', cell: row => plain(row.id) },
 ]
 
 let kept = { key: '', at: 0, schema: /** @type {any} */ (null) }
