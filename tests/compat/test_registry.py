@@ -80,14 +80,14 @@ def test_consume_and_the_console_find_the_schemas_of_pythons_serializers(broker,
 @pytest.mark.skipif(not JS, reason="needs node and npm")
 def test_kafkajs_registers_encodes_and_decodes_all_formats(broker):
     command = ["node", HERE / "js" / "kafkajs-registry.js", broker.registry.url]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=90, env=os.environ | {"NODE_PATH": str(MODULES)})
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=90, env=os.environ | {"NODE_PATH": str(MODULES)})
     assert (done.returncode, done.stdout) == (0, "all read\n"), done.stderr
 
 
 @pytest.mark.soak(only=True)
 @pytest.mark.skipif(not GO, reason="needs go")
 def test_gos_serializers_register_encode_and_decode_all_formats(broker):
-    done = subprocess.run([f"{GO}/confluent-serializers", broker.registry.url], capture_output=True, text=True, timeout=90)
+    done = subprocess.run([f"{GO}/confluent-serializers", broker.registry.url], check=False, capture_output=True, text=True, timeout=90)
     assert (done.returncode, done.stdout) == (0, "all read\n"), done.stderr
 
 
@@ -122,6 +122,7 @@ def test_the_commands_register_check_show_and_compare(broker, tmp_path):
     assert "money.proto" in run(broker, "schema", "register", "price", price, code=1)
     assert shown(broker, "schema", "register", "price", price, "--reference", "money.proto=cents")["format"] == "PROTOBUF"
     assert "--format" in run(broker, "schema", "register", subject, "-", input=text, code=1)
+    assert "is empty" in run(broker, "schema", "register", subject, "-", "--format", "avro", input="\n", code=1)
     assert "not found" in run(broker, "schema", "show", "missing", code=1)
 
 

@@ -94,7 +94,11 @@ impl Proposal {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(self.refused("a schema may have at most 1 MiB; move parts of it into references"));
         }
-        Ok(text::decode(&bytes))
+        let schema = text::decode(&bytes);
+        if schema.trim().is_empty() {
+            return Err(self.refused("the file is empty"));
+        }
+        Ok(schema)
     }
 
     fn format_of(&self, schema: &str) -> Result<Format, ClientError> {

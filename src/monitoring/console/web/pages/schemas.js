@@ -5,7 +5,7 @@ import { get } from '../ui/api.js'
 import { h, multiline } from '../ui/dom.js'
 import { number, plain, sentence } from '../ui/format.js'
 import { list, listParameters } from '../ui/table.js'
-import { code, empty, figures, heading, name, notice, options, panel, section, soft } from '../ui/widgets.js'
+import { code, figures, heading, name, notice, options, panel, section, soft } from '../ui/widgets.js'
 
 /** @import { Page } from '../console.js' */
 /** @import { Column } from '../ui/table.js' */
