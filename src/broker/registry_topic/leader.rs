@@ -188,6 +188,10 @@ impl<P: Platform> Leader<'_, P> {
             }
             appended => appended?,
         };
+        assert_eq!(
+            appended.base_offset, after.offset,
+            "the batch follows what its sender has read"
+        );
         Ok(match appended.committed_within(&context.host, PATIENCE).await {
             Ok(()) => Response::Appended(End {
                 offset: appended.end_offset,
