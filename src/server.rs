@@ -18,7 +18,7 @@ use millrace_monitoring::{self as monitoring, Bound, Monitor};
 #[derive(Default)]
 struct HttpSockets {
     admin: Option<Bound>,
-    registry: Option<millrace_registry::Bound>,
+    registry: Option<millrace_registry::BoundRegistry>,
 }
 
 impl Monitoring for HttpSockets {

@@ -39,7 +39,7 @@ const QUESTIONS_MAX: usize = 4096;
 const STACK_BYTES: usize = 16 << 20;
 
 /// The socket of `registry.listen`, which is not served yet.
-pub struct Bound {
+pub struct BoundRegistry {
     listener: TcpListener,
     security: Security,
 }
@@ -48,7 +48,7 @@ pub struct Bound {
 ///
 /// # Errors
 /// The address cannot be bound, or cannot be protected as the settings ask.
-pub fn bind(given: &StaticSettings) -> Result<Option<Bound>, MonitoringError> {
+pub fn bind(given: &StaticSettings) -> Result<Option<BoundRegistry>, MonitoringError> {
     let Some(address) = given.added(|_| None).registry_listen else {
         return Ok(None);
     };
@@ -75,10 +75,10 @@ pub fn bind(given: &StaticSettings) -> Result<Option<Bound>, MonitoringError> {
         _ => {}
     }
     let security = Security::load(&settings)?;
-    Ok(Some(Bound { listener, security }))
+    Ok(Some(BoundRegistry { listener, security }))
 }
 
-impl Bound {
+impl BoundRegistry {
     /// Starts the threads, on the given cores.
     ///
     /// # Errors

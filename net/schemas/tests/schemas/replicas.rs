@@ -38,7 +38,7 @@ impl Topic {
 struct Link<'a> {
     topic: &'a RefCell<Topic>,
     random: fastrand::Rng,
-    /// One in so many steps fails, or none with 0.
+    /// The mean number of steps for each one that fails. With 0, no step fails.
     failure_odds: u32,
     pauses_left: u32,
     loses_next_confirmation: bool,

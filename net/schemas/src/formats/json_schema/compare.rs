@@ -82,7 +82,7 @@ type Verdict = Result<(), Failure>;
 
 /// That a schema of the reader accepts the values which satisfy some schemas of the writer.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Claim {
+struct AcceptanceClaim {
     is_swapped: bool,
     reader: NodeId,
     writers: Vec<NodeId>,
@@ -97,8 +97,8 @@ struct Comparison<'a> {
     depth: usize,
     /// The claims that are proved, or being proved: a recursive schema may rest on its own claim. A
     /// claim that fails takes the later ones with it, which may have rested on it.
-    assumed: IndexSet<Claim>,
-    refuted: HashMap<Claim, Mismatch>,
+    assumed: IndexSet<AcceptanceClaim>,
+    refuted: HashMap<AcceptanceClaim, Mismatch>,
 }
 
 impl<'a> Comparison<'a> {
@@ -109,7 +109,7 @@ impl<'a> Comparison<'a> {
         self.budget.spend(4 + writers.len())?;
         writers.sort_unstable();
         writers.dedup();
-        let claim = Claim {
+        let claim = AcceptanceClaim {
             is_swapped: self.is_swapped,
             reader,
             writers,

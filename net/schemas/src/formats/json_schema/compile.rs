@@ -6,7 +6,7 @@ use regex_lite::RegexBuilder;
 
 use super::{
     addresses::{Addresses, Located},
-    node::{ANYTHING, Bound, Graph, NOTHING, Node, NodeId, PatternProperty, Types},
+    node::{ANYTHING, Graph, NOTHING, Node, NodeId, NumberBound, PatternProperty, Types},
 };
 use crate::{
     formats::{
@@ -289,8 +289,8 @@ fn count(value: &Json) -> Result<u64, FormatError> {
     expect(number.map(|number| number as u64), value, "a count")
 }
 
-fn bound(value: &Json, is_exclusive: bool) -> Result<Bound, FormatError> {
-    Ok(Bound {
+fn bound(value: &Json, is_exclusive: bool) -> Result<NumberBound, FormatError> {
+    Ok(NumberBound {
         value: expect(value.as_number(), value, "a number")?,
         integer: value.as_number(),
         is_exclusive,

@@ -80,7 +80,7 @@ impl Types {
 
 /// A `minimum` or a `maximum`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bound {
+pub(super) struct NumberBound {
     pub(super) value: f64,
     /// The value, if it is an integer. A double cannot tell large integers apart.
     pub(super) integer: Option<i128>,
@@ -110,8 +110,8 @@ pub(super) struct Node {
     pub(super) values: Option<BTreeMap<String, Types>>,
     pub(super) has_default: bool,
 
-    pub(super) minimums: Vec<Bound>,
-    pub(super) maximums: Vec<Bound>,
+    pub(super) minimums: Vec<NumberBound>,
+    pub(super) maximums: Vec<NumberBound>,
     pub(super) multiple_of: Option<f64>,
 
     pub(super) length: Count,

@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     case::Case,
-    node::{Bound, Count, Graph, Node, Types},
+    node::{Count, Graph, Node, NumberBound, Types},
 };
 
 /// Doubles do not divide exactly: 0.3 / 0.1 is below 3.
@@ -92,7 +92,7 @@ fn compare_numbers(reader: &Node, writer: &Case<'_>) -> Option<String> {
 }
 
 /// `inward` is the order of a stricter bound to a looser one.
-fn implies(written: &Bound, read: &Bound, inward: Ordering) -> bool {
+fn implies(written: &NumberBound, read: &NumberBound, inward: Ordering) -> bool {
     let order = match (written.integer, read.integer) {
         (Some(written), Some(read)) => written.cmp(&read),
         _ => written.value.partial_cmp(&read.value).unwrap_or(Ordering::Equal),
