@@ -53,6 +53,12 @@ struct Verified {
     credentials: Vec<Option<ScramCredential>>,
 }
 
+/// One for each mechanism.
+fn credentials_of(view: &View, user: &str) -> Vec<Option<ScramCredential>> {
+    let credential = |mechanism| view.image.credential(user, mechanism).cloned();
+    ScramMechanism::ALL.into_iter().map(credential).collect()
+}
+
 pub(crate) struct Logins {
     shards: Shards,
     security: Security,
@@ -159,10 +165,9 @@ impl Logins {
     ) -> Result<Result<String, String>, Response> {
         let mut hasher = self.hasher;
         password.hash(&mut hasher);
-        let credential = |mechanism| view.image.credential(&user, mechanism).cloned();
         let given = Verified {
             digest: hasher.finish128().as_u128(),
-            credentials: ScramMechanism::ALL.into_iter().map(credential).collect(),
+            credentials: credentials_of(view, &user),
         };
         if self.verified.borrow().get(&user) == Some(&given) {
             return Ok(Ok(user));
@@ -177,10 +182,7 @@ impl Logins {
         }
         // The shard may have used newer credentials, and the old ones, or none, may come back.
         let latest = self.shards.view().ok_or_else(starting)?;
-        let unchanged = ScramMechanism::ALL
-            .into_iter()
-            .map(|mechanism| latest.image.credential(&user, mechanism));
-        if unchanged.eq(given.credentials.iter().map(Option::as_ref)) && given.credentials.iter().any(Option::is_some) {
+        if credentials_of(&latest, &user) == given.credentials && given.credentials.iter().any(Option::is_some) {
             let mut verified = self.verified.borrow_mut();
             if verified.len() >= REMEMBERED_MAX {
                 verified.clear();

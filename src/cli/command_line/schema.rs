@@ -5,7 +5,7 @@ mod proposal;
 use std::fmt::Write;
 
 use clap::Subcommand;
-use millrace_broker::kafka::schemas::mailbox::{ApiRequest, ApiResponse, subject_path};
+use millrace_broker::kafka::schemas::mailbox::{ApiRequest, ApiResponse, subject_path, version_path};
 use millrace_client::requests::{ClientError, Connection, terminal::escaped};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -185,11 +185,6 @@ fn ask<T: DeserializeOwned>(connection: &mut Connection, request: &ApiRequest) -
     serde_json::from_str(&response.body).map_err(unreadable)
 }
 
-fn version_path(subject: &str, version: Option<u32>) -> String {
-    let version = version.map_or("latest".into(), |number| number.to_string());
-    format!("/subjects{}/versions/{version}", subject_path(subject))
-}
-
 fn list(options: &Options, subject: Option<&str>) -> Result<String, ClientError> {
     let mut connection = options.connect()?;
     let mut versions: Vec<Version> = Vec::new();
@@ -202,10 +197,7 @@ fn list(options: &Options, subject: Option<&str>) -> Result<String, ClientError>
             )?);
         }
     } else {
-        versions = ask(
-            &mut connection,
-            &ApiRequest::get("/schemas?latestOnly=true&format=omitted"),
-        )?;
+        versions = ask(&mut connection, &ApiRequest::latest_versions())?;
     }
     let row = |one: &Version| {
         [
@@ -261,8 +253,7 @@ fn check(options: &Options, proposal: &Proposal) -> Result<(String, u8), ClientE
 }
 
 fn compare(options: &Options, subject: &str, old: Option<u32>, new: Option<u32>) -> Result<String, ClientError> {
-    let since = old.map(|number| format!("?since={number}")).unwrap_or_default();
-    let request = ApiRequest::get(format!("{}/changes{since}", version_path(subject, new)));
+    let request = ApiRequest::changes(subject, new, old);
     let changes: Changes = ask(&mut options.connect()?, &request)?;
     let new = changes.version;
     let Some(old) = changes.since else {

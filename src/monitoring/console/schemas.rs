@@ -45,12 +45,9 @@ struct Subject {
     mode: Value,
 }
 
-async fn ask(console: &Console, viewer: &Viewer, target: String) -> Result<String, Failure> {
+async fn ask(console: &Console, viewer: &Viewer, request: ApiRequest) -> Result<String, Failure> {
     viewer.require_login()?;
-    let call = console
-        .registry()
-        .await?
-        .call(ApiRequest::get(target), viewer.client().into());
+    let call = console.registry().await?.call(request, viewer.client().into());
     let response = call.await.map_err(Failure::unavailable)?;
     match StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR) {
         StatusCode::OK => Ok(response.body),
@@ -58,8 +55,8 @@ async fn ask(console: &Console, viewer: &Viewer, target: String) -> Result<Strin
     }
 }
 
-async fn ask_for<T: DeserializeOwned>(console: &Console, viewer: &Viewer, target: String) -> Result<T, Failure> {
-    serde_json::from_str(&ask(console, viewer, target).await?).map_err(Failure::unavailable)
+async fn ask_for<T: DeserializeOwned>(console: &Console, viewer: &Viewer, request: ApiRequest) -> Result<T, Failure> {
+    serde_json::from_str(&ask(console, viewer, request).await?).map_err(Failure::unavailable)
 }
 
 fn key<'a>(row: &'a Row, column: &'static str) -> Key<'a> {
@@ -77,7 +74,7 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
     let is_on = console.lookups.has_built_in();
     let mut rows: Vec<Row> = Vec::new();
     if is_on {
-        rows = ask_for(console, viewer, "/schemas?latestOnly=true&format=omitted".into()).await?;
+        rows = ask_for(console, viewer, ApiRequest::latest_versions()).await?;
     }
     let page = list.page(rows, |row| list.matches(&row.name), key);
     json(&Subjects { is_on, page })
@@ -87,9 +84,19 @@ pub(super) async fn subject(console: &Rc<Console>, viewer: &Viewer, mut query: Q
     let name = query.required("name")?;
     query.finish()?;
     let path = subject_path(&name);
-    let versions = ask_for(console, viewer, format!("/subjects{path}/versions")).await?;
-    let mut config: Value = ask_for(console, viewer, format!("/config{path}?defaultToGlobal=true")).await?;
-    let mut mode: Value = ask_for(console, viewer, format!("/mode{path}?defaultToGlobal=true")).await?;
+    let versions = ask_for(console, viewer, ApiRequest::get(format!("/subjects{path}/versions"))).await?;
+    let mut config: Value = ask_for(
+        console,
+        viewer,
+        ApiRequest::get(format!("/config{path}?defaultToGlobal=true")),
+    )
+    .await?;
+    let mut mode: Value = ask_for(
+        console,
+        viewer,
+        ApiRequest::get(format!("/mode{path}?defaultToGlobal=true")),
+    )
+    .await?;
     json(&Subject {
         name,
         versions,
@@ -100,20 +107,8 @@ pub(super) async fn subject(console: &Rc<Console>, viewer: &Viewer, mut query: Q
 
 /// A version, and what has changed since another one.
 pub(super) async fn version(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
-    let path = subject_path(&query.required("name")?);
-    let version = query
-        .parsed::<u32>("version")?
-        .map_or("latest".into(), |number| number.to_string());
-    let since = query
-        .parsed::<u32>("since")?
-        .map(|number| format!("?since={number}"))
-        .unwrap_or_default();
+    let name = query.required("name")?;
+    let request = ApiRequest::changes(&name, query.parsed("version")?, query.parsed("since")?);
     query.finish()?;
-    Ok(ask(
-        console,
-        viewer,
-        format!("/subjects{path}/versions/{version}/changes{since}"),
-    )
-    .await?
-    .into())
+    Ok(ask(console, viewer, request).await?.into())
 }

@@ -66,8 +66,9 @@ fn find_registered<'a>(
     versions: Vec<Found<'a>>,
 ) -> Result<Option<Found<'a>>, Refusal> {
     for sought in [completed, &proposal.schema] {
-        let has_contract = |stored: &Schema| stored.metadata == sought.metadata && stored.rule_set == sought.rule_set;
-        let candidates = versions.iter().filter(|found| has_contract(&found.version.schema));
+        let candidates = versions
+            .iter()
+            .filter(|found| found.version.schema.has_contract_of(sought));
         if let Some(found) = proposal.find_text_among(request, candidates.copied().collect())? {
             return Ok(Some(found));
         }
@@ -137,8 +138,7 @@ fn import(
     let mut version = with_own_guid(request.store, Version::new(id, schema));
     if let Some(holder) = request.store.with_id(&subject.context, id).next() {
         let held = &holder.version.schema;
-        let has_same_contract = held.metadata == version.schema.metadata && held.rule_set == version.schema.rule_set;
-        if !has_same_contract || proposal.find_text_among(request, vec![holder])?.is_none() {
+        if !held.has_contract_of(&version.schema) || proposal.find_text_among(request, vec![holder])?.is_none() {
             return Err(Refusal::IdTaken { id });
         }
         version.schema = held.clone();

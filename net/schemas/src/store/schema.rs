@@ -59,6 +59,11 @@ impl Schema {
         Uuid::from_bytes(digest.finalize().into())
     }
 
+    /// Whether both have the same metadata and rules.
+    pub(crate) fn has_contract_of(&self, other: &Self) -> bool {
+        self.metadata == other.metadata && self.rule_set == other.rule_set
+    }
+
     /// Estimated bytes of memory.
     pub(crate) fn weight(&self) -> usize {
         let references = self.references.iter().map(weight_of).sum::<usize>();

@@ -7,8 +7,10 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_cluster::controller::registry_topic;
-use millrace_cluster::{controller::brokers, metadata::Image};
+use millrace_cluster::{
+    controller::{brokers, registry_topic},
+    metadata::Image,
+};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{

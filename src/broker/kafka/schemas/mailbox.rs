@@ -30,6 +30,17 @@ impl ApiRequest {
             body: String::new(),
         }
     }
+
+    /// Asks for the latest version of each subject, without its text.
+    pub fn latest_versions() -> Self {
+        Self::get("/schemas?latestOnly=true&format=omitted")
+    }
+
+    /// Asks what has changed in `version`, or else the latest, since the version `since`, or else the one before.
+    pub fn changes(subject: &str, version: Option<u32>, since: Option<u32>) -> Self {
+        let query = since.map(|number| format!("?since={number}")).unwrap_or_default();
+        Self::get(format!("{}/changes{query}", version_path(subject, version)))
+    }
 }
 
 impl Arguments for ApiRequest {
@@ -62,6 +73,12 @@ pub fn subject_path(subject: &str) -> String {
     // The registry skips an empty segment, and refuses the default context in place of a subject.
     let subject = if subject.is_empty() { ":.:" } else { subject };
     format!("/{}", utf8_percent_encode(subject, ESCAPED))
+}
+
+/// The path of a version, or else of the subject's latest.
+pub fn version_path(subject: &str, version: Option<u32>) -> String {
+    let version = version.map_or("latest".into(), |number| number.to_string());
+    format!("/subjects{}/versions/{version}", subject_path(subject))
 }
 
 /// Whose rights a request has.

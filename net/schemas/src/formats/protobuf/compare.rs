@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use indexmap::IndexSet;
 
 use super::{
-    descriptor::{Field, Label, Message, Type},
+    descriptor::{Field, Label, Message, Type, scalar_name},
     options::is_map_entry,
     symbols::{Item, Symbol, Symbols},
 };
@@ -263,7 +263,7 @@ fn plain_encoding<'a>(
 
 fn describe(encoding: &Encoding<'_>, field: &Field) -> String {
     let describe_part = |part: &Encoding<'_>| match part {
-        Encoding::Scalar(scalar) => scalar.as_str_name()["TYPE_".len()..].to_lowercase(),
+        Encoding::Scalar(scalar) => scalar_name(*scalar),
         named => describe(named, field),
     };
     match encoding {

@@ -157,6 +157,11 @@ pub(super) struct Method {
     pub(super) server_streaming: Option<bool>,
 }
 
+/// As a text names the type, such as `int32`.
+pub(super) fn scalar_name(scalar: Type) -> String {
+    scalar.as_str_name()["TYPE_".len()..].to_lowercase()
+}
+
 impl File {
     pub(super) fn is_proto3(&self) -> bool {
         self.syntax == "proto3"
@@ -173,7 +178,7 @@ impl Field {
     /// As the text names the type.
     pub(super) fn type_text(&self) -> String {
         if self.type_name.is_empty() {
-            self.field_type().as_str_name()["TYPE_".len()..].to_lowercase()
+            scalar_name(self.field_type())
         } else {
             self.type_name.clone()
         }

@@ -394,7 +394,7 @@ async fn prepare_one(
         ))
         .await?
     } else {
-        check::batch_with_ids(service, info, batch, &settings.released, asked.now, None).await?
+        check::batch(service, info, batch, &settings.released, asked.now).await?
     };
     check::fits_followers(batch.len())?;
     // The engine copies small batches. A larger one keeps the memory of the whole request, which
