@@ -274,12 +274,16 @@ impl Disks {
         partition.settled.contains(&node) || self.check_room(node, partition.log.bytes).is_ok()
     }
 
+    fn count(&self, node: NodeId) -> usize {
+        self.replica_counts.get(&node).copied().unwrap_or(0)
+    }
+
     /// Orders nodes by how well they suit another replica of a partition, the best first.
     fn rank(&self, partition: &Partition, node: NodeId) -> usize {
         if !self.fits(partition, node) {
             usize::MAX
         } else if partition.log.bytes < self.bytes.small {
-            self.replica_counts.get(&node).copied().unwrap_or(0)
+            self.count(node)
         } else {
             self.bytes.rank(node, partition.log.bytes)
         }

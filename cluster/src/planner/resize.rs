@@ -1,6 +1,7 @@
 //! The moves that give a topic more replicas, or fewer.
 
 use super::{Disks, Obstacle, Partition, Plan, balance::spread_over_racks, placement::Place, racks::Racks};
+use crate::metadata::NodeId;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{partition} {obstacle}")]
@@ -17,7 +18,7 @@ impl Plan {
         let active = self.active();
         let mut order = self.largest_first(|log| log.bytes, 0);
         order.retain(|(at, _)| self.topics[*at].0 == topic);
-        for (at, index) in order {
+        for &(at, index) in &order {
             let partition = &mut self.topics[at].1[index];
             let error = |obstacle| ResizeError {
                 partition: format!("{topic}-{index}"),
@@ -31,8 +32,39 @@ impl Plan {
                 return Err(error(obstacle.unwrap_or(Obstacle::NoNode)));
             }
         }
+        // An early choice can leave the last partitions only full nodes. Each revision lowers the sum
+        // of the squares of the nodes' counts, so the loop ends.
+        let mut is_revised = true;
+        while std::mem::take(&mut is_revised) {
+            for &(at, index) in &order {
+                is_revised |= revise(&mut self.disks, &racks, &active, &mut self.topics[at].1[index]);
+            }
+        }
         Ok(())
     }
+}
+
+/// Replaces a small follower by a node with at least two replicas fewer, if that copies no more data.
+fn revise(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: &mut Partition) -> bool {
+    if partition.log.bytes >= disks.bytes.small {
+        return false;
+    }
+    let is_in_sync = |node: &NodeId| partition.settled.contains(node) && !partition.lagging.contains(node);
+    let replicas = &partition.planned;
+    let revision = replicas.iter().enumerate().skip(1).find_map(|(at, from)| {
+        let suits = |to: &&NodeId| {
+            !replicas.contains(to)
+                && (is_in_sync(to) || !partition.settled.contains(from))
+                && (racks.are_together(*from, **to) || racks.count_beside(replicas, **to) == 0)
+                && disks.fits(partition, **to)
+                && disks.count(**to) + 1 < disks.count(*from)
+        };
+        active.iter().find(suits).map(|to| (at, *to))
+    });
+    if let Some((at, to)) = revision {
+        disks.transfer(partition, at, to);
+    }
+    revision.is_some()
 }
 
 fn shrink(disks: &mut Disks, racks: &Racks, partition: &mut Partition, count: usize) -> Result<(), Obstacle> {

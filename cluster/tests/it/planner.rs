@@ -215,3 +215,22 @@ fn no_replica_in_sync_is_dropped_for_one_that_is_down() {
     let error = plan.resize("t", 2).expect_err("one sound copy would be left");
     assert_eq!(error.obstacle, Obstacle::RackIsDown { node: NodeId(1) });
 }
+
+#[test]
+fn a_resize_leaves_equal_numbers_of_small_replicas_in_any_order_of_their_sizes() {
+    for (from, to) in [(3, 2), (1, 2)] {
+        for order in 0..6_u64.pow(6) / 7 {
+            let mut cluster = Cluster::new(&[100; 3], 3, 3, from, &[1; 6]);
+            let mut usage = cluster.usage();
+            for (log, digit) in usage.topics.get_mut("t").unwrap().iter_mut().zip(0..) {
+                log.bytes = order * 7 / 6_u64.pow(digit) % 6;
+            }
+            let leaders = Vec::from_iter(cluster.replicas.iter().map(|replicas| replicas[0]));
+            let mut plan = cluster.plan(&usage);
+            plan.resize("t", to).expect("there is room");
+            cluster.apply(&plan);
+            assert_eq!(cluster.used(), [4, 4, 4], "from {from}, with {:?}", usage.topics);
+            assert!(cluster.replicas.iter().map(|replicas| replicas[0]).eq(leaders));
+        }
+    }
+}
