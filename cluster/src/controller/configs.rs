@@ -5,7 +5,7 @@ use std::{collections::HashSet, fmt};
 use super::{ControllerError, brokers, cluster_defaults, registry_topic, size};
 use crate::metadata::{
     CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeState,
-    POINTS_LEVEL, REGISTRY_LEVEL, SHARE_GROUPS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
+    POINTS_LEVEL, REGISTRY_LEVEL, SHARE_GROUPS_LEVEL, STREAMS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
 };
 
 /// The topic setting that says when a record is acknowledged.
@@ -108,6 +108,7 @@ pub(super) fn read_value(
         ConfigResource::Group(_) if name.starts_with("consumer.") => {
             (registry.read_group(name, value)?, CONSUMER_GROUPS_LEVEL)
         }
+        ConfigResource::Group(_) if name.starts_with("streams.") => (registry.read_group(name, value)?, STREAMS_LEVEL),
         // An older leader would deliver the records early.
         ConfigResource::Group(_) if name.starts_with("share.retry.") || name == "share.delivery.delay.ms" => {
             (registry.read_group(name, value)?, UPKEEP_LEVEL)

@@ -1,6 +1,6 @@
-//! The effective settings of one consumer or share group: the broker's defaults, and the group's
-//! own from the metadata. Fields are named after Kafka's settings, and `Default` has Kafka's
-//! values.
+//! The effective settings of one consumer, share or streams group: the broker's defaults, and the
+//! group's own from the metadata. Fields are named after Kafka's settings, and `Default` has
+//! Kafka's values.
 
 use super::assignors::Assignor;
 
@@ -114,6 +114,47 @@ impl Default for ShareSettings {
             isolation_level: IsolationLevel::ReadUncommitted,
             renew_acknowledge_enable: true,
             dead_letters: None,
+        }
+    }
+}
+
+/// Settings of a streams group.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct StreamsSettings {
+    /// Silence after which a member is removed.
+    pub session_timeout_ms: i32,
+    /// Time between the heartbeats of a member; less than the session timeout.
+    pub heartbeat_interval_ms: i32,
+    /// Minimum time between two target assignments.
+    pub assignment_interval_ms: i32,
+    /// Time from a join to an empty group until its first target assignment.
+    pub initial_delay_ms: i32,
+    /// Maximum number of members.
+    pub max_size: usize,
+    /// Standby tasks for each task that has a changelog.
+    pub standbys: usize,
+    /// A member without these client tags is warned.
+    pub required_tags: Vec<String>,
+    /// Time between a member's reports of its tasks' offsets.
+    pub task_offset_interval_ms: i32,
+    /// The lag up to which a member takes the state of a task for current, records.
+    pub acceptable_recovery_lag: i64,
+}
+
+impl Default for StreamsSettings {
+    fn default() -> Self {
+        Self {
+            session_timeout_ms: 45_000,
+            heartbeat_interval_ms: 5_000,
+            assignment_interval_ms: 1_000,
+            initial_delay_ms: 3_000,
+            max_size: i32::MAX as usize,
+            standbys: 0,
+            required_tags: Vec::new(),
+            task_offset_interval_ms: 60_000,
+            acceptable_recovery_lag: 10_000,
         }
     }
 }

@@ -44,7 +44,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 21);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 22);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -91,3 +91,6 @@ pub const HELD_NAMES_LEVEL: u16 = 20;
 /// Since this level there is a schema registry, and topics can require its ids.
 #[doc(hidden)]
 pub const REGISTRY_LEVEL: u16 = 21;
+/// Since this level there are streams groups (KIP-1071).
+#[doc(hidden)]
+pub const STREAMS_LEVEL: u16 = 22;

@@ -9,7 +9,7 @@ use millrace_cluster::{
     },
     metadata::{
         CLUSTER_WIDE_LEVEL, ConfigResource, HELD_NAMES_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeState,
-        PINS_LEVEL, POINTS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
+        PINS_LEVEL, POINTS_LEVEL, STREAMS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
     },
 };
 
@@ -124,6 +124,7 @@ impl Registry for Alterable {
             false if name == BACKUP_RETENTION => POINTS_LEVEL,
             false if [AUTO_VOTERS, AUTO_REBALANCE, REPLACEMENT_TIMEOUT, DEFAULT_BACKUP].contains(&name) => UPKEEP_LEVEL,
             false if name == NodeState::Stopped.setting() => HELD_NAMES_LEVEL,
+            false if name.starts_with("group.streams.") => STREAMS_LEVEL,
             false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
             false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
             false if name.starts_with("remote.log.manager.") => POINTS_LEVEL,

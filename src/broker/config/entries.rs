@@ -666,6 +666,39 @@ define_broker_settings! {
         }
     }
     others {
+        "Streams groups" {
+            /// Maximum number of members of a streams group. Further ones are rejected with
+            /// GROUP_MAX_SIZE_REACHED.
+            "group.streams.max.size", Int(1, INT), "2147483647";
+            /// Assignors of tasks. There is only one.
+            "group.streams.assignors", ListOf(&["sticky"]), "sticky";
+            /// Default of the group setting `streams.session.timeout.ms`.
+            "group.streams.session.timeout.ms", Int(1, INT), "45000";
+            /// Minimum of the group setting `streams.session.timeout.ms`.
+            "group.streams.min.session.timeout.ms", Int(1, INT), "45000";
+            /// Maximum of the group setting `streams.session.timeout.ms`.
+            "group.streams.max.session.timeout.ms", Int(1, INT), "60000";
+            /// Default of the group setting `streams.heartbeat.interval.ms`.
+            "group.streams.heartbeat.interval.ms", Int(1, INT), "5000";
+            /// Minimum of the group setting `streams.heartbeat.interval.ms`.
+            "group.streams.min.heartbeat.interval.ms", Int(1, INT), "5000";
+            /// Maximum of the group setting `streams.heartbeat.interval.ms`.
+            "group.streams.max.heartbeat.interval.ms", Int(1, INT), "15000";
+            /// Default of the group setting `streams.assignment.interval.ms`.
+            "group.streams.assignment.interval.ms", Int(0, INT), "1000", dynamic;
+            /// Minimum of the group setting `streams.assignment.interval.ms`.
+            "group.streams.min.assignment.interval.ms", Int(0, INT), "0";
+            /// Maximum of the group setting `streams.assignment.interval.ms`.
+            "group.streams.max.assignment.interval.ms", Int(0, INT), "15000";
+            /// Default of the group setting `streams.initial.rebalance.delay.ms`.
+            "group.streams.initial.rebalance.delay.ms", Int(0, INT), "3000";
+            /// Default of the group setting `streams.num.standby.replicas`.
+            "group.streams.num.standby.replicas", Int(0, INT), "0";
+            /// Maximum of the group setting `streams.num.standby.replicas`.
+            "group.streams.max.standby.replicas", Int(0, INT), "2";
+            /// Default of the group setting `streams.rack.aware.assignment.tags`.
+            "group.streams.rack.aware.assignment.tags", List, "";
+        }
         "States of one node" {
             /// The broker's disk hangs or crawls. The broker sets and clears this itself.
             "broker.slow.disk", Bool, "false", dynamic;

@@ -5,7 +5,7 @@ use millrace_cluster::{controller::topics::check_name, group::settings::OffsetRe
 use super::{
     entries::INT,
     registry::{Entry, Scope, optional},
-    value::Kind::{Bool, Int, Long, OneOf, Text},
+    value::Kind::{Bool, Int, List, Long, OneOf, Text},
 };
 
 /// The group setting that names its dead-letter topic.
@@ -13,6 +13,9 @@ pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The group setting with which dead letters have their records' keys and values.
 pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
+pub(super) const STANDBYS: &str = "streams.num.standby.replicas";
+/// The broker setting with the maximum of [`STANDBYS`].
+pub(super) const STANDBYS_MAX: &str = "group.streams.max.standby.replicas";
 /// The longest delay or backoff: 30 days.
 const WAIT_MS_MAX: i64 = 30 * 24 * 3_600_000;
 
@@ -88,6 +91,36 @@ pub(super) const GROUP: &[Entry] = entries! {
         /// of the group's topics.
         "share.delivery.delay.ms", Long(0, WAIT_MS_MAX), "0";
     }
+    "Streams groups (feature level 22)" {
+        /// Standby tasks for each task that has state, up to the broker's
+        /// `group.streams.max.standby.replicas`. Each needs another instance of the application.
+        "streams.num.standby.replicas", Int(0, INT), "0", default in "group.streams.num.standby.replicas";
+        /// Time from a join to an empty group until its first assignment, so that other members can
+        /// join first.
+        "streams.initial.rebalance.delay.ms", Int(0, INT), "3000",
+            default in "group.streams.initial.rebalance.delay.ms";
+        /// A member that sends no heartbeat for this long is removed.
+        "streams.session.timeout.ms", Int(1, INT), "45000", default in "group.streams.session.timeout.ms";
+        /// Time between heartbeats. It must be less than the session timeout. While the group
+        /// changes, members are told to send them more often.
+        "streams.heartbeat.interval.ms", Int(1, INT), "5000", default in "group.streams.heartbeat.interval.ms";
+        /// Minimum time between two assignments of the group. Changes in between are assigned
+        /// together.
+        "streams.assignment.interval.ms", Int(0, INT), "1000", default in "group.streams.assignment.interval.ms";
+        /// A member that lacks one of these client tags is warned. As in Kafka 4.4, tags do not
+        /// affect the assignment.
+        "streams.rack.aware.assignment.tags", List, "", default in "group.streams.rack.aware.assignment.tags";
+        /// The assignor of tasks. There is only one.
+        "streams.assignor.name", OneOf(&["sticky"]), "sticky";
+        /// Time between a member's reports of how far its local state is.
+        "streams.task.offset.interval.ms", Int(1, INT), "60000";
+        /// The lag, in records, up to which a member takes the state of a task for current.
+        "streams.acceptable.recovery.lag", Long(0, i64::MAX), "10000";
+        /// Accepted without effect. As in Kafka 4.4, there are no warm-up tasks.
+        "streams.num.warmup.replicas", Int(0, INT), "2";
+        /// Accepted without effect. Large assignments always run on a helper thread.
+        "streams.assignor.offload.enable", Bool, "true";
+    }
 };
 
 /// The broker settings with the minimum and the maximum of a group setting, if it has them.
@@ -96,7 +129,8 @@ pub(super) fn bounds_of(entry: &Entry) -> Option<[String; 2]> {
         return None;
     };
     let (group_type, rest) = entry.name.split_once('.')?;
-    Some(["min", "max"].map(|bound| format!("group.{group_type}.{bound}.{rest}")))
+    let has_bounds = group_type != "streams" || rest.ends_with("timeout.ms") || rest.ends_with("interval.ms");
+    has_bounds.then(|| ["min", "max"].map(|bound| format!("group.{group_type}.{bound}.{rest}")))
 }
 
 /// Fails with what is expected if a value breaks a rule that the setting's type cannot express.

@@ -7,7 +7,7 @@ use millrace_cluster::{
         assignors::Assignor,
         settings::{
             ConsumerSettings, DeadLetterSettings, GroupSettings, IsolationLevel, MigrationPolicy, OffsetReset,
-            ShareSettings,
+            ShareSettings, StreamsSettings,
         },
     },
     metadata::{Entries, Image, NodeId},
@@ -17,16 +17,17 @@ use millrace_cluster::{
 use super::{
     choices::{GroupAssignor, GroupMigration},
     dynamic::dynamic_value,
-    group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, OFFSET_RESET, bounds_of},
+    group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, OFFSET_RESET, STANDBYS, STANDBYS_MAX, bounds_of},
     registry::{Entry, Scope, find_group_setting},
     static_settings::StaticSettings,
     value::{self, Value},
 };
 
 /// Session timeout and heartbeat interval of each type of group.
-const TIMINGS: [[&str; 2]; 2] = [
+const TIMINGS: [[&str; 2]; 3] = [
     ["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"],
     ["share.session.timeout.ms", "share.heartbeat.interval.ms"],
+    ["streams.session.timeout.ms", "streams.heartbeat.interval.ms"],
 ];
 
 /// All that the settings of one group depend on.
@@ -47,12 +48,7 @@ impl<'a> GroupSources<'a> {
     #[must_use]
     pub fn settings(self) -> GroupSettings {
         let broker = self.given.broker(|name| self.dynamic(name));
-        let [consumer, share] = TIMINGS.map(|[session, heartbeat]| {
-            let (session, heartbeat): (i32, i32) = (self.read(session), self.read(heartbeat));
-            // Other brokers can have different defaults from the broker that validated the group's
-            // settings.
-            (session, if heartbeat < session { heartbeat } else { session / 3 })
-        });
+        let [consumer, share, _] = self.timings();
         let assignors = broker.group_consumer_assignors.iter().map(|assignor| match assignor {
             GroupAssignor::Uniform => Assignor::Uniform,
             GroupAssignor::Range => Assignor::Range,
@@ -97,6 +93,30 @@ impl<'a> GroupSources<'a> {
         }
     }
 
+    fn timings(self) -> [(i32, i32); 3] {
+        TIMINGS.map(|[session, heartbeat]| {
+            let (session, heartbeat): (i32, i32) = (self.read(session), self.read(heartbeat));
+            // Other brokers can have different defaults from the broker that validated the group's
+            // settings.
+            (session, if heartbeat < session { heartbeat } else { session / 3 })
+        })
+    }
+
+    pub(crate) fn streams(self) -> StreamsSettings {
+        let [_, _, (session_timeout_ms, heartbeat_interval_ms)] = self.timings();
+        let mut streams = StreamsSettings::default();
+        streams.session_timeout_ms = session_timeout_ms;
+        streams.heartbeat_interval_ms = heartbeat_interval_ms;
+        streams.assignment_interval_ms = self.read("streams.assignment.interval.ms");
+        streams.initial_delay_ms = self.read("streams.initial.rebalance.delay.ms");
+        streams.max_size = self.broker_value("group.streams.max.size");
+        streams.standbys = self.read::<usize>(STANDBYS).min(self.broker_value(STANDBYS_MAX));
+        streams.required_tags = self.read("streams.rack.aware.assignment.tags");
+        streams.task_offset_interval_ms = self.read("streams.task.offset.interval.ms");
+        streams.acceptable_recovery_lag = self.read("streams.acceptable.recovery.lag");
+        streams
+    }
+
     pub(crate) fn waits(self) -> Waits {
         let mut waits = Waits::default();
         waits.delay_ms = self.read("share.delivery.delay.ms");
@@ -131,6 +151,10 @@ impl<'a> GroupSources<'a> {
                 let (name, (least, most)) = (entry.name, bounds.into_inner());
                 return Err(format!("{name} must be between {least} ({min}) and {most} ({max})"));
             }
+            let standbys_max: usize = self.broker_value(STANDBYS_MAX);
+            if entry.name == STANDBYS && !value.parse().is_ok_and(|count: usize| count <= standbys_max) {
+                return Err(format!("{STANDBYS} must be at most {standbys_max} ({STANDBYS_MAX})"));
+            }
             let prefix = self.of_broker("errors.deadletterqueue.topic.name.prefix");
             if entry.name == DEAD_LETTER_TOPIC && !value.is_empty() && !value.starts_with(prefix) {
                 return Err(format!(
@@ -161,8 +185,12 @@ impl<'a> GroupSources<'a> {
     }
 
     fn bounds(self, entry: &Entry) -> Option<RangeInclusive<i32>> {
-        let [min, max] = bounds_of(entry)?.map(|name| value::read(&name, self.of_broker(&name)));
+        let [min, max] = bounds_of(entry)?.map(|name| self.broker_value(&name));
         Some(min..=max)
+    }
+
+    fn broker_value<V: Value>(self, name: &str) -> V {
+        value::read(name, self.of_broker(name))
     }
 
     fn of_broker(self, name: &str) -> &'a str {
@@ -214,6 +242,9 @@ mod tests {
         assert_eq!(with(&[], &[], |group| group.settings()), GroupSettings::default());
         let defaults: Vec<_> = group_settings().map(|entry| (entry.name, entry.default)).collect();
         assert_eq!(with(&[], &defaults, |group| group.settings()), GroupSettings::default());
+        for own in [&[][..], &defaults] {
+            assert_eq!(with(&[], own, |group| group.streams()), StreamsSettings::default());
+        }
     }
 
     #[test]
@@ -267,6 +298,8 @@ mod tests {
                 "45000 (group.consumer.min.session",
             ),
             ("share.session.timeout.ms", "5000", "must be less than share.session"),
+            (STANDBYS, "3", "at most 2 (group.streams.max.standby"),
+            ("streams.heartbeat.interval.ms", "1", "5000 (group.streams.min"),
             (DEAD_LETTER_TOPIC, "orders", "must begin with \"dlq.\""),
         ] {
             with(&broker, &[(name, value)], |group| {

@@ -3,7 +3,8 @@
 use millrace_cluster::metadata::{
     ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DURABILITY_LEVEL, HELD_NAMES_LEVEL,
     MAJORITY_LEVEL, MIRROR_LEVEL, PINS_LEVEL, POINTS_LEVEL, PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL,
-    REGISTRY_LEVEL, RUNS_LEVEL, SHARE_GROUPS_LEVEL, STAGES_LEVEL, TIERING_LEVEL, TRANSACTIONS_LEVEL, UPKEEP_LEVEL,
+    REGISTRY_LEVEL, RUNS_LEVEL, SHARE_GROUPS_LEVEL, STAGES_LEVEL, STREAMS_LEVEL, TIERING_LEVEL, TRANSACTIONS_LEVEL,
+    UPKEEP_LEVEL,
 };
 
 /// Each level above the first, with what it enables.
@@ -34,6 +35,7 @@ const CAPABILITIES: &[(u16, &str)] = &[
         "safe reuse of topic names, and restores of very wide topics",
     ),
     (REGISTRY_LEVEL, "the schema registry"),
+    (STREAMS_LEVEL, "streams groups"),
 ];
 
 /// Maximum number of topics that a message names.

@@ -11,7 +11,7 @@ use std::{
 use bytestring::ByteString;
 use millrace_cluster::{
     controller::{registry_topic, safe_defaults},
-    group::settings::GroupSettings,
+    group::settings::{GroupSettings, StreamsSettings},
     metadata::{ConfigResource, Entries, Image, TopicImage, tier::Role},
     share::partition::Waits,
 };
@@ -41,11 +41,13 @@ pub(super) struct KnownGroups {
     configured: BTreeMap<String, (Arc<Entries>, AllGroupSettings)>,
 }
 
-/// Both structs of a group's settings. A clone allocates nothing.
+/// All structs of a group's settings. A clone allocates nothing.
 #[derive(Clone)]
 pub(crate) struct AllGroupSettings {
     pub(crate) released: Arc<GroupSettings>,
     pub(crate) waits: Waits,
+    #[expect(dead_code, reason = "no group reads it yet")]
+    pub(crate) streams: Arc<StreamsSettings>,
 }
 
 impl<H: Host> Context<H> {
@@ -130,6 +132,7 @@ impl<H: Host> Context<H> {
             AllGroupSettings {
                 released: Arc::new(sources.settings()),
                 waits: sources.waits(),
+                streams: Arc::new(sources.streams()),
             }
         };
         let Some(own) = view.image.group_configs(group) else {
