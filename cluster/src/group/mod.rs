@@ -1,9 +1,9 @@
-//! Groups of all three types (classic, consumer and share) and committed offsets.
+//! Groups of all kinds (classic, consumer, share and streams) and committed offsets.
 //!
 //! [`coordinator`] holds all groups of a node, their timers and the waiting responses. [`classic`]
 //! is the state of one group, and [`member`] its members under the classic protocol (JoinGroup,
-//! SyncGroup, Heartbeat, LeaveGroup). [`modern`] has the members of consumer and share groups,
-//! which use [`assignors`], [`pattern`] and [`settings`]. [`offsets`] are the committed offsets,
+//! SyncGroup, Heartbeat, LeaveGroup). [`modern`] has the members of the other kinds, which use
+//! [`assignors`], [`pattern`], `streams` and [`settings`]. [`offsets`] are the committed offsets,
 //! and [`pending`] those of open transactions. [`records`] is the format of offsets and classic
 //! groups in `__consumer_offsets`.
 
@@ -20,6 +20,8 @@ pub mod pending;
 pub mod records;
 mod requests;
 pub mod settings;
+#[doc(hidden)]
+pub mod streams;
 
 pub use coordinator::{Coordinator, GroupConfig, GroupMemory, Output, ReplyId};
 pub use error::GroupError;
