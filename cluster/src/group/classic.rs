@@ -22,7 +22,7 @@ use bytes::Buf;
 use super::{
     error::GroupError,
     member::{Member, Members, Protocols},
-    modern::{GroupType, ModernGroup},
+    modern::{GroupKind, GroupType, ModernGroup, StreamsGroup},
     offsets::Offsets,
     pending::PendingOffsets,
 };
@@ -128,25 +128,51 @@ impl Group {
     /// The members and assignments of a consumer or share group.
     #[must_use]
     pub fn modern(&self) -> Option<&ModernGroup> {
+        self.any_modern().filter(|modern| modern.kind() != GroupKind::Streams)
+    }
+
+    /// As [`modern`](Self::modern), also for a streams group.
+    pub(super) fn any_modern(&self) -> Option<&ModernGroup> {
         self.modern.as_deref()
+    }
+
+    /// The members and tasks of a streams group.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn streams(&self) -> Option<StreamsGroup<'_>> {
+        self.any_modern().and_then(StreamsGroup::of)
+    }
+
+    /// Whether the log has refused a change of a consumer, share or streams group.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unwritten(&self) -> bool {
+        self.any_modern().is_some_and(ModernGroup::is_unwritten)
     }
 
     /// The protocol that it uses.
     #[must_use]
+    pub fn kind(&self) -> GroupKind {
+        self.any_modern().map_or(GroupKind::Classic, ModernGroup::kind)
+    }
+
+    /// As [`kind`](Self::kind), for programs that do not know streams groups. Of those they see the
+    /// offsets alone, which is [`GroupType::Classic`].
+    #[must_use]
     pub fn group_type(&self) -> GroupType {
-        self.modern().map_or(GroupType::Classic, ModernGroup::group_type)
+        self.kind().group_type().unwrap_or(GroupType::Classic)
     }
 
     /// Its state as Kafka's tools spell it, for all types.
     #[must_use]
     pub fn state_name(&self) -> &'static str {
-        self.modern().map_or(self.state.name(), ModernGroup::state_name)
+        self.any_modern().map_or(self.state.name(), ModernGroup::state_name)
     }
 
     /// Number of its members, for all types.
     #[must_use]
     pub fn member_count(&self) -> usize {
-        self.modern().map_or(self.members.len(), ModernGroup::member_count)
+        self.any_modern().map_or(self.members.len(), ModernGroup::member_count)
     }
 
     /// Whether a caller may fetch the group's offsets. Only a consumer group checks a member that
@@ -156,7 +182,7 @@ impl Group {
     /// [`GroupError::UnknownMember`], [`GroupError::StaleMemberEpoch`], or for a classic member
     /// [`GroupError::IllegalGeneration`]; [`GroupError::GroupNotFound`] for a share group.
     pub fn check_fetch(&self, member_id: Option<&str>, member_epoch: i32) -> Result<(), GroupError> {
-        self.modern()
+        self.any_modern()
             .map_or(Ok(()), |modern| modern.check_fetch(member_id, member_epoch))
     }
 
@@ -173,7 +199,7 @@ impl Group {
             + protocols.iter().sum::<usize>()
             + pending.sum::<usize>()
             + self.members.iter().map(Member::bytes).sum::<usize>()
-            + self.modern().map_or(0, ModernGroup::members_bytes)
+            + self.any_modern().map_or(0, ModernGroup::members_bytes)
     }
 
     /// Memory that the group takes because of its offsets; all of it if there are no members.
@@ -182,7 +208,7 @@ impl Group {
         match self.members_bytes() {
             0 => {
                 group_bytes(&self.id)
-                    + self.modern().map_or(0, ModernGroup::members_bytes)
+                    + self.any_modern().map_or(0, ModernGroup::members_bytes)
                     + self.stored_offsets_bytes()
             }
             _ => self.stored_offsets_bytes(),
@@ -195,7 +221,7 @@ impl Group {
     }
 
     pub(super) fn share_bytes(&self) -> usize {
-        self.modern().map_or(0, ModernGroup::share_bytes)
+        self.any_modern().map_or(0, ModernGroup::share_bytes)
     }
 
     /// Whether it has a committed or a pending offset, or share state.
@@ -251,7 +277,7 @@ impl Group {
     /// The group for the message of an assertion, without subscriptions and offsets.
     fn summary(&self) -> String {
         let (id, state, generation, leader) = (&self.id, self.state, self.generation, &self.leader);
-        let (group_type, members) = (self.group_type().name(), self.members.len());
+        let (group_type, members) = (self.kind().name(), self.members.len());
         format!("{group_type} group {id:?} ({state:?}, generation {generation}, {members} members, leader {leader:?})")
     }
 
@@ -286,7 +312,7 @@ impl Group {
     /// cannot be parsed or is not resolved yet.
     #[must_use]
     pub fn subscribed_topics(&self) -> Option<HashSet<String>> {
-        if let Some(modern) = self.modern() {
+        if let Some(modern) = self.any_modern() {
             return modern.subscribed_topics();
         }
         if self.protocol_type.as_deref() != Some("consumer") {

@@ -12,7 +12,7 @@ use super::{
         classic::{Group, GroupState, group_bytes, parse_subscription},
         error::GroupError,
         member::{Member, member_bytes},
-        modern::GroupType,
+        modern::GroupKind,
     },
     Caller, Coordinator, Join, Joined, Output, Purpose, ReplyId, Synced, persist,
 };
@@ -54,9 +54,11 @@ impl Coordinator {
         }
         match self
             .modern(&join.group)
-            .map(|modern| (modern.group_type(), modern.is_empty()))
+            .map(|modern| (modern.kind(), modern.is_empty()))
         {
-            Some((GroupType::Share, _)) => return refuse(GroupError::InconsistentProtocol),
+            Some((GroupKind::Share, _) | (GroupKind::Streams, false)) => {
+                return refuse(GroupError::InconsistentProtocol);
+            }
             Some((_, false)) => return self.join_consumer_group(reply, join, now),
             Some(_) if !join.member_id.is_empty() => return refuse(GroupError::UnknownMember),
             Some(_) => self.downgrade(&join.group, now),

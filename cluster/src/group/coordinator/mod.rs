@@ -9,6 +9,7 @@ mod members;
 mod memory;
 mod modern;
 mod offsets;
+mod streams;
 mod transactions;
 
 use std::{
@@ -415,7 +416,7 @@ impl Coordinator {
     pub fn snapshot(&self, ids: &[String]) -> Vec<(Bytes, Option<Bytes>)> {
         let mut out = Vec::new();
         for group in ids.iter().filter_map(|id| self.groups.get(id)) {
-            if let Some(modern) = group.modern() {
+            if let Some(modern) = group.any_modern() {
                 modern.write_whole(&mut out);
             } else if group.protocol_type.is_some() {
                 out.push((records::group_key(&group.id), Some(records::group_value(group))));
@@ -465,7 +466,7 @@ impl Coordinator {
         self.count(id);
         let Some(group) = self.groups.get(id) else { return };
         group.assert_consistent();
-        let mut next = group.modern().map_or(i64::MAX, ModernGroup::next_deadline);
+        let mut next = group.any_modern().map_or(i64::MAX, ModernGroup::next_deadline);
         match group.state {
             GroupState::PreparingRebalance => {
                 next = next.min(group.initial_delay_until.unwrap_or(group.rebalance_deadline));

@@ -13,9 +13,9 @@ use super::{
         classic::{Group, GroupState, group_bytes},
         error::GroupError,
         modern::{
-            Assigned, ChangeContext, ClassicGroup, Effects, Environment, GroupType, Heartbeat, HeartbeatError,
-            HeartbeatResult, Job, MayDescribe, MemoryNeed, ModernGroup, Resolved, ShareChange, ShareWork,
-            records::Entry,
+            Assigned, ChangeContext, ClassicGroup, Effects, Environment, GroupKind, GroupType, Heartbeat,
+            HeartbeatError, HeartbeatResult, Job, MayDescribe, MemoryNeed, ModernGroup, Resolved, ShareChange,
+            ShareWork, records::Entry,
         },
         records,
         settings::GroupSettings,
@@ -30,7 +30,7 @@ pub(super) struct Modern {
     pub(super) environment: Environment,
     /// Number of groups created, which is the incarnation of the latest. Loaded groups have
     /// incarnation 0.
-    created: u64,
+    pub(super) created: u64,
     /// Each group has at most one assignment here, and eight jobs for patterns.
     jobs: VecDeque<Job>,
     /// Share groups whose calls may be due. Their work begins only when the driver asks for it.
@@ -82,7 +82,7 @@ impl Coordinator {
             return Some(Err(error));
         }
         let modern = self.groups.get_mut(&heartbeat.group)?.modern.as_mut();
-        let modern = modern.filter(|modern| modern.group_type() == heartbeat.group_type())?;
+        let modern = modern.filter(|modern| modern.kind() == heartbeat.group_type().into())?;
         modern.quick_heartbeat(&self.modern.environment, heartbeat, now).map(Ok)
     }
 
@@ -117,14 +117,15 @@ impl Coordinator {
         let act = |modern: &mut ModernGroup, context: &mut ChangeContext<'_>| {
             modern.heartbeat(context, heartbeat, may_describe)
         };
-        let classic = match self.groups.get(id).map(|group| (group, group.group_type())) {
-            Some((_, found)) if found == wanted => return self.change(id, now, act).expect("it has that type"),
-            Some((group, GroupType::Classic)) if joins && wanted == GroupType::Consumer => Some(group),
-            Some((_, found)) => return Err(HeartbeatError::OtherType { wanted, found }),
+        let classic = match self.groups.get(id).map(|group| (group, group.kind().group_type())) {
+            Some((_, Some(found))) if found == wanted => return self.change(id, now, act).expect("it has that type"),
+            Some((group, Some(GroupType::Classic))) if joins && wanted == GroupType::Consumer => Some(group),
+            Some((_, Some(found))) => return Err(HeartbeatError::OtherType { wanted, found }),
+            Some((_, None)) => return Err(GroupError::GroupNotFound.into()),
             None if joins => None,
             None => return Err(GroupError::GroupNotFound.into()),
         };
-        let mut modern = ModernGroup::new(id, wanted, self.modern.created + 1, now);
+        let mut modern = ModernGroup::new(id, wanted.into(), self.modern.created + 1, now);
         if let Some(classic) = classic {
             let classic = ClassicGroup {
                 generation: classic.generation,
@@ -139,7 +140,7 @@ impl Coordinator {
     }
 
     /// Makes a group of a new type, if its first change succeeds. Offsets stay.
-    fn create<T, E: From<GroupError>>(
+    pub(super) fn create<T, E: From<GroupError>>(
         &mut self,
         id: &str,
         mut modern: ModernGroup,
@@ -149,7 +150,7 @@ impl Coordinator {
         let counted = self.accounts.of_group(id).map_or(0, |memory| memory.members);
         let uncounted = (group_bytes(id) + modern.members_bytes()).saturating_sub(counted);
         // A share group stays after its members, with the list of its topics.
-        if modern.group_type() == GroupType::Share && !self.has_room_to(id, MemoryNeed::ShareTopics, uncounted) {
+        if modern.kind() == GroupKind::Share && !self.has_room_to(id, MemoryNeed::ShareTopics, uncounted) {
             return Err(GroupError::NoRoomForOffsets.into());
         }
         if !self.has_room_to(id, MemoryNeed::Growth, uncounted) {
@@ -158,7 +159,7 @@ impl Coordinator {
         let (result, effects) = self.run(id, &mut modern, uncounted, now, act);
         let result = result?;
         self.modern.created += 1;
-        let classic = self.replace_type(id, modern.group_type().name(), now);
+        let classic = self.replace_type(id, modern.kind().name(), now);
         for member in classic.iter().flat_map(|group| group.members.iter()) {
             self.refuse_waiting(id, member, GroupError::RebalanceInProgress);
         }
@@ -182,7 +183,7 @@ impl Coordinator {
     }
 
     pub(super) fn modern(&self, id: &str) -> Option<&ModernGroup> {
-        self.groups.get(id)?.modern()
+        self.groups.get(id)?.any_modern()
     }
 
     pub(super) fn is_unwritten(&self, id: &str) -> bool {
@@ -285,7 +286,7 @@ impl Coordinator {
         }
     }
 
-    /// Makes a consumer group classic. It has classic members only, or none.
+    /// Makes a consumer or streams group classic. It has classic members only, or none.
     pub(super) fn downgrade(&mut self, id: &str, now: i64) {
         let before = self.replace_type(id, GroupType::Consumer.name(), now);
         let modern = before.and_then(|group| group.modern).expect("it is a consumer group");
@@ -367,12 +368,12 @@ impl Coordinator {
     ) -> Result<ShareWork, GroupError> {
         let act =
             |modern: &mut ModernGroup, context: &mut ChangeContext<'_>| modern.begin_share_change(context, change);
-        match (self.groups.get(group).map(Group::group_type), change) {
+        match (self.groups.get(group).map(Group::kind), change) {
             _ if group.is_empty() || i16::try_from(group.len()).is_err() => Err(GroupError::InvalidGroupId),
-            (Some(GroupType::Share), _) => self.change(group, now, act).expect("it has that type"),
+            (Some(GroupKind::Share), _) => self.change(group, now, act).expect("it has that type"),
             (None, ShareChange::Alter(_)) => {
                 self.accounts.set_user(group, user);
-                let modern = ModernGroup::new(group, GroupType::Share, self.modern.created + 1, now);
+                let modern = ModernGroup::new(group, GroupKind::Share, self.modern.created + 1, now);
                 self.create(group, modern, now, act).inspect_err(|_| self.count(group))
             }
             _ => Err(GroupError::GroupNotFound),
@@ -382,8 +383,8 @@ impl Coordinator {
     /// Loads a record of a consumer or share group. If no group of that type exists or is being
     /// loaded whole, the record is ignored: a snapshot has replaced it, or the log refused the
     /// group's creation.
-    pub(super) fn load_modern(&mut self, id: String, group_type: GroupType, entry: Entry, now: i64) {
-        let has_type = |modern: &ModernGroup| modern.group_type() == group_type;
+    pub(super) fn load_modern(&mut self, id: String, kind: GroupKind, entry: Entry, now: i64) {
+        let has_type = |modern: &ModernGroup| modern.kind() == kind;
         let group = self.groups.get_mut(&id);
         if let Some(modern) = group
             .and_then(|group| group.modern.as_deref_mut())
@@ -401,7 +402,7 @@ impl Coordinator {
         if matches!(entry, Entry::TargetEpoch(None)) {
             self.modern
                 .partial
-                .insert(id.clone(), ModernGroup::new(&id, group_type, 0, now));
+                .insert(id.clone(), ModernGroup::new(&id, kind, 0, now));
         }
         let Some(partial) = self.modern.partial.get_mut(&id).filter(|m| has_type(m)) else {
             return;
@@ -409,7 +410,7 @@ impl Coordinator {
         let is_last = matches!(entry, Entry::Group(Some(_)));
         partial.load(entry);
         if is_last {
-            self.replace_type(&id, group_type.name(), now);
+            self.replace_type(&id, kind.name(), now);
             let group = self.groups.get_mut(&id).expect("just replaced");
             group.modern = self.modern.partial.remove(&id).map(Box::new);
         }
@@ -417,8 +418,8 @@ impl Coordinator {
 
     /// Ends the loading of a group, if it is a consumer or share group.
     pub(super) fn modern_loaded(&mut self, id: &str, now: i64) {
-        let since = self.change(id, now, |modern, _| {
-            modern.loaded(now);
+        let since = self.change(id, now, |modern, context| {
+            modern.loaded(context);
             modern.assigned_ms()
         });
         if let (Some(since), Some(group)) = (since, self.groups.get_mut(id)) {

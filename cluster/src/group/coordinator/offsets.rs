@@ -8,7 +8,7 @@ use super::{
     super::{
         classic::{Group, GroupState},
         error::GroupError,
-        modern::{GroupType, ModernGroup},
+        modern::{GroupKind, ModernGroup},
         offsets::{Committed, TopicIds},
         records,
     },
@@ -32,7 +32,7 @@ impl Coordinator {
                 _ => Err(GroupError::GroupNotFound),
             };
         };
-        if let Some(modern) = group.modern() {
+        if let Some(modern) = group.any_modern() {
             return modern.check_commit(caller, true, None);
         }
         if caller.generation < 0 && group.state == GroupState::Empty {
@@ -162,7 +162,7 @@ impl Coordinator {
             .collect();
         tombstones.push(
             group
-                .modern()
+                .any_modern()
                 .map_or_else(|| (records::group_key(id), None), ModernGroup::tombstone),
         );
         self.outputs.push_back(Output::Persist {
@@ -184,10 +184,7 @@ impl Coordinator {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
-        let group = self
-            .groups
-            .get_mut(id)
-            .filter(|group| group.group_type() != GroupType::Share);
+        let group = self.groups.get_mut(id).filter(|group| group.kind() != GroupKind::Share);
         let group = group.ok_or(GroupError::GroupNotFound)?;
         let subscribed = group.subscribed_topics();
         if group.state != GroupState::Empty && subscribed.is_none() {

@@ -175,7 +175,7 @@ impl Coordinator {
     pub fn load_stored(&mut self, producer: Option<Producer>, key: &[u8], value: Option<&[u8]>, now: i64) -> bool {
         let Some(record) = records::decode(key, value, now) else {
             let record = modern::records::decode(key, value).filter(|_| producer.is_none());
-            return (record.map(|(id, group_type, entry)| self.load_modern(id, group_type, entry, now))).is_some();
+            return (record.map(|(id, kind, entry)| self.load_modern(id, kind, entry, now))).is_some();
         };
         match record {
             GroupRecord::Offset {

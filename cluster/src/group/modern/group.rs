@@ -1,4 +1,5 @@
-//! The state of one consumer or share group, its timeouts, and the checks of its offset requests.
+//! The state of one consumer, share or streams group, its timeouts, and the checks of its offset
+//! requests.
 //!
 //! # Invariants
 //!
@@ -10,8 +11,8 @@
 use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 
 use super::{
-    ChangeContext, GroupType, LONG_AGO, ModernMember, records::Keys, roster::Roster, share::ShareTopics,
-    storage::Written, target::Planning,
+    ChangeContext, GroupKind, LONG_AGO, ModernMember, records::Keys, roster::Roster, share::ShareTopics,
+    storage::Written, streams::StreamsState, target::Planning,
 };
 use crate::group::{
     GroupError,
@@ -19,6 +20,7 @@ use crate::group::{
     offsets::Committed,
     requests::Caller,
     settings::GroupSettings,
+    streams::tasks::Role,
 };
 
 /// The members and assignments of a consumer or share group.
@@ -39,7 +41,17 @@ pub struct ModernGroup {
     pub(super) roster: Roster,
     pub(super) planning: Planning,
     pub(super) share: ShareTopics,
+    pub(super) streams: Option<StreamsState>,
     pub(super) written: Written,
+}
+
+/// The settings that groups of all kinds have.
+#[derive(Clone, Copy)]
+pub(super) struct CommonSettings {
+    pub(super) session_timeout_ms: i32,
+    pub(super) heartbeat_interval_ms: i32,
+    pub(super) assignment_interval_ms: i32,
+    pub(super) max_size: usize,
 }
 
 impl ModernGroup {
@@ -48,9 +60,9 @@ impl ModernGroup {
     pub(crate) const BYTES_MAX: usize = 128 << 20;
 
     /// A group without members. Its epochs begin at 1, since a member that states 0 is joining.
-    pub(crate) fn new(id: &str, group_type: GroupType, incarnation: u64, now: i64) -> Self {
+    pub(crate) fn new(id: &str, kind: GroupKind, incarnation: u64, now: i64) -> Self {
         Self {
-            keys: Keys::new(id, group_type),
+            keys: Keys::new(id, kind),
             incarnation,
             settings: Arc::default(),
             epoch: 1,
@@ -58,9 +70,10 @@ impl ModernGroup {
             assigned_ms: now,
             topics_hash: 0,
             changed_ms: LONG_AGO,
-            roster: Roster::new(group_type == GroupType::Consumer),
+            roster: Roster::new(kind != GroupKind::Share),
             planning: Planning::default(),
             share: ShareTopics::default(),
+            streams: (kind == GroupKind::Streams).then(|| StreamsState::new(now)),
             written: Written::default(),
         }
     }
@@ -94,12 +107,12 @@ impl ModernGroup {
         self.roster.get(id)
     }
 
-    pub(crate) fn group_type(&self) -> GroupType {
-        self.keys.group_type()
+    pub(crate) fn kind(&self) -> GroupKind {
+        self.keys.kind()
     }
 
     pub(super) fn is_share(&self) -> bool {
-        self.group_type() == GroupType::Share
+        self.kind() == GroupKind::Share
     }
 
     pub(crate) fn member_count(&self) -> usize {
@@ -117,6 +130,8 @@ impl ModernGroup {
     pub(crate) fn state_name(&self) -> &'static str {
         if self.is_empty() {
             "Empty"
+        } else if self.streams.as_ref().is_some_and(|s| s.layout.not_ready().is_some()) {
+            "NotReady"
         } else if self.is_share() || self.is_stable() {
             "Stable"
         } else if self.epoch > self.assignment_epoch {
@@ -145,11 +160,28 @@ impl ModernGroup {
         }
     }
 
+    pub(super) fn common_settings(&self) -> CommonSettings {
+        macro_rules! from {
+            ($settings:expr) => {
+                CommonSettings {
+                    session_timeout_ms: $settings.session_timeout_ms,
+                    heartbeat_interval_ms: $settings.heartbeat_interval_ms,
+                    assignment_interval_ms: $settings.assignment_interval_ms,
+                    max_size: $settings.max_size,
+                }
+            };
+        }
+        match &self.streams {
+            Some(streams) => from!(streams.settings),
+            None if self.is_share() => from!(self.settings.share),
+            None => from!(self.settings.consumer),
+        }
+    }
+
     pub(super) fn session_timeout_ms(&self, member: &ModernMember) -> i64 {
         i64::from(match &member.profile.classic {
             Some(classic) => classic.session_timeout_ms,
-            None if self.is_share() => self.settings.share.session_timeout_ms,
-            None => self.settings.consumer.session_timeout_ms,
+            None => self.common_settings().session_timeout_ms,
         })
     }
 
@@ -174,7 +206,7 @@ impl ModernGroup {
 
     /// Memory of the group and its members, bytes.
     pub(crate) fn members_bytes(&self) -> usize {
-        size_of::<Self>() + self.keys.group().len() + self.roster.bytes() + self.roster.len() * self.key_bytes()
+        size_of::<Self>() + self.keys.bytes() + self.roster.bytes() + self.roster.len() * self.key_bytes()
     }
 
     /// The copies of the group's id in the keys of one member's three records and its pattern's.
@@ -188,6 +220,9 @@ impl ModernGroup {
 
     /// The topics that members subscribe to; `None` while a pattern is not resolved.
     pub(crate) fn subscribed_topics(&self) -> Option<HashSet<String>> {
+        if self.streams.is_some() {
+            return Some(self.keys.topology().inputs().map(str::to_owned).collect());
+        }
         let subscriptions = &self.roster.subscriptions;
         let is_known = subscriptions.patterns().all(|(_, matches)| matches.found.is_some());
         is_known.then(|| subscriptions.topic_names().into_iter().map(str::to_owned).collect())
@@ -220,6 +255,9 @@ impl ModernGroup {
         if self.is_empty() {
             // An empty group gets no heartbeat that could compute its target.
             self.set_assignment_epoch(context, self.epoch);
+            if let Some(streams) = &mut self.streams {
+                streams.is_shutting_down = false;
+            }
         }
     }
 
@@ -261,8 +299,12 @@ impl ModernGroup {
         }
         // The commit may have crossed a heartbeat. Nobody else has had the partition since
         // (KIP-1251).
-        let is_held = |(_, index, offset): &(String, i32, Committed)| {
-            let since = offset.topic_id.and_then(|topic| member.held_since(&(topic, *index)));
+        let is_held = |(topic, index, offset): &(String, i32, Committed)| {
+            let key = match self.streams {
+                Some(_) => self.keys.topology().reader_of(topic).map(|one| Role::Active.key(one)),
+                None => offset.topic_id,
+            };
+            let since = key.and_then(|key| member.held_since(&(key, *index)));
             since.is_some_and(|since| since <= epoch)
         };
         let is_behind = !member.is_classic() && (1..member.epoch).contains(&epoch);

@@ -1,7 +1,7 @@
 //! Handles a heartbeat: admits the member, updates its profile, lets the group catch up with its
 //! topics, and moves the member towards the target. Only the third step looks at other members.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     ChangeContext, Environment, Heartbeat, HeartbeatError, HeartbeatResponse, HeartbeatResult, MayDescribe, MemoryNeed,
@@ -9,7 +9,7 @@ use super::{
     member::{AWAY, PARTITION_BYTES, Partition, Phase},
     subscriptions::list_bytes,
 };
-use crate::group::{GroupError, pattern::Pattern};
+use crate::group::{GroupError, pattern::Pattern, streams::Process};
 
 type Owned<'a> = Option<&'a BTreeSet<Partition>>;
 
@@ -66,11 +66,26 @@ impl ModernGroup {
         may_describe: &MayDescribe,
     ) -> HeartbeatResult {
         self.set_settings(&heartbeat.settings);
-        let (id, epoch) = (heartbeat.member_id.as_str(), heartbeat.member_epoch);
-        if epoch < 0 {
+        if heartbeat.member_epoch < 0 {
             return Ok(self.leave(context, heartbeat)?);
         }
         let owned = heartbeat.owned_partitions();
+        self.accept(context, heartbeat, owned.as_ref(), None)?;
+        self.resolve_if_due(context, &heartbeat.member_id, may_describe);
+        Ok(self.advance_member(context, heartbeat, owned.as_ref()))
+    }
+
+    /// Admits or finds the sender of a heartbeat that does not leave, and updates its profile. A member of
+    /// a streams group has a `process`.
+    pub(super) fn accept(
+        &mut self,
+        context: &mut ChangeContext<'_>,
+        heartbeat: &Heartbeat,
+        owned: Owned<'_>,
+        process: Option<Arc<Process>>,
+    ) -> Result<(), HeartbeatError> {
+        let id = heartbeat.member_id.as_str();
+        let epoch = heartbeat.member_epoch;
         let mut is_list_due = false;
         (self.roster).touch(id, |member| is_list_due = std::mem::take(&mut member.is_list_due));
         if is_list_due && owned.is_none() {
@@ -82,7 +97,7 @@ impl ModernGroup {
             0 => (self.admit(heartbeat)?, Profile::default().updated(heartbeat)),
             _ => {
                 let member = self.find_sender(heartbeat)?;
-                if !member.accepts_epoch(epoch, owned.as_ref()) {
+                if !member.accepts_epoch(epoch, owned) {
                     return Err(GroupError::FencedMemberEpoch.into());
                 }
                 (Some(member), member.profile.updated(heartbeat))
@@ -95,25 +110,24 @@ impl ModernGroup {
             Pattern::check(text)?;
         }
         let before = before.map(|member| member.id.clone());
-        self.put_member(context, before.as_deref(), id, profile)?;
-        self.resolve_if_due(context, id, may_describe);
+        Ok(self.put_member(context, before.as_deref(), id, Profile { process, ..profile })?)
+    }
+
+    /// Lets the group catch up, and moves the sender of an accepted heartbeat towards the target.
+    pub(super) fn advance_member(
+        &mut self,
+        context: &mut ChangeContext<'_>,
+        heartbeat: &Heartbeat,
+        owned: Owned<'_>,
+    ) -> HeartbeatResponse {
+        let id = heartbeat.member_id.as_str();
+        let epoch = heartbeat.member_epoch;
         self.catch_up(context);
-        let waits = epoch > 0
-            && self
-                .member(id)
-                .is_some_and(|m| self.is_taking_up(m, owned.as_ref(), context.now));
-        let has_advanced = !waits && self.reconcile(context, id, epoch, owned.as_ref());
-        let is_up_to_date = self
-            .member(id)
-            .is_some_and(|m| self.is_up_to_date(m, owned.as_ref()) && m.epoch == epoch);
+        let waits = epoch > 0 && (self.member(id)).is_some_and(|m| self.is_taking_up(m, owned, context.now));
+        let has_advanced = !waits && self.reconcile(context, id, epoch, owned);
+        let is_up_to_date = (self.member(id)).is_some_and(|m| self.is_up_to_date(m, owned) && m.epoch == epoch);
         let sends_assignment = has_advanced || !is_up_to_date || heartbeat.is_full();
-        Ok(self.respond(
-            context.environment,
-            heartbeat,
-            owned.as_ref(),
-            sends_assignment,
-            context.now,
-        ))
+        self.respond(context.environment, heartbeat, owned, sends_assignment, context.now)
     }
 
     /// The member that sends a heartbeat other than a join.
@@ -171,6 +185,7 @@ impl ModernGroup {
                 .is_none_or(|text| subscriptions.pattern(text).is_some());
         let resubscribes =
             earlier.is_some_and(|m| m.profile.topics != profile.topics || m.profile.pattern != profile.pattern);
+        let has_moved = earlier.is_some_and(|member| member.profile.runs_elsewhere_than(&profile));
         let (is_new, is_classic, assignor) = (earlier.is_none(), profile.classic.is_some(), self.assignor());
 
         let replaced = before.filter(|before| *before != id);
@@ -187,7 +202,7 @@ impl ModernGroup {
             context.effects.records.push(self.keys.progress(member));
             context.effects.records.extend(self.keys.member_tombstones(replaced));
         }
-        if is_new || resubscribes || self.assignor() != assignor {
+        if is_new || resubscribes || has_moved || self.assignor() != assignor {
             // A classic member would have to join a second time for a target that comes later.
             self.bump_epoch(context, resubscribes || !is_known || is_classic);
         }
@@ -201,11 +216,7 @@ impl ModernGroup {
         id: &str,
         profile: &Profile,
     ) -> Result<(), GroupError> {
-        let max_size = match self.is_share() {
-            true => self.settings.share.max_size,
-            false => self.settings.consumer.max_size,
-        };
-        if earlier.is_none() && self.member_count() >= max_size {
+        if earlier.is_none() && self.member_count() >= self.common_settings().max_size {
             return Err(GroupError::GroupFull);
         }
         let mut more = (profile.bytes(id)).saturating_sub(earlier.map_or(0, |m| m.profile.bytes(&m.id)));
@@ -230,8 +241,14 @@ impl ModernGroup {
     /// has the configured heartbeat interval for that, as with Kafka: librdkafka drops an
     /// assignment that is taken back while it looks up the topics, and then never says that it has
     /// revoked anything.
+    ///
+    /// A member of a streams group has its rebalance timeout. It takes up every assignment, however
+    /// late, and until then its list of tasks looks as if it had revoked them.
     fn is_taking_up(&self, member: &ModernMember, owned: Owned<'_>, now: i64) -> bool {
-        let wait_ms = i64::from(self.settings.consumer.heartbeat_interval_ms);
+        let wait_ms = i64::from(match self.streams {
+            Some(_) => member.profile.rebalance_timeout_ms,
+            None => self.settings.consumer.heartbeat_interval_ms,
+        });
         !self.is_share()
             && member.given_ms.is_some_and(|at| now < at + wait_ms)
             && !member.lists_all(owned)
@@ -239,7 +256,13 @@ impl ModernGroup {
     }
 
     pub(super) fn can_reconcile(&self, member: &ModernMember, owned: Owned<'_>, now: i64) -> bool {
-        member.can_advance(self.assignment_epoch, owned, |p| self.roster.holders().is_free(p), now)
+        let is_free = |partition: &Partition| {
+            let holds_other_role = member
+                .in_other_role(partition)
+                .is_some_and(|p| member.held_since(&p).is_some());
+            self.roster.holders().rivals(&member.profile, partition) == u32::from(holds_other_role)
+        };
+        member.can_advance(self.assignment_epoch, owned, is_free, now)
     }
 
     /// Moves a member, which has stated `epoch`, towards the target. Returns whether it has moved.
@@ -270,10 +293,11 @@ impl ModernGroup {
                 "{member:?} would go back to the assignment epoch {}",
                 self.assignment_epoch
             );
+            let profile = Arc::clone(&member.profile);
             member.advance(
                 self.assignment_epoch,
                 (owned, is_idle),
-                |p| others.is_free(p),
+                |p| others.rivals(&profile, p) == 0,
                 context.now,
             );
             if member.epoch != epoch {
@@ -315,10 +339,7 @@ impl ModernGroup {
         let expects_change = !self.is_stable() || self.share.is_pending() || pattern.is_some_and(|p| p.is_resolving);
         let stable_ms = if expects_change { 0 } else { now - self.changed_ms };
         let is_waiting = member.phase != Phase::Stable || (member.assigned.is_empty() && member.epoch < self.epoch);
-        let configured_ms = match self.is_share() {
-            true => self.settings.share.heartbeat_interval_ms,
-            false => self.settings.consumer.heartbeat_interval_ms,
-        };
+        let configured_ms = self.common_settings().heartbeat_interval_ms;
         HeartbeatResponse {
             member_id: id.clone(),
             member_epoch: member.epoch,
@@ -327,7 +348,7 @@ impl ModernGroup {
         }
     }
 
-    fn leave(
+    pub(super) fn leave(
         &mut self,
         context: &mut ChangeContext<'_>,
         heartbeat: &Heartbeat,

@@ -1,4 +1,4 @@
-//! One member of a consumer or share group, and its reconciliation with the target assignment.
+//! One member of a consumer, share or streams group, and its reconciliation with the target.
 //!
 //! ```text
 //!              must give partitions up               has done so
@@ -7,6 +7,9 @@
 //!                                                                   for partitions that others hold)
 //! ```
 //! A step with nothing to do is skipped.
+//!
+//! The partitions of a streams group are its tasks. A task changes between active and standby in one
+//! step, so that its state stays open, and a standby stays until its active task is free.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +20,14 @@ use std::{
 use uuid::Uuid;
 
 use super::{Assignment, Heartbeat};
-use crate::group::{assignors::Assignor, member::Protocols};
+use crate::group::{
+    assignors::Assignor,
+    member::Protocols,
+    streams::{
+        Process, TaskOffsets,
+        tasks::{self, Role},
+    },
+};
 
 /// The epoch of a static member that has left, and keeps its partitions until its session ends.
 pub(super) const AWAY: i32 = -2;
@@ -72,6 +82,8 @@ pub struct Profile {
     /// The assignor that it prefers.
     pub assignor: Option<Assignor>,
     pub(super) classic: Option<Classic>,
+    /// Only a member of a streams group has one.
+    pub(super) process: Option<Arc<Process>>,
 }
 
 /// The JoinGroup fields of a classic member of a consumer group.
@@ -109,7 +121,27 @@ impl Profile {
             rebalance_timeout_ms: heartbeat.rebalance_timeout_ms.unwrap_or(self.rebalance_timeout_ms),
             assignor: (heartbeat.assignor.as_deref().and_then(Assignor::from_name)).or(self.assignor),
             classic: None,
+            process: self.process.clone(),
         }
+    }
+
+    /// Whether a member of a streams group has another process, rack or tags than in `other`.
+    pub(super) fn runs_elsewhere_than(&self, other: &Self) -> bool {
+        let processes = self.process.as_ref().zip(other.process.as_ref());
+        processes.is_some_and(|(own, new)| own.id != new.id || own.tags != new.tags || self.rack != other.rack)
+    }
+
+    /// Memory of one of the member's partitions, bytes. A task is also in the index of its process.
+    pub(super) fn partition_bytes(&self) -> usize {
+        PARTITION_BYTES * (1 + usize::from(self.process.is_some()))
+    }
+
+    pub(super) fn is_standby(&self, (key, _): &Partition) -> bool {
+        self.process.is_some() && Role::of(key) == Role::Standby
+    }
+
+    pub(super) fn has_endpoint(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.endpoint.is_some())
     }
 
     /// Memory of a member with this profile and id, bytes, without its partitions. Members share
@@ -119,8 +151,9 @@ impl Profile {
         let names = optional.into_iter().flatten().map(String::len).sum::<usize>();
         let protocols = self.classic.as_ref().map_or(0, |classic| classic.protocols.bytes());
         let topics = self.topics.iter().map(|name| name.len() + 1).sum::<usize>();
+        let client = self.client_id.len() + self.client_host.len() + self.process.as_deref().map_or(0, Process::bytes);
         // The ids are in maps, too.
-        MEMBER_BYTES + 4 * id.len() + 2 * names + self.client_id.len() + self.client_host.len() + protocols + topics
+        MEMBER_BYTES + 4 * id.len() + 2 * names + client + protocols + topics
     }
 }
 
@@ -152,14 +185,15 @@ pub struct ModernMember {
     pub(super) assigned: Held,
     pub(super) revoking: Held,
     pub(super) target: Arc<Assignment>,
+    pub(super) task_offsets: TaskOffsets,
     /// Whether this coordinator has sent the member its assignment.
     pub(super) was_sent_assignment: bool,
     /// When the member was asked to revoke partitions that the same heartbeat did not list. It may
     /// have been about to take them, so its next list of owned partitions decides. A client with
     /// nothing to revoke may send no list.
     pub(super) disowned_ms: Option<i64>,
-    /// The member was loaded with partitions to revoke, and has sent no heartbeat since. The log lacks
-    /// `disowned_ms`, so only a list of owned partitions can end the revocation.
+    /// The member was loaded with partitions to revoke or with tasks, and has sent no heartbeat since. The log
+    /// lacks `disowned_ms` and `given_ms`, so only a list of owned partitions can say where the member is.
     pub(super) is_list_due: bool,
     /// When the member was last assigned partitions, until it lists them all as owned.
     pub(super) given_ms: Option<i64>,
@@ -182,6 +216,7 @@ impl ModernMember {
             assigned: Held::new(),
             revoking: Held::new(),
             target: Arc::default(),
+            task_offsets: TaskOffsets::default(),
             was_sent_assignment: false,
             given_ms: None,
             disowned_ms: None,
@@ -238,27 +273,45 @@ impl ModernMember {
         self.assigned.get(partition).or(self.revoking.get(partition)).copied()
     }
 
+    /// A task in its other role; `None` outside streams groups.
+    pub(super) fn in_other_role(&self, (key, index): &Partition) -> Option<Partition> {
+        self.profile
+            .process
+            .as_ref()
+            .map(|_| (tasks::in_other_role(key), *index))
+    }
+
+    pub(super) fn holds_in_any_role(&self, partition: &Partition) -> bool {
+        let mut roles = std::iter::once(*partition).chain(self.in_other_role(partition));
+        roles.any(|partition| self.held_since(&partition).is_some())
+    }
+
     pub(super) fn target_len(&self) -> usize {
         self.target.values().map(Vec::len).sum()
     }
 
     pub(super) fn bytes(&self) -> usize {
         let partitions = self.target_len().max(self.assigned.len() + self.revoking.len());
-        self.profile.bytes(&self.id) + partitions * PARTITION_BYTES
+        self.profile.bytes(&self.id) + partitions * self.profile.partition_bytes() + self.task_offsets.bytes()
     }
 
     /// Whether a heartbeat states the member's epoch, or its epoch before a lost response. Without
     /// a list of owned partitions, the member owns those that it last listed, and none of them has
     /// gone to another member.
     pub(super) fn accepts_epoch(&self, epoch: i32, owned: Option<&BTreeSet<Partition>>) -> bool {
-        let owns_no_more = |owned: &BTreeSet<Partition>| owned.iter().all(|p| self.held_since(p).is_some());
+        // The lost response may have made a standby active.
+        let may_own =
+            |p: &Partition| self.held_since(p).is_some() || self.profile.is_standby(p) && self.holds_in_any_role(p);
+        let owns_no_more = |owned: &BTreeSet<Partition>| owned.iter().all(may_own);
         epoch == self.epoch || (epoch < self.epoch && epoch == self.previous_epoch && owned.is_none_or(owns_no_more))
     }
 
     fn has_revoked(&self, owned: Option<&BTreeSet<Partition>>) -> bool {
-        self.revoking
-            .keys()
-            .all(|partition| owned.is_some_and(|owned| !owned.contains(partition)))
+        self.revoking.keys().all(|partition| {
+            // The member may list a task in the role that it had before its last assignment.
+            let other_role = self.in_other_role(partition).filter(|p| !self.assigned.contains_key(p));
+            owned.is_some_and(|owned| !owned.contains(partition) && other_role.is_none_or(|p| !owned.contains(&p)))
+        })
     }
 
     /// Whether [`advance`](Self::advance) would change it.
@@ -291,6 +344,11 @@ impl ModernMember {
         now: i64,
     ) {
         self.revoking = self.take_unwanted();
+        let other_roles = self.revoking.keys().filter_map(|task| self.in_other_role(task));
+        for standby in Vec::from_iter(other_roles.filter(|task| contains(&self.target, task) && is_free(task))) {
+            self.assigned.insert(standby, self.epoch);
+            self.given_ms = Some(now);
+        }
         (self.disowned_ms, self.rebalance_deadline) = (None, i64::MAX);
         if !self.has_revoked(owned) {
             self.phase = Phase::Unrevoked;
@@ -308,6 +366,9 @@ impl ModernMember {
                     self.given_ms = Some(now);
                     target_epoch
                 });
+                if let Some(standby) = self.in_other_role(&partition) {
+                    self.assigned.remove(&standby);
+                }
             } else if !self.assigned.contains_key(&partition) {
                 self.phase = Phase::Unreleased;
             }
@@ -316,19 +377,25 @@ impl ModernMember {
 
     /// Takes the partitions that are not in the target out of its assignment.
     pub(super) fn take_unwanted(&mut self) -> Held {
-        (self
-            .assigned
-            .extract_if(.., |partition, _| !contains(&self.target, partition)))
-        .collect()
+        let is_unwanted = |partition: &Partition, _: &mut i32| !is_wanted(&self.profile, &self.target, partition);
+        self.assigned.extract_if(.., is_unwanted).collect()
     }
 
     pub(super) fn has_unwanted(&self) -> bool {
-        self.assigned.keys().any(|partition| !contains(&self.target, partition))
+        self.assigned
+            .keys()
+            .any(|partition| !is_wanted(&self.profile, &self.target, partition))
     }
 
     pub(super) fn lists_all(&self, owned: Option<&BTreeSet<Partition>>) -> bool {
         owned.is_some_and(|owned| self.assigned.keys().all(|partition| owned.contains(partition)))
     }
+}
+
+/// Whether a member keeps a partition: it is in the target, or is a standby that is to become active.
+fn is_wanted(profile: &Profile, target: &Assignment, partition: &Partition) -> bool {
+    contains(target, partition)
+        || profile.is_standby(partition) && contains(target, &(tasks::in_other_role(&partition.0), partition.1))
 }
 
 pub(super) fn contains(assignment: &Assignment, (topic, index): &Partition) -> bool {

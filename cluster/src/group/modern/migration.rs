@@ -55,6 +55,7 @@ fn profile_of(member: &Member, image: &Image) -> Option<(Profile, BTreeSet<Parti
             session_timeout_ms: member.session_timeout_ms,
             protocols: member.protocols.clone(),
         }),
+        process: None,
     };
     Some((profile, subscription.owned))
 }

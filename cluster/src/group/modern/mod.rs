@@ -1,4 +1,4 @@
-//! Consumer groups (KIP-848) and share groups (KIP-932), which Kafka calls modern: the coordinator
+//! Consumer groups (KIP-848), share groups (KIP-932) and streams groups (KIP-1071): the coordinator
 //! computes a target assignment, and each member moves towards its part of it, heartbeat by
 //! heartbeat.
 //!
@@ -6,7 +6,7 @@
 //! `target` computes assignments, `subscriptions` and `patterns` say which topics count, and
 //! `share` tracks which partitions have share state. `migration` serves classic members of a
 //! consumer group. `records` is the format in `__consumer_offsets`, and `storage` writes and loads
-//! a group.
+//! a group. The files that begin with `streams` add what only streams groups have.
 
 mod context;
 mod embedded;
@@ -21,6 +21,12 @@ mod request;
 mod roster;
 mod share;
 mod storage;
+mod streams;
+mod streams_records;
+#[doc(hidden)]
+mod streams_request;
+#[doc(hidden)]
+mod streams_view;
 mod subscriptions;
 mod target;
 
@@ -35,9 +41,56 @@ pub use self::{
     share::{ShareChange, ShareWork},
     target::{AssignJob, Assigned},
 };
+#[doc(hidden)]
+pub use self::{
+    streams_request::{EndpointPartitions, MemberStatus, StreamsError, StreamsHeartbeat, StreamsResponse},
+    streams_view::{StreamsGroup, StreamsMember, TaskCounts},
+};
 pub use super::assignors::Assignment;
 
-/// The protocol of a group. An id has one type at a time.
+/// The protocol of a group. An id has one kind at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[non_exhaustive]
+pub enum GroupKind {
+    /// JoinGroup and SyncGroup, or offsets alone.
+    Classic,
+    /// ConsumerGroupHeartbeat.
+    Consumer,
+    /// ShareGroupHeartbeat.
+    Share,
+    /// StreamsGroupHeartbeat.
+    Streams,
+}
+
+impl GroupKind {
+    /// As ListGroups spells it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.group_type().map_or("streams", GroupType::name)
+    }
+
+    /// The same as a [`GroupType`], if that has it.
+    pub(crate) fn group_type(self) -> Option<GroupType> {
+        match self {
+            Self::Classic => Some(GroupType::Classic),
+            Self::Consumer => Some(GroupType::Consumer),
+            Self::Share => Some(GroupType::Share),
+            Self::Streams => None,
+        }
+    }
+}
+
+impl From<GroupType> for GroupKind {
+    fn from(group_type: GroupType) -> Self {
+        match group_type {
+            GroupType::Classic => Self::Classic,
+            GroupType::Consumer => Self::Consumer,
+            GroupType::Share => Self::Share,
+        }
+    }
+}
+
+/// A [`GroupKind`] other than streams.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum GroupType {
     /// JoinGroup and SyncGroup, or offsets alone.

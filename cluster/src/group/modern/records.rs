@@ -1,59 +1,65 @@
-//! Records of consumer and share groups in `__consumer_offsets`, in the format that Kafka's own
-//! tools read.
+//! Records of consumer, share and streams groups in `__consumer_offsets`, in the format that Kafka's
+//! own tools read.
 //!
 //! A key is the record's type, the group id, and a member id or pattern where the type has one. A
 //! value is version 0 and flexible (KIP-482); a null value removes. Source: Kafka's
-//! ConsumerGroup*.json and ShareGroup*.json.
+//! ConsumerGroup*.json, ShareGroup*.json and StreamsGroup*.json.
 //!
-//! | record | consumer | share |
-//! |---|---|---|
-//! | the group's epoch | 3 | 11 |
-//! | a member's profile | 5 | 10 |
-//! | the target's epoch | 6 | 12 |
-//! | a member's target | 7 | 13 |
-//! | a member's progress | 8 | 14 |
-//! | the topics of a pattern | 16 | |
-//! | the topics with share state | | 15 |
+//! | record | consumer | share | streams |
+//! |---|---|---|---|
+//! | the group's epoch | 3 | 11 | 17 |
+//! | a member's profile | 5 | 10 | 19 |
+//! | the target's epoch | 6 | 12 | 20 |
+//! | a member's target | 7 | 13 | 21 |
+//! | a member's progress | 8 | 14 | 22 |
+//! | the topics of a pattern | 16 | | |
+//! | the topics with share state | | 15 | |
+//! | the topology | | | 23 |
 
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::{
-    Assignment, GroupType, ModernMember, Profile,
+    Assignment, GroupKind, ModernMember, Profile,
     context::Record,
     member::{Classic, Held, Phase, sorted},
     patterns::ResolvedTopics,
     share::ShareTopic,
+    streams_records::{self, StoredProgress, StoredTasks},
 };
 use crate::{
     group::{
         assignors::Assignor,
         fields::{Reader, put_string},
+        streams::Topology,
     },
     record_fields::{for_each_tagged, put_tagged, put_varint, varint},
 };
 
-/// The types of a record in consumer groups and in share groups.
-type Types = (i16, i16);
+/// The types of a record in consumer, share and streams groups.
+type Types = [i16; 3];
 
-const GROUP: Types = (3, 11);
-const PROFILE: Types = (5, 10);
-const TARGET_EPOCH: Types = (6, 12);
-const TARGET: Types = (7, 13);
-const PROGRESS: Types = (8, 14);
+const GROUP: Types = [3, 11, 17];
+const PROFILE: Types = [5, 10, 19];
+const TARGET_EPOCH: Types = [6, 12, 20];
+const TARGET: Types = [7, 13, 21];
+const PROGRESS: Types = [8, 14, 22];
 const PATTERN: i16 = 16;
 const SHARE_TOPICS: i16 = 15;
+const TOPOLOGY: i16 = 23;
 
 /// Makes the records of one group.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     group: String,
     is_share: bool,
+    /// Only a streams group has one. It names the tasks.
+    topology: Option<Arc<Topology>>,
 }
 
 /// A decoded record. `None` in it is a tombstone.
@@ -67,6 +73,9 @@ pub(crate) enum Entry {
     Progress(String, Option<Progress>),
     Pattern(String, Option<ResolvedTopics>),
     ShareTopics(Option<BTreeMap<Uuid, ShareTopic>>),
+    Topology(Option<Topology>),
+    TaskTarget(String, Option<StoredTasks>),
+    TaskProgress(String, Option<StoredProgress>),
 }
 
 pub(crate) struct Progress {
@@ -75,6 +84,24 @@ pub(crate) struct Progress {
     pub(super) phase: Phase,
     pub(super) assigned: Held,
     pub(super) revoking: Held,
+}
+
+impl Progress {
+    /// `state` is the stored phase of a consumer group.
+    pub(super) fn new(epoch: i32, previous_epoch: i32, state: i8, mut assigned: Held, revoking: Held) -> Self {
+        assigned.retain(|partition, _| !revoking.contains_key(partition));
+        Self {
+            epoch,
+            previous_epoch,
+            phase: match state {
+                0 if revoking.is_empty() => Phase::Stable,
+                2 if revoking.is_empty() => Phase::Unreleased,
+                _ => Phase::Unrevoked,
+            },
+            assigned,
+            revoking,
+        }
+    }
 }
 
 fn value(fields: impl FnOnce(&mut Vec<u8>)) -> Option<Bytes> {
@@ -89,32 +116,36 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     put_bytes(out, text.as_bytes());
 }
 
-fn put_nullable(out: &mut Vec<u8>, text: Option<&str>) {
+pub(super) fn put_nullable(out: &mut Vec<u8>, text: Option<&str>) {
     match text {
         Some(text) => put_text(out, text),
         None => put_varint(out, 0),
     }
 }
 
-fn put_list<T>(out: &mut Vec<u8>, items: impl ExactSizeIterator<Item = T>, mut put: impl FnMut(&mut Vec<u8>, T)) {
+pub(super) fn put_list<T>(
+    out: &mut Vec<u8>,
+    items: impl ExactSizeIterator<Item = T>,
+    mut put: impl FnMut(&mut Vec<u8>, T),
+) {
     put_varint(out, items.len() + 1);
     items.for_each(|item| put(out, item));
 }
 
-fn put_numbers(out: &mut Vec<u8>, numbers: impl ExactSizeIterator<Item = i32>) {
+pub(super) fn put_numbers(out: &mut Vec<u8>, numbers: impl ExactSizeIterator<Item = i32>) {
     put_list(out, numbers, Vec::put_i32);
 }
 
-fn put_names(out: &mut Vec<u8>, names: &[String]) {
+pub(super) fn put_names(out: &mut Vec<u8>, names: &[String]) {
     put_list(out, names.iter(), |out, name| put_text(out, name));
 }
 
 /// Ends a structure that has no tagged field, or one with tag 0.
-fn put_end(out: &mut Vec<u8>, tagged: Option<Vec<u8>>) {
+pub(super) fn put_end(out: &mut Vec<u8>, tagged: Option<Vec<u8>>) {
     put_tagged(out, &[(0, tagged)]);
 }
 
@@ -151,10 +182,11 @@ fn classic_field(classic: Option<&Classic>) -> Vec<u8> {
 }
 
 impl Keys {
-    pub(super) fn new(group: &str, group_type: GroupType) -> Self {
+    pub(super) fn new(group: &str, kind: GroupKind) -> Self {
         Self {
             group: group.to_owned(),
-            is_share: group_type == GroupType::Share,
+            is_share: kind == GroupKind::Share,
+            topology: (kind == GroupKind::Streams).then(Arc::default),
         }
     }
 
@@ -162,16 +194,34 @@ impl Keys {
         &self.group
     }
 
-    pub(super) fn group_type(&self) -> GroupType {
-        match self.is_share {
-            true => GroupType::Share,
-            false => GroupType::Consumer,
+    pub(super) fn kind(&self) -> GroupKind {
+        match self.topology {
+            Some(_) => GroupKind::Streams,
+            None if self.is_share => GroupKind::Share,
+            None => GroupKind::Consumer,
         }
     }
 
-    fn key(&self, (consumer, share): Types, name: Option<&str>) -> Bytes {
+    pub(super) fn topology(&self) -> &Topology {
+        self.topology.as_ref().expect("it is a streams group")
+    }
+
+    pub(super) fn set_topology(&mut self, topology: Arc<Topology>) {
+        self.topology = Some(topology);
+    }
+
+    /// Memory of the group's id and topology, bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.group.len() + self.topology.as_deref().map_or(0, Topology::bytes)
+    }
+
+    fn key(&self, [consumer, share, streams]: Types, name: Option<&str>) -> Bytes {
         let mut out = BytesMut::with_capacity(6 + self.group.len() + name.map_or(0, str::len));
-        out.put_i16(if self.is_share { share } else { consumer });
+        out.put_i16(match self.kind() {
+            GroupKind::Streams => streams,
+            GroupKind::Share => share,
+            GroupKind::Classic | GroupKind::Consumer => consumer,
+        });
         put_string(&mut out, &self.group);
         if let Some(name) = name {
             put_string(&mut out, name);
@@ -180,13 +230,14 @@ impl Keys {
     }
 
     pub(super) fn group_epoch(&self, state: Option<(i32, i64)>) -> Record {
+        let is_hash_tagged = self.kind() == GroupKind::Consumer;
         let fields = |(epoch, hash): (i32, i64)| {
             value(|out| {
                 out.put_i32(epoch);
-                if self.is_share {
+                if !is_hash_tagged {
                     out.put_i64(hash);
                 }
-                put_end(out, unless_zero(hash).filter(|_| !self.is_share));
+                put_end(out, unless_zero(hash).filter(|_| is_hash_tagged));
             })
         };
         (self.key(GROUP, None), state.and_then(fields))
@@ -202,8 +253,16 @@ impl Keys {
         (self.key(TARGET_EPOCH, None), state.and_then(fields))
     }
 
+    pub(super) fn topology_record(&self) -> Record {
+        let fields = value(|out| streams_records::put_topology(out, self.topology()));
+        (self.key([TOPOLOGY; 3], None), fields)
+    }
+
     pub(super) fn profile(&self, id: &str, profile: &Profile) -> Record {
         let fields = value(|out| {
+            if let Some(process) = &profile.process {
+                return streams_records::put_profile(out, profile, process);
+            }
             if !self.is_share {
                 put_nullable(out, profile.instance_id.as_deref());
             }
@@ -223,6 +282,9 @@ impl Keys {
 
     pub(super) fn target(&self, id: &str, target: &Assignment) -> Record {
         let fields = value(|out| {
+            if let Some(topology) = &self.topology {
+                return streams_records::put_target(out, topology, target);
+            }
             put_list(out, target.iter(), |out, (topic, indexes)| {
                 out.put_slice(topic.as_bytes());
                 put_numbers(out, indexes.iter().copied());
@@ -235,6 +297,9 @@ impl Keys {
 
     pub(super) fn progress(&self, member: &ModernMember) -> Record {
         let fields = value(|out| {
+            if let Some(topology) = &self.topology {
+                return streams_records::put_progress(out, topology, member);
+            }
             out.put_i32(member.epoch);
             out.put_i32(member.previous_epoch);
             out.put_i8(match member.phase {
@@ -264,7 +329,7 @@ impl Keys {
                 put_end(out, None);
             })
         };
-        (self.key((PATTERN, PATTERN), Some(text)), found.and_then(fields))
+        (self.key([PATTERN; 3], Some(text)), found.and_then(fields))
     }
 
     pub(super) fn share_topics(&self, topics: &BTreeMap<Uuid, ShareTopic>) -> Record {
@@ -292,31 +357,42 @@ impl Keys {
             }
             put_end(out, None);
         });
-        (self.key((SHARE_TOPICS, SHARE_TOPICS), None), fields)
+        (self.key([SHARE_TOPICS; 3], None), fields)
     }
 }
 
-/// The group id, the group's type and the content of a record. `None` if it is no such record.
-pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupType, Entry)> {
+/// The group id, the group's kind and the content of a record. `None` if it is no such record.
+pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupKind, Entry)> {
     let mut key = Reader(key);
     let record_type = key.i16()?;
-    let group_type = match record_type {
-        3 | 5..=8 | PATTERN => GroupType::Consumer,
-        10..=SHARE_TOPICS => GroupType::Share,
+    let kind = match record_type {
+        3 | 5..=8 | PATTERN => GroupKind::Consumer,
+        10..=SHARE_TOPICS => GroupKind::Share,
+        17 | 19..=TOPOLOGY => GroupKind::Streams,
         _ => return None,
     };
-    let (group, is_share) = (key.string()?, group_type == GroupType::Share);
-    let is = |(consumer, share): Types| record_type == consumer || record_type == share;
+    let group = key.string()?;
+    let is_share = kind == GroupKind::Share;
+    let is_streams = kind == GroupKind::Streams;
+    let is = |types: Types| types.contains(&record_type);
     let entry = if is(GROUP) {
         Entry::Group(fields(value, |from| {
             let epoch = from.i32()?;
-            match is_share {
+            match is_share || is_streams {
                 true => Some((epoch, from.i64()?)).filter(|_| from.end().is_some()),
                 false => Some((epoch, from.tagged_number()?)),
             }
         })?)
     } else if is(TARGET_EPOCH) {
         Entry::TargetEpoch(fields(value, |from| Some((from.i32()?, from.tagged_number()?)))?)
+    } else if record_type == TOPOLOGY {
+        Entry::Topology(fields(value, Fields::topology)?)
+    } else if is_streams && is(PROFILE) {
+        Entry::Profile(key.string()?, fields(value, Fields::streams_profile)?)
+    } else if is_streams && is(TARGET) {
+        Entry::TaskTarget(key.string()?, fields(value, Fields::task_target)?)
+    } else if is_streams && is(PROGRESS) {
+        Entry::TaskProgress(key.string()?, fields(value, Fields::task_progress)?)
     } else if is(PROFILE) {
         Entry::Profile(key.string()?, fields(value, |from| from.profile(is_share))?)
     } else if is(TARGET) {
@@ -328,7 +404,7 @@ pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupT
     } else {
         Entry::ShareTopics(fields(value, Fields::share_topics)?)
     };
-    Some((group, group_type, entry))
+    Some((group, kind, entry))
 }
 
 /// Reads a value. The inner `None` is a tombstone.
@@ -340,10 +416,10 @@ fn fields<'a, T>(value: Option<&'a [u8]>, read: impl FnOnce(&mut Fields<'a>) -> 
     }
 }
 
-struct Fields<'a>(&'a [u8]);
+pub(super) struct Fields<'a>(pub(super) &'a [u8]);
 
 impl<'a> Fields<'a> {
-    fn i32(&mut self) -> Option<i32> {
+    pub(super) fn i32(&mut self) -> Option<i32> {
         self.0.try_get_i32().ok()
     }
 
@@ -363,7 +439,7 @@ impl<'a> Fields<'a> {
     }
 
     /// No string of a request is longer than a key or a classic group's record can hold.
-    fn nullable(&mut self) -> Option<Option<String>> {
+    pub(super) fn nullable(&mut self) -> Option<Option<String>> {
         match self.nullable_bytes()? {
             Some(bytes) if i16::try_from(bytes.len()).is_ok() => Some(Some(str::from_utf8(bytes).ok()?.to_owned())),
             Some(_) => None,
@@ -371,17 +447,17 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn text(&mut self) -> Option<String> {
+    pub(super) fn text(&mut self) -> Option<String> {
         self.nullable()?
     }
 
     /// Each item takes a byte at least, so a wrong count ends with the value.
-    fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+    pub(super) fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         (1..varint(&mut self.0)?).map(|_| item(self)).collect()
     }
 
     /// Ends a structure, and reads its field with tag 0 if it has one.
-    fn tagged<T>(&mut self, mut read: impl FnMut(&mut Fields<'_>) -> Option<T>) -> Option<Option<T>> {
+    pub(super) fn tagged<T>(&mut self, mut read: impl FnMut(&mut Fields<'_>) -> Option<T>) -> Option<Option<T>> {
         let mut found = None;
         for_each_tagged(&mut self.0, |tag, field| {
             if tag == 0 {
@@ -392,7 +468,7 @@ impl<'a> Fields<'a> {
         Some(found)
     }
 
-    fn end(&mut self) -> Option<()> {
+    pub(super) fn end(&mut self) -> Option<()> {
         for_each_tagged(&mut self.0, |_, _| Some(()))
     }
 
@@ -455,21 +531,10 @@ impl<'a> Fields<'a> {
 
     fn progress(&mut self, is_share: bool) -> Option<Progress> {
         let (epoch, previous_epoch, state) = (self.i32()?, self.i32()?, self.0.try_get_i8().ok()?);
-        let mut assigned = self.held(epoch)?;
+        let assigned = self.held(epoch)?;
         let revoking = if is_share { Held::new() } else { self.held(epoch)? };
         self.end()?;
-        assigned.retain(|partition, _| !revoking.contains_key(partition));
-        Some(Progress {
-            epoch,
-            previous_epoch,
-            phase: match state {
-                0 if revoking.is_empty() => Phase::Stable,
-                2 if revoking.is_empty() => Phase::Unreleased,
-                _ => Phase::Unrevoked,
-            },
-            assigned,
-            revoking,
-        })
+        Some(Progress::new(epoch, previous_epoch, state, assigned, revoking))
     }
 
     fn found(&mut self) -> Option<ResolvedTopics> {

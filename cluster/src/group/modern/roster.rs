@@ -1,9 +1,10 @@
-//! The members of a consumer or share group, with the indexes that keep a heartbeat's cost
+//! The members of a consumer, share or streams group, with the indexes that keep a heartbeat's cost
 //! independent of their number.
 
 use std::{
     borrow::Borrow,
     collections::{BTreeMap, BTreeSet, HashMap},
+    hash::Hash,
     sync::Arc,
 };
 
@@ -13,7 +14,12 @@ use super::{
     subscriptions::Subscriptions,
 };
 use crate::{
-    group::{GroupError, assignors::Assignor, member::Protocols},
+    group::{
+        GroupError,
+        assignors::Assignor,
+        member::Protocols,
+        streams::{TaskOffsets, tasks::in_other_role},
+    },
     is_fully_checked,
 };
 
@@ -27,11 +33,57 @@ pub(super) fn uncount<K: Ord + Borrow<Q>, Q: Ord + ?Sized>(counts: &mut BTreeMap
 /// How many members hold each partition. Only a load or an upgrade can give a partition several
 /// holders, and all of them then revoke it.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Holders(HashMap<Partition, u32>);
+pub(super) struct Holders {
+    /// Without standby tasks, which have several holders.
+    exclusive: HashMap<Partition, u32>,
+    /// The tasks of a streams group, by process id.
+    in_process: HashMap<(Arc<str>, Partition), u32>,
+}
 
 impl Holders {
-    pub(super) fn is_free(&self, partition: &Partition) -> bool {
-        !self.0.contains_key(partition)
+    fn is_free(&self, partition: &Partition) -> bool {
+        !self.exclusive.contains_key(partition)
+    }
+
+    /// The holdings that keep a member with this profile from getting a partition.
+    pub(super) fn rivals(&self, profile: &Profile, partition: &Partition) -> u32 {
+        let anywhere = self.exclusive.get(partition).copied().unwrap_or(0);
+        let Some(process) = &profile.process else {
+            return anywhere;
+        };
+        let roles = [*partition, (in_other_role(&partition.0), partition.1)];
+        let in_process = roles.map(|task| self.in_process.get(&(Arc::clone(&process.id), task)));
+        anywhere + in_process.into_iter().flatten().sum::<u32>()
+    }
+
+    fn add(&mut self, member: &ModernMember) {
+        for partition in member.held() {
+            if !member.profile.is_standby(partition) {
+                *self.exclusive.entry(*partition).or_default() += 1;
+            }
+            if let Some(process) = &member.profile.process {
+                *self
+                    .in_process
+                    .entry((Arc::clone(&process.id), *partition))
+                    .or_default() += 1;
+            }
+        }
+    }
+
+    fn remove(&mut self, member: &ModernMember) {
+        for partition in member.held() {
+            release(&mut self.exclusive, partition);
+            if let Some(process) = &member.profile.process {
+                release(&mut self.in_process, &(Arc::clone(&process.id), *partition));
+            }
+        }
+    }
+}
+
+fn release<K: Hash + Eq>(holders: &mut HashMap<K, u32>, key: &K) {
+    match holders.get_mut(key) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => _ = holders.remove(key),
     }
 }
 
@@ -44,37 +96,37 @@ struct Tally {
     /// How many members are in the phase `Stable`, by their epoch.
     stable: BTreeMap<i32, usize>,
     target_partitions: usize,
+    endpoints: usize,
     bytes: usize,
 }
 
 impl Tally {
     fn add(&mut self, member: &ModernMember) {
-        for partition in member.held().filter(|_| self.is_exclusive) {
-            *self.holders.0.entry(*partition).or_default() += 1;
+        if self.is_exclusive {
+            self.holders.add(member);
         }
         if member.phase == Phase::Stable {
             *self.stable.entry(member.epoch).or_default() += 1;
         }
         self.target_partitions += member.target_len();
+        self.endpoints += usize::from(member.profile.has_endpoint());
         self.bytes += member.bytes();
     }
 
     fn remove(&mut self, member: &ModernMember) {
-        for partition in member.held().filter(|_| self.is_exclusive) {
-            match self.holders.0.get_mut(partition) {
-                Some(count) if *count > 1 => *count -= 1,
-                _ => _ = self.holders.0.remove(partition),
-            }
+        if self.is_exclusive {
+            self.holders.remove(member);
         }
         if member.phase == Phase::Stable {
             uncount(&mut self.stable, &member.epoch);
         }
         self.target_partitions -= member.target_len();
+        self.endpoints -= usize::from(member.profile.has_endpoint());
         self.bytes -= member.bytes();
     }
 }
 
-/// Invariant: all other fields follow from `by_id`.
+/// Invariant: all other fields but `endpoint_changes` follow from `by_id`.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Roster {
     by_id: BTreeMap<String, ModernMember>,
@@ -88,6 +140,8 @@ pub(super) struct Roster {
     classic_members: usize,
     /// How many classic members support each protocol.
     classic_protocols: BTreeMap<String, usize>,
+    /// Counts the changes of members that have an endpoint, and wraps.
+    endpoint_changes: i32,
 }
 
 impl Roster {
@@ -138,6 +192,20 @@ impl Roster {
 
     pub(super) fn bytes(&self) -> usize {
         self.tally.bytes + self.subscriptions.bytes()
+    }
+
+    pub(super) fn has_endpoints(&self) -> bool {
+        self.tally.endpoints > 0
+    }
+
+    pub(super) fn endpoint_changes(&self) -> i32 {
+        self.endpoint_changes
+    }
+
+    pub(super) fn set_task_offsets(&mut self, id: &str, offsets: TaskOffsets) {
+        let Some(member) = self.by_id.get_mut(id) else { return };
+        self.tally.bytes = self.tally.bytes - member.task_offsets.bytes() + offsets.bytes();
+        member.task_offsets = offsets;
     }
 
     pub(super) fn votes_for(&self, assignor: Assignor) -> usize {
@@ -199,6 +267,7 @@ impl Roster {
         }
         self.timers.insert((member.armed, member.id.clone()));
         self.tally.add(&member);
+        self.endpoint_changes = self.endpoint_changes.wrapping_add(member.profile.has_endpoint().into());
         let replaced = self.by_id.insert(member.id.clone(), member);
         assert!(replaced.is_none(), "another member takes the id of {replaced:?}");
     }
@@ -222,6 +291,7 @@ impl Roster {
         }
         self.timers.remove(&(member.armed, id));
         self.tally.remove(&member);
+        self.endpoint_changes = self.endpoint_changes.wrapping_add(member.profile.has_endpoint().into());
         Some(member)
     }
 
@@ -243,6 +313,7 @@ impl Roster {
             "{member:?} revokes a partition that it is assigned"
         );
         self.tally.add(member);
+        self.endpoint_changes = self.endpoint_changes.wrapping_add(member.profile.has_endpoint().into());
         self.touch(id, |_| ());
     }
 
@@ -260,7 +331,9 @@ impl Roster {
 
     /// Checks that no other member holds a partition that is assigned to `member`.
     pub(super) fn assert_exclusive(&self, group: &str, member: &ModernMember) {
-        let is_shared = |partition: &Partition| self.tally.holders.0.get(partition) != Some(&1);
+        let is_shared = |partition: &Partition| {
+            !member.profile.is_standby(partition) && self.tally.holders.exclusive.get(partition) != Some(&1)
+        };
         debug_assert!(
             !self.tally.is_exclusive || !member.assigned.keys().any(is_shared),
             "in group {group:?} another member holds a partition of {member:?}"
@@ -313,7 +386,13 @@ impl Roster {
 
     /// Makes all holders of a contested partition revoke it. Returns whether there were any.
     pub(super) fn revoke_contested(&mut self) -> bool {
-        let is_contested = |partition: &Partition| self.tally.holders.0.get(partition).is_some_and(|count| *count > 1);
+        let is_contested = |partition: &Partition| {
+            self.tally
+                .holders
+                .exclusive
+                .get(partition)
+                .is_some_and(|count| *count > 1)
+        };
         let holders = self.iter().filter(|member| member.assigned.keys().any(is_contested));
         let ids: Vec<String> = holders.map(|member| member.id.clone()).collect();
         for id in &ids {

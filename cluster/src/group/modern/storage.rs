@@ -1,4 +1,4 @@
-//! Writes a consumer or share group to the log, and loads it.
+//! Writes a consumer, share or streams group to the log, and loads it.
 //!
 //! A change is one batch with the records that it has touched. The *whole* group is written when it
 //! is created, after the log has refused a change, and in a snapshot. A whole group begins with the
@@ -17,10 +17,11 @@
 use std::sync::Arc;
 
 use super::{
-    Effects, LONG_AGO, ModernGroup,
+    ChangeContext, Effects, LONG_AGO, ModernGroup,
     context::Record,
-    member::{AWAY, Phase},
+    member::{AWAY, Phase, assignment_of},
     records::Entry,
+    roster::Roster,
 };
 
 /// Least time between two writes of a whole group, ms. A tenth of a millisecond for each member is
@@ -102,6 +103,7 @@ impl ModernGroup {
     pub(crate) fn write_whole(&self, out: &mut Vec<Record>) {
         let keys = &self.keys;
         out.push(keys.target_epoch(None));
+        out.extend(self.streams.as_ref().map(|_| keys.topology_record()));
         for member in self.members() {
             let id = &member.id;
             out.extend([
@@ -120,7 +122,7 @@ impl ModernGroup {
     }
 
     /// Loads a record other than the group's tombstone. A member's profile comes before its other
-    /// records.
+    /// records, and a topology before all members.
     pub(crate) fn load(&mut self, entry: Entry) {
         match entry {
             Entry::Group(Some((epoch, hash))) => {
@@ -151,6 +153,20 @@ impl ModernGroup {
                 .subscriptions
                 .update_pattern(&text, |known| known.found = found),
             Entry::ShareTopics(topics) => self.share.set(topics.unwrap_or_default()),
+            Entry::Topology(Some(topology)) if topology != *self.keys.topology() => {
+                // The log has refused the deletion of an earlier group, whose tasks mean nothing now.
+                self.roster = Roster::new(true);
+                self.keys.set_topology(Arc::new(topology));
+            }
+            Entry::Topology(_) => {}
+            Entry::TaskTarget(id, tasks) => {
+                let held = tasks.map(|tasks| tasks.keyed(self.keys.topology(), 0));
+                self.load(Entry::Target(id, held.map(|held| assignment_of(held.into_keys()))));
+            }
+            Entry::TaskProgress(id, progress) => {
+                let progress = progress.map(|progress| progress.keyed(self.keys.topology()));
+                self.load(Entry::Progress(id, progress));
+            }
             // The profile's tombstone follows these.
             Entry::Group(None) | Entry::Target(_, None) | Entry::Progress(_, None) => {}
         }
@@ -158,7 +174,9 @@ impl ModernGroup {
     }
 
     /// Ends loading: repairs what a partial write has left, and begins the members' sessions.
-    pub(crate) fn loaded(&mut self, now: i64) {
+    pub(crate) fn loaded(&mut self, context: &ChangeContext<'_>) {
+        let now = context.now;
+        self.follow_topology(&context.environment.image);
         if !(1..=now).contains(&self.assigned_ms) {
             self.assigned_ms = now;
         }
@@ -187,6 +205,11 @@ impl ModernGroup {
             self.roster.touch(id, |member| {
                 if member.phase == Phase::Unrevoked && member.epoch != AWAY {
                     member.begin_rebalance(now);
+                    member.is_list_due = true;
+                }
+                // The log does not say whether a member has taken up its tasks.
+                if member.profile.process.is_some() && member.epoch != AWAY {
+                    member.given_ms = Some(now);
                     member.is_list_due = true;
                 }
             });

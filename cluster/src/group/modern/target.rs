@@ -16,11 +16,14 @@ use uuid::Uuid;
 use super::{
     Assignment, ChangeContext, Environment, Job, LONG_AGO, MemoryNeed, ModernGroup, Profile,
     context::Record,
-    member::{AWAY, PARTITION_BYTES, Partition, contains, partitions_of},
+    member::{AWAY, Partition, contains, partitions_of},
     records::Keys,
 };
 use crate::{
-    group::assignors::{self, Assignor, Input},
+    group::{
+        assignors::{self, Assignor, Input},
+        streams::{Layout, TaskOffset, sticky},
+    },
     metadata::{Image, TopicImage},
 };
 
@@ -91,6 +94,16 @@ pub struct AssignJob {
     patterns: BTreeMap<String, Arc<[String]>>,
     /// The partitions of a share group that have state.
     assignable: Assignment,
+    /// Only a streams group has tasks.
+    tasks: Option<TaskInput>,
+}
+
+/// What the target of a streams group depends on, beside its topology and members.
+struct TaskInput {
+    layout: Arc<Layout>,
+    standbys: usize,
+    /// What each member has reported.
+    offsets: Vec<Arc<[TaskOffset]>>,
 }
 
 impl fmt::Debug for AssignJob {
@@ -113,6 +126,41 @@ impl AssignJob {
     /// Does the work, on any thread.
     #[must_use]
     pub fn run(self) -> Assigned {
+        let targets = match &self.tasks {
+            Some(tasks) => self.assign_tasks(tasks),
+            None => self.assign_partitions(),
+        };
+        let changed = (self.members.iter().zip(targets))
+            .filter(|((_, _, previous), target)| **previous != *target)
+            .map(|((id, ..), target)| {
+                let record = self.keys.target(id, &target);
+                (id.clone(), Arc::new(target), record)
+            });
+        Assigned {
+            changed: changed.collect(),
+            group: self.keys.group().to_owned(),
+            incarnation: self.incarnation,
+            epoch: self.epoch,
+        }
+    }
+
+    fn assign_tasks(&self, tasks: &TaskInput) -> Vec<Assignment> {
+        let members =
+            (self.members.iter().zip(&tasks.offsets)).map(|((id, profile, previous), offsets)| sticky::Member {
+                process: profile.process.as_ref().map_or(id, |process| &process.id),
+                previous,
+                offsets,
+            });
+        let members = Vec::from_iter(members);
+        sticky::assign(
+            self.keys.topology(),
+            tasks.layout.task_counts(),
+            tasks.standbys,
+            &members,
+        )
+    }
+
+    fn assign_partitions(&self) -> Vec<Assignment> {
         let input = self.input();
         let targets = match self.assignor {
             Some(assignor) => assignor.assign(&input),
@@ -123,18 +171,7 @@ impl AssignJob {
             self.assignor.is_some() || targets.iter().flat_map(partitions_of).all(is_initialized),
             "{self:?} assigns a partition without share state: {targets:?}"
         );
-        let changed = (input.members.into_iter().zip(targets))
-            .filter(|(member, target)| member.assigned != *target)
-            .map(|(member, target)| {
-                let record = self.keys.target(&member.id, &target);
-                (member.id, Arc::new(target), record)
-            });
-        Assigned {
-            changed: changed.collect(),
-            group: self.keys.group().to_owned(),
-            incarnation: self.incarnation,
-            epoch: self.epoch,
-        }
+        targets
     }
 
     fn input(&self) -> Input {
@@ -184,15 +221,16 @@ impl ModernGroup {
     }
 
     pub(super) fn is_target_due(&self, now: i64) -> bool {
-        let interval_ms = match self.is_share() {
-            true => self.settings.share.assignment_interval_ms,
-            false => self.settings.consumer.assignment_interval_ms,
-        };
+        let interval_ms = self.common_settings().assignment_interval_ms;
         self.epoch > self.assignment_epoch
             && self.planning.running.is_none()
             && now >= self.planning.not_before_ms
             && (self.planning.is_urgent || now >= self.assigned_ms + i64::from(interval_ms))
             && !self.awaits_first_matches()
+            && self
+                .streams
+                .as_ref()
+                .is_none_or(|streams| now >= streams.delayed_until_ms)
     }
 
     /// Whether the subscribed topics differ from those of the epoch.
@@ -206,9 +244,18 @@ impl ModernGroup {
         false
     }
 
-    /// The hash of the subscribed topics, and how many of their partitions can be assigned.
+    /// The hash of the subscribed topics, and how many of their partitions can be assigned. For a
+    /// streams group these are the tasks, and the settings of its assignment count too.
     fn hash_topics(&self, image: &Image) -> (i64, usize) {
         let (mut hash, mut partitions) = (digest::Context::new(&digest::SHA256), 0);
+        if let Some(streams) = &self.streams {
+            hash.update(&(streams.settings.standbys as u64).to_be_bytes());
+            hash.update(streams.settings.required_tags.join(",").as_bytes());
+            for count in streams.layout.task_counts() {
+                hash.update(&count.to_be_bytes());
+            }
+            partitions = streams.tasks_max(self.keys.topology(), self.member_count());
+        }
         let names = self.roster.subscriptions.topic_names();
         for topic in names.into_iter().filter_map(|name| image.topic(name)) {
             let count = match self.is_share() {
@@ -233,10 +280,17 @@ impl ModernGroup {
         if self.is_share() {
             self.want_share_state(context);
         }
+        if self.planning.seen != Some(context.environment.version) {
+            self.follow_topology(&context.environment.image);
+        }
         let (hash, partitions) = self.hash_topics(&context.environment.image);
         // A log that has refused records may hold a target with gaps.
         let is_first_look = self.planning.seen.replace(context.environment.version).is_none();
-        let has_gaps = is_first_look && !self.is_share() && partitions != self.roster.target_partitions();
+        let has_gaps = is_first_look
+            && match &self.streams {
+                Some(streams) => self.lacks_tasks(&streams.layout),
+                None => !self.is_share() && partitions != self.roster.target_partitions(),
+            };
         if hash != self.topics_hash || has_gaps {
             self.topics_hash = hash;
             self.planning.is_urgent = true;
@@ -258,12 +312,19 @@ impl ModernGroup {
             true => (subscriptions.pools_max().min(partitions) * self.member_count()).min(subscriptions.weight()),
             false => 0,
         };
-        let more = (partitions + shared).saturating_sub(self.roster.target_partitions()) * PARTITION_BYTES;
+        let partition_bytes = self.members().next().map_or(0, |m| m.profile.partition_bytes());
+        let more = (partitions + shared).saturating_sub(self.roster.target_partitions()) * partition_bytes;
         if !(context.has_room)(MemoryNeed::Growth, more) {
             self.planning.not_before_ms = context.now + NO_ROOM_PAUSE_MS;
             return self.warn_of_no_room(context.now, "the partitions of its topics");
         }
-        let cost = partitions + self.member_count() + self.roster.subscriptions.weight();
+        let tasks = self.streams.as_ref().map(|streams| TaskInput {
+            layout: Arc::clone(&streams.layout),
+            standbys: streams.settings.standbys,
+            offsets: self.members().map(|m| Arc::clone(&m.task_offsets.local)).collect(),
+        });
+        let offsets: usize = tasks.iter().flat_map(|tasks| &tasks.offsets).map(|one| one.len()).sum();
+        let cost = partitions + offsets + self.member_count() + self.roster.subscriptions.weight();
         self.planning.not_before_ms = context.now + i64::try_from(cost / COST_PER_MS).unwrap_or(0);
         self.planning.is_urgent = false;
         self.planning.running = Some(Running {
@@ -286,6 +347,7 @@ impl ModernGroup {
             assignable: (self.initialized_topics())
                 .map(|(topic, _, count)| (topic, (0..count).collect()))
                 .collect(),
+            tasks,
         };
         if cost <= INLINE_COST_MAX {
             self.assigned(context, job.run());
