@@ -1,4 +1,4 @@
-//! Records of consumer and share groups. One is loaded on top of a group of each type.
+//! Records of consumer, share and streams groups. One is loaded on top of a group of each type.
 
 use std::sync::{Arc, LazyLock};
 
@@ -6,7 +6,8 @@ use bytes::Bytes;
 use millrace_cluster::{
     group::{
         Coordinator, GroupConfig, GroupMemory,
-        modern::{Assignment, Heartbeat, Job, MayDescribe},
+        modern::{Assignment, Heartbeat, Job, MayDescribe, StreamsHeartbeat},
+        streams::{Subtopology, Tasks, Topology},
     },
     metadata::{Image, MetadataRecord, NodeId, PartitionImage},
 };
@@ -41,7 +42,7 @@ fn loaded(records: &Records) -> Records {
 }
 
 pub(crate) fn run(key: &[u8], value: &[u8]) {
-    if !matches!(key, [0, 3..=16, ..]) {
+    if !matches!(key, [0, 3..=23, ..]) {
         return;
     }
     static GROUPS: LazyLock<Records> = LazyLock::new(seeds);
@@ -54,7 +55,7 @@ pub(crate) fn run(key: &[u8], value: &[u8]) {
     assert_eq!(loaded(&snapshot), snapshot);
 }
 
-/// A consumer group and a share group with records of all types.
+/// A consumer group, a share group and a streams group with records of all types.
 pub(crate) fn seeds() -> Records {
     let (mut groups, id, state) = (coordinator(), [1; 16], PartitionImage::new(vec![NodeId(1)]));
     groups.set_image(&Image::default().apply(&[
@@ -86,5 +87,19 @@ pub(crate) fn seeds() -> Records {
             }
         }
     }
+    _ = groups.streams_heartbeat(&"user".into(), 0, &streams_join(), NOW_MS);
     groups.snapshot(&groups.ids())
+}
+
+fn streams_join() -> StreamsHeartbeat {
+    let mut subtopology = Subtopology::default();
+    subtopology.sources.push("t".into());
+    let mut join = StreamsHeartbeat::default();
+    join.member.group = "k".into();
+    join.member.member_id = "m".into();
+    join.member.rebalance_timeout_ms = Some(1);
+    join.topology = Topology::new(0, vec![subtopology]).ok().map(Arc::new);
+    join.owned = Some(Tasks::default());
+    Arc::make_mut(&mut join.settings).initial_delay_ms = 0;
+    join
 }

@@ -1,10 +1,16 @@
-//! Records of consumer and share groups in `__consumer_offsets`.
+//! Records of consumer, share and streams groups in `__consumer_offsets`.
 
 use bytes::Bytes;
-use millrace_cluster::group::modern::ShareChange;
+use millrace_cluster::group::{
+    modern::ShareChange,
+    streams::{CopartitionGroup, Endpoint},
+};
 
 use super::{Samples, stored};
-use crate::group_modern::{Client, Record, Story, id_of};
+use crate::group_modern::{
+    Client, Record, Story, id_of,
+    streams::{App, subtopology, topic_spec},
+};
 
 /// Keys and values in turn. A tombstone has no value.
 fn samples(records: &[Record]) -> Samples {
@@ -60,4 +66,33 @@ fn share_group_7() {
     story.topic("t", 3);
     story.beat(&mut Client::worker("w").with(|full| full.rack = Some("rack".into())));
     check("share-group-7", story);
+}
+
+#[test]
+fn streams_group_22() {
+    let writer = subtopology("0", &["u"], |one| one.repartition_sinks.push("repartition".into()));
+    let reader = subtopology("1", &["t"], |one| {
+        let mut changelog = topic_spec("log", 0);
+        changelog.replication_factor = 3;
+        changelog.configs.insert("cleanup.policy".into(), "compact".into());
+        one.changelogs.push(changelog);
+        one.repartition_sources.push(topic_spec("repartition", 2));
+        let mut joined = CopartitionGroup::default();
+        (joined.sources, joined.repartition_sources) = (vec![0], vec![0]);
+        one.copartition_groups.push(joined);
+    });
+    let mut app = App::new(2, vec![writer, reader]);
+    app.story.topic("u", 1);
+    app.story.topic("repartition", 2);
+    app.set().standbys = 1;
+    let [mut a, mut b] = ["a", "b"].map(|id| app.thread(id, &format!("process-{id}")));
+    let mut endpoint = Endpoint::default();
+    (endpoint.host, endpoint.port) = ("host".into(), 65_535);
+    a.join.endpoint = Some(endpoint);
+    a.join.tags = Some([("zone".into(), "north".into())].into());
+    (a.join.member.instance_id, a.join.member.rack) = (Some("instance".into()), Some("rack".into()));
+    app.settle(&mut [&mut a]);
+    app.beat(&mut b);
+    app.beat(&mut a);
+    check("streams-group-22", app.story);
 }

@@ -1,5 +1,5 @@
-//! Consumer and share groups, told through the state machine's inputs and outputs. Time is a
-//! number.
+//! Consumer, share and streams groups, told through the state machine's inputs and outputs. Time is
+//! a number.
 
 mod consumers;
 mod histories;
@@ -8,6 +8,7 @@ mod offsets;
 mod shares;
 mod sizes;
 mod storage;
+pub(crate) mod streams;
 
 use std::{collections::HashMap, sync::Arc};
 
