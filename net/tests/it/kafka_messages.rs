@@ -117,6 +117,12 @@ fn response_written_again(api: Api, version: i16, body: &[u8]) -> Bytes {
         Api::DescribeShareGroupOffsets => written_again::<DescribeShareGroupOffsetsRequest>(version, body),
         Api::AlterShareGroupOffsets => written_again::<AlterShareGroupOffsetsRequest>(version, body),
         Api::DeleteShareGroupOffsets => written_again::<DeleteShareGroupOffsetsRequest>(version, body),
+        Api::StreamsGroupHeartbeat => written_again::<StreamsGroupHeartbeatRequest>(version, body),
+        Api::StreamsGroupDescribe => written_again::<StreamsGroupDescribeRequest>(version, body),
+        Api::StreamsGroupTopologyDescriptionUpdate => {
+            written_again::<StreamsGroupTopologyDescriptionUpdateRequest>(version, body)
+        }
+        Api::UnregisterController => written_again::<UnregisterControllerRequest>(version, body),
         _ => panic!("add {api:?} to this list"),
     }
 }

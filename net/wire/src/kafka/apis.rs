@@ -67,9 +67,13 @@ pub enum Api {
     ShareAcknowledge = 79,
     AddRaftVoter = 80,
     RemoveRaftVoter = 81,
+    StreamsGroupHeartbeat = 88,
+    StreamsGroupDescribe = 89,
     DescribeShareGroupOffsets = 90,
     AlterShareGroupOffsets = 91,
     DeleteShareGroupOffsets = 92,
+    StreamsGroupTopologyDescriptionUpdate = 93,
+    UnregisterController = 94,
     Subscribe = 10000,
     GrantCredit = 10001,
     AdminCommand = 10002,
@@ -156,9 +160,13 @@ pub const SERVED: &[Served] = &[
     Served { api: Api::ShareAcknowledge, offered_from: 1, min: 1, max: 2, flexible_from: 0 },
     Served { api: Api::AddRaftVoter, offered_from: 0, min: 0, max: 1, flexible_from: 0 },
     Served { api: Api::RemoveRaftVoter, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
+    Served { api: Api::StreamsGroupHeartbeat, offered_from: 0, min: 0, max: 1, flexible_from: 0 },
+    Served { api: Api::StreamsGroupDescribe, offered_from: 0, min: 0, max: 1, flexible_from: 0 },
     Served { api: Api::DescribeShareGroupOffsets, offered_from: 0, min: 0, max: 1, flexible_from: 0 },
     Served { api: Api::AlterShareGroupOffsets, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
     Served { api: Api::DeleteShareGroupOffsets, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
+    Served { api: Api::StreamsGroupTopologyDescriptionUpdate, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
+    Served { api: Api::UnregisterController, offered_from: 0, min: 0, max: 0, flexible_from: 0 },
 ];
 
 /// Millrace's own APIs, which ApiVersions names only to clients that ask for them.

@@ -68,10 +68,14 @@ pub mod share_acknowledge;
 pub mod share_fetch;
 pub mod share_group_describe;
 pub mod share_group_heartbeat;
+pub mod streams_group_describe;
+pub mod streams_group_heartbeat;
+pub mod streams_group_topology_description_update;
 pub mod subscribe;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
+pub mod unregister_controller;
 pub mod update_features;
 pub mod write_txn_markers;
 
@@ -137,10 +141,16 @@ pub use share_acknowledge::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 pub use share_fetch::{ShareFetchRequest, ShareFetchResponse};
 pub use share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 pub use share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+pub use streams_group_describe::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+pub use streams_group_heartbeat::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+pub use streams_group_topology_description_update::{
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+};
 pub use subscribe::{SubscribeRequest, SubscribeResponse};
 pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
 pub use txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 pub use unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+pub use unregister_controller::{UnregisterControllerRequest, UnregisterControllerResponse};
 pub use update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 pub use write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
@@ -222,9 +232,13 @@ pub enum Body {
     ShareAcknowledge(ShareAcknowledgeRequest),
     AddRaftVoter(AddRaftVoterRequest),
     RemoveRaftVoter(RemoveRaftVoterRequest),
+    StreamsGroupHeartbeat(StreamsGroupHeartbeatRequest),
+    StreamsGroupDescribe(StreamsGroupDescribeRequest),
     DescribeShareGroupOffsets(DescribeShareGroupOffsetsRequest),
     AlterShareGroupOffsets(AlterShareGroupOffsetsRequest),
     DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest),
+    StreamsGroupTopologyDescriptionUpdate(StreamsGroupTopologyDescriptionUpdateRequest),
+    UnregisterController(UnregisterControllerRequest),
     Subscribe(SubscribeRequest),
     GrantCredit(GrantCreditRequest),
     AdminCommand(AdminCommandRequest),
@@ -295,9 +309,13 @@ impl Body {
             Self::ShareAcknowledge(r) => r,
             Self::AddRaftVoter(r) => r,
             Self::RemoveRaftVoter(r) => r,
+            Self::StreamsGroupHeartbeat(r) => r,
+            Self::StreamsGroupDescribe(r) => r,
             Self::DescribeShareGroupOffsets(r) => r,
             Self::AlterShareGroupOffsets(r) => r,
             Self::DeleteShareGroupOffsets(r) => r,
+            Self::StreamsGroupTopologyDescriptionUpdate(r) => r,
+            Self::UnregisterController(r) => r,
             Self::Subscribe(r) => r,
             Self::GrantCredit(r) => r,
             Self::AdminCommand(r) => r,
@@ -367,9 +385,13 @@ impl Body {
             Api::ShareAcknowledge => Self::ShareAcknowledge(r.read()?),
             Api::AddRaftVoter => Self::AddRaftVoter(r.read()?),
             Api::RemoveRaftVoter => Self::RemoveRaftVoter(r.read()?),
+            Api::StreamsGroupHeartbeat => Self::StreamsGroupHeartbeat(r.read()?),
+            Api::StreamsGroupDescribe => Self::StreamsGroupDescribe(r.read()?),
             Api::DescribeShareGroupOffsets => Self::DescribeShareGroupOffsets(r.read()?),
             Api::AlterShareGroupOffsets => Self::AlterShareGroupOffsets(r.read()?),
             Api::DeleteShareGroupOffsets => Self::DeleteShareGroupOffsets(r.read()?),
+            Api::StreamsGroupTopologyDescriptionUpdate => Self::StreamsGroupTopologyDescriptionUpdate(r.read()?),
+            Api::UnregisterController => Self::UnregisterController(r.read()?),
             Api::Subscribe => Self::Subscribe(r.read()?),
             Api::GrantCredit => Self::GrantCredit(r.read()?),
             Api::AdminCommand => Self::AdminCommand(r.read()?),

@@ -1,0 +1,73 @@
+// @generated
+//! UnregisterController, versions 0. Made from `net/protocol/messages.txt`.
+
+use bytestring::ByteString;
+
+use super::ApiRequest;
+use crate::kafka::{
+    apis::Api,
+    wire::{ReadError, Reader, Wire, WriteError, Writer},
+};
+
+impl ApiRequest for UnregisterControllerRequest {
+    const KEY: Api = Api::UnregisterController;
+    type Response = UnregisterControllerResponse;
+}
+
+#[derive(Clone, Debug, PartialEq, Default)]
+#[non_exhaustive]
+pub struct UnregisterControllerRequest {
+    pub controller_id: i32,
+}
+
+impl Wire for UnregisterControllerRequest {
+    fn read(r: &mut Reader<'_>) -> Result<Self, ReadError> {
+        let it = Self {
+            controller_id: r.read()?,
+        };
+        r.skip_tags()?;
+        Ok(it)
+    }
+
+    fn write(&self, w: &mut Writer) -> Result<(), WriteError> {
+        self.controller_id.write(w)?;
+        w.tags(&[])
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct UnregisterControllerResponse {
+    pub throttle_time_ms: i32,
+    pub error_code: i16,
+    pub error_message: Option<ByteString>,
+}
+
+impl Default for UnregisterControllerResponse {
+    fn default() -> Self {
+        Self {
+            throttle_time_ms: Default::default(),
+            error_code: Default::default(),
+            error_message: Some(ByteString::new()),
+        }
+    }
+}
+
+impl Wire for UnregisterControllerResponse {
+    fn read(r: &mut Reader<'_>) -> Result<Self, ReadError> {
+        let it = Self {
+            throttle_time_ms: r.read()?,
+            error_code: r.read()?,
+            error_message: r.read()?,
+        };
+        r.skip_tags()?;
+        Ok(it)
+    }
+
+    fn write(&self, w: &mut Writer) -> Result<(), WriteError> {
+        self.throttle_time_ms.write(w)?;
+        w.error_code(self.error_code)?;
+        self.error_message.write(w)?;
+        w.tags(&[])
+    }
+}
