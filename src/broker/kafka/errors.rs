@@ -3,7 +3,10 @@
 use bytestring::ByteString;
 use millrace_cluster::{
     controller::ControllerError,
-    group::{GroupError, modern::HeartbeatError},
+    group::{
+        GroupError,
+        modern::{HeartbeatError, StreamsError},
+    },
     raft::QuorumError,
     share::state::StateError,
     transaction::TransactionError,
@@ -185,6 +188,18 @@ pub fn of_heartbeat(error: HeartbeatError) -> Failure {
         HeartbeatError::UnsupportedAssignor { .. } => ResponseError::UnsupportedAssignor,
         HeartbeatError::Pattern(_) => ResponseError::InvalidRegularExpression,
         HeartbeatError::OtherType { .. } | HeartbeatError::NoUpgrade { .. } => ResponseError::GroupIdNotFound,
+    };
+    Failure::new(code, error.to_string())
+}
+
+/// The error of a StreamsGroupHeartbeat response.
+pub(crate) fn of_streams(error: StreamsError) -> Failure {
+    let code = match error {
+        StreamsError::Heartbeat(error) => return of_heartbeat(error),
+        StreamsError::Topology(_) => ResponseError::StreamsInvalidTopology,
+        StreamsError::OtherKind { .. } | StreamsError::ClassicMembers => ResponseError::GroupIdNotFound,
+        StreamsError::NotEnabled => ResponseError::UnsupportedVersion,
+        _ => ResponseError::InvalidRequest,
     };
     Failure::new(code, error.to_string())
 }

@@ -46,7 +46,6 @@ pub(super) struct KnownGroups {
 pub(crate) struct AllGroupSettings {
     pub(crate) released: Arc<GroupSettings>,
     pub(crate) waits: Waits,
-    #[expect(dead_code, reason = "no group reads it yet")]
     pub(crate) streams: Arc<StreamsSettings>,
 }
 

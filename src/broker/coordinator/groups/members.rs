@@ -30,10 +30,13 @@ impl<P: Platform> GroupsDriver<P> {
             GroupType::Consumer => (CONSUMER_GROUPS_LEVEL, GroupError::ConsumerGroupsNotEnabled),
             GroupType::Share => (SHARE_GROUPS_LEVEL, GroupError::ShareGroupsNotEnabled),
         };
-        let is_enabled = || replication.context.view().image.feature_level >= level;
-        // Clients give up after this error, and another node may have just raised the level.
-        let is_enabled = is_enabled() || (self.metadata().catch_up().await && is_enabled());
-        is_enabled.then_some(()).ok_or(error)
+        self.has_level(replication, level).await.then_some(()).ok_or(error)
+    }
+
+    pub(super) async fn has_level(&self, replication: &Replication<P>, level: u16) -> bool {
+        let has_level = || replication.context.view().image.feature_level >= level;
+        // Clients give up if it is too low, and another node may have just raised it.
+        has_level() || (self.metadata().catch_up().await && has_level())
     }
 
     /// Handles ConsumerGroupHeartbeat and ShareGroupHeartbeat, within the memory share of `user`.
@@ -98,7 +101,7 @@ impl<P: Platform> GroupsDriver<P> {
     ) -> Result<T, GroupError> {
         let groups = self.find(replication, group).await?.ok_or(GroupError::GroupNotFound)?;
         let look = |state: &Coordinator| {
-            let found = state.group(group).filter(|found| found.group_type() == of_type)?;
+            let found = state.group(group).filter(|found| found.kind() == of_type.into())?;
             Some(look(found, found.modern()?))
         };
         let seen = groups.read(group, look).await?.ok_or(GroupError::GroupNotFound)?;
@@ -107,17 +110,11 @@ impl<P: Platform> GroupsDriver<P> {
     }
 }
 
-/// Waits until the log has committed all changes that a consumer or share group has had so far.
+/// Waits until the log has committed all changes that a consumer, share or streams group has had.
 pub(super) async fn written<P: Platform>(groups: &Groups<P>, group: &str) -> Result<(), GroupError> {
     groups.change(|_, _| ()).await;
     groups.check_active()?;
-    let is_unwritten = |state: &Coordinator| {
-        state
-            .group(group)
-            .and_then(Group::modern)
-            .map(ModernGroup::is_unwritten)
-    };
-    match groups.look(is_unwritten) {
+    match groups.look(|state| state.group(group).map(Group::is_unwritten)) {
         Some(true) => Err(GroupError::Loading),
         _ => Ok(()),
     }

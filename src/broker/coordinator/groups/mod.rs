@@ -1,16 +1,17 @@
 //! Groups of all types on the coordinator [`runtime`](super::runtime): finds the instance that has
 //! a group, and turns requests into calls of its state machine, `cluster::group`.
 //!
-//! This file has the classic protocol, and `members.rs` the heartbeats of consumer and share
-//! groups. `machine.rs` adapts the state machine to the runtime, and `jobs.rs` runs what it asks
-//! for. `offsets.rs` commits and removes offsets, `transactions.rs` has those of transactions, and
-//! `share_offsets.rs` those of share groups.
+//! This file has the classic protocol, `members.rs` the heartbeats of consumer and share groups, and
+//! `streams.rs` those of streams groups. `machine.rs` adapts the state machine to the runtime, and
+//! `jobs.rs` runs what it asks for. `offsets.rs` commits and removes offsets, `transactions.rs` has
+//! those of transactions, and `share_offsets.rs` those of share groups.
 
 mod jobs;
 mod machine;
 mod members;
 mod offsets;
 mod share_offsets;
+mod streams;
 mod transactions;
 
 use std::{cell::OnceCell, collections::HashSet, pin::pin, rc::Rc, sync::Arc};
@@ -163,6 +164,7 @@ impl<P: Platform> GroupsDriver<P> {
                 let topics = groups.look(|state| state.committed_topics(|_| true));
                 let deleted = offsets::deleted_among(&shard, &*metadata, topics, &before).await;
                 groups.with(|state, _| state.configure(|group| shard.group_settings(group)));
+                groups.with(|state, _| state.configure_streams(|group| shard.all_group_settings(group).streams));
                 move |state: &mut Coordinator| state.topics_deleted(|_| true, &deleted)
             };
             context.host.spawn(async move { groups.run(prepare).await });

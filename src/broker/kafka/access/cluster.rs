@@ -13,7 +13,7 @@ use millrace_net::kafka::messages::{
     ListConfigResourcesResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     RemoveRaftVoterRequest, RemoveRaftVoterResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
     SaslHandshakeRequest, SaslHandshakeResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
-    UpdateFeaturesRequest, UpdateFeaturesResponse,
+    UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
     alter_client_quotas::{AlteredEntry, EntityData, EntryData},
     alter_replica_log_dirs::{AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult},
     alter_user_scram_credentials::AlterUserScramCredentialsResult,
@@ -22,8 +22,8 @@ use millrace_net::kafka::messages::{
     elect_leaders::{PartitionResult, ReplicaElectionResult},
 };
 
-use super::{Ask, CLUSTER_DENIED, Guard, Guarded, message, topics::narrow};
-use crate::kafka::common::operations::OF_CLUSTERS;
+use super::{Ask, CLUSTER_DENIED, Guard, Guarded, Restricted, message, topics::narrow};
+use crate::kafka::common::{filled::filled, operations::OF_CLUSTERS};
 
 /// APIs that need one right to the cluster, and whose responses have an error of their own.
 macro_rules! whole {
@@ -58,6 +58,22 @@ whole! {
     RemoveRaftVoterRequest -> RemoveRaftVoterResponse needs Alter with error_message of broker voter_id;
     UnregisterBrokerRequest -> UnregisterBrokerResponse needs Alter with error_message of broker broker_id;
     UpdateFeaturesRequest -> UpdateFeaturesResponse needs Alter with error_message;
+}
+
+impl Restricted for UnregisterControllerRequest {
+    type Response = UnregisterControllerResponse;
+
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<Self::Response> {
+        let may = ask.part_of_cluster(Operation::Alter, "BROKER", [self.controller_id.to_string()]);
+        Guard::whole(may, || {
+            filled!(UnregisterControllerResponse {
+                error_code: CLUSTER_DENIED.code(),
+                error_message: message(CLUSTER_DENIED),
+            })
+        })
+    }
 }
 
 /// APIs that everybody may use.

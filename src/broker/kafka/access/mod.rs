@@ -15,6 +15,7 @@ pub mod groups;
 mod members;
 pub mod share;
 mod share_offsets;
+mod streams;
 pub mod topics;
 mod transactions;
 

@@ -1,7 +1,7 @@
 //! The cluster's feature level, as ApiVersions and UpdateFeatures name it (KIP-584), and Kafka's
 //! features that follow from it. Clients choose their protocols by those.
 
-use millrace_cluster::metadata::{CONSUMER_GROUPS_LEVEL, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL};
+use millrace_cluster::metadata::{CONSUMER_GROUPS_LEVEL, SHARE_GROUPS_LEVEL, STREAMS_LEVEL, TRANSACTIONS_LEVEL};
 
 /// Name of the feature.
 pub const LEVEL: &str = "millrace.version";
@@ -36,6 +36,11 @@ pub const DERIVED: &[Derived] = &[
         name: SHARE_VERSION,
         version: 2,
         level: SHARE_GROUPS_LEVEL,
+    },
+    Derived {
+        name: "streams.version",
+        version: 1,
+        level: STREAMS_LEVEL,
     },
 ];
 
@@ -80,6 +85,7 @@ mod tests {
             ("group.version", 0, 6, None),
             ("share.version", 1, 6, Some(7)),
             ("share.version", 2, 2, Some(7)),
+            ("streams.version", 1, 19, Some(22)),
             ("metadata.version", 2, 2, None),
         ] {
             let found = level_for(feature, version, current).ok();

@@ -9,7 +9,7 @@ use millrace_cluster::{
         GroupError,
         assignors::Assignment,
         classic::Group,
-        modern::{GroupType, Heartbeat, HeartbeatResponse, ModernGroup},
+        modern::{GroupKind, GroupType, Heartbeat, HeartbeatError, HeartbeatResponse, ModernGroup},
     },
     metadata::Image,
 };
@@ -44,10 +44,11 @@ pub(in crate::kafka) async fn heartbeat(
     let user = peer.access.principal();
     let may_describe = peer.access.may_describe_topics(&service.clients.authorizer);
     let interval_min_ms = interval_min_ms(service, peer, &heartbeat);
+    let joins = heartbeat.member_epoch == 0;
     let hangup = Arc::clone(&peer.hangup);
     let result = service.router.call(service, 0, move |service| async move {
         let (groups, replication) = (&service.node.coordinator().groups, &service.replication);
-        if heartbeat.member_epoch == 0 {
+        if joins {
             groups.hold_join(replication, &heartbeat.group, &hangup).await?;
         }
         groups
@@ -55,7 +56,14 @@ pub(in crate::kafka) async fn heartbeat(
             .await
     });
     let result = result.await.map_err(Failure::coordinator_stopping)?;
-    let mut response = result.map_err(of_heartbeat)?;
+    let mut response = result.map_err(|error| match error {
+        // A join creates its group, unless the id has a kind that `HeartbeatError` cannot name.
+        HeartbeatError::Group(GroupError::GroupNotFound) if joins => Failure::new(
+            ResponseError::GroupIdNotFound,
+            "the group is a streams group: use another group.id",
+        ),
+        error => of_heartbeat(error),
+    })?;
     // A member that has left is told 0.
     if response.interval_ms > 0 {
         response.interval_ms = response.interval_ms.max(interval_min_ms);
@@ -105,7 +113,7 @@ pub(in crate::kafka) async fn describe<T: Send + 'static>(
                 Ok(()) => groups.read_modern(replication, &id, of_type, look).await,
                 Err(error) => Err(error),
             };
-            found.push(read.unwrap_or_else(|error| Err(refusal(error, &id, of_type))));
+            found.push(read.unwrap_or_else(|error| Err(refusal(error, &id, of_type.into()))));
         }
         found
     });
@@ -129,11 +137,11 @@ fn too_large() -> Failure {
     Failure::new(ResponseError::PolicyViolation, message)
 }
 
-fn refusal(error: GroupError, id: &str, of_type: GroupType) -> Failure {
+pub(in crate::kafka) fn refusal(error: GroupError, id: &str, kind: GroupKind) -> Failure {
     match error {
         GroupError::GroupNotFound => Failure::new(
             ResponseError::GroupIdNotFound,
-            format!("Group {id} not found, or not a {} group.", of_type.name()),
+            format!("Group {id} not found, or not a {} group.", kind.name()),
         ),
         error => error.into(),
     }

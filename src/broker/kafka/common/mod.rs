@@ -12,6 +12,7 @@ pub mod cores;
 pub mod create;
 pub mod dead_letters;
 pub mod features;
+pub(super) mod filled;
 pub(super) mod members;
 pub mod operations;
 pub mod quota_entities;

@@ -127,7 +127,7 @@ async fn respond(
     // The client id keeps the memory of the whole request.
     let joins = matches!(
         api,
-        Api::JoinGroup | Api::ConsumerGroupHeartbeat | Api::ShareGroupHeartbeat
+        Api::JoinGroup | Api::ConsumerGroupHeartbeat | Api::ShareGroupHeartbeat | Api::StreamsGroupHeartbeat
     );
     let client_id = request.client_id.filter(|_| joins);
     match request.body {
@@ -189,6 +189,14 @@ async fn respond(
             answer!(r, h::share_group_heartbeat::handle(service, client_id, peer, r).await)
         }
         Body::ShareGroupDescribe(mut r) => answer!(r, h::share_group_describe::handle(service, r).await),
+        Body::StreamsGroupHeartbeat(mut r) => answer!(
+            r,
+            h::streams_group_heartbeat::handle(service, version, client_id, peer, r).await
+        ),
+        Body::StreamsGroupDescribe(mut r) => answer!(r, h::streams_group_describe::handle(service, r).await),
+        Body::StreamsGroupTopologyDescriptionUpdate(mut r) => {
+            answer!(r, h::streams_group_topology_description_update::handle())
+        }
         Body::DescribeGroups(mut r) => answer!(r, h::describe_groups::handle(service, version, r).await),
         Body::ListGroups(mut r) => answer!(r, h::list_groups::handle(service, version, r, peer).await),
         Body::ApiVersions(mut r) => answer!(
@@ -291,6 +299,7 @@ async fn respond(
         }
         Body::UpdateFeatures(mut r) => answer!(r, h::update_features::handle(service, version, r).await),
         Body::UnregisterBroker(mut r) => answer!(r, h::unregister_broker::handle(service, r).await),
+        Body::UnregisterController(mut r) => answer!(r, h::unregister_controller::handle(service, r).await),
         Body::AddRaftVoter(mut r) => answer!(r, h::add_raft_voter::handle(service, r).await),
         Body::RemoveRaftVoter(mut r) => answer!(r, h::remove_raft_voter::handle(service, r).await),
         Body::ListConfigResources(mut r) => answer!(r, h::list_config_resources::handle(service, version, &r)),

@@ -5,7 +5,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use millrace_cluster::group::classic::{Group, GroupState};
+use millrace_cluster::group::{
+    classic::{Group, GroupState},
+    modern::GroupKind,
+};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -41,7 +44,7 @@ pub async fn handle(
             for id in asked {
                 let coordinator = service.node.coordinator();
                 let look = coordinator.groups.read(&service.replication, &id, |group| {
-                    group.filter(|g| g.modern().is_none()).cloned()
+                    group.filter(|g| g.kind() == GroupKind::Classic).cloned()
                 });
                 found.push(look.await.map_err(Failure::from));
             }

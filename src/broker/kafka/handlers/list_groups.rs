@@ -27,7 +27,7 @@ pub async fn handle(
         return ListGroupsResponse::default();
     }
     let describe = |group: &Group| {
-        let (state, of_type) = (group.state_name(), group.group_type().name());
+        let (state, of_type) = (group.state_name(), group.kind().name());
         (group.id.clone(), group.protocol_type.clone(), state, of_type)
     };
     let groups = service
