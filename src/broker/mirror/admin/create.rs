@@ -8,7 +8,7 @@ use millrace_cluster::{
     metadata::{Image, MetadataRecord, STAGES_LEVEL, rows},
 };
 use millrace_engine::host::Host;
-use millrace_net::kafka::messages::{DescribeClientQuotasRequest, list_groups::ListedGroup};
+use millrace_net::kafka::messages::DescribeClientQuotasRequest;
 
 use super::lockouts;
 use crate::{
@@ -166,7 +166,6 @@ async fn plan<P: NodePlatform>(
     let (readers, unread) = groups::readers_among(source, &listed, &topics).await;
     (plan.groups, plan.bundles) = (readers.len(), stages::bundles(&topics, &readers));
     errors.extend(unread);
-    plan.notes.extend(streams_note(&listed, &readers));
     for claim in claims(mirrors, name, &readers).await {
         // A mirror that exists must stay changeable.
         match claim {
@@ -194,26 +193,6 @@ async fn plan<P: NodePlatform>(
     }
     plan.problems = errors.iter().map(ToString::to_string).collect();
     Ok(plan)
-}
-
-/// Names the groups whose protocol (KIP-1071) Millrace lacks.
-fn streams_note(listed: &[(i32, ListedGroup)], readers: &Readers) -> Option<String> {
-    let is_streams = |group: &&ListedGroup| {
-        group.group_type.eq_ignore_ascii_case("streams") && readers.contains_key(&*group.group_id)
-    };
-    let names = Vec::from_iter(
-        listed
-            .iter()
-            .map(|(_, group)| group)
-            .filter(is_streams)
-            .map(|group| group.group_id.to_string()),
-    );
-    (!names.is_empty()).then(|| {
-        format!(
-            "Millrace has no streams groups, so start these applications here with group.protocol=classic: {}",
-            abridged(names).join(", ")
-        )
-    })
 }
 
 /// A sentence for each other mirror that copies offsets of these groups, or whose groups are unknown.
@@ -318,31 +297,4 @@ async fn quotas(source: &Source) -> Option<String> {
     let is_hidden = quotas.error_code == ResponseError::ClusterAuthorizationFailed.code();
     (is_hidden || quotas.entries.is_some_and(|entries| !entries.is_empty()))
         .then(|| "client quotas are not copied: set them with `millrace quota`".into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn streams_groups_that_read_the_topics_are_named() {
-        let group = |id: &str, kind: &str| {
-            (
-                0,
-                ListedGroup {
-                    group_id: id.into(),
-                    group_type: kind.into(),
-                    ..Default::default()
-                },
-            )
-        };
-        let listed = [
-            group("plain", "classic"),
-            group("other", "streams"),
-            group("counts", "Streams"),
-        ];
-        let readers = Readers::from(["plain", "counts"].map(|id| (id.into(), Default::default())));
-        assert_eq!(streams_note(&listed[..2], &readers), None);
-        assert!(streams_note(&listed, &readers).is_some_and(|note| note.ends_with("classic: counts")));
-    }
 }

@@ -13,7 +13,8 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, sync::concurrently};
 use millrace_net::kafka::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest,
-    OffsetFetchRequest, describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup, list_groups::ListedGroup,
+    OffsetFetchRequest, StreamsGroupDescribeRequest,
+    describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup, list_groups::ListedGroup,
 };
 use serde::{Deserialize, Serialize};
 
@@ -214,6 +215,14 @@ async fn assigned(source: &Source, (broker, group): &(i32, ListedGroup)) -> Opti
         let found = source.ask(route, 0..=1, request).await.ok()?.groups.pop();
         for member in found.filter(|found| found.group_state == "Stable")?.members {
             topics.extend((member.assignment.topic_partitions.iter()).map(|topic| topic.topic_name.to_string()));
+        }
+    } else if group.group_type.eq_ignore_ascii_case("streams") {
+        let mut request = StreamsGroupDescribeRequest::default();
+        request.group_ids = ids;
+        let found = source.ask(route, 0..=1, request).await.ok()?.groups.pop();
+        for one in (found.filter(|found| found.group_state == "Stable")?.topology?).subtopologies? {
+            let repartitioned = one.repartition_source_topics.iter().map(|topic| &topic.name);
+            topics.extend(one.source_topics.iter().chain(repartitioned).map(ToString::to_string));
         }
     } else {
         let request = DescribeGroupsRequest {
