@@ -4,6 +4,7 @@ mod jobs;
 mod list;
 mod modern;
 pub(super) mod seek;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +43,8 @@ pub enum Group {
         at: At,
     },
     /// Shows the members of a group, its committed offsets, and how far they are behind. A share group
-    /// has start offsets, and its lag counts the records that are not done yet.
+    /// has start offsets, and its lag counts the records that are not done yet. A streams group also has
+    /// a topology and tasks.
     Describe {
         /// Name of the group.
         group: String,
@@ -127,12 +129,14 @@ struct Described {
     state: String,
     /// The assignor that its members share.
     assignor: String,
-    /// `None` for a streams group.
-    members: Option<Vec<Member>>,
+    members: Vec<Member>,
     partitions: Vec<Partition>,
     /// Only a share group has these.
     #[serde(skip_serializing_if = "Option::is_none")]
     jobs: Option<Jobs>,
+    /// Only a streams group has a topology and tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    streams: Option<streams::Application>,
 }
 
 #[derive(Serialize)]
@@ -271,11 +275,7 @@ fn describe_classic(cluster: &mut Cluster, group: &ByteString) -> Result<Option<
 
 fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, ClientError> {
     let Some(found) = describe_classic(cluster, group)? else {
-        for describe in [
-            modern::describe_consumers,
-            modern::describe_shared,
-            modern::describe_streams,
-        ] {
+        for describe in [modern::describe_consumers, modern::describe_shared, streams::describe] {
             if let Some(described) = describe(cluster, group)? {
                 return Ok(described);
             }
@@ -297,9 +297,10 @@ fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, Clie
         epoch: None,
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
-        members: Some(members.collect()),
+        members: members.collect(),
         partitions: partitions(cluster, &positions, assigned, false)?,
         jobs: None,
+        streams: None,
     })
 }
 
@@ -394,7 +395,7 @@ impl Described {
             "group {}: {}, members: {}",
             escaped(&self.group),
             self.state,
-            or_dash(self.members.as_ref().map(Vec::len))
+            self.members.len()
         );
         if let Some(group_type) = self.group_type {
             text += &format!(", type: {group_type}");
@@ -403,10 +404,10 @@ impl Described {
             text += &format!(", epoch: {epoch}, assignor: {}", self.assignor);
         }
         text.push('\n');
-        let members = self.members.as_deref().unwrap_or_default();
-        if !members.is_empty() {
+        text.extend(self.streams.as_ref().map(streams::Application::to_text));
+        if !self.members.is_empty() {
             let row = |m: &Member| [m.member.clone(), m.client_id.clone(), m.host.clone()];
-            let rows: Vec<_> = members.iter().map(row).collect();
+            let rows: Vec<_> = self.members.iter().map(row).collect();
             text += &format!("\n{}", table(["member", "client id", "host"], &rows));
         }
         if !self.partitions.is_empty() {

@@ -1,5 +1,4 @@
-//! The requests for groups with the consumer protocol (KIP-848) and for share groups (KIP-932), and
-//! what can be shown of Kafka's streams groups (KIP-1071).
+//! The requests for groups with the consumer protocol (KIP-848) and for share groups (KIP-932).
 
 use std::collections::BTreeMap;
 
@@ -8,8 +7,8 @@ use millrace_client::requests::{ClientError, Cluster};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        AlterShareGroupOffsetsRequest, ConsumerGroupDescribeRequest, DescribeShareGroupOffsetsRequest,
-        ListGroupsRequest, Request, ShareGroupDescribeRequest,
+        AlterShareGroupOffsetsRequest, ApiRequest, ConsumerGroupDescribeRequest, DescribeShareGroupOffsetsRequest,
+        ShareGroupDescribeRequest,
         alter_share_group_offsets::{AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic},
         consumer_group_describe,
         describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup,
@@ -21,7 +20,6 @@ use super::{Assigned, ByPartition, Described, Member, Position, assign, committe
 
 pub(super) const CONSUMER: &str = "consumer";
 pub(super) const SHARE: &str = "share";
-const STREAMS: &str = "streams";
 
 fn is_absent(code: i16) -> bool {
     [ResponseError::GroupIdNotFound, ResponseError::UnsupportedVersion]
@@ -30,7 +28,7 @@ fn is_absent(code: i16) -> bool {
 }
 
 /// `None` if the group is not of the request's type, or the cluster does not have that type.
-fn ask<Q: Request>(
+pub(super) fn ask<Q: ApiRequest>(
     cluster: &mut Cluster,
     group: &ByteString,
     request: &Q,
@@ -67,9 +65,10 @@ macro_rules! described {
             epoch: Some($found.group_epoch),
             state: $found.group_state.to_string(),
             assignor: $found.assignor_name.to_string(),
-            members: Some(members.collect()),
+            members: members.collect(),
             partitions: partitions($cluster, &$positions, assigned, $group_type == SHARE)?,
             jobs: None,
+            streams: None,
         }
     }};
 }
@@ -122,26 +121,6 @@ pub(super) fn describe_shared(cluster: &mut Cluster, group: &ByteString) -> Resu
     let mut described = described!(cluster, found, SHARE, positions);
     described.jobs = super::jobs::ask(cluster, group)?;
     Ok(Some(described))
-}
-
-/// `None` if there is no such streams group. Its members stay unknown, because only StreamsGroupDescribe has them.
-pub(super) fn describe_streams(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Described>, ClientError> {
-    let response = cluster.ask_coordinator(group, 5, &ListGroupsRequest::default(), |r| r.error_code)?;
-    let found = response.groups.iter().find(|listed| listed.group_id == *group);
-    let Some(found) = found.filter(|listed| listed.group_type.eq_ignore_ascii_case(STREAMS)) else {
-        return Ok(None);
-    };
-    let positions = committed_positions(cluster, group)?;
-    Ok(Some(Described {
-        group: group.to_string(),
-        group_type: Some(STREAMS),
-        epoch: None,
-        state: found.group_state.to_string(),
-        assignor: String::new(),
-        members: None,
-        partitions: partitions(cluster, &positions, Assigned::new(), false)?,
-        jobs: None,
-    }))
 }
 
 /// A share group's start offsets, with their lag.

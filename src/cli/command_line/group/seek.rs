@@ -20,7 +20,7 @@ use millrace_client::requests::{
 use millrace_net::kafka::{errors::ResponseError, messages::OffsetCommitRequest};
 use serde::Serialize;
 
-use super::{ByPartition, Position, committed_positions, describe_classic, list, modern};
+use super::{ByPartition, Position, committed_positions, describe_classic, list, modern, streams};
 use crate::{
     command_line::{names::warn_of_id, partitions::select, place::warn_of_future},
     output::{or_dash, table},
@@ -100,6 +100,8 @@ fn find(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Found>, Clie
         (false, consumers.members.len())
     } else if let Some(shared) = modern::find_shared(cluster, group)? {
         (true, shared.members.len())
+    } else if let Some(application) = streams::find(cluster, group)? {
+        (false, application.members.len())
     } else {
         return Ok(None);
     };
