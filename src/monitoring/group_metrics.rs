@@ -68,7 +68,33 @@ fn totals(page: &mut Page, all: &[GroupReport]) -> usize {
         None,
         sums,
     );
+    streams_groups(page, &shown);
     all.len() - shown.len()
+}
+
+fn streams_groups(page: &mut Page, groups: &[&GroupReport]) {
+    let labels = |group: &GroupReport, name, value: &str| vec![("group", group.id.to_string()), (name, value.into())];
+    let with_tasks = groups.iter().filter_map(|group| Some((*group, group.tasks?)));
+    let tasks = with_tasks.flat_map(|(group, tasks)| {
+        [
+            ("active", tasks.active),
+            ("standby", tasks.standby),
+            ("waiting", tasks.waiting),
+        ]
+        .map(|(role, count)| (labels(group, "role", role), count as f64))
+    });
+    page.gauges(
+        "millrace_streams_group_tasks",
+        "A streams group's tasks by role: active, standby, or waiting for a member.",
+        None,
+        tasks,
+    );
+    page.gauges(
+        "millrace_streams_group_not_ready",
+        "1 for a streams group without tasks, by reason: missing_sources, wrong_partitions or missing_internal_topics.",
+        None,
+        (groups.iter()).filter_map(|group| Some((labels(group, "reason", group.not_ready?), 1.0))),
+    );
 }
 
 fn commits(page: &mut Page, groups: &Groups) {

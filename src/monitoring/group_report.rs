@@ -15,7 +15,7 @@ use millrace_broker::kafka::service::Service;
 use millrace_cluster::{
     group::{
         classic::Group,
-        modern::{GroupType, decode_assignment},
+        modern::{GroupKind, TaskCounts, decode_assignment},
     },
     metadata::{Image, TopicImage},
     share::state::{StateError, Summary},
@@ -83,6 +83,10 @@ pub(super) struct GroupReport {
     /// If there are any: for each topic of which it has committed every partition, the sum of the
     /// offsets.
     pub sums: Vec<(String, i64)>,
+    /// Only a streams group has tasks.
+    pub tasks: Option<TaskCounts>,
+    /// Why a streams group assigns no tasks.
+    pub not_ready: Option<&'static str>,
 }
 
 impl GroupReport {
@@ -204,7 +208,7 @@ impl ShareStates {
 
 /// The partitions for which a share group has state; none for other groups.
 fn shared_partitions(group: &Group, image: &Image) -> impl Iterator<Item = PartitionKey> {
-    let shared = group.modern().filter(|_| group.group_type() == GroupType::Share);
+    let shared = group.modern().filter(|_| group.kind() == GroupKind::Share);
     let topics = shared.into_iter().flat_map(|group| group.initialized_topics());
     let topics = topics.filter(|(id, ..)| image.topic_by_id(id).is_some());
     topics.flat_map(|(topic, _, count)| (0..count as u32).map(move |partition| PartitionKey { topic, partition }))
@@ -263,7 +267,7 @@ pub(super) async fn of_node(service: Rc<Service>, ends: Ends, counted: Counted) 
 fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, counted: &Counted) -> GroupReport {
     let mut report = GroupReport {
         id: shortened(&group.id),
-        group_type: group.group_type().name(),
+        group_type: group.kind().name(),
         state: group.state_name(),
         members: group.member_count(),
         offsets: 0,
@@ -271,6 +275,12 @@ fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, cou
         lag: 0,
         offsets_without_lag: shares.missing(group, image, counted),
         sums: Vec::new(),
+        tasks: group.streams().map(|streams| streams.task_counts()),
+        not_ready: (group.streams().and_then(|streams| streams.not_ready())).map(|status| match status.code() {
+            1 => "missing_sources",
+            2 => "wrong_partitions",
+            _ => "missing_internal_topics",
+        }),
     };
     let offsets: Vec<_> = shares.positions(group, image).collect();
     report.offsets = offsets.len();
@@ -311,11 +321,13 @@ fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, cou
 /// The topics of which members have partitions; none for a share group, which does not commit.
 fn assigned_topics(group: &Group, image: &Image) -> HashSet<Uuid> {
     let mut topics = HashSet::new();
-    if group.group_type() == GroupType::Share {
+    if group.kind() == GroupKind::Share {
         return topics;
     }
     if let Some(modern) = group.modern() {
         topics.extend(modern.members().flat_map(|member| member.topic_ids()));
+    } else if let Some(streams) = group.streams() {
+        topics.extend(streams.assigned_topics().filter_map(|name| Some(image.topic(name)?.id)));
     } else if group.protocol_type.as_deref() == Some("consumer") {
         for member in group.members.iter() {
             topics.extend(decode_assignment(&member.assignment, image).unwrap_or_default().keys());

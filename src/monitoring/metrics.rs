@@ -389,7 +389,7 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
     let types = coordinator.group_types.iter();
     page.gauges(
         "millrace_groups_by_type",
-        "These groups by type: classic, consumer or share.",
+        "These groups by type: classic, consumer, share or streams.",
         None,
         types.map(|(name, count)| (vec![("type", (*name).to_owned())], *count as f64)),
     );

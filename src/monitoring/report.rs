@@ -293,7 +293,7 @@ fn of_coordinator(node: &Node) -> CoordinatorReport {
     let mut members = 0;
     coordinator.groups.for_each(|group| {
         *groups.entry(group.state_name()).or_default() += 1;
-        *group_types.entry(group.group_type().name()).or_default() += 1;
+        *group_types.entry(group.kind().name()).or_default() += 1;
         members += group.member_count();
     });
     CoordinatorReport {

@@ -10,7 +10,7 @@ use millrace_broker::{coordinator::groups::partition_of, kafka::service::Service
 use millrace_cluster::{
     group::{
         classic::{Group, GroupState},
-        modern::{Assignment, GroupType, decode_assignment},
+        modern::{Assignment, GroupType, StreamsGroup, decode_assignment},
     },
     metadata::Image,
 };
@@ -23,6 +23,7 @@ use super::{
     coordinators::Served,
     copier::Answer,
     http::reply::{Reply, json},
+    streams_copies::{TasksCopy, TopologyCopy},
 };
 use crate::group_report::{SHARED_MAX, ShareState, share_states};
 
@@ -64,6 +65,9 @@ pub(super) struct Details {
     /// The group epoch, or the generation of a classic group.
     pub epoch: i32,
     pub members: Vec<MemberCopy>,
+    /// Only a streams group has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topology: Option<TopologyCopy>,
 }
 
 #[derive(Serialize, Deserialize, Debug, PartialEq, Clone)]
@@ -74,6 +78,9 @@ pub(super) struct MemberCopy {
     pub host: String,
     /// Sorted by topic.
     pub assignment: Vec<TopicPartitions>,
+    /// Only a member of a streams group has these.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tasks: Option<TasksCopy>,
 }
 
 #[derive(Serialize, Deserialize, Debug, PartialEq, Clone)]
@@ -196,6 +203,7 @@ fn copy_some<'a>(
             }
             let draft = Draft::without_offsets(group, has_details);
             copied += ENTRY_WEIGHT * (1 + group.member_count()) + draft.topic_ids.len() + draft.shared.len();
+            copied += ENTRY_WEIGHT * draft.copy.assigned.len();
             drafts.push(draft);
         }
         let positions = &mut drafts.last_mut().expect("this group's draft").copy.positions;
@@ -219,7 +227,7 @@ impl Draft {
         let mut draft = Self {
             copy: GroupCopy {
                 id: group.id.clone(),
-                group_type: group.group_type().name().into(),
+                group_type: group.kind().name().into(),
                 protocol_type: group.protocol_type.clone(),
                 state: group.state_name().into(),
                 member_count: group.member_count(),
@@ -238,6 +246,8 @@ impl Draft {
                 draft.assignments.extend(modern.members().map(|m| m.assignment()));
             }
             (draft.shared).extend(modern.initialized_topics().map(|(id, _, count)| (id, count)));
+        } else if let Some(streams) = group.streams() {
+            draft.copy.assigned = streams.assigned_topics().map(str::to_owned).collect();
         } else if group.protocol_type.as_deref() == Some(CONSUMER) {
             draft
                 .embedded
@@ -277,7 +287,13 @@ impl Draft {
             self.assignments.push(assignment);
         }
         let assigned: BTreeSet<&String> = self.topic_ids.iter().filter_map(name).collect();
-        self.copy.assigned = assigned.into_iter().cloned().collect();
+        self.copy.assigned.extend(assigned.into_iter().cloned());
+        if let Some(details) = &self.copy.details
+            && let Some(topology) = &details.topology
+        {
+            let tasks = details.members.iter().flat_map(|member| &member.tasks);
+            (self.assignments).extend(tasks.map(|tasks| topology.partitions(&tasks.active, image)));
+        }
         let members = self.copy.details.iter_mut().flat_map(|details| &mut details.members);
         for (member, assignment) in members.zip(self.assignments) {
             let named = |(id, indexes): (Uuid, Vec<i32>)| {
@@ -302,7 +318,32 @@ fn details(group: &Group) -> Details {
         // The coordinator stores it as Java prints an address.
         host: host.trim_start_matches('/').to_owned(),
         assignment: Vec::new(),
+        tasks: None,
     };
+    if let Some(streams) = group.streams() {
+        let members = streams.members().map(|m| {
+            let tasks = m.tasks();
+            MemberCopy {
+                tasks: Some(TasksCopy {
+                    process_id: m.process.id.to_string(),
+                    active: tasks.active,
+                    standby: tasks.standby,
+                }),
+                ..member(
+                    m.id,
+                    &m.profile.instance_id,
+                    &m.profile.client_id,
+                    &m.profile.client_host,
+                )
+            }
+        });
+        return Details {
+            assignor: Some(StreamsGroup::ASSIGNOR.to_owned()),
+            epoch: streams.epoch(),
+            members: members.collect(),
+            topology: Some(TopologyCopy::of(streams)),
+        };
+    }
     match group.modern() {
         Some(modern) => Details {
             assignor: Some(modern.assignor_name().to_owned()),
@@ -310,6 +351,7 @@ fn details(group: &Group) -> Details {
             members: (modern.members().map(|m| (&m.id, &m.profile)))
                 .map(|(id, profile)| member(id, &profile.instance_id, &profile.client_id, &profile.client_host))
                 .collect(),
+            topology: None,
         },
         None => Details {
             assignor: group.protocol.clone().filter(|_| group.state == GroupState::Stable),
@@ -317,6 +359,7 @@ fn details(group: &Group) -> Details {
             members: (group.members.iter())
                 .map(|m| member(&m.id, &m.instance_id, &m.client_id, &m.client_host))
                 .collect(),
+            topology: None,
         },
     }
 }

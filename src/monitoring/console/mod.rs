@@ -34,6 +34,7 @@ mod schemas;
 mod security;
 mod set_aside;
 mod state;
+mod streams_copies;
 mod topic;
 mod topics;
 mod transactions;

@@ -22,7 +22,7 @@ use crate::console::{
 };
 
 const COLUMNS: &[&str] = &["id", "type", "state", "members", "topics", "coordinator", "lag"];
-const TYPES: &[&str] = &["classic", "consumer", "share"];
+const TYPES: &[&str] = &["classic", "consumer", "share", "streams"];
 const STATES: &[&str] = &[
     "Empty",
     "Stable",
@@ -30,6 +30,7 @@ const STATES: &[&str] = &[
     "CompletingRebalance",
     "Assigning",
     "Reconciling",
+    "NotReady",
 ];
 
 #[derive(Serialize)]

@@ -89,13 +89,18 @@ impl<'a> VisibleTopics<'a> {
         })
     }
 
-    /// As ConsumerGroupDescribe and ShareGroupDescribe, shows no member if one has a hidden topic.
+    /// As Kafka's requests that describe groups, shows no member or topology if one has a hidden topic.
     pub(super) fn shows_members(&mut self, group: &'a GroupCopy) -> bool {
         let viewer = self.viewer;
         // A topic that this node does not know yet is checked by its name.
         let mut may_describe =
             |name: &'a String| self.get(name).is_some() || viewer.may(Operation::Describe, ResourceType::Topic, name);
-        group.is(GroupType::Classic) || group.assigned.iter().all(&mut may_describe)
+        let topology = group.details.iter().flat_map(|details| &details.topology);
+        let mut topics = group
+            .assigned
+            .iter()
+            .chain(topology.flat_map(|topology| topology.topics()));
+        group.is(GroupType::Classic) || topics.all(&mut may_describe)
     }
 
     /// The visible topics in which a group has offsets or assigned partitions, with its lag in each.

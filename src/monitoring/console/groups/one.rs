@@ -25,6 +25,7 @@ use crate::console::{
     nodes::Unanswered,
     overview,
     replicas::{self, HighWatermarks},
+    streams_copies::TopologyCopy,
     viewer::Viewer,
 };
 
@@ -51,6 +52,9 @@ struct Group<'a> {
     /// Only a share group has these.
     #[serde(skip_serializing_if = "Option::is_none")]
     jobs: Option<Jobs>,
+    /// Only a streams group has one, and ACLs hide it with the members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topology: Option<&'a TopologyCopy>,
     topics: Vec<TopicLag<'a>>,
     /// `None` if ACLs hide the members.
     members_total: Option<usize>,
@@ -142,6 +146,7 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
         epoch: details.map(|details| details.epoch),
         lag,
         jobs: is_shared.then(|| Jobs::sum(&jobs)),
+        topology: details.and_then(|details| details.topology.as_ref()),
         topics: lags.iter().map(|(&topic, &lag)| TopicLag { topic, lag }).collect(),
         members_total: details.map(|details| details.members.len()),
         members: shown.collect(),

@@ -3,10 +3,12 @@
 import { href } from '../ui/address.js'
 import { get } from '../ui/api.js'
 import { h } from '../ui/dom.js'
-import { atLeast, count, number, plain, UNKNOWN } from '../ui/format.js'
+import { atLeast, count, number, plain, ranges, UNKNOWN } from '../ui/format.js'
 import { lagChart } from '../ui/history.js'
 import { list, listParameters, PAGE_ROWS, pageNumber, pager, table } from '../ui/table.js'
-import { assignment, empty, figures, heading, name, nodeLink, section, soft, topicLink } from '../ui/widgets.js'
+import {
+  assignment, empty, figures, heading, name, nodeLink, notice, section, soft, topicLink,
+} from '../ui/widgets.js'
 import { groupState } from './groups.js'
 
 /** @import { Page } from '../console.js' */
@@ -27,6 +29,15 @@ import { groupState } from './groups.js'
  * @property {string} client_id
  * @property {string} host
  * @property {{ topic: string, partitions: number[] }[]} assignment
+ * @property {{ process_id: string, active: TaskIds, standby: TaskIds }} [tasks] Only in a streams group.
+ */
+/** @typedef {Record<string, number[]>} TaskIds The partitions of each subtopology. */
+/**
+ * @typedef {object} Subtopology
+ * @property {string} id
+ * @property {string[]} inputs
+ * @property {string[]} repartition_sinks
+ * @property {string[]} changelogs
  */
 
 /** @type {Column<Member>[]} */
@@ -34,8 +45,35 @@ const MEMBER_COLUMNS = [
   { title: 'Member', cell: ({ id, instance_id }) => [name(id), instance_id && soft(' instance ', name(instance_id))] },
   { title: 'Client', cell: member => name(member.client_id) },
   { title: 'Host', cell: member => name(member.host) },
+]
+/** @type {Column<Member>[]} */
+const PARTITION_COLUMNS = [
   { title: 'Assigned partitions', kind: 'wide', cell: member => assignment(member.assignment) },
 ]
+/** @type {Column<Member>[]} */
+const TASK_COLUMNS = [
+  { title: 'Process', cell: member => name(member.tasks?.process_id ?? null) },
+  { title: 'Active tasks', cell: member => tasks(member.tasks?.active) },
+  { title: 'Standby tasks', cell: member => tasks(member.tasks?.standby) },
+]
+/** @type {Column<Subtopology>[]} */
+const SUBTOPOLOGY_COLUMNS = [
+  { title: 'Subtopology', cell: one => name(one.id) },
+  { title: 'Reads', cell: one => topics(one.inputs) },
+  { title: 'Repartitions to', cell: one => topics(one.repartition_sinks) },
+  { title: 'Changelogs', cell: one => topics(one.changelogs) },
+]
+
+/** @param {TaskIds} [ids] */
+function tasks(ids = {}) {
+  const lines = Object.entries(ids).map(([id, partitions]) => h('div', {}, name(id), ': ', ranges(partitions)))
+  return lines.length ? lines : UNKNOWN
+}
+
+/** @param {string[]} names */
+function topics(names) {
+  return names.length ? names.map(topic => h('div', {}, topicLink(topic))) : UNKNOWN
+}
 
 /**
  * @param {boolean} isShareGroup Its members share partitions, and it has start offsets.
@@ -71,7 +109,8 @@ function committedLink({ topic, partition, committed }) {
 function members(query, group) {
   if (group.members_total === null) return empty('Your ACLs do not let you see the members.')
   if (!group.members_total) return empty('The group has no members now. Start a consumer to continue from its offsets.')
-  return [table(MEMBER_COLUMNS, group.members, member => member.id), pager(query, group.members_total, 'members_page')]
+  const columns = [...MEMBER_COLUMNS, ...group.topology ? TASK_COLUMNS : PARTITION_COLUMNS]
+  return [table(columns, group.members, member => member.id), pager(query, group.members_total, 'members_page')]
 }
 
 /** @type {Page} */
@@ -85,6 +124,7 @@ export async function groupPage(query, signal) {
   const unknown = group.partitions_without_lag
   const content = [
     heading(name(group.id), groupState(group.state), soft(`${group.type} group`)),
+    group.topology?.not_ready && notice('warning', 'The group has no tasks. ', group.topology.not_ready),
     figures([
       ['Lag', atLeast(group.lag, unknown), unknown > 0 && `unknown in ${count(unknown, 'partition')}`],
       ['Members', number(group.members_total)],
@@ -104,6 +144,7 @@ export async function groupPage(query, signal) {
       columns: positionColumns(group.type === 'share'), key: row => `${row.topic} ${row.partition}`,
       none: 'The group has no offsets or assigned partitions. They appear when a member subscribes to a topic.',
     })),
+    group.topology && section('Topology', table(SUBTOPOLOGY_COLUMNS, group.topology.subtopologies, one => one.id)),
     section('Members', members(query, group)),
   ]
   return { title: `Group ${group.id}`, content, responses: [group] }

@@ -22,8 +22,8 @@ import { badge, code, groupLink, heading, name, nodeLink, panel, soft } from '..
  * @property {boolean} may_describe
  */
 
-const STATES = ['Stable', 'Empty', 'PreparingRebalance', 'CompletingRebalance', 'Assigning', 'Reconciling']
-const CHOICES = [choiceOf('type', ['classic', 'consumer', 'share']), choiceOf('state', STATES)]
+const STATES = ['Stable', 'Empty', 'PreparingRebalance', 'CompletingRebalance', 'Assigning', 'Reconciling', 'NotReady']
+const CHOICES = [choiceOf('type', ['classic', 'consumer', 'share', 'streams']), choiceOf('state', STATES)]
 
 /** @type {Column<Group>[]} */
 export const GROUP_COLUMNS = [
