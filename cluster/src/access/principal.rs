@@ -5,17 +5,19 @@
 //! 0.1.0 gave to users and that ACLs and rules may be written in. They differ for few certificates,
 //! whose users have both names. [`MappingRules::user`] decides which name grants rights, and which
 //! only counts for denials.
+//!
+//! [`KerberosRules`] name the clients that log in by Kerberos.
 
 mod java_pattern;
+mod kerberos;
+mod replacement;
 mod rule;
 mod subject;
 
 use thiserror::Error;
 
-use self::{
-    rule::{Rule, TooManySteps},
-    subject::Subject,
-};
+pub use self::kerberos::{KerberosNameError, KerberosRules};
+use self::{replacement::TooManySteps, rule::Rule, subject::Subject};
 
 /// The distinguished name of a certificate (DER) as Java writes it, for example
 /// `CN=alice,OU=Sales,O=Acme`.

@@ -1,13 +1,9 @@
 //! One `RULE:PATTERN/REPLACEMENT/`, read in two ways: as Kafka reads it, and in the syntax of
 //! `regex-lite`, in which rules for the plain spelling of names are written.
 
-use fancy_regex::{Captures, Regex};
+use fancy_regex::Regex;
 
-use super::java_pattern::{self, PatternError};
-
-/// A pattern needs more steps for a name than the library allows.
-#[derive(Debug)]
-pub(super) struct TooManySteps;
+use super::replacement::{MissingGroup, Replacement, TooManySteps, whole_pattern};
 
 /// A rule that replaces a name which its pattern matches as a whole. At least one reading is valid.
 #[derive(Clone, Debug)]
@@ -18,9 +14,19 @@ pub(super) struct Rule {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Case {
+pub(super) enum Case {
     Lower,
     Upper,
+}
+
+impl Case {
+    pub(super) fn apply(case: Option<Self>, name: String) -> String {
+        match case {
+            None => name,
+            Some(Self::Lower) => name.to_lowercase(),
+            Some(Self::Upper) => name.to_uppercase(),
+        }
+    }
 }
 
 impl Rule {
@@ -52,8 +58,7 @@ impl Rule {
         let Some(java) = &self.java else {
             return Ok(self.apply_plain(name));
         };
-        let replaced = java.apply(name).map_err(|_| TooManySteps)?;
-        Ok(replaced.map(|name| self.in_case(name)))
+        Ok(java.apply(name)?.map(|name| Case::apply(self.case, name)))
     }
 
     /// Whether the rule is valid in the syntax for the plain spelling.
@@ -64,15 +69,7 @@ impl Rule {
     /// The user name for a name in the plain spelling; `None` if the rule does not match.
     pub(super) fn apply_plain(&self, name: &str) -> Option<String> {
         let (pattern, by) = self.plain.as_ref().filter(|(pattern, _)| pattern.is_match(name))?;
-        Some(self.in_case(pattern.replace(name, by).into_owned()))
-    }
-
-    fn in_case(&self, name: String) -> String {
-        match self.case {
-            None => name,
-            Some(Case::Lower) => name.to_lowercase(),
-            Some(Case::Upper) => name.to_uppercase(),
-        }
+        Some(Case::apply(self.case, pattern.replace(name, by).into_owned()))
     }
 }
 
@@ -94,94 +91,26 @@ fn until_slash(text: &str) -> Option<(String, &str)> {
     None
 }
 
-/// A part of a replacement.
-#[derive(Clone, Debug)]
-enum Piece {
-    Literal(char),
-    Group(usize),
-}
-
 #[derive(Clone, Debug)]
 struct JavaRule {
     /// The pattern, anchored to match a whole name.
     whole: Regex,
-    anywhere: Regex,
-    by: Vec<Piece>,
+    replacement: Replacement,
 }
 
 impl JavaRule {
     fn new(pattern: &str, by: &str) -> Result<Self, String> {
-        let compile = || -> Result<_, PatternError> {
-            let pattern = java_pattern::translate(pattern)?;
-            let whole = Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(Box::new)?;
-            Ok((whole, Regex::new(&pattern).map_err(Box::new)?))
-        };
-        let (whole, anywhere) = compile().map_err(|e| format!("{pattern:?} is no pattern: {e}"))?;
-        let by = pieces(by, &anywhere)
-            .ok_or_else(|| format!("in {by:?} a $ names no group of {pattern:?}: write \\$ for the character"))?;
-        Ok(Self { whole, anywhere, by })
+        Ok(Self {
+            whole: whole_pattern(pattern)?,
+            replacement: Replacement::new(pattern, by, MissingGroup::Literal)?,
+        })
     }
 
-    /// Kafka tests the whole name, and then calls `replaceAll`. That may find a shorter match, and an
-    /// empty one after another: `.*/guest/` gives `guestguest`.
-    fn apply(&self, name: &str) -> Result<Option<String>, Box<fancy_regex::Error>> {
-        if !self.whole.is_match(name)? {
+    /// Kafka tests the whole name, and then calls `replaceAll`, which may find a shorter match.
+    fn apply(&self, name: &str) -> Result<Option<String>, TooManySteps> {
+        if !self.whole.is_match(name).map_err(|_| TooManySteps)? {
             return Ok(None);
         }
-        let (mut out, mut copied, mut from) = (String::new(), 0, 0);
-        while from <= name.len()
-            && let Some(groups) = self.anywhere.captures_from_pos(name, from)?
-            && let Some(found) = groups.get(0)
-        {
-            out += &name[copied..found.start()];
-            self.expand(&groups, &mut out);
-            copied = found.end();
-            let next_letter = name[copied..].chars().next().map_or(1, char::len_utf8);
-            from = copied + if found.range().is_empty() { next_letter } else { 0 };
-        }
-        Ok(Some(out + &name[copied..]))
+        self.replacement.apply(name, usize::MAX).map(Some)
     }
-
-    fn expand(&self, groups: &Captures<'_, str>, out: &mut String) {
-        for piece in &self.by {
-            match piece {
-                Piece::Literal(letter) => out.push(*letter),
-                Piece::Group(number) => out.push_str(groups.get(*number).map_or("", |group| group.as_str())),
-            }
-        }
-    }
-}
-
-/// Reads a replacement as `Matcher.appendReplacement` does; `None` where that fails.
-fn pieces(by: &str, pattern: &Regex) -> Option<Vec<Piece>> {
-    let last_group = pattern.captures_len() - 1;
-    let (mut letters, mut pieces) = (by.chars().peekable(), Vec::new());
-    let digit = |letter: Option<&char>| Some(letter?.to_digit(10)? as usize);
-    while let Some(letter) = letters.next() {
-        pieces.push(match letter {
-            '\\' => Piece::Literal(letters.next()?),
-            '$' if letters.next_if_eq(&'{').is_some() => {
-                let name: String = letters.by_ref().take_while(|letter| *letter != '}').collect();
-                Piece::Group(pattern.capture_names().position(|known| known == Some(&name))?)
-            }
-            '$' => match digit(letters.peek())? {
-                first if first <= last_group => {
-                    letters.next();
-                    let mut number = first;
-                    while let Some(longer) = digit(letters.peek()).map(|next| number * 10 + next)
-                        && longer <= last_group
-                    {
-                        letters.next();
-                        number = longer;
-                    }
-                    Piece::Group(number)
-                }
-                // Kafka leaves the number of a missing group as text, if there are any groups.
-                _ if last_group > 0 => Piece::Literal('$'),
-                _ => return None,
-            },
-            other => Piece::Literal(other),
-        });
-    }
-    Some(pieces)
 }
