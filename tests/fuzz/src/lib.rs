@@ -11,6 +11,7 @@ mod calls;
 mod commands;
 mod console;
 mod console_records;
+mod kerberos;
 mod key_stores;
 mod layouts;
 mod local_greeting;
@@ -220,6 +221,11 @@ pub const TARGETS: &[Target] = &[
         name: "principal",
         run: certificate_name,
         seeds: principal_seeds,
+    },
+    Target {
+        name: "kerberos",
+        run: kerberos::run,
+        seeds: kerberos::seeds,
     },
     Target {
         name: "key_stores",
