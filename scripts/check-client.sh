@@ -15,14 +15,14 @@ cd "$(dirname "$0")/.."
 case "${1:-}" in
   macos)
     rustup target list --installed | grep -x aarch64-apple-darwin >/dev/null || rustup target add aarch64-apple-darwin
-    cargo clippy --quiet -p millrace-client --features tokio,gzip,snappy --target aarch64-apple-darwin -- -D warnings
+    cargo clippy --quiet -p millrace-client --features tokio,gssapi,gzip,snappy --target aarch64-apple-darwin -- -D warnings
     ;;
   portable)
     cargo build --quiet
     MILLRACE_CLIENT_PORTABLE=1 cargo test --quiet -p millrace-client --features tokio,tls,scram,gzip,snappy,lz4,zstd
     ;;
   package)
-    crates=(certificates client derive layout records ring scram wire)
+    crates=(certificates client derive gssapi layout records ring scram wire)
     cargo package --quiet --allow-dirty --all-features "${crates[@]/#/--package=millrace-}" "${@:2}"
     ;;
   help | -h | --help) usage ;;

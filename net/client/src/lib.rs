@@ -19,6 +19,7 @@
 //! | `glommio` | the runtime `Glommio` | yes |
 //! | `tls` | TLS by rustls, with PEM, PKCS#12 and JKS stores | yes |
 //! | `scram` | SASL SCRAM; PLAIN and OAUTHBEARER are always there | yes |
+//! | `gssapi` | SASL GSSAPI (Kerberos), with MIT's library, which is loaded at run time | no |
 //! | `gzip`, `snappy` | these codecs | no |
 //! | `lz4`, `zstd` | these codecs | yes |
 //!

@@ -1,6 +1,6 @@
-//! Work that may block: resolving a host name, and calling the application for a token. Each such
-//! task, an errand, runs on a short-lived thread, which wakes the driver through its bell when it
-//! is done.
+//! Work that may block: resolving a host name, calling the application for a token, and asking the
+//! KDC for a ticket. Each such task, an errand, runs on a short-lived thread, which wakes the driver
+//! through its bell when it is done.
 
 use std::{
     io,
@@ -10,7 +10,11 @@ use std::{
 };
 
 use super::poller::Bell;
-use crate::{error::Error, network::ConnectionId, security::Security};
+use crate::{
+    error::Error,
+    network::ConnectionId,
+    security::{Opening, Security},
+};
 
 /// Maximum number of errands at a time. Further ones fail their connections, so that a callback
 /// that hangs cannot pile up threads.
@@ -18,7 +22,7 @@ const ERRANDS_MAX: usize = 256;
 
 pub(super) enum Outcome {
     Addresses(io::Result<Vec<SocketAddr>>),
-    Secret(Result<String, Error>),
+    Login(Result<Opening, Error>),
 }
 
 pub(super) struct Errands {
@@ -41,17 +45,22 @@ impl Errands {
         })
     }
 
-    pub(super) fn fetch_secret(&self, connection: ConnectionId, security: Arc<Security>) -> io::Result<()> {
+    pub(super) fn open_login(
+        &self,
+        connection: ConnectionId,
+        security: Arc<Security>,
+        address: Arc<str>,
+    ) -> io::Result<()> {
         self.start(connection, move || {
             let login = security.login().expect("only a log-in asks for a secret");
-            Outcome::Secret(login.secret().map_err(|reason| Error::Token { reason }))
+            Outcome::Login(login.open(&address))
         })
     }
 
     fn start(&self, connection: ConnectionId, work: impl FnOnce() -> Outcome + Send + 'static) -> io::Result<()> {
         if Arc::strong_count(&self.sender) > ERRANDS_MAX {
             return Err(io::Error::other(format!(
-                "{ERRANDS_MAX} name look-ups or token callbacks have not returned"
+                "{ERRANDS_MAX} name look-ups, token callbacks or requests to a KDC have not returned"
             )));
         }
         let (sender, bell) = (Arc::clone(&self.sender), Arc::clone(&self.bell));

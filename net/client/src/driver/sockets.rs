@@ -71,8 +71,11 @@ impl Sockets {
             let (connection, outcome) = match action {
                 Action::Connect { connection, endpoint } => (connection, self.dial(connection, endpoint)),
                 Action::Secret { connection } => {
+                    let Some(address) = network.address_of(connection) else {
+                        continue;
+                    };
                     let security = Arc::clone(&network.config().security);
-                    (connection, self.errands.fetch_secret(connection, security))
+                    (connection, self.errands.open_login(connection, security, address))
                 }
                 Action::GoLocal { connection, offer } => {
                     if self.dial_local(connection, &offer).is_err() {
@@ -169,7 +172,7 @@ impl Sockets {
         while let Some((id, outcome)) = self.errands.next_outcome() {
             has_any = true;
             match (outcome, self.dials.iter_mut().find(|dial| dial.id == id)) {
-                (Outcome::Secret(secret), _) => network.secret(id, secret),
+                (Outcome::Login(opening), _) => network.open_login(id, opening),
                 (Outcome::Addresses(_), None) => {}
                 (Outcome::Addresses(Err(error)), Some(_)) => network.failed(id, error),
                 (Outcome::Addresses(Ok(mut addresses)), Some(dial)) => {

@@ -94,6 +94,14 @@ pub enum Error {
         /// The callback's error.
         reason: String,
     },
+    /// The client has no Kerberos ticket for a broker, and cannot get one.
+    #[error("no ticket for GSSAPI: {reason}")]
+    Kerberos {
+        /// What is missing, and what to do.
+        reason: String,
+        /// The KDC does not respond, so the client tries again.
+        is_temporary: bool,
+    },
     /// The broker's bytes are not a valid response.
     #[error("invalid response from {address}: {reason}")]
     Protocol {
@@ -207,6 +215,7 @@ impl Error {
             | Self::Protocol { .. }
             | Self::UnknownTopic { .. }
             | Self::TimedOut { .. } => true,
+            Self::Kerberos { is_temporary, .. } => *is_temporary,
             Self::Broker { code, .. } => is_retriable_code(*code),
             Self::Produce(error) => error.is_retriable(),
             Self::Consume(error) => error.is_retriable(),

@@ -16,7 +16,7 @@ use super::{
     handshake::{Admission, Handshake},
     route::{Action, ConnectionId, Response},
 };
-use crate::{config::Transport, error::Error};
+use crate::{config::Transport, error::Error, security::Opening};
 
 impl Network {
     /// Sets the time, and handles the timers that are due.
@@ -62,8 +62,8 @@ impl Network {
                 self.went_local(connection, Transport::Tcp);
             }
             Phase::Secret => {
-                let reason = "the callback did not return within the connect timeout".to_owned();
-                self.fail(index, Error::Token { reason });
+                let login = self.config.security.login().expect("only a log-in asks for a secret");
+                self.fail(index, login.timeout_error());
             }
             _ => {
                 let id = connection.id;
@@ -109,9 +109,22 @@ impl Network {
 
     /// Supplies the secret that [`Action::Secret`] asked for.
     pub fn secret(&mut self, connection: ConnectionId, secret: Result<String, Error>) {
-        if let Some(index) = self.index_of(connection) {
-            self.shake_hands(index, |handshake| handshake.take_secret(&secret?));
+        if let Some(login) = self.config.security.login() {
+            let opening = secret.and_then(|secret| login.open_with(&secret));
+            self.open_login(connection, opening);
         }
+    }
+
+    /// As [`Self::secret`], with the whole first message, which a Kerberos login needs.
+    pub(crate) fn open_login(&mut self, connection: ConnectionId, opening: Result<Opening, Error>) {
+        if let Some(index) = self.index_of(connection) {
+            self.shake_hands(index, |handshake| handshake.take_opening(opening?));
+        }
+    }
+
+    /// `HOST:PORT` of a connection, unless it is closed.
+    pub(crate) fn address_of(&self, connection: ConnectionId) -> Option<Arc<str>> {
+        Some(Arc::clone(&self.by_id(connection)?.address))
     }
 
     /// Reports that a connection failed or that the broker closed it. With TLS,

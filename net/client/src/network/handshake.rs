@@ -25,7 +25,7 @@ use super::{
 use crate::{
     config::{Config, Transport},
     error::Error,
-    security::Exchange,
+    security::{Exchange, Opening},
 };
 
 /// The first version of ApiVersions with tagged fields.
@@ -217,15 +217,14 @@ impl Handshake<'_> {
         )))
     }
 
-    pub(super) fn take_secret(&mut self, secret: &str) -> Result<(), Error> {
+    pub(super) fn take_opening(&mut self, opening: Opening) -> Result<(), Error> {
         let (Phase::Secret, Some(login)) = (&self.connection.phase, self.config.security.login()) else {
             return Ok(());
         };
-        let (exchange, first) = login.begin(secret);
         let mechanism = ByteString::from_static(login.mechanism());
         // After version 0 the messages would travel without Kafka's framing.
         self.send(
-            Phase::Mechanism(exchange, first),
+            Phase::Mechanism(opening.exchange, opening.message),
             1,
             &SaslHandshakeRequest { mechanism },
         )

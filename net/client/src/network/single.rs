@@ -14,7 +14,7 @@ use super::{
     handshake::{Admission, Handshake, HandshakeError},
     route::{ConnectionId, Expect, Lane, RequestId, Route},
 };
-use crate::{config::Config, error::Error};
+use crate::{config::Config, error::Error, security::Opening};
 
 /// Call [`Self::greet`], then [`Self::log_in`], each followed by [`Self::advance_handshake`] until
 /// that returns true. Then requests can be sent.
@@ -68,8 +68,8 @@ impl Single {
     }
 
     /// Queues the first request of SASL.
-    pub(crate) fn log_in(&mut self, secret: &str) -> Result<(), Error> {
-        self.shake_hands(|handshake| handshake.take_secret(secret))
+    pub(crate) fn log_in(&mut self, opening: Opening) -> Result<(), Error> {
+        self.shake_hands(|handshake| handshake.take_opening(opening))
     }
 
     /// Takes a response of the handshake, if one is complete. Returns whether no other is due.

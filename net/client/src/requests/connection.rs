@@ -147,8 +147,11 @@ impl Connection {
 
     fn log_in(&mut self, login: &Login) -> Result<(), ClientError> {
         let wrong = |reason: String| ClientError::Refused(format!("the log-in failed: {reason}"));
-        let secret = login.secret().map_err(wrong)?;
-        self.single.log_in(&secret).map_err(|error| self.explained(error))?;
+        let opening = login.open(self.single.address()).map_err(|error| match error {
+            Error::Token { reason } | Error::Kerberos { reason, .. } => wrong(reason),
+            other => self.explained(other),
+        })?;
+        self.single.log_in(opening).map_err(|error| self.explained(error))?;
         let outcome = self.shake_hands(RESPONSE_TIMEOUT).map_err(|e| self.lost(e))?;
         outcome.map_err(|error| match error {
             HandshakeError::Mechanism(enabled) => ClientError::Refused(format!(

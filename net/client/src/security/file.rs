@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, io, path::Path};
 #[cfg(feature = "scram")]
 use millrace_scram::ScramMechanism;
 use millrace_wire::settings::{
-    jaas::{self, JaasError},
+    jaas::{self, JaasError, LoginModule},
     properties, restrictions,
 };
 use thiserror::Error;
@@ -15,6 +15,9 @@ use super::sasl::Login;
 
 /// The values of `security.protocol`.
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+
+/// The values of `sasl.mechanism`. OAUTHBEARER needs a function that returns tokens.
+const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "GSSAPI"];
 
 /// Why a client's settings cannot be used.
 #[derive(Debug, Error)]
@@ -37,6 +40,14 @@ pub(crate) enum FileError {
     LoginModule,
     #[error("it has no sasl.{0}, nor a {0} in sasl.jaas.config")]
     NoLogin(&'static str),
+    #[error("sasl.jaas.config must have one login module for GSSAPI: com.sun.security.auth.module.Krb5LoginModule")]
+    KerberosModule,
+    #[cfg(feature = "gssapi")]
+    #[error("it names a keytab, so it needs sasl.kerberos.principal, or a principal in sasl.jaas.config")]
+    NoPrincipal,
+    #[cfg(feature = "gssapi")]
+    #[error("sasl.jaas.config needs useKeyTab=true with a keyTab, or useTicketCache=true")]
+    NoTickets,
     #[cfg(feature = "tls")]
     #[error("it has no ssl.truststore.location, the CAs of the brokers' certificates")]
     NoTruststore,
@@ -103,13 +114,15 @@ impl ClientFile {
     }
 
     pub(super) fn login(&self) -> Result<Login, FileError> {
-        let name = self
-            .get(&["sasl.mechanism", "sasl.mechanisms"])
-            .unwrap_or("SCRAM-SHA-256");
-        if !["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&name) {
+        let name = self.get(&["sasl.mechanism", "sasl.mechanisms"]);
+        if let Some(name) = name.filter(|name| !MECHANISMS.contains(name)) {
             return Err(FileError::Mechanism(name.to_owned()));
         }
         let modules = jaas::read(self.get(&["sasl.jaas.config"]).unwrap_or_default())?;
+        let name = name.unwrap_or_else(|| self.default_mechanism(&modules));
+        if name == "GSSAPI" {
+            return self.kerberos_login(&modules);
+        }
         let option = |name| modules.first()?.option(name);
         // With it, name and password are those of a delegation token.
         let is_token = option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
@@ -129,6 +142,29 @@ impl ClientFile {
             "PLAIN" => Ok(Login::Plain { user, password }),
             _ => Err(FileError::Feature("scram", "SCRAM")),
         }
+    }
+
+    /// Files for Kerberos often name no mechanism, because GSSAPI is the default of other clients.
+    fn default_mechanism(&self, modules: &[LoginModule]) -> &'static str {
+        let names_kerberos = match modules.first() {
+            Some(module) => module.is_kerberos(),
+            None => self.0.keys().any(|name| name.starts_with("sasl.kerberos.")),
+        };
+        if names_kerberos && self.get(&["sasl.username"]).is_none() {
+            "GSSAPI"
+        } else {
+            "SCRAM-SHA-256"
+        }
+    }
+
+    fn kerberos_login(&self, modules: &[LoginModule]) -> Result<Login, FileError> {
+        if modules.len() > 1 || !modules.iter().all(LoginModule::is_kerberos) {
+            return Err(FileError::KerberosModule);
+        }
+        #[cfg(feature = "gssapi")]
+        return super::Kerberos::read(self, modules.first()).map(Login::Kerberos);
+        #[cfg(not(feature = "gssapi"))]
+        Err(FileError::Feature("gssapi", "Kerberos"))
     }
 }
 

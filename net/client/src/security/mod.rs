@@ -1,8 +1,10 @@
 //! TLS and SASL settings. `file.rs` reads them from Kafka's client properties, `sasl.rs` has the
-//! mechanisms, `spelling.rs` finds misspelled names, and `tls.rs` has what needs rustls. None of them
-//! touches a socket.
+//! mechanisms, `kerberos.rs` the settings of GSSAPI, `spelling.rs` finds misspelled names, and
+//! `tls.rs` has what needs rustls. None of them touches a broker's socket.
 
 mod file;
+#[cfg(feature = "gssapi")]
+mod kerberos;
 mod sasl;
 mod spelling;
 #[cfg(feature = "tls")]
@@ -16,7 +18,9 @@ pub use millrace_scram::ScramMechanism;
 pub use rustls;
 
 use self::file::{ClientFile, FileError};
-pub(crate) use self::sasl::{Exchange, Login};
+#[cfg(feature = "gssapi")]
+pub use self::kerberos::Kerberos;
+pub(crate) use self::sasl::{Exchange, Login, Opening};
 #[doc(hidden)]
 pub use self::spelling::check_spelling;
 use crate::error::Error;
@@ -140,6 +144,31 @@ impl Security {
         let token = move || token().map_err(|error| error.to_string());
         self.login = Some(Login::OAuthBearer(Arc::new(token)));
         self
+    }
+
+    /// Authenticates with SASL GSSAPI. The host needs `libgssapi_krb5.so.2` of MIT Kerberos 1.18 or
+    /// later, which reads `krb5.conf`. Tickets are fetched on a thread of their own.
+    #[cfg(feature = "gssapi")]
+    #[must_use]
+    pub fn with_kerberos(mut self, login: Kerberos) -> Self {
+        self.login = Some(Login::Kerberos(login));
+        self
+    }
+
+    /// Whether it logs in by Kerberos.
+    #[cfg(feature = "gssapi")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_kerberos(&self) -> bool {
+        matches!(self.login, Some(Login::Kerberos(_)))
+    }
+
+    /// Whether it does so with whatever ticket the process's user has.
+    #[cfg(feature = "gssapi")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn uses_default_ticket_cache(&self) -> bool {
+        matches!(&self.login, Some(Login::Kerberos(login)) if login.initiator.uses_default_cache())
     }
 
     /// The `client.id` of the file, by which brokers choose quotas.

@@ -6,12 +6,16 @@
 use std::collections::BTreeMap;
 
 const PROTOCOL: &str = "security.protocol";
+const KINIT: &str = "sasl.kerberos.kinit.cmd";
 /// The other names that `Security` reads, and `ssl.crl.location`, which resembles one of them.
-const KNOWN: [&str; 27] = [
+const KNOWN: [&str; 30] = [
     "bootstrap.servers",
     "client.id",
     "metadata.broker.list",
     "sasl.jaas.config",
+    "sasl.kerberos.keytab",
+    "sasl.kerberos.principal",
+    "sasl.kerberos.service.name",
     "sasl.mechanism",
     "sasl.mechanisms",
     "sasl.password",
@@ -54,6 +58,11 @@ pub fn check_spelling(all: &BTreeMap<String, String>) -> Result<Vec<String>, Str
             ));
         }
         warnings.push(format!("{name:?} is unknown and has no effect. Did you mean {meant}?"));
+    }
+    if all.get(KINIT).is_some_and(|command| !command.is_empty()) {
+        warnings.push(format!(
+            "{KINIT:?} has no effect, because no command is run: set sasl.kerberos.keytab, or run kinit yourself"
+        ));
     }
     let is_about_security = |(name, value): (&String, &String)| {
         let is_protocol = ["SSL", "SASL_SSL", "SASL_PLAINTEXT"].contains(&value.to_ascii_uppercase().as_str());
@@ -107,6 +116,7 @@ mod tests {
             "protocol=ssl",
             "security.protocol=SSL ssl.ca.locaton=ca.pem",
             "bootstrap.server=a:1",
+            "security.protocol=SASL_SSL sasl.kerberos.kinit.cmd=kinit",
         ] {
             assert_eq!(checked(lines), Ok(1), "{lines}");
         }

@@ -39,7 +39,12 @@ impl LoginModule {
         // Libraries that shade Kafka's client put a prefix before its packages.
         let is_in_package = self.class == name || self.class.contains("org.apache.kafka.common.security.");
         is_in_package && ["PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule"].contains(&name)
-            || self.class == "com.sun.security.auth.module.Krb5LoginModule"
+            || self.is_kerberos()
+    }
+
+    /// Whether it is Java's module for Kerberos.
+    pub fn is_kerberos(&self) -> bool {
+        self.class == "com.sun.security.auth.module.Krb5LoginModule"
     }
 
     /// The value of an option; the last one if it is there twice.
