@@ -18,8 +18,11 @@ COMPOSE=5.5.1
 ACTIONLINT=1.7.12
 # Each version reads the rustdoc JSON of only a few versions of Rust. This one reads that of 1.95.
 CARGO_SEMVER_CHECKS=0.51.0
+# The plug-in with which kcat logs in by Kerberos.
+SASL_GSSAPI=/usr/lib/$HOSTTYPE-linux-gnu/sasl2/libgssapiv2.so
 # Programs and files that the part `clients` installs by apt-get.
-FOR_CLIENTS=(kcat /usr/share/dictd/gcide.dict.dz curl jq faketime openssl /usr/sbin/ip /usr/sbin/nft chromium)
+FOR_CLIENTS=(kcat /usr/share/dictd/gcide.dict.dz curl jq faketime openssl /usr/sbin/ip /usr/sbin/nft chromium
+  /usr/sbin/krb5kdc /usr/sbin/kadmin.local kinit "$SASL_GSSAPI")
 FOR_CONTAINERS=(runc podman /usr/lib/podman/{netavark,aardvark-dns} catatonit iptables debootstrap /usr/sbin/ip)
 # Debian's packages, where they are not named like the program.
 declare -A PACKAGE_OF=(
@@ -29,6 +32,8 @@ declare -A PACKAGE_OF=(
   [/usr/lib/podman/netavark]=netavark [/usr/lib/podman/aardvark-dns]=aardvark-dns
   [aarch64-linux-gnu-gcc]=gcc-aarch64-linux-gnu [/usr/aarch64-linux-gnu/lib/libc.a]=libc6-dev-arm64-cross
   [qemu-aarch64]=qemu-user
+  [/usr/sbin/krb5kdc]=krb5-kdc [/usr/sbin/kadmin.local]=krb5-admin-server [kinit]=krb5-user
+  [$SASL_GSSAPI]=libsasl2-modules-gssapi-mit
 )
 
 # Whether the first number that a command prints is at least this one.
@@ -272,13 +277,14 @@ conda_package() { # PACKAGE, VERSION
 # It stands in for Debian's image, so that the tests need no registry.
 base_image() {
   local root="$WORK/base-image"
-  if [ -e "$root.tar" ] || ! can_install; then
+  # One that lacks a package of the Containerfile is made again.
+  if tar -tf "$root.tar" ./usr/share/doc/libgssapi-krb5-2 >/dev/null 2>&1 || ! can_install; then
     return
   fi
   echo "test-tools.sh: making the base image" >&2
   rm -rf "$root"
   # In a namespace, so that an interrupted run leaves nothing mounted.
-  unshare --mount debootstrap --variant=minbase --include=ca-certificates stable "$root" >/dev/null
+  unshare --mount debootstrap --variant=minbase --include=ca-certificates,libgssapi-krb5-2 stable "$root" >/dev/null
   tar -C "$root" --exclude='./var/cache/apt/archives/*.deb' --exclude='./var/lib/apt/lists/*_*' -cf "$root.new" .
   mv "$root.new" "$root.tar"
   rm -r "$root"

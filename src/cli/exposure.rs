@@ -33,9 +33,9 @@ pub fn examine(settings: &StaticSettings) -> Vec<Finding> {
 #[must_use]
 pub fn find_unusable(settings: &StaticSettings) -> Vec<Finding> {
     let listeners = settings.listeners();
-    let unusable = listeners.iter().filter_map(|(name, settings)| {
-        let address = listen::resolve(settings).map_err(|e| e.to_string());
-        let usable = address.and_then(|_| Security::load(settings).map_err(|e| e.to_string()));
+    let unusable = listeners.iter().enumerate().filter_map(|(index, (name, own))| {
+        let address = listen::resolve(own).map_err(|e| e.to_string());
+        let usable = address.and_then(|_| Security::of_listener(settings, index, own).map_err(|e| e.to_string()));
         let reason = usable.err()?;
         Some(finding("clients", Level::Fatal, format!("{name}: {reason}")))
     });

@@ -63,6 +63,11 @@ pub fn bind(given: &StaticSettings) -> Result<Option<BoundRegistry>, MonitoringE
     let mut settings = given.of_registry();
     settings.sasl_plain_without_tls |= is_loopback;
     match settings.security_protocol {
+        SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl if settings.sasl_enabled_mechanisms.is_empty() => {
+            let reason = "the schema registry takes passwords and tokens, but no Kerberos tickets: add SCRAM-SHA-256 \
+                          or OAUTHBEARER to sasl.enabled.mechanisms, or set registry.security.protocol=SSL";
+            return Err(refused(reason.into()).into());
+        }
         SecurityProtocol::SaslPlaintext if !settings.sasl_plain_without_tls => {
             let reason = "the users of the schema registry would send their passwords without TLS: set \
                           registry.security.protocol=SASL_SSL, or sasl.plain.without.tls=true if the network is trusted";

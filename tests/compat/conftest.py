@@ -22,7 +22,7 @@ pytest.register_assert_rewrite(
     *(path.stem for path in pathlib.Path(__file__).parent.glob("*.py") if not path.stem.startswith(("test_", "conftest")))
 )
 # Helper modules that have fixtures or hooks.
-pytest_plugins = ["console_cluster", "containers", "costs", "disks", "logins", "needs"]
+pytest_plugins = ["console_cluster", "containers", "costs", "disks", "logins", "needs", "realm"]
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = pathlib.Path(os.environ.get("MILLRACE_TEST_BINARY", ROOT / "target" / "debug" / "millrace"))

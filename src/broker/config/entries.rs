@@ -11,7 +11,8 @@ use millrace_net::text::Secret;
 use super::{
     choices::{
         AdminProtocol, AuthorizerClass, GroupAssignor, GroupMigration, HugePages, LocalSocketUsers, LogFormat,
-        ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth, TlsVersion,
+        Mechanism, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth,
+        TlsVersion,
     },
     cpu_list::CpuList,
     registry::{Entry, Scope, define_broker_settings, is_dynamic, settings_struct},
@@ -146,9 +147,10 @@ define_broker_settings! {
             ssl_cipher_suites: Vec<String> = "ssl.cipher.suites", List, "";
             /// Rules that map a certificate's distinguished name to a user name (KIP-371).
             ssl_principal_mapping_rules: String = "ssl.principal.mapping.rules", Text, "DEFAULT";
-            /// SASL mechanisms that clients can use. `millrace user` sets passwords.
+            /// SASL mechanisms that clients can use. `millrace user` sets passwords. GSSAPI is
+            /// Kerberos, and needs `sasl.kerberos.keytab` and `sasl.kerberos.principal`.
             sasl_enabled_mechanisms: Vec<SaslMechanism> =
-                "sasl.enabled.mechanisms", ListOf(SaslMechanism::WORDS), "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN";
+                "sasl.enabled.mechanisms", ListOf(Mechanism::WORDS), "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN";
             /// Allows PLAIN and OAUTHBEARER without TLS. Passwords and tokens are then sent in
             /// clear text.
             sasl_plain_without_tls: bool = "sasl.plain.without.tls", Bool, "false";
@@ -562,6 +564,17 @@ define_broker_settings! {
             /// `cluster.listen` can then join, and read, change and delete everything. The container image turns it
             /// on for Kafka's voters if all listeners are PLAINTEXT and there is no authorizer.
             cluster_tls_anonymous: bool = "cluster.tls.anonymous", Bool, "false";
+        }
+        "Kerberos" {
+            /// File with the keys of `sasl.kerberos.principal`. It is read for each login. `keyTab`
+            /// in `listener.name.NAME.gssapi.sasl.jaas.config` overrides it.
+            kerberos_keytab: Option<PathBuf> = "sasl.kerberos.keytab", Text, "";
+            /// The broker's principal, such as `kafka/broker-1.example.com@EXAMPLE.COM`, with the
+            /// host name that clients connect to. `principal` in the same JAAS line overrides it.
+            kerberos_principal: Option<String> = "sasl.kerberos.principal", Text, "";
+            /// Rules that map a client's principal to a user name. The first that matches counts.
+            /// `DEFAULT` takes the first part of a principal in the default realm.
+            kerberos_rules: Vec<String> = "sasl.kerberos.principal.to.local.rules", List, "DEFAULT";
         }
         "CPUs of shards" {
             /// The CPUs that shards are pinned to, one shard each, as `taskset -c` takes them: `2-5,8`, or

@@ -218,9 +218,9 @@ pub(super) fn elements(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|e| !e.is_empty())
 }
 
-/// Prefixes of names without effect: logins of brokers and by Kerberos, which are not supported yet;
-/// ZooKeeper; plug-ins, threads, buffers and timers that Millrace does not have. A name that is a
-/// setting of ours has its effect.
+/// Prefixes of names without effect: logins of brokers, and the tickets that they get for those;
+/// delegation tokens; ZooKeeper; plug-ins, threads, buffers and timers that Millrace does not have.
+/// A name that is a setting of ours has its effect.
 const IGNORED_PREFIXES: &[&str] = &[
     "controller.performance.",
     "delegation.token.",

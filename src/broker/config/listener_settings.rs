@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::{
-    choices::SaslMechanism,
+    choices::Mechanism,
     errors::ConfigError,
     kafka_names::{Meaning, elements, meaning, of_listener},
+    kerberos,
     listeners::{self, Addresses},
     registry::find_broker_setting,
     sources::{Given, check},
@@ -41,7 +42,7 @@ pub(super) fn read_listeners(of_kafka: &BTreeMap<String, Given>) -> Result<Vec<A
 /// The mechanism and the setting in `MECHANISM.SETTING`. Environment variables have dots for the
 /// dashes of SCRAM.
 fn of_mechanism(name: &str) -> Option<(&'static str, &str)> {
-    SaslMechanism::WORDS.iter().chain(&["GSSAPI"]).find_map(|mechanism| {
+    Mechanism::WORDS.iter().find_map(|mechanism| {
         let (start, rest) = name.split_at_checked(mechanism.len())?;
         let is_named = start.replace('.', "-").eq_ignore_ascii_case(mechanism);
         Some((*mechanism, rest.strip_prefix('.').filter(|_| is_named)?))
@@ -57,7 +58,9 @@ pub(super) fn settings_of(
     of_kafka: &BTreeMap<String, Given>,
     ignored: &mut Vec<String>,
 ) -> Result<BTreeMap<&'static str, String>, ConfigError> {
-    let (mut found, mut of_tokens, mut reauth) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let mut found = BTreeMap::new();
+    let mut of_mechanisms = BTreeMap::new();
+    let mut reauth = Vec::new();
     for (name, given) in of_kafka {
         let Some((_, setting)) = of_listener(name).filter(|(of, _)| of.eq_ignore_ascii_case(listener)) else {
             continue;
@@ -72,7 +75,14 @@ pub(super) fn settings_of(
                 Some(Meaning::Ignored(check)) => check(setting, &given.value).map_err(invalid)?,
                 _ => return Err(invalid("there is no such setting".into())),
             }
-            ignored.push(name.clone());
+            let in_jaas = match (mechanism, setting) {
+                (Some("GSSAPI"), "sasl.jaas.config") => kerberos::settings_in_jaas(&given.value),
+                _ => Vec::new(),
+            };
+            if in_jaas.is_empty() {
+                ignored.push(name.clone());
+            }
+            of_mechanisms.extend(in_jaas);
             continue;
         };
         if !listeners::can_differ(entry.name) {
@@ -83,9 +93,11 @@ pub(super) fn settings_of(
         let value = check(entry, given.origin.clone(), &given.value)?.value;
         match mechanism {
             None => _ = found.insert(entry.name, value),
-            Some("GSSAPI") if setting == REAUTH => ignored.push(name.clone()),
             Some(mechanism) if setting == REAUTH => reauth.push(format!("{mechanism}:{value}")),
-            Some("OAUTHBEARER") if setting.starts_with("sasl.oauthbearer.") => _ = of_tokens.insert(entry.name, value),
+            Some("OAUTHBEARER") if setting.starts_with("sasl.oauthbearer.") => {
+                _ = of_mechanisms.insert(entry.name, value)
+            }
+            Some("GSSAPI") if setting.starts_with("sasl.kerberos.") => _ = of_mechanisms.insert(entry.name, value),
             Some(mechanism) => {
                 return Err(invalid(format!(
                     "{setting} cannot be set for {mechanism} alone: leave the mechanism out of the name"
@@ -93,7 +105,7 @@ pub(super) fn settings_of(
             }
         }
     }
-    found.append(&mut of_tokens);
+    found.append(&mut of_mechanisms);
     if !reauth.is_empty() {
         let others = found.get(REAUTH_OVERRIDES).or(broker.get(REAUTH_OVERRIDES));
         reauth.extend(others.filter(|others| !others.is_empty()).cloned());

@@ -13,7 +13,8 @@
 //! change while the broker runs. `dynamic.rs` applies those changes. `restrictions.rs` has the values
 //! that must not be ignored, and `tls.rs` makes stores of the `ssl.…` settings. [`units`] reads and
 //! prints times and sizes, and `cpu_list.rs` reads lists of CPUs. What clients need too is in
-//! [`millrace_net::settings`]. `image/` has what only the container image reads.
+//! [`millrace_net::settings`]. `image/` has what only the container image reads, and `kerberos.rs`
+//! what a listener with GSSAPI needs.
 //!
 //! Tiered storage has `object_store.rs` for the store's place and credentials, `tiering.rs` for its other
 //! settings, and `tiering_rules.rs` for what a tiered topic's settings must keep together.
@@ -29,6 +30,7 @@ mod group_entries;
 mod groups;
 mod image;
 mod kafka_names;
+mod kerberos;
 mod listener_settings;
 mod listeners;
 #[doc(hidden)]
@@ -48,12 +50,12 @@ mod value;
 
 pub use alterable::Alterable;
 pub(crate) use alterable::{AlterableWith, BACKUP_RETENTION, check_defaults};
-pub(crate) use choices::HugePages;
 pub use choices::{
     AdminProtocol, AuthorizerClass, CleanupPolicy, CompressionType, Durability, GroupAssignor, GroupMigration,
     LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,
     SslClientAuth, TimestampType, TlsVersion,
 };
+pub(crate) use choices::{HugePages, Mechanism};
 pub(crate) use cpu_list::SHARD_CPUS;
 pub(crate) use dynamic::{AllTopicSettings, dynamic_value};
 #[doc(hidden)]
@@ -65,6 +67,7 @@ pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 pub use groups::GroupSources;
 #[doc(hidden)]
 pub use image::Surroundings;
+pub(crate) use kerberos::KerberosSettings;
 pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_json, as_toml, for_terminal};
 pub use sources::Sources;

@@ -13,7 +13,7 @@ use super::{
     listeners::Addresses,
     object_store::URL,
     registry::{Entry, find_broker_setting},
-    static_settings::StaticSettings,
+    static_settings::{MECHANISMS, StaticSettings},
     suggestions,
     tiering::DEFAULT_BACKUP,
 };
@@ -218,6 +218,7 @@ impl Sources {
         for (name, candidates) in candidates {
             self.decide(name, candidates)?;
         }
+        let mechanisms = self.ours.get(MECHANISMS).cloned();
         let set: BTreeMap<&'static str, String> = (self.ours.into_iter())
             .map(|(name, given)| (name, given.value))
             .collect();
@@ -250,7 +251,14 @@ impl Sources {
         let is_served = |listener: &str| listeners.iter().any(|(name, _)| name.eq_ignore_ascii_case(listener));
         let of_others = |name: &&String| of_listener(name).is_some_and(|(listener, _)| !is_served(listener));
         ignored.extend(of_kafka.keys().filter(of_others).cloned());
-        let settings = StaticSettings::new(set, ignored, listeners);
+        let mut settings = StaticSettings::new(set, ignored, listeners);
+        settings.read_kerberos().map_err(|(listener, reason)| {
+            let name = format!("listener.name.{listener}.{MECHANISMS}");
+            let own = of_kafka.iter().find(|(given, _)| given.eq_ignore_ascii_case(&name));
+            let given = own.map(|(_, given)| given).or(mechanisms.as_ref());
+            let origin = given.expect("GSSAPI is no default").origin.clone();
+            ConfigError::Invalid { origin, reason }
+        })?;
         self.invalid.extend(groups::invalid_defaults(&settings));
         let states = NodeState::ALL
             .iter()

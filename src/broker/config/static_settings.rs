@@ -1,16 +1,20 @@
 //! Broker settings as they are after the start, and the typed settings that the broker's code
 //! reads.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use millrace_runtime::IoDriver;
 
 use super::{
-    choices::{AdminProtocol, SecurityProtocol, SslClientAuth},
+    choices::{AdminProtocol, Mechanism, SecurityProtocol, SslClientAuth},
     entries::{AddedSettings, BrokerSettings},
+    kerberos::{self, KerberosSettings},
     registry::{Entry, Scope, find_broker_setting, find_topic_setting},
     topic_entries::TopicSettings,
 };
+
+pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const NO_GSSAPI: &str = "it needs a SASL listener with GSSAPI in sasl.enabled.mechanisms";
 
 /// Broker settings from file, environment and command line, as checked text. DescribeConfigs
 /// reports it; everything else reads typed settings, such as [`BrokerSettings`]. Passwords and keys
@@ -24,6 +28,8 @@ pub struct StaticSettings {
     invalid: Vec<String>,
     /// The listeners for clients by name, each with the settings in which it differs.
     listeners: Vec<(String, BTreeMap<&'static str, String>)>,
+    /// By the index of a listener that offers GSSAPI.
+    kerberos: BTreeMap<usize, Arc<KerberosSettings>>,
     /// `None` outside the container image.
     pub(crate) image: Option<ImageUse>,
 }
@@ -63,6 +69,7 @@ impl StaticSettings {
             ignored,
             invalid: Vec::new(),
             listeners,
+            kerberos: BTreeMap::new(),
             image: None,
         }
     }
@@ -75,6 +82,36 @@ impl StaticSettings {
 
     pub(super) fn with_invalid(self, invalid: Vec<String>) -> Self {
         Self { invalid, ..self }
+    }
+
+    /// Checks and keeps the settings of the listeners that offer GSSAPI. The error has the name of
+    /// a listener, and the reason for users.
+    pub(super) fn read_kerberos(&mut self) -> Result<(), (String, String)> {
+        let mut all = BTreeMap::new();
+        for (index, (listener, own)) in self.listeners.iter().enumerate() {
+            let value = |name| own.get(name).map_or_else(|| self.value(name), String::as_str);
+            let mut mechanisms = value(MECHANISMS).split(',');
+            if value("security.protocol").starts_with("SASL_") && mechanisms.any(|m| m == Mechanism::Gssapi.name()) {
+                let settings = KerberosSettings::new(listener, AddedSettings::read(value));
+                all.insert(index, Arc::new(settings.map_err(|reason| (listener.clone(), reason))?));
+            } else {
+                let unused = own.keys().filter(|name| kerberos::is_setting(name));
+                self.ignored
+                    .extend(unused.map(|name| format!("{name} for {listener} ({NO_GSSAPI})")));
+            }
+        }
+        let unused = self
+            .set
+            .keys()
+            .filter(|name| all.is_empty() && kerberos::is_setting(name));
+        self.ignored.extend(unused.map(|name| format!("{name} ({NO_GSSAPI})")));
+        self.kerberos = all;
+        Ok(())
+    }
+
+    /// The Kerberos settings of the listener with this index, if it offers GSSAPI.
+    pub(crate) fn kerberos(&self, listener: usize) -> Option<&Arc<KerberosSettings>> {
+        self.kerberos.get(&listener)
     }
 
     /// The listeners for clients by name, each with the settings that count for it.

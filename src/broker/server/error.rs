@@ -6,7 +6,10 @@ use thiserror::Error;
 use crate::{
     config::ConfigError,
     data_dir::identity::IdentityError,
-    kafka::{auth::security::SecurityError, listen::ListenError},
+    kafka::{
+        auth::security::{ListenerSecurityError, SecurityError},
+        listen::ListenError,
+    },
     node::join::JoinError,
     peers::{ClusterConfigError, credentials::CredentialsError, ports::PortsError},
 };
@@ -56,6 +59,15 @@ pub enum ServeError {
     /// Another shard failed first, and says why.
     #[error("another shard failed")]
     Other,
+}
+
+impl From<ListenerSecurityError> for ServeError {
+    fn from(error: ListenerSecurityError) -> Self {
+        match error {
+            ListenerSecurityError::Settings(error) => Self::Security(error),
+            ListenerSecurityError::Kerberos(error) => Self::Host(error.to_string()),
+        }
+    }
 }
 
 /// Why metrics cannot be served.

@@ -56,7 +56,8 @@ pub fn check(image: &Image, settings: &StaticSettings) {
         has_login && !s.sasl_enabled_mechanisms.contains(&SaslMechanism::OauthBearer)
     };
     let listeners = settings.listeners();
-    if listeners.iter().all(|(_, s)| by_password(s)) && image.credentials().next().is_none() {
+    let has_kerberos = (0..listeners.len()).any(|index| settings.kerberos(index).is_some());
+    if !has_kerberos && listeners.iter().all(|(_, s)| by_password(s)) && image.credentials().next().is_none() {
         tracing::warn!(
             target: LOG_TARGET,
             "nobody can log in: there are no users. Start a new cluster with {VARIABLE}=NAME:PASSWORD, or add users \

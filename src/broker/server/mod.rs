@@ -148,7 +148,7 @@ pub fn run(
     let mut addresses = Vec::with_capacity(listeners.len());
     let mut security = Vec::with_capacity(listeners.len());
     let mut open_at = Vec::new();
-    for (name, settings) in &listeners {
+    for (index, (name, settings)) in listeners.iter().enumerate() {
         let address = listen::resolve(settings)?;
         if settings.security_protocol == SecurityProtocol::Plaintext {
             open_at.push(address.ip().to_canonical());
@@ -160,7 +160,7 @@ pub fn run(
             }
         }
         addresses.push(address);
-        security.push(Security::load(settings)?);
+        security.push(Security::of_listener(&static_settings, index, settings)?);
     }
     let authorizer = security::authorizer(&settings)?;
     let first_user = first_user::from_environment()?;

@@ -1,6 +1,7 @@
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.core.json.JsonWriteFeature;
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -10,13 +11,16 @@ import java.util.Map;
 import javax.security.auth.login.AppConfigurationEntry;
 import javax.security.auth.x500.X500Principal;
 import org.apache.kafka.common.config.ConfigDef;
+import org.apache.kafka.common.security.kerberos.KerberosName;
+import org.apache.kafka.common.security.kerberos.KerberosShortNamer;
 import org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator;
 import org.apache.kafka.common.security.oauthbearer.JwtValidatorException;
 import org.apache.kafka.common.security.ssl.SslPrincipalMapper;
 
 /**
  * Prints, as a JSON array, the user that Kafka's own classes make of each line of a file, or null.
- * A line is an object with "der"; with "rules" and "subject"; or with "settings" and "token".
+ * A line is an object with "der"; with "rules" and "subject"; with "kerberos_rules" and "principal";
+ * or with "settings" and "token".
  */
 public class KafkaJudge {
     static final ObjectMapper JSON = new ObjectMapper();
@@ -39,6 +43,14 @@ public class KafkaJudge {
         }
         if (row.has("rules")) {
             return SslPrincipalMapper.fromRules(row.get("rules").asText()).getName(row.get("subject").asText());
+        }
+        if (row.has("kerberos_rules")) {
+            try {
+                var rules = KerberosShortNamer.fromUnparsedRules("A.COM", List.of(row.get("kerberos_rules").asText().split(",")));
+                return rules.shortName(KerberosName.parse(row.get("principal").asText()));
+            } catch (IOException | IllegalArgumentException | IndexOutOfBoundsException refused) {
+                return null;
+            }
         }
         Map<?, ?> given = JSON.convertValue(row.get("settings"), Map.class);
         String url = (String) given.get("sasl.oauthbearer.jwks.endpoint.url");

@@ -201,7 +201,10 @@ fn check_java_options(origin: &Origin, options: &str) -> Result<(), ConfigError>
     match SENSITIVE_PROPERTIES.iter().find(|property| options.contains(*property)) {
         Some(property) => Err(refusal(
             origin,
-            format!("there is no JVM, so its option with {property} would not be enforced: remove it. {USERS}"),
+            format!(
+                "there is no JVM, so its option with {property} would not be enforced: remove it. {USERS}. For \
+                 Kerberos, set sasl.kerberos.keytab and sasl.kerberos.principal"
+            ),
         )),
         None => Ok(()),
     }

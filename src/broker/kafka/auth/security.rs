@@ -3,12 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use millrace_cluster::access::principal::MappingRules;
+use millrace_gssapi::GssError;
 use millrace_net::tls::{ClientAuth, TlsAcceptor, TlsFileError, TlsSettings};
 use thiserror::Error;
 
-use super::{authorizer::Authorizer, token_keys::TokenKeys};
+use super::{authorizer::Authorizer, kerberos::Kerberos, token_keys::TokenKeys};
 use crate::{
-    config::{AuthorizerClass, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StoreError},
+    config::{
+        AuthorizerClass, BrokerSettings, Mechanism, SaslMechanism, SecurityProtocol, SslClientAuth, StaticSettings,
+        StoreError,
+    },
     kafka::limits::connection_counts::LimitsByAddress,
 };
 
@@ -62,6 +66,19 @@ pub enum SecurityError {
     ReauthOverride(String),
 }
 
+/// Why a listener cannot be secured: [`SecurityError`], which cannot grow, and later reasons.
+#[doc(hidden)]
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum ListenerSecurityError {
+    /// A setting cannot be used.
+    #[error(transparent)]
+    Settings(#[from] SecurityError),
+    /// The host lacks the library or the key for Kerberos.
+    #[error(transparent)]
+    Kerberos(#[from] GssError),
+}
+
 /// The rules for what clients may do.
 ///
 /// # Errors
@@ -96,7 +113,8 @@ pub fn connections_by_ip(settings: &BrokerSettings) -> Result<LimitsByAddress, S
 pub struct Security {
     /// Certificates, if connections are encrypted.
     pub tls: Option<Arc<TlsAcceptor>>,
-    /// Mechanisms by which clients log in; empty if they do not.
+    /// Mechanisms by which clients log in, besides Kerberos. After [`Self::load`] it is empty only
+    /// if they do not log in.
     pub mechanisms: Vec<SaslMechanism>,
     /// Checks tokens, if clients log in by them.
     pub token_keys: Option<Arc<TokenKeys>>,
@@ -115,6 +133,30 @@ impl Security {
     /// # Errors
     /// [`SecurityError`].
     pub fn load(settings: &BrokerSettings) -> Result<Self, SecurityError> {
+        Self::load_beside(settings, None)
+    }
+
+    /// As [`Self::load`], for the listener with this index, which may offer Kerberos. `settings`
+    /// are that listener's.
+    ///
+    /// # Errors
+    /// [`ListenerSecurityError`].
+    #[doc(hidden)]
+    pub fn of_listener(
+        given: &StaticSettings,
+        listener: usize,
+        settings: &BrokerSettings,
+    ) -> Result<Self, ListenerSecurityError> {
+        let kerberos = given.kerberos(listener);
+        let kerberos = kerberos.map(|kerberos| Kerberos::new(Arc::clone(kerberos), &settings.data_dir));
+        let security = Self::load_beside(settings, kerberos.as_ref())?;
+        if let Some(kerberos) = kerberos {
+            kerberos.check()?;
+        }
+        Ok(security)
+    }
+
+    fn load_beside(settings: &BrokerSettings, kerberos: Option<&Kerberos>) -> Result<Self, SecurityError> {
         let (has_tls, has_sasl, name) = match settings.security_protocol {
             SecurityProtocol::Plaintext => (false, false, "PLAINTEXT"),
             SecurityProtocol::Ssl => (true, false, "SSL"),
@@ -129,7 +171,7 @@ impl Security {
             // Who reads a password or a token can use it.
             let is_secret = |m: &SaslMechanism| matches!(m, SaslMechanism::Plain | SaslMechanism::OauthBearer);
             mechanisms.extend(all.filter(|m| is_safe || !is_secret(m)));
-            if mechanisms.is_empty() {
+            if mechanisms.is_empty() && kerberos.is_none() {
                 let wants_tokens = settings.sasl_enabled_mechanisms.contains(&SaslMechanism::OauthBearer);
                 return Err(if wants_tokens {
                     SecurityError::ReadableTokens
@@ -155,6 +197,11 @@ impl Security {
     /// Time after which clients must log in again with this mechanism; zero for never.
     #[must_use]
     pub fn max_reauth_of(&self, mechanism: SaslMechanism) -> Duration {
+        self.max_reauth_after(mechanism.into())
+    }
+
+    /// As [`Self::max_reauth_of`], for any mechanism.
+    pub(crate) fn max_reauth_after(&self, mechanism: Mechanism) -> Duration {
         let found = self
             .max_reauth_overrides
             .iter()
@@ -182,7 +229,7 @@ fn acceptor(settings: &BrokerSettings, protocol: &'static str) -> Result<TlsAcce
 /// Reads `MECHANISM:MILLISECONDS`.
 fn reauth_override(text: &str) -> Option<(&'static str, Duration)> {
     let (name, time_ms) = text.split_once(':')?;
-    let name = SaslMechanism::WORDS
+    let name = Mechanism::WORDS
         .iter()
         .find(|known| known.eq_ignore_ascii_case(name.trim()))?;
     let time_ms: i64 = time_ms.trim().parse().ok()?;

@@ -19,6 +19,7 @@ use millrace_cluster::{
     metadata::Image,
 };
 use millrace_engine::{host::Host, sync::Permit};
+use millrace_gssapi::Acceptance;
 use millrace_net::kafka::{
     apis::Api,
     envelope::{self, Decoded},
@@ -27,10 +28,15 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    config::SaslMechanism,
+    config::Mechanism,
     hangups::Hangup,
     kafka::{
-        auth::{authorizer::Access, security::Security, token_keys::TokenKeys},
+        auth::{
+            authorizer::Access,
+            kerberos::{Kerberos, KerberosError},
+            security::Security,
+            token_keys::TokenKeys,
+        },
         service::{Reply, Service},
     },
     node::services::NodePlatform,
@@ -48,22 +54,26 @@ enum State {
     /// Nothing was agreed on since the last log-in.
     Begin,
     /// The client has chosen a mechanism.
-    Chosen(SaslMechanism),
+    Chosen(Mechanism),
     /// The client is to prove that it knows the password.
     Proving(Exchange),
     /// The token was refused, and the client is to confirm that it knows that (RFC 7628, 3.2.3).
     TokenRefused(TokenError),
+    /// The Kerberos ticket is valid, and the client is to prove that it has the ticket's key.
+    TicketShown(Acceptance),
 }
 
 /// The log-in of one connection.
 pub struct Login {
     /// Mechanisms that the listener offers; none if its clients do not log in.
-    offered: Vec<SaslMechanism>,
+    offered: Vec<Mechanism>,
     state: State,
     /// Tokens come without headers, as after SaslHandshake 0.
     has_bare_tokens: bool,
     /// Checks tokens, if the listener offers that.
     token_keys: Option<Arc<TokenKeys>>,
+    /// Checks Kerberos tickets, if the listener offers that.
+    kerberos: Option<Arc<Kerberos>>,
     /// Time after which the client must log in again, by the mechanism that it chose; zero for
     /// never.
     max_reauth: Duration,
@@ -87,30 +97,75 @@ pub enum Step {
     End(Reply, String),
 }
 
-/// Why a log-in failed. The client gets the text.
-struct Refused(String);
+/// Why a log-in failed.
+struct Refused {
+    reason: String,
+    /// The client gets the reason, which otherwise only the log has.
+    is_for_client: bool,
+}
+
+impl Refused {
+    fn new(reason: impl Display) -> Self {
+        Self {
+            reason: reason.to_string(),
+            is_for_client: true,
+        }
+    }
+
+    fn for_client(&self) -> &str {
+        if self.is_for_client {
+            &self.reason
+        } else {
+            "the broker cannot check this login; its log says why"
+        }
+    }
+}
 
 impl Display for Refused {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "SASL authentication failed: {}", self.0)
+        write!(f, "SASL authentication failed: {}", self.reason)
     }
 }
 
 impl From<ScramError> for Refused {
     fn from(error: ScramError) -> Self {
-        Self(error.to_string())
+        Self::new(error)
+    }
+}
+
+impl From<KerberosError> for Refused {
+    fn from(error: KerberosError) -> Self {
+        Self {
+            reason: error.to_string(),
+            is_for_client: error.is_for_client(),
+        }
     }
 }
 
 impl Login {
-    /// Before anything was received on a listener.
+    /// Before anything was received on a listener without Kerberos.
     #[must_use]
     pub fn new(security: &Security) -> Self {
+        Self::offering(security, None)
+    }
+
+    /// Before anything was received on the listener with this index.
+    pub(super) fn at_listener(service: &Service<impl NodePlatform>, listener: usize) -> Self {
+        let shared = &service.context.shared;
+        let settings = shared.static_settings.kerberos(listener);
+        let kerberos = settings.map(|settings| Kerberos::new(Arc::clone(settings), &shared.data_dir));
+        Self::offering(&service.clients.listeners[listener], kerberos)
+    }
+
+    fn offering(security: &Security, kerberos: Option<Kerberos>) -> Self {
+        let mut offered = Vec::from_iter(security.mechanisms.iter().copied().map(Mechanism::from));
+        offered.extend(kerberos.is_some().then_some(Mechanism::Gssapi));
         Self {
-            offered: security.mechanisms.clone(),
+            kerberos: kerberos.map(Arc::new),
             token_keys: security.token_keys.clone(),
             max_reauth: security.max_reauth,
-            max_reauth_of_offered: security.mechanisms.iter().map(|m| security.max_reauth_of(*m)).collect(),
+            max_reauth_of_offered: offered.iter().map(|m| security.max_reauth_after(*m)).collect(),
+            offered,
             state: State::Begin,
             has_bare_tokens: false,
             user: None,
@@ -177,9 +232,12 @@ impl Login {
                         },
                         ..Default::default()
                     },
-                    Err(Refused(reason)) => SaslAuthenticateResponse {
+                    Err(refused) => SaslAuthenticateResponse {
                         error_code: ResponseError::SaslAuthenticationFailed.code(),
-                        error_message: Some(ByteString::from(format!("Authentication failed: {reason}"))),
+                        error_message: Some(ByteString::from(format!(
+                            "Authentication failed: {}",
+                            refused.for_client()
+                        ))),
                         ..Default::default()
                     },
                 };
@@ -214,7 +272,8 @@ impl Login {
         self.has_bare_tokens && !matches!(self.state, State::Begin)
     }
 
-    /// Handles such a token. Returns the response frame.
+    /// Handles such a token. Returns the response frame, or nothing at the end of a Kerberos login:
+    /// Kafka sends none there, and clients would take it for the response to their next request.
     ///
     /// # Errors
     /// Why the log-in failed. The client can only be told by closing the connection.
@@ -224,10 +283,14 @@ impl Login {
         token: Bytes,
         access: &Access,
     ) -> Result<BytesMut, String> {
+        let is_kerberos = matches!(self.state, State::TicketShown(_));
         let answer = self
             .authenticate(service, token, access)
             .await
             .map_err(|r| r.to_string())?;
+        if is_kerberos && matches!(self.state, State::Begin) {
+            return Ok(BytesMut::new());
+        }
         let mut frame = BytesMut::with_capacity(4 + answer.len());
         frame.put_u32(answer.len() as u32);
         frame.put(answer);
@@ -283,12 +346,12 @@ impl Login {
     ) -> Result<Bytes, Refused> {
         let mut lifetime = Some(self.max_reauth).filter(|max| !max.is_zero());
         let (user, answer) = match std::mem::replace(&mut self.state, State::Begin) {
-            State::Begin => return Err(Refused("SaslHandshake must come first".into())),
-            State::Chosen(SaslMechanism::Plain) => (
+            State::Begin => return Err(Refused::new("SaslHandshake must come first")),
+            State::Chosen(Mechanism::Plain) => (
                 check_password(service, &token, self.turn(service).await?).await?,
                 Bytes::new(),
             ),
-            State::Chosen(SaslMechanism::OauthBearer) => {
+            State::Chosen(Mechanism::OauthBearer) => {
                 match self.check_token(service, &token, self.turn(service).await?).await {
                     Ok((user, left)) => {
                         lifetime = Some(lifetime.map_or(left, |max| max.min(left)));
@@ -300,10 +363,24 @@ impl Login {
                     }
                 }
             }
-            State::TokenRefused(error) => return Err(Refused(error.to_string())),
-            State::Chosen(mechanism) => {
+            State::TokenRefused(error) => return Err(Refused::new(error)),
+            State::Chosen(Mechanism::Gssapi) => {
+                let begin = move |kerberos: &Kerberos| kerberos.begin(&token);
+                let (acceptance, answer) = self.ask_kerberos(service, begin).await?;
+                self.state = State::TicketShown(acceptance);
+                return Ok(answer.into());
+            }
+            State::TicketShown(mut acceptance) => {
+                if let Some(offer) = acceptance.pending_offer(&token).map_err(KerberosError::from)? {
+                    self.state = State::TicketShown(acceptance);
+                    return Ok(offer.into());
+                }
+                let finish = move |kerberos: &Kerberos| kerberos.finish(acceptance, &token);
+                (self.ask_kerberos(service, finish).await?, Bytes::new())
+            }
+            State::Chosen(mechanism @ (Mechanism::ScramSha256 | Mechanism::ScramSha512)) => {
                 let mechanism = match mechanism {
-                    SaslMechanism::ScramSha512 => ScramMechanism::Sha512,
+                    Mechanism::ScramSha512 => ScramMechanism::Sha512,
                     _ => ScramMechanism::Sha256,
                 };
                 let view = service.context.view();
@@ -319,7 +396,7 @@ impl Login {
             }
         };
         if self.user.as_ref().is_some_and(|before| *before != user) {
-            return Err(Refused("another user has logged in on this connection before".into()));
+            return Err(Refused::new("another user has logged in on this connection before"));
         }
         access.log_in(&format!("User:{user}"));
         self.expires = lifetime.map(|left| service.context.now() + left);
@@ -327,10 +404,21 @@ impl Login {
         Ok(answer)
     }
 
-    /// Waits until a password or a token may be checked.
+    /// Waits until a password, a token or a ticket may be checked.
     async fn turn(&self, service: &Service<impl NodePlatform>) -> Result<Permit, Refused> {
         let turn = service.handshake_turn(&self.hangup).await;
-        turn.ok_or_else(|| Refused("the client hung up while other logins were checked".into()))
+        turn.ok_or_else(|| Refused::new("the client hung up while other logins were checked"))
+    }
+
+    /// Runs a step of a Kerberos login on a helper thread.
+    async fn ask_kerberos<T: Send + 'static>(
+        &self,
+        service: &Service<impl NodePlatform>,
+        step: impl FnOnce(&Kerberos) -> Result<T, KerberosError> + Send + 'static,
+    ) -> Result<T, Refused> {
+        let kerberos = self.kerberos.clone().expect("GSSAPI is offered only with its settings");
+        let _turn = self.turn(service).await?;
+        Ok(service.context.host.spawn_blocking(move || step(&kerberos)).await?)
     }
 
     /// Checks the token in a message of OAUTHBEARER. Returns the user, and for how long the token
@@ -382,7 +470,7 @@ async fn check_password(
     token: &[u8],
     _turn: Permit,
 ) -> Result<String, Refused> {
-    let malformed = || Refused("the PLAIN message is malformed".into());
+    let malformed = || Refused::new("the PLAIN message is malformed");
     let text = std::str::from_utf8(token).map_err(|_| malformed())?;
     // A fourth part is malformed, and there may be millions.
     let parts: Vec<&str> = text.splitn(4, '\0').collect();
@@ -393,7 +481,7 @@ async fn check_password(
         return Err(malformed());
     }
     if !acts_for.is_empty() && acts_for != user {
-        return Err(Refused("a user can only act as itself".into()));
+        return Err(Refused::new("a user can only act as itself"));
     }
     if verify_password(service, user, password).await {
         Ok(user.to_owned())

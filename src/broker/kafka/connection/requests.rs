@@ -84,7 +84,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
         responses: &'a Rc<Responses>,
         peer: &'a mut Peer,
     ) -> Self {
-        let mut login = Login::new(&service.clients.listeners[peer.listener]);
+        let mut login = Login::at_listener(service, peer.listener);
         login.hangup = Arc::clone(&peer.hangup);
         Self {
             service,
@@ -186,7 +186,9 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
         if self.login.awaits_bare_token() {
             let taken = self.login.take_bare_token(service, frame, &self.peer.access).await;
             let response = taken.map_err(|reason| self.refuse_login(reason))?;
-            responses.fill(&responses.reserve(), Reply::Bytes(response));
+            if !response.is_empty() {
+                responses.fill(&responses.reserve(), Reply::Bytes(response));
+            }
             responses.pushes.allow_until(self.login.expires());
             return Ok(None);
         }

@@ -1,0 +1,61 @@
+//! The Kerberos settings of one listener, from Kafka's JAAS line or from plain settings.
+
+use std::path::PathBuf;
+
+use millrace_cluster::access::principal::KerberosRules;
+use millrace_net::settings::jaas;
+
+use super::entries::AddedSettings;
+
+const KEYTAB: &str = "sasl.kerberos.keytab";
+const PRINCIPAL: &str = "sasl.kerberos.principal";
+const RULES: &str = "sasl.kerberos.principal.to.local.rules";
+
+/// Whether a setting counts only for a listener that offers GSSAPI.
+pub(super) fn is_setting(name: &str) -> bool {
+    [KEYTAB, PRINCIPAL, RULES].contains(&name)
+}
+
+/// What a listener with GSSAPI needs.
+#[derive(Debug)]
+pub(crate) struct KerberosSettings {
+    pub(crate) keytab: PathBuf,
+    pub(crate) principal: String,
+    pub(crate) rules: KerberosRules,
+}
+
+impl KerberosSettings {
+    /// Checks the settings of `listener`. The error is for users.
+    pub(super) fn new(listener: &str, settings: AddedSettings) -> Result<Self, String> {
+        let (Some(keytab), Some(principal)) = (settings.kerberos_keytab, settings.kerberos_principal) else {
+            return Err(format!(
+                "GSSAPI needs the broker's keytab and principal: set {KEYTAB} and {PRINCIPAL}, or keyTab and \
+                 principal in listener.name.{}.gssapi.sasl.jaas.config. A separate JAAS file is not read",
+                listener.to_ascii_lowercase()
+            ));
+        };
+        let rules = KerberosRules::parse(settings.kerberos_rules.iter().map(String::as_str));
+        Ok(Self {
+            keytab,
+            principal,
+            rules: rules.map_err(|reason| format!("{RULES}: {reason}"))?,
+        })
+    }
+}
+
+/// The settings that a JAAS line stands for. Its other options are about getting tickets, which a
+/// broker does not do.
+pub(super) fn settings_in_jaas(line: &str) -> Vec<(&'static str, String)> {
+    let modules = jaas::read(line).unwrap_or_default();
+    let setting = |(name, option)| {
+        Some((
+            name,
+            modules.iter().find_map(|module| module.option(option))?.to_owned(),
+        ))
+    };
+    Vec::from_iter(
+        [(KEYTAB, "keyTab"), (PRINCIPAL, "principal")]
+            .into_iter()
+            .filter_map(setting),
+    )
+}
