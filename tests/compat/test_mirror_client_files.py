@@ -46,7 +46,7 @@ def test_a_refusal_names_the_line(make_broker, attempt, tmp_path):
         ("\n" + SCRAM, "line 2: sasl.mechanism has no effect unless security.protocol is SASL_SSL or"),
         ("".join(f"source.{line}\n" for line in login.split()), "line 1: source.security.protocol has no effect: remove `source.`"),
         (login + "sasl.password=admin\\secret\n", "line 5: in sasl.password, a backslash"),
-        ("security.protocol=SASL_SSL\nsasl.mechanisms=GSSAPI\n", "line 2: sasl.mechanism is GSSAPI"),
+        ("security.protocol=SASL_SSL\nsasl.mechanisms=AWS_MSK_IAM\n", "line 2: sasl.mechanism is AWS_MSK_IAM"),
         (f"acks=1\nsecurity.protocol=SSL\nssl.ca.location={tmp_path}/none\n", f"line 3: {tmp_path}/none"),
         (login + "sasl.jaas.config=PlainLoginModule\n", "line 5: sasl.jaas.config"),
         (OAUTH, f"line 2: sasl.mechanism is OAUTHBEARER, so set {ENDPOINT}"),

@@ -1,5 +1,6 @@
-//! A mirror's client file, with the names of Kafka's Java client or those of kcat. The client crate reads TLS and
-//! passwords from its settings. This adds OAUTHBEARER, and the line that a message is about.
+//! A mirror's client file, with the names of Kafka's Java client or those of kcat. The client crate reads TLS,
+//! passwords and Kerberos from its settings. This adds OAUTHBEARER, and the line that a message is about. A mirror uses
+//! only the keytab or ticket cache that the file names.
 //!
 //! No message quotes a secret, or a line that is no known setting.
 
@@ -45,6 +46,9 @@ const CLASSES: [(&str, &[&str]); 2] = [
     ),
 ];
 const NO_EXTENSIONS: &str = "SASL extensions cannot be sent: log in with a password or an API key instead";
+/// Nobody has chosen those tickets for a mirror, and they may differ between the nodes.
+const NO_DEFAULT_CACHE: &str = "sasl.mechanism is GSSAPI, and a mirror does not use the tickets of the broker's user: \
+                                set sasl.kerberos.keytab and sasl.kerberos.principal";
 /// A shorter name is in a message only by chance.
 const NAME_BYTES_MIN: usize = 8;
 
@@ -131,6 +135,13 @@ impl ClientFile {
             Error::Config { reason, .. } => refused(&reason),
             other => other,
         })?;
+        // No keytab or ticket cache is opened before the first login.
+        if security.has_kerberos() {
+            self.check_is_text().map_err(|reason| refused(&reason))?;
+        }
+        if security.uses_default_ticket_cache() {
+            return Err(refused(NO_DEFAULT_CACHE));
+        }
         Ok(match tokens {
             Some(tokens) => security.with_oauth_bearer(move || tokens.get()),
             None => security,
@@ -162,11 +173,17 @@ impl ClientFile {
         Ok(())
     }
 
-    fn tokens(&self) -> Result<Tokens, String> {
-        // The records of a segment could name any secret file of the broker as a token, and any URL as a provider.
+    /// The records of a segment could name any secret file of the broker as a token or a keytab, and any URL as a
+    /// provider.
+    fn check_is_text(&self) -> Result<(), String> {
         if self.text.contains('\0') {
             return Err("it is no text file: save it as plain text".into());
         }
+        Ok(())
+    }
+
+    fn tokens(&self) -> Result<Tokens, String> {
+        self.check_is_text()?;
         self.check_grant()?;
         let modules = jaas::read(self.get(&[JAAS]).unwrap_or_default()).map_err(|error| format!("{JAAS}: {error}"))?;
         let has_option = |prefix| modules.iter().any(|module| module.has_option_with_prefix(prefix));

@@ -27,8 +27,10 @@ const NAME_BYTES_MAX: usize = 128;
 /// librdkafka's other name for [`BROKERS`].
 const BROKER_LIST: &str = "metadata.broker.list";
 /// Properties whose values are shown, beside those that name files. Any other may be a secret.
-const PUBLIC: [&str; 11] = [
+const PUBLIC: [&str; 13] = [
     "client.id",
+    "sasl.kerberos.principal",
+    "sasl.kerberos.service.name",
     "sasl.mechanism",
     "sasl.mechanisms",
     "sasl.username",
@@ -161,8 +163,9 @@ impl Contents {
             all.insert("sasl.password".to_owned(), password);
         }
         // The profile is used from any folder. `probe` is librdkafka's word for the host's CAs.
+        // `FILE:` is Kerberos's type of a keytab.
         for (_, file) in (all.iter_mut()).filter(|(name, value)| names_file(name) && *value != "probe") {
-            if let Ok(absolute) = path::absolute(&*file) {
+            if let Ok(absolute) = path::absolute(file.strip_prefix("FILE:").unwrap_or(file)) {
                 *file = absolute.to_string_lossy().into_owned();
             }
         }
@@ -188,7 +191,9 @@ fn check_effect(name: &str, protocol: &str) -> Result<(), ClientError> {
 }
 
 fn names_file(property: &str) -> bool {
-    property.starts_with("ssl.") && property.ends_with(".location") || property.ends_with("bearer.auth.token.file")
+    property.starts_with("ssl.") && property.ends_with(".location")
+        || property.ends_with("bearer.auth.token.file")
+        || property == "sasl.kerberos.keytab"
 }
 
 /// A profile without its secrets.

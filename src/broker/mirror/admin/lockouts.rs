@@ -41,6 +41,7 @@ const COMPARED: &[(&str, Exceeds)] = &[
     ("offset.metadata.max.bytes", is_higher),
     ("offsets.retention.minutes", is_higher),
     (MECHANISMS, |theirs, ours| has_more(theirs, ours, ',')),
+    ("sasl.kerberos.principal.to.local.rules", is_other_list),
     ("ssl.principal.mapping.rules", |theirs, ours| theirs != ours),
     (SUPER_USERS, |theirs, ours| has_more(theirs, ours, ';')),
     ("transaction.max.timeout.ms", is_higher),
@@ -54,6 +55,10 @@ fn is_higher(theirs: &str, ours: &str) -> bool {
     theirs
         .parse::<i64>()
         .is_ok_and(|theirs| ours.parse().is_ok_and(|ours| theirs > ours))
+}
+
+fn is_other_list(theirs: &str, ours: &str) -> bool {
+    theirs.split(',').map(str::trim).ne(ours.split(','))
 }
 
 fn has_more(theirs: &str, ours: &str, separator: char) -> bool {

@@ -232,8 +232,9 @@ impl Source {
         self.jobs.send(Job { route, send, reply }).map_err(|_| Error::Closed)?;
         self.step.wake_by_ref();
         let response = response.recv_async().await.map_err(|_| Error::Closed)?;
-        if let Err(MirrorError::Source(Error::Authentication { .. } | Error::Tls { .. } | Error::Token { .. })) =
-            response
+        if let Err(MirrorError::Source(
+            Error::Authentication { .. } | Error::Tls { .. } | Error::Token { .. } | Error::Kerberos { .. },
+        )) = response
         {
             self.is_rejected.store(true, Ordering::Relaxed);
         }

@@ -110,7 +110,9 @@ fn explain(error: &millrace_client::Error) -> String {
         _ if matches!(last, millrace_client::Error::Disconnected { .. }) => {
             "if the source requires a login, the client file must have its security.protocol and SASL settings"
         }
-        (millrace_client::Error::Authentication { .. }, _) => "check the user and the password in the client file",
+        (millrace_client::Error::Authentication { .. }, _) => {
+            "check the user and the password or keytab in the client file"
+        }
         (millrace_client::Error::Token { .. }, _) => "check the settings of OAUTHBEARER in the client file",
         (millrace_client::Error::UnsupportedVersion { .. }, _) => "a source must be Kafka 2.8 or later",
         (millrace_client::Error::TimedOut { .. }, _) => {
