@@ -52,6 +52,7 @@ Version: $version
 Architecture: $architecture
 Maintainer: The Millrace authors <millrace@localhost>
 Depends: libc6, libgcc-s1, ca-certificates
+Recommends: libgssapi-krb5-2
 Section: net
 Priority: optional
 Description: distributed message queue that speaks the Kafka protocol

@@ -58,6 +58,10 @@ def test_the_refusal_of_an_empty_dir_volume_names_a_remedy_that_works(make_broke
     assert (volume / "millrace-0-0.sock").is_socket()
 
 
+def test_the_image_has_the_library_for_kerberos():
+    assert re.search(r"apt-get install .*\blibgssapi-krb5-2\b", IMAGE)
+
+
 def test_the_image_has_root_certificates_and_exposes_only_ports_that_can_be_reached():
     assert re.search(r"apt-get install .*\bca-certificates\b", IMAGE)
     defaults = (ROOT / "scripts/container/defaults.properties").read_text()
