@@ -21,6 +21,7 @@ const PRODUCT: &[&str] = &[
     "net/client/src",
     "net/records/src",
     "net/scram/src",
+    "net/gssapi/src",
     "cluster/src",
     "src",
 ];
@@ -115,11 +116,21 @@ fn paths_in_documents_exist() {
     }
 }
 
+/// The targets of links. Brackets within a code span make none.
+fn links_in(text: &str) -> impl Iterator<Item = &str> {
+    let is_code = |at: usize| {
+        let paragraph = text[..at].rsplit("\n\n").next().unwrap_or_default();
+        paragraph.matches('`').count() % 2 == 1
+    };
+    let starts = text.match_indices("](").filter(move |(at, _)| !is_code(*at));
+    starts.filter_map(|(at, start)| text[at + start.len()..].split(')').next())
+}
+
 #[test]
 fn links_in_documents_lead_somewhere() {
     for document in documents() {
         let text = read(&document);
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
+        for link in links_in(&text) {
             let (file, section) = link.split_once('#').unwrap_or((link, ""));
             if file.contains("://") {
                 continue;
