@@ -325,6 +325,7 @@ fn consumer_groups_have_one_owner_for_each_partition_and_migrate() {
         ("leaves", 15),
         ("static leaves", 3),
         ("members fenced", 12),
+        ("changes of standbys", 40),
         ("classic syncs", 120),
         ("upgrades", 4),
         ("downgrades", 3),

@@ -1,5 +1,5 @@
-//! A member of the consumer protocol. Like Java's, it sends only the fields that have changed, and
-//! all of them after a failure.
+//! A member of a consumer or streams group. Like Java's, it sends only the fields that have changed,
+//! and all of them after a failure.
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -7,7 +7,11 @@ use millrace_cluster::group::modern::Heartbeat;
 use millrace_engine::PartitionKey;
 use millrace_net::kafka::errors::ResponseError;
 
-use super::{GROUPS, INTERESTS, Interest, MIGRATING, REBALANCE_MS, Shared, coordinator, holdings::Holdings};
+use super::{
+    GROUPS, INTERESTS, Interest, MIGRATING, REBALANCE_MS, STREAMS, Shared, coordinator,
+    holdings::Holdings,
+    streams::{self, Standbys},
+};
 use crate::{
     heartbeats::{self, assignment_of, keys_of},
     node::GROUP_SESSION_MS,
@@ -26,6 +30,7 @@ struct Consumer {
     revokes_at: Option<i64>,
     /// When it sent the last request that left it nothing to revoke.
     settled_at: i64,
+    standbys: Standbys,
 }
 
 /// Runs a process until it leaves or dies.
@@ -34,7 +39,7 @@ pub(super) async fn run(mut holdings: Holdings) {
     let (shared, group) = (Rc::clone(&holdings.shared), holdings.group);
     let wire = &shared.wire;
     let any_interest = || match group {
-        MIGRATING => INTERESTS[0],
+        MIGRATING | STREAMS => INTERESTS[0],
         _ => INTERESTS[wire.below(INTERESTS.len() as u64) as usize],
     };
     let mut consumer = Consumer {
@@ -45,6 +50,7 @@ pub(super) async fn run(mut holdings: Holdings) {
         assigned: BTreeSet::new(),
         revokes_at: None,
         settled_at: 0,
+        standbys: Standbys::default(),
     };
     while !wire.is_closing.get() && !wire.strikes(80) && !shared.is_outdated(group, false) {
         if wire.strikes(60) {
@@ -76,6 +82,13 @@ impl Consumer {
         }
     }
 
+    async fn send(&mut self, request: Heartbeat) -> Option<Result<heartbeats::Response, ResponseError>> {
+        match self.holdings.seat {
+            (STREAMS, seat) => streams::send(&self.shared, seat, request, &mut self.standbys).await,
+            (group, _) => heartbeats::send(&self.shared.wire, coordinator(group), request).await,
+        }
+    }
+
     /// Sends one heartbeat, and returns the time until the next, ms.
     async fn beat(&mut self) -> u64 {
         let (shared, group, owned) = (Rc::clone(&self.shared), self.holdings.group, self.holdings.owned());
@@ -88,11 +101,11 @@ impl Consumer {
             request.topics = Some(self.interest.0.iter().map(|name| (*name).into()).collect());
             request.pattern = Some(self.interest.1.into());
         }
-        if reported.is_none_or(|(_, partitions)| partitions != owned) {
+        if reported.is_none_or(|(_, partitions)| partitions != owned) || self.standbys.is_unreported() {
             request.owned = Some(assignment_of(&owned));
         }
         let sent = shared.wire.now();
-        match heartbeats::send(&shared.wire, coordinator(group), request).await {
+        match self.send(request).await {
             Some(Ok(response)) => {
                 self.reported = Some((self.interest, owned));
                 self.follow(&response, sent);
@@ -152,7 +165,7 @@ impl Consumer {
             member_epoch: if is_static { -2 } else { -1 },
             ..self.header()
         };
-        if let Some(Ok(_)) = heartbeats::send(&self.shared.wire, coordinator(self.holdings.group), request).await {
+        if let Some(Ok(_)) = self.send(request).await {
             self.shared.count(if is_static { "static leaves" } else { "leaves" });
         }
     }

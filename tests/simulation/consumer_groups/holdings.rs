@@ -30,7 +30,7 @@ pub(super) struct Identity {
 pub(super) struct Holdings {
     pub(super) shared: Rc<Shared>,
     pub(super) group: usize,
-    seat: Seat,
+    pub(super) seat: Seat,
     pub(super) me: Identity,
     /// The next offset of each partition, once it was read from the coordinator.
     positions: BTreeMap<PartitionKey, Option<i64>>,

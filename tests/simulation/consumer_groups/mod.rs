@@ -1,5 +1,5 @@
-//! Histories of consumer groups (KIP-848), under the faults of `world.rs` and
-//! `coordinator_faults.rs`.
+//! Histories of consumer groups (KIP-848) and of a streams group (KIP-1071), under the faults of
+//! `world.rs` and `coordinator_faults.rs`. An active task counts as the partition that it reads.
 //!
 //! Members join, leave, die, stand still and go on as zombies, are slow to revoke, and change their
 //! subscriptions, some of which are patterns. One member of each group is static. A topic grows, is
@@ -22,6 +22,7 @@ mod classic;
 mod consumer;
 mod holdings;
 mod ledger;
+mod streams;
 
 use std::{
     cell::{Cell, RefCell},
@@ -51,9 +52,10 @@ use crate::{
     workload::Workload,
 };
 
-/// Two groups of the consumer protocol, and one that migrates.
-const GROUPS: [&str; 3] = ["uniform", "range", "migrating"];
+/// Two groups of the consumer protocol, one that migrates, and a streams group.
+const GROUPS: [&str; 4] = ["uniform", "range", "migrating", "streams"];
 const MIGRATING: usize = 2;
+const STREAMS: usize = 3;
 /// Members of each group, each a series of processes. The first is static.
 const SEATS: usize = 4;
 const WIDE: Uuid = Uuid::from_u128(13);
@@ -73,7 +75,7 @@ const STABLE_MS: i64 = 3 * GROUP_SESSION_MS + 2 * REBALANCE_MS;
 /// What a member may subscribe to: names, a pattern, and the topics that this comes to.
 type Interest = (&'static [&'static str], &'static str, &'static [&'static str]);
 
-/// The first is that of all members of [`MIGRATING`].
+/// The first is that of all members of [`MIGRATING`] and [`STREAMS`].
 const INTERESTS: [Interest; 4] = [
     (&[TOPIC_NAME, WIDE_NAME], "", &[TOPIC_NAME, WIDE_NAME]),
     (&[WIDE_NAME, SCRATCH], "", &[WIDE_NAME, SCRATCH]),
@@ -157,7 +159,10 @@ async fn observe(shared: Rc<Shared>, group: usize) {
     while !shared.wire.is_closing.get() {
         let (told, checker) = (shared.ledger.borrow().epochs(group), Rc::clone(&shared));
         let look = move |found: Option<&Group>| {
-            let epoch_of = |id: &str| Some(found?.modern()?.member(id)?.epoch);
+            let epoch_of = |id: &str| match found?.streams() {
+                Some(streams) => Some(streams.members().find(|member| member.id == id)?.epoch),
+                None => Some(found?.modern()?.member(id)?.epoch),
+            };
             checker.check(|ledger, now| ledger.check_epochs(&told, epoch_of, now));
             found.filter(|found| found.member_count() > 0).map(Group::group_type)
         };
