@@ -93,8 +93,8 @@ impl MemberStatus {
         match self {
             Self::StaleTopology { .. } => 0,
             Self::NotReady(NotReady::MissingSources { .. }) => 1,
-            Self::NotReady(NotReady::NotCopartitioned { .. } | NotReady::WrongCount { .. }) => 2,
             Self::NotReady(NotReady::MissingInternal { .. }) | Self::CreationFailed { .. } => 3,
+            Self::NotReady(_) => 2,
             Self::Shutdown => 4,
             Self::AssignmentDelayed => 5,
             Self::MissingTags { .. } => 6,

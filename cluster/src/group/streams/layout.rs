@@ -26,6 +26,12 @@ pub enum NotReady {
         other: String,
         other_partitions: i32,
     },
+    /// Programs match the first sentence, which is Kafka's.
+    #[error(
+        "Number of partitions [{stated}] of repartition topic [{topic}] doesn't match number of partitions \
+         [{of_source}] of the source topic. State the same number, because the two are joined."
+    )]
+    StatedCount { topic: String, stated: i32, of_source: i32 },
     #[error(
         "The internal topic {topic} has {found} partitions, and the topology needs {needed}. If a source has grown, \
          reset the application with kafka-streams-application-reset."
@@ -180,6 +186,14 @@ fn copartition<'a>(
     if let Some(topic) = first
         && let Some(other) = fixed.find(|other| counts[other] != counts[topic])
     {
+        let is_source = |name: &str| subtopology.sources.iter().any(|source| source == name);
+        if is_source(topic) && !is_source(other) {
+            return Err(NotReady::StatedCount {
+                topic: other.into(),
+                stated: counts[other],
+                of_source: counts[topic],
+            });
+        }
         return Err(NotReady::NotCopartitioned {
             topic: topic.into(),
             partitions: counts[topic],

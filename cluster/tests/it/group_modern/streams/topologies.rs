@@ -110,6 +110,17 @@ fn joined_topics_must_have_equal_counts() {
     );
     app.story.topic("t", 3);
     assert_eq!(Layout::of(&app.topology, &app.story.image).task_counts(), [3]);
+
+    let stated = subtopology("1", &["u"], |one| {
+        one.repartition_sources.push(topic_spec("r", 2));
+        one.copartition_groups.push(together(&[0], &[0]));
+    });
+    let topology = Topology::new(0, vec![between("0", &["t"], &[], &["r"]), stated]).expect("valid");
+    let layout = Layout::of(&topology, &app.story.image);
+    let reason = layout.not_ready().expect("the counts differ").to_string();
+    assert!(
+        reason.starts_with("Number of partitions [2] of repartition topic [r] doesn't match number of partitions [3]")
+    );
 }
 
 #[test]
