@@ -5,6 +5,7 @@ import time
 import pytest
 from commands import millrace
 from conftest import free_port
+from frozen_folders import FAKETIME, needs_faketime
 from kafka_cluster import KafkaCluster
 from kafka_tools import needs_java
 from moving import mirror, offsets
@@ -13,6 +14,7 @@ from timing import wait
 
 SASL = "security.protocol=SASL_PLAINTEXT\n"
 GSSAPI = SASL + "sasl.mechanism=GSSAPI\n"
+RULES = "sasl.kerberos.principal.to.local.rules"
 
 
 def with_keytab(keytab, principal):
@@ -65,6 +67,23 @@ def test_a_client_without_a_ticket_says_what_to_do(make_broker, realm, command, 
         assert expected in command(broker.bootstrap, text, "topic", "list", code=1, **variables), text
 
 
+@needs_faketime
+def test_a_client_names_an_expired_ticket(make_broker, realm, command):
+    broker = make_broker(settings=realm.broker_settings())
+    later = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": "+2d", "DONT_FAKE_MONOTONIC": "1", "KRB5CCNAME": realm.kinit("alice")}
+    assert "has expired: get a new one with kinit" in command(broker.bootstrap, GSSAPI, "topic", "list", code=1, **later)
+
+
+def test_a_profile_finds_its_keytab_from_any_folder(make_broker, realm, monkeypatch, tmp_path):
+    broker, home = make_broker(settings=realm.broker_settings()), {"XDG_CONFIG_HOME": str(tmp_path)}
+    monkeypatch.chdir(realm.folder)
+    options = [word for line in with_keytab("alice.keytab", "alice").split() for word in ("--set", line)]
+    millrace("profile", "create", "work", "--bootstrap", broker.bootstrap, *options, **home)
+    monkeypatch.chdir(tmp_path)
+    millrace("topic", "list", "--profile", "work", **home)
+    assert b"sasl.kerberos.principal=alice" in millrace("profile", "show", "work", **home)[0]
+
+
 def copy_orders(make_broker, source_bootstrap, login, command, tmp_path):
     """Mirrors a topic. Returns a function that writes a record at the source and waits for its copy."""
     target, written = make_broker(), []
@@ -85,7 +104,8 @@ def test_a_mirror_copies_from_a_cluster_that_has_only_kerberos(make_broker, real
 
 
 def test_a_mirror_uses_only_the_keys_and_tickets_that_a_text_file_names(make_broker, realm, monkeypatch, tmp_path):
-    source, cache = make_broker(settings=realm.broker_settings()), realm.kinit("alice")
+    source = make_broker(settings=realm.broker_settings() | {RULES: "RULE:[1:$1]"})
+    cache = realm.kinit("alice")
     # The target's user has a ticket and a keytab, which would both let it in.
     monkeypatch.setenv("KRB5CCNAME", cache)
     monkeypatch.setenv("KRB5_CLIENT_KTNAME", str(realm.keytab("alice")))
@@ -105,7 +125,7 @@ def test_a_mirror_uses_only_the_keys_and_tickets_that_a_text_file_names(make_bro
     ]:
         assert expected in attempt(text, code=1), text
     assert not (tmp_path / "new").exists()
-    attempt(f'{from_cache} ticketCache="{cache}";\n', code=0)
+    assert f"the source has {RULES}=RULE" in attempt(f'{from_cache} ticketCache="{cache}";\n', code=0)
     assert "line 5" in attempt(alice + f"sasl.kerberos.kinit.cmd=touch {tmp_path}/ran\n", code=0)
     assert not (tmp_path / "ran").exists()
 
