@@ -222,7 +222,7 @@ fn a_resize_leaves_equal_numbers_of_small_replicas_in_any_order_of_their_sizes()
         for order in 0..6_u64.pow(6) / 7 {
             let mut cluster = Cluster::new(&[100; 3], 3, 3, from, &[1; 6]);
             let mut usage = cluster.usage();
-            for (log, digit) in usage.topics.get_mut("t").unwrap().iter_mut().zip(0..) {
+            for (log, digit) in usage.topics.get_mut("t").expect("it exists").iter_mut().zip(0..) {
                 log.bytes = order * 7 / 6_u64.pow(digit) % 6;
             }
             let leaders = Vec::from_iter(cluster.replicas.iter().map(|replicas| replicas[0]));

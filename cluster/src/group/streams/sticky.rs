@@ -69,7 +69,10 @@ pub(crate) fn assign(
     tasks.sort_unstable();
     let claims = claims(topology, &tasks, members);
     let mut plan = Plan::new(members, tasks.len());
-    plan.place_active(&claims);
+    // Free tasks go round by subtopology. By partition, two members would get a subtopology each.
+    let mut free_order = Vec::from_iter(0..tasks.len());
+    free_order.sort_by_key(|task| tasks[*task].subtopology);
+    plan.place_active(&claims, &free_order);
     let standbys = standbys.min(plan.processes.len() - 1);
     let has_state = |task: &Task| !topology.subtopologies()[task.subtopology].changelogs.is_empty();
     let copies = Vec::from_iter(tasks.iter().map(|task| 1 + standbys * usize::from(has_state(task))));
@@ -186,7 +189,7 @@ impl Plan {
         }
     }
 
-    fn place_active(&mut self, claims: &[Claim]) {
+    fn place_active(&mut self, claims: &[Claim], free_order: &[usize]) {
         for claims in claims.chunk_by(|a, b| a.reason == b.reason) {
             for claim in claims {
                 self.try_active(claim.task, claim.member);
@@ -196,7 +199,7 @@ impl Plan {
                 self.try_active(claim.task, self.idlest_beside(claim.member));
             }
         }
-        for task in 0..self.holders.len() {
+        for &task in free_order {
             while self.holders[task].is_empty() {
                 let &(_, process) = self.by_load.first().expect("the quotas add up to all tasks");
                 if !self.try_active(task, self.processes[process].idlest()) {

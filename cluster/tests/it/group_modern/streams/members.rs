@@ -106,6 +106,18 @@ fn the_tasks_of_an_instance_that_leaves_go_to_their_standbys_and_no_others_move(
 }
 
 #[test]
+fn each_instance_gets_its_share_of_each_subtopology() {
+    for initial_delay_ms in [0, 100] {
+        let mut app = App::new(4, vec![stateful(), subtopology("1", &["u"], |_| ())]);
+        app.story.topic("u", 4);
+        app.set().initial_delay_ms = initial_delay_ms;
+        let [mut a, mut b] = ["a", "b"].map(|id| app.thread(id, id));
+        app.settle(&mut [&mut a, &mut b]);
+        assert_eq!([a.partitions()[0].len(), b.partitions()[0].len()], [2, 2]);
+    }
+}
+
+#[test]
 fn instances_share_fewer_tasks_than_they_have_threads() {
     let mut app = App::new(2, vec![stateful()]);
     let [mut a1, mut a2, mut b1, mut b2] = ["a1", "a2", "b1", "b2"].map(|id| app.thread(id, &id[..1]));
@@ -144,7 +156,7 @@ fn a_static_member_returns_to_its_tasks_and_a_refused_duplicate_changes_nothing(
     let (mut a, mut b) = (of_instance(&app, "a", "a"), app.thread("b", "b"));
     app.settle(&mut [&mut a, &mut b]);
     let duplicate = app.send(of_instance(&app, "x", "x").heartbeat());
-    assert_eq!(duplicate.unwrap_err(), GroupError::UnreleasedInstance.into());
+    assert_eq!(duplicate.expect_err("refused"), GroupError::UnreleasedInstance.into());
     app.send(a.at(-2)).expect("away");
     app.fail_over();
     let mut back = of_instance(&app, "back", "a");
@@ -189,7 +201,7 @@ fn a_shutdown_lasts_until_the_group_is_empty() {
     assert_eq!(app.codes(&mut b), [4]);
     app.story.pass(SESSION_MS);
     assert_eq!(app.codes(&mut c), [0; 0]);
-    assert_eq!(app.send(last).unwrap_err(), GroupError::UnknownMember.into());
+    assert_eq!(app.send(last).expect_err("refused"), GroupError::UnknownMember.into());
     assert_eq!(app.codes(&mut c), [0; 0]);
 }
 
@@ -235,7 +247,7 @@ fn an_empty_group_changes_between_classic_and_streams_and_keeps_its_offsets() {
             reload(&mut app, GroupKind::Streams);
             assert!(app.story.group().modern().is_none(), "tasks are no partitions");
             assert_eq!(
-                app.story.join("", &[], |_| ()).unwrap_err(),
+                app.story.join("", &[], |_| ()).expect_err("refused"),
                 GroupError::InconsistentProtocol
             );
             app.send(a.at(-1)).expect("left");
@@ -247,7 +259,7 @@ fn an_empty_group_changes_between_classic_and_streams_and_keeps_its_offsets() {
             let classic = app.story.join("", &[], |_| ()).expect("joined");
             app.story.sync(&classic, &[0, 1]).expect("synced");
             reload(&mut app, GroupKind::Classic);
-            assert_eq!(app.send(a.at(0)).unwrap_err(), StreamsError::ClassicMembers);
+            assert_eq!(app.send(a.at(0)).expect_err("refused"), StreamsError::ClassicMembers);
             app.story
                 .groups
                 .leave("g", &classic.member_id, None, app.story.now)
@@ -269,7 +281,7 @@ fn a_large_assignment_is_a_job_and_a_huge_topology_finds_no_memory() {
     let mut app = App::new(1, wide);
     app.story.groups = Coordinator::new(config(1 << 20));
     assert_eq!(
-        app.send(app.thread("a", "a").heartbeat()).unwrap_err(),
+        app.send(app.thread("a", "a").heartbeat()).expect_err("refused"),
         GroupError::NoRoom.into()
     );
     assert_eq!((app.story.groups.ids().len(), app.story.log.len()), (0, 0));

@@ -168,7 +168,10 @@ fn the_first_join_fixes_the_topology() {
     app.fail_over();
     let log = app.story.log.len();
     for refused in [with(&app, "b", 1, other()), with(&app, "b", 2, stateful())] {
-        assert_eq!(app.send(refused.heartbeat()).unwrap_err(), StreamsError::OtherTopology);
+        assert_eq!(
+            app.send(refused.heartbeat()).expect_err("refused"),
+            StreamsError::OtherTopology
+        );
     }
     assert_eq!((app.story.log.len(), app.story.state()), (log, "Empty"));
 
