@@ -59,7 +59,7 @@ numbered! {
         Cluster = 4 "CLUSTER",
         /// Producers' transactional ids.
         TransactionalId = 5 "TRANSACTIONAL_ID",
-        /// Delegation tokens (KIP-48), by id. None are issued yet.
+        /// Delegation tokens (KIP-48), by id.
         DelegationToken = 6 "DELEGATION_TOKEN",
         /// Users, by principal.
         User = 7 "USER",

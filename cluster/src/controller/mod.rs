@@ -14,6 +14,8 @@ pub mod balancer;
 pub mod brokers;
 pub mod cluster_defaults;
 pub mod configs;
+#[doc(hidden)]
+pub mod delegation;
 pub mod deletions;
 pub mod failed_replicas;
 #[doc(hidden)]

@@ -6,6 +6,8 @@
 //! nothing that older builds cannot read.
 
 mod configs;
+#[doc(hidden)]
+pub mod delegation_token;
 pub mod delta;
 pub(crate) mod facts;
 pub(crate) mod held_name;
@@ -44,7 +46,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 22);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 23);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -94,3 +96,6 @@ pub const REGISTRY_LEVEL: u16 = 21;
 /// Since this level there are streams groups (KIP-1071).
 #[doc(hidden)]
 pub const STREAMS_LEVEL: u16 = 22;
+/// Since this level there are delegation tokens (KIP-48).
+#[doc(hidden)]
+pub const DELEGATION_LEVEL: u16 = 23;

@@ -26,6 +26,7 @@ use uuid::Uuid;
 
 pub use super::row_text::{Codec, Owned, True};
 use super::{
+    delegation_token::DelegationToken,
     facts::Facts,
     held_name::HeldName,
     link::{Link, Missing, Moved},
@@ -97,6 +98,8 @@ kinds! {
 
     /// The µs a second of a `request_percentage` with a fraction. From feature level 19 on.
     pub REQUEST_TIME: <(), QuotaEntity, u64> = "cluster/request.time", "";
+    /// A delegation token, by its id. From feature level 23 on.
+    pub DELEGATION_TOKEN: <(), String, DelegationToken> = "cluster/tokens", "";
 
     /// The slots of a topic that has cores to itself (`cores/pins.rs`).
     pub(crate) PIN: <Uuid, (), Vec<u32>> = "cores/pins/", "slots";

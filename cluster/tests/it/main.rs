@@ -5,6 +5,7 @@ mod catalog;
 mod comparison;
 mod cores;
 mod cuts;
+mod delegation;
 mod elections;
 mod fixtures;
 mod golden;

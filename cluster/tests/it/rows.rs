@@ -7,6 +7,7 @@ use millrace_cluster::{
     cores::pins::{self, Reserved},
     metadata::{
         ConfigResource, Image, MetadataRecord, NodeId, PINS_LEVEL, PartitionImage,
+        delegation_token::DelegationToken,
         link::{Link, Phase, Spec},
         load::Load,
         points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
@@ -311,5 +312,19 @@ fn a_row_that_does_not_parse_is_named_and_gets_into_no_image_and_no_change_of_a_
         assert!(line.splitn(3, ' ').all(is_named), "{reason}");
         assert_eq!(before.apply(&records), before);
         assert_eq!(size::check(&records), Err(ControllerError::InvalidRequest { reason }));
+    }
+}
+
+#[test]
+fn a_delegation_token_keeps_the_text_of_level_23() {
+    let mut token = DelegationToken::default();
+    (token.owner, token.requester, token.renewers) = ("a".into(), "b".into(), vec!["c".into()]);
+    (token.issued_ms, token.expires_ms, token.ends_ms) = (1, 2, 3);
+    let users = r#""owner":"a","requester":"b","renewers":["c"]"#;
+    for (alias, text) in [(None, ""), (Some("User:d".into()), r#""alias":"User:d","#)] {
+        token.alias = alias;
+        let line = format!(r#"cluster/tokens id {{{users},{text}"issued_ms":1,"expires_ms":2,"ends_ms":3}}"#);
+        assert_eq!(rows::DELEGATION_TOKEN.at("id").set(&token), stored(&line));
+        assert_eq!(with_topic(&[&line]).valid_token("id", 1).as_ref(), Some(&token));
     }
 }

@@ -201,6 +201,17 @@ fn unescape(name: &str) -> Result<String, ScramError> {
     }
 }
 
+/// The name in a client's first message, if the extension `tokenauth=true` says that it is the id of a
+/// delegation token (KIP-48).
+#[doc(hidden)]
+#[must_use]
+pub fn token_id(message: &[u8]) -> Option<String> {
+    let mut attributes = text(message).ok()?.split(',').skip(2);
+    let name = unescape(attribute(&mut attributes, "n").ok()?).ok()?;
+    let mut values = attributes.filter_map(|extension| extension.strip_prefix("tokenauth="));
+    values.any(|value| value.eq_ignore_ascii_case("true")).then_some(name)
+}
+
 /// The server's side of one log-in, between the client's two messages.
 pub struct Exchange {
     mechanism: ScramMechanism,
@@ -445,6 +456,22 @@ mod tests {
             &[b'n'; 5000],
         ] {
             assert!(begin(message).is_some(), "{}", String::from_utf8_lossy(message));
+        }
+    }
+
+    #[test]
+    fn only_the_extension_makes_a_name_the_id_of_a_token() {
+        assert_eq!(
+            token_id(b"n,a=i=2C,n=i=2C,r=x,other=1,tokenauth=TRUE").as_deref(),
+            Some("i,")
+        );
+        for message in [
+            &b"n,,n=i,r=x"[..],
+            b"n,,n=i,r=x,tokenauth=false",
+            b"n,,n=i,r=tokenauth=true",
+            b"",
+        ] {
+            assert_eq!(token_id(message), None);
         }
     }
 

@@ -1,0 +1,55 @@
+//! What the metadata keeps of a delegation token (KIP-48). Its password follows from its id and the brokers' secret,
+//! and is not stored.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Image, rows::DELEGATION_TOKEN};
+
+/// Users are names without `User:`, and times are ms since 1970.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DelegationToken {
+    /// The user that a client with the token logs in as.
+    pub owner: String,
+    /// The user that has created it.
+    pub requester: String,
+    /// Further users that may see, renew and expire it.
+    pub renewers: Vec<String>,
+    /// A second principal of the owner's certificate. ACLs that deny it apply to the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alias: Option<String>,
+    pub issued_ms: i64,
+    /// It is valid before this time.
+    pub expires_ms: i64,
+    /// No renewal goes beyond this time.
+    pub ends_ms: i64,
+}
+
+impl DelegationToken {
+    /// Whether a user may see, renew and expire it without an ACL.
+    #[must_use]
+    pub fn is_managed_by(&self, user: &str) -> bool {
+        self.owner == user || self.requester == user || self.renewers.iter().any(|renewer| renewer == user)
+    }
+
+    #[must_use]
+    pub fn is_valid_at(&self, now_ms: i64) -> bool {
+        now_ms < self.expires_ms
+    }
+}
+
+impl Image {
+    /// The token with this id, unless it has expired.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn valid_token(&self, id: &str, now_ms: i64) -> Option<DelegationToken> {
+        (self.row(&DELEGATION_TOKEN.at(id))).filter(|token| token.is_valid_at(now_ms))
+    }
+
+    /// The number of stored tokens, with expired ones that have not been removed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn token_count(&self) -> usize {
+        self.configs(&DELEGATION_TOKEN.resource()).count()
+    }
+}
