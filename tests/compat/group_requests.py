@@ -26,14 +26,16 @@ class Encoder(RandomMessage):
             return int(value or 0).to_bytes(WIDTHS[kind], signed=True)
         if kind == "uuid":
             return value or bytes(16)
+        is_structure = kind[0].isupper()
         if value is None and self.version in field.nullable:
-            return b"\0"
+            return b"\xff" if is_structure else b"\0"
         if kind.startswith("[]"):
             return self.varint(len(value or ()) + 1) + b"".join(self.one(field, kind[2:], v) for v in value or ())
         if kind in ("string", "bytes"):
             blob = value.encode() if isinstance(value, str) else value or b""
             return self.varint(len(blob) + 1) + blob
-        return self.encode(field.fields, value)
+        is_nullable = kind == field.type and self.version in field.nullable
+        return b"\1" * is_nullable + self.encode(field.fields, value)
 
 
 class GroupClient(Client):

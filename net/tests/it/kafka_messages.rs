@@ -123,6 +123,10 @@ fn response_written_again(api: Api, version: i16, body: &[u8]) -> Bytes {
             written_again::<StreamsGroupTopologyDescriptionUpdateRequest>(version, body)
         }
         Api::UnregisterController => written_again::<UnregisterControllerRequest>(version, body),
+        Api::CreateDelegationToken => written_again::<CreateDelegationTokenRequest>(version, body),
+        Api::RenewDelegationToken => written_again::<RenewDelegationTokenRequest>(version, body),
+        Api::ExpireDelegationToken => written_again::<ExpireDelegationTokenRequest>(version, body),
+        Api::DescribeDelegationToken => written_again::<DescribeDelegationTokenRequest>(version, body),
         _ => panic!("add {api:?} to this list"),
     }
 }

@@ -595,6 +595,15 @@ define_broker_settings! {
             /// folder.
             journal_dir: Option<PathBuf> = "journal.dir", Text, "";
         }
+        "Delegation tokens" {
+            /// Turns delegation tokens on. Their passwords follow from this secret, so use the same long
+            /// random text on all brokers. Another value ends all tokens. Needs feature level 23.
+            token_secret: Option<Secret> = "delegation.token.secret.key", Password, "";
+            /// A token cannot be renewed beyond this time after its creation.
+            token_lifetime_max_ms: i64 = "delegation.token.max.lifetime.ms", Long(1, MAX), "604800000";
+            /// A token expires this long after its creation or its last renewal.
+            token_renewal_ms: i64 = "delegation.token.expiry.time.ms", Long(1, MAX), "86400000";
+        }
         "Schema registry" {
             /// HTTP address of the built-in schema registry, such as `0.0.0.0:8081`. If empty, the
             /// registry is off. Set it on all nodes. Needs feature level 21.

@@ -115,6 +115,7 @@ pub(super) fn meaning(name: &str) -> Option<Meaning> {
 /// configuration files must still work.
 pub(super) fn tolerates_invalid(name: &str) -> bool {
     let prefixes = [
+        "delegation.token.",
         "errors.deadletterqueue.",
         "group.consumer.",
         "group.share.",
@@ -219,8 +220,8 @@ pub(super) fn elements(list: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Prefixes of names without effect: logins of brokers, and the tickets that they get for those;
-/// delegation tokens; ZooKeeper; plug-ins, threads, buffers and timers that Millrace does not have.
-/// A name that is a setting of ours has its effect.
+/// ZooKeeper; plug-ins, threads, buffers and timers that Millrace does not have. A name that is a
+/// setting of ours has its effect.
 const IGNORED_PREFIXES: &[&str] = &[
     "controller.performance.",
     "delegation.token.",

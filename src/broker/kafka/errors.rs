@@ -2,7 +2,7 @@
 
 use bytestring::ByteString;
 use millrace_cluster::{
-    controller::ControllerError,
+    controller::{ControllerError, delegation::DelegationError},
     group::{
         GroupError,
         modern::{HeartbeatError, StreamsError},
@@ -118,6 +118,21 @@ impl From<Guarded> for Failure {
             Guarded::Copy { .. } | Guarded::Registry => ResponseError::PolicyViolation,
             // Every producer retries it, and the switch may be called off.
             Guarded::Frozen { .. } => ResponseError::NotEnoughReplicas,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+impl From<DelegationError> for Failure {
+    fn from(error: DelegationError) -> Self {
+        let code = match error {
+            DelegationError::Disabled => ResponseError::DelegationTokenAuthDisabled,
+            DelegationError::LowLevel => ResponseError::UnsupportedVersion,
+            DelegationError::NoUser => ResponseError::InvalidPrincipalType,
+            DelegationError::NotFound => ResponseError::DelegationTokenNotFound,
+            DelegationError::Expired => ResponseError::DelegationTokenExpired,
+            DelegationError::OtherOwner => ResponseError::DelegationTokenOwnerMismatch,
+            _ => ResponseError::PolicyViolation,
         };
         Self::new(code, error.to_string())
     }

@@ -11,6 +11,7 @@
 pub mod cluster;
 mod commands;
 mod configs;
+mod delegation;
 pub mod groups;
 mod members;
 pub mod share;

@@ -72,6 +72,14 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
+    /// These rules without `allows_without_acl`, for rights that let a client act as another user.
+    pub(in crate::kafka) fn by_acls_alone(&self) -> Self {
+        Self {
+            allows_without_acl: false,
+            ..self.clone()
+        }
+    }
+
     /// Whether the ACLs allow `wanted` to a client, under its principal or its alias.
     fn judge(
         &self,
@@ -109,6 +117,8 @@ pub struct Access {
     principal: RefCell<Arc<str>>,
     /// A second principal of a client with a certificate.
     alias: RefCell<Option<Alias>>,
+    /// The client has logged in with a delegation token.
+    is_by_token: Cell<bool>,
     host: String,
     remembered: RefCell<Remembered>,
 }
@@ -127,6 +137,7 @@ impl Access {
         Self {
             principal: RefCell::new(principal.into()),
             alias: RefCell::default(),
+            is_by_token: Cell::new(false),
             host: host.to_canonical().to_string(),
             remembered: RefCell::default(),
         }
@@ -152,6 +163,7 @@ impl Access {
         Self {
             principal: self.principal.clone(),
             alias: self.alias.clone(),
+            is_by_token: self.is_by_token.clone(),
             host: self.host.clone(),
             remembered: RefCell::default(),
         }
@@ -189,6 +201,7 @@ impl Access {
     pub fn log_in(&self, principal: &str) {
         *self.principal.borrow_mut() = principal.into();
         self.alias.take();
+        self.is_by_token.set(false);
         self.remembered.take();
         audit::note(Deed {
             principal,
@@ -197,6 +210,35 @@ impl Access {
             resource: None,
             is_change: false,
             refused: None,
+        });
+    }
+
+    /// The client has logged in with a delegation token. ACLs that deny the token's `alias` apply to it.
+    pub(in crate::kafka) fn log_in_by_token(&self, principal: &str, id: &str, alias: Option<String>) {
+        self.log_in(principal);
+        self.alias.replace(alias.map(|name| Alias { name, grants: false }));
+        self.is_by_token.set(true);
+        self.note_token(LOGIN, id, None);
+    }
+
+    pub(in crate::kafka) fn is_by_token(&self) -> bool {
+        self.is_by_token.get()
+    }
+
+    /// The second principal of a client with a certificate.
+    pub(in crate::kafka) fn alias_name(&self) -> Option<String> {
+        self.alias.borrow().as_ref().map(|alias| alias.name.clone())
+    }
+
+    /// Writes to the log what the client does with a delegation token, or why that is `refused`.
+    pub(in crate::kafka) fn note_token(&self, operation: &'static str, id: &str, refused: Option<&str>) {
+        audit::note(Deed {
+            principal: &self.principal(),
+            host: &self.host,
+            operation,
+            resource: Some((ResourceType::DelegationToken.name(), id)),
+            is_change: operation != LOGIN,
+            refused,
         });
     }
 

@@ -1,6 +1,6 @@
 //! Authentication and authorization. [`security`] is how a listener authenticates clients, with
-//! [`token_keys`] and [`provider_keys`] for tokens, and `kerberos` for tickets. [`authorizer`]
-//! evaluates the ACLs, and [`audit`] logs the decisions.
+//! [`token_keys`] and [`provider_keys`] for OAuth tokens, `kerberos` for tickets, and `delegation`
+//! for delegation tokens. [`authorizer`] evaluates the ACLs, and [`audit`] logs the decisions.
 //!
 //! Invariant: passwords are never stored, logged or sent to other nodes.
 
@@ -8,6 +8,7 @@ pub mod audit;
 pub mod authorizer;
 #[doc(hidden)]
 pub mod basic;
+pub(super) mod delegation;
 pub(crate) mod kerberos;
 pub mod provider_keys;
 pub mod security;

@@ -11,6 +11,7 @@ pub mod core_dirs;
 pub mod cores;
 pub mod create;
 pub mod dead_letters;
+pub(super) mod delegation;
 pub mod features;
 pub(super) mod filled;
 pub(super) mod members;

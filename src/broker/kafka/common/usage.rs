@@ -7,6 +7,7 @@ use millrace_client::requests::terminal;
 use millrace_cluster::{
     controller::{
         PARTITIONS_MAX, access,
+        delegation::TOKENS_MAX,
         size::{CONFIGS_BYTES_MAX, ROWS_BYTES_MAX},
     },
     metadata::Image,
@@ -256,7 +257,7 @@ fn of_set_aside(service: &Service<impl NodePlatform>) -> Option<LimitUsage> {
     Some(LimitUsage::new("set_aside_bytes", Usage { used, limit }, advice))
 }
 
-fn of_cluster(image: &Image) -> [LimitUsage; 6] {
+fn of_cluster(image: &Image) -> [LimitUsage; 7] {
     let rows = [
         (
             "partitions",
@@ -293,6 +294,12 @@ fn of_cluster(image: &Image) -> [LimitUsage; 6] {
             image.quotas().len(),
             access::QUOTAS_MAX,
             "use default quotas, or delete unused ones",
+        ),
+        (
+            "delegation_tokens",
+            image.token_count(),
+            TOKENS_MAX,
+            "expire unused tokens, or lower delegation.token.expiry.time.ms",
         ),
     ];
     rows.map(|(name, used, limit, advice)| LimitUsage {

@@ -239,6 +239,14 @@ async fn respond(
         Body::AlterUserScramCredentials(mut r) => {
             answer!(r, h::alter_user_scram_credentials::handle(service, r).await)
         }
+        Body::CreateDelegationToken(mut r) => {
+            answer!(r, h::create_delegation_token::handle(service, version, peer, r).await)
+        }
+        Body::RenewDelegationToken(mut r) => answer!(r, h::renew_delegation_token::handle(service, peer, r).await),
+        Body::ExpireDelegationToken(mut r) => answer!(r, h::expire_delegation_token::handle(service, peer, r).await),
+        Body::DescribeDelegationToken(mut r) => {
+            answer!(r, h::describe_delegation_token::handle(service, version, peer, r).await)
+        }
         Body::DescribeClientQuotas(mut r) => answer!(r, h::describe_client_quotas::handle(service, &r)),
         Body::AlterClientQuotas(mut r) => answer!(r, h::alter_client_quotas::handle(service, r).await),
         Body::SaslHandshake(_) | Body::SaslAuthenticate(_) => {

@@ -13,9 +13,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 use millrace_cluster::{
     access::{
-        scram::{Exchange, ScramCredential, ScramError, ScramMechanism, readable},
+        scram::{self, Exchange, ScramCredential, ScramError, ScramMechanism, readable},
         token::{self, TokenError},
     },
+    controller::delegation::DelegationError,
     metadata::Image,
 };
 use millrace_engine::{host::Host, sync::Permit};
@@ -33,10 +34,12 @@ use crate::{
     kafka::{
         auth::{
             authorizer::Access,
+            delegation::{self, ValidToken},
             kerberos::{Kerberos, KerberosError},
             security::Security,
             token_keys::TokenKeys,
         },
+        common::topics::catch_up,
         service::{Reply, Service},
     },
     node::services::NodePlatform,
@@ -57,10 +60,19 @@ enum State {
     Chosen(Mechanism),
     /// The client is to prove that it knows the password.
     Proving(Exchange),
+    /// The client is to prove that it knows the password of a delegation token.
+    ProvingToken(Exchange),
     /// The token was refused, and the client is to confirm that it knows that (RFC 7628, 3.2.3).
     TokenRefused(TokenError),
     /// The Kerberos ticket is valid, and the client is to prove that it has the ticket's key.
     TicketShown(Acceptance),
+}
+
+/// The delegation token that a client has logged in with.
+struct UsedToken {
+    id: String,
+    /// The version of the metadata in which the token was last found.
+    checked_version: u64,
 }
 
 /// The log-in of one connection.
@@ -81,6 +93,7 @@ pub struct Login {
     max_reauth_of_offered: Vec<Duration>,
     /// Who has logged in.
     user: Option<String>,
+    used_token: Option<UsedToken>,
     /// When the client must have logged in again.
     expires: Option<Instant>,
     /// Ends the wait for a check of the password or token.
@@ -169,6 +182,7 @@ impl Login {
             state: State::Begin,
             has_bare_tokens: false,
             user: None,
+            used_token: None,
             expires: None,
             hangup: Arc::default(),
         }
@@ -206,6 +220,7 @@ impl Login {
     ) -> Step {
         let is_offered = !self.offered.is_empty();
         let (version, id) = (request.version, request.correlation_id);
+        let has_lost_token = self.has_lost_token(service);
         match &request.body {
             Body::SaslHandshake(asked) => {
                 let response = self.choose(&asked.mechanism);
@@ -257,6 +272,7 @@ impl Login {
                     request.api
                 ),
             ),
+            _ if has_lost_token => Step::End(Reply::Nothing, "the client's delegation token has expired".into()),
             _ if self.expires.is_some_and(|at| service.context.now() > at) => {
                 let reason =
                     "connections.max.reauth.ms or the token's time is over, and the client did not log in again";
@@ -264,6 +280,21 @@ impl Login {
             }
             _ => Step::PassOn,
         }
+    }
+
+    /// Whether the client's delegation token is gone. If its time was cut short, so is the client's.
+    fn has_lost_token(&mut self, service: &Service<impl NodePlatform>) -> bool {
+        let Some(used) = &mut self.used_token else { return false };
+        let version = service.context.view().image.version;
+        if version == used.checked_version {
+            return false;
+        }
+        let Some(valid) = ValidToken::find(&service.context, &used.id) else {
+            return true;
+        };
+        used.checked_version = version;
+        self.expires = self.expires.min(Some(service.context.now() + valid.left));
+        false
     }
 
     /// Whether the next frame is a token without a header.
@@ -345,6 +376,7 @@ impl Login {
         access: &Access,
     ) -> Result<Bytes, Refused> {
         let mut lifetime = Some(self.max_reauth).filter(|max| !max.is_zero());
+        let mut delegated = None;
         let (user, answer) = match std::mem::replace(&mut self.state, State::Begin) {
             State::Begin => return Err(Refused::new("SaslHandshake must come first")),
             State::Chosen(Mechanism::Plain) => (
@@ -383,25 +415,61 @@ impl Login {
                     Mechanism::ScramSha512 => ScramMechanism::Sha512,
                     _ => ScramMechanism::Sha256,
                 };
-                let view = service.context.view();
-                let find = |user: &str| credential(&view.image, user, mechanism);
-                let nonce = String::from_utf8(readable(&random::bytes())).expect("letters and digits");
-                let (exchange, answer) = Exchange::begin(mechanism, &token, &nonce, find)?;
-                self.state = State::Proving(exchange);
-                return Ok(answer.into());
+                return self.begin_scram(service, mechanism, &token).await;
             }
             State::Proving(exchange) => {
                 let (user, answer) = exchange.finish(&token)?;
                 (user, answer.into())
             }
+            State::ProvingToken(exchange) => {
+                let (id, answer) = exchange.finish(&token)?;
+                let valid = find_token(service, &id).await?;
+                lifetime = Some(lifetime.map_or(valid.left, |max| max.min(valid.left)));
+                let owner = valid.token.owner.clone();
+                delegated = Some(valid);
+                (owner, answer.into())
+            }
         };
         if self.user.as_ref().is_some_and(|before| *before != user) {
             return Err(Refused::new("another user has logged in on this connection before"));
         }
-        access.log_in(&format!("User:{user}"));
+        let principal = format!("User:{user}");
+        self.used_token = delegated.as_ref().map(|valid| UsedToken {
+            id: valid.id.clone(),
+            checked_version: service.context.view().image.version,
+        });
+        match delegated {
+            Some(valid) => access.log_in_by_token(&principal, &valid.id, valid.token.alias),
+            None => access.log_in(&principal),
+        }
         self.expires = lifetime.map(|left| service.context.now() + left);
         self.user = Some(user);
         Ok(answer)
+    }
+
+    /// Responds to the first message of SCRAM, which names a user or a delegation token.
+    async fn begin_scram(
+        &mut self,
+        service: &Service<impl NodePlatform>,
+        mechanism: ScramMechanism,
+        message: &[u8],
+    ) -> Result<Bytes, Refused> {
+        let nonce = String::from_utf8(readable(&random::bytes())).expect("letters and digits");
+        let view = service.context.view();
+        let Some(id) = scram::token_id(message) else {
+            let find = |user: &str| credential(&view.image, user, mechanism);
+            let (exchange, answer) = Exchange::begin(mechanism, message, &nonce, find)?;
+            self.state = State::Proving(exchange);
+            return Ok(answer.into());
+        };
+        let secret = delegation::secret(&service.context).ok_or_else(|| Refused::new(DelegationError::Disabled))?;
+        // Any id has a password, so only a client that proves it learns whether the token is valid.
+        let _turn = self.turn(service).await?;
+        let derive = move || delegation::credential(&secret, &id, mechanism);
+        let credential = service.context.host.spawn_blocking(derive).await;
+        let (exchange, answer) = Exchange::begin(mechanism, message, &nonce, |_| credential)?;
+        self.state = State::ProvingToken(exchange);
+        Ok(answer.into())
     }
 
     /// Waits until a password, a token or a ticket may be checked.
@@ -453,6 +521,13 @@ impl Login {
         let left_s = (bearer.expires_s - service.context.wall_ms() / 1_000).clamp(1, TOKEN_S_MAX);
         Ok((bearer.user, Duration::from_secs(left_s.unsigned_abs())))
     }
+}
+
+/// The delegation token whose password a client has proved.
+async fn find_token(service: &Rc<Service<impl NodePlatform>>, id: &str) -> Result<ValidToken, Refused> {
+    // Another node may have just created, renewed or removed it.
+    catch_up(service).await;
+    ValidToken::find(&service.context, id).ok_or_else(|| Refused::new(DelegationError::Expired))
 }
 
 /// A user's credential, or one that no password fits.

@@ -184,6 +184,8 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub bad_connections: LogRateLimiter,
     /// Limits log lines about topics that could not be created automatically.
     pub refused_creations: LogRateLimiter,
+    /// Limits log lines about refused requests for delegation tokens.
+    pub(crate) refused_tokens: LogRateLimiter,
     /// Limits log lines about slow requests.
     pub slow_requests: LogRateLimiter,
     /// The way to the built-in schema registry.
@@ -251,6 +253,7 @@ impl<P: NodePlatform> Service<P> {
             refusals: LogRateLimiter::default(),
             bad_connections: LogRateLimiter::default(),
             refused_creations: LogRateLimiter::default(),
+            refused_tokens: LogRateLimiter::default(),
             slow_requests: LogRateLimiter::default(),
             schemas: Schemas::default(),
             mirrors: OnceCell::new(),

@@ -20,6 +20,7 @@ pub mod api_versions;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 pub mod create_acls;
+pub mod create_delegation_token;
 pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_acls;
@@ -31,6 +32,7 @@ pub mod describe_acls;
 pub mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;
+pub mod describe_delegation_token;
 pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
@@ -41,6 +43,7 @@ pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub mod end_txn;
+pub mod expire_delegation_token;
 pub mod fetch;
 pub mod find_coordinator;
 pub mod grant_credit;
@@ -62,6 +65,7 @@ pub mod offset_for_leader_epoch;
 pub mod produce;
 mod released;
 pub mod remove_raft_voter;
+pub mod renew_delegation_token;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod share_acknowledge;
@@ -93,6 +97,7 @@ pub use api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 pub use consumer_group_describe::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 pub use consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 pub use create_acls::{CreateAclsRequest, CreateAclsResponse};
+pub use create_delegation_token::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 pub use create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
 pub use create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 pub use delete_acls::{DeleteAclsRequest, DeleteAclsResponse};
@@ -104,6 +109,7 @@ pub use describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 pub use describe_client_quotas::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 pub use describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 pub use describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
+pub use describe_delegation_token::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 pub use describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
 pub use describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 pub use describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
@@ -114,6 +120,7 @@ pub use describe_transactions::{DescribeTransactionsRequest, DescribeTransaction
 pub use describe_user_scram_credentials::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 pub use elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
 pub use end_txn::{EndTxnRequest, EndTxnResponse};
+pub use expire_delegation_token::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 pub use fetch::{FetchRequest, FetchResponse};
 pub use find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 pub use grant_credit::{GrantCreditRequest, GrantCreditResponse};
@@ -135,6 +142,7 @@ pub use offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEp
 pub use produce::{ProduceRequest, ProduceResponse};
 pub use released::{Request, RequestBody};
 pub use remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+pub use renew_delegation_token::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 pub use sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 pub use share_acknowledge::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
@@ -205,6 +213,10 @@ pub enum Body {
     DescribeLogDirs(DescribeLogDirsRequest),
     SaslAuthenticate(SaslAuthenticateRequest),
     CreatePartitions(CreatePartitionsRequest),
+    CreateDelegationToken(CreateDelegationTokenRequest),
+    RenewDelegationToken(RenewDelegationTokenRequest),
+    ExpireDelegationToken(ExpireDelegationTokenRequest),
+    DescribeDelegationToken(DescribeDelegationTokenRequest),
     DeleteGroups(DeleteGroupsRequest),
     ElectLeaders(ElectLeadersRequest),
     IncrementalAlterConfigs(IncrementalAlterConfigsRequest),
@@ -282,6 +294,10 @@ impl Body {
             Self::DescribeLogDirs(r) => r,
             Self::SaslAuthenticate(r) => r,
             Self::CreatePartitions(r) => r,
+            Self::CreateDelegationToken(r) => r,
+            Self::RenewDelegationToken(r) => r,
+            Self::ExpireDelegationToken(r) => r,
+            Self::DescribeDelegationToken(r) => r,
             Self::DeleteGroups(r) => r,
             Self::ElectLeaders(r) => r,
             Self::IncrementalAlterConfigs(r) => r,
@@ -358,6 +374,10 @@ impl Body {
             Api::DescribeLogDirs => Self::DescribeLogDirs(r.read()?),
             Api::SaslAuthenticate => Self::SaslAuthenticate(r.read()?),
             Api::CreatePartitions => Self::CreatePartitions(r.read()?),
+            Api::CreateDelegationToken => Self::CreateDelegationToken(r.read()?),
+            Api::RenewDelegationToken => Self::RenewDelegationToken(r.read()?),
+            Api::ExpireDelegationToken => Self::ExpireDelegationToken(r.read()?),
+            Api::DescribeDelegationToken => Self::DescribeDelegationToken(r.read()?),
             Api::DeleteGroups => Self::DeleteGroups(r.read()?),
             Api::ElectLeaders => Self::ElectLeaders(r.read()?),
             Api::IncrementalAlterConfigs => Self::IncrementalAlterConfigs(r.read()?),

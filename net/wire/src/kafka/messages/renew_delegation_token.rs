@@ -1,0 +1,66 @@
+// @generated
+//! RenewDelegationToken, versions 1–2. Made from `net/protocol/messages.txt`.
+
+use bytes::Bytes;
+
+use super::ApiRequest;
+use crate::kafka::{
+    apis::Api,
+    wire::{ReadError, Reader, Wire, WriteError, Writer},
+};
+
+impl ApiRequest for RenewDelegationTokenRequest {
+    const KEY: Api = Api::RenewDelegationToken;
+    type Response = RenewDelegationTokenResponse;
+}
+
+#[derive(Clone, Debug, PartialEq, Default)]
+#[non_exhaustive]
+pub struct RenewDelegationTokenRequest {
+    pub hmac: Bytes,
+    pub renew_period_ms: i64,
+}
+
+impl Wire for RenewDelegationTokenRequest {
+    fn read(r: &mut Reader<'_>) -> Result<Self, ReadError> {
+        let it = Self {
+            hmac: r.read()?,
+            renew_period_ms: r.read()?,
+        };
+        r.skip_tags()?;
+        Ok(it)
+    }
+
+    fn write(&self, w: &mut Writer) -> Result<(), WriteError> {
+        self.hmac.write(w)?;
+        self.renew_period_ms.write(w)?;
+        w.tags(&[])
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Default)]
+#[non_exhaustive]
+pub struct RenewDelegationTokenResponse {
+    pub error_code: i16,
+    pub expiry_timestamp_ms: i64,
+    pub throttle_time_ms: i32,
+}
+
+impl Wire for RenewDelegationTokenResponse {
+    fn read(r: &mut Reader<'_>) -> Result<Self, ReadError> {
+        let it = Self {
+            error_code: r.read()?,
+            expiry_timestamp_ms: r.read()?,
+            throttle_time_ms: r.read()?,
+        };
+        r.skip_tags()?;
+        Ok(it)
+    }
+
+    fn write(&self, w: &mut Writer) -> Result<(), WriteError> {
+        w.error_code(self.error_code)?;
+        self.expiry_timestamp_ms.write(w)?;
+        self.throttle_time_ms.write(w)?;
+        w.tags(&[])
+    }
+}
