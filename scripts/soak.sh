@@ -35,6 +35,8 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
   - the test suites of Kafka, franz-go and kafka-python, and a schema registry, Apicurio
   - Confluent's serializers for Go, and writers to the schema registry while its leader is killed
   - the tests of the object store against SeaweedFS, a real S3 server, which needs micromamba
+  - mirrors that log in by Kerberos, to Apache Kafka and beyond their tickets' lifetime
+  - an application in a streams group, also while it changes from and to the classic protocol
   - the tests of the benchmark harness
   - very large requests, random requests and long waits
   - real processes under faults that CI has in the simulation

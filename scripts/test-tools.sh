@@ -208,7 +208,7 @@ apicurio() {
 
 java_clients() {
   java_programs java tests/compat/java/{Tools,Zombie}.java
-  java_programs java/streams tests/compat/java/streams/SmokeDriver.java
+  java_programs java/streams tests/compat/java/streams/{Counts,SmokeDriver}.java
   jars java/broker
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
     java_programs java/flink tests/compat/java/flink/FlinkCopy.java
