@@ -120,7 +120,7 @@ def test_a_token_has_the_rights_of_its_owner_until_it_is_expired(site):
     assert "expired" in site.log_in(token).failure
     wait_for_audit(site.audit, principal="User:bob", operation="ALTER", name=token.TokenId)
     written = site.broker.log_text() + site.audit.read_text()
-    settings = site.admin.ask_any(APIS["DescribeConfigs"], 4, Resources=[{"ResourceType": 4, "ResourceName": "1"}])
+    settings = site.admin.ask_any(APIS["DescribeConfigs"], 4, Resources=[{"ResourceType": 4, "ResourceName": "0"}])
     assert "delegation.token.secret.key" in str(settings)
     for secret in (SECRET, base64.b64encode(token.Hmac).decode(), token.Hmac.hex()):
         assert secret not in written + str(settings)

@@ -82,7 +82,8 @@ def test_counts_stay_exact_while_the_coordinator_and_an_instance_are_killed(make
     tool = TOOLS + "streams.StreamsGroupCommand"
     assert "ACTIVE: 0:[0,1,2,3]; 1:[0,1,2,3]" in run_tool(tool, "--bootstrap-server", cluster.bootstrap, "--describe", "--group", GROUP, "--members")
     stays.finish()
-    words.consumer.poll(0.5)
+    # Its connections to the killed nodes are dead.
+    client.close()
     assert words.are_counted() and client.listed()[GROUP] == ("streams", "streams", "Empty")
 
 
