@@ -12,6 +12,7 @@ import dataclasses
 import pathlib
 import re
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -121,6 +122,19 @@ def cluster(binary: str, count: int, has_store: bool = False) -> Iterator[tuple[
         yield kafka[0], admin
 
 
+def join_streams_group(address: str) -> None:
+    """Sends StreamsGroupHeartbeat 0 with a source that does not exist. No command joins such a group."""
+    null, empty, one, end = b"\0", b"\1", b"\2", b"\0"
+    header = struct.pack(">hhih", 88, 0, 0, -1) + end
+    member = b"\4app" + b"\2m" + struct.pack(">ii", 0, 0) + null * 2 + struct.pack(">i", 60_000)
+    topology = struct.pack(">bi", 1, 0) + one + b"\x020" + one + b"\7absent" + empty * 5 + end + end
+    request = header + member + topology + empty * 3 + null + b"\xff" + null * 3 + struct.pack(">?", False) + end
+    host, port = address.split(":")
+    with socket.create_connection((host, int(port)), TIMEOUT_S) as connection:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        connection.recv(1)
+
+
 def reported(binary: str, names: set[str]) -> dict[str, Metric]:
     metrics: dict[str, Metric] = {}
     with cluster(binary, 2) as (bootstrap, admin), cluster(binary, 1, has_store=True) as (source, tiered):
@@ -141,6 +155,7 @@ def reported(binary: str, names: set[str]) -> dict[str, Metric]:
         while missing := names - metrics.keys():
             if time.monotonic() > deadline:
                 sys.exit(f"no broker reports {', '.join(sorted(missing))}: give them samples in this script")
+            join_streams_group(source)
             time.sleep(0.1)
             for address in tiered + admin:
                 scrape(address, "/metrics", metrics)

@@ -58,6 +58,7 @@ def test_kafka_features_shows_the_transaction_version_and_cannot_lower_it(broker
     assert re.search(r"transaction.version.*SupportedMaxVersion: 2.*FinalizedVersionLevel: 2", described), described
     assert re.search(r"group.version.*SupportedMaxVersion: 1.*FinalizedVersionLevel: 1", described), described
     assert re.search(r"share.version.*SupportedMaxVersion: 2.*FinalizedVersionLevel: 2", described), described
+    assert re.search(r"streams.version.*SupportedMaxVersion: 1.*FinalizedVersionLevel: 1", described), described
     run(*features, "upgrade", "--feature", "transaction.version=2")
     assert "does not go down" in run(*features, "downgrade", "--feature", "transaction.version=1", check=False)
 
