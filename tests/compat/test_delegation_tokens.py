@@ -1,7 +1,6 @@
 """Delegation tokens (KIP-48): who may create, see and change them, and who logs in with them."""
 
 import base64
-import hashlib
 import hmac
 import time
 
@@ -9,13 +8,12 @@ import pytest
 from acls import TOPIC_DENIED, wait_for_audit
 from commands import run
 from conftest import clean_environment
-from group_requests import APIS, GroupClient
-from kafka.protocol.metadata import MetadataRequest
-from kafka.protocol.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
+from delegation import User, log_in
+from group_requests import APIS
 from kafka_tools import TOOLS, needs_java
 from kafka_tools import run as run_tool
 from logins import ADMIN, AUTHORIZER, client, command_config, start
-from transaction_requests import ERRORS, OK, wait
+from transaction_requests import OK, wait
 
 SECRET = "a secret of all brokers"
 NOT_ALLOWED, NOT_FOUND = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED", "DELEGATION_TOKEN_NOT_FOUND"
@@ -24,48 +22,6 @@ SETTINGS = {
     "allow.everyone.if.no.acl.found": "true", "delegation.token.secret.key": SECRET,
     "connection.failed.authentication.delay.ms": 0,
 }
-
-
-class User(GroupClient):
-    def request(self, api, version, **fields):
-        return ERRORS[self.ask_any(APIS[f"{api}DelegationToken"], version, **fields).ErrorCode]
-
-    def create_token(self, owner=None, renewers=(), lifetime_ms=-1, kind="User"):
-        """The token, or an error."""
-        renewers = [{"PrincipalType": kind, "PrincipalName": name} for name in renewers]
-        error = self.request("Create", 3, OwnerPrincipalType=owner and kind, OwnerPrincipalName=owner, Renewers=renewers,
-                             MaxLifetimeMs=lifetime_ms)
-        return self.response if error == OK else error
-
-    def tokens(self, **fields):
-        """The HMAC of each token that the user sees, by its id."""
-        assert self.request("Describe", 3, **fields) == OK
-        return {token.TokenId: token.Hmac for token in self.response.Tokens}
-
-    def expire(self, token, period_ms=-1):
-        return self.request("Expire", 2, Hmac=token.Hmac, ExpiryTimePeriodMs=period_ms)
-
-    def renew(self, token, period_ms=-1):
-        return self.request("Renew", 2, Hmac=token.Hmac, RenewPeriodMs=period_ms)
-
-
-def log_in(port, name, password, extension=",tokenauth=true"):
-    """A client with one connection, on which it has tried to log in by SCRAM. `failure` is the broker's message."""
-    user = User(f"127.0.0.1:{port}")
-    user.ask(port, SaslHandshakeRequest, 1, mechanism="SCRAM-SHA-256")
-    first = f"n={name},r=nonce{extension}"
-    told = user.ask(port, SaslAuthenticateRequest, 1, auth_bytes=f"n,,{first}".encode())
-    if told.error_code == 0:
-        challenge = bytes(told.auth_bytes).decode()
-        nonce, salt, iterations = (part[2:] for part in challenge.split(","))
-        salted = hashlib.pbkdf2_hmac("sha256", base64.b64encode(password), base64.b64decode(salt), int(iterations))
-        key, last = hmac.digest(salted, b"Client Key", "sha256"), f"c=biws,r={nonce}"
-        signature = hmac.digest(hashlib.sha256(key).digest(), f"{first},{challenge},{last}".encode(), "sha256")
-        proof = base64.b64encode(bytes(a ^ b for a, b in zip(key, signature))).decode()
-        told = user.ask(port, SaslAuthenticateRequest, 1, auth_bytes=f"{last},p={proof}".encode())
-    user.failure, user.lifetime_ms = told.error_message, told.session_lifetime_ms
-    user.may_see = lambda topic: ERRORS[user.ask(port, MetadataRequest, 9, topics=[{"name": topic}]).topics[0].error_code]
-    return user
 
 
 class Site:
@@ -130,7 +86,7 @@ def test_only_an_acl_lets_a_user_create_or_see_the_tokens_of_another(site):
     own = site.alice.create_token(renewers=["bob"])
     assert site.eve.create_token("admin") == "DELEGATION_TOKEN_AUTHORIZATION_FAILED"
     assert [site.admin.create_token("x", kind="Group"), site.alice.create_token(renewers=[""])] == ["INVALID_PRINCIPAL_TYPE"] * 2
-    assert site.alice.create_token(renewers=map(str, range(1_000))) == "POLICY_VIOLATION"
+    assert [site.alice.create_token(renewers=names) for names in ("x" * 17, ["\1" * 200])] == ["POLICY_VIOLATION"] * 2
     assert site.eve.tokens() == {}
     assert site.alice.tokens() == site.bob.tokens() == site.admin.tokens() == {own.TokenId: own.Hmac}
 

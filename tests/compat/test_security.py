@@ -427,8 +427,12 @@ def test_tokens_without_headers_as_old_clients_send_them(make_broker):
     wait("the log says why", lambda: "SASL authentication failed" in broker.log_text())
 
 
-# DescribeCluster shows the brokers, and the two lists what the user may see.
-OPEN_TO_ALL = {"DescribeCluster", "ListGroups", "ListTransactions"}
+# DescribeCluster shows the brokers, and the two lists what the user may see. Every user may have delegation tokens
+# of its own: test_delegation_tokens.py has the rights to those of others.
+OPEN_TO_ALL = {
+    "DescribeCluster", "ListGroups", "ListTransactions",
+    *(f"{verb}DelegationToken" for verb in ("Create", "Renew", "Expire", "Describe")),
+}
 BEFORE_LOG_IN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
 # The authorization of a topic, a group, the cluster or a transactional id failed.
 REFUSALS = {29, 30, 31, 53}

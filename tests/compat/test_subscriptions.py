@@ -7,6 +7,7 @@ import struct
 import time
 import uuid
 
+import delegation
 import pytest
 from commands import run
 from conftest import free_port
@@ -396,6 +397,23 @@ def test_a_revoked_acl_ends_pushes_and_both_decisions_are_audited(make_broker, t
         return [line["allowed"] for line in lines if line["principal"] == "User:alice" and line["operation"] == "READ"]
 
     wait("both are audited", lambda: reads() == [True, False])
+
+
+@pytest.mark.parametrize("period_ms", [-1, 200], ids=["removed", "shortened"])
+def test_nothing_is_pushed_after_the_token_has_expired(make_broker, period_ms):
+    broker = start(make_broker, "SASL_PLAINTEXT", delegation_token_secret_key="secret", sasl_plain_without_tls="true")
+    admin = delegation.User(broker.bootstrap, ("admin", "admin:secret"))
+    admin.create(partitions=1, name="t")
+    token = admin.create_token()
+    with Subscriber(broker.port) as reader:
+        reader.client = delegation.log_in(broker.port, token.TokenId, token.Hmac)
+        assert reader.subscribe(reader.topic_id("t"), {0: 0}) == OK
+        reader.until(lambda: reader.pushes)
+        assert admin.expire(token, period_ms) == OK
+        time.sleep(0.2)
+        assert admin.produce("t", 0, batch(["late"])) == OK
+        assert select.select([reader.socket], [], [], QUIET_S)[0] == []
+    admin.close()
 
 
 def test_nothing_is_pushed_after_the_login_expires(make_broker):

@@ -11,16 +11,18 @@ use ring::hmac;
 use thiserror::Error;
 
 use crate::metadata::{
-    DELEGATION_LEVEL, Image, MetadataRecord, delegation_token::DelegationToken, rows::DELEGATION_TOKEN,
+    DELEGATION_LEVEL, Image, MetadataRecord,
+    delegation_token::DelegationToken,
+    rows::{Codec, DELEGATION_TOKEN},
 };
 
 /// Most tokens of a cluster.
 pub const TOKENS_MAX: usize = 20_000;
 /// Most valid tokens that one user has created, so that no user can take all.
 pub const TOKENS_OF_ONE_MAX: usize = 5_000;
-/// Most bytes of the names in one token. Each name counts with [`NAME_OVERHEAD_BYTES`] more.
-const NAMES_BYTES_MAX: usize = 1_024;
-const NAME_OVERHEAD_BYTES: usize = 3;
+/// Most bytes of a stored token.
+const TOKEN_BYTES_MAX: usize = 1_024;
+const RENEWERS_MAX: usize = 16;
 /// Most expired tokens that one creation removes.
 const REMOVED_AT_ONCE: usize = 500;
 
@@ -34,8 +36,10 @@ pub enum DelegationError {
     LowLevel,
     #[error("the owner and the renewers of a token must be of the type User, and have names")]
     NoUser,
-    #[error("the names in the token take {bytes} bytes, and {NAMES_BYTES_MAX} are allowed: name fewer renewers")]
+    #[error("the token takes {bytes} bytes, and {TOKEN_BYTES_MAX} are allowed: name fewer renewers")]
     LongNames { bytes: usize },
+    #[error("the token has {renewers} renewers, and {RENEWERS_MAX} are allowed")]
+    TooManyRenewers { renewers: usize },
     #[error("the cluster has {TOKENS_MAX} delegation tokens: expire those that are not needed")]
     TooMany,
     #[error("the user has created {TOKENS_OF_ONE_MAX} tokens that are still valid: expire those that are not needed")]
@@ -125,12 +129,18 @@ impl TokenSurvey {
     /// It reads all tokens, so call it on a helper thread.
     #[must_use]
     pub fn of(image: &Image, requester: &str, now_ms: i64) -> Self {
-        let tokens = image.rows(&DELEGATION_TOKEN).into_iter();
-        let (valid, expired): (Vec<_>, Vec<_>) = tokens.partition(|(_, token)| token.is_valid_at(now_ms));
-        Self {
-            expired: expired.into_iter().map(|(id, _)| id).take(REMOVED_AT_ONCE).collect(),
-            of_requester: valid.iter().filter(|(_, token)| token.requester == requester).count(),
+        let mut survey = Self {
+            expired: Vec::new(),
+            of_requester: 0,
+        };
+        for (id, token) in image.tokens() {
+            if token.is_valid_at(now_ms) {
+                survey.of_requester += usize::from(token.requester == requester);
+            } else if survey.expired.len() < REMOVED_AT_ONCE {
+                survey.expired.push(id);
+            }
         }
+        survey
     }
 }
 
@@ -147,15 +157,15 @@ pub fn create(
     if image.feature_level < DELEGATION_LEVEL {
         return Err(DelegationError::LowLevel);
     }
-    let names = [&token.owner, &token.requester].into_iter().chain(&token.renewers);
-    if names.clone().any(String::is_empty) {
+    if token.owner.is_empty() || token.renewers.iter().any(String::is_empty) {
         return Err(DelegationError::NoUser);
     }
-    let bytes = names
-        .chain(&token.alias)
-        .map(|name| name.len() + NAME_OVERHEAD_BYTES)
-        .sum();
-    if bytes > NAMES_BYTES_MAX {
+    let renewers = token.renewers.len();
+    if renewers > RENEWERS_MAX {
+        return Err(DelegationError::TooManyRenewers { renewers });
+    }
+    let bytes = token.write().len();
+    if bytes > TOKEN_BYTES_MAX {
         return Err(DelegationError::LongNames { bytes });
     }
     let rows = survey.expired.iter().map(|id| DELEGATION_TOKEN.at(id));

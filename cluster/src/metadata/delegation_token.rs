@@ -46,6 +46,13 @@ impl Image {
         (self.row(&DELEGATION_TOKEN.at(id))).filter(|token| token.is_valid_at(now_ms))
     }
 
+    /// The stored tokens with their ids, also expired ones. Each is parsed when the iterator reaches it.
+    #[doc(hidden)]
+    pub fn tokens(&self) -> impl Iterator<Item = (String, DelegationToken)> {
+        let ids = self.row_keys(&DELEGATION_TOKEN).into_iter();
+        ids.filter_map(|id| self.row(&DELEGATION_TOKEN.at(&*id)).map(|token| (id, token)))
+    }
+
     /// The number of stored tokens, with expired ones that have not been removed.
     #[doc(hidden)]
     #[must_use]

@@ -14,8 +14,13 @@ use millrace_cluster::{
     },
     group::modern::MayDescribe,
 };
+use millrace_engine::host::Host;
 
-use super::audit::{self, Deed};
+use super::{
+    audit::{self, Deed},
+    delegation::UsedToken,
+};
+use crate::shard::context::Context;
 
 /// Who a client is that did not say it.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
@@ -117,8 +122,8 @@ pub struct Access {
     principal: RefCell<Arc<str>>,
     /// A second principal of a client with a certificate.
     alias: RefCell<Option<Alias>>,
-    /// The client has logged in with a delegation token.
-    is_by_token: Cell<bool>,
+    /// The delegation token that the client has logged in with.
+    token: RefCell<Option<UsedToken>>,
     host: String,
     remembered: RefCell<Remembered>,
 }
@@ -137,7 +142,7 @@ impl Access {
         Self {
             principal: RefCell::new(principal.into()),
             alias: RefCell::default(),
-            is_by_token: Cell::new(false),
+            token: RefCell::default(),
             host: host.to_canonical().to_string(),
             remembered: RefCell::default(),
         }
@@ -163,7 +168,7 @@ impl Access {
         Self {
             principal: self.principal.clone(),
             alias: self.alias.clone(),
-            is_by_token: self.is_by_token.clone(),
+            token: self.token.clone(),
             host: self.host.clone(),
             remembered: RefCell::default(),
         }
@@ -201,7 +206,7 @@ impl Access {
     pub fn log_in(&self, principal: &str) {
         *self.principal.borrow_mut() = principal.into();
         self.alias.take();
-        self.is_by_token.set(false);
+        self.token.take();
         self.remembered.take();
         audit::note(Deed {
             principal,
@@ -214,15 +219,23 @@ impl Access {
     }
 
     /// The client has logged in with a delegation token. ACLs that deny the token's `alias` apply to it.
-    pub(in crate::kafka) fn log_in_by_token(&self, principal: &str, id: &str, alias: Option<String>) {
+    pub(in crate::kafka) fn log_in_by_token(&self, principal: &str, token: UsedToken, alias: Option<String>) {
         self.log_in(principal);
         self.alias.replace(alias.map(|name| Alias { name, grants: false }));
-        self.is_by_token.set(true);
-        self.note_token(LOGIN, id, None);
+        self.note_token(LOGIN, token.id(), None);
+        self.token.replace(Some(token));
     }
 
     pub(in crate::kafka) fn is_by_token(&self) -> bool {
-        self.is_by_token.get()
+        self.token.borrow().is_some()
+    }
+
+    /// Whether the client has logged in with a delegation token that has since expired or been removed.
+    pub(in crate::kafka) fn has_lost_token(&self, context: &Context<impl Host>) -> bool {
+        self.token
+            .borrow_mut()
+            .as_mut()
+            .is_some_and(|token| !token.is_valid(context))
     }
 
     /// The second principal of a client with a certificate.

@@ -31,9 +31,35 @@ pub(in crate::kafka) fn credential(secret: &TokenSecret, id: &str, mechanism: Sc
     ScramCredential::new(mechanism, salt, iterations, &salted)
 }
 
+/// The token of a connection.
+#[derive(Clone, Debug)]
+pub(in crate::kafka) struct UsedToken {
+    id: String,
+    /// When it expires according to the metadata of `checked_version`, ms since 1970.
+    expires_ms: i64,
+    checked_version: u64,
+}
+
+impl UsedToken {
+    pub(super) fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Reads the token again only after a change of the metadata.
+    pub(super) fn is_valid(&mut self, context: &Context<impl Host>) -> bool {
+        let now_ms = context.wall_ms();
+        let view = context.view();
+        if view.image.version != self.checked_version {
+            self.checked_version = view.image.version;
+            self.expires_ms = (view.image.valid_token(&self.id, now_ms)).map_or(i64::MIN, |token| token.expires_ms);
+        }
+        now_ms < self.expires_ms
+    }
+}
+
 /// A token that is valid now.
 pub(in crate::kafka) struct ValidToken {
-    pub(in crate::kafka) id: String,
+    pub(in crate::kafka) used: UsedToken,
     pub(in crate::kafka) token: DelegationToken,
     /// Time until it expires; at least a millisecond, and at most [`LOGIN_MAX`].
     pub(in crate::kafka) left: Duration,
@@ -42,9 +68,14 @@ pub(in crate::kafka) struct ValidToken {
 impl ValidToken {
     pub(in crate::kafka) fn find(context: &Context<impl Host>, id: &str) -> Option<Self> {
         let now_ms = context.wall_ms();
-        let token = context.view().image.valid_token(id, now_ms)?;
+        let view = context.view();
+        let token = view.image.valid_token(id, now_ms)?;
         let left = Duration::from_millis((token.expires_ms - now_ms).unsigned_abs()).min(LOGIN_MAX);
-        let id = id.to_owned();
-        Some(Self { id, token, left })
+        let used = UsedToken {
+            id: id.to_owned(),
+            expires_ms: token.expires_ms,
+            checked_version: view.image.version,
+        };
+        Some(Self { used, token, left })
     }
 }

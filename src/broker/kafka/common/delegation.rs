@@ -42,8 +42,7 @@ pub(in crate::kafka) async fn read_all<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let secret = secret(&service.context).ok_or(DelegationError::Disabled)?;
     catch_up(service).await;
-    // Logins share these turns, and the helper threads.
-    let _turn = service.handshakes.acquire(1).await;
+    let _turn = service.reading_tokens.acquire(1).await;
     let view = service.context.view();
     Ok(service
         .context

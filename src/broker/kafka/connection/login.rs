@@ -68,13 +68,6 @@ enum State {
     TicketShown(Acceptance),
 }
 
-/// The delegation token that a client has logged in with.
-struct UsedToken {
-    id: String,
-    /// The version of the metadata in which the token was last found.
-    checked_version: u64,
-}
-
 /// The log-in of one connection.
 pub struct Login {
     /// Mechanisms that the listener offers; none if its clients do not log in.
@@ -93,7 +86,6 @@ pub struct Login {
     max_reauth_of_offered: Vec<Duration>,
     /// Who has logged in.
     user: Option<String>,
-    used_token: Option<UsedToken>,
     /// When the client must have logged in again.
     expires: Option<Instant>,
     /// Ends the wait for a check of the password or token.
@@ -182,7 +174,6 @@ impl Login {
             state: State::Begin,
             has_bare_tokens: false,
             user: None,
-            used_token: None,
             expires: None,
             hangup: Arc::default(),
         }
@@ -220,7 +211,6 @@ impl Login {
     ) -> Step {
         let is_offered = !self.offered.is_empty();
         let (version, id) = (request.version, request.correlation_id);
-        let has_lost_token = self.has_lost_token(service);
         match &request.body {
             Body::SaslHandshake(asked) => {
                 let response = self.choose(&asked.mechanism);
@@ -272,7 +262,9 @@ impl Login {
                     request.api
                 ),
             ),
-            _ if has_lost_token => Step::End(Reply::Nothing, "the client's delegation token has expired".into()),
+            _ if access.has_lost_token(&service.context) => {
+                Step::End(Reply::Nothing, "the client's delegation token has expired".into())
+            }
             _ if self.expires.is_some_and(|at| service.context.now() > at) => {
                 let reason =
                     "connections.max.reauth.ms or the token's time is over, and the client did not log in again";
@@ -280,21 +272,6 @@ impl Login {
             }
             _ => Step::PassOn,
         }
-    }
-
-    /// Whether the client's delegation token is gone. If its time was cut short, so is the client's.
-    fn has_lost_token(&mut self, service: &Service<impl NodePlatform>) -> bool {
-        let Some(used) = &mut self.used_token else { return false };
-        let version = service.context.view().image.version;
-        if version == used.checked_version {
-            return false;
-        }
-        let Some(valid) = ValidToken::find(&service.context, &used.id) else {
-            return true;
-        };
-        used.checked_version = version;
-        self.expires = self.expires.min(Some(service.context.now() + valid.left));
-        false
     }
 
     /// Whether the next frame is a token without a header.
@@ -434,12 +411,8 @@ impl Login {
             return Err(Refused::new("another user has logged in on this connection before"));
         }
         let principal = format!("User:{user}");
-        self.used_token = delegated.as_ref().map(|valid| UsedToken {
-            id: valid.id.clone(),
-            checked_version: service.context.view().image.version,
-        });
         match delegated {
-            Some(valid) => access.log_in_by_token(&principal, &valid.id, valid.token.alias),
+            Some(valid) => access.log_in_by_token(&principal, valid.used, valid.token.alias),
             None => access.log_in(&principal),
         }
         self.expires = lifetime.map(|left| service.context.now() + left);

@@ -220,7 +220,8 @@ impl<P: NodePlatform> Pusher<P> {
     async fn wait_until_allowed(&self) {
         let (service, responses, quotas) = (&self.service, &*self.responses, &self.peer.quotas);
         let now = || service.context.now();
-        let is_open = || responses.pushes.is_allowed(now) && responses.unsent.get() == 0 && !responses.closed.get();
+        let is_allowed = || responses.pushes.is_allowed(now) && !self.peer.access.has_lost_token(&service.context);
+        let is_open = || is_allowed() && responses.unsent.get() == 0 && !responses.closed.get();
         loop {
             if let Some(until) = responses.pushes.paused_until.get() {
                 service.context.sleep_until(until).await;

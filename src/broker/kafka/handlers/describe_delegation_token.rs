@@ -5,7 +5,7 @@ use std::{collections::HashSet, rc::Rc};
 
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
-    metadata::{delegation_token::DelegationToken, rows::DELEGATION_TOKEN},
+    metadata::delegation_token::DelegationToken,
 };
 use millrace_net::kafka::messages::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
@@ -52,7 +52,7 @@ pub(crate) async fn handle(
                         &format!("{USER}:{}", token.owner),
                     ))
         };
-        let shown = image.rows(&DELEGATION_TOKEN).into_iter().filter(is_shown);
+        let shown = image.tokens().filter(is_shown);
         Vec::from_iter(shown.map(|(id, token)| describe(version, secret.hmac(&id), id, token)))
     });
     let mut response = DescribeDelegationTokenResponse::default();

@@ -174,6 +174,8 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub repacking: Rc<Budget>,
     /// Held while transactional ids are listed, so that the shard has at most one copy of them.
     pub listing: Rc<Budget>,
+    /// Held while all delegation tokens are read, which takes one of the shard's helper threads.
+    pub(crate) reading_tokens: Rc<Budget>,
     /// The last times that this shard's thread did not run its tasks.
     pub pauses: Delays,
     /// Recently fenced brokers that clients still see.
@@ -248,6 +250,7 @@ impl<P: NodePlatform> Service<P> {
             unpacking: UnpackingMemory::default(),
             repacking: Budget::new(1),
             listing: Budget::new(1),
+            reading_tokens: Budget::new(1),
             pauses: Delays::default(),
             departures,
             refusals: LogRateLimiter::default(),
