@@ -255,10 +255,8 @@ impl ModernGroup {
         if self.is_empty() {
             // An empty group gets no heartbeat that could compute its target.
             self.set_assignment_epoch(context, self.epoch);
-            if let Some(streams) = &mut self.streams {
-                streams.is_shutting_down = false;
-            }
         }
+        self.end_shutdown_if_due();
     }
 
     pub(crate) fn next_deadline(&self) -> i64 {

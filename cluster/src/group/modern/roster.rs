@@ -299,6 +299,7 @@ impl Roster {
     /// others.
     pub(super) fn update(&mut self, id: &str, change: impl FnOnce(&mut ModernMember, &Holders)) {
         let Some(member) = self.by_id.get_mut(id) else { return };
+        let served = (member.profile.has_endpoint()).then(|| Vec::from_iter(member.assigned.keys().copied()));
         self.tally.remove(member);
         change(member, &self.tally.holders);
         assert!(
@@ -313,7 +314,8 @@ impl Roster {
             "{member:?} revokes a partition that it is assigned"
         );
         self.tally.add(member);
-        self.endpoint_changes = self.endpoint_changes.wrapping_add(member.profile.has_endpoint().into());
+        let has_other_tasks = served.is_some_and(|before| !before.iter().eq(member.assigned.keys()));
+        self.endpoint_changes = self.endpoint_changes.wrapping_add(has_other_tasks.into());
         self.touch(id, |_| ());
     }
 

@@ -12,9 +12,9 @@
 use std::sync::Arc;
 
 use super::{
-    Assignment, ChangeContext, Environment, GroupKind, Heartbeat, HeartbeatResponse, LONG_AGO, MemberStatus,
-    MemoryNeed, ModernGroup, ModernMember, StreamsError, StreamsGroup, StreamsHeartbeat, StreamsResponse,
-    member::partitions_of,
+    Assignment, ChangeContext, EndpointPartitions, Environment, GroupKind, Heartbeat, HeartbeatResponse, LONG_AGO,
+    MemberStatus, MemoryNeed, ModernGroup, ModernMember, StreamsError, StreamsGroup, StreamsHeartbeat, StreamsResponse,
+    member::{AWAY, partitions_of},
 };
 use crate::{
     group::{
@@ -41,13 +41,16 @@ pub(super) struct StreamsState {
     pub(super) layout: Arc<Layout>,
     /// No target is computed before this time, ms.
     pub(super) delayed_until_ms: i64,
-    /// A member has asked all to stop. That holds until the group is empty.
-    pub(super) is_shutting_down: bool,
+    /// A member has asked all to stop. That holds until all have left.
+    is_shutting_down: bool,
     next_creation_ms: i64,
     creation_failure: Option<String>,
     /// Added to the roster's count of changes for the epoch of the endpoints. It comes from the clock,
     /// so that an epoch of an earlier coordinator is unlikely to return.
     endpoints_base: i32,
+    /// The endpoints that were last sent, which all members need, and their epoch.
+    endpoints: Option<Arc<[EndpointPartitions]>>,
+    endpoints_epoch: i32,
 }
 
 impl StreamsState {
@@ -60,6 +63,8 @@ impl StreamsState {
             next_creation_ms: LONG_AGO,
             creation_failure: None,
             endpoints_base: now as i32,
+            endpoints: None,
+            endpoints_epoch: 0,
         }
     }
 
@@ -164,6 +169,7 @@ impl ModernGroup {
         if heartbeat.member.member_epoch < 0 {
             let left = self.leave(context, &heartbeat.member)?;
             self.note_shutdown(heartbeat);
+            self.end_shutdown_if_due();
             return Ok(StreamsResponse {
                 member_epoch: left.member_epoch,
                 ..StreamsResponse::default()
@@ -199,6 +205,14 @@ impl ModernGroup {
             let group = self.keys.group();
             let member = &heartbeat.member.member_id;
             tracing::warn!(group, member, "a member has asked its whole application to stop");
+        }
+    }
+
+    /// Ends a shutdown once no member runs. Static members that return would otherwise be stopped again, and
+    /// would keep the group from ever becoming empty.
+    pub(super) fn end_shutdown_if_due(&mut self) {
+        if let Some(streams) = self.streams.as_mut().filter(|streams| streams.is_shutting_down) {
+            streams.is_shutting_down = self.roster.iter().any(|member| member.epoch != AWAY);
         }
     }
 
@@ -257,6 +271,9 @@ impl ModernGroup {
             _ => response.interval_ms,
         };
         let endpoints_epoch = streams.endpoints_base.wrapping_add(self.roster.endpoint_changes()) & i32::MAX;
+        if std::mem::replace(&mut streams.endpoints_epoch, endpoints_epoch) != endpoints_epoch {
+            streams.endpoints = None;
+        }
         // The first response of each coordinator has an assignment.
         let lacks_endpoints = heartbeat.endpoints_epoch != endpoints_epoch || response.assignment.is_some();
         StreamsResponse {
@@ -265,9 +282,16 @@ impl ModernGroup {
             statuses,
             tasks: (response.assignment.as_ref()).map(|assignment| Tasks::named(assignment, topology)),
             endpoints_epoch,
-            endpoints: (StreamsGroup::of(self).filter(|_| lacks_endpoints)).map(|group| group.endpoints(image)),
+            endpoints: lacks_endpoints.then(|| self.endpoints(image)),
             to_create,
         }
+    }
+
+    fn endpoints(&mut self, image: &Image) -> Arc<[EndpointPartitions]> {
+        let known = self.streams_state().endpoints.take();
+        let group = StreamsGroup::of(self).expect("it is a streams group");
+        let endpoints = known.unwrap_or_else(|| group.endpoints(image).into());
+        Arc::clone(self.streams_state().endpoints.insert(endpoints))
     }
 
     fn statuses(&self, id: &str, now: i64) -> Vec<MemberStatus> {

@@ -14,6 +14,9 @@ use crate::{
     },
 };
 
+/// Longest host of an endpoint, bytes: that of a name in DNS. Every member is sent every endpoint.
+const HOST_BYTES_MAX: usize = 255;
+
 /// A StreamsGroupHeartbeat request. `None` leaves a field as it is, except in a join.
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
@@ -51,7 +54,7 @@ pub struct StreamsResponse {
     pub tasks: Option<Tasks>,
     pub endpoints_epoch: i32,
     /// One entry for each member with an endpoint; `None` if the member knows them.
-    pub endpoints: Option<Vec<EndpointPartitions>>,
+    pub endpoints: Option<Arc<[EndpointPartitions]>>,
     /// Internal topics that the driver is to create with the rights of the member's client. It reports a failure to
     /// [`Coordinator::streams_creation_failed`](crate::group::Coordinator::streams_creation_failed).
     pub to_create: Vec<NewTopic>,
@@ -143,6 +146,12 @@ impl StreamsHeartbeat {
             Some("a member must send its topology when it joins, and only then")
         } else if joins && !self.owned.as_ref().is_some_and(Tasks::is_empty) {
             Some("a member that joins must state empty lists of tasks")
+        } else if self
+            .endpoint
+            .as_ref()
+            .is_some_and(|one| one.host.len() > HOST_BYTES_MAX)
+        {
+            Some("the host of application.server must have at most 255 bytes")
         } else {
             None
         };

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! - Each task is active on one member, and the members' numbers of active tasks differ by at most one.
+//! - Each task is active on one member. The members' numbers of active tasks differ by at most one, and so
+//!   do their numbers of those with a changelog.
 //! - No process has a task twice. Only tasks with a changelog have standbys, and each has as many as
 //!   are wanted, or one in every other process.
 
@@ -44,7 +45,7 @@ enum Reason {
     HasState,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Claim {
     reason: Reason,
     /// An index into the sorted tasks.
@@ -69,12 +70,16 @@ pub(crate) fn assign(
     tasks.sort_unstable();
     let claims = claims(topology, &tasks, members);
     let mut plan = Plan::new(members, tasks.len());
-    // Free tasks go round by subtopology. By partition, two members would get a subtopology each.
-    let mut free_order = Vec::from_iter(0..tasks.len());
-    free_order.sort_by_key(|task| tasks[*task].subtopology);
-    plan.place_active(&claims, &free_order);
-    let standbys = standbys.min(plan.processes.len() - 1);
     let has_state = |task: &Task| !topology.subtopologies()[task.subtopology].changelogs.is_empty();
+    // Free tasks go round by subtopology. By partition, two members would get a subtopology each.
+    let mut order = Vec::from_iter(0..tasks.len());
+    order.sort_by_key(|task| tasks[*task].subtopology);
+    // Tasks with state are the heavy ones, so they are evened out among themselves first.
+    let stateful = Vec::from_iter(order.iter().copied().filter(|task| has_state(&tasks[*task])));
+    let stateful_claims = Vec::from_iter(claims.iter().copied().filter(|claim| has_state(&tasks[claim.task])));
+    plan.place_active(&stateful_claims, &stateful);
+    plan.place_active(&claims, &order);
+    let standbys = standbys.min(plan.processes.len() - 1);
     let copies = Vec::from_iter(tasks.iter().map(|task| 1 + standbys * usize::from(has_state(task))));
     plan.place_standbys(&claims, &copies);
 
@@ -173,23 +178,35 @@ impl Plan {
         for (member, process) in process_of.iter().enumerate() {
             processes[*process].members.insert((0, member));
         }
-        let extras = tasks % members.len();
-        // With fewer tasks than members, one process would otherwise keep them all.
-        for process in &mut processes {
-            process.extras = (extras * process.members.len()).div_ceil(members.len());
-        }
         Self {
             process_of,
             tasks_of: vec![0; members.len()],
             by_load: (0..processes.len()).map(|process| (0, process)).collect(),
             processes,
             holders: vec![Vec::new(); tasks],
-            share: tasks / members.len(),
-            extras,
+            share: 0,
+            extras: 0,
         }
     }
 
-    fn place_active(&mut self, claims: &[Claim], free_order: &[usize]) {
+    /// Sets the quotas for a number of active tasks, which includes those that are placed.
+    fn set_quotas(&mut self, tasks: usize) {
+        let members = self.tasks_of.len();
+        self.share = tasks / members;
+        self.extras = tasks % members;
+        // With fewer tasks than members, one process would otherwise keep them all.
+        for process in &mut self.processes {
+            process.extras = (self.extras * process.members.len()).div_ceil(members);
+        }
+        for member in (0..members).filter(|member| self.tasks_of[*member] > self.share) {
+            self.extras -= 1;
+            self.processes[self.process_of[member]].extras -= 1;
+        }
+    }
+
+    /// Makes `tasks` active, which include all that are already. Those without a claim go in their order.
+    fn place_active(&mut self, claims: &[Claim], tasks: &[usize]) {
+        self.set_quotas(tasks.len());
         for claims in claims.chunk_by(|a, b| a.reason == b.reason) {
             for claim in claims {
                 self.try_active(claim.task, claim.member);
@@ -199,7 +216,7 @@ impl Plan {
                 self.try_active(claim.task, self.idlest_beside(claim.member));
             }
         }
-        for &task in free_order {
+        for &task in tasks {
             while self.holders[task].is_empty() {
                 let &(_, process) = self.by_load.first().expect("the quotas add up to all tasks");
                 if !self.try_active(task, self.processes[process].idlest()) {

@@ -72,7 +72,7 @@ pub(crate) async fn handle(
         standby_tasks: response.tasks.as_ref().map(|tasks| listed_tasks(&tasks.standby)),
         warmup_tasks: response.tasks.as_ref().map(|_| Vec::new()),
         endpoint_information_epoch: response.endpoints_epoch,
-        partitions_by_user_endpoint: (response.endpoints).map(|all| all.into_iter().map(listed_endpoint).collect()),
+        partitions_by_user_endpoint: (response.endpoints).map(|all| all.iter().map(listed_endpoint).collect()),
     })
 }
 
@@ -257,19 +257,19 @@ fn listed_tasks(ids: &TaskIds) -> Vec<message::TaskIds> {
     listed.collect()
 }
 
-fn listed_endpoint(entry: EndpointPartitions) -> message::EndpointToPartitions {
-    let of_topic = |(topic, partitions): (String, Vec<i32>)| {
+fn listed_endpoint(entry: &EndpointPartitions) -> message::EndpointToPartitions {
+    let of_topic = |(topic, partitions): (&String, &Vec<i32>)| {
         filled!(message::TopicPartition {
-            topic: topic.into(),
-            partitions: partitions,
+            topic: topic.as_str().into(),
+            partitions: partitions.clone(),
         })
     };
     filled!(message::EndpointToPartitions {
         user_endpoint: filled!(message::Endpoint {
-            host: entry.endpoint.host.into(),
+            host: entry.endpoint.host.as_str().into(),
             port: entry.endpoint.port,
         }),
-        active_partitions: entry.active.into_iter().map(of_topic).collect(),
-        standby_partitions: entry.standby.into_iter().map(of_topic).collect(),
+        active_partitions: entry.active.iter().map(of_topic).collect(),
+        standby_partitions: entry.standby.iter().map(of_topic).collect(),
     })
 }

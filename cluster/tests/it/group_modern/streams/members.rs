@@ -15,6 +15,12 @@ fn with_standby(partitions: u32) -> App {
     app
 }
 
+fn offset((partition, offset): (i32, i64)) -> TaskOffset {
+    let mut task = TaskOffset::default();
+    (task.subtopology, task.partition, task.offset) = ("0".into(), partition, offset);
+    task
+}
+
 fn committed() -> Committed {
     Committed {
         offset: Offset(7),
@@ -112,6 +118,8 @@ fn each_instance_gets_its_share_of_each_subtopology() {
         app.story.topic("u", 4);
         app.set().initial_delay_ms = initial_delay_ms;
         let [mut a, mut b] = ["a", "b"].map(|id| app.thread(id, id));
+        // Also if one of them has all the state.
+        a.join.offsets = Some([0, 1, 2, 3].map(|partition| offset((partition, 9))).into());
         app.settle(&mut [&mut a, &mut b]);
         assert_eq!([a.partitions()[0].len(), b.partitions()[0].len()], [2, 2]);
     }
@@ -130,11 +138,6 @@ fn instances_share_fewer_tasks_than_they_have_threads() {
 fn after_a_full_restart_tasks_go_where_their_state_is() {
     let mut app = App::new(4, vec![stateful()]);
     app.set().initial_delay_ms = 3_000;
-    let offset = |(partition, offset)| {
-        let mut task = TaskOffset::default();
-        (task.subtopology, task.partition, task.offset) = ("0".into(), partition, offset);
-        task
-    };
     let [mut a, mut b] = ["a", "b"].map(|id| app.thread(id, id));
     a.join.offsets = Some([(0, 5), (1, 9), (2, 9), (7, 9)].map(offset).into());
     b.join.offsets = Some([(0, 6), (1, 8), (3, 1)].map(offset).into());
@@ -180,7 +183,7 @@ fn endpoints_are_sent_when_they_change_and_after_a_failover() {
     assert_eq!(app.beat(&mut a).endpoints, None);
     let mut inputs_of_b = |app: &mut App| {
         let endpoints = app.beat(&mut a).endpoints.expect("they are sent");
-        Vec::from_iter(endpoints.into_iter().flat_map(|entry| entry.active))
+        Vec::from_iter(endpoints.iter().flat_map(|entry| entry.active.clone()))
     };
     app.fail_over();
     assert_eq!(inputs_of_b(&mut app), [("t".into(), vec![1])]);
@@ -203,6 +206,19 @@ fn a_shutdown_lasts_until_the_group_is_empty() {
     assert_eq!(app.codes(&mut c), [0; 0]);
     assert_eq!(app.send(last).expect_err("refused"), GroupError::UnknownMember.into());
     assert_eq!(app.codes(&mut c), [0; 0]);
+}
+
+#[test]
+fn static_members_that_have_all_stopped_may_start_again() {
+    let mut app = with_standby(2);
+    let [mut a, mut back] = ["a", "back"].map(|id| app.thread(id, "a"));
+    for thread in [&mut a, &mut back] {
+        thread.join.member.instance_id = Some("fixed".into());
+    }
+    a.join.shuts_down = true;
+    assert_eq!(app.codes(&mut a), [4]);
+    app.send(a.at(-2)).expect("away");
+    assert_eq!(app.codes(&mut back), [0; 0]);
 }
 
 #[test]
