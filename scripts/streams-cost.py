@@ -29,7 +29,7 @@ SETTINGS = {
 
 @contextlib.contextmanager
 def started(system: str) -> Iterator[Any]:
-    from cluster import Cluster
+    from cluster import Cluster  # type: ignore[attr-defined]
     from kafka_cluster import KafkaCluster
 
     if system == "Kafka":

@@ -65,7 +65,8 @@ pub fn bind(given: &StaticSettings) -> Result<Option<BoundRegistry>, MonitoringE
     match settings.security_protocol {
         SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl if settings.sasl_enabled_mechanisms.is_empty() => {
             let reason = "the schema registry takes passwords and tokens, but no Kerberos tickets: add SCRAM-SHA-256 \
-                          or OAUTHBEARER to sasl.enabled.mechanisms, or set registry.security.protocol=SSL";
+                          or OAUTHBEARER to sasl.enabled.mechanisms, or set registry.security.protocol=SSL with \
+                          ssl.client.auth=required";
             return Err(refused(reason.into()).into());
         }
         SecurityProtocol::SaslPlaintext if !settings.sasl_plain_without_tls => {

@@ -135,7 +135,7 @@ def test_the_command_the_console_and_the_metrics_show_tasks_and_why_there_are_no
     broker = make_broker(settings={**QUICK, "group.streams.session.timeout.ms": 60_000, "admin.listen": f"127.0.0.1:{port}"})
     client = GroupClient(broker.bootstrap)
     member = Thread(client, "app", "input", changelog="app-log").joined()
-    missing = "Source topics input are missing. Create them."
+    missing = "Source topics input are missing: create them"
     console = lambda: json.loads(get(port, "/console/group?id=app")[1])
     assert member.statuses == {1: missing}
     assert f"not ready: {missing}\n" in run(broker, "group", "describe", "app")

@@ -597,7 +597,8 @@ define_broker_settings! {
         }
         "Delegation tokens" {
             /// Turns delegation tokens on. Their passwords follow from this secret, so use the same long
-            /// random text on all brokers. Another value ends all tokens. Needs feature level 23.
+            /// random text on all brokers. Another value changes the password of every token. Needs
+            /// feature level 23.
             token_secret: Option<Secret> = "delegation.token.secret.key", Password, "";
             /// A token cannot be renewed beyond this time after its creation.
             token_lifetime_max_ms: i64 = "delegation.token.max.lifetime.ms", Long(1, MAX), "604800000";

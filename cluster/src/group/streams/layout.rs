@@ -14,7 +14,7 @@ const NAMED_MAX: usize = 20;
 #[derive(Error, Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum NotReady {
-    #[error("Source topics {} are missing. Create them.", listed(topics))]
+    #[error("Source topics {} are missing: create them", listed(topics))]
     MissingSources { topics: Vec<String> },
     #[error(
         "The topics {topic} and {other} are joined, but have {partitions} and {other_partitions} partitions. Give both \
@@ -33,8 +33,9 @@ pub enum NotReady {
     )]
     StatedCount { topic: String, stated: i32, of_source: i32 },
     #[error(
-        "The internal topic {topic} has {found} partitions, and the topology needs {needed}. If a source has grown, \
-         reset the application with kafka-streams-application-reset."
+        "The internal topic {topic} needs {needed} partitions, and has {found}. A source has grown, or a producer has \
+         created the topic automatically after its deletion. Stop the application, and reset it with \
+         kafka-streams-application-reset."
     )]
     WrongCount { topic: String, found: i32, needed: i32 },
     #[error("Internal topics are missing: {}.", listed(topics))]

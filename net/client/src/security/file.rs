@@ -36,7 +36,10 @@ pub(crate) enum FileError {
     Mechanism(String),
     #[error("sasl.jaas.config: {0}")]
     Jaas(#[from] JaasError),
-    #[error("sasl.jaas.config must have one login module: PlainLoginModule, or ScramLoginModule without tokenauth")]
+    #[error(
+        "sasl.jaas.config must have one login module: PlainLoginModule, ScramLoginModule without tokenauth, or \
+         Krb5LoginModule"
+    )]
     LoginModule,
     #[error("it has no sasl.{0}, nor a {0} in sasl.jaas.config")]
     NoLogin(&'static str),

@@ -174,11 +174,16 @@ impl Application {
         if !self.tasks.is_empty() {
             let rows = self.tasks.iter().map(|task| {
                 let id = format!("{}_{}", task.subtopology, task.partition);
-                [id, listed(task.active.as_slice()), listed(&task.standbys)]
+                [
+                    id,
+                    listed(task.active.as_slice()),
+                    listed(task.process.as_slice()),
+                    listed(&task.standbys),
+                ]
             });
             text += &format!(
                 "\n{}",
-                table(["task", "active on", "standby on"], &Vec::from_iter(rows))
+                table(["task", "active on", "process", "standby on"], &Vec::from_iter(rows))
             );
         }
         text

@@ -132,7 +132,7 @@ fn a_group_has_tasks_only_while_its_topics_are_ready() {
     let response = app.beat(&mut a);
     assert_eq!(
         response.statuses[0].to_string(),
-        "Source topics t are missing. Create them."
+        "Source topics t are missing: create them"
     );
     assert_eq!(response.interval_ms, 5_000, "a client waits for two intervals only");
     assert_eq!((app.story.state(), a.tasks.clone()), ("NotReady", Tasks::default()));
