@@ -246,12 +246,12 @@ impl Application for TransactionalWriter {
     }
 }
 
-fn consumer(shared: &Shared, config: ConsumerConfig) -> Driven<ConsumerMachine> {
+fn consumer(shared: &Shared, topic: Topic, config: ConsumerConfig) -> Driven<ConsumerMachine> {
     let around = &shared.around;
     let size = [600, 100_000][around.below(2) as usize];
     let config = config
         .isolation(match shared.mistake {
-            Mistake::ReadUncommitted => Isolation::ReadUncommitted,
+            Mistake::ReadUncommitted if topic == Topic::Input => Isolation::ReadUncommitted,
             _ => Isolation::ReadCommitted,
         })
         .reset(Reset::Fail)
@@ -297,7 +297,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(shared: &Rc<Shared>, topic: Topic) -> Self {
-        let mut consumer = consumer(shared, ConsumerConfig::new());
+        let mut consumer = consumer(shared, topic, ConsumerConfig::new());
         let all = (0..PARTITIONS as i32).map(|index| (TopicPartition::new(name_of(topic), index), Seek::Start));
         consumer.machine.assign(all).expect("it has no group");
         Self {
@@ -391,7 +391,7 @@ impl Copier {
             .session_timeout(Duration::from_millis(SESSION_MS))
             .heartbeat_interval(Duration::from_millis(SESSION_MS / 6))
             .rebalance_timeout(Duration::from_millis(3 * SESSION_MS));
-        let mut consumer = consumer(shared, config);
+        let mut consumer = consumer(shared, Topic::Input, config);
         consumer.machine.subscribe([TOPIC_NAME]).expect("a valid name");
         Self {
             shared: Rc::clone(shared),

@@ -54,7 +54,7 @@ pub(crate) enum Mistake {
     None,
     /// The plain producer retries without sequence numbers.
     NoIdempotence,
-    /// Consumers read aborted transactions.
+    /// Consumers of the input read aborted transactions.
     ReadUncommitted,
     /// A copier does not read again what an aborted transaction had read.
     NoRewind,
