@@ -13,9 +13,9 @@ use millrace_net::kafka::{
 };
 
 use super::{LASTING, REBALANCE_MS, STREAMS, Shared, coordinator};
-use crate::{heartbeats::Response, requests};
+use crate::{heartbeats::Response, plan::Plan, requests};
 
-fn topology() -> Topology {
+fn topology(plan: &Plan) -> Topology {
     let mut topology = Topology::default();
     for (_, name) in LASTING {
         let mut one = Subtopology::default();
@@ -25,6 +25,8 @@ fn topology() -> Topology {
     }
     let mut changelog = TopicInfo::default();
     changelog.name = "streams-changelog".into();
+    // The faults include a lost disk, and the cluster refuses an emptied node that had a sole replica.
+    changelog.replication_factor = plan.replicas(0).len() as i16;
     topology.subtopologies[1].state_changelog_topics.push(changelog);
     topology
 }
@@ -77,7 +79,7 @@ pub(super) async fn send(
     request.instance_id = heartbeat.instance_id.map(Into::into);
     if heartbeat.member_epoch == 0 {
         standbys.held.clear();
-        request.topology = Some(topology());
+        request.topology = Some(topology(&shared.wire.cluster.plan));
         request.rebalance_timeout_ms = REBALANCE_MS as i32;
         request.process_id = Some((seat / 2).to_string().into());
     }
