@@ -129,7 +129,8 @@ struct Described {
     state: String,
     /// The assignor that its members share.
     assignor: String,
-    members: Vec<Member>,
+    /// `None` for a streams group that the cluster lists, but does not describe.
+    members: Option<Vec<Member>>,
     partitions: Vec<Partition>,
     /// Only a share group has these.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -297,7 +298,7 @@ fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, Clie
         epoch: None,
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
-        members: members.collect(),
+        members: Some(members.collect()),
         partitions: partitions(cluster, &positions, assigned, false)?,
         jobs: None,
         streams: None,
@@ -395,7 +396,7 @@ impl Described {
             "group {}: {}, members: {}",
             escaped(&self.group),
             self.state,
-            self.members.len()
+            or_dash(self.members.as_ref().map(Vec::len))
         );
         if let Some(group_type) = self.group_type {
             text += &format!(", type: {group_type}");
@@ -405,9 +406,10 @@ impl Described {
         }
         text.push('\n');
         text.extend(self.streams.as_ref().map(streams::Application::to_text));
-        if !self.members.is_empty() {
+        let members = self.members.as_deref().unwrap_or_default();
+        if !members.is_empty() {
             let row = |m: &Member| [m.member.clone(), m.client_id.clone(), m.host.clone()];
-            let rows: Vec<_> = self.members.iter().map(row).collect();
+            let rows: Vec<_> = members.iter().map(row).collect();
             text += &format!("\n{}", table(["member", "client id", "host"], &rows));
         }
         if !self.partitions.is_empty() {

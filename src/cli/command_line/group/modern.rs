@@ -65,7 +65,7 @@ macro_rules! described {
             epoch: Some($found.group_epoch),
             state: $found.group_state.to_string(),
             assignor: $found.assignor_name.to_string(),
-            members: members.collect(),
+            members: Some(members.collect()),
             partitions: partitions($cluster, &$positions, assigned, $group_type == SHARE)?,
             jobs: None,
             streams: None,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
 use millrace_net::kafka::messages::{
-    StreamsGroupDescribeRequest,
+    ListGroupsRequest, StreamsGroupDescribeRequest,
     streams_group_describe::{self as message, DescribedGroup},
 };
 use serde::Serialize;
@@ -56,7 +56,7 @@ pub(super) fn find(cluster: &mut Cluster, group: &ByteString) -> Result<Option<D
 /// `None` if there is no such streams group.
 pub(super) fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Described>, ClientError> {
     let Some(found) = find(cluster, group)? else {
-        return Ok(None);
+        return describe_listed(cluster, group);
     };
     let subtopologies = found.topology.iter().flat_map(|one| one.subtopologies.iter().flatten());
     let application = Application {
@@ -76,10 +76,31 @@ pub(super) fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Opti
         epoch: Some(found.group_epoch),
         state: found.group_state.to_string(),
         assignor: found.assignor_name.as_deref().unwrap_or("sticky").to_owned(),
-        members: members.collect(),
+        members: Some(members.collect()),
         partitions: partitions(cluster, &positions, assigned, false)?,
         jobs: None,
         streams: Some(application),
+    }))
+}
+
+/// The state and the offsets of a streams group, from a cluster that does not serve StreamsGroupDescribe for it.
+fn describe_listed(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Described>, ClientError> {
+    let response = cluster.ask_coordinator(group, 5, &ListGroupsRequest::default(), |r| r.error_code)?;
+    let found = response.groups.iter().find(|listed| listed.group_id == *group);
+    let Some(found) = found.filter(|listed| listed.group_type.eq_ignore_ascii_case(STREAMS)) else {
+        return Ok(None);
+    };
+    let positions = committed_positions(cluster, group)?;
+    Ok(Some(Described {
+        group: group.to_string(),
+        group_type: Some(STREAMS),
+        epoch: None,
+        state: found.group_state.to_string(),
+        assignor: String::new(),
+        members: None,
+        partitions: partitions(cluster, &positions, Assigned::new(), false)?,
+        jobs: None,
+        streams: None,
     }))
 }
 
