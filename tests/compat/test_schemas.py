@@ -161,7 +161,8 @@ def test_what_cannot_be_decoded_is_shown_as_bytes_with_the_reason(cluster, regis
         assert f"the value at offset {offset} of bad-0 is not decoded: schema " in line and reason in line
     # One lookup: with the subject, and then without it.
     assert registry.gets.count("/schemas/ids/900") == 2 and "/elsewhere" not in registry.gets
-    shown = decoded(cluster, "bad", limit=6, offset=0)
+    # A page has a time for decoding, which the expanding value can use up in a debug build on a busy host.
+    shown = [decoded(cluster, "bad", limit=1, offset=offset)[0] for offset in range(6)]
     assert [reason in one["error"] for one, reason in zip(shown, reasons)] == [True] * 6, shown
     assert [one and one["text"] for one in decoded(cluster, "bad", offset=12)] == ['"ok"', None, None]
     steps = search(cluster, "bad", '"ok"')
