@@ -100,6 +100,8 @@ def test_an_application_changes_its_protocol_and_goes_on_from_its_offsets(make_c
         instance.finish()
         cluster.wait("the group is empty", lambda: client.listed()[GROUP][2] == "Empty", 60)
         Faults(cluster).kill()
+        # Its connection to the killed node is dead.
+        client.close()
 
 
 def test_a_member_needs_rights_to_its_group_and_its_topics(make_broker, tmp_path):
