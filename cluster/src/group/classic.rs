@@ -277,7 +277,8 @@ impl Group {
     /// The group for the message of an assertion, without subscriptions and offsets.
     fn summary(&self) -> String {
         let (id, state, generation, leader) = (&self.id, self.state, self.generation, &self.leader);
-        let (group_type, members) = (self.kind().name(), self.members.len());
+        let group_type = self.kind().name();
+        let members = self.members.len();
         format!("{group_type} group {id:?} ({state:?}, generation {generation}, {members} members, leader {leader:?})")
     }
 

@@ -86,7 +86,8 @@ impl Replacement {
 /// Reads a replacement as `Matcher.appendReplacement` does; `None` where that fails.
 fn pieces(by: &str, pattern: &Regex, missing_group: MissingGroup) -> Option<Vec<Piece>> {
     let last_group = pattern.captures_len() - 1;
-    let (mut letters, mut pieces) = (by.chars().peekable(), Vec::new());
+    let mut letters = by.chars().peekable();
+    let mut pieces = Vec::new();
     let digit = |letter: Option<&char>| Some(letter?.to_digit(10)? as usize);
     while let Some(letter) = letters.next() {
         pieces.push(match letter {

@@ -27,7 +27,8 @@ pub async fn handle(
         return ListGroupsResponse::default();
     }
     let describe = |group: &Group| {
-        let (state, of_type) = (group.state_name(), group.kind().name());
+        let state = group.state_name();
+        let of_type = group.kind().name();
         (group.id.clone(), group.protocol_type.clone(), state, of_type)
     };
     let groups = service

@@ -156,7 +156,8 @@ fn a_static_member_returns_to_its_tasks_and_a_refused_duplicate_changes_nothing(
         thread.join.member.instance_id = Some("fixed".into());
         thread
     };
-    let (mut a, mut b) = (of_instance(&app, "a", "a"), app.thread("b", "b"));
+    let mut a = of_instance(&app, "a", "a");
+    let mut b = app.thread("b", "b");
     app.settle(&mut [&mut a, &mut b]);
     let duplicate = app.send(of_instance(&app, "x", "x").heartbeat());
     assert_eq!(duplicate.expect_err("refused"), GroupError::UnreleasedInstance.into());
