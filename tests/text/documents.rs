@@ -188,7 +188,13 @@ fn is_identifier(span: &str) -> bool {
 fn identifiers_in_documents_are_in_the_code() {
     let sources = sources(&[PRODUCT, &["bench/src"]].concat());
     let code: String = sources.iter().map(|file| read(file)).collect();
-    for document in ["ARCHITECTURE.md", "docs/glossary.md", "docs/limits.md"].map(Path::new) {
+    let documents = [
+        "ARCHITECTURE.md",
+        "docs/glossary.md",
+        "docs/limits.md",
+        "docs/known-limits.md",
+    ];
+    for document in documents.map(Path::new) {
         for span in read(document).lines().flat_map(code_spans).filter(|s| is_identifier(s)) {
             let name = span.rsplit("::").next().expect("a last part");
             assert!(
