@@ -102,7 +102,7 @@ impl Options {
 const SETTLE: Duration = Duration::from_secs(1);
 /// Workloads with more partitions run last, in rounds of their own: a file system may be slow for
 /// minutes after thousands of files were deleted, which the next target would suffer from
-/// (docs/performance.md#method).
+/// (bench/README.md#method).
 const FEW_PARTITIONS: i32 = 1000;
 
 static TOPICS: AtomicU64 = AtomicU64::new(0);

@@ -45,7 +45,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 
 /// Markdown files that people write, relative to the root.
 fn documents() -> Vec<PathBuf> {
-    let folders = ["", "docs"];
+    let folders = ["", "docs", "bench"];
     let files = folders.iter().flat_map(|folder| entries(Path::new(folder)));
     files
         .filter(|file| file.extension().is_some_and(|e| e == "md"))
@@ -208,7 +208,12 @@ fn identifiers_in_documents_are_in_the_code() {
 
 #[test]
 fn comments_refer_to_entries_of_documents_that_exist() {
-    let documents = ["kernel-notes.md", "docs/host-settings.md", "docs/performance.md"];
+    let documents = [
+        "kernel-notes.md",
+        "docs/host-settings.md",
+        "docs/performance.md",
+        "bench/README.md",
+    ];
     for document in documents {
         let anchors: Vec<String> = read(Path::new(document)).lines().map(anchor).collect();
         let link = format!("{document}#");

@@ -1,5 +1,5 @@
 //! Counts what a broker does between two moments, from `/proc`, its metrics, its block device and
-//! `perf stat` (docs/performance.md#more-cores).
+//! `perf stat` (bench/README.md#more-cores).
 
 use std::{
     collections::BTreeMap,

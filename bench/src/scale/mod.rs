@@ -1,4 +1,4 @@
-//! `millrace-bench scale`: what more shards cost and gain (docs/performance.md#more-cores).
+//! `millrace-bench scale`: what more shards cost and gain (bench/README.md#more-cores).
 //!
 //! Each of the [`cases`] runs for each number of shards and each build. Stock [`clients`] do a known
 //! amount of work, the [`counters`] tell what the broker did for it, and the [`results`] set the
