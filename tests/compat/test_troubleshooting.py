@@ -1,10 +1,13 @@
 """Provokes the symptoms of docs/troubleshooting.md, and runs the commands that find and fix them."""
 
 import re
+import socket
+import struct
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import KafkaException, Producer
 from conftest import SMALL_JOURNAL_BYTES, free_port
+from frames import is_closed, request
 from guides import TIMEOUT, Terminal, blocks, eventually, sections
 from pki import properties
 
@@ -85,6 +88,19 @@ def test_a_client_cannot_connect(terminal):
     eventually("writes work", lambda: write(terminal) == "stored")
 
 
+def test_an_old_client_is_disconnected(terminal):
+    text = PAGE["An old client is disconnected"]
+    serve(terminal)
+    _, log = terminal.processes[-1]
+    host, port = terminal.local("127.0.0.1:9092").split(":")
+    fetch, version_of_kafka_0_10 = 1, 2
+    with socket.create_connection((host, int(port)), TIMEOUT) as connection:
+        connection.sendall(request(fetch, version_of_kafka_0_10, struct.pack(">iiii", -1, 100, 1, 0)))
+        assert is_closed(connection)
+    (quote,) = re.findall(r"log then says `(.*?)`", text)
+    eventually("the reason is logged", lambda: quote in log.read_text())
+
+
 def test_the_tls_handshake_fails(terminal):
     text = PAGE["The TLS handshake fails"]
     find, fix = blocks(text, "sh")
@@ -92,6 +108,7 @@ def test_the_tls_handshake_fails(terminal):
     serve(terminal, "--set security.protocol=SASL_SSL --set ssl.keystore.location=millrace-clients/broker.pem")
     untrusting = login("admin", "SASL_SSL")
     right = untrusting | {"ssl.ca.location": "millrace-clients/ca.pem"}
+    without_login = {"security.protocol": "SSL", "ssl.ca.location": "millrace-clients/ca.pem"}
 
     def attempt(settings, codes=(1,)):
         properties(terminal.folder / "shop.properties", settings)
@@ -101,7 +118,7 @@ def test_the_tls_handshake_fails(terminal):
     errors = [attempt({}), attempt(untrusting), attempt(right)]
     terminal.type(fix)
     eventually("the certificate is loaded", lambda: "millrace:" not in attempt(right, codes=[0, 1]))
-    assert_table_quotes(text, [*errors, attempt(right | {"sasl.password": "wrong"})])
+    assert_table_quotes(text, [*errors, attempt(right | {"sasl.password": "wrong"}), attempt(without_login)])
 
 
 def test_a_client_is_not_authorized(terminal):
@@ -116,10 +133,15 @@ def test_a_client_is_not_authorized(terminal):
     terminal.type("echo secret | millrace user add shop --command-config admin.properties")
     assert_quoted(text, write(terminal, login("shop")), "TOPIC_AUTHORIZATION_FAILED")
     eventually("the denial is logged", lambda: re.search("User:shop.*orders.*allowed=false", log.read_text()))
+    idempotent = login("shop") | {"enable.idempotence": True, "retries": 1}
+    with pytest.raises(KafkaException) as failure:
+        producer(terminal, idempotent).poll(TIMEOUT)
+    assert_quoted(text, str(failure.value), "Cluster authorization failed")
     assert "shop" not in terminal.type(find)
     terminal.type(fix)
     assert write(terminal, login("shop")) == "stored"
     assert terminal.type("millrace consume orders --group billing --command-config shop.properties") == "tea\n"
+    assert write(terminal, idempotent) == "stored"
 
 
 def test_a_record_is_too_large(terminal):
