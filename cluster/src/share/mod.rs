@@ -2,5 +2,6 @@
 //! archived.
 
 pub mod dead_letters;
+mod pages;
 pub mod partition;
 pub mod state;

@@ -139,7 +139,7 @@ impl SharePartition {
                 false => AcknowledgeError::NotDelivered { offset },
             });
         }
-        let mut within = (self.runs.from(offsets.start).iter()).take_while(|run| run.first < offsets.end);
+        let mut within = self.runs.from(offsets.start).take_while(|run| run.first < offsets.end);
         match within.find(|run| !is_held_by(run, holder)) {
             Some(run) => Err(AcknowledgeError::NotHeld {
                 offset: run.first.max(offsets.start),
@@ -166,7 +166,7 @@ impl SharePartition {
             unlock(run, waits.after_failure(now_ms, run.delivery_count), limits, counts);
             self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(run.state.deadline_ms()).min();
         };
-        self.runs.change_where(|run| is_held_by(run, holder), release);
+        (self.runs).change_where(|page| page.tally.locked > 0, |run| is_held_by(run, holder), release);
     }
 
     /// When to call [`expire`](Self::expire). This may be earlier than the first lock expires.
@@ -177,12 +177,8 @@ impl SharePartition {
 
     /// Releases the records whose locks have expired, and ends the waits that are over.
     pub fn expire(&mut self, now_ms: i64) {
-        let deadline = |run: &Run| run.state.deadline_ms();
         debug_assert!(
-            self.runs
-                .iter()
-                .filter_map(deadline)
-                .all(|ms| self.next_expiry_ms.is_some_and(|next| next <= ms)),
+            (self.runs.next_deadline_ms()).is_none_or(|ms| self.next_expiry_ms.is_some_and(|next| next <= ms)),
             "a lock or a backoff ends before the timer in {self:?}"
         );
         self.end_backoffs(now_ms);
@@ -197,9 +193,14 @@ impl SharePartition {
                 counts,
             );
         };
-        let is_due = |run: &Run| deadline(run).is_some_and(|until_ms| until_ms <= now_ms);
-        self.runs.change_where(is_due, expire);
-        self.next_expiry_ms = self.runs.iter().filter_map(deadline).chain(self.delay.until_ms).min();
+        let is_due = |run: &Run| run.state.deadline_ms().is_some_and(|until_ms| until_ms <= now_ms);
+        self.runs.change_where(|page| page.is_due(now_ms), is_due, expire);
+        self.next_expiry_ms = self
+            .runs
+            .next_deadline_ms()
+            .into_iter()
+            .chain(self.delay.until_ms)
+            .min();
     }
 
     /// Gives up available records that have reached the delivery limit, for example after the limit
@@ -207,8 +208,11 @@ impl SharePartition {
     pub(super) fn give_up_exhausted(&mut self) {
         let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
         let is_exhausted = |run: &Run| run.state.is_pending() && run.delivery_count >= limits.deliveries_max;
-        self.runs
-            .change_where(is_exhausted, |run| unlock(run, State::Available, limits, counts));
+        self.runs.change_where(
+            |_| true,
+            is_exhausted,
+            |run| unlock(run, State::Available, limits, counts),
+        );
     }
 }
 

@@ -164,7 +164,7 @@ impl SharePartition {
         self.runs.tally().locked
     }
 
-    /// Bytes of memory beyond the structure itself.
+    /// Bytes of memory beyond the structure itself, including what retries of its records may need.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.runs.memory_bytes()
@@ -200,7 +200,7 @@ impl SharePartition {
         if self.runs.tally().archiving == 0 {
             return due;
         }
-        for run in self.runs.iter() {
+        for run in self.runs.search(|page| page.tally.archiving > 0) {
             if let (State::Archiving(cause), taken @ 1..) = (run.state, run.len().min(records_max)) {
                 records_max -= taken;
                 due.push(Undelivered {

@@ -5,10 +5,14 @@ use std::ops::Range;
 use millrace_engine::Offset;
 
 use super::Holder;
-use crate::{is_fully_checked, share::dead_letters::Cause};
-
-/// Runs for which memory is kept while there are few.
-const RUNS_KEPT: usize = 16;
+use crate::{
+    is_fully_checked,
+    share::{
+        dead_letters::Cause,
+        pages::{Item, Page, Pages, Rewrite, items_of},
+        state::DETAILED_MAX,
+    },
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
@@ -115,7 +119,7 @@ impl Run {
     }
 }
 
-/// Sums over all runs.
+/// Sums over runs.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct Tally {
     pub(super) available: usize,
@@ -123,6 +127,7 @@ pub(super) struct Tally {
     pub(super) locked: usize,
     pub(super) archiving: usize,
     pub(super) finished_runs: usize,
+    unwritten_runs: usize,
 }
 
 impl Tally {
@@ -130,25 +135,53 @@ impl Tally {
         self.available + self.waiting + self.locked + self.archiving
     }
 
-    /// The sum that a run counts in, and the amount that the run adds.
-    fn entry(&mut self, run: &Run) -> (&mut usize, usize) {
-        match run.state {
-            State::Available => (&mut self.available, run.len()),
-            State::Waiting { .. } => (&mut self.waiting, run.len()),
-            State::Acquired { .. } => (&mut self.locked, run.len()),
-            State::Archiving(_) => (&mut self.archiving, run.len()),
-            State::Acknowledged | State::Archived => (&mut self.finished_runs, 1),
-        }
-    }
-
     fn add(&mut self, run: &Run) {
-        let (sum, part) = self.entry(run);
-        *sum += part;
+        match run.state {
+            State::Available => self.available += run.len(),
+            State::Waiting { .. } => self.waiting += run.len(),
+            State::Acquired { .. } => self.locked += run.len(),
+            State::Archiving(_) => self.archiving += run.len(),
+            State::Acknowledged | State::Archived => self.finished_runs += 1,
+        }
+        self.unwritten_runs += usize::from(run.is_unwritten);
     }
 
-    fn remove(&mut self, run: &Run) {
-        let (sum, part) = self.entry(run);
-        *sum -= part;
+    fn subtract(&mut self, part: &Self) {
+        self.available -= part.available;
+        self.waiting -= part.waiting;
+        self.locked -= part.locked;
+        self.archiving -= part.archiving;
+        self.finished_runs -= part.finished_runs;
+        self.unwritten_runs -= part.unwritten_runs;
+    }
+}
+
+/// What a search knows of a page without reading its runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Summary {
+    pub(super) tally: Tally,
+    /// The first end of a lock or a backoff.
+    deadline_ms: Option<i64>,
+}
+
+impl Summary {
+    pub(super) fn is_due(&self, now_ms: i64) -> bool {
+        self.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms)
+    }
+}
+
+impl Item for Run {
+    type Summary = Summary;
+
+    fn offsets(&self) -> Range<i64> {
+        self.first.0..self.end.0
+    }
+
+    fn summarize(runs: &[Self]) -> Summary {
+        let mut tally = Tally::default();
+        runs.iter().for_each(|run| tally.add(run));
+        let deadline_ms = runs.iter().filter_map(|run| run.state.deadline_ms()).min();
+        Summary { tally, deadline_ms }
     }
 }
 
@@ -156,7 +189,7 @@ impl Tally {
 #[derive(Debug)]
 pub(super) struct Runs {
     start: Offset,
-    all: Vec<Run>,
+    all: Pages<Run>,
     tally: Tally,
     /// A run or the start offset has changed since [`take_unwritten`](Self::take_unwritten).
     has_unwritten: bool,
@@ -166,19 +199,21 @@ impl Runs {
     /// Offsets in no stored run are available. Where runs overlap, the earlier one counts.
     pub(super) fn new(start: Offset, stored: impl Iterator<Item = Run>) -> Self {
         let start = start.max(Offset(0));
-        let mut runs = Self {
-            start,
-            all: Vec::new(),
-            tally: Tally::default(),
-            has_unwritten: false,
-        };
+        let mut all: Vec<Run> = Vec::new();
         for mut run in stored {
-            run.first = run.first.max(runs.end());
+            let end = all.last().map_or(start, |last| last.end);
+            run.first = run.first.max(end);
             if run.first < run.end {
-                runs.grow(run.first);
-                runs.push(run);
+                all.extend((end < run.first).then(|| Run::fresh(end..run.first)));
+                all.push(run);
             }
         }
+        let mut runs = Self {
+            start,
+            tally: Run::summarize(&all).tally,
+            all: Pages::new(all),
+            has_unwritten: false,
+        };
         runs.drop_finished();
         // The write that would have raised the stored start may have failed after a later one.
         runs.has_unwritten |= runs.start > start;
@@ -199,27 +234,40 @@ impl Runs {
         self.tally
     }
 
+    /// Includes a run for each record that is unlocked and unfinished, since acknowledgements can make it one.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.all.capacity() * size_of::<Run>()
+        let possible = self.tally.available + self.tally.waiting + self.tally.finished_runs;
+        self.all.len().max(possible) * size_of::<Run>() + size_of_val(self.all.pages())
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Run> {
-        self.all.iter()
+    /// The first end of a lock or a backoff.
+    pub(super) fn next_deadline_ms(&self) -> Option<i64> {
+        self.all
+            .pages()
+            .iter()
+            .filter_map(|page| page.summary.deadline_ms)
+            .min()
+    }
+
+    /// The runs of the pages that `is_searched` selects.
+    pub(super) fn search(&self, is_searched: impl Fn(&Summary) -> bool) -> impl Iterator<Item = &Run> {
+        search(self.all.pages(), is_searched)
     }
 
     /// The runs that have offsets at or after `offset`.
-    pub(super) fn from(&self, offset: Offset) -> &[Run] {
-        &self.all[self.all.partition_point(|run| run.end <= offset)..]
+    pub(super) fn from(&self, offset: Offset) -> impl Iterator<Item = &Run> {
+        self.all.from(offset.0)
     }
 
     /// The first available offsets at or after `offset`. Beyond the end, that is an endless run.
     pub(super) fn available_from(&self, offset: Offset) -> Run {
-        let candidates = if self.tally.available > 0 {
-            self.from(offset)
+        let pages = if self.tally.available > 0 {
+            self.all.pages_from(offset.0)
         } else {
             &[]
         };
-        let found = candidates.iter().find(|run| run.state == State::Available);
+        let mut candidates = search(pages, |page| page.tally.available > 0);
+        let found = candidates.find(|run| run.end > offset && run.state == State::Available);
         let mut run = found.copied().unwrap_or_else(|| Run::fresh(self.end()..Offset::MAX));
         run.first = run.first.max(offset);
         run
@@ -228,43 +276,61 @@ impl Runs {
     /// Calls `change` for the part of each run within each of `ranges`, which are ascending and do
     /// not overlap. Offsets below the start are left out, and those beyond the end are added.
     pub(super) fn change<T>(&mut self, ranges: &[(Range<Offset>, T)], mut change: impl FnMut(&mut Run, &T)) {
-        let (Some((lowest, _)), Some((highest, _))) = (ranges.first(), ranges.last()) else {
+        let Some((highest, _)) = ranges.last() else {
             return;
         };
         debug_assert!(
             ranges.is_sorted_by(|(a, _), (b, _)| a.end <= b.start),
-            "the ranges from {lowest:?} to {highest:?} descend or overlap"
+            "the ranges up to {highest:?} descend or overlap"
         );
-        self.grow(highest.end);
-        // With both neighbours, which changed runs may join.
-        let from = self.all.partition_point(|run| run.end < lowest.start);
-        let to = self.all.partition_point(|run| run.first <= highest.end);
-        let mut changed: Vec<Run> = Vec::with_capacity(to - from + 2);
-        let mut ranges = ranges.iter().peekable();
-        for run in &self.all[from..to] {
-            self.tally.remove(run);
-            let mut first = run.first;
-            while first < run.end {
-                while ranges.next_if(|(range, _)| range.end <= first).is_some() {}
-                let mut part = Run { first, ..*run };
-                match ranges.peek() {
-                    Some((range, with)) if range.start <= first => {
-                        part.end = part.end.min(range.end);
-                        change(&mut part, with);
-                        assert!(run.may_become(&part), "{run:?} must not become {part:?}");
-                        self.has_unwritten |= part.is_unwritten;
+        let added = (highest.end > self.end()).then(|| Run::fresh(self.end()..highest.end));
+        let is_condensed = self.tally.finished_runs > DETAILED_MAX;
+        let mut rewrites = Vec::new();
+        for window in self
+            .all
+            .windows(ranges.iter().map(|(range, _)| range.start.0..range.end.0))
+        {
+            let pages = &self.all.pages()[window.pages.clone()];
+            let added = added.filter(|_| window.changes.end == ranges.len());
+            let count: usize = pages.iter().map(|page| page.items.len()).sum();
+            let mut items = Vec::with_capacity(count + 2 * window.changes.len() + 1);
+            let mut ranges = ranges[window.changes].iter().peekable();
+            for run in items_of(pages).chain(&added) {
+                let mut first = run.first;
+                while first < run.end {
+                    while ranges.next_if(|(range, _)| range.end <= first).is_some() {}
+                    let mut part = Run { first, ..*run };
+                    match ranges.peek() {
+                        Some((range, with)) if range.start <= first => {
+                            part.end = part.end.min(range.end);
+                            change(&mut part, with);
+                            assert!(run.may_become(&part), "{run:?} must not become {part:?}");
+                            self.has_unwritten |= part.is_unwritten;
+                        }
+                        Some((range, _)) => part.end = part.end.min(range.start),
+                        None => {}
                     }
-                    Some((range, _)) => part.end = part.end.min(range.start),
-                    None => {}
+                    first = part.end;
+                    join(&mut items, part, is_condensed);
                 }
-                first = part.end;
-                join(&mut changed, part);
             }
+            let pages = window.pages;
+            rewrites.push(Rewrite { pages, items });
         }
-        changed.iter().for_each(|run| self.tally.add(run));
-        self.all.splice(from..to, changed);
+        self.apply(rewrites);
         self.drop_finished();
         self.assert_consistent();
+    }
+
+    fn apply(&mut self, rewrites: Vec<Rewrite<Run>>) {
+        for rewrite in &rewrites {
+            let replaced = &self.all.pages()[rewrite.pages.clone()];
+            replaced
+                .iter()
+                .for_each(|page| self.tally.subtract(&page.summary.tally));
+            rewrite.items.iter().for_each(|run| self.tally.add(run));
+        }
+        self.all.apply(rewrites);
     }
 
     fn assert_consistent(&self) {
@@ -276,8 +342,8 @@ impl Runs {
         if is_fully_checked(self.all.len()) {
             let mut tally = Tally::default();
             self.all.iter().for_each(|run| tally.add(run));
-            let is_contiguous = self.all.is_sorted_by(|a, b| a.first < a.end && a.end == b.first);
-            let is_noted = self.has_unwritten || !self.all.iter().any(|run| run.is_unwritten);
+            let is_contiguous = self.all.iter().is_sorted_by(|a, b| a.first < a.end && a.end == b.first);
+            let is_noted = self.has_unwritten || tally.unwritten_runs == 0;
             assert!(
                 tally == self.tally && is_contiguous && is_noted,
                 "inconsistent {self:?}"
@@ -285,9 +351,14 @@ impl Runs {
         }
     }
 
-    /// Calls `change` for the runs that `is_selected` selects.
-    pub(super) fn change_where(&mut self, is_selected: impl Fn(&Run) -> bool, mut change: impl FnMut(&mut Run)) {
-        let selected = self.all.iter().filter(|run| is_selected(run));
+    /// Calls `change` for the runs that `is_selected` selects. They must be in pages that `is_searched` selects.
+    pub(super) fn change_where(
+        &mut self,
+        is_searched: impl Fn(&Summary) -> bool,
+        is_selected: impl Fn(&Run) -> bool,
+        mut change: impl FnMut(&mut Run),
+    ) {
+        let selected = self.search(is_searched).filter(|run| is_selected(run));
         let ranges: Vec<_> = selected.map(|run| (run.first..run.end, ())).collect();
         self.change(&ranges, |run, ()| change(run));
     }
@@ -298,47 +369,57 @@ impl Runs {
 
     pub(super) fn mark_all_unwritten(&mut self) {
         self.has_unwritten = true;
-        self.all.iter_mut().for_each(|run| run.is_unwritten = true);
+        self.change(&[(self.start..self.end(), ())], |run, ()| run.is_unwritten = true);
     }
 
     /// The runs that changed since the last write. They count as written afterwards.
     pub(super) fn take_unwritten(&mut self) -> Vec<Run> {
+        let mut taken = Vec::new();
+        let take = |run: &mut Run| {
+            taken.push(*run);
+            run.is_unwritten = false;
+        };
+        self.change_where(|page| page.tally.unwritten_runs > 0, |run| run.is_unwritten, take);
         self.has_unwritten = false;
-        let take = |run: &mut Run| std::mem::take(&mut run.is_unwritten).then_some(*run);
-        self.all.iter_mut().filter_map(take).collect()
-    }
-
-    fn push(&mut self, run: Run) {
-        self.tally.add(&run);
-        self.all.push(run);
-    }
-
-    fn grow(&mut self, end: Offset) {
-        if end > self.end() {
-            self.push(Run::fresh(self.end()..end));
-        }
+        taken
     }
 
     fn drop_finished(&mut self) {
-        let finished = self.all.iter().take_while(|run| run.is_finished()).count();
-        for run in self.all.drain(..finished) {
-            self.tally.remove(&run);
-            self.start = run.end;
-        }
-        let kept = RUNS_KEPT.max(2 * self.all.len());
-        if self.all.capacity() > 2 * kept {
-            self.all.shrink_to(kept);
-        }
+        let Some(last) = self.all.iter().take_while(|run| run.is_finished()).last() else {
+            return;
+        };
+        let start = last.end;
+        let pages = self.all.pages();
+        let end = pages.partition_point(|page| page.items[0].first < start);
+        let items = pages[end - 1]
+            .items
+            .iter()
+            .filter(|run| run.first >= start)
+            .copied()
+            .collect();
+        self.apply(vec![Rewrite { pages: 0..end, items }]);
+        self.start = start;
     }
 }
 
-/// Appends a run, or extends the last one if they are alike.
-fn join(runs: &mut Vec<Run>, next: Run) {
+fn search(pages: &[Page<Run>], is_searched: impl Fn(&Summary) -> bool) -> impl Iterator<Item = &Run> {
+    let searched = pages.iter().filter(move |page| is_searched(&page.summary));
+    searched.flat_map(|page| &page.items)
+}
+
+/// Appends a run, or extends the last one if they are alike. With `is_condensed`, all finished runs that are written
+/// are alike, as they are for the coordinator. Behind one waiting record they would otherwise use up the runs.
+fn join(runs: &mut Vec<Run>, next: Run, is_condensed: bool) {
     let key = |run: &Run| (run.state, run.delivery_count, run.delivery_size);
+    let is_settled = |run: &Run| run.is_finished() && !run.is_unwritten;
     match runs.last_mut() {
         Some(last) if key(last) == key(&next) => {
             last.end = next.end;
             last.is_unwritten |= next.is_unwritten;
+        }
+        Some(last) if is_condensed && is_settled(last) && is_settled(&next) => {
+            last.end = next.end;
+            last.state = State::Archived;
         }
         _ => runs.push(next),
     }

@@ -149,6 +149,7 @@ impl SharePartition {
 
     pub(super) fn end_backoffs(&mut self, now_ms: i64) {
         let is_due = |run: &Run| matches!(run.state, State::Waiting { until_ms } if until_ms <= now_ms);
-        self.runs.change_where(is_due, |run| run.state = State::Available);
+        self.runs
+            .change_where(|page| page.is_due(now_ms), is_due, |run| run.state = State::Available);
     }
 }

@@ -16,7 +16,8 @@ use millrace_engine::{Offset, PartitionKey, sync::Usage};
 use uuid::Uuid;
 
 use super::{
-    BATCHES_MAX, ShareKey, StateBatch, StateError, Stored, Summary, Update, batches,
+    BATCHES_MAX, ShareKey, StateBatch, StateError, Stored, Summary, Update,
+    batches::{self, Batches, Merged},
     calls::{Answer, Operation},
     records::{Change, Fields, GROUP_BYTES_MAX},
 };
@@ -28,7 +29,7 @@ struct State {
     state_epoch: i32,
     leader_epoch: i32,
     start_offset: Option<i64>,
-    batches: Box<[StateBatch]>,
+    batches: Batches,
     created_ms: i64,
 }
 
@@ -54,27 +55,20 @@ pub struct Coordinator {
     bytes_max: Rc<Cell<usize>>,
 }
 
-fn bytes_of(key: &ShareKey, batches: &[StateBatch]) -> usize {
-    STATE_BYTES + key.group.len() + size_of_val(batches)
+fn bytes_of(key: &ShareKey, batch_count: usize) -> usize {
+    STATE_BYTES + key.group.len() + batch_count * size_of::<StateBatch>()
 }
 
 /// The count as a record holds it.
-fn recorded_count(batches: &[StateBatch]) -> i32 {
-    i32::try_from(batches::complete_count(batches)).unwrap_or(i32::MAX)
+fn recorded_count(complete_count: i64) -> i32 {
+    i32::try_from(complete_count).unwrap_or(i32::MAX)
 }
 
 impl State {
-    /// The start offset and the batches after an update.
-    fn merged(&self, start_offset: Option<i64>, batches: &[StateBatch]) -> (Option<i64>, Vec<StateBatch>) {
-        let start_offset = self.start_offset.max(start_offset);
-        let (lists, start) = ([&*self.batches, batches], start_offset.unwrap_or(0));
-        let mut merged = batches::merge(lists, start);
-        debug_assert!(
-            batches::are_valid(&merged) && lists.iter().all(|list| batches::includes(&merged, list, start)),
-            "{lists:?} merge into {merged:?} from offset {start}"
-        );
-        batches::condense(&mut merged);
-        (start_offset, merged)
+    /// The batches after an update.
+    fn merged(&self, start_offset: Option<i64>, batches: &[StateBatch]) -> Merged {
+        self.batches
+            .merged(batches, self.start_offset.max(start_offset).unwrap_or(0))
     }
 
     fn summary(&self) -> Summary {
@@ -82,7 +76,7 @@ impl State {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch,
             start_offset: self.start_offset,
-            delivery_complete_count: batches::complete_count(&self.batches),
+            delivery_complete_count: self.batches.complete_count(),
         }
     }
 }
@@ -133,7 +127,10 @@ impl Coordinator {
     /// Drops all states.
     pub fn clear(&mut self) {
         let states = std::mem::take(&mut self.states);
-        let freed: usize = states.iter().map(|(key, state)| bytes_of(key, &state.batches)).sum();
+        let freed: usize = states
+            .iter()
+            .map(|(key, state)| bytes_of(key, state.batches.len()))
+            .sum();
         self.bytes.set(self.bytes.get() - freed);
     }
 
@@ -190,7 +187,7 @@ impl Coordinator {
                 Ok(Answer::Stored(Stored {
                     state_epoch: state.state_epoch,
                     start_offset: state.start_offset,
-                    batches: state.batches.to_vec(),
+                    batches: state.batches.from(0).collect(),
                 }))
             }
             Operation::Write(update) => self.state_of(key, update).map(|_| Answer::Done),
@@ -224,7 +221,7 @@ impl Coordinator {
                 state_epoch: state.state_epoch,
                 leader_epoch,
                 start_offset: None,
-                delivery_complete_count: recorded_count(&state.batches),
+                delivery_complete_count: recorded_count(state.batches.complete_count()),
                 batches: Vec::new(),
             })
         }))
@@ -236,16 +233,16 @@ impl Coordinator {
             return Err(StateError::invalid(reason));
         }
         let state = self.state_of(key, update)?;
-        let (_, merged) = state.merged(Some(update.start_offset), &update.batches);
-        let growth = size_of_val(&merged[..]).saturating_sub(size_of_val(&*state.batches));
-        if growth > 0 && (merged.len() > BATCHES_MAX || self.bytes() + growth > self.bytes_max.get()) {
+        let merged = state.merged(Some(update.start_offset), &update.batches);
+        let growth = merged.len.saturating_sub(state.batches.len()) * size_of::<StateBatch>();
+        if growth > 0 && (merged.len > BATCHES_MAX || self.bytes() + growth > self.bytes_max.get()) {
             return Err(StateError::NoRoom);
         }
         Ok(Change::Update(Fields {
             state_epoch: update.state_epoch,
             leader_epoch: update.leader_epoch,
             start_offset: Some(update.start_offset),
-            delivery_complete_count: recorded_count(&merged),
+            delivery_complete_count: recorded_count(merged.complete_count),
             batches: update.batches.clone(),
         }))
     }
@@ -262,7 +259,7 @@ impl Coordinator {
         }
         let leader_epoch = match self.states.get(key) {
             Some(state) => state.leader_epoch,
-            None if self.bytes() + bytes_of(key, &[]) > self.bytes_max.get() / 2 => return Err(StateError::NoRoom),
+            None if self.bytes() + bytes_of(key, 0) > self.bytes_max.get() / 2 => return Err(StateError::NoRoom),
             None => -1,
         };
         let fields = Fields {
@@ -283,7 +280,7 @@ impl Coordinator {
 
     /// Applies a committed record.
     pub fn apply(&mut self, key: &ShareKey, change: Change) {
-        let charge = |state: Option<&State>| state.map_or(0, |state| bytes_of(key, &state.batches));
+        let charge = |state: Option<&State>| state.map_or(0, |state| bytes_of(key, state.batches.len()));
         let before = charge(self.states.get(key));
         match change {
             Change::Snapshot { fields, created_ms, .. } => {
@@ -291,7 +288,7 @@ impl Coordinator {
                     state_epoch: fields.state_epoch,
                     leader_epoch: fields.leader_epoch,
                     start_offset: fields.start_offset,
-                    batches: fields.batches.into(),
+                    batches: Batches::new(fields.batches),
                     created_ms,
                 };
                 self.states.insert(key.clone(), state);
@@ -301,13 +298,9 @@ impl Coordinator {
             Change::Update(fields) => {
                 if let Some(state) = (self.states.get_mut(key)).filter(|state| state.state_epoch == fields.state_epoch)
                 {
-                    let (start_offset, batches) = state.merged(fields.start_offset, &fields.batches);
-                    assert!(
-                        start_offset >= state.start_offset,
-                        "the start offset of {key} goes back from {:?} to {start_offset:?}",
-                        state.start_offset
-                    );
-                    (state.start_offset, state.batches) = (start_offset, batches.into());
+                    let merged = state.merged(fields.start_offset, &fields.batches);
+                    state.batches.apply(merged);
+                    state.start_offset = state.start_offset.max(fields.start_offset);
                     state.leader_epoch = state.leader_epoch.max(fields.leader_epoch);
                 }
             }
@@ -324,8 +317,10 @@ impl Coordinator {
             state_epoch: state.state_epoch,
             leader_epoch: state.leader_epoch,
             start_offset: state.start_offset,
-            delivery_complete_count: state.start_offset.map_or(-1, |_| recorded_count(&state.batches)),
-            batches: state.batches.to_vec(),
+            delivery_complete_count: state
+                .start_offset
+                .map_or(-1, |_| recorded_count(state.batches.complete_count())),
+            batches: state.batches.from(0).collect(),
         };
         Some(Change::Snapshot {
             fields,

@@ -11,6 +11,7 @@ mod error;
 mod key;
 pub mod records;
 
+pub(super) use self::batches::DETAILED_MAX;
 pub use self::{
     batches::{BATCHES_MAX, DeliveryState, StateBatch},
     calls::{Stored, Summary, Update},

@@ -204,6 +204,24 @@ fn a_slow_record_takes_one_lock_and_does_not_hold_up_the_others() -> Outcome {
 }
 
 #[test]
+fn finished_records_behind_a_slow_one_do_not_use_up_the_runs() -> Outcome {
+    let mut queue = Queue::new(LIMITS, &[0, 50_001]);
+    queue.is_record_limit = true;
+    queue.fetch(A, 1);
+    for first in (1..50_001).step_by(500) {
+        assert_eq!(queue.fetch(B, 500), [(first..first + 500, 1)]);
+        let verdicts = Vec::from_iter((first..first + 500).map(|n| (n..n + 1, [Accept, Reject][n as usize % 2])));
+        queue.say(B, &verdicts)?;
+        let write = queue.state.take_write().expect("changes");
+        queue.state.written(write.version);
+    }
+    assert!(queue.state.memory_bytes() < 100_000);
+    queue.say(A, &[(0..1, Accept)])?;
+    assert_eq!(queue.start(), 50_001);
+    Ok(())
+}
+
+#[test]
 fn a_loaded_state_delivers_its_gaps_and_nothing_below_its_start() {
     use DeliveryState::{Acknowledged, Available};
     let batches = [
