@@ -15,7 +15,24 @@ pub(super) struct Answers<T> {
 }
 
 /// Asks all brokers of the latest metadata at the same time, so that the waits for those that hang
-/// do not add up. Fails if one refuses.
+/// do not add up.
+pub(super) fn ask_each<T: Send>(
+    cluster: &Cluster,
+    ask: impl Fn(i32, &mut Connection) -> Result<T, ClientError> + Sync,
+) -> BTreeMap<i32, Result<T, ClientError>> {
+    let ask = |broker: i32| ask(broker, &mut cluster.open(broker)?);
+    let mut results = BTreeMap::new();
+    for some in cluster.brokers().chunks(AT_ONCE) {
+        thread::scope(|scope| {
+            let asked: Vec<_> = some.iter().map(|broker| scope.spawn(|| ask(*broker))).collect();
+            let answered = (asked.into_iter()).map(|asked| asked.join().expect("asking does not panic"));
+            results.extend(some.iter().copied().zip(answered));
+        });
+    }
+    results
+}
+
+/// As [`ask_each`], but fails if a broker refuses.
 pub(super) fn ask_all<T: Send>(
     cluster: &Cluster,
     ask: impl Fn(i32, &mut Connection) -> Result<T, ClientError> + Sync,
@@ -24,22 +41,12 @@ pub(super) fn ask_all<T: Send>(
         by_broker: BTreeMap::new(),
         silent: Vec::new(),
     };
-    let ask = |broker: i32| ask(broker, &mut cluster.open(broker)?);
-    for some in cluster.brokers().chunks(AT_ONCE) {
-        let results: Vec<_> = thread::scope(|scope| {
-            let asked: Vec<_> = some.iter().map(|broker| scope.spawn(|| ask(*broker))).collect();
-            (asked
-                .into_iter()
-                .map(|asked| asked.join().expect("asking does not panic")))
-            .collect()
-        });
-        for (broker, result) in some.iter().zip(results) {
-            match result {
-                Ok(answer) => _ = answers.by_broker.insert(*broker, answer),
-                Err(error @ ClientError::Advertised { .. }) => answers.silent.push(error.to_string()),
-                Err(error) if error.passes() => answers.silent.push(format!("broker {broker}: {error}")),
-                Err(error) => return Err(error),
-            }
+    for (broker, result) in ask_each(cluster, ask) {
+        match result {
+            Ok(answer) => _ = answers.by_broker.insert(broker, answer),
+            Err(error @ ClientError::Advertised { .. }) => answers.silent.push(error.to_string()),
+            Err(error) if error.passes() => answers.silent.push(format!("broker {broker}: {error}")),
+            Err(error) => return Err(error),
         }
     }
     Ok(answers)

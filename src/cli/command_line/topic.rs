@@ -30,6 +30,7 @@ use millrace_net::kafka::{
 use serde::Serialize;
 use serde_json::json;
 
+pub(super) use self::delete::delete;
 use self::{tiering::Tiering, trim::Mode};
 use super::{
     At,
@@ -250,15 +251,11 @@ impl Topic {
                 output,
                 at,
             } => {
-                let config = |(name, value): (String, String)| CreatableTopicConfig {
-                    name: name.into(),
-                    value: Some(value.into()),
-                };
                 let topic = CreatableTopic {
                     name: ByteString::from(name.as_str()),
                     num_partitions: partitions.unwrap_or(-1),
                     replication_factor: replicas.unwrap_or(-1),
-                    configs: config::without_units(configs)?.into_iter().map(config).collect(),
+                    configs: creatable_configs(configs)?,
                     ..Default::default()
                 };
                 let Some(created) = create(&mut Cluster::connect(&at.target()?)?, topic, may_exist)? else {
@@ -288,7 +285,7 @@ impl Topic {
                 Ok(show(output, &topic, Described::to_text))
             }
             Self::Delete { name, yes, output, at } => {
-                delete::delete(&at.target()?, &name, yes)?;
+                delete(&at.target()?, &name, yes)?;
                 Ok(report(
                     output,
                     &json!({ "name": name }),
@@ -306,16 +303,9 @@ impl Topic {
                     count: partitions,
                     assignments: None,
                 };
-                let request = CreatePartitionsRequest {
-                    topics: vec![topic],
-                    timeout_ms: TIMEOUT_MS,
-                    ..Default::default()
-                };
                 let mut cluster = Cluster::connect(&at.target()?)?;
                 cluster.topic(&ByteString::from(name.as_str()))?;
-                for topic in cluster.any().call(3, &request)?.results {
-                    ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
-                }
+                add_partitions(&mut cluster, topic)?;
                 let facts = json!({ "name": name, "partitions": partitions });
                 Ok(report(
                     output,
@@ -371,7 +361,7 @@ impl Topic {
 
 /// What `topic create` shows. Old brokers do not report the numbers.
 #[derive(Serialize)]
-struct Created {
+pub(super) struct Created {
     name: String,
     partitions: Option<i32>,
     replicas: Option<i16>,
@@ -386,8 +376,33 @@ impl Created {
     }
 }
 
+pub(super) fn creatable_configs(settings: Vec<(String, String)>) -> Result<Vec<CreatableTopicConfig>, ClientError> {
+    let config = |(name, value): (String, String)| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(value.into()),
+    };
+    Ok(config::without_units(settings)?.into_iter().map(config).collect())
+}
+
+pub(super) fn add_partitions(cluster: &mut Cluster, topic: CreatePartitionsTopic) -> Result<(), ClientError> {
+    let subject = format!("topic {}", topic.name);
+    let request = CreatePartitionsRequest {
+        topics: vec![topic],
+        timeout_ms: TIMEOUT_MS,
+        ..Default::default()
+    };
+    for result in cluster.any().call(3, &request)?.results {
+        ClientError::check_about(&subject, result.error_code, result.error_message.as_ref())?;
+    }
+    Ok(())
+}
+
 /// `None` if the topic exists and `may_exist` allows that.
-fn create(cluster: &mut Cluster, topic: CreatableTopic, may_exist: bool) -> Result<Option<Created>, ClientError> {
+pub(super) fn create(
+    cluster: &mut Cluster,
+    topic: CreatableTopic,
+    may_exist: bool,
+) -> Result<Option<Created>, ClientError> {
     let request = CreateTopicsRequest {
         topics: vec![topic],
         timeout_ms: TIMEOUT_MS,

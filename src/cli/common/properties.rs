@@ -11,14 +11,26 @@ use millrace_net::settings::properties;
 
 /// Loads the file of `--command-config`. It is read once, because it may be a pipe.
 pub(crate) fn load(path: &Path) -> Result<(Security, BTreeMap<String, String>), ClientError> {
-    let origin = path.display().to_string();
-    let read = properties::read_file(path).map_err(|e| ClientError::Refused(format!("{origin}: {e}")))?;
-    let all = read.into_iter().collect();
-    Ok((security(&origin, &all)?, all))
+    let all = read(path)?;
+    Ok((security(&path.display().to_string(), &all)?, all))
+}
+
+/// The names and values in a file of properties.
+///
+/// # Errors
+/// [`ClientError::Refused`] if the file cannot be read.
+#[doc(hidden)]
+pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
+    let read = properties::read_file(path).map_err(|e| ClientError::Refused(format!("{}: {e}", path.display())))?;
+    Ok(read.into_iter().collect())
 }
 
 /// Loads certificates and the login. Messages begin with `origin`.
-pub(crate) fn security(origin: &str, all: &BTreeMap<String, String>) -> Result<Security, ClientError> {
+///
+/// # Errors
+/// [`ClientError::Refused`] if a property cannot be used.
+#[doc(hidden)]
+pub fn security(origin: &str, all: &BTreeMap<String, String>) -> Result<Security, ClientError> {
     let refused = |reason| ClientError::Refused(format!("{origin}: {reason}"));
     for warning in check_spelling(all).map_err(refused)? {
         tell(format_args!("millrace: {origin}: {warning}"));

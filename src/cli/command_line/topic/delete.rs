@@ -8,7 +8,7 @@ use millrace_net::kafka::messages::DeleteTopicsRequest;
 use super::TIMEOUT_MS;
 use crate::command_line::question;
 
-pub(super) fn delete(target: &Target, name: &str, is_confirmed: bool) -> Result<(), ClientError> {
+pub(crate) fn delete(target: &Target, name: &str, is_confirmed: bool) -> Result<(), ClientError> {
     let topic = ByteString::from(name);
     let mut cluster = Cluster::connect(target)?;
     let is_internal = cluster.topic(&topic)?.is_internal;
