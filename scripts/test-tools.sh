@@ -278,13 +278,13 @@ conda_package() { # PACKAGE, VERSION
 base_image() {
   local root="$WORK/base-image"
   # One that lacks a package of the Containerfile is made again.
-  if tar -tf "$root.tar" ./usr/share/doc/libgssapi-krb5-2 >/dev/null 2>&1 || ! can_install; then
+  if tar -tf "$root.tar" ./usr/share/doc/{libgssapi-krb5-2,netcat-openbsd} >/dev/null 2>&1 || ! can_install; then
     return
   fi
   echo "test-tools.sh: making the base image" >&2
   rm -rf "$root"
   # In a namespace, so that an interrupted run leaves nothing mounted.
-  unshare --mount debootstrap --variant=minbase --include=ca-certificates,libgssapi-krb5-2 stable "$root" >/dev/null
+  unshare --mount debootstrap --variant=minbase --include=ca-certificates,libgssapi-krb5-2,netcat-openbsd stable "$root" >/dev/null
   tar -C "$root" --exclude='./var/cache/apt/archives/*.deb' --exclude='./var/lib/apt/lists/*_*' -cf "$root.new" .
   mv "$root.new" "$root.tar"
   rm -r "$root"

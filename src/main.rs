@@ -16,9 +16,9 @@ use millrace::{
         command_line::{
             acl::Acl, backup_options::ManageBackup, cert::Cert, chosen_cluster, cluster_restore::Restore,
             cluster_strict::Manage, cluster_wait::Wait, config::Config, consume::Consume, core::Core, core_pins::Pins,
-            group::Group, mirror::Mirror, name_and_value, produce::Produce, profile::Profile, quota::Quota,
-            schema::Schema, set_aside::SetAside, support_bundle::SupportBundle, topic_options::ManageTopic,
-            topic_restore::TopicRestore, txn::Txn, user::User,
+            group::Group, kafka_tools, mirror::Mirror, name_and_value, produce::Produce, profile::Profile,
+            quota::Quota, schema::Schema, set_aside::SetAside, support_bundle::SupportBundle,
+            topic_options::ManageTopic, topic_restore::TopicRestore, txn::Txn, user::User,
         },
         exposure, node_id_of,
         offline::{Log, Stored},
@@ -289,6 +289,9 @@ impl Serve {
 }
 
 fn main() -> ExitCode {
+    if let Some(exit_code) = kafka_tools::run_by_name() {
+        return exit_code;
+    }
     let command = match Cli::parse().command {
         Command::Serve(options) => return serve(&options),
         other => other,

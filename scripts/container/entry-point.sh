@@ -1,7 +1,8 @@
 #!/bin/sh
-# The arguments are those of `millrace`, or a shell's command line, as Testcontainers gives one.
+# The arguments are those of `millrace`, or the command line of a shell or of a tool,
+# as Testcontainers and init containers give one.
 case "${1-}" in
   '') exec millrace serve ;;
-  sh | bash | millrace | /*) exec "$@" ;;
+  sh | bash | millrace | kafka-* | cub | nc | sleep | tail | /* | ./*) exec "$@" ;;
   *) exec millrace "$@" ;;
 esac

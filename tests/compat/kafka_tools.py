@@ -52,12 +52,17 @@ class Jvm:
 jvm = None
 
 
-def run(main, *args, stdin=None, check=True):
-    """Runs a tool; returns what it has printed."""
+def run_with_code(main, *args, stdin=None):
+    """Runs a tool; returns its exit code and what it has printed."""
     global jvm
     if jvm is None or jvm.process.poll() is not None:
         jvm = Jvm()
-    code, printed = jvm.run([stdin or "", main, *map(str, args)])
+    return jvm.run([stdin or "", main, *map(str, args)])
+
+
+def run(main, *args, stdin=None, check=True):
+    """Runs a tool; returns what it has printed."""
+    code, printed = run_with_code(main, *args, stdin=stdin)
     assert not check or code == 0, f"{main} {args}\n{printed}"
     return printed
 

@@ -28,6 +28,8 @@ pub mod core;
 #[doc(hidden)]
 pub mod core_pins;
 pub mod group;
+#[doc(hidden)]
+pub mod kafka_tools;
 pub mod mirror;
 mod names;
 mod partitions;

@@ -1,0 +1,66 @@
+//! `cub kafka-ready`, from Confluent's images.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{ArgMatches, CommandFactory, Parser};
+use millrace_client::requests::ClientError;
+
+use super::{
+    Tool,
+    connect::{Client, missing_brokers},
+    flags,
+};
+
+const USE_BROKER: &str = "Millrace has no ZooKeeper: use `cub kafka-ready -b HOST:PORT BROKERS SECONDS`";
+const USE_NC: &str = "Wait for the port with `until nc -z HOST PORT; do sleep 1; done`";
+
+pub(super) const TOOL: Tool = Tool {
+    name: "cub",
+    command: Cub::command,
+    unsupported: &[
+        ("-z", USE_BROKER),
+        ("--zookeeper_connect", USE_BROKER),
+        ("-s", "Set security.protocol in the file of -c"),
+        ("--security-protocol", "Set security.protocol in the file of -c"),
+        ("zk-ready", USE_BROKER),
+        ("sr-ready", USE_NC),
+        ("kr-ready", USE_NC),
+        ("connect-ready", USE_NC),
+        ("ensure-topic", "Use `kafka-topics --create --if-not-exists`"),
+        ("listeners", "Leave it out: the broker derives its listeners"),
+    ],
+    usage_code: 2,
+    run,
+};
+
+/// Waits for a cluster.
+#[derive(Parser)]
+enum Cub {
+    /// Waits until enough brokers are up.
+    KafkaReady {
+        /// How many brokers must be up.
+        expected_brokers: usize,
+        /// How long to wait, seconds.
+        timeout: u32,
+        /// Brokers of the cluster, separated by commas.
+        #[arg(short, long = "bootstrap_broker_list", value_name = "HOST:PORT")]
+        bootstrap: String,
+        /// File with client properties, such as those for TLS and SASL.
+        #[arg(short, long, alias = "command-config", value_name = "FILE")]
+        config: Option<PathBuf>,
+    },
+}
+
+fn run(matches: &ArgMatches) -> Result<String, ClientError> {
+    let Cub::KafkaReady {
+        expected_brokers,
+        timeout,
+        bootstrap,
+        config,
+    } = flags::options(matches);
+    let client = Client::new(&bootstrap, config.as_deref(), &[])?;
+    client.connect_when(Duration::from_secs(timeout.into()), |cluster| {
+        Ok(missing_brokers(&cluster.metadata(Some(&[]))?, expected_brokers))
+    })?;
+    Ok(String::new())
+}
