@@ -65,8 +65,11 @@ struct Controller {
 const MEMORY: Controller = Controller {
     name: "memory",
     files: &["memory.max", "memory.high"],
-    files_of_version_1: &["memory.limit_in_bytes"],
+    files_of_version_1: &["memory.limit_in_bytes", "memory.stat"],
 };
+/// The line of version 1's `memory.stat` with the lowest limit of all parents, also of those that a container
+/// cannot see.
+const INHERITED_LIMIT: &str = "hierarchical_memory_limit ";
 const CPU: Controller = Controller {
     name: "cpu",
     files: &["cpu.max"],
@@ -84,7 +87,9 @@ pub fn memory(root: &Path) -> Option<Limit> {
     // There is no limit if the file has "max".
     let of_cgroups = limits(root, &MEMORY).into_iter().filter_map(|(path, text)| {
         let by = format!("cgroup, {}", path.display());
-        text.trim().parse().ok().map(|bytes| Limit { bytes, by })
+        let inherited = text.lines().find_map(|line| line.strip_prefix(INHERITED_LIMIT));
+        let bytes = inherited.unwrap_or(&text).trim().parse().ok()?;
+        Some(Limit { bytes, by })
     });
     host.into_iter().chain(of_cgroups).min_by_key(|limit| limit.bytes)
 }
@@ -246,6 +251,24 @@ mod tests {
         assert_eq!(limit.bytes, 512 << 20);
         assert!(limit.by.contains("/sys/fs/cgroup/memory.max"), "{limit}");
         assert_eq!(limited("max\n").bytes, HOST);
+    }
+
+    #[test]
+    fn version_1_reports_the_limit_of_a_hidden_parent() {
+        let found = bytes(&[
+            ("proc/meminfo", MEMINFO),
+            ("proc/self/cgroup", "4:memory:/task/c1\n"),
+            (
+                "proc/self/mountinfo",
+                "31 24 0:27 /task/c1 /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n",
+            ),
+            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            (
+                "sys/fs/cgroup/memory/memory.stat",
+                "cache 4096\nhierarchical_memory_limit 419430400\nhierarchical_memsw_limit 1\n",
+            ),
+        ]);
+        assert_eq!(found, Some(400 << 20));
     }
 
     #[test]
