@@ -354,9 +354,17 @@ fn direct_io_on(file_system: Option<u64>, dir: &Path, option: &str) -> Finding {
                 && let Ok(found) = rustix::fs::stat(nearest_folder(dir)) =>
         {
             let uid = rustix::process::geteuid().as_raw();
+            // The nearest folder may be `/`, whose owner must not change.
+            let remedy = match dir.exists() {
+                true => format!("run as its owner, `chown -R {uid}` it"),
+                false => format!(
+                    "create it with `install -d -o {uid} {}`, mount a volume there",
+                    dir.display()
+                ),
+            };
             let text = format!(
-                "{} cannot be written: {e}. This process has uid {uid}, and {} has owner {} and mode {:o}: run as its \
-                 owner, `chown -R {uid}` it, or choose another folder with {option}",
+                "{} cannot be written: {e}. This process has uid {uid}, and {} has owner {} and mode {:o}: {remedy}, \
+                 or choose another folder with {option}",
                 dir.display(),
                 nearest_folder(dir).display(),
                 found.st_uid,
