@@ -107,6 +107,34 @@ pub(super) fn has_unit(value: &str) -> bool {
     value.starts_with(|c: char| c.is_ascii_digit()) && value.ends_with(char::is_alphabetic)
 }
 
+/// Reads the bytes of one second, such as `50MiB`. The error is for users.
+#[doc(hidden)]
+pub fn parse_rate(text: &str) -> Result<ByteSize, String> {
+    check_not_bits(text)?;
+    text.parse()
+        .map_err(|_| "write the bytes of one second, such as 50MiB".into())
+}
+
+/// Fails for a rate in bits, such as `400Mb`, which would be read as eight times as much.
+fn check_not_bits(rate: &str) -> Result<(), String> {
+    let unit = rate.trim().trim_start_matches(|c: char| !c.is_alphabetic());
+    match ["Kb", "Mb", "Gb", "Tb", "Kib", "Mib", "Gib", "Tib"].contains(&unit) {
+        true => Err(format!(
+            "{unit} means bits, and rates are in bytes: divide by 8, and write {}iB",
+            &unit[..1]
+        )),
+        false => Ok(()),
+    }
+}
+
+/// As [`check_not_bits`], if the setting is a rate.
+pub(super) fn check_rate(name: &str, value: &str) -> Result<(), String> {
+    match name.split('.').any(|part| matches!(part, "rate" | "second")) {
+        true => check_not_bits(value),
+        false => Ok(()),
+    }
+}
+
 /// The value of a setting as a plain number, if it is a time or size with a unit. Any other value
 /// is returned as it is.
 ///
@@ -124,6 +152,7 @@ pub fn plain<'a>(name: &str, value: &'a str) -> Result<Cow<'a, str>, UnitError> 
             }
             time_us / unit_us
         }
+        None if check_rate(name, value).is_err() => return Err(UnitError::NotASize),
         None => match value.replace(char::is_whitespace, " ").trim().parse::<ByteSize>() {
             Ok(size) => size.0.into(),
             Err(parse_size::Error::PosOverflow) => return Err(UnitError::TooLarge),

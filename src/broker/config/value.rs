@@ -82,6 +82,9 @@ impl Kind {
     pub(super) fn check(self, name: &str, value: &str) -> Result<String, String> {
         let text = value.trim();
         let invalid = |expected: String| Err(format!("Invalid value {value} for configuration {name}: {expected}"));
+        if let Err(reason) = units::check_rate(name, text) {
+            return invalid(reason);
+        }
         let plain = match self {
             Self::Int(..) | Self::Long(..) | Self::Positive => units::plain(name, text),
             _ => Ok(text.into()),

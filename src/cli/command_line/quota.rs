@@ -3,7 +3,7 @@
 use bytestring::ByteString;
 use clap::Subcommand;
 use millrace_broker::{
-    config::ByteSize,
+    config::{ByteSize, units::parse_rate},
     kafka::common::quota_entities::{CLIENT_ID, IP, USER},
 };
 use millrace_client::requests::{ClientError, Cluster};
@@ -82,10 +82,10 @@ pub struct Entity {
 #[group(required = true, multiple = true)]
 pub struct Limits {
     /// What it may produce a second, for example 10MiB.
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     produce: Option<ByteSize>,
     /// What it may consume a second.
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     consume: Option<ByteSize>,
     /// How much time its requests may take, in percent of one core, for example 0.5.
     #[arg(long, value_name = "PERCENT")]

@@ -4,7 +4,10 @@ use std::path::Path;
 
 use clap::{ArgGroup, Args};
 use millrace_broker::{
-    config::{ByteSize, units::parse_duration},
+    config::{
+        ByteSize,
+        units::{parse_duration, parse_rate},
+    },
     host::clock::now_ms,
     mirror::api::{Action, Plan, Spec},
 };
@@ -125,10 +128,9 @@ fn keep_ms(text: &str) -> Result<i64, String> {
     Ok(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
 }
 
-fn rate(text: &str) -> Result<u64, &'static str> {
-    match text.parse() {
-        Ok(ByteSize(0)) => Err("nothing would be copied: `millrace mirror pause` stops a mirror"),
-        Ok(ByteSize(bytes)) => Ok(bytes),
-        Err(_) => Err("write the bytes of one second, such as 50MiB"),
+fn rate(text: &str) -> Result<u64, String> {
+    match parse_rate(text)? {
+        ByteSize(0) => Err("nothing would be copied: `millrace mirror pause` stops a mirror".into()),
+        ByteSize(bytes) => Ok(bytes),
     }
 }
