@@ -3,7 +3,10 @@
 
 use std::net::IpAddr;
 
-use super::{restrictions, units};
+use super::{
+    registry::{find_broker_setting, find_group_setting},
+    restrictions, units,
+};
 use crate::address;
 
 /// What a setting of Kafka does here.
@@ -103,11 +106,28 @@ pub(super) fn meaning(name: &str) -> Option<Meaning> {
         "sasl.server.max.receive.size" => Some(Meaning::Ignored(restrictions::check_receive_size)),
         _ if name.ends_with("sasl.jaas.config") => Some(Meaning::Ignored(restrictions::check_jaas)),
         _ if restrictions::is_of_broker(name) => Some(Meaning::Ignored(restrictions::check_broker)),
+        _ if of_group(name).is_some() => Some(Meaning::Ignored(refuse_of_group)),
         _ if IGNORED.contains(&name) || IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {
             Some(Meaning::Ignored(|_, _| Ok(())))
         }
         _ => None,
     }
+}
+
+/// The setting of groups that a name spells, with or without `group.`, if brokers have no setting of that name.
+fn of_group(name: &str) -> Option<&'static str> {
+    let entry = find_group_setting(name.strip_prefix("group.").unwrap_or(name))?;
+    find_broker_setting(name).is_none().then_some(entry.name)
+}
+
+fn refuse_of_group(name: &str, _: &str) -> Result<(), String> {
+    let setting = of_group(name).unwrap_or(name);
+    let default = format!("group.{setting}");
+    let for_all = find_broker_setting(&default).map(|_| format!(", or {default} for all groups"));
+    Err(format!(
+        "it is a setting of groups: use `millrace config set group GROUP {setting}=VALUE`{}",
+        for_all.unwrap_or_default()
+    ))
 }
 
 /// Whether an invalid value of this setting of ours is ignored, with a warning. Releases without
@@ -128,6 +148,21 @@ pub(super) fn tolerates_invalid(name: &str) -> bool {
         "transaction",
     ];
     prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether a setting decides who may connect, log in or act.
+pub(super) fn is_about_security(name: &str) -> bool {
+    let words = [
+        "acl",
+        "authorizer",
+        "listener",
+        "sasl",
+        "security",
+        "ssl",
+        "tls",
+        "users",
+    ];
+    name == "listeners" || name.split('.').any(|part| words.contains(&part)) && name != "inter.broker.listener.name"
 }
 
 /// The listener and the setting in `listener.name.LISTENER.SETTING`.
@@ -228,7 +263,6 @@ const IGNORED_PREFIXES: &[&str] = &[
     "errors.deadletterqueue.",
     "group.consumer.",
     "group.coordinator.",
-    "group.share.",
     "group.streams.",
     "internal.metadata.",
     "kafka.metrics.",
@@ -246,7 +280,8 @@ const IGNORED_PREFIXES: &[&str] = &[
     "sasl.oauthbearer.assertion.",
     "sasl.oauthbearer.client.credentials.",
     "sasl.oauthbearer.jwks.endpoint.retry.",
-    "share.",
+    "share.coordinator.",
+    "share.fetch.",
     "transaction.",
     "unstable.",
     "zookeeper.",
@@ -284,6 +319,12 @@ pub(super) const IGNORED: &[&str] = &[
     "early.start.listeners",
     "fetch.purgatory.purge.interval.requests",
     "follower.fetch.last.tiered.offset.enable",
+    "group.share.assignor.offload.enable",
+    "group.share.assignors",
+    "group.share.enable",
+    "group.share.initialize.retry.interval.ms",
+    "group.share.max.groups",
+    "group.share.persister.class.name",
     "initial.broker.registration.timeout.ms",
     "inter.broker.listener.name",
     "inter.broker.protocol.version",
@@ -371,7 +412,6 @@ pub(super) const IGNORED: &[&str] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::registry::find_broker_setting;
 
     #[test]
     fn aliases_stand_for_settings_that_exist_and_are_none_themselves() {

@@ -77,6 +77,16 @@ fn for_clients<'a>(
 
 /// Reads the settings as Kafka does.
 pub(super) fn read(given: &Given<'_>) -> Result<Vec<Addresses>, ListenerError> {
+    for (setting, list) in [
+        (ADVERTISED, given.advertised),
+        (LISTENERS, given.listeners),
+        (PROTOCOLS, given.protocols),
+    ] {
+        if list.is_some_and(|list| list.contains(['"', '\''])) {
+            let reason = "the quotes are part of its value: remove them";
+            return Err(error(setting, reason.into()));
+        }
+    }
     let advertised = given
         .advertised
         .map(|list| for_clients(ADVERTISED, list, given))
@@ -134,6 +144,10 @@ fn protocol(name: &str, given: &Given<'_>) -> Result<String, ListenerError> {
     }
     match protocols.get(name).map_or(name, String::as_str) {
         known if SecurityProtocol::WORDS.contains(&known) => Ok(known.to_owned()),
+        _ if name == "CONTROLLER" => Err(error(
+            LISTENERS,
+            format!("{name} is taken for a listener of clients: set controller.listener.names={name}"),
+        )),
         _ => Err(error(
             LISTENERS,
             format!("the protocol of {name} is unknown: add {name}:SASL_SSL to {PROTOCOLS}, or another protocol"),
@@ -210,6 +224,12 @@ mod tests {
             ("OTHER://:9092", "", "add OTHER:SASL_SSL"),
             ("PLAINTEXT://:9092", "OTHER://x:9092", "OTHER is not in listeners"),
             ("PLAINTEXT://:9092", "PLAINTEXT://x:1,PLAINTEXT://x:2", "twice"),
+            ("\"PLAINTEXT://:9092\"", "", "the quotes are part of its value"),
+            (
+                "PLAINTEXT://:9092",
+                "'PLAINTEXT://x:1'",
+                "the quotes are part of its value",
+            ),
             (":9092", "", "NAME://HOST:PORT"),
         ] {
             let refused = read(listeners, advertised).expect_err(listeners);

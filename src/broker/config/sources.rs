@@ -8,7 +8,7 @@ use millrace_cluster::{controller::leadership::UNCLEAN, metadata::NodeState};
 use super::{
     errors::{ConfigError, Origin},
     files, groups,
-    kafka_names::{Meaning, elements, meaning, names_other_nodes, of_listener, tolerates_invalid},
+    kafka_names::{Meaning, elements, is_about_security, meaning, names_other_nodes, of_listener, tolerates_invalid},
     listener_settings::{ADVERTISED, LISTENERS, check_names, read_listeners, settings_of},
     listeners::Addresses,
     object_store::URL,
@@ -106,6 +106,14 @@ impl Sources {
                 continue;
             }
             let name = rest.to_ascii_lowercase().replace('_', ".");
+            // Compose passes a variable that the host lacks as an empty one.
+            let is_unset = value.trim().is_empty()
+                && !is_about_security(&name)
+                && find_broker_setting(&name).is_some_and(|entry| entry.check(&value).is_err());
+            if is_unset {
+                self.warn(format!("{variable} is empty"));
+                continue;
+            }
             self.put(Origin::Environment(variable), &name, &value)?;
         }
         Ok(())
@@ -375,6 +383,14 @@ fn check_other_nodes(settings: &StaticSettings, of_kafka: &BTreeMap<String, Give
     let listeners: Vec<&str> = lists.flat_map(|given| elements(&given.value)).collect();
     for (name, given) in of_kafka {
         if names_other_nodes(name, &given.value, settings.get("node.id"), &listeners) {
+            let is_only_voter = name == "controller.quorum.voters" && elements(&given.value).count() == 1;
+            if is_only_voter && !settings.is_set("node.id") {
+                return Err(not_supported(
+                    name,
+                    given,
+                    "this node has no id: set node.id to its voter's",
+                ));
+            }
             let reason = format!(
                 "it is for one of several nodes, each of which would found a cluster of its own: set peers to these \
                  nodes, as ID@HOST:PORT with their cluster.listen, or remove {name} if there is only this one"
@@ -585,6 +601,18 @@ mod tests {
                 "there is no listener outsid",
             ),
             (&[("ssl.client.auht", "required")], "unknown"),
+            (
+                &[("share.delivery.delay.ms", "15m")],
+                "config set group GROUP share.delivery.delay.ms=",
+            ),
+            (&[("group.share.isolation.level", "read_committed")], "config set group"),
+            (&[("errors.deadletterqueue.topic.name", "dead")], "config set group"),
+            (
+                &[("share.delivery.count.limit", "3")],
+                "or group.share.delivery.count.limit for all",
+            ),
+            (&[("group.share.delivery.cuont.limit", "3")], "did you mean"),
+            (&[("leader.replication.throttled.rate", "400Mb")], "Mb means bits"),
             (&[("process.roles", "controller")], "every node is a broker"),
             (&[("authorizer.class.name", "x.Authorizer")], "StandardAuthorizer"),
             (&[("unclean.leader.election.enable", "true")], "on the topics"),
@@ -628,6 +656,14 @@ mod tests {
         };
         assert!(first.starts_with("server.properties:1: Invalid value soon"), "{first}");
         assert!(second.contains("transactional.id.expiration.ms"), "{second}");
+    }
+
+    #[test]
+    fn an_empty_variable_is_unset_unless_it_means_something_or_protects_the_broker() {
+        let settings = finish([&[], &[("memory", ""), ("admin.listen", "")], &[]]).expect("valid");
+        assert!(!settings.is_set("memory") && settings.is_set("admin.listen"));
+        assert_eq!(settings.invalid(), ["MILLRACE_MEMORY is empty"]);
+        finish([&[], &[("security.protocol", "")], &[]]).expect_err("the default has no login");
     }
 
     #[test]
