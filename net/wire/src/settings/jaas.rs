@@ -1,7 +1,7 @@
 //! The value of `sasl.jaas.config`: `MODULE FLAG NAME=VALUE …;`, in the tokens that Kafka has Java's
-//! `StreamTokenizer` make of it.
+//! `StreamTokenizer` make of it. A JAAS file has such entries in named sections.
 
-use std::{iter::Peekable, str::Chars};
+use std::{collections::BTreeMap, iter::Peekable, str::Chars};
 
 use thiserror::Error;
 
@@ -22,6 +22,26 @@ pub enum JaasError {
     /// No semicolon.
     #[error("it must end with a semicolon; a value with a slash needs quotes")]
     End,
+}
+
+/// Why a JAAS file cannot be read.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum JaasFileError {
+    /// A section is not `NAME { … };`, or has the name of an earlier one.
+    #[error("section {number} is not NAME {{ … }}; with a name of its own")]
+    Section {
+        /// Which one, counted from 1.
+        number: usize,
+    },
+    /// An entry is malformed.
+    #[error("an entry of section {number}: {source}")]
+    Entry {
+        /// Which section, counted from 1.
+        number: usize,
+        /// What is wrong with the entry.
+        source: JaasError,
+    },
 }
 
 /// One entry of a JAAS configuration.
@@ -47,6 +67,14 @@ impl LoginModule {
         self.class == "com.sun.security.auth.module.Krb5LoginModule"
     }
 
+    /// The names and passwords in the `user_NAME` options of Kafka's module for PLAIN. Kafka ignores such options of
+    /// other modules.
+    pub fn plain_users(&self) -> impl Iterator<Item = (&str, &Secret)> {
+        let is_plain = self.is_of_kafka() && self.class.ends_with("PlainLoginModule");
+        let options = self.options.iter().filter(move |_| is_plain);
+        options.filter_map(|(name, password)| Some((name.strip_prefix("user_")?, password)))
+    }
+
     /// The value of an option; the last one if it is there twice.
     pub fn option(&self, name: &str) -> Option<&str> {
         let found = self.options.iter().rfind(|(option, _)| option == name);
@@ -65,7 +93,36 @@ impl LoginModule {
 /// # Errors
 /// [`JaasError`] if an entry is malformed.
 pub fn read(text: &str) -> Result<Vec<LoginModule>, JaasError> {
-    let mut tokens = Tokens(text.chars().peekable());
+    let tokens = Tokens(text.chars().peekable(), &[]);
+    read_entries(tokens, text.trim_end().ends_with(['"', '\'']))
+}
+
+/// Reads the sections of a file that `java.security.auth.login.config` names, by their names.
+///
+/// # Errors
+/// [`JaasFileError`] if a section or an entry is malformed.
+pub fn read_sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasFileError> {
+    let mut tokens = Tokens(text.chars().peekable(), &['{', '}']);
+    let mut sections = BTreeMap::new();
+    while let Some(first) = tokens.find(|token| !matches!(token, Token::Semicolon)) {
+        let number = sections.len() + 1;
+        let (Token::Text(name), Some(Token::Brace('{'))) = (first, tokens.next()) else {
+            return Err(JaasFileError::Section { number });
+        };
+        let mut is_closed = false;
+        let inside = tokens.by_ref().take_while(|token| {
+            is_closed = matches!(token, Token::Brace('}'));
+            !is_closed
+        });
+        let modules = read_entries(inside.fuse(), false).map_err(|source| JaasFileError::Entry { number, source })?;
+        if !is_closed || sections.insert(name, modules).is_some() {
+            return Err(JaasFileError::Section { number });
+        }
+    }
+    Ok(sections)
+}
+
+fn read_entries(mut tokens: impl Iterator<Item = Token>, ends_with_quote: bool) -> Result<Vec<LoginModule>, JaasError> {
     let mut modules = Vec::new();
     while let Some(first) = tokens.next() {
         let (Token::Text(class), Some(Token::Text(flag))) = (first, tokens.next()) else {
@@ -79,7 +136,7 @@ pub fn read(text: &str) -> Result<Vec<LoginModule>, JaasError> {
             let name = match tokens.next() {
                 Some(Token::Semicolon) => break,
                 Some(name) => name,
-                None if options.is_empty() || text.trim_end().ends_with(['"', '\'']) => break,
+                None if options.is_empty() || ends_with_quote => break,
                 None => return Err(JaasError::End),
             };
             let (Token::Text(name), Some(Token::Equals), Some(Token::Text(value))) =
@@ -100,11 +157,13 @@ enum Token {
     Text(String),
     Equals,
     Semicolon,
+    Brace(char),
     /// A quote that its line does not close.
     Unclosed,
 }
 
-struct Tokens<'a>(Peekable<Chars<'a>>);
+/// The text, and the braces that are tokens of their own. In a setting they are parts of words.
+struct Tokens<'a>(Peekable<Chars<'a>>, &'static [char]);
 
 impl Iterator for Tokens<'_> {
     type Item = Token;
@@ -115,6 +174,7 @@ impl Iterator for Tokens<'_> {
                 '\0'..=' ' => {}
                 '=' => return Some(Token::Equals),
                 ';' => return Some(Token::Semicolon),
+                brace if self.1.contains(&brace) => return Some(Token::Brace(brace)),
                 quote @ ('"' | '\'') => return Some(self.quoted(quote).map_or(Token::Unclosed, Token::Text)),
                 '/' if self.0.next_if_eq(&'*').is_some() => {
                     while self.0.next()? != '*' || self.0.next_if_eq(&'/').is_none() {}
@@ -125,7 +185,7 @@ impl Iterator for Tokens<'_> {
                     let mut word = String::from(first);
                     while let Some(c) = self
                         .0
-                        .next_if(|c| !matches!(c, '\0'..=' ' | '=' | ';' | '"' | '\'' | '/'))
+                        .next_if(|c| !matches!(c, '\0'..=' ' | '=' | ';' | '"' | '\'' | '/') && !self.1.contains(c))
                     {
                         word.push(c);
                     }
@@ -193,6 +253,19 @@ mod tests {
             let modules = read(&format!("PlainLoginModule REQUIRED {options}")).expect(options);
             assert_eq!(modules.len(), 1, "{options}");
             assert_eq!(modules[0].option("password"), Some(password), "{options}");
+        }
+    }
+
+    #[test]
+    fn a_file_has_sections_and_only_the_module_for_plain_has_users() {
+        let text = "// Old { X required; };\nKafkaServer{PlainLoginModule required user_a=\"};\" /* user_b=\"x\" */;\n\
+                    ScramLoginModule required user_c=\"x\";};\nClient { other.Module required; };";
+        let sections = read_sections(text).expect("valid");
+        assert_eq!(Vec::from_iter(sections.keys()), ["Client", "KafkaServer"]);
+        let users = sections["KafkaServer"].iter().flat_map(LoginModule::plain_users);
+        assert_eq!(Vec::from_iter(users), [("a", &Secret::from("};"))]);
+        for wrong in ["A { M required;", "M required;", "A {}; A {};", "A { M required a=b };"] {
+            read_sections(wrong).expect_err(wrong);
         }
     }
 
