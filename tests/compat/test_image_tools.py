@@ -15,6 +15,7 @@ from timing import limit, wait
 
 CLASSES = {
     "kafka-topics": TOOLS + "TopicCommand",
+    "kafka-configs": "kafka.admin.ConfigCommand",
     "kafka-broker-api-versions": TOOLS + "BrokerApiVersionsCommand",
     "kafka-cluster": TOOLS + "ClusterTool",
 }
@@ -116,6 +117,53 @@ def test_topics_are_managed_as_by_kafkas_tool(compare):
 
 
 @needs_java
+def test_settings_are_managed_as_by_kafkas_tool(compare, tmp_path):
+    (tmp_path / "more").write_text("segment.ms = 100000000\r\nflush.messages=7\r\n")
+    compare("kafka-topics --create --topic t")
+    for change in [
+        "--entity-type topics --entity-name t --add-config 'cleanup.policy=[compact,delete], retention.ms = 60000'",
+        f"--topic t --add-config-file {tmp_path}/more --delete-config retention.ms,flush.ms",
+        "--broker 0 --add-config log.retention.ms=100000", "--entity-type brokers --entity-default --add-config log.retention.ms=200000",
+        "--group g --add-config share.auto.offset.reset=earliest",
+    ]:
+        assert "Completed updating" in compare(f"kafka-configs --alter {change}")
+    assert "cleanup.policy=compact,delete" in compare("kafka-configs --describe --topic t")
+    for entity in [
+        "--topic t --all", "--topic absent", "--entity-type topics", "--entity-type brokers", "--broker-defaults", "--broker 7",
+        "--entity-type groups", "--group g --all", "--group absent",
+    ]:
+        compare(f"kafka-configs --describe {entity}")
+    for wrong in [
+        "--describe", "--describe --entity-type topic", "--describe --topic t --broker 0", "--alter --topic t",
+        "--alter --entity-type topics --add-config retention.ms=1", "--alter --topic absent --add-config retention.ms=1",
+        "--alter --topic t --add-config cleanup.policy=compact,delete", "--alter --topic t --add-config unknown=1",
+    ]:
+        compare(f"kafka-configs {wrong}", 1, compares_text=False)
+
+
+@needs_java
+def test_quotas_and_credentials_are_managed_as_by_kafkas_tool(compare):
+    for change in [
+        "--user u --add-config 'SCRAM-SHA-256=[password=a=b,c],SCRAM-SHA-512=[iterations=8192,password=y]'",
+        "--user v --add-config 'SCRAM-SHA-512=[password=x]'", "--user v --delete-config SCRAM-SHA-512",
+        "--user u --add-config producer_byte_rate=10485760,consumer_byte_rate=20000000,request_percentage=12.5",
+        "--entity-type users --entity-default --entity-type clients --entity-name c --add-config producer_byte_rate=1",
+        "--user u --client-defaults --add-config producer_byte_rate=2,consumer_byte_rate=3",
+        "--user u --client-defaults --delete-config consumer_byte_rate", "--ip-defaults --add-config connection_creation_rate=1000",
+    ]:
+        assert "Completed updating" in compare(f"kafka-configs --alter {change}")
+    assert "SCRAM-SHA-512=iterations=8192" in compare("kafka-configs --describe --user u")
+    for entity in ["--user v", "--entity-type users", "--entity-type users --entity-type clients", "--entity-type ips", "--client c"]:
+        compare(f"kafka-configs --describe {entity}", adjust=lambda text: sorted(text.splitlines()))
+    for wrong in [
+        "--user u --add-config 'SCRAM-SHA-256=[iterations=1,password=x]'", "--user u --add-config 'SCRAM-SHA-256=[x]'",
+        "--user u --add-config 'SCRAM-SHA-256=[password=x],producer_byte_rate=1'", "--client c --add-config 'SCRAM-SHA-256=[password=x]'",
+        "--user v --delete-config producer_byte_rate", "--user u --add-config producer_byte_rate=fast",
+    ]:
+        compare(f"kafka-configs --alter {wrong}", 1, compares_text=False)
+
+
+@needs_java
 def test_brokers_are_shown_as_by_kafkas_tools(compare):
     def of_common_versions(text):
         # Each tool has its own newest versions, and Kafka's does not know the APIs from 93 on.
@@ -146,6 +194,8 @@ def test_every_link_is_a_tool(image, broker):
     ("kafka-topics --list -zookeeper=zk:2181", 1, "use --bootstrap-server"),
     ("kafka-topics --alter --delete-config a", 1, "support --delete-config. Use `kafka-configs"),
     ("kafka-topics --list --lsit", 1, "'--lsit'"),
+    ("kafka-configs --describe --entity-type broker-loggers", 1, "logging.level"),
+    ("kafka-configs --alter --entity-type brokers --entity-name '' --add-config log.retention.ms=1", 1, "'--entity-name"),
     ("kafka-cluster unregister --id 1", 1, "support unregister. Use `millrace cluster remove-node`"),
     ("cub kafka-ready -z zk:2181 1 20", 2, "support -z. Millrace has no ZooKeeper"),
     ("cub sr-ready registry 8081 20", 2, "nc -z"),
@@ -211,10 +261,16 @@ def test_a_lost_node_is_shown_and_not_counted(image, make_cluster):
 def test_checks_log_in_with_a_client_file(image, make_broker, tmp_path):
     broker = logins.start(make_broker, "SASL_PLAINTEXT")
     file = tmp_path / "client.properties"
-    for password, code in [("admin:secret", 0), ("wrong", 1)]:
+
+    def log_in_as(user, password):
         file.write_text(
             "\ufeffsecurity.protocol=SASL_PLAINTEXT\r\nsasl.mechanism=SCRAM-SHA-256\r\nsasl.jaas.config=org.apache.kafka.common.security."
-            f'scram.ScramLoginModule required username="admin" password="{password}";\r\n')
+            f'scram.ScramLoginModule required username="{user}" password="{password}";\r\n')
+
+    log_in_as("admin", "admin:secret")
+    image(f"kafka-configs --bootstrap-server {broker.bootstrap} --command-config {file} --alter --user app --add-config 'SCRAM-SHA-256=[password=a=b,c]'")
+    for password, code in [("a=b,c", 0), ("wrong", 1)]:
+        log_in_as("app", password)
         for check in CHECKS:
             flag = "--config" if check.startswith(("cub", "kafka-cluster")) else "--command-config"
             image(f"{check.format(broker.bootstrap)} {flag} {file}", code=code)

@@ -14,7 +14,7 @@ use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
         DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-        describe_configs::DescribeConfigsResource,
+        describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult},
         incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
     },
 };
@@ -24,7 +24,7 @@ use super::{At, name_and_value};
 use crate::output::{Output, or_dash, show, table};
 
 /// The word that replaces a broker id to name the defaults of all brokers.
-const DEFAULT: &str = "default";
+pub(super) const DEFAULT: &str = "default";
 
 /// `millrace config …`
 #[derive(Subcommand)]
@@ -162,7 +162,7 @@ impl Setting {
 
 /// A setting after it was set or unset.
 #[derive(Serialize)]
-struct Changed {
+pub(super) struct Changed {
     name: String,
     /// `None` if it is secret, or each broker has its own.
     value: Option<String>,
@@ -218,8 +218,8 @@ fn differences(one: Vec<Setting>, two: Vec<Setting>) -> Vec<Difference> {
 }
 
 /// Numbers of what can be done to a setting.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+pub(super) const SET: i8 = 0;
+pub(super) const DELETE: i8 = 1;
 
 impl Config {
     /// Runs the command and returns what it prints.
@@ -333,8 +333,12 @@ fn connection<'a>(cluster: &'a mut Cluster, kind: Kind, name: &str) -> Result<&'
     cluster.broker(id)
 }
 
-/// All settings of a topic, broker or group.
-pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<Vec<Setting>, ClientError> {
+/// What a broker reports of the settings of a topic, broker or group, in the order of their names.
+pub(super) fn entries(
+    cluster: &mut Cluster,
+    kind: Kind,
+    name: &str,
+) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
     let resource = DescribeConfigsResource {
         resource_type: kind as i8,
         resource_name: kind.resource_name(name),
@@ -342,33 +346,40 @@ pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<
     };
     let request = DescribeConfigsRequest {
         resources: vec![resource],
+        include_synonyms: true,
         ..Default::default()
     };
     let answer = connection(cluster, kind, name)?.call(4, &request)?;
-    let mut settings = Vec::new();
+    let mut entries = Vec::new();
     for resource in answer.results {
         check(kind, name, resource.error_code, resource.error_message.as_ref())?;
-        settings.extend(resource.configs.into_iter().map(|config| Setting {
-            name: config.name.to_string(),
-            readable: (config.value.as_ref()).and_then(|value| units::readable(&config.name, value)),
-            value: config.value.map(|v| v.to_string()),
-            // Numbers of Kafka's `ConfigSource`.
-            source: match config.config_source {
-                1 => "topic",
-                2 | 3 => "dynamic",
-                4 => "static",
-                8 => "group",
-                _ => "default",
-            },
-            is_cluster_default: config.config_source == 3,
-            read_only: config.read_only,
-        }));
+        entries.extend(resource.configs);
     }
-    settings.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(settings)
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(entries)
 }
 
-fn alter(
+/// All settings of a topic, broker or group.
+pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<Vec<Setting>, ClientError> {
+    let setting = |config: DescribeConfigsResourceResult| Setting {
+        name: config.name.to_string(),
+        readable: (config.value.as_ref()).and_then(|value| units::readable(&config.name, value)),
+        value: config.value.map(|v| v.to_string()),
+        // Numbers of Kafka's `ConfigSource`.
+        source: match config.config_source {
+            1 => "topic",
+            2 | 3 => "dynamic",
+            4 => "static",
+            8 => "group",
+            _ => "default",
+        },
+        is_cluster_default: config.config_source == 3,
+        read_only: config.read_only,
+    };
+    Ok(entries(cluster, kind, name)?.into_iter().map(setting).collect())
+}
+
+pub(super) fn alter(
     cluster: &mut Cluster,
     kind: Kind,
     name: &str,

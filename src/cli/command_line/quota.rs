@@ -248,14 +248,19 @@ impl Quota {
 }
 
 fn alter(at: &At, entity: &Entity, ops: Vec<OpData>) -> Result<(), ClientError> {
+    let entry = EntryData {
+        entity: entity.parts(),
+        ops,
+    };
+    alter_entry(&mut Cluster::connect(&at.target()?)?, entry)
+}
+
+pub(super) fn alter_entry(cluster: &mut Cluster, entry: EntryData) -> Result<(), ClientError> {
     let request = AlterClientQuotasRequest {
-        entries: vec![EntryData {
-            entity: entity.parts(),
-            ops,
-        }],
+        entries: vec![entry],
         ..Default::default()
     };
-    for entry in Cluster::connect(&at.target()?)?.any().call(1, &request)?.entries {
+    for entry in cluster.any().call(1, &request)?.entries {
         ClientError::check(entry.error_code, entry.error_message.as_ref())?;
     }
     Ok(())

@@ -15,6 +15,7 @@ use millrace_net::kafka::{
     messages::{
         AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
         alter_user_scram_credentials::{ScramCredentialDeletion, ScramCredentialUpsertion},
+        describe_user_scram_credentials::{DescribeUserScramCredentialsResult, UserName},
     },
 };
 use millrace_net::text::{FILE_BYTES_MAX, first_line, read_file};
@@ -115,18 +116,10 @@ impl User {
                 let is_set = |m: &ScramMechanism| known.iter().any(|u| u.mechanisms.contains(&m.name()));
                 let mut mechanisms = ScramMechanism::ALL.to_vec();
                 mechanisms.retain(|m| *m == mechanism || is_set(m));
-                let upsertion = |mechanism: &ScramMechanism| {
-                    let (salt, iterations) = (readable(&random::bytes()), *ITERATIONS.start());
-                    ScramCredentialUpsertion {
-                        name: ByteString::from(name.as_str()),
-                        mechanism: mechanism.code(),
-                        iterations: iterations as i32,
-                        salted_password: mechanism.salted_password(&password, &salt, iterations).into(),
-                        salt: salt.into(),
-                    }
-                };
+                let credential =
+                    |mechanism: &ScramMechanism| upsertion(&name, *mechanism, &password, *ITERATIONS.start());
                 let request = AlterUserScramCredentialsRequest {
-                    upsertions: mechanisms.iter().map(upsertion).collect(),
+                    upsertions: mechanisms.iter().map(credential).collect(),
                     ..Default::default()
                 };
                 alter(&mut cluster, &request)?;
@@ -201,7 +194,24 @@ pub(super) fn read_password(file: Option<PathBuf>, user: &str) -> Result<String,
     Ok(password)
 }
 
-fn alter(cluster: &mut Cluster, request: &AlterUserScramCredentialsRequest) -> Result<(), ClientError> {
+/// A credential with a new salt.
+pub(super) fn upsertion(
+    name: &str,
+    mechanism: ScramMechanism,
+    password: &str,
+    iterations: u32,
+) -> ScramCredentialUpsertion {
+    let salt = readable(&random::bytes());
+    ScramCredentialUpsertion {
+        name: ByteString::from(name),
+        mechanism: mechanism.code(),
+        iterations: iterations as i32,
+        salted_password: mechanism.salted_password(password, &salt, iterations).into(),
+        salt: salt.into(),
+    }
+}
+
+pub(super) fn alter(cluster: &mut Cluster, request: &AlterUserScramCredentialsRequest) -> Result<(), ClientError> {
     for result in cluster.any().call(0, request)?.results {
         ClientError::check_about(
             &format!("user {}", result.user),
@@ -212,9 +222,11 @@ fn alter(cluster: &mut Cluster, request: &AlterUserScramCredentialsRequest) -> R
     Ok(())
 }
 
-/// All users, or the one with this name if there is one.
-fn list(cluster: &mut Cluster, name: Option<&str>) -> Result<Vec<Known>, ClientError> {
-    use millrace_net::kafka::messages::describe_user_scram_credentials::UserName;
+/// The credentials of all users, or of the one with this name if there is one.
+pub(super) fn credentials(
+    cluster: &mut Cluster,
+    name: Option<&str>,
+) -> Result<Vec<DescribeUserScramCredentialsResult>, ClientError> {
     let asked = name.map(|name| {
         vec![UserName {
             name: ByteString::from(name),
@@ -228,6 +240,15 @@ fn list(cluster: &mut Cluster, name: Option<&str>) -> Result<Vec<Known>, ClientE
             continue;
         }
         ClientError::check_about(&result.user, result.error_code, result.error_message.as_ref())?;
+        users.push(result);
+    }
+    Ok(users)
+}
+
+/// All users, or the one with this name if there is one.
+fn list(cluster: &mut Cluster, name: Option<&str>) -> Result<Vec<Known>, ClientError> {
+    let mut users = Vec::new();
+    for result in credentials(cluster, name)? {
         let is_set = |m: &ScramMechanism| result.credential_infos.iter().any(|i| i.mechanism == m.code());
         users.push(Known {
             name: result.user.to_string(),

@@ -5,6 +5,7 @@
 
 mod api_versions;
 mod cluster;
+mod configs;
 mod connect;
 mod cub;
 mod flags;
@@ -30,7 +31,13 @@ struct Tool {
     run: fn(&ArgMatches) -> Result<String, ClientError>,
 }
 
-const TOOLS: &[Tool] = &[api_versions::TOOL, cluster::TOOL, cub::TOOL, topics::TOOL];
+const TOOLS: &[Tool] = &[
+    api_versions::TOOL,
+    cluster::TOOL,
+    configs::TOOL,
+    cub::TOOL,
+    topics::TOOL,
+];
 
 /// The tools of Kafka that only name their replacement.
 const REPLACED: &[(&str, &str)] = &[
