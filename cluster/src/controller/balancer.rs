@@ -1,8 +1,10 @@
 //! Runs the planner without an operator, on the quorum's leader.
 //!
 //! Invariants:
-//! - No move begins while a partition is offline, or after its partition or any node has changed since the plan.
-//! - Within [`MEMORY`], balancing returns no replica or leadership to a node from which this balancer has taken it.
+//! - No move begins while its partition is offline, or after its partition or any node has changed since the plan.
+//! - A partition that cannot move holds up no other.
+//! - Within [`MEMORY`], balancing returns no replica or leadership to a node from which this balancer has taken it,
+//!   unless that node has been replaced or drained since.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +17,7 @@ use super::reassign::{self, Reassignment};
 use crate::{
     metadata::{Image, MetadataRecord, NodeId, NodeState, PartitionImage, TopicImage},
     planner::{
-        Move, Partition, Plan, Refusal, Usage, Window,
+        Move, Obstacle, Partition, Plan, Refusal, Usage, Window,
         placement::{self, Place},
     },
 };
@@ -23,6 +25,9 @@ use crate::{
 /// Sizes and traffic often follow the time of day.
 const MEMORY: Duration = Duration::from_hours(24);
 const SLOW: Duration = Duration::from_hours(1);
+
+/// The nodes that each partition has left for the sake of balance, and when.
+type Departures = BTreeMap<PartitionKey, BTreeMap<NodeId, Duration>>;
 
 /// Since when each fenced broker has been down. Every node keeps this, so that a new leader of the quorum knows it.
 #[derive(Default, Debug)]
@@ -50,7 +55,7 @@ impl Absences {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Hindrance {
-    #[error("no replica moves while {partition} is offline")]
+    #[error("{partition} is offline, so its replicas stay where they are")]
     Offline { partition: String },
     #[error("node {node} is down, so balancing waits for its return or its replacement")]
     Down { node: NodeId },
@@ -60,6 +65,11 @@ pub enum Hindrance {
     Refused(Refusal),
     #[error("the move of {partition} has run for over an hour, and balancing waits for it")]
     Slow { partition: String },
+    #[error(
+        "node {node} has too few replicas, but gets none back that it has given up within a day. `millrace cluster \
+         rebalance` moves them now"
+    )]
+    Avoided { node: NodeId },
 }
 
 /// Call order: [`plan`](Self::plan) at intervals. While it [is busy](Self::is_busy), [`admit`](Self::admit), commit the
@@ -69,11 +79,12 @@ pub struct Balancer {
     /// What the waiting moves were planned on.
     image: Image,
     usage: Usage,
+    /// The nodes that are neither gone nor being drained.
+    staying: BTreeSet<NodeId>,
     waiting: Vec<Move>,
     /// When each running move was first seen, by the name of its partition.
     running_since: BTreeMap<String, Duration>,
-    /// The nodes that each partition has left, and when.
-    left: BTreeMap<PartitionKey, BTreeMap<NodeId, Duration>>,
+    left: Departures,
 }
 
 impl Balancer {
@@ -90,34 +101,49 @@ impl Balancer {
         self.usage = usage;
         self.image = image.clone();
         self.waiting.clear();
+        let mut places = places(image);
+        places.retain(|place| place.active || !gone.contains(&place.node));
+        self.staying = places.iter().map(|place| place.node).collect();
         self.left.retain(|_, nodes| {
-            nodes.retain(|_, at| now - *at < MEMORY);
+            nodes.retain(|node, at| now - *at < MEMORY && self.staying.contains(node));
             !nodes.is_empty()
         });
         let since = |one: &Move| (one.name(), self.running_since.get(&one.name()).copied().unwrap_or(now));
         self.running_since = running(image).iter().map(since).collect();
-        if let Some(hindrance) = offline(image).or_else(|| self.cancel_moves_to_full_disks()) {
+        if let Some(hindrance) = self.cancel_moves_to_full_disks() {
             return Some(hindrance);
         }
-        let mut places = places(image);
-        places.retain(|place| place.active || !gone.contains(&place.node));
-        let staying = BTreeSet::from_iter(places.iter().map(|place| place.node));
-        let topics = image.topics().map(|topic| (topic.name.clone(), self.partitions(topic)));
-        let mut plan = Plan::new(places, topics.collect(), &self.usage);
-        let refusal = plan.replace(|_, node| !staying.contains(&node)).into_iter().next();
-        let down = staying.into_iter().find(|node| !image.is_active(*node));
+        let mut plan = self.empty_plan(&places, &self.left);
+        let refusals = plan.replace(|_, node| !self.staying.contains(&node));
+        let down = self.staying.iter().copied().find(|node| !image.is_active(*node));
         // Replacements have the window to themselves. A running move would distort the capacities.
-        if down.is_none() && has_rates && plan.moves().is_empty() && self.running_since.is_empty() {
+        let may_balance = down.is_none() && has_rates && plan.moves().is_empty() && self.running_since.is_empty();
+        if may_balance {
             plan.balance();
         }
         self.waiting = plan.moves();
         let slow = self.running_since.iter().find(|(_, since)| now - **since > SLOW);
+        // `cluster status` lists offline partitions, but none of the other obstacles.
+        let refusal = refusals.into_iter().min_by_key(|one| one.obstacle == Obstacle::Offline);
         refusal
             .map(Hindrance::Refused)
             .or(down.map(|node| Hindrance::Down { node }))
             .or(slow.map(|(name, _)| Hindrance::Slow {
                 partition: name.clone(),
             }))
+            .or_else(|| offline(image))
+            .or_else(|| may_balance.then(|| self.avoided(&places))?)
+    }
+
+    /// Names a node that would get a replica if the balancer had no memory, once nothing else is left to move.
+    fn avoided(&self, places: &[Place]) -> Option<Hindrance> {
+        if self.is_busy() || self.left.is_empty() {
+            return None;
+        }
+        let mut plan = self.empty_plan(places, &Departures::new());
+        plan.balance();
+        let node = plan.moves().iter().flat_map(Move::receivers).next()?;
+        Some(Hindrance::Avoided { node })
     }
 
     fn cancel_moves_to_full_disks(&mut self) -> Option<Hindrance> {
@@ -133,11 +159,18 @@ impl Balancer {
         hindrance
     }
 
-    fn partitions(&self, topic: &TopicImage) -> Vec<Partition> {
+    fn empty_plan(&self, places: &[Place], left: &Departures) -> Plan {
+        let topics = self.image.topics();
+        let topics = topics.map(|topic| (topic.name.clone(), self.partitions(topic, left)));
+        Plan::new(places.to_vec(), topics.collect(), &self.usage)
+    }
+
+    fn partitions(&self, topic: &TopicImage, left: &Departures) -> Vec<Partition> {
         let partitions = topic.enumerate().map(|(_, index, state)| {
-            let left = self.left.get(&topic.key(index));
+            let left = left.get(&topic.key(index));
             let mut partition = Partition::on(reassign::settled(state));
             partition.target = reassign::target(state);
+            partition.is_offline = self.image.serving_leader((topic, index, state)).is_none();
             partition.avoided = left.into_iter().flat_map(BTreeMap::keys).copied().collect();
             partition
         });
@@ -151,9 +184,10 @@ impl Balancer {
 
     /// Takes the moves that may begin now. It looks at all partitions.
     pub fn admit(&mut self, image: &Image) -> Vec<Move> {
-        if offline(image).is_some() || places(image) != places(&self.image) {
+        if places(image) != places(&self.image) {
             self.waiting.clear();
         }
+        self.waiting.retain(|one| is_served(image, one));
         let planned = BTreeSet::from_iter(self.waiting.iter().map(|one| (&one.topic, one.partition)));
         let mut others = running(image);
         others.retain(|one| !planned.contains(&(&one.topic, one.partition)));
@@ -171,7 +205,7 @@ impl Balancer {
             let topic = self.image.topic(&one.topic)?.id;
             let then = self.image.partition(&topic, one.partition)?;
             let is_same = |now: &&PartitionImage| {
-                now.leader.is_some()
+                is_served(image, one)
                     && now.replicas == then.replicas
                     && now.adding == then.adding
                     && now.removing == then.removing
@@ -187,15 +221,16 @@ impl Balancer {
         moves.iter().filter_map(record).collect()
     }
 
-    /// Remembers the nodes that these moves leave.
+    /// Remembers the nodes that these moves leave, other than those that are being emptied.
     pub fn note_begun(&mut self, moves: &[Move], now: Duration) {
         for one in moves {
             let Some(topic) = self.image.topic(&one.topic) else {
                 continue;
             };
             let leaves = |node: &&NodeId| !one.to.contains(node) || one.from[0] == **node && one.to[0] != **node;
+            let staying = one.from.iter().filter(|node| self.staying.contains(node));
             let left = self.left.entry(topic.key(one.partition)).or_default();
-            left.extend(one.from.iter().filter(leaves).map(|node| (*node, now)));
+            left.extend(staying.filter(leaves).map(|node| (*node, now)));
         }
     }
 }
@@ -217,10 +252,21 @@ fn offline(image: &Image) -> Option<Hindrance> {
     })
 }
 
+fn is_served(image: &Image, one: &Move) -> bool {
+    let leader = || {
+        let topic = image.topic(&one.topic)?;
+        let state = image.partition(&topic.id, one.partition)?;
+        image.serving_leader((topic, one.partition, state))
+    };
+    leader().is_some()
+}
+
+/// The move of an offline partition copies nothing, so it does not count as running.
 fn running(image: &Image) -> Vec<Move> {
     let moving = image
         .partitions()
-        .filter(|(.., state)| !state.adding.is_empty() || !state.removing.is_empty());
+        .filter(|(.., state)| !state.adding.is_empty() || !state.removing.is_empty())
+        .filter(|of| image.serving_leader(*of).is_some());
     moving
         .map(|(topic, index, state)| Move::new(&topic.name, index, reassign::settled(state), reassign::target(state)))
         .collect()

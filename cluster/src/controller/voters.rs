@@ -43,17 +43,18 @@ pub fn next_change(image: &Image, in_effect: &[NodeId], gone: &BTreeSet<NodeId>)
         && voters
             .iter()
             .all(|node| gone.contains(node) || in_effect.contains(node) && image.is_active(*node));
-    if !is_settled {
+    if !is_settled || candidate(image, &voters).is_none() {
         return Vec::new();
     }
     let racks = Racks::of(&places(image));
     let mut movable = voters.clone();
     movable.retain(|node| !image.has_row(&CHOSEN_VOTE.at(*node)));
-    movable.sort_by_key(|node| (!gone.contains(node), Reverse(*node)));
+    let is_leaving = |node: NodeId| gone.contains(&node) || is_drained(image, node);
+    movable.sort_by_cached_key(|node| (!is_leaving(*node), Reverse(*node)));
     for old in movable {
         let others = Vec::from_iter(voters.iter().copied().filter(|node| *node != old));
         let is_better =
-            |new: &NodeId| gone.contains(&old) || racks.count_beside(&others, *new) < racks.count_beside(&others, old);
+            |new: &NodeId| is_leaving(old) || racks.count_beside(&others, *new) < racks.count_beside(&others, old);
         if let Some(new) = candidate(image, &others).filter(is_better) {
             return vote(image, new, true)
                 .into_iter()
@@ -62,6 +63,11 @@ pub fn next_change(image: &Image, in_effect: &[NodeId], gone: &BTreeSet<NodeId>)
         }
     }
     Vec::new()
+}
+
+/// A node keeps its vote until it is empty, so that a drain that is undone has not moved the vote.
+fn is_drained(image: &Image, node: NodeId) -> bool {
+    NodeState::Draining.holds(image, node) && !image.partitions().any(|(.., state)| state.replicas.contains(&node))
 }
 
 fn of(image: &Image) -> Vec<NodeId> {

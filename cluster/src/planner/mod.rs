@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - Only [`Plan::resize`] changes a partition's number of replicas.
+//! - [`Plan::replace`] and [`Plan::balance`] leave an offline partition alone: any of its replicas may be the last copy.
 //! - A plan's moves fit the disks in any order, because the space that they free does not count.
 //! - A move for balance narrows the gap between two nodes, so the same sizes never ask for its reverse.
 
@@ -41,6 +42,8 @@ pub struct Partition {
     pub target: Vec<NodeId>,
     /// Balancing leaves the partition alone.
     pub is_fixed: bool,
+    /// No leader serves the partition, so there is nothing to copy from.
+    pub is_offline: bool,
     /// Balancing gives these nodes neither a replica nor the leadership.
     pub avoided: Vec<NodeId>,
     /// The replicas that are offline or out of sync. A resize drops them first.
@@ -115,6 +118,8 @@ pub enum Obstacle {
          or shorten the retention", bytes.div_ceil(1 << 20), room >> 20
     )]
     NoRoom { node: NodeId, bytes: u64, room: u64 },
+    #[error("is offline, so it cannot be copied: start the nodes that `millrace cluster status` names for it")]
+    Offline,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -144,6 +149,7 @@ impl Plan {
                 partition.log = usage.log(name, index);
                 // A copy would stop at the damage.
                 partition.is_fixed |= partition.log.is_damaged;
+                partition.is_fixed |= partition.is_offline;
                 partition.planned.clone_from(&partition.target);
             }
         }
@@ -169,6 +175,24 @@ impl Plan {
                         node,
                         obstacle,
                     }),
+                }
+            }
+        }
+        refusals
+    }
+
+    /// The offline partitions with a replica on a node, whether or not a running move replaces that replica.
+    #[must_use]
+    pub fn offline_on(&self, node: NodeId) -> Vec<Refusal> {
+        let mut refusals = Vec::new();
+        for (name, partitions) in &self.topics {
+            for (index, partition) in partitions.iter().enumerate() {
+                if partition.is_offline && (partition.settled.contains(&node) || partition.target.contains(&node)) {
+                    refusals.push(Refusal {
+                        partition: format!("{name}-{index}"),
+                        node,
+                        obstacle: Obstacle::Offline,
+                    });
                 }
             }
         }
@@ -290,6 +314,9 @@ impl Disks {
     }
 
     fn substitute(&self, places: &[Place], partition: &Partition, leaving: Option<NodeId>) -> Result<NodeId, Obstacle> {
+        if partition.is_offline && leaving.is_some() {
+            return Err(Obstacle::Offline);
+        }
         let has_other = places
             .iter()
             .any(|place| place.active && !partition.planned.contains(&place.node));

@@ -25,6 +25,8 @@ pub struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
+    /// The moves of damaged logs take no place, because they may wait for good. The caller leaves out those of offline
+    /// partitions, for the same reason.
     #[must_use]
     pub fn new<'m>(usage: &'a Usage, running: impl IntoIterator<Item = &'m Move>) -> Self {
         let mut window = Self {
@@ -32,7 +34,8 @@ impl<'a> Window<'a> {
             count: 0,
             incoming: BTreeMap::new(),
         };
-        running.into_iter().for_each(|one| window.add(one));
+        let is_sound = |one: &&Move| !usage.log(&one.topic, one.partition).is_damaged;
+        running.into_iter().filter(is_sound).for_each(|one| window.add(one));
         window
     }
 

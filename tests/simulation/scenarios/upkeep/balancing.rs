@@ -16,7 +16,7 @@ use crate::{
     plan::Plan,
     scenarios::{
         load::Load,
-        steps::{first_partition, leader, poll, topic_on},
+        steps::{first_partition, leader, poll, reassign, topic_on, wait_for_isr},
     },
 };
 
@@ -67,7 +67,7 @@ fn leave_free(scene: &Scene, node: usize, bytes: u64) {
 }
 
 #[test]
-fn a_dead_node_is_replaced_after_the_timeout_and_not_while_a_partition_is_offline() {
+fn a_dead_node_is_replaced_after_the_timeout_and_keeps_only_what_is_offline() {
     let scene = &mut Scene::new(automatic(plan(1, "abcc", 3)));
     let keys = create(scene, "t", 4, -1);
     let load = Load::start(scene, &keys);
@@ -77,35 +77,62 @@ fn a_dead_node_is_replaced_after_the_timeout_and_not_while_a_partition_is_offlin
         .stage
         .apply(0, topic_on(single, "single", &[2], &[]))
         .expect("there is a quorum");
+    fill(scene, &[single]);
     scene.kill(2);
-    scene.wait(2 * REPLACEMENT_MS);
+    scene.wait(REPLACEMENT_MS - 100);
     assert_eq!(held(scene, 2), 3);
-    assert!(has_logged(scene, "while single-0 is offline"));
+    poll(scene, "all else is replaced", |scene| {
+        held(scene, 2) == 1 && has_logged(scene, "cannot be replaced: single-0 is offline")
+    });
+    scene.wait(REPLACEMENT_MS);
+    assert_eq!(replicas(scene, single), [2]);
     assert_eq!(voters(scene), [0, 1, 3]);
+    keys.iter().for_each(|key| wait_for_isr(scene, *key, 3));
 
     start(scene, 2);
+    poll(scene, "the node is filled again", |scene| {
+        keys.iter().any(|key| replicas(scene, *key).contains(&2)) && is_at_rest(scene)
+    });
+    assert_eq!(scene.read(single).records.len(), 10);
     scene
         .stage
         .apply(0, millrace_cluster::controller::topics::delete(single.topic))
         .expect("there is a quorum");
-    scene.wait(2_000);
-    scene.kill(2);
-    scene.wait(REPLACEMENT_MS - 100);
-    assert_eq!(held(scene, 2), 2);
-    poll(scene, "the node is replaced", |scene| {
-        held(scene, 2) == 0 && is_at_rest(scene)
-    });
+    poll(scene, "the moves end", |scene| is_at_rest(scene));
     assert!(survival::ask(scene).is_safe());
     load.finish(scene);
 }
 
 #[test]
-fn a_node_that_returns_during_its_replacement_gets_none_of_those_replicas_back() {
+fn the_stuck_move_of_an_offline_partition_holds_up_no_other() {
+    let scene = &mut found(automatic(plan(1, "aaaaa", 3)));
+    let keys = create(scene, "t", 4, -1);
+    start(scene, 4);
+    let single = first_partition(Uuid::from_u128(70));
+    scene
+        .stage
+        .apply(0, topic_on(single, "single", &[4], &[]))
+        .expect("there is a quorum");
+    fill(scene, &[single]);
+    scene.kill(4);
+    scene.wait(2_000);
+    reassign(scene, single, &[0]);
+    poll(scene, "the node is replaced", |scene| held(scene, 4) == 1);
+    start(scene, 3);
+    poll(scene, "a new node is filled", |scene| held(scene, 3) == 3);
+    keys.iter().for_each(|key| wait_for_isr(scene, *key, 3));
+    assert_eq!(replicas(scene, single), [0, 4]);
+    start(scene, 4);
+    poll(scene, "the move ends", |scene| is_at_rest(scene));
+    assert_eq!(scene.read(single).records.len(), 10);
+}
+
+#[test]
+fn a_node_that_returns_during_its_replacement_is_filled_again() {
     let scene = &mut Scene::new(automatic(plan(1, "abcc", 3)));
     let keys = create(scene, "t", 4, -1);
     fill(scene, &keys);
     scene.wait(4_000);
-    let taken = Vec::from_iter(keys.iter().copied().filter(|key| replicas(scene, *key).contains(&3)));
     throttle(scene, "1000");
     scene.kill(3);
     poll(scene, "the replacement begins", |scene| held(scene, 2) == 4);
@@ -114,10 +141,50 @@ fn a_node_that_returns_during_its_replacement_gets_none_of_those_replicas_back()
     throttle(scene, "1000000000");
     scene.wait(8_000);
     assert_eq!(held(scene, 3), 2);
-    for key in keys {
-        assert_ne!(replicas(scene, key).contains(&3), taken.contains(&key));
-        assert_eq!(scene.read(key).records.len(), 10);
-    }
+    assert!(keys.iter().all(|key| scene.read(*key).records.len() == 10));
+}
+
+#[test]
+fn a_node_gets_its_share_again_after_a_replacement_and_after_a_drain() {
+    let scene = &mut found(automatic(plan(1, "aaaa", 3)));
+    create(scene, "t", 8, -1);
+    let has = |scene: &mut Scene, node: usize, count: usize| {
+        poll(scene, &format!("node {node} has {count} replicas"), |scene| {
+            held(scene, node) == count && is_at_rest(scene)
+        });
+    };
+    start(scene, 3);
+    has(scene, 3, 6);
+    // Balancing has just taken replicas from node 2.
+    scene.kill(2);
+    has(scene, 2, 0);
+    start(scene, 2);
+    has(scene, 2, 6);
+    set_draining(scene, 1, "true");
+    has(scene, 1, 0);
+    poll(scene, "the empty node loses its vote", |scene| {
+        voters(scene) == [0, 2, 3]
+    });
+    set_draining(scene, 1, "false");
+    has(scene, 1, 6);
+}
+
+#[test]
+fn a_replica_does_not_return_within_a_day_and_the_log_says_so() {
+    let scene = &mut Scene::new(automatic(plan(1, "aaaa", 3)));
+    let keys = create(scene, "t", 4, -1);
+    fill(scene, &keys);
+    scene.wait(2_000);
+    (0..3).for_each(|node| leave_free(scene, node, 64 << 20));
+    leave_free(scene, 3, FREE_BYTES_MIN / 2);
+    poll(scene, "the disk is relieved", |scene| {
+        held(scene, 3) == 0 && is_at_rest(scene)
+    });
+    leave_free(scene, 3, 64 << 20);
+    poll(scene, "the cause is logged", |scene| {
+        has_logged(scene, "node 3 has too few replicas") && is_at_rest(scene)
+    });
+    assert_eq!(held(scene, 3), 1, "only the partition that it never had");
 }
 
 #[test]
