@@ -28,6 +28,7 @@ pub mod sequence_gap_grace;
 pub mod state;
 mod stopwatch;
 mod stragglers;
+mod throttled_replicas;
 
 pub use comparison::{Verdict, Wait};
 pub use leader::{IsrProposal, Leader, Next};
@@ -39,3 +40,5 @@ pub use state::{Assignment, Replica, ReplicaError, Timing};
 #[doc(hidden)]
 pub use stragglers::Findings;
 pub use stragglers::Stragglers;
+#[doc(hidden)]
+pub use throttled_replicas::ThrottledReplicas;

@@ -40,7 +40,6 @@ mod stall;
 mod stragglers;
 mod streak;
 mod throttle;
-mod throttled_replicas;
 mod uploaded_producers;
 
 use std::{
@@ -54,7 +53,7 @@ use std::{
 use millrace_cluster::{
     controller::{leadership, slow_disks},
     metadata::{NodeId, PROOF_LEVEL, PartitionImage},
-    replica::{Assignment, CommitRule, Rebuilds, Stragglers},
+    replica::{Assignment, CommitRule, Rebuilds, Stragglers, ThrottledReplicas},
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, PartitionMap,
@@ -73,7 +72,6 @@ use self::{
     services::{Connector, Controller, LinuxQuic, Platform},
     slot::Slot,
     throttle::Throttle,
-    throttled_replicas::ThrottledReplicas,
 };
 use crate::{
     error::BrokerError,

@@ -3,16 +3,17 @@
 
 use std::collections::HashSet;
 
-use millrace_cluster::metadata::{ConfigResource, Image, NodeId};
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
+
+use crate::metadata::{ConfigResource, Image, NodeId};
 
 const LEADERS: &str = "leader.replication.throttled.replicas";
 const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 
 /// The lists of all topics, parsed once per version of the metadata.
 #[derive(Default)]
-pub(super) struct ThrottledReplicas {
+pub struct ThrottledReplicas {
     version: Option<u64>,
     leaders: List,
     followers: List,
@@ -20,7 +21,7 @@ pub(super) struct ThrottledReplicas {
 
 impl ThrottledReplicas {
     /// Whether the rate limits the batches that `leader` sends to a follower that is out of sync.
-    pub(super) fn includes(&mut self, image: &Image, key: PartitionKey, leader: NodeId, follower: NodeId) -> bool {
+    pub fn includes(&mut self, image: &Image, key: PartitionKey, leader: NodeId, follower: NodeId) -> bool {
         if self.version != Some(image.version) {
             *self = Self::of(image);
         }
