@@ -1,5 +1,6 @@
-//! Which followers `leader.replication.throttled.rate` applies to: those that their topic lists
-//! (KIP-73). While no topic has a list, the rate applies to all followers that are out of sync.
+//! Which followers `leader.replication.throttled.rate` applies to: the new replicas of a
+//! reassignment, and those that their topic lists (KIP-73). While no topic has a list, the rate
+//! applies to all followers that are out of sync.
 
 use std::collections::HashSet;
 
@@ -25,7 +26,8 @@ impl ThrottledReplicas {
         if self.version != Some(image.version) {
             *self = Self::of(image);
         }
-        self.applies(key, leader, follower)
+        let partition = image.partition(&key.topic, key.partition);
+        partition.is_some_and(|partition| partition.adding.contains(&follower)) || self.applies(key, leader, follower)
     }
 
     fn of(image: &Image) -> Self {

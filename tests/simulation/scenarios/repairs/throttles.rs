@@ -1,7 +1,10 @@
 //! A follower that lacks records gets them no faster than `leader.replication.throttled.rate` allows.
 
 use super::{ALL, Scene, configure, plan, start, topic::Topic};
-use crate::{node::key, scenarios::load::Load};
+use crate::{
+    node::key,
+    scenarios::{load::Load, steps::reassign},
+};
 
 const RATE: &str = "leader.replication.throttled.rate";
 const REPLICAS: &str = "leader.replication.throttled.replicas";
@@ -63,4 +66,21 @@ fn a_throttle_holds_back_only_the_listed_replicas() {
     // The topic still has a list, but only of a partition that does not exist.
     configure(scene, Some(listed), REPLICAS, "1:0");
     listed.wait_for_isr(scene, ALL);
+}
+
+#[test]
+fn a_move_is_throttled_whatever_the_lists_say() {
+    let listed = Topic::new(0, "listed", &[0, 1]).with(&[(REPLICAS, "1:0")]);
+    let other = Topic::new(1, "other", &[0, 1]);
+    let scene = &mut Scene::new(plan(1, &[listed, other]));
+    configure(scene, None, RATE, "1000");
+    for topic in [listed, other] {
+        topic.append_values(scene, (0..40).map(|n| topic.padded_value(n, 10_000)));
+        reassign(scene, topic.key, &[0, 1, 2]);
+    }
+    scene.wait(5_000);
+    assert_eq!([listed.isr(scene), other.isr(scene)], [[0, 1]; 2]);
+    configure(scene, None, RATE, "100000000");
+    listed.wait_for_isr(scene, ALL);
+    other.wait_for_isr(scene, ALL);
 }
