@@ -1,12 +1,14 @@
-"""`millrace cluster drain`: a refused drain changes nothing and says what is missing."""
+"""`millrace cluster drain`: a drain does what it can and says what is missing, and an undo ends it."""
 
 import contextlib
+import subprocess
 
 import pytest
 from cluster import voters
-from commands import refused
+from commands import millrace, refused
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
+from conftest import BINARY
 from kafka import KafkaAdminClient, TopicPartition
 
 
@@ -61,13 +63,33 @@ def test_the_only_copies_of_a_dead_node_are_named_and_the_rest_is_moved(make_clu
     assert offline == {0: [3], 1: [3], 2: []}
     told = refused(cluster, "drain", 3)
     assert "single-0, single-1" in told and "single-2" not in told and "Start the nodes that hold" in told, told
-    assert any(3 in p.replicas for p in cluster.partitions("t").values()), "nothing was begun"
-    admin.delete_topics(["single"])["single"].result(10)
-    done = cluster.command("drain", 3)
-    assert "node 3 is no longer a voter" in done and "has no replicas left" in done, done
+    assert "node 3 still has 2 replicas (7 moved)" in told and "node 3 is no longer a voter" in told, told
     for topic in ("t", "moving"):
         assert {n for p in cluster.partitions(topic).values() for n in p.replicas} == {1, 2, 4}
+    assert [p.replicas for _, p in sorted(cluster.partitions("single").items())] == [[3], [3], [4]]
+    admin.delete_topics(["single"])["single"].result(10)
+    done = cluster.command("drain", 3)
+    assert "has no replicas left" in done, done
     assert "is removed from the cluster" in cluster.command("remove-node", 3)
+
+
+def test_an_undo_ends_a_running_drain_and_cancels_its_moves(make_cluster):
+    cluster = make_cluster()
+    at = ["--bootstrap", cluster.bootstrap]
+    admin = cluster.admin()
+    admin.create_topics([NewTopic("t", 1, replica_assignment=[[3]])])["t"].result(10)
+    millrace("produce", "t", *at, input=(b"x" * 100_000 + b"\n") * 20)
+    millrace("config", "set", "broker", "default", "leader.replication.throttled.rate=1000", *at)
+    with subprocess.Popen([BINARY, "cluster", "drain", "3", *at], stderr=subprocess.PIPE, text=True) as drain:
+        try:
+            cluster.wait("the move begins", lambda: len(cluster.partitions("t")[0].replicas) == 2)
+            assert "node 3 takes new replicas again" in cluster.command("drain", 3, "--undo")
+            assert drain.wait(30) == 1
+        finally:
+            drain.kill()
+        assert "the drain of node 3 was undone" in drain.stderr.read()
+    cluster.wait("the move is cancelled", lambda: cluster.partitions("t")[0].replicas == [3])
+    assert "learner" not in cluster.command("status")
 
 
 def test_a_drain_that_leaves_an_even_number_of_voters_says_so(make_cluster):

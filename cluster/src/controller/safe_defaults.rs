@@ -9,7 +9,7 @@ pub const REPLICATION_FACTOR: &str = "default.replication.factor";
 pub const AUTO_VOTERS: &str = "controller.quorum.auto.voters.enable";
 
 /// The fewest nodes of which a majority is left after the loss of one.
-pub(crate) const NODES_MIN: usize = 3;
+pub const NODES_MIN: usize = 3;
 
 /// The record that a new cluster begins with. Older clusters lack it, and keep the built-in defaults.
 #[must_use]

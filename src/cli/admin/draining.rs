@@ -1,57 +1,101 @@
 //! Moves all replicas off a node. The plan is made again before each step.
 
-use std::{collections::HashMap, thread, time::Instant};
+use std::{
+    collections::{BTreeSet, HashMap},
+    thread,
+    time::{Duration, Instant},
+};
 
 use millrace_client::requests::{ClientError, Connection};
 use millrace_cluster::{
     metadata::NodeId,
-    planner::{Move, Obstacle, Partition, Window},
+    planner::{Move, Obstacle, Partition, Refusal, Window},
 };
 
 use super::{
     moves::{Moves, STALLED},
     reassignments,
-    snapshot::names,
-    survey::{POLL, Survey, refused},
+    snapshot::{listed, names},
+    survey::{POLL, Survey},
 };
 
-/// Moves all replicas of a node and waits until that is done. Returns their number.
+/// Time for which a drain waits for an obstacle to pass, such as an election, once nothing else is left to move.
+const SETTLING: Duration = Duration::from_secs(2);
+
+/// How a drain has ended.
+pub(super) enum Outcome {
+    /// The replicas in `kept` could not move, and all others have.
+    Ended { moved: usize, kept: Vec<Refusal> },
+    /// Someone has let the node take replicas again.
+    Undone,
+}
+
+/// Moves all replicas of a node that can move, and waits until that is done.
 ///
 /// # Errors
 /// [`ClientError`].
-pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<usize, ClientError> {
+pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<Outcome, ClientError> {
     let mut progress = None;
     // When each node was up last. One that only restarts goes on with what it has copied.
     let mut seen: HashMap<i32, Instant> = HashMap::new();
+    let mut worked_at = Instant::now();
     loop {
         let mut survey = Survey::take(client)?;
+        if survey.places.iter().any(|place| place.node.0 == node) {
+            return Ok(Outcome::Undone);
+        }
         seen.extend(survey.cluster.nodes().map(|n| (n, Instant::now())));
         let is_down = |n: i32| seen.get(&n).is_none_or(|at| at.elapsed() > STALLED);
-        let left = names(survey.cluster.held_by(node));
-        let progress = progress.get_or_insert_with(|| Moves::new(left.len()));
-        if progress.is_done(&left) {
-            return Ok(progress.total);
+        let Step { mut moves, kept } = plan(&mut survey, NodeId(node), is_down);
+        let mut left = names(survey.cluster.held_by(node));
+        let held = left.len();
+        let stuck = BTreeSet::from_iter(kept.iter().map(|refusal| &refusal.partition));
+        left.retain(|name| !stuck.contains(name));
+        let progress = progress.get_or_insert_with(|| Moves::new(held));
+        if !progress.is_done(&left) {
+            worked_at = Instant::now();
+        } else if kept.is_empty() || worked_at.elapsed() > SETTLING {
+            let moved = progress.total.saturating_sub(held);
+            return Ok(Outcome::Ended { moved, kept });
         }
-        survey.cluster.check_sources(node)?;
         survey.check_disks(client, |one| one.from.contains(&NodeId(node)))?;
-        let mut moves = plan(&mut survey, NodeId(node), is_down)?;
-        let mut kept = survey.running.clone();
-        moves.iter().for_each(|one| _ = kept.remove(&one.name()));
+        let mut others = survey.advancing();
+        moves.iter().for_each(|one| _ = others.remove(&one.name()));
         // Moves that get another target go first, because they hold places in the window.
         moves.sort_by_cached_key(|one| !survey.running.contains_key(&one.name()));
-        let mut window = Window::new(&survey.usage, kept.values());
+        let mut window = Window::new(&survey.usage, others.values());
         moves.retain(|one| window.admit(one));
         reassignments::begin(client, &moves)?;
         thread::sleep(POLL);
     }
 }
 
-/// The moves that replace `node` in each partition with a replica there. Running ones are left alone, unless they wait
-/// for a new replica on `node` or on one that `is_down`: these get another target.
+/// Cancels the running moves that replace only `node`, and returns their number. Those of a node that is down
+/// continue, because they restore missing copies.
 ///
 /// # Errors
-/// [`ClientError::Refused`] if no other node can take a replica.
-pub(super) fn plan(survey: &mut Survey, node: NodeId, is_down: impl Fn(i32) -> bool) -> Result<Vec<Move>, ClientError> {
+/// [`ClientError`].
+pub(super) fn cancel_moves(client: &mut Connection, node: i32) -> Result<usize, ClientError> {
+    let survey = Survey::take(client)?;
+    let is_of_drain = |one: &Move| {
+        let leaving = one.from.iter().filter(|replica| !one.to.contains(replica));
+        survey.cluster.is_up(node) && leaving.eq([&NodeId(node)]) && one.from.len() == one.to.len()
+    };
+    let moves = Vec::from_iter(survey.advancing().into_values().filter(is_of_drain));
+    reassignments::cancel(client, &moves)?;
+    Ok(moves.len())
+}
+
+/// What a drain can do next, and what it cannot.
+pub(super) struct Step {
+    pub moves: Vec<Move>,
+    /// The node's replicas that cannot move.
+    pub kept: Vec<Refusal>,
+}
+
+/// The moves that replace `node` in each partition with a replica there. Running ones are left alone, unless they wait
+/// for a new replica on `node` or on one that `is_down`: these get another target.
+pub(super) fn plan(survey: &mut Survey, node: NodeId, is_down: impl Fn(i32) -> bool) -> Step {
     // The replicas of a node that is down are copied at once, even if its whole rack is lost.
     survey
         .places
@@ -63,15 +107,43 @@ pub(super) fn plan(survey: &mut Survey, node: NodeId, is_down: impl Fn(i32) -> b
         is_here && may_change && (replica == node || is_stuck(&replica))
     };
     let mut plan = survey.plan();
-    for refusal in plan.replace(is_leaving) {
-        // A node that is down may return, and a running move counts with its whole size until it ends.
-        let may_pass = matches!(refusal.obstacle, Obstacle::NoRoom { .. })
-            && survey.running.values().any(|one| one.from.contains(&node));
-        if refusal.node == node && !may_pass {
-            return Err(refused(refusal));
+    let mut kept = plan.replace(is_leaving);
+    // A node that is down may return, and a running move counts with its whole size until it ends.
+    let may_find_room = survey.advancing().values().any(|one| one.from.contains(&node));
+    kept.retain(|refusal| match refusal.obstacle {
+        Obstacle::Offline => false,
+        Obstacle::NoRoom { .. } if may_find_room => false,
+        _ => refusal.node == node,
+    });
+    // An offline partition keeps its replica even if a move has begun to replace it.
+    kept.extend(plan.offline_on(node));
+    Step {
+        moves: plan.moves(),
+        kept,
+    }
+}
+
+/// Names the partitions whose replicas cannot move, with the remedies.
+pub(super) fn explain(kept: &[Refusal]) -> String {
+    let (offline, others): (Vec<_>, Vec<_>) = kept.iter().partition(|one| one.obstacle == Obstacle::Offline);
+    let named = |some: &[&Refusal]| listed(&Vec::from_iter(some.iter().map(|one| one.partition.clone())));
+    let mut sentences = Vec::new();
+    if let Some((first, more)) = others.split_first() {
+        sentences.push(first.to_string());
+        if !more.is_empty() {
+            sentences.push(format!("No node can take the replicas of {} either", named(more)));
         }
     }
-    Ok(plan.moves())
+    if !offline.is_empty() {
+        sentences.push(format!(
+            "{} of its partitions are offline, so they cannot be copied: {}. Start the nodes that hold them, or delete \
+             the topics; to accept the loss of records, elect another replica with kafka-leader-election.sh \
+             --election-type UNCLEAN",
+            offline.len(),
+            named(&offline)
+        ));
+    }
+    sentences.join(". ")
 }
 
 #[cfg(test)]
@@ -94,6 +166,7 @@ mod tests {
         };
         let partition = MetadataResponsePartition {
             replica_nodes: replicas.to_vec(),
+            isr_nodes: replicas.to_vec(),
             ..Default::default()
         };
         let topic = MetadataResponseTopic {
@@ -128,8 +201,9 @@ mod tests {
             places: up.iter().map(place).collect(),
             usage: Usage::default(),
         };
-        let moves = plan(&mut survey, NodeId(node), |n| !up.contains(&n));
-        Some(moves.ok()?.iter().map(|one| numbers(&one.to)).collect())
+        let step = plan(&mut survey, NodeId(node), |n| !up.contains(&n));
+        let targets = step.moves.iter().map(|one| numbers(&one.to));
+        step.kept.is_empty().then(|| targets.collect())
     }
 
     #[test]

@@ -6,14 +6,22 @@ use millrace_broker::{
     node::controller::DRAINING,
 };
 use millrace_client::requests::{ClientError, Connection, Target, tell};
-use millrace_cluster::{controller::members::REPLACEABLE, metadata::NodeId};
+use millrace_cluster::{
+    controller::{members::REPLACEABLE, safe_defaults::NODES_MIN},
+    metadata::NodeId,
+    planner::Obstacle,
+};
 use millrace_net::kafka::messages::{
     AddRaftVoterRequest, DescribeClusterRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest,
     UnregisterBrokerRequest,
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
 };
 
-use super::{draining, snapshot::Snapshot, survey::Survey};
+use super::{
+    draining::{self, Outcome},
+    snapshot::{self, Snapshot},
+    survey::Survey,
+};
 use crate::progress::Progress;
 
 /// Time for a new voter to catch up with the metadata log, ms.
@@ -93,13 +101,28 @@ pub fn replace(target: &Target, node: i32) -> Result<String, ClientError> {
     ))
 }
 
-/// Allows new replicas on a node again.
+/// Allows new replicas on a node again, which ends a running [`drain`], and cancels the moves of that drain.
 ///
 /// # Errors
 /// [`ClientError`].
 pub fn undrain(target: &Target, node: i32) -> Result<String, ClientError> {
-    set_draining(&mut Connection::to_any(target)?, node, false)?;
-    Ok(format!("node {node} takes new replicas again\n"))
+    let mut client = Connection::to_any(target)?;
+    // The right to change a setting is enough for the undo itself.
+    let draining = snapshot::quorum(&mut client).and_then(|quorum| quorum.draining(&mut client));
+    set_draining(&mut client, node, false)?;
+    let cancelled = draining.and_then(|draining| match draining.contains(&node) {
+        true => draining::cancel_moves(&mut client, node),
+        false => Ok(0),
+    });
+    let done = format!("node {node} takes new replicas again");
+    Ok(match cancelled {
+        Ok(0) => format!("{done}\n"),
+        Ok(count) => format!("{done}, and {count} moves off it are cancelled\n"),
+        Err(error) => {
+            tell(format_args!("moves that have begun continue: {error}"));
+            format!("{done}\n")
+        }
+    })
 }
 
 /// Has a node not vote any more. Returns a text about the voters that are left, if it did.
@@ -143,8 +166,9 @@ fn remove_voter(client: &mut Connection, cluster: &Snapshot, node: i32) -> Resul
 /// voters.
 ///
 /// # Errors
-/// [`ClientError`]. Replicas that have moved stay where they are. After [`ClientError::Refused`] the
-/// node takes new replicas again.
+/// [`ClientError`]. Replicas that have moved stay where they are. If some replicas cannot move, the
+/// others do, and [`ClientError::Refused`] names the rest. Its text says whether the node is still
+/// being drained.
 pub fn drain(target: &Target, node: i32) -> Result<String, ClientError> {
     Ok(drain_counting(target, node)?.1)
 }
@@ -165,13 +189,28 @@ pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, Strin
              cluster add-node`"
         )));
     }
-    // Both checks come before the first change.
-    cluster.check_sources(node)?;
+    let is_up = cluster.is_up(node);
     let up = Vec::from_iter(cluster.nodes());
-    draining::plan(&mut survey, NodeId(node), |n| !up.contains(&n))?;
+    let has_successor = cluster.quorum.learners.iter().any(|learner| up.contains(learner));
+    let has_spare_vote = has_successor || cluster.quorum.voters.len() > NODES_MIN;
+    let moves_dead_vote = !is_up && has_spare_vote && cluster.quorum.voters.contains(&node);
+    let held = cluster.held_by(node).count();
+    let kept = draining::plan(&mut survey, NodeId(node), |n| !up.contains(&n)).kept;
+    // While the node runs no copy is missing, so there is time to add a node or space first.
+    let can_wait = is_up && kept.iter().any(|refusal| refusal.obstacle != Obstacle::Offline);
+    if can_wait || !kept.is_empty() && kept.len() == held && !moves_dead_vote {
+        return Err(ClientError::Refused(draining::explain(&kept)));
+    }
     set_draining(&mut client, node, true)?;
-    let total = match draining::move_from(&mut client, node) {
-        Ok(total) => total,
+    let (moved, kept) = match draining::move_from(&mut client, node) {
+        Ok(Outcome::Ended { moved, kept }) => (moved, kept),
+        Ok(Outcome::Undone) => {
+            // This command may have begun further moves during the undo.
+            draining::cancel_moves(&mut client, node)?;
+            return Err(ClientError::Refused(format!(
+                "the drain of node {node} was undone. Replicas that have moved stay where they are"
+            )));
+        }
         Err(ClientError::Refused(reason)) => {
             set_draining(&mut client, node, false)?;
             return Err(ClientError::Refused(format!(
@@ -185,13 +224,29 @@ pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, Strin
             return Err(other);
         }
     };
-    let cluster = Snapshot::take(&mut client)?;
-    let voters = remove_voter(&mut client, &cluster, node)?;
+    let mut cluster = Snapshot::take(&mut client)?;
+    // The cluster itself may have moved the vote of the empty node a moment ago.
+    if survey.cluster.quorum.voters.contains(&node) && !cluster.quorum.voters.contains(&node) {
+        cluster.quorum = survey.cluster.quorum;
+    }
+    let voters = match kept.is_empty() || moves_dead_vote && !cluster.is_up(node) {
+        true => remove_voter(&mut client, &cluster, node)?,
+        false => String::new(),
+    };
+    if !kept.is_empty() {
+        voters.lines().for_each(tell);
+        return Err(ClientError::Refused(format!(
+            "node {node} still has {} replicas ({moved} moved). {}. The node takes no new replicas: run the command \
+             again later, or undo it with --undo",
+            kept.len(),
+            draining::explain(&kept)
+        )));
+    }
     let text = format!(
-        "{voters}node {node} has no replicas left ({total} moved). Stop it, then run: millrace cluster remove-node \
+        "{voters}node {node} has no replicas left ({moved} moved). Stop it, then run: millrace cluster remove-node \
          {node}\n"
     );
-    Ok((total, text))
+    Ok((moved, text))
 }
 
 fn set_draining(client: &mut Connection, node: i32, draining: bool) -> Result<(), ClientError> {

@@ -5,9 +5,12 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 use millrace_client::requests::{ClientError, Connection};
 use millrace_cluster::planner::Move;
-use millrace_net::kafka::messages::{
-    AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest,
-    alter_partition_reassignments::{ReassignablePartition, ReassignableTopic},
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{
+        AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest,
+        alter_partition_reassignments::{ReassignablePartition, ReassignableTopic},
+    },
 };
 
 use super::snapshot::{nodes, numbers};
@@ -83,6 +86,10 @@ fn alter(client: &mut Connection, moves: &[Move], replicas: fn(&Move) -> Option<
     ClientError::check(answer.error_code, answer.error_message.as_ref())?;
     for topic in &answer.responses {
         for partition in &topic.partitions {
+            // The move has ended, or someone else has cancelled it.
+            if partition.error_code == ResponseError::NoReassignmentInProgress.code() {
+                continue;
+            }
             let name = format!("{}-{}", topic.name, partition.partition_index);
             ClientError::check_about(&name, partition.error_code, partition.error_message.as_ref())?;
         }

@@ -116,23 +116,12 @@ impl Snapshot {
     pub(super) fn held_by(&self, node: i32) -> impl Iterator<Item = (&str, &MetadataResponsePartition)> {
         self.partitions().filter(move |(_, p)| p.replica_nodes.contains(&node))
     }
+}
 
-    /// Fails if a partition of a node has no in-sync replica on a node that is up: there is nothing
-    /// to copy.
-    pub(super) fn check_sources(&self, node: i32) -> Result<(), ClientError> {
-        let is_lost = |p: &MetadataResponsePartition| p.isr_nodes.iter().all(|n| p.offline_replicas.contains(n));
-        let lost = names(self.held_by(node).filter(|(_, p)| is_lost(p)));
-        if lost.is_empty() {
-            return Ok(());
-        }
-        Err(ClientError::Refused(format!(
-            "{} of its partitions have no in-sync replica on a node that is up, so they cannot be copied: {}. Start \
-             the nodes that hold them, or delete the topics; to accept the loss of records, elect another replica \
-             with kafka-leader-election.sh --election-type UNCLEAN",
-            lost.len(),
-            listed(&lost)
-        )))
-    }
+/// Whether a partition lacks a leader, or an in-sync replica on a node that is up.
+pub(super) fn is_offline(partition: &MetadataResponsePartition) -> bool {
+    let is_down = |node: &i32| partition.offline_replicas.contains(node);
+    partition.leader_id < 0 || partition.isr_nodes.iter().all(is_down)
 }
 
 /// Node ids as the protocol has them.
@@ -192,30 +181,43 @@ impl Quorum {
     /// # Errors
     /// [`ClientError`].
     pub(super) fn marked(&self, client: &mut Connection, setting: &'static str) -> Result<Vec<i32>, ClientError> {
-        let nodes = || self.voters.iter().chain(&self.learners).copied();
-        let resources = nodes().map(|node| DescribeConfigsResource {
-            resource_type: BROKER,
-            resource_name: ByteString::from(node.to_string()),
-            configuration_keys: Some(vec![ByteString::from_static(setting)]),
-        });
-        let request = DescribeConfigsRequest {
-            resources: resources.collect(),
-            ..Default::default()
-        };
-        let answer = client.call(4, &request)?;
-        let mut marked = Vec::new();
-        for (node, result) in nodes().zip(&answer.results) {
-            // A broker of Apache Kafka, which has no such setting, answers only for itself.
-            if result.error_code != ResponseError::InvalidRequest.code() {
-                ClientError::check(result.error_code, result.error_message.as_ref())?;
-            }
-            let mut values = result.configs.iter().filter_map(|c| c.value.as_ref());
-            if values.any(|v| v == "true") {
-                marked.push(node);
-            }
-        }
-        Ok(marked)
+        let nodes = Vec::from_iter(self.voters.iter().chain(&self.learners).copied());
+        with_setting(client, BROKER, nodes, setting)
     }
+}
+
+/// Those brokers or topics for which a setting is `true`.
+///
+/// # Errors
+/// [`ClientError`].
+pub(super) fn with_setting<T: ToString>(
+    client: &mut Connection,
+    resource_type: i8,
+    names: Vec<T>,
+    setting: &'static str,
+) -> Result<Vec<T>, ClientError> {
+    let resources = names.iter().map(|name| DescribeConfigsResource {
+        resource_type,
+        resource_name: ByteString::from(name.to_string()),
+        configuration_keys: Some(vec![ByteString::from_static(setting)]),
+    });
+    let request = DescribeConfigsRequest {
+        resources: resources.collect(),
+        ..Default::default()
+    };
+    let answer = client.call(4, &request)?;
+    let mut marked = Vec::new();
+    for (name, result) in names.into_iter().zip(&answer.results) {
+        // A broker of Apache Kafka, which has no such setting, answers only for itself.
+        if result.error_code != ResponseError::InvalidRequest.code() {
+            ClientError::check(result.error_code, result.error_message.as_ref())?;
+        }
+        let mut values = result.configs.iter().filter_map(|c| c.value.as_ref());
+        if values.any(|v| v == "true") {
+            marked.push(name);
+        }
+    }
+    Ok(marked)
 }
 
 /// All nodes, also those that are down.
@@ -224,7 +226,7 @@ pub(crate) fn members(client: &mut Connection) -> Result<Vec<i32>, ClientError> 
     Ok([quorum.voters, quorum.learners].concat())
 }
 
-fn quorum(client: &mut Connection) -> Result<Quorum, ClientError> {
+pub(super) fn quorum(client: &mut Connection) -> Result<Quorum, ClientError> {
     let topic = QuorumTopic {
         topic_name: ByteString::from_static("__cluster_metadata"),
         partitions: vec![QuorumPartition::default()],

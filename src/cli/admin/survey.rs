@@ -18,7 +18,7 @@ use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use super::{
     moves::Moves,
     reassignments::{self, Running},
-    snapshot::{Snapshot, listed, nodes},
+    snapshot::{Snapshot, is_offline, listed, names, nodes},
 };
 use crate::admin_command;
 
@@ -77,7 +77,7 @@ impl Survey {
 
     fn partition(&self, topic: &str, state: &MetadataResponsePartition) -> Partition {
         let mut partition = Partition::on(nodes(&state.replica_nodes));
-        partition.is_fixed = state.leader_id < 0;
+        partition.is_offline = is_offline(state);
         let lags = |node: &NodeId| !state.isr_nodes.contains(&node.0) || state.offline_replicas.contains(&node.0);
         partition.lagging = partition.settled.iter().copied().filter(lags).collect();
         if let Some(running) = self.running.get(&format!("{topic}-{}", state.partition_index)) {
@@ -86,6 +86,15 @@ impl Survey {
             partition.is_fixed = true;
         }
         partition
+    }
+
+    /// The running moves without those of offline partitions, which copy nothing.
+    pub(super) fn advancing(&self) -> Running {
+        let mut advancing = self.running.clone();
+        for name in names(self.cluster.partitions().filter(|(_, state)| is_offline(state))) {
+            advancing.remove(&name);
+        }
+        advancing
     }
 
     /// Cancels the command's own moves to a disk that has filled up, which gives their space back, and then fails.
@@ -139,12 +148,13 @@ impl Survey {
             return Err(outdated(&format!("node {node} is down or is being drained")));
         }
         let mut plan = self.plan();
-        let mut window = Window::new(&self.usage, self.running.values());
+        let advancing = self.advancing();
+        let mut window = Window::new(&self.usage, advancing.values());
         let admitted =
             Vec::from_iter(waiting.extract_if(.., |one| window.admit(one) && plan.reserve(one, &self.usage).is_ok()));
         // A running move counts with its whole size, although the disk has a part of it already.
         if admitted.is_empty()
-            && self.running.is_empty()
+            && advancing.is_empty()
             && let Some(first) = waiting.first()
         {
             self.plan().reserve(first, &self.usage).map_err(refused)?;
