@@ -4,7 +4,7 @@ import json
 import subprocess
 
 from cluster import Load
-from commands import refused
+from commands import millrace, refused
 from confluent_kafka import Producer
 from conftest import BINARY
 
@@ -106,6 +106,21 @@ def test_one_partition_is_moved(make_cluster):
     assert "it has 2" in refused(cluster, "reassign", "t-7", "--to", "1")
     wrong = subprocess.run([BINARY, "cluster", "reassign", "t", "--to", "1"], capture_output=True, text=True)
     assert wrong.returncode == 2 and "orders-3" in wrong.stderr
+
+
+def test_a_fixed_placement_is_kept_and_any_other_gets_a_warning(make_cluster):
+    cluster = make_cluster()
+    cluster.create("t", 3, 1)
+    run = lambda command: millrace(*command.split(), "--bootstrap", cluster.bootstrap)
+    assert "automatic" not in run("cluster reassign t-0 --to 1")[1]
+    run("config set broker default auto.replica.rebalance.enable=true")
+    remedy = run("cluster reassign t-1 --to 1")[1].split("may undo this placement. To keep it, run: millrace ")[1]
+    run(remedy)
+    for index in range(3):
+        assert "automatic" not in run(f"cluster reassign t-{index} --to 1")[1]
+    assert "nothing is to be moved" in cluster.command("rebalance")
+    run("config unset topic t replica.placement.fixed")
+    assert cluster.command("rebalance", "--dry-run").count("nodes 1 -> ") == 2
 
 
 def test_equal_numbers_of_replicas_are_balanced_by_their_bytes(make_cluster):

@@ -13,7 +13,10 @@ use std::{
 
 use millrace_engine::PartitionKey;
 
-use super::reassign::{self, Reassignment};
+use super::{
+    fixed_placement,
+    reassign::{self, Reassignment},
+};
 use crate::{
     metadata::{Image, MetadataRecord, NodeId, NodeState, PartitionImage, TopicImage},
     planner::{
@@ -187,7 +190,7 @@ impl Balancer {
         if places(image) != places(&self.image) {
             self.waiting.clear();
         }
-        self.waiting.retain(|one| is_served(image, one));
+        self.waiting.retain(|one| is_current(image, &self.image, one));
         let planned = BTreeSet::from_iter(self.waiting.iter().map(|one| (&one.topic, one.partition)));
         let mut others = running(image);
         others.retain(|one| !planned.contains(&(&one.topic, one.partition)));
@@ -205,7 +208,7 @@ impl Balancer {
             let topic = self.image.topic(&one.topic)?.id;
             let then = self.image.partition(&topic, one.partition)?;
             let is_same = |now: &&PartitionImage| {
-                is_served(image, one)
+                is_current(image, &self.image, one)
                     && now.replicas == then.replicas
                     && now.adding == then.adding
                     && now.removing == then.removing
@@ -252,13 +255,14 @@ fn offline(image: &Image) -> Option<Hindrance> {
     })
 }
 
-fn is_served(image: &Image, one: &Move) -> bool {
+/// Whether a move's partition has a leader, and its placement has been neither fixed nor freed since the plan.
+fn is_current(image: &Image, planned_on: &Image, one: &Move) -> bool {
     let leader = || {
         let topic = image.topic(&one.topic)?;
         let state = image.partition(&topic.id, one.partition)?;
         image.serving_leader((topic, one.partition, state))
     };
-    leader().is_some()
+    leader().is_some() && fixed_placement::holds(image, &one.topic) == fixed_placement::holds(planned_on, &one.topic)
 }
 
 /// The move of an offline partition copies nothing, so it does not count as running.

@@ -2,10 +2,10 @@
 
 use std::{collections::HashSet, fmt};
 
-use super::{ControllerError, brokers, cluster_defaults, registry_topic, size};
+use super::{ControllerError, brokers, cluster_defaults, fixed_placement, registry_topic, size};
 use crate::metadata::{
-    CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeState,
-    POINTS_LEVEL, REGISTRY_LEVEL, SHARE_GROUPS_LEVEL, STREAMS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
+    CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, HELD_NAMES_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord,
+    NodeState, POINTS_LEVEL, REGISTRY_LEVEL, SHARE_GROUPS_LEVEL, STREAMS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
 };
 
 /// The topic setting that says when a record is acknowledged.
@@ -93,6 +93,7 @@ pub(super) fn read_value(
         ConfigResource::Topic(_) => match registry.read_topic(name, value)? {
             value if name == "remote.storage.enable" && value == "true" => (value, TIERING_LEVEL),
             value if name == "remote.storage.backup" => (value, POINTS_LEVEL),
+            value if name == fixed_placement::SETTING && value == "true" => (value, HELD_NAMES_LEVEL),
             value if registry_topic::needs_level(name, &value) => (value, REGISTRY_LEVEL),
             value => return Ok(value),
         },

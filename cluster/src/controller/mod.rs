@@ -19,6 +19,8 @@ pub mod delegation;
 pub mod deletions;
 pub mod failed_replicas;
 #[doc(hidden)]
+pub mod fixed_placement;
+#[doc(hidden)]
 pub mod held_names;
 #[doc(hidden)]
 pub mod history;

@@ -86,8 +86,8 @@ pub const RUNS_LEVEL: u16 = 18;
 /// Since this level a cluster can choose its voters and move its replicas by itself, and share groups can wait.
 #[doc(hidden)]
 pub const UPKEEP_LEVEL: u16 = 19;
-/// Since this level a deleted topic's name is held while a broker may still serve that topic, and the outcome of a
-/// topic's restore can take several rows.
+/// Since this level a deleted topic's name is held while a broker may still serve that topic, the outcome of a
+/// topic's restore can take several rows, and a topic's placement can be fixed.
 #[doc(hidden)]
 pub const HELD_NAMES_LEVEL: u16 = 20;
 /// Since this level there is a schema registry, and topics can require its ids.

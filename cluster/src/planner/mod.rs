@@ -48,6 +48,8 @@ pub struct Partition {
     pub avoided: Vec<NodeId>,
     /// The replicas that are offline or out of sync. A resize drops them first.
     pub lagging: Vec<NodeId>,
+    /// An operator has chosen the replicas, so a resize keeps them even in too few racks.
+    is_placed_by_hand: bool,
     planned: Vec<NodeId>,
     log: Log,
 }
@@ -149,7 +151,8 @@ impl Plan {
                 partition.log = usage.log(name, index);
                 // A copy would stop at the damage.
                 partition.is_fixed |= partition.log.is_damaged;
-                partition.is_fixed |= partition.is_offline;
+                partition.is_placed_by_hand = usage.fixed_topics.contains(name);
+                partition.is_fixed |= partition.is_offline || partition.is_placed_by_hand;
                 partition.planned.clone_from(&partition.target);
             }
         }

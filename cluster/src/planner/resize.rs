@@ -26,6 +26,9 @@ impl Plan {
             };
             shrink(&mut self.disks, &racks, partition, count).map_err(error)?;
             grow(&mut self.disks, &self.places, partition, count).map_err(error)?;
+            if partition.is_placed_by_hand {
+                continue;
+            }
             spread_over_racks(&mut self.disks, &racks, &active, partition);
             if racks.are_too_few(&partition.planned) {
                 let obstacle = self.disks.substitute(&self.places, partition, None).err();

@@ -1,6 +1,6 @@
 //! The free space of nodes, and the size and traffic of partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,9 @@ pub struct Usage {
     pub free_bytes: BTreeMap<i32, u64>,
     /// The partitions of each topic, by their indexes.
     pub topics: BTreeMap<String, Vec<Log>>,
+    /// The topics with a [fixed placement](crate::controller::fixed_placement).
+    #[serde(default)]
+    pub fixed_topics: BTreeSet<String>,
 }
 
 /// A partition's log on its leader. Nodes of other versions read this too.

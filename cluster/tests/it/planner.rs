@@ -234,3 +234,21 @@ fn a_resize_leaves_equal_numbers_of_small_replicas_in_any_order_of_their_sizes()
         }
     }
 }
+
+#[test]
+fn more_replicas_leave_a_fixed_placement_in_its_one_rack() {
+    for (is_fixed, kept) in [(true, 2), (false, 1)] {
+        let mut cluster = Cluster::new(&[100; 6], 3, 6, 2, &[1]);
+        let chosen = vec![NodeId(0), NodeId(3)];
+        cluster.replicas = vec![chosen.clone()];
+        let mut usage = cluster.usage();
+        usage.fixed_topics.extend(is_fixed.then(|| "t".to_owned()));
+        let mut plan = cluster.plan(&usage);
+        plan.resize("t", 3).expect("there are enough nodes");
+        cluster.apply(&plan);
+        assert_eq!(
+            cluster.replicas[0].iter().filter(|node| chosen.contains(node)).count(),
+            kept
+        );
+    }
+}

@@ -189,6 +189,12 @@ define_topic_settings! {
             /// `leader.replication.throttled.rate`.
             "follower.replication.throttled.replicas", Replicas, "";
         }
+        "Placement of replicas" {
+            /// Keeps automatic balancing and `millrace cluster rebalance` from changing the topic's replicas and
+            /// preferred leaders. A replica is still replaced if its node is drained, or has been down for
+            /// `broker.replacement.timeout.ms`. Needs feature level 20.
+            "replica.placement.fixed", Bool, "false";
+        }
         "The topic of the schema registry" {
             /// Leaves the topic `_schemas` to the built-in schema registry, which sets this when it creates the topic.
             /// Clients can then neither write to the topic nor delete it. It is compacted, keeps its tombstones, is

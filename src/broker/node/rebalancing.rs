@@ -3,8 +3,9 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millrace_cluster::{
-    controller::balancer::Balancer,
+    controller::{balancer::Balancer, fixed_placement},
     metadata::{Image, NodeId},
+    planner::Move,
 };
 use millrace_engine::host::Host;
 
@@ -64,6 +65,7 @@ impl Rebalancing {
                     from = ?first.from, to = ?first.to,
                     "automatic balancing moves {} and {} more partitions", first.name(), count - 1
                 );
+                log_lost_placements(&controller.quorum.image(), &moves);
                 self.balancer.note_begun(&moves, host.uptime());
             }
             Err(error) => self.warn(host.uptime(), error.to_string()),
@@ -87,5 +89,19 @@ impl Rebalancing {
             self.warning = warning;
             self.warned_at = now;
         }
+    }
+}
+
+/// Nothing else records the placements that an operator had chosen.
+fn log_lost_placements(image: &Image, moves: &[Move]) {
+    let replacements = moves.iter().filter(|one| one.from != one.to);
+    for one in replacements.filter(|one| fixed_placement::holds(image, &one.topic)) {
+        let name = one.name();
+        let chosen = Vec::from_iter(one.from.iter().map(NodeId::to_string)).join(",");
+        tracing::warn!(
+            to = ?one.to,
+            "{name} leaves its fixed placement, because a node is down or being drained. To restore it later, run \
+             `millrace cluster reassign {name} --to {chosen}`"
+        );
     }
 }

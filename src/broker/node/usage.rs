@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use bytes::Bytes;
 use millrace_cluster::{
+    controller::fixed_placement,
     metadata::{Image, NodeId, UPKEEP_LEVEL, record},
     planner::{Log, Usage},
     replica::message::Key,
@@ -83,6 +84,9 @@ pub(super) async fn collect_from(
                 .enumerate()
                 .map(|(_, index, _)| logs.remove(&topic.key(index)).unwrap_or_default());
             usage.topics.insert(topic.name.clone(), of_topic.collect());
+            if fixed_placement::holds(&image, &topic.name) {
+                usage.fixed_topics.insert(topic.name.clone());
+            }
         }
         Ok(usage)
     })

@@ -32,7 +32,7 @@ const CAPABILITIES: &[(u16, &str)] = &[
     ),
     (
         HELD_NAMES_LEVEL,
-        "safe reuse of topic names, and restores of very wide topics",
+        "safe reuse of topic names, fixed placements, and restores of very wide topics",
     ),
     (REGISTRY_LEVEL, "the schema registry"),
     (STREAMS_LEVEL, "streams groups"),

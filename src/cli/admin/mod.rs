@@ -5,6 +5,7 @@ mod draining;
 mod limits;
 mod moves;
 pub mod nodes;
+pub(crate) mod placement;
 mod reassignments;
 pub mod replicas;
 pub(crate) mod snapshot;

@@ -19,7 +19,7 @@ use serde_json::json;
 use super::{At, arguments::topic_and_partition, cert::written};
 use crate::{
     admin::{
-        nodes,
+        nodes, placement,
         replicas::{self, Rebalanced},
         status::Status,
         upgrade::Upgrade,
@@ -117,7 +117,7 @@ pub enum Cluster {
     Drain {
         /// Id of the node.
         node: i32,
-        /// Allow new replicas on the node again.
+        /// Allow new replicas on the node again, and end a running drain.
         #[arg(long)]
         undo: bool,
         /// Form of the output.
@@ -265,11 +265,10 @@ impl Cluster {
                 at,
             } => {
                 let facts = json!({ "topic": topic, "partition": partition, "replicas": to });
-                report(
-                    output,
-                    &facts,
-                    replicas::reassign(&at.target()?, &topic, partition, to)?,
-                )
+                let target = at.target()?;
+                let text = replicas::reassign(&target, &topic, partition, to.clone())?;
+                placement::warn_if_temporary(&target, &topic, &to);
+                report(output, &facts, text)
             }
             Self::RemoveNode { node, output, at } => {
                 report(output, &json!({ "node": node }), nodes::remove(&at.target()?, node)?)

@@ -58,6 +58,7 @@ const OWN: &[&str] = &[
     "local.retention.",
     "min.insync.replicas",
     "remote.",
+    "replica.placement.fixed",
     "unclean.leader.election.enable",
 ];
 /// Up to Kafka 3.5, the one limit of timestamps. Up to 3.9 it replaces each of the others that has no limit (KIP-937).

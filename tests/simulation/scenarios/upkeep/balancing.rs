@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_cluster::{
-    controller::reassign,
+    controller::{fixed_placement, reassign},
     metadata::{ConfigResource, NodeId},
 };
 use millrace_engine::{PartitionKey, disk::sim::Fault};
@@ -185,6 +185,35 @@ fn a_replica_does_not_return_within_a_day_and_the_log_says_so() {
         has_logged(scene, "node 3 has too few replicas") && is_at_rest(scene)
     });
     assert_eq!(held(scene, 3), 1, "only the partition that it never had");
+}
+
+#[test]
+fn a_fixed_placement_stays_until_one_of_its_nodes_is_gone() {
+    let scene = &mut Scene::new(automatic(plan(1, "aaabc", 3)));
+    let keys = create(scene, "t", 4, -1);
+    let fix = |scene: &mut Scene, value: &str| {
+        let record = setting(ConfigResource::Topic("t".into()), fixed_placement::SETTING, value);
+        scene.stage.apply(0, vec![record]).expect("there is a quorum");
+    };
+    fix(scene, "true");
+    keys.iter().for_each(|key| reassign(scene, *key, &[0, 1, 2]));
+    scene.wait(5_000);
+    assert!(keys.iter().all(|key| replicas(scene, *key) == [0, 1, 2]));
+
+    scene.kill(2);
+    poll(scene, "the node is replaced", |scene| {
+        held(scene, 2) == 0 && is_at_rest(scene)
+    });
+    assert!(has_logged(scene, "millrace cluster reassign t-3 --to 0,1,2"));
+    start(scene, 2);
+    scene.wait(5_000);
+    assert!(keys.iter().all(|key| replicas(scene, *key)[..2] == [0, 1]));
+    assert_eq!(held(scene, 2), 0);
+
+    fix(scene, "false");
+    poll(scene, "each partition is in all racks", |scene| {
+        held(scene, 3) == 4 && held(scene, 4) == 4 && is_at_rest(scene)
+    });
 }
 
 #[test]
