@@ -5,6 +5,7 @@
 
 mod built_in;
 mod decoding;
+mod formatter;
 mod plan;
 mod printer;
 mod reading;
@@ -36,6 +37,7 @@ use millrace_client::{
     },
 };
 
+pub use self::formatter::{Column, Formatter};
 use self::{
     decoding::Decoding,
     plan::{Places, Plan},
@@ -63,6 +65,29 @@ type Partitions = BTreeMap<ByteString, BTreeSet<i32>>;
 /// `millrace consume`
 #[derive(clap::Args)]
 pub struct Consume {
+    #[command(flatten)]
+    options: Options,
+    /// The cluster.
+    #[command(flatten)]
+    at: At,
+}
+
+/// What Kafka's console consumer reads.
+#[doc(hidden)]
+pub struct Following {
+    pub topics: Vec<String>,
+    pub partition: Option<i32>,
+    pub group: Option<String>,
+    pub from: Place,
+    pub isolation: Isolation,
+    pub max_messages: Option<u64>,
+    /// The time without records after which it ends.
+    pub idle_timeout: Option<Duration>,
+    pub formatter: Formatter,
+}
+
+#[derive(clap::Args)]
+struct Options {
     /// Names of the topics.
     #[arg(value_name = "TOPIC", required = true, value_delimiter = ',')]
     topics: Vec<String>,
@@ -121,9 +146,39 @@ pub struct Consume {
     /// --command-config, or else of the profile, or else the cluster's own registry]
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
-    /// The cluster.
-    #[command(flatten)]
-    at: At,
+    #[arg(skip)]
+    idle_timeout: Option<Duration>,
+    /// Replaces the options for the output.
+    #[arg(skip)]
+    formatter: Option<Formatter>,
+}
+
+impl Following {
+    /// As `millrace consume --follow`. Returns the number of printed records.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn run(self, target: &Target) -> Result<u64, ClientError> {
+        let options = Options {
+            topics: self.topics,
+            group: self.group,
+            share: None,
+            max_messages: self.max_messages,
+            from: self.from,
+            last: None,
+            partition: self.partition,
+            follow: true,
+            isolation: self.isolation,
+            output: Output::Text,
+            format: None,
+            decode: false,
+            no_decode: true,
+            schema_registry: None,
+            idle_timeout: self.idle_timeout,
+            formatter: Some(self.formatter),
+        };
+        options.print(target, &BTreeMap::new())
+    }
 }
 
 impl Consume {
@@ -132,14 +187,21 @@ impl Consume {
     /// # Errors
     /// [`ClientError`].
     pub fn run(self) -> Result<(), ClientError> {
+        let (target, properties) = self.at.target_and_properties()?;
+        self.options.print(&target, &properties).map(drop)
+    }
+}
+
+impl Options {
+    /// Returns the number of printed records.
+    fn print(self, target: &Target, properties: &BTreeMap<String, String>) -> Result<u64, ClientError> {
         let stop = stop_on_signals().map_err(|source| ClientError::Stream {
             stream: "waiting for signals",
             source,
         })?;
-        let (target, properties) = self.at.target_and_properties()?;
-        let config = Config::from(&target).request_timeout(SILENCE).metadata_max_age(REFRESH);
-        let decoding = self.decoding(&target, &config, &properties)?;
-        let mut cluster = Cluster::connect(&target)?;
+        let config = Config::from(target).request_timeout(SILENCE).metadata_max_age(REFRESH);
+        let decoding = self.decoding(target, &config, properties)?;
+        let mut cluster = Cluster::connect(target)?;
         let (mut topics, mut partitions) = (BTreeMap::new(), Partitions::new());
         for topic in self.topics.iter().map(|topic| ByteString::from(topic.as_str())) {
             // This precedes the lookup of the end offsets, so that they are not mistaken for those
@@ -171,7 +233,7 @@ impl Consume {
             let consumer = Consumer::new(&config, self.settings().fetch_wait(COUNTING)).map_err(explained)?;
             *starts = tail::starts(consumer, logs, count, &stop)?;
             if stop.load(Ordering::Relaxed) {
-                return Ok(());
+                return Ok(0);
             }
         }
         let plan = Plan {
@@ -180,6 +242,8 @@ impl Consume {
             is_one_partition: self.partition.is_some(),
             starts,
             ends: ends.filter(|_| !self.follow),
+            idle_timeout: self.idle_timeout,
+            isolation: self.isolation,
         };
         let consumer = Consumer::new(&config, self.settings()).map_err(explained)?;
         Reading::new(plan, consumer, cluster, self.printer(decoding)?, stop).run()
@@ -218,6 +282,10 @@ impl Consume {
     }
 
     fn printer(self, decoding: Option<Decoding>) -> Result<Printer, ClientError> {
+        let left = self.max_messages.unwrap_or(u64::MAX);
+        if let Some(formatter) = self.formatter {
+            return Printer::new(Form::Kafka(formatter), decoding, left);
+        }
         if self.format.is_some() && self.output == Output::Json {
             tell("millrace: --format has no effect with --output json");
         }
@@ -232,7 +300,7 @@ impl Consume {
             },
             (Output::Text, None) => Form::Text(default(r"%v\n")),
         };
-        Printer::new(form, decoding, self.max_messages.unwrap_or(u64::MAX))
+        Printer::new(form, decoding, left)
     }
 
     fn join_share_group(

@@ -1,9 +1,12 @@
 //! What a `consume` is to read.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytestring::ByteString;
-use millrace_client::consumer::{Position, TopicPartition};
+use millrace_client::{
+    consumer::{Position, TopicPartition},
+    requests::isolation::Isolation,
+};
 use uuid::Uuid;
 
 /// An offset for each partition.
@@ -18,6 +21,9 @@ pub(super) struct Plan {
     pub(super) starts: Option<Places>,
     /// The end offsets when the command started, unless it follows the topics.
     pub(super) ends: Option<Places>,
+    /// The time without records after which following ends.
+    pub(super) idle_timeout: Option<Duration>,
+    pub(super) isolation: Isolation,
 }
 
 impl Plan {

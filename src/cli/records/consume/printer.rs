@@ -17,7 +17,10 @@ use rustix::{
     io::Errno,
 };
 
-use super::decoding::{Decoded, Decoding, Label};
+use super::{
+    decoding::{Decoded, Decoding, Label},
+    formatter::Formatter,
+};
 use crate::{
     meter::Meter,
     record_json::JsonRecord,
@@ -28,6 +31,7 @@ use crate::{
 pub(super) enum Form {
     Json,
     Text(Format),
+    Kafka(Formatter),
     /// The default of a terminal, which has the type before a decoded value.
     Labelled {
         plain: Format,
@@ -111,6 +115,7 @@ impl Printer {
         self.decode(record);
         let format = match &self.form {
             Form::Json => return self.print_json(record),
+            Form::Kafka(formatter) => return formatter.write(&mut self.out, record, self.encoding),
             Form::Labelled { decoded, .. } if self.value.json().is_some() => decoded,
             Form::Text(format) | Form::Labelled { plain: format, .. } => format,
         };
@@ -133,6 +138,7 @@ impl Printer {
         let Some(decoding) = &mut self.decoding else { return };
         let (has_key, has_value, label) = match &self.form {
             Form::Json => (true, true, Label::Json),
+            Form::Kafka(_) => return,
             Form::Text(format) | Form::Labelled { decoded: format, .. } => {
                 let label = if format.has_type() { Label::Text } else { Label::None };
                 (format.has_key(), format.has_value(), label)

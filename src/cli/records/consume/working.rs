@@ -88,7 +88,8 @@ impl Working {
         }
     }
 
-    pub(super) fn run(mut self) -> Result<(), ClientError> {
+    /// Returns the number of printed records.
+    pub(super) fn run(mut self) -> Result<u64, ClientError> {
         let ended = match self.work() {
             Err(ClientError::Stream { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             ended => ended,
@@ -97,7 +98,7 @@ impl Working {
         let confirmed = self.consumer.flush().map_err(explained);
         // If it fails, the brokers notice that the connections close and the heartbeats end.
         _ = self.consumer.close(LEAVING);
-        ended.and(confirmed)
+        ended.and(confirmed).map(|()| self.printer.count)
     }
 
     fn is_stopped(&self) -> bool {

@@ -4,6 +4,7 @@
 //! [`summary`] says which were written.
 
 mod limits;
+mod line_reader;
 mod sending;
 mod summary;
 mod writing;
@@ -27,10 +28,11 @@ use millrace_cli_common::{
 };
 use millrace_client::{
     producer::Compression,
-    requests::{ClientError, tell, terminal},
+    requests::{ClientError, Target, tell, terminal},
 };
 
-use self::sending::Sending;
+pub use self::line_reader::LineReader;
+use self::{line_reader::take_until, sending::Sending};
 use super::{
     lines::{Block, Lines},
     signals::stop_on_signals,
@@ -43,6 +45,15 @@ const BLOCKS: usize = 16;
 /// `millrace produce`
 #[derive(clap::Args)]
 pub struct Produce {
+    #[command(flatten)]
+    options: Options,
+    /// The cluster.
+    #[command(flatten)]
+    at: At,
+}
+
+#[derive(clap::Args, Default)]
+struct Options {
     /// Name of the topic.
     #[arg(required_unless_present = "keep_topic")]
     topic: Option<String>,
@@ -83,9 +94,9 @@ pub struct Produce {
     /// Form of the output. With json it is a summary of what was written, also after a failure.
     #[arg(long, value_enum, default_value_t)]
     output: Output,
-    /// The cluster.
-    #[command(flatten)]
-    at: At,
+    /// Replaces the options for lines of text.
+    #[arg(skip)]
+    reader: Option<LineReader>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -95,8 +106,9 @@ enum Input {
     Json,
 }
 
+#[doc(hidden)]
 #[derive(Clone, Copy, Default, ValueEnum)]
-enum Codec {
+pub enum Codec {
     #[default]
     None,
     Gzip,
@@ -131,10 +143,31 @@ impl Produce {
     /// # Errors
     /// [`ClientError`]; lines before the failure may have been written.
     pub fn run(self) -> Result<(), ClientError> {
-        if let Some(conflict) = self.conflict() {
+        if let Some(conflict) = self.options.conflict() {
             clap::Error::raw(ErrorKind::ArgumentConflict, format!("{conflict}\n")).exit();
         }
-        let mut sending = Sending::new(&self)?;
+        self.options.write(self.at.target()?)
+    }
+}
+
+/// As `millrace produce`, with the lines of Kafka's console producer.
+///
+/// # Errors
+/// As [`Produce::run`].
+#[doc(hidden)]
+pub fn write_lines(target: Target, topic: String, reader: LineReader, compression: Codec) -> Result<(), ClientError> {
+    let options = Options {
+        topic: Some(topic),
+        reader: Some(reader),
+        compression,
+        ..Options::default()
+    };
+    options.write(target)
+}
+
+impl Options {
+    fn write(&self, target: Target) -> Result<(), ClientError> {
+        let mut sending = Sending::new(self, target)?;
         let (sender, blocks) = mpsc::sync_channel(BLOCKS);
         // It may wait for input when this command ends.
         let stop = stop_on_signals().map_err(failed)?;
@@ -189,12 +222,8 @@ impl Produce {
     }
 
     fn key_and_value<'a>(&self, line: &'a [u8]) -> (Option<&'a [u8]>, Option<&'a [u8]>) {
-        let separator = self.key_separator.as_deref();
-        let found = separator.and_then(|s| Some((line.windows(s.len()).position(|part| part == s)?, s.len())));
-        let (key, value) = match found {
-            Some((at, len)) => (Some(&line[..at]), &line[at + len..]),
-            None => (None, line),
-        };
+        let mut value = line;
+        let key = (self.key_separator.as_deref()).and_then(|separator| take_until(&mut value, separator));
         let is_null = self.null_as.as_ref().is_some_and(|null| null.as_bytes() == value);
         (key, (!is_null).then_some(value))
     }

@@ -19,8 +19,9 @@ use millrace_client::{
 use rustix::fs::{self, FileType};
 
 use super::{
-    Input, Produce,
+    Input, Options,
     limits::{Limits, Shape},
+    line_reader::LineReader,
     summary::Summary,
     writing::Writing,
 };
@@ -32,7 +33,7 @@ const LOOK: Duration = Duration::from_millis(100);
 const TOPIC_BYTES_MAX: usize = 249;
 
 pub(super) struct Sending<'a> {
-    options: &'a Produce,
+    options: &'a Options,
     /// The headers of `--header`.
     headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
     target: Target,
@@ -49,8 +50,7 @@ pub(super) struct Sending<'a> {
 
 impl<'a> Sending<'a> {
     /// Fails at once if the cluster or the topic is not there. The producer would wait for them.
-    pub(super) fn new(options: &'a Produce) -> Result<Self, ClientError> {
-        let target = options.at.target()?;
+    pub(super) fn new(options: &'a Options, target: Target) -> Result<Self, ClientError> {
         let mut cluster = Cluster::connect(&target)?;
         let headers = options.headers.iter();
         let mut sending = Self {
@@ -105,16 +105,19 @@ impl<'a> Sending<'a> {
             self.now_ms = now_ms();
             for line in block.lines() {
                 self.line += 1;
-                match self.options.input {
-                    Input::Text => self.send_text(line)?,
-                    Input::Json => self.send_json(line)?,
+                match (&self.options.reader, self.options.input) {
+                    (Some(reader), _) => self.send_parts(reader, line)?,
+                    (None, Input::Text) => self.send_text(line)?,
+                    (None, Input::Json) => self.send_json(line)?,
                 }
             }
             sent_bytes += block.bytes.len() as u64;
             if let Some(error) = block.error {
                 self.writing.finish()?;
                 return Err(ClientError::Refused(match self.options.input {
-                    Input::Text if error.is_about_text() => format!("{error}, or keep its bytes with --raw"),
+                    Input::Text if error.is_about_text() && self.options.reader.is_none() => {
+                        format!("{error}, or keep its bytes with --raw")
+                    }
                     _ => error.to_string(),
                 }));
             }
@@ -135,6 +138,20 @@ impl<'a> Sending<'a> {
         let sent = self.send(topic, options.partition, self.now_ms, &shape);
         self.headers = headers;
         sent
+    }
+
+    fn send_parts(&mut self, reader: &LineReader, line: &[u8]) -> Result<(), ClientError> {
+        let parts = reader
+            .split(line)
+            .map_err(|error| self.writing.refuse(self.line, error))?;
+        let shape = Shape {
+            key: parts.key,
+            value: parts.value,
+            headers: &parts.headers,
+            age_ms: 0,
+        };
+        let topic = self.options.topic.as_deref().expect("a reader comes with a topic");
+        self.send(topic, None, self.now_ms, &shape)
     }
 
     fn send_json(&mut self, line: &[u8]) -> Result<(), ClientError> {

@@ -1,6 +1,7 @@
 //! A running `consume`: prints what the consumer returns, and commits what has been written.
 
 mod commits;
+mod idle;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,6 +26,7 @@ use millrace_client::{
 };
 use uuid::Uuid;
 
+use self::idle::Activity;
 use super::{
     plan::Plan,
     printer::{Printer, output_failed},
@@ -73,6 +75,7 @@ pub(super) struct Reading {
     is_told: bool,
     /// When the ends were last compared with the high watermarks.
     ends_checked_at: Instant,
+    activity: Activity,
     stop: Arc<AtomicBool>,
 }
 
@@ -103,11 +106,13 @@ impl Reading {
             missing_since: BTreeMap::new(),
             is_told: false,
             ends_checked_at: Instant::now(),
+            activity: Activity::new(0),
             stop,
         }
     }
 
-    pub(super) fn run(mut self) -> Result<(), ClientError> {
+    /// Returns the number of printed records.
+    pub(super) fn run(mut self) -> Result<u64, ClientError> {
         let ended = match self.begin().and_then(|()| self.read()) {
             Err(ClientError::Stream { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             ended => ended,
@@ -115,7 +120,7 @@ impl Reading {
         let committed = self.commit_last();
         // If it fails, the coordinator notices it by the missing heartbeats.
         _ = self.consumer.close(LEAVING);
-        ended.and(committed)
+        ended.and(committed).map(|()| self.printer.count)
     }
 
     fn begin(&mut self) -> Result<(), ClientError> {
@@ -192,7 +197,7 @@ impl Reading {
             self.write()?;
             self.pass_markers();
             meter.update(|| self.progress());
-            is_read = self.is_read();
+            is_read = self.is_read() || self.is_idle()?;
         }
         self.write()
     }
@@ -327,7 +332,8 @@ impl Reading {
 
     /// Returns a consumer error, unless the topic is followed and the cause may be temporary.
     fn bear(&mut self, error: Error) -> Result<(), ClientError> {
-        let is_patient = self.plan.ends.is_none() && (self.plan.group.is_none() || self.begun.is_some());
+        let is_endless = self.plan.ends.is_none() && self.plan.idle_timeout.is_none();
+        let is_patient = is_endless && (self.plan.group.is_none() || self.begun.is_some());
         // The consumer reports a missing topic again each `PATIENCE`.
         let is_still_missing =
             |topic: &str| (self.missing_since.get(topic)).is_some_and(|since| since.elapsed() < PATIENCE + LEAVING);
