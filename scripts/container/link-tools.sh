@@ -6,7 +6,7 @@
 set -eu
 root=${1:?name the root folder}
 program=${2:?name the program}
-tools='topics configs broker-api-versions cluster'
+tools='topics configs console-producer console-consumer broker-api-versions cluster'
 # These only name their replacement.
 replaced='acls consumer-groups delete-records get-offsets metadata-quorum reassign-partitions server-start storage'
 

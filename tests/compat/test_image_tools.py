@@ -16,12 +16,16 @@ from timing import limit, wait
 CLASSES = {
     "kafka-topics": TOOLS + "TopicCommand",
     "kafka-configs": "kafka.admin.ConfigCommand",
+    "kafka-console-producer": TOOLS + "ConsoleProducer",
+    "kafka-console-consumer": TOOLS + "consumer.ConsoleConsumer",
     "kafka-broker-api-versions": TOOLS + "BrokerApiVersionsCommand",
     "kafka-cluster": TOOLS + "ClusterTool",
 }
 FOLDERS = ["usr/bin", "opt/kafka/bin", "opt/bitnami/kafka/bin", "kafka/bin"]
-# What the JVM of the tests adds to a tool's output.
-NOISE = re.compile(r"(?m)^(the tool exits\n|Tools\$Exited: the tool exits\n\n)")
+# What the JVM of the tests adds to a tool's output, and what Kafka's console tools say beside the records.
+NOISE = re.compile(
+    r"(?m)^(the tool exits|Tools\$Exited: the tool exits\n|.* is deprecated and will be .*|The consumer rebalance protocol .*)\n"
+    r"|Processed a total of \d+ messages\n")
 
 
 class Image:
@@ -164,6 +168,82 @@ def test_quotas_and_credentials_are_managed_as_by_kafkas_tool(compare):
 
 
 @needs_java
+def test_records_are_written_and_printed_as_by_kafkas_tools(compare, tmp_path):
+    def without_times(text):
+        return re.sub(r"Time:\d{13}", "Time", text)
+
+    (tmp_path / "reader").write_text("parse.key=true\nkey.separator=::\n")
+    compare("kafka-topics --create --topic t --partitions 1")
+    produce = "kafka-console-producer -topic t"
+    compare(produce, stdin="plain\r\n\ngröße\tlast")
+    compare(f"{produce} --sync --compression-codec --reader-config {tmp_path}/reader", stdin="k::v::w\n::\n")
+    compare(f"{produce} --property parse.key=true --property parse.headers=true --property null.marker=NULL --producer-property acks=all",
+            stdin="a:1,b:NULL\tk\tNULL\nNULL\tNULL\tv\n")
+    compare(f"{produce} --reader-property parse.key=TRUE --reader-property ignore.error=true --compression-codec zstd", stdin="no key\n")
+    compare(f"{produce} --property parse.key=true", 1, stdin="no key\n", compares_text=False)
+    consume = "kafka-console-consumer --topic t"
+    assert compare(f"{consume} --from-beginning --max-messages 8") == "plain\n\ngröße\tlast\nv::w\n\nnull\nv\nno key\n"
+    columns = " ".join(f"--property print.{column}=true" for column in ["key", "headers", "offset", "partition", "timestamp"])
+    assert "\ta:1,b:null\tk\tnull\n" in compare(f"{consume} --partition 0 --offset earliest --max-messages 8 {columns}", adjust=without_times)
+    others = "print.value=false print.key=true print.headers=true key.separator=- line.separator=/ headers.separator=+ null.literal=_"
+    compare(f"{consume} --partition 0 --offset 4 --max-messages 3 " + " ".join(f"--formatter-property {it}" for it in others.split()))
+    assert compare(f"{consume} --group g --consumer-property auto.offset.reset=earliest --max-messages 1") == "plain\n"
+    assert compare(f"{consume} --consumer-property group.id=g --from-beginning --max-messages 2") == "\ngröße\tlast\n"
+    assert compare(f"{consume} --timeout-ms 300") == ""
+
+    compare("kafka-topics --create --topic stamped --config message.timestamp.type=LogAppendTime")
+    compare("kafka-console-producer --topic stamped", stdin="a\n")
+    assert compare("kafka-console-consumer --include 'st.*' --from-beginning --max-messages 1 --property print.timestamp=true",
+                   adjust=without_times) == "LogAppendTime\ta\n"
+    # The topic is created, and the keys decide the partitions.
+    compare("kafka-console-producer --topic new --property parse.key=true", stdin="".join(f"{key}\tv\n" for key in range(9)))
+    compare("kafka-console-consumer --topic new --from-beginning --max-messages 9 --property print.key=true --property print.partition=true",
+            adjust=lambda text: sorted(text.splitlines()))
+    for wrong in [
+        "--offset 1", "--partition 0 --group g", "--partition 0 --offset 1 --from-beginning", "--include t",
+        "--group g --consumer-property group.id=h", "--from-beginning --consumer-property auto.offset.reset=latest",
+    ]:
+        compare(f"{consume} {wrong}", 1, compares_text=False)
+
+
+def test_the_consumer_times_out_only_when_all_is_printed(image, make_broker):
+    broker = make_broker(settings={"group.initial.rebalance.delay.ms": 500})
+    server = f"--bootstrap-server {broker.bootstrap}"
+    lines = [str(number) for number in range(20000)]
+    image(f"kafka-console-producer --topic t --broker-list {broker.bootstrap}", stdin="\n".join(lines))
+    for flags in ["", "--group g"]:
+        done = image.attempt(f"kafka-console-consumer {server} --topic t --from-beginning --timeout-ms 1 {flags}")
+        assert (done.returncode, done.stderr) == (0, "Processed a total of 20000 messages\n")
+        assert sorted(done.stdout.split(), key=int) == lines
+
+    image(f"kafka-console-producer {server} --topic one", stdin="a\n")
+    with image.start(f"kafka-console-consumer {server} --topic one --from-beginning --timeout-ms 2000") as consumer:
+        assert consumer.stdout.readline() == "a\n"
+        broker.kill()
+        assert consumer.wait(60) == 1 and "cannot be reached" in consumer.stderr.read()
+
+
+def test_the_console_tools_fail_if_records_are_not_written_or_cannot_be_read(image, make_broker):
+    broker = make_broker(settings={"auto.create.topics.enable": "false"})
+    server = f"--bootstrap-server {broker.bootstrap}"
+    assert "topic t does not exist" in image(f"kafka-console-producer {server} --topic t --max-block-ms 100", "a\n", code=1)
+    assert "topic t does not exist" in image(f"kafka-console-consumer {server} --topic t --command-property default.api.timeout.ms=0", code=1)
+    image(f"kafka-topics {server} --create --topic t --config max.message.bytes=1000")
+    assert "line 2 is refused" in image(f"kafka-console-producer {server} --topic t", "a\n" + "b" * 2000, code=1)
+    done = image.attempt(f"kafka-console-producer {server} --topic t --property parse.kye=true --producer-property linger.ms=1 stray")
+    assert done.returncode == 0 and all(part in done.stderr for part in ['"parse.kye" has no', '"linger.ms" has no', "belong to no flag"])
+
+
+def test_a_pattern_spares_internal_topics(image, make_broker):
+    server = f"--bootstrap-server {make_broker(settings={'group.initial.rebalance.delay.ms': 0}).bootstrap}"
+    image(f"kafka-console-producer {server} --topic t", "a\n")
+    assert image(f"kafka-console-consumer {server} --include .* --group g --from-beginning --max-messages 1") == "a\n"
+    assert image(f"kafka-topics {server} --list --exclude-internal") == "t\n"
+    assert "__consumer_offsets is internal" in image.attempt(f"kafka-topics {server} --delete --topic .*").stderr
+    assert image(f"kafka-topics {server} --list") == "__consumer_offsets\n"
+
+
+@needs_java
 def test_brokers_are_shown_as_by_kafkas_tools(compare):
     def of_common_versions(text):
         # Each tool has its own newest versions, and Kafka's does not know the APIs from 93 on.
@@ -196,6 +276,9 @@ def test_every_link_is_a_tool(image, broker):
     ("kafka-topics --list --lsit", 1, "'--lsit'"),
     ("kafka-configs --describe --entity-type broker-loggers", 1, "logging.level"),
     ("kafka-configs --alter --entity-type brokers --entity-name '' --add-config log.retention.ms=1", 1, "'--entity-name"),
+    ("kafka-console-producer --line-reader Own", 1, "support --line-reader. Use `millrace produce"),
+    ("kafka-console-producer --broker-list :1 --topic t --producer-property transactional.id=a", 1, "transactional.id is not"),
+    ("kafka-console-consumer --bootstrap-server :1 --topic t --formatter a.Own", 1, "not a.Own. Use `millrace consume`"),
     ("kafka-cluster unregister --id 1", 1, "support unregister. Use `millrace cluster remove-node`"),
     ("cub kafka-ready -z zk:2181 1 20", 2, "support -z. Millrace has no ZooKeeper"),
     ("cub sr-ready registry 8081 20", 2, "nc -z"),
@@ -274,4 +357,9 @@ def test_checks_log_in_with_a_client_file(image, make_broker, tmp_path):
         for check in CHECKS:
             flag = "--config" if check.startswith(("cub", "kafka-cluster")) else "--command-config"
             image(f"{check.format(broker.bootstrap)} {flag} {file}", code=code)
+    log_in_as("admin", "admin:secret")
+    image(f"kafka-console-producer --bootstrap-server {broker.bootstrap} --topic t --producer.config {file}", "a\n")
+    consume = f"kafka-console-consumer --bootstrap-server {broker.bootstrap} --topic t --from-beginning --max-messages 1"
+    file.write_text(file.read_text().replace("SHA-256", "SHA-1"))
+    assert image(f"{consume} --consumer.config {file} --consumer-property sasl.mechanism=SCRAM-SHA-256") == "a\n"
     image(CHECKS[1].format(broker.bootstrap), code=1)

@@ -44,7 +44,7 @@ impl Server {
 /// A cluster with the client properties for it.
 pub(super) struct Client {
     pub(super) target: Target,
-    pub(super) properties: Properties,
+    properties: Properties,
 }
 
 impl Client {
@@ -61,18 +61,31 @@ impl Client {
         })
     }
 
+    /// The value of a property, unless it is empty.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.properties
+            .get(name)
+            .map(|value| value.trim())
+            .filter(|value| !value.is_empty())
+    }
+
     /// The time in a property, if it is set.
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, ClientError> {
-        let parse = |value: &String| match value.parse() {
+        let parse = |value: &str| match value.parse() {
             Ok(ms) => Ok(Duration::from_millis(ms)),
             Err(_) => Err(refused(format!("{name}={value}: write a number of milliseconds"))),
         };
-        self.properties.get(name).map(parse).transpose()
+        self.get(name).map(parse).transpose()
+    }
+
+    /// The time of [`WAIT_PROPERTY`], or else `default`.
+    pub(super) fn wait_or(&self, default: Duration) -> Result<Duration, ClientError> {
+        Ok(self.duration(WAIT_PROPERTY)?.unwrap_or(default))
     }
 
     /// Connects once the cluster has a broker. `wait` applies without [`WAIT_PROPERTY`].
     pub(super) fn connect(&self, wait: Duration) -> Result<Cluster, ClientError> {
-        self.connect_when(self.duration(WAIT_PROPERTY)?.unwrap_or(wait), |cluster| {
+        self.connect_when(self.wait_or(wait)?, |cluster| {
             Ok(missing_brokers(&cluster.metadata(Some(&[]))?, 1))
         })
     }

@@ -7,6 +7,9 @@ mod api_versions;
 mod cluster;
 mod configs;
 mod connect;
+mod console;
+mod console_consumer;
+mod console_producer;
 mod cub;
 mod flags;
 mod pattern;
@@ -35,6 +38,8 @@ const TOOLS: &[Tool] = &[
     api_versions::TOOL,
     cluster::TOOL,
     configs::TOOL,
+    console_consumer::TOOL,
+    console_producer::TOOL,
     cub::TOOL,
     topics::TOOL,
 ];
