@@ -170,6 +170,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: millrace
+  annotations: {millrace/chart: "millrace"}
 spec:
   serviceName: millrace
   replicas: 3

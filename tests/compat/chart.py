@@ -3,10 +3,13 @@
 import json
 import os
 import re
+import shutil
 import subprocess
 
+import pytest
 import yaml
 from conftest import ROOT
+from frozen_folders import RELEASE
 
 CHART = ROOT / "scripts/container/chart"
 MANIFEST = ROOT / "scripts/container/kubernetes.yaml"
@@ -20,8 +23,28 @@ def environment_for(kubeconfig=None):
     return {"PATH": os.environ["PATH"], "HOME": str(home), "KUBECONFIG": str(kubeconfig or os.devnull)}
 
 
-def helm(*arguments, values, kubeconfig=None):
-    return subprocess.run(["helm", *arguments, CHART, "--values", "-"], input=json.dumps(values),
+def parent_chart(folder, *dependencies):
+    """An application's chart with a Service of its own. Each of `dependencies` adds fields to an entry for our chart."""
+    shutil.copytree(CHART, folder / "charts/millrace")
+    entries = [{"name": "millrace", "version": "*"} | fields for fields in dependencies]
+    (folder / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": entries}))
+    (folder / "templates").mkdir()
+    (folder / "templates/service.yaml").write_text("apiVersion: v1\nkind: Service\nmetadata: {name: {{ .Release.Name }}}\nspec: {ports: [{port: 80}]}")
+    return folder
+
+
+def released_chart(folder):
+    """Unpacks the chart of the last release."""
+    archive = subprocess.run(["git", "archive", f"{RELEASE}:{CHART.relative_to(ROOT)}"], cwd=ROOT, check=False, capture_output=True)
+    if archive.returncode != 0:
+        pytest.skip("needs the chart of tests/compat/upgrade-from, and so the git history")
+    folder.mkdir()
+    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    return folder
+
+
+def helm(*arguments, values, kubeconfig=None, chart=CHART):
+    return subprocess.run(["helm", *arguments, chart, "--values", "-"], input=json.dumps(values),
                           env=environment_for(kubeconfig), check=False, capture_output=True, text=True, timeout=120)
 
 

@@ -7,7 +7,7 @@ import ssl
 import subprocess
 import urllib.request
 
-from chart import ZONE, environment_for, helm
+from chart import CHART, ZONE, environment_for, helm
 from conftest import free_port
 from containers import TOOLS
 from needs import need
@@ -117,10 +117,11 @@ class Namespace:
         command = [f"{TOOLS}/kubernetes-client/bin/kubectl", "--namespace", self.name, *arguments]
         subprocess.run(command, env=environment_for(self.plane.kubeconfig), check=True, timeout=120)
 
-    def try_install(self, values):
+    def try_install(self, values, chart=CHART):
         """Installs or upgrades the release `millrace`."""
-        return helm("upgrade", "--install", "--reset-values", "--namespace", self.name, "millrace", values=values, kubeconfig=self.plane.kubeconfig)
+        return helm("upgrade", "--install", "--reset-values", "--namespace", self.name, "millrace",
+                    values=values, kubeconfig=self.plane.kubeconfig, chart=chart)
 
-    def install(self, values):
-        done = self.try_install(values)
+    def install(self, values, chart=CHART):
+        done = self.try_install(values, chart)
         assert done.returncode == 0 and "PodSecurity" not in done.stderr, done.stderr

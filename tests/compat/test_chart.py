@@ -7,7 +7,19 @@ import subprocess
 
 import pytest
 import yaml
-from chart import CHART, MANIFEST, RELEASED_MANIFEST, ZONE, command_of, container_of, environment_for, helm, objects_in, variables_of
+from chart import (
+    CHART,
+    MANIFEST,
+    RELEASED_MANIFEST,
+    ZONE,
+    command_of,
+    container_of,
+    environment_for,
+    helm,
+    objects_in,
+    parent_chart,
+    variables_of,
+)
 from conftest import BINARY, ROOT, VERSION
 from needs import need
 
@@ -171,6 +183,9 @@ def test_no_cluster_is_founded_with_a_password_that_its_pods_cannot_use(secure, 
 
 @pytest.mark.parametrize(("values", "message"), [
     ({"replicas": 0}, "replicas"),
+    ({"fullnameOverride": "Queue"}, "lower-case letter"),
+    ({"fullnameOverride": "q" * 53}, "at most 52 characters"),
+    ({"enabled": False}, "condition: millrace.enabled"),
     ({"replicaCount": 3}, "replicaCount"),
     ({"secrets": {"user": "users"}}, "user"),
     ({"data": {"size": "100GB"}}, "size"),
@@ -195,6 +210,22 @@ def test_wrong_values_are_refused(values, message):
 
 def test_a_release_whose_name_is_no_host_name_is_refused():
     assert "use no dot" in helm("template", "kafka.shop", values={}).stderr
+
+
+def test_a_parent_chart_names_and_disables_this_one(tmp_path):
+    parent = parent_chart(tmp_path, {"condition": "millrace.enabled"})
+
+    def rendered(values):
+        done = helm("template", "shop", values={"millrace": values, "global": {"domain": "example.org"}}, chart=parent)
+        assert done.returncode == 0, done.stderr
+        return objects_in(done.stdout)
+
+    assert rendered({"enabled": False}).keys() == {"Service/shop"}
+    assert "StatefulSet/shop" in rendered({})
+    everything = OUTSIDE | {"schemaRegistry": True, "prometheus": {"podMonitor": True, "loginSecret": "scraper"}}
+    objects = rendered(everything | {"enabled": True, "fullnameOverride": "queue"})
+    assert objects.pop("Service/shop") and "Service/queue" in objects
+    assert not re.findall(r".*\bshop\b.*", yaml.safe_dump(objects))
 
 
 def test_the_registry_gets_an_address_and_a_service_only_if_it_is_wanted(tmp_path):

@@ -9,7 +9,7 @@ import time
 import urllib.error
 
 import pytest
-from chart import MANIFEST, RELEASED_MANIFEST
+from chart import MANIFEST, RELEASED_MANIFEST, parent_chart, released_chart
 from confluent_kafka import Producer
 from control_plane import ZONES, Namespace, control_plane
 from kubelet import Kubelet
@@ -249,6 +249,27 @@ def test_upgrades_keep_the_certificates_and_issue_only_what_is_missing(namespace
     assert "restore that, or set secrets.nodes=millrace-nodes" in namespace.try_install({}).stderr
     namespace.install({"secrets": {"nodes": "millrace-nodes"}})
     assert namespace.all("secrets")["millrace-nodes"]["data"].items() < of_four.items()
+
+
+def test_an_upgrade_from_the_last_release_keeps_all_names_and_refuses_another(namespace, tmp_path):
+    def identities():
+        kinds = [namespace.all("services"), namespace.all("statefulsets", "apis/apps"), namespace.all("poddisruptionbudgets", "apis/policy")]
+        return [(name, found["metadata"]["uid"], found["spec"]["selector"]) for kind in kinds for name, found in kind.items()]
+
+    namespace.install({}, released_chart(tmp_path / "released"))
+    before = identities()
+    for _ in ("from the last release", "from this one"):
+        assert "set fullnameOverride=millrace" in namespace.try_install({"fullnameOverride": "queue"}).stderr
+        namespace.install({})
+        assert identities() == before
+
+
+def test_a_parent_chart_can_add_a_second_cluster(namespace, tmp_path):
+    parent = parent_chart(tmp_path, {"alias": "orders"}, {"alias": "logs", "condition": "logs.enabled"})
+    for is_enabled in (False, True):
+        namespace.install({"orders": {"fullnameOverride": "orders"}, "logs": {"fullnameOverride": "logs", "enabled": is_enabled}}, parent)
+    assert namespace.all("statefulsets", "apis/apps").keys() == {"orders", "logs"}
+    assert "set fullnameOverride=orders" in namespace.try_install({"logs": {"fullnameOverride": "logs"}}, parent).stderr
 
 
 @pytest.mark.parametrize(("values", "message"), [({}, "would change that to PLAINTEXT"), (SECURE | {"replicas": 0}, "replicas")])

@@ -1,4 +1,10 @@
-# docs/kubernetes.md has examples. All objects are named after the release, here NAME.
+# docs/kubernetes.md has examples.
+
+# All objects are named after this, here NAME. If it is empty, NAME is the name of the release.
+# Choose it when you install.
+fullnameOverride: ""
+# For `condition: millrace.enabled` in a chart that depends on this one.
+enabled: true
 
 # Push the image to your registry, and name it here.
 image: millrace

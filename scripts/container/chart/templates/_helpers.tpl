@@ -1,11 +1,17 @@
+{{/* It names the objects, and is the label `app` of the pods. */}}
+{{- define "millrace.name" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
 {{- define "millrace.protocol" -}}
 {{ if .Values.secrets.users }}SASL_SSL{{ else if .Values.secrets.tls }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}
 
 {{/* At most three, so that more nodes change nothing in the pods that run. */}}
 {{- define "millrace.founders" -}}
+{{- $name := include "millrace.name" . -}}
 {{- range $n := until (min 3 .Values.replicas | int) -}}
-{{ if $n }},{{ end }}{{ add1 $n }}@{{ $.Release.Name }}-{{ $n }}.{{ $.Release.Name }}:9192
+{{ if $n }},{{ end }}{{ add1 $n }}@{{ $name }}-{{ $n }}.{{ $name }}:9192
 {{- end }}
 {{- end }}
 

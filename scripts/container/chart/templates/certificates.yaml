@@ -1,8 +1,9 @@
 {{- /* Issues the certificates that the nodes lack. It never replaces or removes one. */}}
 {{- if not .Values.secrets.nodes }}
 {{- $days := 3650 }}
-{{- $caName := print .Release.Name "-ca" }}
-{{- $nodesName := print .Release.Name "-nodes" }}
+{{- $name := include "millrace.name" . }}
+{{- $caName := print $name "-ca" }}
+{{- $nodesName := print $name "-nodes" }}
 {{- $ca := (lookup "v1" "Secret" .Release.Namespace $caName).data | default dict }}
 {{- $nodes := (lookup "v1" "Secret" .Release.Namespace $nodesName).data | default dict }}
 
@@ -27,12 +28,12 @@
 {{- end }}
 
 {{- /* Two Secrets, so that no pod has the CA's key. */}}
-{{- range $name, $data := dict $caName $ca $nodesName $nodes }}
+{{- range $secret, $data := dict $caName $ca $nodesName $nodes }}
 ---
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ $name }}
+  name: {{ $secret }}
   annotations: {helm.sh/resource-policy: keep}
 data: {{- toYaml $data | nindent 2 }}
 {{- end }}

@@ -1,11 +1,31 @@
 {{- /* Refuses values that contradict each other. The schema could, but without naming a remedy. */}}
-{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" .Release.Name) }}
-  {{- fail "the release's name becomes a host name: begin it with a letter, and use no dot and at most 52 characters" }}
+{{- $name := include "millrace.name" . }}
+{{- if not (regexMatch "^[a-z]([a-z0-9-]{0,50}[a-z0-9])?$" $name) }}
+  {{- $cause := printf "the name %q becomes a host name" $name }}
+  {{- fail (print $cause ": set fullnameOverride, begin it with a lower-case letter, and use no dot and at most 52 characters") }}
+{{- end }}
+{{- if eq (toString .Values.enabled) "false" }}
+  {{- fail (printf "enabled=false has no effect here: give this dependency `condition: %s.enabled` in the parent's Chart.yaml" .Chart.Name) }}
+{{- end }}
+
+{{- /* Under another name, an upgrade would replace the cluster with an empty one. */}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and .Release.IsUpgrade (not $running) }}
+  {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+    {{- $annotations := .metadata.annotations | default dict }}
+    {{- $isOfRelease := eq (get $annotations "meta.helm.sh/release-name") $.Release.Name }}
+    {{- /* A parent may have this chart under several aliases. Version 0.4 sets no such annotation. */}}
+    {{- $isOfAlias := eq (get $annotations "millrace/chart" | default $.Chart.Name) $.Chart.Name }}
+    {{- $isBroker := has "/chart/pod.sh" ((first .spec.template.spec.containers).command | default list) }}
+    {{- if and $isOfRelease $isOfAlias $isBroker }}
+      {{- fail (printf "the name %s would start an empty cluster in place of %s: set fullnameOverride=%[2]s" $name .metadata.name) }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 
 {{- /* An upgrade that forgets the values would otherwise open the cluster to everybody. */}}
 {{- $protocol := include "millrace.protocol" . }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- with $running }}
   {{- range (first .spec.template.spec.containers).env }}
     {{- if and (eq .name "PROTOCOL") (ne .value $protocol) }}
       {{- $cause := printf "clients use %s, and these values would change that to %s" .value $protocol }}
@@ -60,10 +80,10 @@
     {{- $_ := set $places (trimPrefix "MILLRACE_" .name | lower | replace "_" ".") "env" }}
   {{- end }}
 {{- end }}
-{{- range $name, $place := $places }}
+{{- range $setting, $place := $places }}
   {{- range $pattern, $owner := $owners }}
-    {{- if regexMatch (printf "^(%s)$" $pattern) $name }}
-      {{- fail (printf "the pods' probes, ports and volumes depend on %s: remove it from %s, and use %s" $name $place $owner) }}
+    {{- if regexMatch (printf "^(%s)$" $pattern) $setting }}
+      {{- fail (printf "the pods' probes, ports and volumes depend on %s: remove it from %s, and use %s" $setting $place $owner) }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -2,9 +2,9 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "millrace.name" . }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app: {{ .Release.Name }}}
+    matchLabels: {app: {{ include "millrace.name" . }}}
 {{- end }}

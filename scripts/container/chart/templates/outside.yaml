@@ -1,3 +1,4 @@
+{{- $name := include "millrace.name" . }}
 {{- $outside := .Values.outside }}
 {{- if $outside.host }}
 {{- range $n := until (int .Values.replicas) }}
@@ -5,7 +6,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-{{ $n }}
+  name: {{ $name }}-{{ $n }}
   annotations: {{ toJson $outside.annotations | replace "{n}" (toString $n) }}
 spec:
   type: {{ $outside.type }}
@@ -14,7 +15,7 @@ spec:
   {{- end }}
   # A node can lead partitions before its pod is ready.
   publishNotReadyAddresses: true
-  selector: {statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $n }}}
+  selector: {statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $n }}}
   ports:
     - name: kafka
       port: {{ $outside.port }}

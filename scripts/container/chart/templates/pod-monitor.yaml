@@ -1,12 +1,13 @@
+{{- $name := include "millrace.name" . }}
 {{- if .Values.prometheus.podMonitor -}}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels: {{ toJson .Values.prometheus.labels }}
 spec:
   selector:
-    matchLabels: {app: {{ .Release.Name }}}
+    matchLabels: {app: {{ $name }}}
   podMetricsEndpoints:
     {{- range $job, $path := dict "millrace" "/metrics" "millrace-partitions" "/metrics/partitions" }}
     - port: metrics
@@ -22,7 +23,7 @@ spec:
       {{- with $.Values.secrets.tls }}
       scheme: https
       tlsConfig:
-        serverName: {{ $.Release.Name }}.{{ $.Release.Namespace }}.svc
+        serverName: {{ $name }}.{{ $.Release.Namespace }}.svc
         ca:
           secret: {name: {{ quote . }}, key: ca.crt}
       {{- end }}

@@ -2,9 +2,9 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-registry
+  name: {{ include "millrace.name" . }}-registry
 spec:
-  selector: {app: {{ .Release.Name }}}
+  selector: {app: {{ include "millrace.name" . }}}
   ports:
     - {name: registry, port: 8081}
 {{- end }}

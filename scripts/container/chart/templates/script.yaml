@@ -1,7 +1,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-script
+  name: {{ include "millrace.name" . }}-script
 data:
   pod.sh: |
     {{- .Files.Get "pod.sh" | trim | nindent 4 | replace "\n    \n" "\n\n" }}

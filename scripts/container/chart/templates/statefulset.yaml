@@ -1,4 +1,4 @@
-{{- $name := .Release.Name }}
+{{- $name := include "millrace.name" . }}
 {{- $secrets := .Values.secrets }}
 {{- /* The admin port follows the clients to TLS. */}}
 {{- $scheme := empty $secrets.tls | ternary "HTTP" "HTTPS" -}}
@@ -6,6 +6,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  annotations: {millrace/chart: {{ quote .Chart.Name }}}
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.replicas }}
