@@ -1,63 +1,15 @@
 """What the Helm chart renders and refuses. test_chart_cluster.py runs it."""
 
 import base64
-import os
 import re
 import subprocess
 
 import pytest
 import yaml
-from chart import (
-    CHART,
-    MANIFEST,
-    RELEASED_MANIFEST,
-    ZONE,
-    command_of,
-    container_of,
-    environment_for,
-    helm,
-    objects_in,
-    parent_chart,
-    variables_of,
-)
+from chart import CHART, MANIFEST, RELEASED_MANIFEST, container_of, environment_for, helm, objects_in, parent_chart
+from chart_pod import FILES, OUTSIDE, TLS, USERS, pod_of, render, settings_of, start_fifth_pod
 from conftest import BINARY, ROOT, VERSION
 from needs import need
-
-TLS = {"secrets": {"tls": "tls"}}
-USERS = {"secrets": {"tls": "tls", "users": "users"}}
-OUTSIDE = USERS | {"outside": {"host": "kafka-{n}.example.org"}}
-TLS_FILES = ["millrace-tls/tls.crt", "millrace-tls/tls.key", "millrace-tls/ca.crt"]
-FILES = ["millrace/node-5.pem", "millrace-users/admin", *TLS_FILES]
-
-
-def render(values):
-    done = helm("template", "--namespace=shop", "kafka", values=values)
-    assert done.returncode == 0, done.stderr
-    return objects_in(done.stdout)
-
-
-def pod_of(objects):
-    return objects["StatefulSet/kafka"]["spec"]["template"]
-
-
-def start_fifth_pod(folder, objects, address="10.0.0.1", zone="", files=FILES, text="secret", **added):
-    """With `folder` for /etc, and a `millrace` that prints its variables and arguments."""
-    for name in files:
-        (folder / name).parent.mkdir(exist_ok=True)
-        (folder / name).write_text(text)
-    (folder / "bin").mkdir()
-    (folder / "bin/millrace").write_text('#!/bin/sh\nenv\nprintf "%s\\n" "$@"\n')
-    (folder / "bin/millrace").chmod(0o755)
-    script = objects["ConfigMap/kafka-script"]["data"]["pod.sh"].replace("/etc/", f"{folder}/")
-    pod = pod_of(objects) | {"metadata": {"name": "kafka-4", "namespace": "shop", "labels": {ZONE: zone}}}
-    variables = variables_of(pod, address) | added | {"PATH": f"{folder}/bin:{os.defpath}"}
-    return subprocess.run(["sh", "-c", script, *command_of(pod, variables)], env=variables, check=False, capture_output=True, text=True)
-
-
-def settings_of(started):
-    assert started.returncode == 0, started.stderr
-    found = re.findall(r"(?m)^(?:MILLRACE_|--set=)(.*?)=(.*)", started.stdout)
-    return {name.lower().replace("_", "."): value for name, value in found}
 
 
 @pytest.fixture(scope="module")
