@@ -40,6 +40,9 @@ data:
     host=$POD_NAME.$SERVICE.$POD_NAMESPACE.svc
     tls=/etc/millrace-tls
     users=/etc/millrace-users
+    data=/var/lib/millrace
+    # A key of the ConfigMap NAME-logins-off. It is no value of the chart, because a rollback restores old values.
+    consent=/etc/millrace-logins-off/confirm
 
     fail() {
       echo "pod.sh: $1" >&2
@@ -111,13 +114,49 @@ data:
       export MILLRACE_BOOTSTRAP_USER="admin:$password:SCRAM-SHA-256"
     }
 
+    # The broker does not start without its folder `removed`. As a link through the users' Secret, that folder exists only
+    # in pods with logins. So the mark also stops a rollback to a script and an image that know nothing of it.
+    mark_volume() {
+      # A broker refuses a folder that has other files and belongs to no cluster yet.
+      if [ ! -L $data/removed ] && grep -qs '^generation' $data/millrace.identity; then
+        mkdir -p $data/removed-with-logins
+        rm -rf $data/removed
+        ln -sT "$users/$(realpath --relative-to=$users $data/removed-with-logins)" $data/removed
+        sync $data
+      fi
+    }
+
+    is_consented() {
+      grep -qsx yes $consent
+    }
+
+    start_with_logins() {
+      if is_consented && [ ! -L $data/removed ]; then
+        fail "the ConfigMap $SERVICE-logins-off would let a rollback turn these logins off: delete it"
+      fi
+      mark_volume
+      set_first_user
+    }
+
+    start_without_logins() {
+      if is_consented; then
+        [ ! -L $data/removed ] || rm -r $data/removed $data/removed-with-logins
+      elif [ -L $data/removed ]; then
+        fail "this volume requires logins, and this pod would let anyone in: set secrets.tls and secrets.users. To turn \
+    logins off, run 'kubectl -n $POD_NAMESPACE create configmap $SERVICE-logins-off --from-literal=confirm=yes'"
+      else
+        # For a volume that is empty, or that no pod has marked.
+        export REFUSE_IF_USER_EXISTS=admin
+      fi
+    }
+
     serve() {
       ordinal=${POD_NAME##*-}
       node=$((ordinal + 1))
       set_cluster
       set_listeners
       [ "$PROTOCOL" = PLAINTEXT ] || set_certificate
-      [ "$PROTOCOL" != SASL_SSL ] || set_first_user
+      if [ "$PROTOCOL" = SASL_SSL ]; then start_with_logins; else start_without_logins; fi
       exec millrace serve "$@"
     }
 
@@ -142,10 +181,16 @@ data:
       done
     }
 
+    finish_start() {
+      admin cluster wait --timeout 5s
+      [ "$PROTOCOL" != SASL_SSL ] || mark_volume
+      add_users
+    }
+
     case ${1:-} in
       serve | admin) "$@" ;;
       add-users) add_users ;;
-      finish-start) admin cluster wait --timeout 5s; add_users ;;
+      finish-start) finish_start ;;
       *) echo "usage: pod.sh admin COMMAND… | add-users | serve [OPTIONS…] | finish-start" >&2; exit 2 ;;
     esac
 
@@ -185,7 +230,7 @@ spec:
         app: millrace
       annotations:
         # Another script restarts the pods.
-        checksum/script: "2a339b3be133322b5639916e244819f4d8271af1f14fb45f34ddd6395a393308"
+        checksum/script: "d9da1f28a2d75d302b4cacf979094d5b417eb8486f3e0acfa705a35424e79174"
     spec:
       # It includes preStop. The stop then moves leaderships away and writes everything to segments.
       terminationGracePeriodSeconds: 240
@@ -281,9 +326,12 @@ spec:
             - {name: script, mountPath: /chart, readOnly: true}
             - {name: certificates, mountPath: /etc/millrace, readOnly: true}
             - {name: keys, mountPath: /etc/millrace-keys, readOnly: true}
+            - {name: logins-off, mountPath: /etc/millrace-logins-off, readOnly: true}
       volumes:
         - name: script
           configMap: {name: millrace-script, defaultMode: 0555}
+        - name: logins-off
+          configMap: {name: millrace-logins-off, optional: true, defaultMode: 0444}
         - name: certificates
           secret: {secretName: "millrace-nodes", defaultMode: 0440}
         - name: keys

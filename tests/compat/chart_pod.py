@@ -24,14 +24,14 @@ def pod_of(objects):
 
 
 def start_fifth_pod(folder, objects, address="10.0.0.1", zone="", files=FILES, text="secret", **added):
-    """With `folder` for /etc, and a `millrace` that prints its variables and arguments."""
+    """With `folder` for /etc and /var/lib, and a `millrace` that prints its variables and arguments."""
     for name in files:
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_text(text)
-    (folder / "bin").mkdir()
+    (folder / "bin").mkdir(exist_ok=True)
     (folder / "bin/millrace").write_text('#!/bin/sh\nenv\nprintf "%s\\n" "$@"\n')
     (folder / "bin/millrace").chmod(0o755)
-    script = objects["ConfigMap/kafka-script"]["data"]["pod.sh"].replace("/etc/", f"{folder}/")
+    script = objects["ConfigMap/kafka-script"]["data"]["pod.sh"].replace("/etc/", f"{folder}/").replace("/var/lib/", f"{folder}/volumes/")
     pod = pod_of(objects) | {"metadata": {"name": "kafka-4", "namespace": "shop", "labels": {ZONE: zone}}}
     variables = variables_of(pod, address) | added | {"PATH": f"{folder}/bin:{os.defpath}"}
     return subprocess.run(["sh", "-c", script, *command_of(pod, variables)], env=variables, check=False, capture_output=True, text=True)

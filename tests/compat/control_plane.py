@@ -117,6 +117,9 @@ class Namespace:
         command = [f"{TOOLS}/kubernetes-client/bin/kubectl", "--namespace", self.name, *arguments]
         subprocess.run(command, env=environment_for(self.plane.kubeconfig), check=True, timeout=120)
 
+    def helm(self, *arguments):
+        subprocess.run(["helm", "--namespace", self.name, *arguments], env=environment_for(self.plane.kubeconfig), check=True, timeout=120)
+
     def try_install(self, values, chart=CHART):
         """Installs or upgrades the release `millrace`."""
         return helm("upgrade", "--install", "--reset-values", "--namespace", self.name, "millrace",

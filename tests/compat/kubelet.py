@@ -28,6 +28,7 @@ class Container:
     spec: dict
     address: str
     has_started: bool = False
+    has_ended: bool = False
 
     def port(self, name):
         return next(port["containerPort"] for port in self.spec["ports"] if port["name"] == name)
@@ -57,6 +58,8 @@ class Kubelet:
         self.held = set()
         # A test turns it off where it could only time out.
         self.runs_pre_stop = True
+        # The logs of the containers that have ended by themselves. It is None unless a test expects any.
+        self.refusals = None
 
     def run_until(self, what, holds, timeout=150):
         def holds_after_step():
@@ -67,6 +70,14 @@ class Kubelet:
 
     def roll_out(self):
         self.run_until("the pods are not all current and ready", self.is_rolled_out)
+
+    def refusal_of(self, name):
+        """Waits until this pod's container ends by itself, and returns its log."""
+        self.refusals = {}
+        self.run_until(f"{name} does not end", lambda: name in self.refusals)
+        log = self.refusals[name]
+        self.refusals = None
+        return log
 
     def is_rolled_out(self):
         [found] = self.namespace.all("statefulsets", "apis/apps").values()
@@ -82,7 +93,8 @@ class Kubelet:
             elif "nodeName" in pod["spec"] and name not in self.running and name not in self.held:
                 self.start(name, pod)
         for container in self.running.values():
-            self.probe(container)
+            if not container.has_ended:
+                self.probe(container)
 
     def provide_volumes(self):
         for name, claim in self.namespace.all("persistentvolumeclaims").items():
@@ -129,7 +141,9 @@ class Kubelet:
 
     def files_of(self, volume):
         if source := volume.get("configMap"):
-            for name, text in self.namespace.all("configmaps")[source["name"]]["data"].items():
+            found = self.namespace.all("configmaps").get(source["name"], {})
+            assert found or source.get("optional"), source
+            for name, text in found.get("data", {}).items():
                 yield name, text.encode(), source["defaultMode"]
         elif source := volume.get("secret"):
             secret = self.namespace.all("secrets").get(source["secretName"], {})
@@ -153,7 +167,10 @@ class Kubelet:
         done = self.podman.attempt("exec", container.name, *probe["exec"]["command"], timeout=probe["timeoutSeconds"])
         if done.returncode != 0:
             print(f"{kind} of {container.name}: {done.stdout}{done.stderr}")
-            assert self.podman("inspect", "--format={{.State.Status}}", container.name) == "running"
+            if self.podman("inspect", "--format={{.State.Status}}", container.name) != "running":
+                assert self.refusals is not None, f"{container.name} has ended"
+                self.refusals[container.name] = self.podman.logs(container.name)
+                container.has_ended = True
         return done.returncode == 0
 
     def probe(self, container):
@@ -166,10 +183,11 @@ class Kubelet:
     def stop(self, name, pod):
         """Unlike a kubelet, it insists that preStop and the stop succeed."""
         if container := self.running.pop(name, None):
-            if self.runs_pre_stop:
-                self.podman("exec", name, *container.spec["lifecycle"]["preStop"]["exec"]["command"])
-            self.podman("stop", f"--time={pod['spec']['terminationGracePeriodSeconds']}", name)
-            assert self.podman("wait", name) == "0"
+            if not container.has_ended:
+                if self.runs_pre_stop:
+                    self.podman("exec", name, *container.spec["lifecycle"]["preStop"]["exec"]["command"])
+                self.podman("stop", f"--time={pod['spec']['terminationGracePeriodSeconds']}", name)
+                assert self.podman("wait", name) == "0"
             self.podman("rm", name)
         self.namespace.request("DELETE", f"pods/{name}?gracePeriodSeconds=0")
 

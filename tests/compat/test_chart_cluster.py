@@ -103,6 +103,13 @@ def nodes(admin):
     return json.loads(admin("cluster status --strict --output json"))["nodes"]
 
 
+def change_protocol(namespace, kubelet, values):
+    namespace.kubectl("delete", "statefulset", "millrace")
+    kubelet.run_until("the pod does not stop", lambda: not namespace.all("pods"))
+    namespace.install(values)
+    kubelet.roll_out()
+
+
 def may_evict(namespace, pod):
     try:
         namespace.request("POST", f"pods/{pod}/eviction?dryRun=All", {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
@@ -209,17 +216,44 @@ def test_one_open_node_gets_tls_and_logins_and_grows_to_five(namespace, kubelet,
     kubelet.roll_out()
     admin("topic create orders")
     admin("produce orders", RECORDS)
+    change_protocol(namespace, kubelet, {"secrets": {"tls": "tls"}, "replicas": 1})
     admin("user add admin", PASSWORDS["admin"].splitlines())
-    for values in ({"secrets": {"tls": "tls"}}, SECURE):
-        namespace.kubectl("delete", "statefulset", "millrace")
-        kubelet.run_until("the pod does not stop", lambda: not kubelet.running)
-        namespace.install(values | {"replicas": 1})
-        kubelet.roll_out()
+    change_protocol(namespace, kubelet, SECURE | {"replicas": 1})
     namespace.install(SECURE | {"replicas": 5})
     kubelet.roll_out()
     admin("topic set-replicas orders --replicas 3")
     assert len(nodes(admin)) == 5
     assert admin("consume orders").split() == RECORDS
+
+
+def test_no_rollback_turns_logins_off_until_an_operator_consents(namespace, kubelet, admin, alice, tmp_path):
+    namespace.install({"replicas": 1}, released_chart(tmp_path / "released"))
+    namespace.install({"replicas": 1})
+    kubelet.roll_out()
+    admin("topic create orders")
+    admin("produce orders", ["private"])
+    admin("user add admin", PASSWORDS["admin"].splitlines())
+    change_protocol(namespace, kubelet, SECURE | {"replicas": 1})
+    for revision, message in [("1", "/var/lib/millrace/removed"), ("2", "this volume requires logins")]:
+        namespace.helm("rollback", "millrace", revision)
+        assert message in kubelet.refusal_of("millrace-0")
+    namespace.helm("rollback", "millrace", "3")
+    kubelet.roll_out()
+    assert admin("consume orders") == "private"
+
+    namespace.kubectl("create", "configmap", "millrace-logins-off", "--from-literal=confirm=yes")
+    change_protocol(namespace, kubelet, {"replicas": 1})
+    assert kubelet.podman("exec", "millrace-0", "millrace", "consume", "orders") == "private"
+
+
+def test_a_new_installation_does_not_open_the_volumes_of_the_last_release(namespace, kubelet, admin, alice, tmp_path):
+    namespace.install(SECURE | {"replicas": 1}, released_chart(tmp_path / "released"))
+    kubelet.roll_out()
+    # The script of preStop goes with the release.
+    kubelet.runs_pre_stop = False
+    namespace.helm("uninstall", "millrace")
+    namespace.install({"replicas": 1})
+    assert 'this cluster has the user "admin"' in kubelet.refusal_of("millrace-0")
 
 
 def test_the_manifest_applies_over_the_released_one(namespace, kubelet, admin, tmp_path):

@@ -4,6 +4,9 @@ set -eu
 host=$POD_NAME.$SERVICE.$POD_NAMESPACE.svc
 tls=/etc/millrace-tls
 users=/etc/millrace-users
+data=/var/lib/millrace
+# A key of the ConfigMap NAME-logins-off. It is no value of the chart, because a rollback restores old values.
+consent=/etc/millrace-logins-off/confirm
 
 fail() {
   echo "pod.sh: $1" >&2
@@ -75,13 +78,49 @@ set_first_user() {
   export MILLRACE_BOOTSTRAP_USER="admin:$password:SCRAM-SHA-256"
 }
 
+# The broker does not start without its folder `removed`. As a link through the users' Secret, that folder exists only
+# in pods with logins. So the mark also stops a rollback to a script and an image that know nothing of it.
+mark_volume() {
+  # A broker refuses a folder that has other files and belongs to no cluster yet.
+  if [ ! -L $data/removed ] && grep -qs '^generation' $data/millrace.identity; then
+    mkdir -p $data/removed-with-logins
+    rm -rf $data/removed
+    ln -sT "$users/$(realpath --relative-to=$users $data/removed-with-logins)" $data/removed
+    sync $data
+  fi
+}
+
+is_consented() {
+  grep -qsx yes $consent
+}
+
+start_with_logins() {
+  if is_consented && [ ! -L $data/removed ]; then
+    fail "the ConfigMap $SERVICE-logins-off would let a rollback turn these logins off: delete it"
+  fi
+  mark_volume
+  set_first_user
+}
+
+start_without_logins() {
+  if is_consented; then
+    [ ! -L $data/removed ] || rm -r $data/removed $data/removed-with-logins
+  elif [ -L $data/removed ]; then
+    fail "this volume requires logins, and this pod would let anyone in: set secrets.tls and secrets.users. To turn \
+logins off, run 'kubectl -n $POD_NAMESPACE create configmap $SERVICE-logins-off --from-literal=confirm=yes'"
+  else
+    # For a volume that is empty, or that no pod has marked.
+    export REFUSE_IF_USER_EXISTS=admin
+  fi
+}
+
 serve() {
   ordinal=${POD_NAME##*-}
   node=$((ordinal + 1))
   set_cluster
   set_listeners
   [ "$PROTOCOL" = PLAINTEXT ] || set_certificate
-  [ "$PROTOCOL" != SASL_SSL ] || set_first_user
+  if [ "$PROTOCOL" = SASL_SSL ]; then start_with_logins; else start_without_logins; fi
   exec millrace serve "$@"
 }
 
@@ -106,9 +145,15 @@ add_users() {
   done
 }
 
+finish_start() {
+  admin cluster wait --timeout 5s
+  [ "$PROTOCOL" != SASL_SSL ] || mark_volume
+  add_users
+}
+
 case ${1:-} in
   serve | admin) "$@" ;;
   add-users) add_users ;;
-  finish-start) admin cluster wait --timeout 5s; add_users ;;
+  finish-start) finish_start ;;
   *) echo "usage: pod.sh admin COMMAND… | add-users | serve [OPTIONS…] | finish-start" >&2; exit 2 ;;
 esac

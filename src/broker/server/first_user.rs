@@ -18,6 +18,9 @@ const LOG_TARGET: &str = "millrace::first_user";
 
 /// `NAME:PASSWORD`, or `NAME:PASSWORD:MECHANISM`.
 const VARIABLE: &str = "MILLRACE_BOOTSTRAP_USER";
+/// The user whose existence shows that a cluster requires logins. The Helm chart sets this variable in pods without
+/// logins. It lacks the prefix `MILLRACE_`, because the chart also runs older images, which refuse unknown settings.
+const GUARD_VARIABLE: &str = "REFUSE_IF_USER_EXISTS";
 
 /// What makes the user of the environment; nothing if it names none.
 ///
@@ -32,6 +35,26 @@ pub fn from_environment() -> Result<Vec<MetadataRecord>, ConfigError> {
             reason: "expected NAME:PASSWORD, or NAME:PASSWORD:MECHANISM with SCRAM-SHA-256 or SCRAM-SHA-512".into(),
         }),
     }
+}
+
+/// Keeps a pod without logins from serving a cluster that has required them.
+///
+/// # Errors
+/// [`ConfigError::Invalid`] if the cluster has the user that [`GUARD_VARIABLE`] names.
+pub(super) fn check_guard(image: &Image) -> Result<(), ConfigError> {
+    let Ok(name) = env::var(GUARD_VARIABLE) else {
+        return Ok(());
+    };
+    if image.credentials().all(|(user, ..)| user != name) {
+        return Ok(());
+    }
+    Err(ConfigError::Invalid {
+        origin: Origin::Environment(GUARD_VARIABLE.into()),
+        reason: format!(
+            "this cluster has the user {name:?}, and this pod would let anyone in without a login: set secrets.tls and \
+             secrets.users, or see \"Turning logins on or off\" in docs/kubernetes.md"
+        ),
+    })
 }
 
 /// Warns if nobody can log in, or if the user of the environment was not made, because the cluster

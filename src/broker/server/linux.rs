@@ -121,6 +121,7 @@ impl Startup<LinuxQuic> for LinuxStartup {
 
     fn check_cluster(&mut self, image: &Image) -> Result<(), ServeError> {
         self.identity.check_cluster(&image.cluster_id)?;
+        first_user::check_guard(image)?;
         first_user::check(image, &self.shared.static_settings);
         Ok(())
     }

@@ -23,13 +23,13 @@
   {{- end }}
 {{- end }}
 
-{{- /* An upgrade that forgets the values would otherwise open the cluster to everybody. */}}
+{{- /* The pods would refuse to drop logins, but only after the first one has stopped. */}}
 {{- $protocol := include "millrace.protocol" . }}
 {{- with $running }}
   {{- range (first .spec.template.spec.containers).env }}
     {{- if and (eq .name "PROTOCOL") (ne .value $protocol) }}
       {{- $cause := printf "clients use %s, and these values would change that to %s" .value $protocol }}
-      {{- fail (print $cause ": keep secrets.tls and secrets.users, or first delete the StatefulSet, whose volumes stay") }}
+      {{- fail (print $cause ": keep secrets.tls and secrets.users, or first delete the StatefulSet, whose volumes stay (docs/kubernetes.md)") }}
     {{- end }}
   {{- end }}
 {{- end }}

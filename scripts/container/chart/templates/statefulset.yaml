@@ -148,6 +148,7 @@ spec:
             - {name: script, mountPath: /chart, readOnly: true}
             - {name: certificates, mountPath: /etc/millrace, readOnly: true}
             - {name: keys, mountPath: /etc/millrace-keys, readOnly: true}
+            - {name: logins-off, mountPath: /etc/millrace-logins-off, readOnly: true}
             {{- range $volume, $secret := pick $secrets "tls" "users" }}
             {{- if $secret }}
             - {name: {{ $volume }}, mountPath: /etc/millrace-{{ $volume }}, readOnly: true}
@@ -156,6 +157,8 @@ spec:
       volumes:
         - name: script
           configMap: {name: {{ $name }}-script, defaultMode: 0555}
+        - name: logins-off
+          configMap: {name: {{ $name }}-logins-off, optional: true, defaultMode: 0444}
         - name: certificates
           secret: {secretName: {{ $secrets.nodes | default (print $name "-nodes") | quote }}, defaultMode: 0440}
         - name: keys
