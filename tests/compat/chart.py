@@ -10,6 +10,7 @@ import pytest
 import yaml
 from conftest import ROOT
 from frozen_folders import RELEASE
+from pki import millrace
 
 CHART = ROOT / "scripts/container/chart"
 MANIFEST = ROOT / "scripts/container/kubernetes.yaml"
@@ -41,6 +42,18 @@ def released_chart(folder):
     folder.mkdir()
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
     return folder
+
+
+def tls_files(folder, *hosts):
+    """The content of a TLS Secret, from a new CA in `folder`."""
+    folder.mkdir(exist_ok=True)
+    millrace("cert", "init-ca", cwd=folder).check_returncode()
+    millrace("cert", "broker", *hosts, cwd=folder).check_returncode()
+    ca = folder / "millrace-clients/ca.pem"
+    blocks = ["-----BEGIN" + block for block in ca.with_name("broker.pem").read_text().split("-----BEGIN")[1:]]
+    [key] = [block for block in blocks if "PRIVATE KEY" in block]
+    blocks.remove(key)
+    return {"tls.key": key, "tls.crt": "".join(blocks), "ca.crt": ca.read_text()}
 
 
 def helm(*arguments, values, kubeconfig=None, chart=CHART):

@@ -1,7 +1,9 @@
 """Renders the Helm chart, and runs the script of its pods without a container."""
 
+import contextlib
 import os
 import re
+import signal
 import subprocess
 
 from chart import ZONE, command_of, helm, objects_in, variables_of
@@ -23,18 +25,29 @@ def pod_of(objects):
     return objects["StatefulSet/kafka"]["spec"]["template"]
 
 
+def script_in(folder, objects):
+    """The pods' script, with `folder` for /etc and /dev/shm, and its subfolder `volumes` for /var/lib."""
+    places = {"/etc/": f"{folder}/", "/dev/shm/": f"{folder}/", "/var/lib/": f"{folder}/volumes/"}
+    return re.sub("|".join(places), lambda found: places[found[0]], objects["ConfigMap/kafka-script"]["data"]["pod.sh"])
+
+
 def start_fifth_pod(folder, objects, address="10.0.0.1", zone="", files=FILES, text="secret", **added):
-    """With `folder` for /etc and /var/lib, and a `millrace` that prints its variables and arguments."""
+    """With a `millrace` that prints its variables and arguments."""
     for name in files:
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_text(text)
     (folder / "bin").mkdir(exist_ok=True)
     (folder / "bin/millrace").write_text('#!/bin/sh\nenv\nprintf "%s\\n" "$@"\n')
     (folder / "bin/millrace").chmod(0o755)
-    script = objects["ConfigMap/kafka-script"]["data"]["pod.sh"].replace("/etc/", f"{folder}/").replace("/var/lib/", f"{folder}/volumes/")
     pod = pod_of(objects) | {"metadata": {"name": "kafka-4", "namespace": "shop", "labels": {ZONE: zone}}}
     variables = variables_of(pod, address) | added | {"PATH": f"{folder}/bin:{os.defpath}"}
-    return subprocess.run(["sh", "-c", script, *command_of(pod, variables)], env=variables, check=False, capture_output=True, text=True)
+    command = ["sh", "-c", script_in(folder, objects), *command_of(pod, variables)]
+    with subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True) as shell:
+        shell.wait(30)
+        # As in a container, the other processes end with the first.
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(shell.pid, signal.SIGKILL)
+        return subprocess.CompletedProcess(command, shell.returncode, *shell.communicate())
 
 
 def settings_of(started):

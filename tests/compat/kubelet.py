@@ -134,10 +134,22 @@ class Kubelet:
                 folder.mkdir(parents=True)
             os.chown(folder, 0, group)
             folder.chmod(0o2775)
-            for name, content, mode in self.files_of(volume):
-                (folder / name).write_bytes(content)
-                (folder / name).chmod(mode)
+            self.project(volume, folder)
             yield f"--volume={folder}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}"
+
+    def project(self, volume, folder):
+        for name, content, mode in self.files_of(volume):
+            (folder / ".new").write_bytes(content)
+            (folder / ".new").chmod(mode)
+            (folder / ".new").rename(folder / name)
+
+    def update_files(self):
+        """Brings the changes of Secrets and ConfigMaps into the running pods, as a kubelet does within a minute or two."""
+        for pod in self.namespace.all("pods").values():
+            for volume in pod["spec"]["volumes"]:
+                folder = self.folder / pod["metadata"]["uid"] / volume["name"]
+                if folder.exists():
+                    self.project(volume, folder)
 
     def files_of(self, volume):
         if source := volume.get("configMap"):

@@ -9,7 +9,7 @@ import time
 import urllib.error
 
 import pytest
-from chart import MANIFEST, RELEASED_MANIFEST, parent_chart, released_chart
+from chart import MANIFEST, RELEASED_MANIFEST, parent_chart, released_chart, tls_files
 from confluent_kafka import Producer
 from control_plane import ZONES, Namespace, control_plane
 from kubelet import Kubelet
@@ -55,13 +55,8 @@ def admin(podman):
 @pytest.fixture
 def alice(namespace, tmp_path):
     """Makes the Secrets of `SECURE`, and returns the settings of a client outside."""
-    millrace("cert", "init-ca", cwd=tmp_path).check_returncode()
-    millrace("cert", "broker", f"*.millrace.{namespace.name}.svc", "127.0.0.1", cwd=tmp_path).check_returncode()
+    namespace.add_secret("tls", tls_files(tmp_path, f"*.millrace.{namespace.name}.svc", "127.0.0.1"))
     ca = tmp_path / "millrace-clients/ca.pem"
-    blocks = ["-----BEGIN" + block for block in ca.with_name("broker.pem").read_text().split("-----BEGIN")[1:]]
-    [key] = [block for block in blocks if "PRIVATE KEY" in block]
-    blocks.remove(key)
-    namespace.add_secret("tls", {"tls.key": key, "tls.crt": "".join(blocks), "ca.crt": ca.read_text()})
     namespace.add_secret("users", PASSWORDS)
     return {"bootstrap.servers": "127.0.0.1:30940", "security.protocol": "SASL_SSL", "ssl.ca.location": str(ca),
             "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": "alice", "sasl.password": PASSWORDS["alice"]}
@@ -224,6 +219,19 @@ def test_one_open_node_gets_tls_and_logins_and_grows_to_five(namespace, kubelet,
     admin("topic set-replicas orders --replicas 3")
     assert len(nodes(admin)) == 5
     assert admin("consume orders").split() == RECORDS
+
+
+def test_a_restart_goes_through_after_the_certificate_has_got_a_new_ca(namespace, kubelet, admin, tmp_path):
+    namespace.add_secret("tls", tls_files(tmp_path / "first", f"*.millrace.{namespace.name}.svc"))
+    namespace.install({"secrets": {"tls": "tls"}})
+    kubelet.roll_out()
+    renewed = tls_files(tmp_path / "second", f"*.millrace.{namespace.name}.svc")
+    namespace.request("PATCH", "secrets/tls", {"stringData": renewed})
+    kubelet.update_files()
+    before = addresses(kubelet)
+    namespace.kubectl("rollout", "restart", "statefulset/millrace")
+    kubelet.roll_out()
+    assert len(nodes(admin)) == 3 and not before & addresses(kubelet)
 
 
 def test_no_rollback_turns_logins_off_until_an_operator_consents(namespace, kubelet, admin, alice, tmp_path):

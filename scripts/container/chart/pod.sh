@@ -54,18 +54,35 @@ set_listeners() {
   MILLRACE_ADVERTISED_LISTENERS=$MILLRACE_ADVERTISED_LISTENERS,OUTSIDE://$outside
 }
 
-set_certificate() {
-  for key in tls.crt tls.key ca.crt; do
-    need $tls/$key "add the key $key to the Secret that secrets.tls names"
-  done
-  # The broker reloads a renewed certificate only from a file that also has the key.
-  if [ -s $tls/tls-combined.pem ]; then
-    export MILLRACE_SSL_KEYSTORE_LOCATION=$tls/tls-combined.pem
-  else
-    MILLRACE_SSL_KEYSTORE_KEY=$(cat $tls/tls.key)
-    MILLRACE_SSL_KEYSTORE_CERTIFICATE_CHAIN=$(cat $tls/tls.crt)
-    export MILLRACE_SSL_KEYSTORE_KEY MILLRACE_SSL_KEYSTORE_CERTIFICATE_CHAIN
+join_keystore() ( # FOLDER OF A SECRET, KEY STORE
+  umask 077
+  pem=$(cat "$1/tls.key" && echo && cat "$1/tls.crt") || exit
+  if [ ! -e "$2" ] || [ "$pem" != "$(cat "$2")" ]; then
+    printf '%s\n' "$pem" >"$2.new" && mv "$2.new" "$2"
   fi
+)
+
+# The broker reloads a renewed certificate only from a file that also has the key. Without a reload, a restarted pod
+# could not verify the others once their certificate has expired or has another CA, and would never be ready.
+set_keystore() { # VARIABLE, FOLDER OF A SECRET, THE VALUE THAT NAMES THE SECRET
+  for key in tls.crt tls.key; do
+    need "$2/$key" "add the key $key to the Secret that $3 names"
+  done
+  keystore=$2/tls-combined.pem
+  if [ ! -s "$keystore" ]; then
+    # The root file system is read-only, and the key must not reach a disk.
+    keystore=/dev/shm/$POD_NAME-${2##*/}.pem
+    join_keystore "$2" "$keystore"
+    while sleep 2 && kill -0 $$ 2>/dev/null; do
+      join_keystore "$2" "$keystore" || echo "pod.sh: cannot copy the certificate in $2, so the old one stays" >&2
+    done &
+  fi
+  export "$1=$keystore"
+}
+
+set_certificates() {
+  need $tls/ca.crt "add the key ca.crt to the Secret that secrets.tls names"
+  set_keystore MILLRACE_SSL_KEYSTORE_LOCATION $tls secrets.tls
 }
 
 set_first_user() {
@@ -119,7 +136,7 @@ serve() {
   node=$((ordinal + 1))
   set_cluster
   set_listeners
-  [ "$PROTOCOL" = PLAINTEXT ] || set_certificate
+  [ "$PROTOCOL" = PLAINTEXT ] || set_certificates
   if [ "$PROTOCOL" = SASL_SSL ]; then start_with_logins; else start_without_logins; fi
   exec millrace serve "$@"
 }

@@ -1,0 +1,66 @@
+"""The chart's pod with a real broker, in a network of its own, while its Secrets change."""
+
+import base64
+import contextlib
+import os
+import signal
+import socket
+import ssl
+import subprocess
+
+from chart import command_of, tls_files, variables_of
+from chart_pod import TLS, pod_of, render, script_in
+from conftest import BINARY, SMALL_JOURNAL_BYTES
+from containers import private_network
+from pki import Pki
+from timing import wait
+
+HOST = "kafka-0.kafka.shop.svc"
+
+
+def mount(folder, files):
+    folder.mkdir(exist_ok=True)
+    for name, text in files.items():
+        (folder / name).write_text(text)
+
+
+@contextlib.contextmanager
+def running_pod(folder, values):
+    objects = render(values | {"replicas": 1})
+    mount(folder / "millrace", {name: base64.b64decode(text).decode() for name, text in objects["Secret/kafka-nodes"]["data"].items()})
+    pod = pod_of(objects) | {"metadata": {"name": "kafka-0", "namespace": "shop", "labels": {}}}
+    variables = variables_of(pod, "127.0.0.1") | {"PATH": f"{BINARY.parent}:{os.defpath}", "MILLRACE_PEERS": "1@127.0.0.1:9192"}
+    command = ["sh", "-c", script_in(folder, objects), *command_of(pod, variables),
+               f"--data-dir={folder}/volumes/millrace", "--cores=1", f"--set=journal.bytes={SMALL_JOURNAL_BYTES}"]
+    with private_network(), subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, text=True, start_new_session=True) as broker:
+        try:
+            assert "ready" in broker.stdout.readline()
+            yield
+        finally:
+            os.killpg(broker.pid, signal.SIGKILL)
+
+
+def objection(port, host, files):
+    """Why a client that trusts the CA in `files` refuses the certificate at this port, or None."""
+    context = ssl.create_default_context(cadata=files["ca.crt"])
+    try:
+        with socket.create_connection(("127.0.0.1", port), 30) as connection, context.wrap_socket(connection, server_hostname=host):
+            return None
+    except ssl.SSLCertVerificationError as error:
+        return error.verify_message
+
+
+def test_an_expired_certificate_is_renewed_with_a_new_ca_and_without_a_restart(tmp_path):
+    pki = Pki(tmp_path)
+    pki.self_signed("ca", options="-addext keyUsage=keyCertSign")
+    pki.issue("tls", extensions=f"subjectAltName=DNS:{HOST}", options="-days -1")
+    expired = {name: (pki / name).read_text() for name in ("tls.key", "tls.crt", "ca.crt")}
+    mount(tmp_path / "millrace-tls", expired)
+    with running_pod(tmp_path, TLS):
+        assert "expired" in objection(9092, HOST, expired)
+        assert (tmp_path / "kafka-0-millrace-tls.pem").stat().st_mode & 0o077 == 0
+        renewed = tls_files(tmp_path / "renewed", HOST)
+        # As an editor may save them.
+        mount(tmp_path / "millrace-tls", {name: text.strip().replace("\n", "\r\n") for name, text in renewed.items()})
+        for port in (9092, 9644):
+            wait(f"port {port} keeps the old certificate", lambda port=port: objection(port, HOST, renewed) is None)
