@@ -39,6 +39,7 @@ data:
     set -eu
     host=$POD_NAME.$SERVICE.$POD_NAMESPACE.svc
     tls=/etc/millrace-tls
+    outside_tls=/etc/millrace-outside
     users=/etc/millrace-users
     data=/var/lib/millrace
     # A key of the ConfigMap NAME-logins-off. It is no value of the chart, because a rollback restores old values.
@@ -119,6 +120,12 @@ data:
     set_certificates() {
       need $tls/ca.crt "add the key ca.crt to the Secret that secrets.tls names"
       set_keystore MILLRACE_SSL_KEYSTORE_LOCATION $tls secrets.tls
+      [ -d $outside_tls ] || return 0
+      set_keystore MILLRACE_LISTENER_NAME_OUTSIDE_SSL_KEYSTORE_LOCATION $outside_tls secrets.outside
+      # Metrics and the registry present the certificate of the last listener, and that must name the Services.
+      MILLRACE_LISTENER_SECURITY_PROTOCOL_MAP=$MILLRACE_LISTENER_SECURITY_PROTOCOL_MAP,LOCAL:$PROTOCOL
+      MILLRACE_LISTENERS=$MILLRACE_LISTENERS,LOCAL://127.0.0.1:9095
+      MILLRACE_ADVERTISED_LISTENERS=$MILLRACE_ADVERTISED_LISTENERS,LOCAL://127.0.0.1:9095
     }
 
     set_first_user() {
@@ -247,7 +254,7 @@ spec:
         app: millrace
       annotations:
         # Another script restarts the pods.
-        checksum/script: "31f3e3ecdc5396d9c55c06bcac963aa8a77f620eef9edefcf9947d3b7ca0bfe4"
+        checksum/script: "445c33739d4ac7931b9d27049b0ba2700bb1d29a6911600a915ab9b5419ef6f2"
     spec:
       # It includes preStop. The stop then moves leaderships away and writes everything to segments.
       terminationGracePeriodSeconds: 240

@@ -8,8 +8,8 @@ import socket
 import ssl
 import subprocess
 
-from chart import command_of, tls_files, variables_of
-from chart_pod import TLS, pod_of, render, script_in
+from chart import command_of, container_of, tls_files, variables_of
+from chart_pod import OUTSIDE, TLS, pod_of, render, script_in
 from conftest import BINARY, SMALL_JOURNAL_BYTES
 from containers import private_network
 from pki import Pki
@@ -64,3 +64,27 @@ def test_an_expired_certificate_is_renewed_with_a_new_ca_and_without_a_restart(t
         mount(tmp_path / "millrace-tls", {name: text.strip().replace("\n", "\r\n") for name, text in renewed.items()})
         for port in (9092, 9644):
             wait(f"port {port} keeps the old certificate", lambda port=port: objection(port, HOST, renewed) is None)
+
+
+def test_only_clients_outside_get_the_public_certificate(tmp_path):
+    values = OUTSIDE | {"secrets": OUTSIDE["secrets"] | {"outside": "public"}, "schemaRegistry": True}
+    pod = pod_of(render(values))
+    [volume] = [volume["name"] for volume in pod["spec"]["volumes"] if volume.get("secret", {}).get("secretName") == "public"]
+    [path] = [mount["mountPath"] for mount in container_of(pod)["volumeMounts"] if mount["name"] == volume]
+    outside_host = "kafka-0.example.org"
+
+    def issue_public(name):
+        files = tls_files(tmp_path / name, outside_host)
+        # The Secret of a public CA's certificate has no ca.crt.
+        mount(tmp_path / path.removeprefix("/etc/"), {name: files[name] for name in ("tls.key", "tls.crt")})
+        return files
+
+    inside = tls_files(tmp_path / "inside", HOST)
+    mount(tmp_path / "millrace-tls", inside)
+    mount(tmp_path / "millrace-users", {"admin": "secret"})
+    public = issue_public("first")
+    with running_pod(tmp_path, values):
+        assert [objection(port, HOST, inside) for port in (9092, 9644, 8081)] == [None] * 3
+        assert objection(9094, outside_host, public) is None
+        renewed = issue_public("second")
+        wait("it keeps the old certificate", lambda: objection(9094, outside_host, renewed) is None)

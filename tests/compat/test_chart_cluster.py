@@ -1,9 +1,12 @@
 """The chart in a real control plane, with pods in Podman. kubelet.py says what is not real."""
 
+import base64
 import concurrent.futures
 import contextlib
+import http.client
 import itertools
 import json
+import ssl
 import threading
 import time
 import urllib.error
@@ -160,6 +163,30 @@ def test_a_secure_cluster_keeps_every_acknowledged_record_through_an_upgrade(nam
         kubelet.roll_out()
     assert not before & addresses(kubelet)
     assert sorted(millrace(*consume).stdout.split()) == sorted(acknowledged)
+
+
+def test_a_running_cluster_gets_a_public_certificate_for_outside_clients(namespace, kubelet, admin, alice, tmp_path):
+    values = SECURE | {"schemaRegistry": True}
+    namespace.install(values)
+    kubelet.roll_out()
+    admin("topic create orders --partitions 3")
+    admin("produce orders", RECORDS)
+    admin("acl add --user alice --topic orders --operation read")
+    public = tls_files(tmp_path / "public", "127.0.0.1")
+    namespace.add_secret("public", {name: public[name] for name in ("tls.key", "tls.crt")})
+    namespace.install(values | {"secrets": SECURE["secrets"] | {"outside": "public"}})
+    kubelet.roll_out()
+    client = properties(tmp_path / "alice", alice | {"ssl.ca.location": tmp_path / "public/millrace-clients/ca.pem"})
+    assert sorted(millrace("consume", "orders", "--command-config", client).stdout.split()) == RECORDS
+
+    login = base64.b64encode(f"admin:{PASSWORDS['admin'].strip()}".encode()).decode()
+    inside = ssl.create_default_context(cafile=alice["ssl.ca.location"])
+    inside.check_hostname = False
+    for container in kubelet.running.values():
+        with contextlib.closing(http.client.HTTPSConnection(container.address, container.port("registry"), context=inside)) as registry:
+            headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
+            registry.request("POST", f"/subjects/{container.name}/versions", json.dumps({"schema": '"string"'}), headers)
+            assert json.load(registry.getresponse())["id"] == 1
 
 
 def test_a_fourth_node_joins_and_scaling_down_without_a_drain_loses_nothing(namespace, kubelet, admin):

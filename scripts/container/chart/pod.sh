@@ -3,6 +3,7 @@
 set -eu
 host=$POD_NAME.$SERVICE.$POD_NAMESPACE.svc
 tls=/etc/millrace-tls
+outside_tls=/etc/millrace-outside
 users=/etc/millrace-users
 data=/var/lib/millrace
 # A key of the ConfigMap NAME-logins-off. It is no value of the chart, because a rollback restores old values.
@@ -83,6 +84,12 @@ set_keystore() { # VARIABLE, FOLDER OF A SECRET, THE VALUE THAT NAMES THE SECRET
 set_certificates() {
   need $tls/ca.crt "add the key ca.crt to the Secret that secrets.tls names"
   set_keystore MILLRACE_SSL_KEYSTORE_LOCATION $tls secrets.tls
+  [ -d $outside_tls ] || return 0
+  set_keystore MILLRACE_LISTENER_NAME_OUTSIDE_SSL_KEYSTORE_LOCATION $outside_tls secrets.outside
+  # Metrics and the registry present the certificate of the last listener, and that must name the Services.
+  MILLRACE_LISTENER_SECURITY_PROTOCOL_MAP=$MILLRACE_LISTENER_SECURITY_PROTOCOL_MAP,LOCAL:$PROTOCOL
+  MILLRACE_LISTENERS=$MILLRACE_LISTENERS,LOCAL://127.0.0.1:9095
+  MILLRACE_ADVERTISED_LISTENERS=$MILLRACE_ADVERTISED_LISTENERS,LOCAL://127.0.0.1:9095
 }
 
 set_first_user() {

@@ -37,6 +37,8 @@ secrets:
   nodes: ""
   # For TLS to clients: tls.crt, tls.key and ca.crt.
   tls: ""
+  # For TLS to clients outside Kubernetes: tls.crt and tls.key. If it is empty, they get `tls` too.
+  outside: ""
   # For logins and ACLs: each key is a user, and its value the password. `admin` must be one of them.
   users: ""
   # Files for /etc/millrace-keys. If it is empty, NAME-keys is used if that exists.

@@ -49,6 +49,9 @@
   {{- fail "the label app selects the pods: remove it from podLabels" }}
 {{- end }}
 
+{{- if and .secrets.outside (not .outside.host) }}
+  {{- fail "secrets.outside is only for clients outside Kubernetes: set outside.host, or use secrets.tls" }}
+{{- end }}
 {{- if .outside.host }}
   {{- if not .secrets.users }}
     {{- fail "outside.host would let anyone read and delete all topics: set secrets.tls and secrets.users" }}

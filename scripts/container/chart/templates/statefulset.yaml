@@ -149,7 +149,7 @@ spec:
             - {name: certificates, mountPath: /etc/millrace, readOnly: true}
             - {name: keys, mountPath: /etc/millrace-keys, readOnly: true}
             - {name: logins-off, mountPath: /etc/millrace-logins-off, readOnly: true}
-            {{- range $volume, $secret := pick $secrets "tls" "users" }}
+            {{- range $volume, $secret := pick $secrets "tls" "users" "outside" }}
             {{- if $secret }}
             - {name: {{ $volume }}, mountPath: /etc/millrace-{{ $volume }}, readOnly: true}
             {{- end }}
@@ -163,7 +163,7 @@ spec:
           secret: {secretName: {{ $secrets.nodes | default (print $name "-nodes") | quote }}, defaultMode: 0440}
         - name: keys
           secret: {secretName: {{ $secrets.keys | default (print $name "-keys") | quote }}, optional: {{ empty $secrets.keys }}, defaultMode: 0440}
-        {{- range $volume, $secret := pick $secrets "tls" "users" }}
+        {{- range $volume, $secret := pick $secrets "tls" "users" "outside" }}
         {{- if $secret }}
         - name: {{ $volume }}
           secret: {secretName: {{ quote $secret }}, defaultMode: 0440}
