@@ -6,13 +6,15 @@ import contextlib
 import http.client
 import itertools
 import json
+import shutil
 import ssl
+import subprocess
 import threading
 import time
 import urllib.error
 
 import pytest
-from chart import MANIFEST, RELEASED_MANIFEST, parent_chart, released_chart, tls_files
+from chart import CHART, MANIFEST, RELEASED_MANIFEST, parent_chart, released_chart, tls_files
 from confluent_kafka import Producer
 from control_plane import ZONES, Namespace, control_plane
 from kubelet import Kubelet
@@ -259,6 +261,52 @@ def test_a_restart_goes_through_after_the_certificate_has_got_a_new_ca(namespace
     namespace.kubectl("rollout", "restart", "statefulset/millrace")
     kubelet.roll_out()
     assert len(nodes(admin)) == 3 and not before & addresses(kubelet)
+
+
+def test_the_nodes_get_a_new_ca_and_accept_each_other_at_every_step(namespace, kubelet, admin, tmp_path):
+    def files():
+        return {name: base64.b64decode(text).decode() for name, text in namespace.all("secrets")["millrace-nodes"]["data"].items()}
+
+    def accepts(verifier, holder):
+        (tmp_path / "ca.pem").write_text(verifier["ca.pem"])
+        verify = ["openssl", "verify", "-CAfile", tmp_path / "ca.pem"]
+        return subprocess.run(verify, input=holder["node-1.pem"], text=True, check=False).returncode == 0
+
+    namespace.install({})
+    kubelet.roll_out()
+    admin("topic create orders --partitions 3")
+    first = files()
+    for step in ("trust", "issue", ""):
+        before = files()
+        namespace.install({"renewCA": step})
+        after = files()
+        namespace.install({"renewCA": step})
+        assert before != after == files()
+        assert accepts(before, after) and accepts(after, before)
+        # Only the new pod has the new files, and it needs new connections.
+        address = kubelet.running["millrace-2"].address
+        namespace.kubectl("delete", "pod", "millrace-2", "--wait=false")
+        kubelet.run_until("the pod is not replaced", lambda address=address: address not in addresses(kubelet))
+        kubelet.run_until("it is not ready", lambda: "millrace-2" in kubelet.running and kubelet.running["millrace-2"].has_started)
+        kubelet.update_files()
+        admin("produce orders", RECORDS)
+    assert not accepts(files(), first)
+    assert len(nodes(admin)) == 3 and sorted(admin("consume orders").split()) == sorted(RECORDS * 3)
+
+
+def test_a_ca_is_renewed_after_it_has_expired(namespace, kubelet, admin, tmp_path):
+    template = shutil.copytree(CHART, tmp_path / "expired") / "templates/certificates.yaml"
+    template.write_text(template.read_text().replace("$days := 3650", "$days := 0"))
+    namespace.install({}, tmp_path / "expired")
+    kubelet.held = {"millrace-1", "millrace-2"}
+    assert "the cluster needs another CA" in kubelet.refusal_of("millrace-0")
+    for step in ("trust", "issue"):
+        namespace.install({"renewCA": step})
+    # A kubelet would restart the container.
+    namespace.kubectl("delete", "pod", "millrace-0", "--wait=false")
+    kubelet.held.clear()
+    kubelet.roll_out()
+    assert len(nodes(admin)) == 3
 
 
 def test_no_rollback_turns_logins_off_until_an_operator_consents(namespace, kubelet, admin, alice, tmp_path):

@@ -44,6 +44,9 @@ secrets:
   # Files for /etc/millrace-keys. If it is empty, NAME-keys is used if that exists.
   keys: ""
 
+# The step of a renewal of the chart's CA and the nodes' certificates: `trust`, `issue`, then empty.
+renewCA: ""
+
 # A Service for each pod, for clients outside Kubernetes. It needs secrets.users.
 outside:
   # What those clients connect to. {n} is the number of the pod. Without a host there is no access.

@@ -39,6 +39,9 @@
 {{- if and .secrets.users (not .secrets.tls) }}
   {{- fail "logins need TLS: set secrets.tls beside secrets.users" }}
 {{- end }}
+{{- if and .renewCA .secrets.nodes }}
+  {{- fail "renewCA is for the chart's own CA: remove it, and renew the files in the Secret that secrets.nodes names" }}
+{{- end }}
 {{- if and .secrets.users .prometheus.podMonitor (not .prometheus.loginSecret) }}
   {{- fail "with secrets.users, metrics need a password: set prometheus.loginSecret" }}
 {{- end }}
