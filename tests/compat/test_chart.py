@@ -87,10 +87,11 @@ def test_prometheus_logs_in_over_tls(secure):
     assert found == [("/metrics", "https", "scraper"), ("/metrics/partitions", "https", "scraper")]
 
 
-def test_pre_stop_leaves_a_minute_of_every_grace_period_for_the_stop(default):
-    pod = pod_of(default)
-    program, limit, *_ = container_of(pod)["lifecycle"]["preStop"]["exec"]["command"]
-    assert program == "timeout"
+@pytest.mark.parametrize(("values", "seconds"), [({}, 90), ({"syncTimeoutSeconds": 1800}, 1800)])
+def test_pre_stop_leaves_a_minute_of_every_grace_period_for_the_stop(values, seconds):
+    pod = pod_of(render(values))
+    program, limit, *_, wait = container_of(pod)["lifecycle"]["preStop"]["exec"]["command"]
+    assert (program, limit, wait) == ("timeout", f"{seconds}s", f"{seconds - 5}s")
     for owner in (pod["spec"], container_of(pod)["livenessProbe"]):
         assert int(limit.removesuffix("s")) + 60 <= owner["terminationGracePeriodSeconds"]
 

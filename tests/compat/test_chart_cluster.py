@@ -381,6 +381,17 @@ def test_an_upgrade_from_the_last_release_keeps_all_names_and_refuses_another(na
         assert identities() == before
 
 
+def test_the_values_of_the_last_release_can_be_reused(namespace, tmp_path):
+    def pod():
+        return namespace.all("statefulsets", "apis/apps")["millrace"]["spec"]["template"]
+
+    namespace.install({}, released_chart(tmp_path / "released"))
+    namespace.helm("upgrade", "--reuse-values", "millrace", CHART)
+    reused = pod()
+    namespace.install({})
+    assert pod() == reused
+
+
 def test_a_parent_chart_can_add_a_second_cluster(namespace, tmp_path):
     parent = parent_chart(tmp_path, {"alias": "orders"}, {"alias": "logs", "condition": "logs.enabled"})
     for is_enabled in (False, True):

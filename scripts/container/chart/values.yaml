@@ -80,6 +80,8 @@ prometheus:
   # With secrets.users: a Secret with the `username` and `password` of a user who may describe the cluster.
   loginSecret: ""
 
+# How long a pod that is told to stop waits for all replicas to be in sync. It then stops anyway.
+syncTimeoutSeconds: 90
 # Lets Kubernetes evict only one pod at a time.
 disruptionBudget: true
 # Turn it off only for a trial on fewer hosts than nodes.

@@ -1,5 +1,7 @@
 {{- $name := include "millrace.name" . }}
 {{- $secrets := .Values.secrets }}
+{{- /* `helm upgrade --reuse-values` does not add the defaults of a newer chart. */}}
+{{- $syncSeconds := .Values.syncTimeoutSeconds | default 90 | int }}
 {{- /* The admin port follows the clients to TLS. */}}
 {{- $scheme := empty $secrets.tls | ternary "HTTP" "HTTPS" -}}
 apiVersion: apps/v1
@@ -26,7 +28,7 @@ spec:
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       # It includes preStop. The stop then moves leaderships away and writes everything to segments.
-      terminationGracePeriodSeconds: 240
+      terminationGracePeriodSeconds: {{ add $syncSeconds 150 }}
       # Variables of Services called millrace-… would look like settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -127,13 +129,13 @@ spec:
           livenessProbe:
             httpGet: {path: /livez, port: metrics, scheme: {{ $scheme }}}
             # For preStop and the stop together, when a shard hangs or a disk has failed.
-            terminationGracePeriodSeconds: 150
+            terminationGracePeriodSeconds: {{ add $syncSeconds 60 }}
           lifecycle:
             preStop:
               exec:
                 # A replica may also have fallen behind without a restart. `timeout` leaves the rest
                 # of the grace period for the stop.
-                command: [timeout, 90s, /chart/pod.sh, admin, cluster, wait, --timeout, 85s]
+                command: [timeout, {{ $syncSeconds }}s, /chart/pod.sh, admin, cluster, wait, --timeout, {{ sub $syncSeconds 5 }}s]
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
