@@ -104,6 +104,7 @@ class Kubelet:
             (self.folder / uid / "lost+found").mkdir(mode=0o700, parents=True)
             self.namespace.plane.request("POST", "/api/v1/persistentvolumes", {"metadata": {"name": uid}, "spec": {
                 "accessModes": claim["spec"]["accessModes"],
+                "storageClassName": claim["spec"].get("storageClassName", ""),
                 "capacity": claim["spec"]["resources"]["requests"],
                 "claimRef": {"namespace": self.namespace.name, "name": name, "uid": uid},
                 "hostPath": {"path": str(self.folder / uid)},

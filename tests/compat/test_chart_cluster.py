@@ -235,6 +235,25 @@ def test_five_nodes_that_are_scaled_down_below_their_quorum_come_back(namespace,
     assert sorted(admin("consume orders").split()) == RECORDS
 
 
+def test_volumes_grow_without_a_restart(namespace, kubelet, admin):
+    storage_class = {"metadata": {"name": namespace.name}, "provisioner": "kubernetes.io/no-provisioner", "allowVolumeExpansion": True}
+    namespace.plane.request("POST", "/apis/storage.k8s.io/v1/storageclasses", storage_class)
+    namespace.install({"data": {"size": "1Gi", "storageClass": namespace.name}})
+    kubelet.roll_out()
+    before = addresses(kubelet)
+    larger = {"data": {"size": "2Gi", "storageClass": namespace.name}}
+    assert "Forbidden" in namespace.try_install(larger).stderr
+
+    for number in range(3):
+        namespace.kubectl("patch", "pvc", f"data-millrace-{number}", "-p", '{"spec":{"resources":{"requests":{"storage":"2Gi"}}}}')
+    namespace.kubectl("delete", "statefulset", "millrace", "--cascade=orphan")
+    namespace.install(larger | {"replicas": 4})
+    kubelet.roll_out()
+    assert before < addresses(kubelet) and len(nodes(admin)) == 4
+    claims = namespace.all("persistentvolumeclaims").values()
+    assert [claim["spec"]["resources"]["requests"]["storage"] for claim in claims] == ["2Gi"] * 4
+
+
 def test_one_open_node_gets_tls_and_logins_and_grows_to_five(namespace, kubelet, admin, alice):
     namespace.install({"replicas": 1})
     kubelet.roll_out()
