@@ -6,7 +6,8 @@ use millrace_cluster::{
 };
 use millrace_net::kafka::messages::AddRaftVoterRequest;
 
-use super::{Scene, found, plan, remove_voter, set_draining, start, voters};
+use super::{Scene, create, found, plan, remove_voter, set_draining, start, voters};
+use crate::scenarios::load::Load;
 
 fn settled(scene: &mut Scene) -> Vec<i32> {
     scene.wait(3_000);
@@ -67,4 +68,27 @@ fn a_voter_keeps_its_vote_while_its_successor_is_down() {
     assert_eq!(settled(scene), [0, 1, 2]);
     start(scene, 3);
     assert_eq!(settled(scene), [0, 1, 3]);
+}
+
+/// The leader of a busy quorum loses its vote to a learner.
+fn drain_the_leader(seed: u64) -> Result<(), String> {
+    let scene = &mut Scene::new(plan(seed, "aaaa", 3));
+    let keys = create(scene, "t", 4, -1);
+    let load = Load::start(scene, &keys);
+    scene.wait(1_000 + scene.wire.below(1_000) as i64);
+    let member = scene.cluster.serving(0).expect("node 0 runs");
+    let quorum = &member.coordinator().controller.quorum;
+    let leader = quorum.with(|quorum| quorum.leader()).expect("there is one").0;
+    let before = quorum.with(|quorum| quorum.term());
+    set_draining(scene, leader, "true");
+    remove_voter(scene, leader);
+    assert!(!settled(scene).contains(&leader));
+    let elections = quorum.with(|quorum| quorum.term()) - before;
+    load.finish(scene);
+    (elections == 1).then_some(()).ok_or(format!("{elections} elections"))
+}
+
+#[test]
+fn a_drain_of_the_quorums_leader_takes_one_election() {
+    crate::histories(2, drain_the_leader);
 }
