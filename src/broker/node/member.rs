@@ -18,7 +18,7 @@ use millrace_engine::host::Host;
 use super::{
     balance,
     brokers::{self, Cause, RegisterError},
-    clock,
+    clock, condition,
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
     handovers, held_names, lease, pins,
@@ -155,6 +155,7 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
     );
     spawn_urgent(node, |n| async move { lease::run(&n).await });
     usage::serve(node);
+    condition::serve(node);
     if node.peers.members().is_cluster() {
         spawn(node, |n| async move { clock::watch(&n).await });
         spawn(node, |n| async move { upkeep::run(&n).await });

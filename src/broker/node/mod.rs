@@ -18,6 +18,7 @@ pub mod admission;
 pub mod balance;
 pub mod brokers;
 pub(crate) mod clock;
+pub(crate) mod condition;
 mod confirmations;
 pub mod controller;
 pub mod core_transfer;

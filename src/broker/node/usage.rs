@@ -103,6 +103,11 @@ fn by_leader(image: &Image, leaders: Vec<NodeId>) -> BTreeMap<NodeId, Vec<Partit
     led
 }
 
+/// The bytes that a node has above `disk.free.bytes.min`.
+pub(super) async fn free_bytes(me: &Node<impl NodePlatform>, node: NodeId) -> Result<u64, UsageError> {
+    Ok(ask(me, node, &[]).await?.free_bytes)
+}
+
 async fn ask(me: &Node<impl NodePlatform>, node: NodeId, keys: &[PartitionKey]) -> Result<Report, UsageError> {
     let mut all = Report::default();
     loop {

@@ -68,6 +68,8 @@ channels! {
     Handover = Scrub 5,
     /// To a node: confirm that all shards have a version of the metadata. From feature level 20 on.
     Installed = Scrub 6,
+    /// To a node: whether its disk is full, and which nodes it cannot reach. Builds of feature level 20 have it.
+    Condition = Scrub 7,
 }
 
 impl Channel {
@@ -134,6 +136,7 @@ mod tests {
             (Channel::Usage, 0, CallKind::Scrub, 4),
             (Channel::Handover, 0, CallKind::Scrub, 5),
             (Channel::Installed, 0, CallKind::Scrub, 6),
+            (Channel::Condition, 0, CallKind::Scrub, 7),
         ] {
             assert_eq!(channel.write(key(index)), (kind, key(in_frame)));
             assert_eq!(Channel::read(kind, key(in_frame)), Some((channel, key(index))));

@@ -39,7 +39,7 @@ pub mod slot;
 mod stall;
 mod stragglers;
 mod streak;
-mod throttle;
+pub(crate) mod throttle;
 mod uploaded_producers;
 
 use std::{

@@ -38,7 +38,7 @@ impl Throttle {
 
 /// The rate limit of all shards together, bytes a second; `None` for no limit.
 #[must_use]
-pub(super) fn rate<H: Host>(context: &Context<H>) -> Option<u64> {
+pub(crate) fn rate<H: Host>(context: &Context<H>) -> Option<u64> {
     let rate = context.settings().leader_replication_throttled_rate;
     (rate < i64::MAX as u64).then_some(rate)
 }

@@ -2,13 +2,16 @@
 
 use std::rc::Rc;
 
-use millrace_cluster::{metadata::NodeId, survival::Survival};
+use millrace_cluster::{
+    metadata::NodeId,
+    survival::{Conditions, Survival},
+};
 use millrace_engine::host::Host;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     commands::Arguments,
-    node::{Node, services::NodePlatform},
+    node::{Node, condition, services::NodePlatform},
     router::Stopping,
 };
 
@@ -26,12 +29,19 @@ pub fn voters(node: &Node<impl NodePlatform>) -> Vec<NodeId> {
     quorum.with(|quorum| quorum.leader().map(|_| quorum.members().0).unwrap_or_default())
 }
 
-pub(crate) async fn of_cluster(node: &Rc<Node<impl NodePlatform>>) -> Result<Survival, Stopping> {
+/// Asks every running node for its condition, which takes up to 5 s if one does not respond.
+///
+/// # Errors
+/// The broker is stopping.
+#[doc(hidden)]
+pub async fn of_cluster(node: &Rc<Node<impl NodePlatform>>) -> Result<Survival, Stopping> {
     let voters = node.router.call(node, 0, |node| async move { voters(&node) }).await?;
+    // Without a quorum nobody fences the nodes that are down, and the verdict is certain.
+    let conditions = match voters.is_empty() {
+        true => Conditions::new(),
+        false => condition::collect(node, &node.context.view().image).await,
+    };
     let view = node.context.view();
-    Ok(node
-        .context
-        .host
-        .spawn_blocking(move || Survival::of(&view.image, &voters))
-        .await)
+    let judge = move || Survival::with_conditions(&view.image, &voters, &conditions);
+    Ok(node.context.host.spawn_blocking(judge).await)
 }
