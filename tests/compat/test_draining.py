@@ -83,6 +83,9 @@ def test_an_undo_ends_a_running_drain_and_cancels_its_moves(make_cluster):
     with subprocess.Popen([BINARY, "cluster", "drain", "3", *at], stderr=subprocess.PIPE, text=True) as drain:
         try:
             cluster.wait("the move begins", lambda: len(cluster.partitions("t")[0].replicas) == 2)
+            status = millrace("cluster", "status", *at)[0].decode()
+            assert "drain of node 3 is not finished: it still has 1 replicas (1 without another in sync) and its vote" in status
+            assert "throttled to 1000 bytes/s by node 1,2,3" in status and "config unset broker default leader." in status
             assert "node 3 takes new replicas again" in cluster.command("drain", 3, "--undo")
             assert drain.wait(30) == 1
         finally:
@@ -90,6 +93,29 @@ def test_an_undo_ends_a_running_drain_and_cancels_its_moves(make_cluster):
         assert "the drain of node 3 was undone" in drain.stderr.read()
     cluster.wait("the move is cancelled", lambda: cluster.partitions("t")[0].replicas == [3])
     assert "learner" not in cluster.command("status")
+
+
+def test_strict_status_fails_for_an_unfinished_drain_and_a_full_disk(make_cluster):
+    cluster = make_cluster(settings={"default.replication.factor": 3})
+    cluster.create("t")
+    cluster.add_node()
+    strict = lambda code: millrace("cluster", "status", "--strict", "--bootstrap", cluster.bootstrap, code=code)[0].decode()
+    cluster.wait_in_sync("t")
+    strict(0)
+    admin = cluster.admin()
+    for future in admin.incremental_alter_configs([draining(3)]).values():
+        future.result(10)
+    cluster.wait("the mark is seen", lambda: "drain of node 3 is not finished" in cluster.command("status"))
+    assert "it still has 6 replicas and its vote" in strict(3)
+    cluster.command("drain", 3)
+    cluster.wait("the drain's end is seen", lambda: "node 3 is drained" in cluster.command("status"))
+    strict(0)
+
+    cluster.node(4).kill()
+    cluster.node(4).settings = {**cluster.node(4).settings, "disk.free.bytes.min": 1 << 50}
+    cluster.node(4).launch().wait_ready()
+    cluster.wait("the disk is named", lambda: "- the disk of node 4 is full" in cluster.command("status"))
+    strict(3)
 
 
 def test_a_drain_that_leaves_an_even_number_of_voters_says_so(make_cluster):

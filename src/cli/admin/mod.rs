@@ -4,6 +4,7 @@ mod damage;
 mod draining;
 mod limits;
 mod moves;
+mod narrow;
 pub mod nodes;
 pub(crate) mod placement;
 mod reassignments;

@@ -4,19 +4,15 @@ use std::{collections::BTreeMap, fmt, thread};
 
 use millrace_broker::kafka::common::survival::SurvivalQuery;
 use millrace_client::requests::{ClientError, Connection, Target, terminal};
-use millrace_cluster::{
-    controller::{racks::Racks, slow_disks::SLOW_DISK},
-    metadata::TIERING_LEVEL,
-    survival::Survival,
-};
+use millrace_cluster::{controller::slow_disks::SLOW_DISK, metadata::TIERING_LEVEL, survival::Survival};
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use serde::Serialize;
 
 use super::{
     damage::{self, Damage, UncheckedNode},
     limits::{self, Limits},
-    replicas::ids,
-    snapshot::{self, Snapshot},
+    narrow::{self, NarrowPartition},
+    snapshot::Snapshot,
     upgrade::Step,
 };
 use crate::admin_command;
@@ -52,13 +48,6 @@ pub struct Status {
 }
 
 #[derive(Serialize)]
-struct NarrowPartition {
-    topic: String,
-    partition: i32,
-    replicas: Vec<i32>,
-}
-
-#[derive(Serialize)]
 struct NodeStatus {
     node: i32,
     /// Address for clients; `None` if the node is down.
@@ -67,12 +56,40 @@ struct NodeStatus {
     quorum: &'static str,
     /// It takes no new replicas.
     draining: bool,
+    /// It is draining, and has neither a replica nor a vote left.
+    drained: bool,
     /// Its disk hangs or crawls.
     slow_disk: bool,
     rack: Option<String>,
     /// Partitions that it leads.
     leaderships: usize,
     replicas: usize,
+    /// Partitions of which it has the only in-sync replica.
+    only_copies: usize,
+}
+
+impl NodeStatus {
+    fn describe_drain(&self) -> String {
+        let id = self.node;
+        let undo = format!("`millrace cluster drain {id} --undo`");
+        if self.drained {
+            return format!("node {id} is drained and takes no new replicas: {undo} ends that");
+        }
+        let mut left = Vec::new();
+        match self.only_copies {
+            _ if self.replicas == 0 => {}
+            0 => left.push(format!("{} replicas", self.replicas)),
+            only => left.push(format!("{} replicas ({only} without another in sync)", self.replicas)),
+        }
+        if self.quorum != "learner" {
+            left.push("its vote".to_owned());
+        }
+        format!(
+            "the drain of node {id} is not finished: it still has {}. `millrace cluster drain {id}` finishes the \
+             drain, and {undo} ends it",
+            left.join(" and ")
+        )
+    }
 }
 
 #[derive(Serialize)]
@@ -146,22 +163,17 @@ impl Status {
         let slow_disks = snapshot.quorum.marked(&mut client, SLOW_DISK).unwrap_or_default();
         let places = snapshot.places(&mut client)?;
         let features = Step::of(&mut client, &snapshot, None)?;
-        let survives = admin_command::send(&mut client, None, &SurvivalQuery {})?.ok();
         let staying = places.iter().filter(|place| !draining.contains(&place.node.0));
-        let racks = Racks::of(&staying.cloned().collect::<Vec<_>>());
-        let mut too_few_racks = Vec::new();
+        let too_few_racks = narrow::find(&mut client, &snapshot, &Vec::from_iter(staying.cloned()));
+        let mut only_copies: BTreeMap<i32, usize> = BTreeMap::new();
         let mut counts: BTreeMap<i32, (usize, usize)> = BTreeMap::new();
         let mut partitions = 0;
         let mut degraded = Vec::new();
         for (topic, partition) in snapshot.partitions() {
             partitions += 1;
             degraded.extend(DegradedPartition::of(topic, partition));
-            if racks.are_too_few(&snapshot::nodes(&partition.replica_nodes)) {
-                too_few_racks.push(NarrowPartition {
-                    topic: topic.to_owned(),
-                    partition: partition.partition_index,
-                    replicas: partition.replica_nodes.clone(),
-                });
+            if let [node] = partition.isr_nodes[..] {
+                *only_copies.entry(node).or_default() += 1;
             }
             counts.entry(partition.leader_id).or_default().0 += 1;
             for replica in &partition.replica_nodes {
@@ -172,11 +184,14 @@ impl Status {
         (metadata.brokers).retain(|broker| places.iter().any(|p| p.active && p.node.0 == broker.node_id));
         let may_have_store = features.as_ref().is_some_and(|step| step.level >= TIERING_LEVEL);
         // A node that does not respond costs its timeout only once.
-        let (damage, limits) = thread::scope(|scope| {
+        let (damage, limits, survives) = thread::scope(|scope| {
+            let survives = scope.spawn(|| admin_command::send(&mut client, None, &SurvivalQuery {}));
             let limits = scope.spawn(|| limits::find(target, &metadata.brokers, may_have_store));
             let damage = damage::find(target, &metadata.brokers);
-            (damage, limits.join().expect("asking does not panic"))
+            let limits = limits.join().expect("asking does not panic");
+            (damage, limits, survives.join().expect("asking does not panic"))
         });
+        let survives = survives?.ok();
         let mut nodes: Vec<i32> = quorum.voters.iter().chain(&quorum.learners).copied().collect();
         nodes.sort_unstable();
         let status_of = |node: i32| {
@@ -191,10 +206,12 @@ impl Status {
                     _ => "learner",
                 },
                 draining: draining.contains(&node),
+                drained: draining.contains(&node) && replicas == 0 && !quorum.voters.contains(&node),
                 slow_disk: slow_disks.contains(&node),
                 rack: places.iter().find(|p| p.node.0 == node).and_then(|p| p.rack.clone()),
                 leaderships,
                 replicas,
+                only_copies: only_copies.get(&node).copied().unwrap_or(0),
             }
         };
         Ok(Self {
@@ -213,9 +230,11 @@ impl Status {
         })
     }
 
-    /// Whether the cluster survives the loss of any node and any rack, if it has said so.
+    /// Whether no drain is unfinished, and the cluster survives the loss of any node and any rack. `None` if the cluster
+    /// has not said.
     pub(crate) fn is_safe(&self) -> Option<bool> {
-        self.survives.as_ref().map(Survival::is_safe)
+        let is_draining = self.nodes.iter().any(|n| n.draining && !n.drained);
+        Some(self.survives.as_ref()?.is_safe() && !is_draining)
     }
 
     /// Whether the quorum has no leader, a node is down, a partition is offline, a replica is
@@ -265,11 +284,13 @@ impl fmt::Display for Status {
             )?;
         }
         for n in self.nodes.iter().filter(|n| n.draining) {
-            let id = n.node;
-            writeln!(
-                f,
-                "node {id} is drained and takes no new replicas: `millrace cluster drain {id} --undo` ends that"
-            )?;
+            writeln!(f, "{}", n.describe_drain())?;
+        }
+        if self.nodes.iter().any(|n| n.rack.is_some()) {
+            for n in self.nodes.iter().filter(|n| n.rack.is_none() && n.address.is_some()) {
+                let id = n.node;
+                writeln!(f, "node {id} has no broker.rack, so it counts as a rack of its own")?;
+            }
         }
         writeln!(
             f,
@@ -281,10 +302,7 @@ impl fmt::Display for Status {
         degraded.sort_by_key(|partition| partition.topic.starts_with("__"));
         let (offline, lagging): (Vec<_>, Vec<_>) = degraded.into_iter().partition(|p| p.leader.is_none());
         let damaged = self.damage.damaged.iter().map(|replica| self.damage.describe(replica));
-        let narrow = self.too_few_racks.iter().map(|p| {
-            let (name, on) = (format!("{}-{}", p.topic, p.partition), ids(&p.replicas));
-            format!("in too few racks: {name} on nodes {on}; `millrace cluster rebalance` spreads it")
-        });
+        let narrow = self.too_few_racks.iter().map(ToString::to_string);
         let describe = |p: &&DegradedPartition| p.describe(self.has_quorum);
         let left_out = first_lines(f, offline.iter().map(describe))?
             + first_lines(f, damaged)?
@@ -308,6 +326,9 @@ impl fmt::Display for Status {
 }
 
 fn write_survival(f: &mut fmt::Formatter<'_>, survival: &Survival) -> fmt::Result {
+    for throttle in &survival.throttles {
+        writeln!(f, "{}", terminal::escaped(&throttle.to_string()))?;
+    }
     writeln!(f, "{}", survival.summary())?;
     for obstacle in &survival.obstacles {
         writeln!(

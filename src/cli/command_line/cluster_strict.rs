@@ -50,7 +50,7 @@ impl Subcommand for Manage {
             .long("strict")
             .action(ArgAction::SetTrue)
             .conflicts_with("watch")
-            .help("Also exit with 3 unless the cluster survives the loss of any node and any rack");
+            .help("Also exit with 3 if a drain is unfinished, or the loss of a node or rack can interrupt the cluster");
         Cluster::augment_subcommands(command).mut_subcommand("status", |status| status.arg(strict))
     }
 
