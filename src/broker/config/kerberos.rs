@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use millrace_cluster::access::principal::KerberosRules;
-use millrace_net::settings::jaas;
+use millrace_net::settings::jaas::{self, LoginModule};
 
 use super::entries::AddedSettings;
 
@@ -30,7 +30,7 @@ impl KerberosSettings {
         let (Some(keytab), Some(principal)) = (settings.kerberos_keytab, settings.kerberos_principal) else {
             return Err(format!(
                 "GSSAPI needs the broker's keytab and principal: set {KEYTAB} and {PRINCIPAL}, or keyTab and \
-                 principal in listener.name.{}.gssapi.sasl.jaas.config. A separate JAAS file is not read",
+                 principal in listener.name.{}.gssapi.sasl.jaas.config. Only the container image reads a JAAS file",
                 listener.to_ascii_lowercase()
             ));
         };
@@ -46,7 +46,11 @@ impl KerberosSettings {
 /// The settings that a JAAS line stands for. Its other options are about getting tickets, which a
 /// broker does not do.
 pub(super) fn settings_in_jaas(line: &str) -> Vec<(&'static str, String)> {
-    let modules = jaas::read(line).unwrap_or_default();
+    settings_in_modules(&jaas::read(line).unwrap_or_default())
+}
+
+/// As [`settings_in_jaas`].
+pub(super) fn settings_in_modules(modules: &[LoginModule]) -> Vec<(&'static str, String)> {
     let setting = |(name, option)| {
         Some((
             name,

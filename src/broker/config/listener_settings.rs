@@ -11,12 +11,14 @@ use super::{
     listeners::{self, Addresses},
     registry::find_broker_setting,
     sources::{Given, check},
+    users::ListenerUsers,
 };
 
 pub(super) const LISTENERS: &str = "listeners";
 pub(super) const ADVERTISED: &str = "advertised.listeners";
 pub(super) const PROTOCOLS: &str = "listener.security.protocol.map";
 pub(super) const OF_CONTROLLERS: &str = "controller.listener.names";
+const JAAS: &str = "sasl.jaas.config";
 const REAUTH: &str = "connections.max.reauth.ms";
 const REAUTH_OVERRIDES: &str = "connections.max.reauth.ms.overrides";
 
@@ -49,6 +51,15 @@ fn of_mechanism(name: &str) -> Option<(&'static str, &str)> {
     })
 }
 
+/// The value of `listener.name.LISTENER.MECHANISM.sasl.jaas.config`.
+pub(super) fn jaas_of<'a>(listener: &str, mechanism: &str, of_kafka: &'a BTreeMap<String, Given>) -> Option<&'a Given> {
+    of_kafka.iter().find_map(|(name, given)| {
+        let (of, setting) = of_listener(name)?;
+        let (named, setting) = of_mechanism(setting)?;
+        (of.eq_ignore_ascii_case(listener) && named.eq_ignore_ascii_case(mechanism) && setting == JAAS).then_some(given)
+    })
+}
+
 /// Values of `listener.name.LISTENER.SETTING`, which override those of `SETTING`, and those of
 /// `listener.name.LISTENER.MECHANISM.SETTING`, which override both. `broker` has the values for all
 /// listeners. Names without effect are added to `ignored`.
@@ -70,13 +81,19 @@ pub(super) fn settings_of(
             origin: given.origin.clone(),
             reason: format!("{name}: {reason}"),
         };
+        if mechanism == Some("PLAIN")
+            && setting == JAAS
+            && !ListenerUsers::of_setting(&given.value).map_err(invalid)?.is_empty()
+        {
+            continue;
+        }
         let Some(entry) = find_broker_setting(setting) else {
             match meaning(setting) {
                 Some(Meaning::Ignored(check)) => check(setting, &given.value).map_err(invalid)?,
                 _ => return Err(invalid("there is no such setting".into())),
             }
             let in_jaas = match (mechanism, setting) {
-                (Some("GSSAPI"), "sasl.jaas.config") => kerberos::settings_in_jaas(&given.value),
+                (Some("GSSAPI"), JAAS) => kerberos::settings_in_jaas(&given.value),
                 _ => Vec::new(),
             };
             if in_jaas.is_empty() {

@@ -13,8 +13,9 @@
 //! change while the broker runs. `dynamic.rs` applies those changes. `restrictions.rs` has the values
 //! that must not be ignored, and `tls.rs` makes stores of the `ssl.…` settings. [`units`] reads and
 //! prints times and sizes, and `cpu_list.rs` reads lists of CPUs. What clients need too is in
-//! [`millrace_net::settings`]. `image/` has what only the container image reads, and `kerberos.rs`
-//! what a listener with GSSAPI needs.
+//! [`millrace_net::settings`]. `image/` has what only the container image reads, and `image_tasks.rs`
+//! what follows from that for the start. `kerberos.rs` has what a listener with GSSAPI needs, and
+//! `users.rs` a listener's own users.
 //!
 //! Tiered storage has `object_store.rs` for the store's place and credentials, `tiering.rs` for its other
 //! settings, and `tiering_rules.rs` for what a tiered topic's settings must keep together.
@@ -29,6 +30,7 @@ mod files;
 mod group_entries;
 mod groups;
 mod image;
+pub(crate) mod image_tasks;
 mod kafka_names;
 mod kerberos;
 mod listener_settings;
@@ -46,6 +48,7 @@ mod tiering_rules;
 mod tls;
 mod topic_entries;
 pub mod units;
+mod users;
 mod value;
 
 pub use alterable::Alterable;
@@ -78,4 +81,5 @@ pub use tiering::{BACKUP, backs_up};
 pub(crate) use tiering::{TopicTiering, is_tiered};
 pub(crate) use tiering_rules::{check_mirrored, check_topic};
 pub use topic_entries::TopicSettings;
+pub(crate) use users::ListenerUsers;
 pub use value::{ByteSize, Decimal, Kind};

@@ -2,7 +2,7 @@
 //! change what is retained, are refused.
 
 use millrace_net::settings::{
-    jaas,
+    jaas::{self, LoginModule},
     restrictions::{NO_LOGIN, OF_BOTH, Restriction, check},
 };
 
@@ -80,12 +80,20 @@ pub(super) fn check_receive_size(_: &str, value: &str) -> Result<(), String> {
     }
 }
 
-/// Fails for a broker's JAAS configuration that says who may log in.
+/// Fails for a JAAS configuration that says who may log in, in a place where Kafka does not look for users.
 pub(super) fn check_jaas(_: &str, value: &str) -> Result<(), String> {
-    for module in jaas::read(value).map_err(|error| error.to_string())? {
-        if module.has_option_with_prefix("user_") {
-            return Err("users are kept by the cluster: add them with `millrace user add`".into());
-        }
+    let modules = jaas::read(value).map_err(|error| error.to_string())?;
+    if modules.iter().any(|module| module.has_option_with_prefix("user_")) {
+        let reason = "as in Kafka, users count only in the PlainLoginModule of \
+                      listener.name.LISTENER.plain.sasl.jaas.config. Add others with `millrace user add`";
+        return Err(reason.into());
+    }
+    check_modules(&modules)
+}
+
+/// Fails for login modules whose rules would not be enforced.
+pub(super) fn check_modules(modules: &[LoginModule]) -> Result<(), String> {
+    for module in modules {
         if module.has_option_with_prefix("unsecuredValidator") {
             return Err("its rules are for tokens without a signature, which are not accepted: remove them".into());
         }

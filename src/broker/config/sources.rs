@@ -6,16 +6,18 @@ use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 use millrace_cluster::{controller::leadership::UNCLEAN, metadata::NodeState};
 
 use super::{
+    choices::SecurityProtocol,
     errors::{ConfigError, Origin},
     files, groups,
     kafka_names::{Meaning, elements, is_about_security, meaning, names_other_nodes, of_listener, tolerates_invalid},
-    listener_settings::{ADVERTISED, LISTENERS, check_names, read_listeners, settings_of},
+    listener_settings::{ADVERTISED, LISTENERS, check_names, jaas_of, read_listeners, settings_of},
     listeners::Addresses,
     object_store::URL,
     registry::{Entry, find_broker_setting},
     static_settings::{MECHANISMS, StaticSettings},
     suggestions,
     tiering::DEFAULT_BACKUP,
+    users::ListenerUsers,
 };
 
 pub(super) const ANONYMOUS: &str = "cluster.tls.anonymous";
@@ -48,6 +50,8 @@ pub struct Sources {
     of_kafka: BTreeMap<String, Given>,
     /// The reasons why invalid values were ignored.
     invalid: Vec<String>,
+    /// The users of a JAAS file or of variables, by the listener's name. A listener's JAAS setting replaces them.
+    pub(super) users: BTreeMap<String, ListenerUsers>,
 }
 
 /// One of several names under which a setting was given.
@@ -126,6 +130,28 @@ impl Sources {
 
     pub(super) fn remove(&mut self, name: &str) -> Option<Given> {
         self.ours.remove(name).or_else(|| self.of_kafka.remove(name))
+    }
+
+    /// The listeners for clients that the values so far describe.
+    pub(super) fn listeners(&self) -> Result<Vec<Addresses>, ConfigError> {
+        let mut all = read_listeners(&self.of_kafka)?;
+        let protocol = self.get("security.protocol").map(|given| given.value.clone());
+        match (all.first_mut(), protocol) {
+            (Some(first), Some(protocol)) => first.protocol = protocol,
+            (None, Some(protocol)) => all.push(Addresses {
+                listen: String::new(),
+                advertise: None,
+                name: protocol.clone(),
+                protocol,
+            }),
+            (_, None) => {}
+        }
+        Ok(all)
+    }
+
+    /// The JAAS setting of a listener for a mechanism.
+    pub(super) fn jaas(&self, listener: &str, mechanism: &str) -> Option<&Given> {
+        jaas_of(listener, mechanism, &self.of_kafka)
     }
 
     /// Notes why a value is ignored.
@@ -260,6 +286,7 @@ impl Sources {
         let of_others = |name: &&String| of_listener(name).is_some_and(|(listener, _)| !is_served(listener));
         ignored.extend(of_kafka.keys().filter(of_others).cloned());
         let mut settings = StaticSettings::new(set, ignored, listeners);
+        keep_users(&mut settings, self.users, &of_kafka)?;
         settings.read_kerberos().map_err(|(listener, reason)| {
             let name = format!("listener.name.{listener}.{MECHANISMS}");
             let own = of_kafka.iter().find(|(given, _)| given.eq_ignore_ascii_case(&name));
@@ -333,6 +360,37 @@ impl Sources {
         self.ours.insert(name, strongest.given);
         Ok(())
     }
+}
+
+/// Gives each listener its own users: those of its JAAS setting, or else those in `others`.
+fn keep_users(
+    settings: &mut StaticSettings,
+    mut others: BTreeMap<String, ListenerUsers>,
+    of_kafka: &BTreeMap<String, Given>,
+) -> Result<(), ConfigError> {
+    for (index, (name, listener)) in settings.listeners().into_iter().enumerate() {
+        let Some(given) = jaas_of(&name, "PLAIN", of_kafka) else {
+            settings.set_users(index, others.remove(&name).unwrap_or_default());
+            continue;
+        };
+        let invalid = |reason| ConfigError::Invalid {
+            origin: given.origin.clone(),
+            reason,
+        };
+        let users = ListenerUsers::of_setting(&given.value).map_err(invalid)?;
+        let has_login = matches!(
+            listener.security_protocol,
+            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
+        );
+        if !users.is_empty() && !has_login {
+            return Err(invalid(format!(
+                "it names users, but the listener {name} asks nobody to log in: give it the protocol SASL_SSL or \
+                 SASL_PLAINTEXT, or remove the users"
+            )));
+        }
+        settings.set_users(index, users);
+    }
+    Ok(())
 }
 
 /// The error for a name that no setting has. A line of a file that does not look like a setting may

@@ -8,9 +8,11 @@ use millrace_runtime::IoDriver;
 use super::{
     choices::{AdminProtocol, Mechanism, SecurityProtocol, SslClientAuth},
     entries::{AddedSettings, BrokerSettings},
+    image_tasks::ImageTasks,
     kerberos::{self, KerberosSettings},
     registry::{Entry, Scope, find_broker_setting, find_topic_setting},
     topic_entries::TopicSettings,
+    users::ListenerUsers,
 };
 
 pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
@@ -30,8 +32,11 @@ pub struct StaticSettings {
     listeners: Vec<(String, BTreeMap<&'static str, String>)>,
     /// By the index of a listener that offers GSSAPI.
     kerberos: BTreeMap<usize, Arc<KerberosSettings>>,
+    /// By the index of a listener that has its own users.
+    users: BTreeMap<usize, Arc<ListenerUsers>>,
     /// `None` outside the container image.
     pub(crate) image: Option<ImageUse>,
+    pub(crate) image_tasks: ImageTasks,
 }
 
 /// The product that the settings of a container are written for.
@@ -65,12 +70,9 @@ impl StaticSettings {
     ) -> Self {
         Self {
             set,
-            host_defaults: BTreeMap::new(),
             ignored,
-            invalid: Vec::new(),
             listeners,
-            kerberos: BTreeMap::new(),
-            image: None,
+            ..Self::default()
         }
     }
 
@@ -112,6 +114,26 @@ impl StaticSettings {
     /// The Kerberos settings of the listener with this index, if it offers GSSAPI.
     pub(crate) fn kerberos(&self, listener: usize) -> Option<&Arc<KerberosSettings>> {
         self.kerberos.get(&listener)
+    }
+
+    pub(super) fn set_users(&mut self, listener: usize, users: ListenerUsers) {
+        if !users.is_empty() {
+            self.users.insert(listener, Arc::new(users));
+        }
+    }
+
+    /// The users who can log in with PLAIN at the listener with this index, if they are not the cluster's.
+    pub(crate) fn users(&self, listener: usize) -> Option<&Arc<ListenerUsers>> {
+        self.users.get(&listener)
+    }
+
+    /// Whether a listener offers PLAIN without TLS because a file for Kafka names its users.
+    pub(crate) fn implies_plain_without_tls(&self, listener: usize) -> bool {
+        const NAME: &str = "sasl.plain.without.tls";
+        self.image == Some(ImageUse::ForKafka)
+            && self.users.contains_key(&listener)
+            && !self.is_set(NAME)
+            && !self.listeners[listener].1.contains_key(NAME)
     }
 
     /// The listeners for clients by name, each with the settings that count for it.

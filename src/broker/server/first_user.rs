@@ -57,6 +57,18 @@ pub(super) fn check_guard(image: &Image) -> Result<(), ConfigError> {
     })
 }
 
+/// What makes the user of the environment, and those that the image's variables name.
+pub(super) fn all(settings: &StaticSettings) -> Result<Vec<MetadataRecord>, ConfigError> {
+    let users = settings.image_tasks.users.iter();
+    let mut records = Vec::from_iter(users.map(|user| credential(&user.name, user.password.expose(), user.mechanism)));
+    let first = from_environment()?;
+    if first.is_empty() && !records.is_empty() {
+        records.push(decoy_secret());
+    }
+    records.extend(first);
+    Ok(records)
+}
+
 /// Warns if nobody can log in, or if the user of the environment was not made, because the cluster
 /// was there before.
 pub fn check(image: &Image, settings: &StaticSettings) {
@@ -71,6 +83,17 @@ pub fn check(image: &Image, settings: &StaticSettings) {
              `millrace user add` adds users"
         );
     }
+    for user in &settings.image_tasks.users {
+        if image.credential(&user.name, user.mechanism).is_none() {
+            tracing::warn!(
+                target: LOG_TARGET,
+                user = user.name,
+                mechanism = user.mechanism.name(),
+                "the variables give SCRAM users only to a new cluster, and this one lacks the user: `millrace user \
+                 add` adds users"
+            );
+        }
+    }
     let by_password = |s: &BrokerSettings| {
         let has_login = matches!(
             s.security_protocol,
@@ -79,8 +102,11 @@ pub fn check(image: &Image, settings: &StaticSettings) {
         has_login && !s.sasl_enabled_mechanisms.contains(&SaslMechanism::OauthBearer)
     };
     let listeners = settings.listeners();
-    let has_kerberos = (0..listeners.len()).any(|index| settings.kerberos(index).is_some());
-    if !has_kerberos && listeners.iter().all(|(_, s)| by_password(s)) && image.credentials().next().is_none() {
+    let has_other_users = |index| settings.kerberos(index).is_some() || settings.users(index).is_some();
+    if !(0..listeners.len()).any(has_other_users)
+        && listeners.iter().all(|(_, s)| by_password(s))
+        && image.credentials().next().is_none()
+    {
         tracing::warn!(
             target: LOG_TARGET,
             "nobody can log in: there are no users. Start a new cluster with {VARIABLE}=NAME:PASSWORD, or add users \
@@ -98,19 +124,25 @@ fn records(value: &OsStr) -> Option<Vec<MetadataRecord>> {
     if user.is_empty() || password.is_empty() {
         return None;
     }
-    let (mechanism, iterations) = (mechanism.unwrap_or(ScramMechanism::Sha256), *ITERATIONS.start());
+    let mechanism = mechanism.unwrap_or(ScramMechanism::Sha256);
+    Some(vec![decoy_secret(), credential(user, password, mechanism)])
+}
+
+fn decoy_secret() -> MetadataRecord {
+    MetadataRecord::DecoySecret {
+        secret: random::bytes(),
+    }
+}
+
+fn credential(user: &str, password: &str, mechanism: ScramMechanism) -> MetadataRecord {
+    let iterations = *ITERATIONS.start();
     let salt = readable(&random::bytes());
     let salted = mechanism.salted_password(password, &salt, iterations);
-    Some(vec![
-        MetadataRecord::DecoySecret {
-            secret: random::bytes(),
-        },
-        MetadataRecord::Credential {
-            user: user.to_owned(),
-            mechanism,
-            credential: Some(ScramCredential::new(mechanism, salt, iterations, &salted)),
-        },
-    ])
+    MetadataRecord::Credential {
+        user: user.to_owned(),
+        mechanism,
+        credential: Some(ScramCredential::new(mechanism, salt, iterations, &salted)),
+    }
 }
 
 #[cfg(test)]

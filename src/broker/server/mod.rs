@@ -163,7 +163,7 @@ pub fn run(
         security.push(Security::of_listener(&static_settings, index, settings)?);
     }
     let authorizer = security::authorizer(&settings)?;
-    let first_user = first_user::from_environment()?;
+    let first_user = first_user::all(&static_settings)?;
     monitoring.bind(&static_settings, &settings)?;
     let dir = settings.data_dir.clone();
     // Users outside the broker's group cannot read the files of records, whatever umask the shell

@@ -1,13 +1,15 @@
 //! What the container image reads in addition, so that it can stand in for the Kafka images of Apache, Confluent and
 //! Bitnami.
 //!
-//! [`variables`] gives `KAFKA_…` variables their meaning. Once all sources are read, [`addresses`], [`nodes`] and
-//! [`volumes`] derive the settings that those images, or Kafka itself, would imply.
+//! [`variables`] gives `KAFKA_…` variables their meaning. Once all sources are read, [`addresses`], [`logins`],
+//! [`nodes`], [`stores`] and [`volumes`] derive the settings that those images, or Kafka itself, would imply.
 //!
 //! Invariant: a setting about security or the data's place is followed or refused, and never left unused.
 
 mod addresses;
+mod logins;
 mod nodes;
+mod stores;
 mod variables;
 mod volumes;
 
@@ -19,6 +21,7 @@ use std::{
 use self::variables::warning_outside;
 use super::{
     errors::{ConfigError, Origin},
+    image_tasks::ImageTasks,
     sources::{Given, Sources},
     static_settings::{ImageUse, StaticSettings},
 };
@@ -32,9 +35,12 @@ const MOUNTED_FOLDERS: [&str; 5] = [
     "mnt/shared/config",
     "opt/kafka/config",
     "etc/kafka",
-    "bitnami/kafka/config",
-    "opt/bitnami/kafka/config",
+    BITNAMI_MOUNTED,
+    BITNAMI_OWN,
 ];
+const BITNAMI_MOUNTED: &str = "bitnami/kafka/config";
+/// Bitnami's image copies the mounted files into this folder.
+const BITNAMI_OWN: &str = "opt/bitnami/kafka/config";
 const MOUNTED_NAMES: [&str; 3] = ["server.properties", "kraft/server.properties", "kafka.properties"];
 const PROTOCOL: &str = "security.protocol";
 
@@ -53,6 +59,11 @@ struct Image {
     replaces_kafka: bool,
     /// Variables and settings that have no effect.
     unused: Vec<String>,
+    /// Variables that are no settings, by their dotted names. Those that nothing takes out have no effect.
+    deferred: BTreeMap<String, Given>,
+    /// The mounted settings, if Bitnami's image would skip all variables because of them.
+    bitnami_file: Option<PathBuf>,
+    tasks: ImageTasks,
 }
 
 impl Surroundings {
@@ -75,6 +86,9 @@ impl Surroundings {
             root,
             replaces_kafka: false,
             unused: Vec::new(),
+            deferred: BTreeMap::new(),
+            bitnami_file: None,
+            tasks: ImageTasks::default(),
         };
         // A file that the user names replaces all others.
         if file.is_none_or(|file| file == image.root.join(DEFAULTS))
@@ -82,6 +96,7 @@ impl Surroundings {
         {
             sources.load_file(&mounted)?;
             image.replaces_kafka = true;
+            image.bitnami_file = mounted.starts_with(image.root.join(BITNAMI_MOUNTED)).then_some(mounted);
         }
         sources.load_environment(environment.clone().into_iter())?;
         variables::follow(&mut image, &mut sources, &environment)?;
@@ -99,13 +114,18 @@ impl Surroundings {
         };
         volumes::choose(&mut image, &mut sources)?;
         if !image.replaces_kafka {
-            return Ok(sources.finish()?.in_image(ImageUse::Own, image.unused));
+            return Ok(sources.finish()?.in_image(ImageUse::Own, image.take_unused()));
         }
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         addresses::derive(&image, &mut sources, &host)?;
+        nodes::name_controllers(&mut sources)?;
+        variables::check_protocol(&image, &sources)?;
+        stores::follow(&mut image, &mut sources)?;
+        logins::follow(&mut image, &mut sources)?;
         let quorum = nodes::derive(&mut image, &mut sources, &host)?;
         let protocol = image.explicit(&sources, PROTOCOL);
-        let mut settings = sources.finish()?.in_image(ImageUse::ForKafka, image.unused);
+        let mut settings = sources.finish()?.in_image(ImageUse::ForKafka, image.take_unused());
+        settings.image_tasks = image.tasks;
         if let Some(given) = protocol.filter(|given| given.value != settings.get(PROTOCOL)) {
             let reason = format!(
                 "{PROTOCOL} contradicts the first listener, which is {}: give both the same protocol",
@@ -138,6 +158,30 @@ impl Image {
         Ok(first)
     }
 
+    /// The place of a file that a variable names by its absolute path.
+    fn path_of(&self, named: &str) -> PathBuf {
+        let relative = Path::new(named.trim_start_matches('/'));
+        let path = self.root.join(relative);
+        let mounted = relative
+            .strip_prefix(BITNAMI_OWN)
+            .map(|name| self.root.join(BITNAMI_MOUNTED).join(name));
+        mounted.ok().filter(|mounted| mounted.exists()).unwrap_or(path)
+    }
+
+    fn defer(&mut self, origin: &Origin, name: &str, value: &str) {
+        let given = Given {
+            origin: origin.clone(),
+            value: value.to_owned(),
+        };
+        self.deferred.insert(name.to_owned(), given);
+    }
+
+    fn take_unused(&mut self) -> Vec<String> {
+        let mut unused = std::mem::take(&mut self.unused);
+        unused.extend(self.deferred.values().map(|given| given.origin.to_string()));
+        unused
+    }
+
     fn is_default(&self, given: &Given) -> bool {
         matches!(&given.origin, Origin::File { path, .. } if *path == self.root.join(DEFAULTS))
     }
@@ -149,6 +193,11 @@ impl Image {
             .filter(|given| !given.value.is_empty() && !self.is_default(given))
             .cloned()
     }
+}
+
+/// The value that counts so far; empty if there is none.
+fn text_of<'a>(sources: &'a Sources, name: &str) -> &'a str {
+    sources.get(name).map_or("", |given| &given.value)
 }
 
 fn refusal(origin: &Origin, reason: impl Into<String>) -> ConfigError {

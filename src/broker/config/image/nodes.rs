@@ -1,6 +1,6 @@
 //! Makes a cluster of Kafka's controller quorum, and a single broker of one that has a ZooKeeper to itself.
 
-use super::{Image, addresses::Listener, refusal};
+use super::{Image, addresses::Listener, refusal, text_of};
 use crate::config::{
     choices::SecurityProtocol,
     errors::{ConfigError, Origin},
@@ -27,13 +27,23 @@ pub(super) struct Quorum {
     is_plaintext: bool,
 }
 
-fn text<'a>(sources: &'a Sources, name: &str) -> &'a str {
-    sources.get(name).map_or("", |given| &given.value)
+/// The images of Debezium and Confluent know the listener CONTROLLER by its name.
+pub(super) fn name_controllers(sources: &mut Sources) -> Result<(), ConfigError> {
+    let listeners = Listener::all(text_of(sources, LISTENERS)).unwrap_or_default();
+    if listeners
+        .iter()
+        .any(|listener| listener.name.eq_ignore_ascii_case("CONTROLLER"))
+        && text_of(sources, OF_CONTROLLERS).is_empty()
+        && let Some(voters) = sources.get(VOTERS)
+    {
+        sources.put(voters.origin.clone(), OF_CONTROLLERS, "CONTROLLER")?;
+    }
+    Ok(())
 }
 
 fn node_id(sources: &Sources) -> Option<&str> {
     ["node.id", "broker.id"]
-        .map(|name| text(sources, name))
+        .map(|name| text_of(sources, name))
         .into_iter()
         .find(|id| !id.is_empty())
 }
@@ -53,9 +63,10 @@ pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Re
         }
     }
     let voters = image.explicit(sources, VOTERS);
-    let Some(voters) = voters.filter(|voters| elements(&voters.value).count() > 1 && text(sources, "peers").is_empty())
+    let Some(voters) =
+        voters.filter(|voters| elements(&voters.value).count() > 1 && text_of(sources, "peers").is_empty())
     else {
-        if text(sources, "cluster.listen").is_empty() && sources.remove(BETWEEN_BROKERS).is_some() {
+        if text_of(sources, "cluster.listen").is_empty() && sources.remove(BETWEEN_BROKERS).is_some() {
             image.unused.push(BETWEEN_BROKERS.into());
         }
         return Ok(None);
@@ -65,8 +76,8 @@ pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Re
                       give each its KAFKA_NODE_ID";
         return Err(refusal(&voters.origin, reason));
     }
-    let name = elements(text(sources, OF_CONTROLLERS)).next().unwrap_or_default();
-    let listeners = Listener::all(text(sources, LISTENERS)).unwrap_or_default();
+    let name = elements(text_of(sources, OF_CONTROLLERS)).next().unwrap_or_default();
+    let listeners = Listener::all(text_of(sources, LISTENERS)).unwrap_or_default();
     let Some(listener) = listeners
         .iter()
         .find(|listener| listener.name.eq_ignore_ascii_case(name))
@@ -75,7 +86,7 @@ pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Re
             format!("the nodes have no port: add CONTROLLER://:9093 to {LISTENERS}, and name it in {OF_CONTROLLERS}");
         return Err(refusal(&voters.origin, reason));
     };
-    let is_plaintext = is_plaintext(name, text(sources, PROTOCOLS));
+    let is_plaintext = is_plaintext(name, text_of(sources, PROTOCOLS));
     let bound = if listener.host.is_empty() {
         "0.0.0.0"
     } else {
@@ -96,12 +107,12 @@ pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Re
 fn is_unreplicated(sources: &Sources) -> bool {
     REPLICATION_FACTORS
         .iter()
-        .all(|name| matches!(text(sources, name), "" | "1"))
+        .all(|name| matches!(text_of(sources, name), "" | "1"))
 }
 
 fn is_own_bootstrap_server(sources: &Sources, host: &str) -> bool {
-    let own = Listener::all(text(sources, ADVERTISED)).unwrap_or_default();
-    text(sources, BOOTSTRAP_SERVERS)
+    let own = Listener::all(text_of(sources, ADVERTISED)).unwrap_or_default();
+    text_of(sources, BOOTSTRAP_SERVERS)
         .rsplit_once(':')
         .is_some_and(|(server, port)| {
             (server == host || own.iter().any(|listener| listener.host == server))

@@ -7,18 +7,50 @@ use millrace_net::text;
 use super::{Image, PROTOCOL, refusal};
 use crate::config::{
     errors::{ConfigError, Origin},
-    kafka_names::{elements, meaning},
+    kafka_names::{IGNORED, elements, is_about_security, meaning},
     listener_settings::{ADVERTISED, LISTENERS, PROTOCOLS},
     registry::find_broker_setting,
     sources::{Given, Sources, is_of_kubernetes_service},
     suggestions,
 };
 
-/// The folder in which the images of Apache and Confluent look for key stores and their passwords.
-const SECRETS: &str = "etc/kafka/secrets";
+/// The property of the JVM that names a JAAS file.
+pub(super) const JAAS_FILE: &str = "java.security.auth.login.config";
+/// Variables of Kafka's images that the other modules follow.
+const DEFERRED: &[&str] = &[
+    "certificate.password",
+    "client.passwords",
+    "client.users",
+    "controller.password",
+    "controller.user",
+    "inter.broker.password",
+    "inter.broker.user",
+    "ssl.key.credentials",
+    "ssl.keystore.credentials",
+    "ssl.keystore.filename",
+    "ssl.truststore.credentials",
+    "ssl.truststore.filename",
+    "tls.truststore.file",
+    "tls.type",
+];
+/// These decide as KRaft's authorizer does.
+const OLD_AUTHORIZERS: [&str; 2] = [
+    "kafka.security.auth.SimpleAclAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+];
 const CLIENT_AUTH: &str = "ssl.client.auth";
 /// Prefixes of the settings of programs that do not run here.
-const OF_OTHER_PROGRAMS: [&str; 6] = ["confluent.metrics.", "jmx.", "log4j.", "rest.", "tools.", "zookeeper."];
+const OF_OTHER_PROGRAMS: &[&str] = &[
+    "confluent.license.",
+    "confluent.metrics.",
+    "confluent.support.",
+    "confluent.telemetry.",
+    "jmx.",
+    "log4j.",
+    "rest.",
+    "tools.",
+    "zookeeper.",
+];
 /// Parts of an unknown name that may be about security or the data's place.
 const SENSITIVE: [&str; 19] = [
     "acl",
@@ -49,8 +81,6 @@ const SENSITIVE_PROPERTIES: [&str; 5] = [
     "jdk.tls",
     "checkRevocation",
 ];
-const USERS: &str = "The cluster keeps its users: name the first one in MILLRACE_BOOTSTRAP_USER=NAME:PASSWORD, and add \
-                     others with `millrace user add`";
 
 /// The setting that a variable spells. Two underscores stand for one, and three for a dash.
 fn setting_of(variable: &str, value: &str) -> Option<String> {
@@ -62,7 +92,19 @@ fn setting_of(variable: &str, value: &str) -> Option<String> {
         .unwrap_or(rest)
         .to_ascii_lowercase()
         .replace('_', ".");
-    Some(dotted.replace("...", "-").replace("..", "_"))
+    let name = dotted.replace("...", "-").replace("..", "_");
+    // Bitnami's image needs no second underscore in the names of these two listeners.
+    let of_listener = name
+        .strip_prefix("listener.name.sasl.")
+        .filter(|_| rest.starts_with("CFG_"));
+    match of_listener.filter(|rest| (rest.starts_with("plaintext.") || rest.starts_with("ssl.")) && !is_setting(rest)) {
+        Some(rest) => Some(format!("listener.name.sasl_{rest}")),
+        None => Some(name),
+    }
+}
+
+fn is_setting(name: &str) -> bool {
+    find_broker_setting(name).is_some() || IGNORED.contains(&name)
 }
 
 fn is_known(name: &str) -> bool {
@@ -90,8 +132,7 @@ pub(super) fn follow(
             image.replaces_kafka |= is_known(&name) && name != PROTOCOL;
             follow_one(image, sources, &origin, &name, value)?;
         } else if ["CLUSTER_ID", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS", "JMX_PORT"].contains(&variable.as_str()) {
-            check_java_options(&origin, value)?;
-            image.unused.push(variable.clone());
+            follow_java_options(image, sources, &origin, value)?;
         }
     }
     // Unlike Kafka, Bitnami's image asks for the certificates of clients by default.
@@ -117,42 +158,40 @@ fn follow_one(
     name: &str,
     value: &str,
 ) -> Result<(), ConfigError> {
-    let secret = image.root.join(SECRETS).join(value.trim().trim_start_matches('/'));
     match name {
-        "ssl.keystore.filename" | "ssl.truststore.filename" => {
-            return put(
+        _ if DEFERRED.contains(&name) => {
+            image.replaces_kafka = true;
+            image.defer(origin, name, value);
+            return Ok(());
+        }
+        // Bitnami's image reads a variable's value from such a file.
+        _ if DEFERRED.contains(&name.trim_end_matches(".file")) => {
+            let name = name.trim_end_matches(".file");
+            let bytes = text::read_file(&image.path_of(value.trim()))
+                .map_err(|error| refusal(origin, format!("it must name a readable file: {error}")))?;
+            return follow_one(
+                image,
                 sources,
                 origin,
-                &name.replace("filename", "location"),
-                &secret.to_string_lossy(),
+                name,
+                text::decode(&bytes).trim_end_matches('\n'),
             );
         }
-        "ssl.key.credentials" | "ssl.keystore.credentials" | "ssl.truststore.credentials" => {
-            // The error lacks the file's name, because users put the password itself there by mistake.
-            let bytes = text::read_file(&secret)
-                .map_err(|error| refusal(origin, format!("it must name a readable file in /{SECRETS}: {error}")))?;
-            let password = text::decode(&bytes);
-            return put(
-                sources,
-                origin,
-                &name.replace("credentials", "password"),
-                password.trim_end_matches(['\r', '\n']),
-            );
-        }
-        "tls.client.auth" => return put(sources, origin, CLIENT_AUTH, value),
+        "tls.client.auth" => return put(image, sources, origin, CLIENT_AUTH, value),
         // Each is ID@HOST:PORT:DIRECTORY_ID.
         "initial.controllers" => {
             let voters = elements(value).map(|voter| voter.rsplit_once(':').map_or(voter, |(voter, _)| voter));
             return put(
+                image,
                 sources,
                 origin,
                 "controller.quorum.voters",
                 &Vec::from_iter(voters).join(","),
             );
         }
-        // ZooKeeper's authorizer decides as KRaft's does.
-        "authorizer.class.name" if value.trim() == "kafka.security.authorizer.AclAuthorizer" => {
+        "authorizer.class.name" if OLD_AUTHORIZERS.contains(&value.trim()) => {
             return put(
+                image,
                 sources,
                 origin,
                 name,
@@ -162,16 +201,15 @@ fn follow_one(
         // For Kafka this is a setting of clients, which must not open a listener.
         PROTOCOL if value.trim().eq_ignore_ascii_case("PLAINTEXT") => {}
         PROTOCOL => {
-            return Err(refusal(
-                origin,
-                "it is for clients: remove it, and name protocols in KAFKA_LISTENERS",
-            ));
+            image.replaces_kafka = true;
+            image.defer(origin, name, value);
+            return Ok(());
         }
         "broker.id.command" | "node.id.command" => return Err(refusal(origin, "no command is run: set KAFKA_NODE_ID")),
         "allow.auto.create.topics" | "allow.plaintext.listener" | "client.listener.name" => {}
-        _ if is_known(name) => return put(sources, origin, name, value),
+        _ if is_known(name) => return put(image, sources, origin, name, value),
         _ if OF_OTHER_PROGRAMS.iter().any(|prefix| name.starts_with(prefix)) => {}
-        _ if name.ends_with("opts") => check_java_options(origin, value)?,
+        _ if name.ends_with("opts") => return follow_java_options(image, sources, origin, value),
         _ if name.ends_with(".file") || SENSITIVE.iter().any(|part| name.contains(part)) => {
             return Err(unknown(origin, name));
         }
@@ -181,38 +219,90 @@ fn follow_one(
     Ok(())
 }
 
-/// Fails if another variable gives the setting another value.
-fn put(sources: &mut Sources, origin: &Origin, name: &str, value: &str) -> Result<(), ConfigError> {
-    let before = sources
-        .get(name)
-        .filter(|given| matches!(given.origin, Origin::Environment(_)))
-        .cloned();
+/// Fails if another variable gives the setting another value, or if Bitnami's image would protect the broker otherwise.
+pub(super) fn put(
+    image: &Image,
+    sources: &mut Sources,
+    origin: &Origin,
+    name: &str,
+    value: &str,
+) -> Result<(), ConfigError> {
+    let before = sources.get(name).filter(|given| !image.is_default(given)).cloned();
+    let names_protocols = name == ADVERTISED && image.explicit(sources, LISTENERS).is_none();
     sources.put(origin.clone(), name, value)?;
-    match before.filter(|before| sources.get(name).is_some_and(|now| now.value != before.value)) {
-        Some(before) => Err(refusal(
-            origin,
-            format!("{} gives {name} another value: leave one of them", before.origin),
-        )),
-        None => Ok(()),
+    if before.as_ref().map(|given| &given.value) == sources.get(name).map(|given| &given.value) {
+        return Ok(());
+    }
+    if let Some(before) = before.filter(|given| matches!(given.origin, Origin::Environment(_))) {
+        let reason = format!("{} gives {name} another value: leave one of them", before.origin);
+        return Err(refusal(origin, reason));
+    }
+    match &image.bitnami_file {
+        Some(file) if is_about_security(name) || names_protocols => {
+            let reason = format!(
+                "it changes {name}, but Bitnami's image follows only {}: remove the variable, or put its value there",
+                file.display()
+            );
+            Err(refusal(origin, reason))
+        }
+        _ => Ok(()),
     }
 }
 
-fn check_java_options(origin: &Origin, options: &str) -> Result<(), ConfigError> {
-    match SENSITIVE_PROPERTIES.iter().find(|property| options.contains(*property)) {
-        Some(property) => Err(refusal(
-            origin,
-            format!(
-                "there is no JVM, so its option with {property} would not be enforced: remove it. {USERS}. For \
-                 Kerberos, set sasl.kerberos.keytab and sasl.kerberos.principal"
-            ),
-        )),
-        None => Ok(()),
+/// Kafka's brokers ignore `security.protocol`. Whoever has set it may believe that it protects them.
+pub(super) fn check_protocol(image: &Image, sources: &Sources) -> Result<(), ConfigError> {
+    let Some(given) = image.deferred.get(PROTOCOL) else {
+        return Ok(());
+    };
+    let listeners = sources.listeners()?;
+    if listeners
+        .iter()
+        .any(|listener| listener.protocol.eq_ignore_ascii_case(given.value.trim()))
+    {
+        return Ok(());
     }
+    let reason =
+        "it is for clients, and no listener has this protocol: remove it, and name protocols in KAFKA_LISTENERS";
+    Err(refusal(&given.origin, reason))
+}
+
+fn follow_java_options(
+    image: &mut Image,
+    sources: &mut Sources,
+    origin: &Origin,
+    options: &str,
+) -> Result<(), ConfigError> {
+    let mut has_file = false;
+    for option in options
+        .split_whitespace()
+        .map(|option| option.trim_matches(['"', '\'']))
+    {
+        let (property, value) = option.trim_start_matches("-D").split_once('=').unwrap_or((option, ""));
+        if property == JAAS_FILE {
+            // Java also takes `==PATH`, and a URL.
+            let path = value.trim_start_matches(['=', '"', '\'']).trim_start_matches("file:");
+            if let Some(other) = image.deferred.get(JAAS_FILE).filter(|other| other.value != path) {
+                let reason = format!("{} names another JAAS file: leave one of them", other.origin);
+                return Err(refusal(origin, reason));
+            }
+            has_file = true;
+            image.defer(origin, JAAS_FILE, path);
+        } else if property == "java.security.krb5.conf" && value != "/etc/krb5.conf" {
+            sources.warn(format!("{origin}: name the file of {property} in KRB5_CONFIG"));
+        } else if let Some(property) = SENSITIVE_PROPERTIES.iter().find(|property| option.contains(*property)) {
+            let reason = format!("there is no JVM, so its option with {property} would not be enforced: remove it");
+            return Err(refusal(origin, reason));
+        }
+    }
+    image.replaces_kafka |= has_file;
+    if !has_file {
+        image.unused.push(origin.to_string());
+    }
+    Ok(())
 }
 
 fn unknown(origin: &Origin, name: &str) -> ConfigError {
     let advice = match suggestions::for_broker(name) {
-        _ if name.starts_with("client.users") || name.starts_with("client.passwords") => USERS.to_owned(),
         Some(similar) => format!("Did you mean {similar}?"),
         None => "docs/containers.md has the replacements".to_owned(),
     };

@@ -149,7 +149,9 @@ impl Security {
     ) -> Result<Self, ListenerSecurityError> {
         let kerberos = given.kerberos(listener);
         let kerberos = kerberos.map(|kerberos| Kerberos::new(Arc::clone(kerberos), &settings.data_dir));
-        let security = Self::load_beside(settings, kerberos.as_ref())?;
+        let mut settings = settings.clone();
+        settings.sasl_plain_without_tls |= given.implies_plain_without_tls(listener);
+        let security = Self::load_beside(&settings, kerberos.as_ref())?;
         if let Some(kerberos) = kerberos {
             kerberos.check()?;
         }

@@ -29,7 +29,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    config::Mechanism,
+    config::{ListenerUsers, Mechanism},
     hangups::Hangup,
     kafka::{
         auth::{
@@ -79,6 +79,8 @@ pub struct Login {
     token_keys: Option<Arc<TokenKeys>>,
     /// Checks Kerberos tickets, if the listener offers that.
     kerberos: Option<Arc<Kerberos>>,
+    /// Who can log in with PLAIN, if not the cluster's users.
+    users: Option<Arc<ListenerUsers>>,
     /// Time after which the client must log in again, by the mechanism that it chose; zero for
     /// never.
     max_reauth: Duration,
@@ -159,7 +161,10 @@ impl Login {
         let shared = &service.context.shared;
         let settings = shared.static_settings.kerberos(listener);
         let kerberos = settings.map(|settings| Kerberos::new(Arc::clone(settings), &shared.data_dir));
-        Self::offering(&service.clients.listeners[listener], kerberos)
+        Self {
+            users: shared.static_settings.users(listener).cloned(),
+            ..Self::offering(&service.clients.listeners[listener], kerberos)
+        }
     }
 
     fn offering(security: &Security, kerberos: Option<Kerberos>) -> Self {
@@ -167,6 +172,7 @@ impl Login {
         offered.extend(kerberos.is_some().then_some(Mechanism::Gssapi));
         Self {
             kerberos: kerberos.map(Arc::new),
+            users: None,
             token_keys: security.token_keys.clone(),
             max_reauth: security.max_reauth,
             max_reauth_of_offered: offered.iter().map(|m| security.max_reauth_after(*m)).collect(),
@@ -357,7 +363,7 @@ impl Login {
         let (user, answer) = match std::mem::replace(&mut self.state, State::Begin) {
             State::Begin => return Err(Refused::new("SaslHandshake must come first")),
             State::Chosen(Mechanism::Plain) => (
-                check_password(service, &token, self.turn(service).await?).await?,
+                check_password(service, self.users.as_deref(), &token, self.turn(service).await?).await?,
                 Bytes::new(),
             ),
             State::Chosen(Mechanism::OauthBearer) => {
@@ -515,6 +521,7 @@ fn credential(image: &Image, user: &str, mechanism: ScramMechanism) -> ScramCred
 /// Checks the name and the password in a message of PLAIN (RFC 4616). Returns the name.
 async fn check_password(
     service: &Rc<Service<impl NodePlatform>>,
+    users: Option<&ListenerUsers>,
     token: &[u8],
     _turn: Permit,
 ) -> Result<String, Refused> {
@@ -531,7 +538,11 @@ async fn check_password(
     if !acts_for.is_empty() && acts_for != user {
         return Err(Refused::new("a user can only act as itself"));
     }
-    if verify_password(service, user, password).await {
+    let is_right = match users {
+        Some(users) => users.accepts(user, password),
+        None => verify_password(service, user, password).await,
+    };
+    if is_right {
         Ok(user.to_owned())
     } else {
         Err(ScramError::Denied.into())

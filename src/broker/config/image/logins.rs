@@ -1,0 +1,226 @@
+//! The users of a JAAS file, and those of Bitnami's variables.
+
+use std::collections::BTreeMap;
+
+use millrace_cluster::access::scram::ScramMechanism;
+use millrace_net::{
+    settings::jaas::{self, LoginModule},
+    text::{self, Secret},
+};
+
+use super::{Image, refusal, text_of, variables::JAAS_FILE};
+use crate::config::{
+    errors::{ConfigError, Origin},
+    image_tasks::ScramUser,
+    kafka_names::elements,
+    kerberos,
+    listeners::Addresses,
+    sources::{Given, Sources},
+    static_settings::MECHANISMS,
+    users::ListenerUsers,
+};
+
+const BROKERS_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+/// Bitnami's image uses this file without being told.
+const BITNAMI_FILE: &str = "/opt/bitnami/kafka/config/kafka_jaas.conf";
+
+/// The sections of a JAAS file.
+struct JaasFile {
+    origin: Origin,
+    sections: BTreeMap<String, Vec<LoginModule>>,
+}
+
+#[derive(Clone)]
+struct User {
+    name: String,
+    password: Secret,
+}
+
+/// Gives the listeners their users. Returns the password with which Kafka's brokers log in to each other.
+pub(super) fn follow(image: &mut Image, sources: &mut Sources) -> Result<Option<Secret>, ConfigError> {
+    let mut listeners = sources.listeners()?;
+    listeners.retain(|listener| listener.protocol.starts_with("SASL_"));
+    let file = JaasFile::find(image, !listeners.is_empty())?;
+    let mut password = follow_variables(image, sources, &listeners, file.is_some())?;
+    let of_brokers = brokers_listener(sources);
+    if let Some(file) = &file {
+        file.follow(image, sources, &listeners)?;
+        password = own_password(file.section(&of_brokers)).or(password);
+    }
+    let setting = sources.jaas(&of_brokers, text_of(sources, BROKERS_MECHANISM));
+    let modules = setting.and_then(|given| jaas::read(&given.value).ok());
+    Ok(own_password(&modules.unwrap_or_default()).or(password))
+}
+
+/// The name of the listener at which Kafka's brokers would reach each other.
+pub(super) fn brokers_listener(sources: &Sources) -> String {
+    let names = ["inter.broker.listener.name", "security.inter.broker.protocol"].map(|name| text_of(sources, name));
+    let name = names.into_iter().find(|name| !name.is_empty());
+    name.unwrap_or("PLAINTEXT").to_ascii_uppercase()
+}
+
+fn own_password(modules: &[LoginModule]) -> Option<Secret> {
+    let password = modules.iter().find_map(|module| module.option("password"));
+    password
+        .filter(|text| !text.is_empty() && !text.contains("${"))
+        .map(Secret::from)
+}
+
+fn offers(sources: &Sources, listener: &Addresses, mechanism: &str) -> bool {
+    let own = format!("listener.name.{}.{MECHANISMS}", listener.name.to_ascii_lowercase());
+    match sources.get(&own).or(sources.get(MECHANISMS)) {
+        Some(given) => elements(&given.value).any(|name| name.eq_ignore_ascii_case(mechanism)),
+        None => mechanism != "GSSAPI",
+    }
+}
+
+fn no_login(origin: &Origin) -> ConfigError {
+    let reason = "it says who may log in, but no listener asks for a login: give one the protocol SASL_SSL or \
+                  SASL_PLAINTEXT, or remove the users";
+    refusal(origin, reason)
+}
+
+impl JaasFile {
+    fn find(image: &mut Image, has_logins: bool) -> Result<Option<Self>, ConfigError> {
+        let named = image.deferred.remove(JAAS_FILE);
+        let path = image.path_of(named.as_ref().map_or(BITNAMI_FILE, |given| &given.value));
+        let origin = match named {
+            Some(given) => given.origin,
+            None if has_logins && path.exists() => Origin::File {
+                path: path.clone(),
+                line: 1,
+            },
+            None => return Ok(None),
+        };
+        let bytes = text::read_file(&path).map_err(|error| {
+            let reason = format!(
+                "cannot read the JAAS file {}: {error}. Mount it, or remove the option and name the first user in \
+                 MILLRACE_BOOTSTRAP_USER=NAME:PASSWORD",
+                path.display()
+            );
+            refusal(&origin, reason)
+        })?;
+        let sections = jaas::read_sections(&text::decode(&bytes)).map_err(|error| ConfigError::File {
+            path,
+            reason: error.to_string(),
+        })?;
+        Ok(Some(Self { origin, sections }))
+    }
+
+    /// As in Kafka, a listener's own section replaces the common one.
+    fn section(&self, listener: &str) -> &[LoginModule] {
+        let own = self
+            .sections
+            .get(&format!("{}.KafkaServer", listener.to_ascii_lowercase()));
+        own.or(self.sections.get("KafkaServer")).map_or(&[], Vec::as_slice)
+    }
+
+    fn follow(&self, image: &Image, sources: &mut Sources, listeners: &[Addresses]) -> Result<(), ConfigError> {
+        if listeners.is_empty() && self.sections.keys().any(|name| name.ends_with("KafkaServer")) {
+            return Err(no_login(&self.origin));
+        }
+        for listener in listeners {
+            let modules = self.section(&listener.name);
+            let users = ListenerUsers::of_modules(modules)
+                .map_err(|reason| refusal(&self.origin, format!("the JAAS file cannot be followed: {reason}")))?;
+            if users.is_empty() && modules.iter().any(|module| module.has_option_with_prefix("user_")) {
+                sources.warn(format!("{}: as in Kafka, only PlainLoginModule has users", self.origin));
+            }
+            sources.users.insert(listener.name.clone(), users);
+            if !offers(sources, listener, "GSSAPI") || sources.jaas(&listener.name, "GSSAPI").is_some() {
+                continue;
+            }
+            for (setting, value) in kerberos::settings_in_modules(modules) {
+                let name = format!("listener.name.{}.gssapi.{setting}", listener.name.to_ascii_lowercase());
+                let value = match value.starts_with('/') {
+                    true => image.path_of(&value).to_string_lossy().into_owned(),
+                    false => value,
+                };
+                sources.put(self.origin.clone(), &name, &value)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Follows Bitnami's variables. Returns the brokers' password.
+fn follow_variables(
+    image: &mut Image,
+    sources: &mut Sources,
+    listeners: &[Addresses],
+    has_jaas_file: bool,
+) -> Result<Option<Secret>, ConfigError> {
+    let clients = take_users(image, "client.users", "client.passwords")?;
+    let brokers = take_users(image, "inter.broker.user", "inter.broker.password")?;
+    let Some((origin, _)) = clients.as_ref().or(brokers.as_ref()) else {
+        return Ok(None);
+    };
+    if listeners.is_empty() {
+        return Err(no_login(origin));
+    }
+    if let Some(file) = &image.bitnami_file {
+        let reason = format!("{origin}: Bitnami's image adds no users beside {}", file.display());
+        sources.warn(reason);
+        return Ok(None);
+    }
+    let clients = clients.map(|(_, users)| users).unwrap_or_default();
+    let broker = brokers.and_then(|(_, users)| users.into_iter().next());
+    let of_brokers = brokers_listener(sources);
+    for listener in listeners.iter().filter(|_| !has_jaas_file) {
+        let mut users = ListenerUsers::default();
+        for user in clients
+            .iter()
+            .chain(broker.iter().filter(|_| listener.name == of_brokers))
+        {
+            users.add(&user.name, user.password.clone());
+        }
+        sources.users.insert(listener.name.clone(), users);
+    }
+    for mechanism in ScramMechanism::ALL {
+        let is_offered = listeners
+            .iter()
+            .any(|listener| offers(sources, listener, mechanism.name()));
+        let is_of_brokers = text_of(sources, BROKERS_MECHANISM) == mechanism.name();
+        let users = clients.iter().filter(|_| is_offered);
+        for user in users.chain(broker.iter().filter(|_| is_of_brokers)).cloned() {
+            image.tasks.users.push(ScramUser {
+                name: user.name,
+                password: user.password,
+                mechanism,
+            });
+        }
+    }
+    Ok(broker.map(|user| user.password))
+}
+
+/// Reads a pair of lists. Bitnami's default password is public, and so is never assumed.
+fn take_users(image: &mut Image, names: &str, passwords: &str) -> Result<Option<(Origin, Vec<User>)>, ConfigError> {
+    let variable = passwords.to_ascii_uppercase().replace('.', "_");
+    let is_list = names.ends_with('s');
+    let words = |given: &Given| -> Vec<String> {
+        let words = given
+            .value
+            .split(|c: char| is_list && (c == ',' || c == ';' || c.is_whitespace()));
+        words.filter(|word| !word.is_empty()).map(Into::into).collect()
+    };
+    let names = image.deferred.remove(names);
+    let passwords = image.deferred.remove(passwords);
+    let Some(origin) = names.as_ref().or(passwords.as_ref()).map(|given| given.origin.clone()) else {
+        return Ok(None);
+    };
+    let names = names.as_ref().map_or_else(|| vec!["user".to_owned()], words);
+    let passwords = passwords.as_ref().map(words).unwrap_or_default();
+    if names.len() != passwords.len() {
+        let reason = format!(
+            "there are {} users and {} passwords: give each user one in KAFKA_{variable}",
+            names.len(),
+            passwords.len()
+        );
+        return Err(refusal(&origin, reason));
+    }
+    let users = names.into_iter().zip(passwords).map(|(name, password)| User {
+        name,
+        password: password.as_str().into(),
+    });
+    Ok(Some((origin, users.collect())))
+}
