@@ -28,17 +28,18 @@ class Image:
     def mount(self, *points):
         self.write("proc/self/mountinfo", "".join(f"9 1 8:1 /v {point} rw - ext4 /dev/a rw\n" for point in ("/", *points)))
 
-    def launch(self, variables):
+    def launch(self, variables, **others):
+        """`others` are variables without a prefix."""
         own = {"MILLRACE_IMAGE_ROOT": self.root, "MILLRACE_CONFIG": self.defaults, "MILLRACE_ADMIN_LISTEN": f"127.0.0.1:{free_port()}"}
-        environment = prefixed(own | variables)
+        environment = prefixed(own | variables) | others
         self.log = self.root / f"{len(self.processes)}.log"
         with self.log.open("w") as log:
             self.processes.append(subprocess.Popen([BINARY, "serve"], env=environment, stdout=subprocess.PIPE, stderr=log, text=True))
         return self.processes[-1]
 
-    def start(self, variables):
+    def start(self, variables, **others):
         """Returns the line with the addresses for clients."""
-        line = self.launch(variables).stdout.readline()
+        line = self.launch(variables, **others).stdout.readline()
         assert "ready" in line, self.log.read_text()
         return line
 

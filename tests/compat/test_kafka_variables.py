@@ -6,8 +6,10 @@ import socket
 import subprocess
 
 import pytest
+from conftest import BINARY, clean_environment
 from image_root import image_fixture, millrace  # noqa: F401
 from kafka_images import APACHE, BITNAMI, CONFLUENT, SERVICE, voter
+from timing import wait
 
 NODES = ["127.0.0.1:29100", "127.0.0.1:29200", "127.0.0.1:29300"]
 FIRST = voter(1, "127.0.0.1:9092", NODES)
@@ -90,6 +92,12 @@ def test_a_key_store_and_its_password_come_from_the_folder_of_secrets(image, pre
     (CONFLUENT | {"BROKER_ID": 2}, "one of several nodes"),
     (CONFLUENT | {"OFFSETS_TOPIC_REPLICATION_FACTOR": 3}, "one of several nodes"),
     (CONFLUENT | {"BROKER_ID_COMMAND": "hostname"}, "set KAFKA_NODE_ID"),
+    ({"CONTROLLER_QUORUM_VOTERS_COMMAND": "echo 1@a:9093,2@b:9093"}, "set KAFKA_CONTROLLER_QUORUM_VOTERS"),
+    ({"ADVERTISED_LISTENERS": "PLAINTEXT://_{HOSTNAME_COMMAND}:9092"}, "no command is run"),
+    ({"ADVERTISED_LISTENERS": '"PLAINTEXT://localhost:9092"'}, "the quotes are part of its value"),
+    ({"CREATE_TOPICS": "orders:3"}, "is not NAME:PARTITIONS:REPLICAS"),
+    ({"GROUP_SHARE_DELIVERY_DELAY_MS": "15m"}, "millrace config set group"),
+    ({"MILLRACE_SECURITY_PROTOCOL": ""}, "MILLRACE_SECURITY_PROTOCOL"),
     (APACHE | {"CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "broker:39093"}, "one of several nodes"),
     ({"SECURITY_PROTOCOL": "SASL_SSL"}, "it is for clients"),
     (FIRST | {"NODE_ID": 4}, "lacks this node's id"),
@@ -106,6 +114,7 @@ def test_what_cannot_be_followed_is_refused(image, variables, words):
 
 @pytest.mark.parametrize(("point", "folder"), [
     ("/var/lib/kafka/data", "var/lib/kafka/data"), ("/bitnami", "bitnami/kafka/data"), ("/tmp", "var/lib/millrace"),
+    ("/kafka", "kafka/data"),
 ])
 def test_the_data_goes_to_the_mounted_volume(image, point, folder):
     image.mount("/var/lib/millrace", point)
@@ -164,3 +173,56 @@ def test_a_volume_of_kafka_is_not_left_for_another_folder(image):
 def test_outside_the_image_the_variables_only_get_a_warning(image):
     image.start({"MILLRACE_IMAGE_ROOT": "", "LOG_DIRS": os.devnull, "HOME": "/opt/kafka"} | SERVICE)
     assert re.findall(r"WARN .*(KAFKA_\w+) counts only in the container image", image.stop()) == ["KAFKA_LOG_DIRS"]
+
+
+@pytest.mark.parametrize(("variables", "told"), [
+    ({"CFG_ZOOKEEPER_CONNECT": "localhost:2181"}, f"{socket.gethostname()}:9092"),
+    ({"ZOOKEEPER_CONNECT": "localhost:2181", "ADVERTISED_HOST_NAME": "queue"}, "queue:9092"),
+    ({"ADVERTISED_HOST_NAME": "queue", "ADVERTISED_PORT": 19092, "LISTENERS": "PLAINTEXT://:9092"}, "queue:19092"),
+    ({"ADVERTISED_HOST_NAME": "queue", "PORT": 9000}, "queue:9000"),
+    ({"ADVERTISED_HOST_NAME": "old", "ADVERTISED_LISTENERS": "PLAINTEXT://new:9092"}, "new:9092"),
+    ({"NUM_PARTITIONS": 2}, "localhost:9092"),
+])
+def test_the_address_without_advertised_listeners(image, variables, told):
+    assert image.start(variables).endswith(f" {told}\n")
+
+
+def test_debeziums_single_node_starts_and_has_no_open_controller(image):
+    variables = {"CONTROLLER_QUORUM_VOTERS": "7@queue:9093", "LISTENERS": "PLAINTEXT://localhost:9092,CONTROLLER://:9093"}
+    assert "set node.id" in image.refusal(variables)
+    assert image.start(variables, NODE_ID="7", NODE_ROLE="combined").endswith(" to localhost:9092\n")
+    assert "[KafkaServer id=7]" in image.stop()
+
+
+def test_the_topics_of_a_variable_are_created_once(image):
+    variables = {"CREATE_TOPICS": "orders:3:1, state:1:1:compact,wrong:1:1:never"}
+    image.start(variables)
+    wait("the topics exist", lambda: {"orders", "state"} <= set(millrace("topic", "list").split()))
+    millrace("produce", "orders", "--partition", 2, input="kept\n")
+    assert re.search(r"cleanup.policy +compact", millrace("config", "get", "topic", "state"))
+    assert re.findall(r'WARN .*KAFKA_CREATE_TOPICS topic="(\w+)"', image.stop()) == ["wrong"]
+    image.start(variables)
+    assert millrace("consume", "orders") == "kept\n"
+
+
+def test_what_is_skipped_gets_a_warning(image):
+    image.write("docker-entrypoint-initdb.d/topics.sh", "#!/bin/sh\n# No SASL here.\nkafka-topics.sh --create --topic t\n")
+    image.write("etc/confluent/docker/configure", "#!/bin/sh\n")
+    (image.root / "data").mkdir()
+    image.mount("/data")
+    image.start({"NUM_PARTITIONS": 2, "NUM_PARTITOINS": 3, "MILLRACE_MEMORY": ""}, RACK_COMMAND="hostname")
+    warnings = "".join(line for line in image.stop().splitlines() if "WARN" in line)
+    named = ["topics.sh", "volume at /data", "did you mean num.partitions", "MILLRACE_MEMORY", "RACK_COMMAND"]
+    assert [name for name in named if name not in warnings] == [] and "configure" not in warnings
+    image.write("docker-entrypoint-initdb.d/rights.sh", "kafka-acls.sh --add --deny-principal User:ann\n")
+    assert "rights.sh: the image runs no script" in image.refusal({})
+
+
+def test_a_missing_folder_is_explained_without_a_change_to_its_parent(image):
+    # Without its capabilities, root cannot write to a folder of another user.
+    parent = image.root / "opt"
+    parent.mkdir()
+    os.chown(parent, 1, 1)
+    serve = ["setpriv", "--bounding-set=-all", BINARY, "serve", "--data-dir", parent / "kafka/data"]
+    told = subprocess.run(serve, env=clean_environment(), capture_output=True, text=True, check=False).stderr
+    assert f"`install -d -o 0 {parent}/kafka/data`" in told and "chown" not in told

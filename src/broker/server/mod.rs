@@ -8,6 +8,7 @@
 #[doc(hidden)]
 pub mod assemble;
 mod error;
+mod first_topics;
 pub mod first_user;
 #[doc(hidden)]
 pub mod journal_folder;

@@ -1,11 +1,11 @@
-//! Completes `listeners` and `advertised.listeners` from each other and from the host's name.
+//! Completes `listeners` and `advertised.listeners` from each other, from their older spellings and from the host's name.
 
 use super::Image;
 use crate::config::{
     errors::ConfigError,
     kafka_names::elements,
     listener_settings::{ADVERTISED, LISTENERS},
-    sources::Sources,
+    sources::{Given, Sources},
 };
 
 /// `NAME://HOST:PORT`
@@ -27,12 +27,84 @@ impl<'a> Listener<'a> {
         elements(list).map(one).collect()
     }
 
+    /// Its host, or `other` if it listens on all addresses.
+    pub(super) fn host_or(self, other: &'a str) -> &'a str {
+        match self.host {
+            "" | "0.0.0.0" | "[::]" => other,
+            host => host,
+        }
+    }
+
     fn at(self, host: &str) -> String {
         format!("{}://{host}:{}", self.name, self.port)
     }
 }
 
-pub(super) fn derive(image: &Image, sources: &mut Sources, host: &str) -> Result<(), ConfigError> {
+/// With one of these, the settings are a whole broker's, which Kafka would advertise at the host's name. Without them
+/// Apache's image advertises `localhost`, for a published port.
+const OF_A_BROKER: [&str; 3] = ["controller.quorum.voters", "process.roles", "zookeeper.connect"];
+
+pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Result<(), ConfigError> {
+    let is_given = |name| image.explicit(sources, name).is_some();
+    if [ADVERTISED, "advertise", "kafka.listen"].into_iter().any(is_given) {
+        return complete(image, sources, host);
+    }
+    let Some(listeners) = sources.get(LISTENERS).cloned() else {
+        return Ok(());
+    };
+    if !image.is_default(&listeners) {
+        let all = Listener::all(&listeners.value).unwrap_or_default();
+        if let Some(plain) = all
+            .iter()
+            .find(|listener| listener.name.eq_ignore_ascii_case("PLAINTEXT"))
+        {
+            advertise_by_parts(image, sources, *plain, host, None)?;
+        }
+        return complete(image, sources, host);
+    }
+    let bound_host = image.deferred.remove("host.name");
+    let bound_port = image.deferred.remove("port");
+    let plain = Listener {
+        name: "PLAINTEXT",
+        host: part(bound_host.as_ref(), "0.0.0.0"),
+        port: part(bound_port.as_ref(), "9092"),
+    };
+    let bound = bound_host.as_ref().or(bound_port.as_ref());
+    if bound.is_some() {
+        // It keeps the rank of a default, below `security.protocol`.
+        sources.put(listeners.origin, LISTENERS, &plain.at(plain.host))?;
+    }
+    let cause = bound.or_else(|| OF_A_BROKER.iter().find_map(|name| sources.get(name)));
+    let cause = cause.cloned();
+    advertise_by_parts(image, sources, plain, host, cause.as_ref())
+}
+
+fn part<'a>(given: Option<&'a Given>, default: &'a str) -> &'a str {
+    given.map_or(default, |given| given.value.trim())
+}
+
+/// Advertises a listener if there is a `cause`, or if Kafka's old settings name its host or port.
+fn advertise_by_parts(
+    image: &mut Image,
+    sources: &mut Sources,
+    listener: Listener<'_>,
+    host: &str,
+    cause: Option<&Given>,
+) -> Result<(), ConfigError> {
+    let told_host = image.deferred.remove("advertised.host.name");
+    let told_port = image.deferred.remove("advertised.port");
+    let Some(cause) = told_host.as_ref().or(told_port.as_ref()).or(cause) else {
+        return Ok(());
+    };
+    let told = Listener {
+        port: part(told_port.as_ref(), listener.port),
+        ..listener
+    };
+    let told = told.at(part(told_host.as_ref(), listener.host_or(host)));
+    sources.put(cause.origin.clone(), ADVERTISED, &told)
+}
+
+fn complete(image: &Image, sources: &mut Sources, host: &str) -> Result<(), ConfigError> {
     let advertised = image.explicit(sources, ADVERTISED);
     let Some(mut told) = Listener::all(advertised.as_ref().map_or("", |given| &given.value)) else {
         return Ok(());
@@ -56,10 +128,7 @@ pub(super) fn derive(image: &Image, sources: &mut Sources, host: &str) -> Result
             told.push(listener);
         }
     }
-    let named = told.iter().map(|listener| match listener.host {
-        "" | "0.0.0.0" | "[::]" => listener.at(host),
-        given => listener.at(given),
-    });
+    let named = told.iter().map(|listener| listener.at(listener.host_or(host)));
     let origin = advertised.as_ref().unwrap_or(&listeners).origin.clone();
     sources.put(origin, ADVERTISED, &Vec::from_iter(named).join(","))
 }

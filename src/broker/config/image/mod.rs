@@ -3,12 +3,14 @@
 //!
 //! [`variables`] gives `KAFKA_…` variables their meaning. Once all sources are read, [`addresses`], [`logins`],
 //! [`nodes`], [`stores`] and [`volumes`] derive the settings that those images, or Kafka itself, would imply.
+//! [`scripts`] has what those images would run.
 //!
 //! Invariant: a setting about security or the data's place is followed or refused, and never left unused.
 
 mod addresses;
 mod logins;
 mod nodes;
+mod scripts;
 mod stores;
 mod variables;
 mod volumes;
@@ -113,11 +115,13 @@ impl Surroundings {
             return sources.finish();
         };
         volumes::choose(&mut image, &mut sources)?;
+        scripts::check(&image, &mut sources)?;
+        image.tasks.topics = scripts::take_topics(&mut image)?;
         if !image.replaces_kafka {
             return Ok(sources.finish()?.in_image(ImageUse::Own, image.take_unused()));
         }
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        addresses::derive(&image, &mut sources, &host)?;
+        addresses::derive(&mut image, &mut sources, &host)?;
         nodes::name_controllers(&mut sources)?;
         variables::check_protocol(&image, &sources)?;
         stores::follow(&mut image, &mut sources)?;

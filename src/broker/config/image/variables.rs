@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_net::text;
 
-use super::{Image, PROTOCOL, refusal};
+use super::{Image, PROTOCOL, refusal, volumes::has_own_data};
 use crate::config::{
     errors::{ConfigError, Origin},
     kafka_names::{IGNORED, elements, is_about_security, meaning},
@@ -18,11 +18,15 @@ use crate::config::{
 pub(super) const JAAS_FILE: &str = "java.security.auth.login.config";
 /// Variables of Kafka's images that the other modules follow.
 const DEFERRED: &[&str] = &[
+    "advertised.host.name",
+    "advertised.port",
     "certificate.password",
     "client.passwords",
     "client.users",
     "controller.password",
     "controller.user",
+    "create.topics",
+    "create.topics.separator",
     "inter.broker.password",
     "inter.broker.user",
     "ssl.key.credentials",
@@ -33,6 +37,17 @@ const DEFERRED: &[&str] = &[
     "tls.truststore.file",
     "tls.type",
 ];
+/// Variables of Debezium's image, and the names that they stand for.
+const OF_DEBEZIUM: [(&str, &str); 6] = [
+    ("ADVERTISED_HOST_NAME", "advertised.host.name"),
+    ("ADVERTISED_PORT", "advertised.port"),
+    ("CREATE_TOPICS", "create.topics"),
+    ("HOST_NAME", "host.name"),
+    ("NODE_ROLE", "process.roles"),
+    ("ZOOKEEPER_CONNECT", "zookeeper.connect"),
+];
+/// wurstmeister's image runs the commands in these variables.
+const COMMANDS: [&str; 4] = ["CUSTOM_INIT_SCRIPT", "HOSTNAME_COMMAND", "PORT_COMMAND", "RACK_COMMAND"];
 /// These decide as KRaft's authorizer does.
 const OLD_AUTHORIZERS: [&str; 2] = [
     "kafka.security.auth.SimpleAclAuthorizer",
@@ -133,8 +148,13 @@ pub(super) fn follow(
             follow_one(image, sources, &origin, &name, value)?;
         } else if ["CLUSTER_ID", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS", "JMX_PORT"].contains(&variable.as_str()) {
             follow_java_options(image, sources, &origin, value)?;
+        } else if variable == "BROKER_ID_COMMAND" {
+            follow_one(image, sources, &origin, "broker.id.command", value)?;
+        } else if COMMANDS.contains(&variable.as_str()) {
+            sources.warn(format!("{variable}: no command is run"));
         }
     }
+    follow_debezium(image, sources, environment)?;
     // Unlike Kafka, Bitnami's image asks for the certificates of clients by default.
     let names_tls = |given: &Given| {
         elements(&given.value.to_ascii_uppercase()).any(|element| element.split(':').any(|word| word.trim() == "SSL"))
@@ -151,6 +171,48 @@ pub(super) fn follow(
     Ok(())
 }
 
+/// Debezium's variables have no prefix, so they count only where they cannot be another program's.
+fn follow_debezium(
+    image: &mut Image,
+    sources: &mut Sources,
+    environment: &BTreeMap<String, String>,
+) -> Result<(), ConfigError> {
+    let value = |variable: &str| {
+        environment
+            .get(variable)
+            .map(|value| value.trim())
+            .filter(|value| !value.is_empty())
+    };
+    let has_voters = sources.get("controller.quorum.voters").is_some();
+    let is_meant =
+        value("ZOOKEEPER_CONNECT").is_some() || has_voters && value("NODE_ROLE").or(value("NODE_ID")).is_some();
+    if !is_meant {
+        return Ok(());
+    }
+    image.replaces_kafka = true;
+    for (variable, name) in OF_DEBEZIUM {
+        let value = value(variable).map(|value| {
+            if value == "combined" {
+                "broker,controller"
+            } else {
+                value
+            }
+        });
+        if let Some(value) = value.filter(|_| sources.get(name).or(image.deferred.get(name)).is_none()) {
+            follow_one(image, sources, &Origin::Environment(variable.into()), name, value)?;
+        }
+    }
+    // A folder of version 0.4 has the id 0, whatever these variables say.
+    let has_id = sources.get("node.id").or(sources.get("broker.id")).is_some() || !has_voters && has_own_data(image);
+    let given = ["NODE_ID", "BROKER_ID"]
+        .into_iter()
+        .find_map(|variable| Some((variable, value(variable)?)));
+    match given.filter(|_| !has_id) {
+        Some((variable, id)) => sources.put(Origin::Environment(variable.into()), "node.id", id),
+        None => Ok(()),
+    }
+}
+
 fn follow_one(
     image: &mut Image,
     sources: &mut Sources,
@@ -159,6 +221,16 @@ fn follow_one(
     value: &str,
 ) -> Result<(), ConfigError> {
     match name {
+        _ if value.contains("_COMMAND}") => {
+            return Err(refusal(
+                origin,
+                "no command is run: write its result in place of _{…_COMMAND}",
+            ));
+        }
+        "host.name" | "port" => {
+            image.defer(origin, name, value);
+            return Ok(());
+        }
         _ if DEFERRED.contains(&name) => {
             image.replaces_kafka = true;
             image.defer(origin, name, value);
@@ -206,6 +278,11 @@ fn follow_one(
             return Ok(());
         }
         "broker.id.command" | "node.id.command" => return Err(refusal(origin, "no command is run: set KAFKA_NODE_ID")),
+        _ if name.ends_with(".command") => {
+            let variable = name.trim_end_matches(".command").to_ascii_uppercase().replace('.', "_");
+            return Err(refusal(origin, format!("no command is run: set KAFKA_{variable}")));
+        }
+        "enable.kraft" | "home" | "kraft.cluster.id" | "kraft.enabled" | "version" => {}
         "allow.auto.create.topics" | "allow.plaintext.listener" | "client.listener.name" => {}
         _ if is_known(name) => return put(image, sources, origin, name, value),
         _ if OF_OTHER_PROGRAMS.iter().any(|prefix| name.starts_with(prefix)) => {}
@@ -213,7 +290,13 @@ fn follow_one(
         _ if name.ends_with(".file") || SENSITIVE.iter().any(|part| name.contains(part)) => {
             return Err(unknown(origin, name));
         }
-        _ => {}
+        _ => {
+            let similar = suggestions::for_broker(name).map(|similar| format!(" (did you mean {similar}?)"));
+            sources.warn(format!(
+                "{origin}: a broker has no setting {name}{}",
+                similar.unwrap_or_default()
+            ));
+        }
     }
     image.unused.push(origin.to_string());
     Ok(())

@@ -3,6 +3,7 @@
 use std::{fs, path::Path};
 
 use millrace_engine::format::layout;
+use rustix::fs::Access;
 
 use super::{DEFAULTS, Image, refusal};
 use crate::config::{
@@ -24,6 +25,25 @@ const KAFKA_FOLDERS: [(&str, &[&str]); 4] = [
     ("tmp/kraft-combined-logs", &["/tmp/kraft-combined-logs"]),
     ("tmp/kafka-logs", &["/tmp/kafka-logs"]),
 ];
+/// The folder in the volume of wurstmeister's and Debezium's images. Others mount certificates at such a name, so
+/// it counts only if there is no other volume.
+const SHORT_FOLDER: (&str, &[&str]) = ("kafka/data", &["/kafka", "/kafka/data"]);
+/// Volumes below these folders are not meant for records.
+const NOT_FOR_DATA: [&str; 9] = [
+    "/dev",
+    "/etc",
+    "/proc",
+    "/run",
+    "/sys",
+    "/tmp",
+    "/var/lib/millrace",
+    "/var/log",
+    "/var/run",
+];
+
+pub(super) fn has_own_data(image: &Image) -> bool {
+    OWN_FOLDERS.iter().any(|folder| has_data(&image.root.join(folder)))
+}
 
 fn has_data(dir: &Path) -> bool {
     layout::checkpoint_dir(dir).exists()
@@ -31,7 +51,10 @@ fn has_data(dir: &Path) -> bool {
 
 /// Replaces the image's default of `data.dir`, unless that folder is in use.
 pub(super) fn choose(image: &mut Image, sources: &mut Sources) -> Result<(), ConfigError> {
-    let mounted = mounted_folders(&image.root)?;
+    let points = mount_points(&image.root)?;
+    let is_held = |holders: &[&str]| points.iter().any(|point| holders.contains(&point.as_str()));
+    let held = KAFKA_FOLDERS.into_iter().filter(|(_, holders)| is_held(holders));
+    let mut mounted = Vec::from_iter(held.map(|(folder, _)| folder));
     if image.replaces_kafka {
         check_named_folders(image, sources, &mounted)?;
     }
@@ -45,9 +68,16 @@ pub(super) fn choose(image: &mut Image, sources: &mut Sources) -> Result<(), Con
         sources.remove(DATA_DIR);
         return Ok(());
     }
+    let (short, holders) = SHORT_FOLDER;
+    if mounted.is_empty() && is_held(holders) && may_be_written(&image.root.join(short)) {
+        mounted.push(short);
+    }
     match mounted[..] {
-        _ if OWN_FOLDERS.iter().any(|folder| has_data(&image.root.join(folder))) => Ok(()),
-        [] => Ok(()),
+        _ if has_own_data(image) => Ok(()),
+        [] => {
+            warn_of_unused(image, sources, &points);
+            Ok(())
+        }
         [folder] => {
             let origin = Origin::File {
                 path: image.root.join(DEFAULTS),
@@ -90,14 +120,33 @@ fn check_named_folders(image: &mut Image, sources: &mut Sources, mounted: &[&str
                 format!("the data would miss the volume with /{folder}: remove it, or use KAFKA_LOG_DIRS"),
             ));
         }
-        image
-            .unused
-            .push(format!("the mounted /{folder} (log.dirs names another folder)"));
+        sources.warn(format!(
+            "the volume with /{folder} gets no data, since log.dirs names another folder"
+        ));
     }
     Ok(())
 }
 
-fn mounted_folders(root: &Path) -> Result<Vec<&'static str>, ConfigError> {
+fn may_be_written(folder: &Path) -> bool {
+    let nearest = folder.ancestors().find(|folder| folder.exists());
+    nearest.is_some_and(|folder| rustix::fs::access(folder, Access::WRITE_OK).is_ok())
+}
+
+/// Warns of the volumes that may have been meant for the data: the empty ones, and that of [`SHORT_FOLDER`].
+fn warn_of_unused(image: &Image, sources: &mut Sources, points: &[String]) {
+    let is_candidate = |point: &&String| !NOT_FOR_DATA.iter().any(|folder| Path::new(point).starts_with(folder));
+    for point in points.iter().filter(is_candidate) {
+        let entries = fs::read_dir(image.path_of(point));
+        let is_empty = entries.is_ok_and(|entries| entries.flatten().all(|entry| entry.file_name() == "lost+found"));
+        if image.replaces_kafka && is_empty || SHORT_FOLDER.1.contains(&point.as_str()) {
+            sources.warn(format!(
+                "the volume at {point} gets no data: if it is meant for that, name it in KAFKA_LOG_DIRS"
+            ));
+        }
+    }
+}
+
+fn mount_points(root: &Path) -> Result<Vec<String>, ConfigError> {
     let path = root.join("proc/self/mountinfo");
     let mounts = fs::read(&path).map_err(|error| ConfigError::File {
         path,
@@ -105,17 +154,20 @@ fn mounted_folders(root: &Path) -> Result<Vec<&'static str>, ConfigError> {
     })?;
     let mounts = String::from_utf8_lossy(&mounts);
     // The fifth field is the mount point (proc_pid_mountinfo(5)).
-    let points = Vec::from_iter(mounts.lines().filter_map(|line| line.split(' ').nth(4)));
-    let mounted = KAFKA_FOLDERS
-        .iter()
-        .filter(|(_, holders)| holders.iter().any(|point| points.contains(point)));
-    Ok(mounted.map(|(folder, _)| *folder).collect())
+    Ok(mounts
+        .lines()
+        .filter_map(|line| line.split(' ').nth(4))
+        .map(Into::into)
+        .collect())
 }
 
 /// Fails if the broker would start empty beside its data. The image of version 0.3 ignores `KAFKA_LOG_DIRS`.
 pub(super) fn check_no_data_is_left(root: &Path, settings: &StaticSettings) -> Result<(), ConfigError> {
     let chosen = settings.get(DATA_DIR);
-    let mut usual = OWN_FOLDERS.into_iter().chain(KAFKA_FOLDERS.map(|(folder, _)| folder));
+    let mut usual = OWN_FOLDERS
+        .into_iter()
+        .chain(KAFKA_FOLDERS.map(|(folder, _)| folder))
+        .chain([SHORT_FOLDER.0]);
     if !has_data(Path::new(chosen))
         && let Some(other) = usual.find(|folder| has_data(&root.join(folder)))
     {
