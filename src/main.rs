@@ -14,11 +14,32 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use millrace::{
     cli::{
         command_line::{
-            acl::Acl, backup_options::ManageBackup, cert::Cert, chosen_cluster, cluster_restore::Restore,
-            cluster_strict::Manage, cluster_wait::Wait, config::Config, consume::Consume, core::Core, core_pins::Pins,
-            group::Group, kafka_tools, mirror::Mirror, name_and_value, produce::Produce, profile::Profile,
-            quota::Quota, schema::Schema, set_aside::SetAside, support_bundle::SupportBundle,
-            topic_options::ManageTopic, topic_restore::TopicRestore, txn::Txn, user::User,
+            acl::Acl,
+            backup_options::ManageBackup,
+            cert::Cert,
+            chosen_cluster,
+            cluster_restore::Restore,
+            cluster_strict::Manage,
+            cluster_wait::Wait,
+            config::Config,
+            consume::Consume,
+            core::Core,
+            core_pins::Pins,
+            failure::{tell_failure, tell_usage},
+            group::Group,
+            kafka_tools,
+            mirror::Mirror,
+            name_and_value,
+            produce::Produce,
+            profile::Profile,
+            quota::Quota,
+            schema::Schema,
+            set_aside::SetAside,
+            support_bundle::SupportBundle,
+            topic_options::ManageTopic,
+            topic_restore::TopicRestore,
+            txn::Txn,
+            user::User,
         },
         exposure, node_id_of,
         offline::{Log, Stored},
@@ -292,7 +313,11 @@ fn main() -> ExitCode {
     if let Some(exit_code) = kafka_tools::run_by_name() {
         return exit_code;
     }
-    let command = match Cli::parse().command {
+    let cli = Cli::try_parse().unwrap_or_else(|error| {
+        tell_usage(&error);
+        process::exit(error.exit_code())
+    });
+    let command = match cli.command {
         Command::Serve(options) => return serve(&options),
         other => other,
     };
@@ -481,8 +506,8 @@ fn finish(result: Result<String, impl Display>) -> ExitCode {
 
 fn fail(error: impl Display) -> ExitCode {
     match chosen_cluster() {
-        Some(cluster) => tell(format_args!("millrace: {error} ({cluster})")),
-        None => tell(format_args!("millrace: {error}")),
+        Some(cluster) => tell_failure(format_args!("millrace: {error} ({cluster})")),
+        None => tell_failure(format_args!("millrace: {error}")),
     }
     ExitCode::FAILURE
 }

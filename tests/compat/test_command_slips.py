@@ -128,3 +128,18 @@ def test_a_terminal_gets_escapes_and_a_pipe_every_byte(at):
     line = on_terminal(*consume, "--output", "json")
     assert line.decode().strip().isprintable()
     assert json.loads(line) == json.loads(millrace(*consume, "--output", "json")[0])
+
+
+@pytest.mark.parametrize(("name", "shown"), [("a\x07\u202e\rb", r"a\u0007\u202e\rb"), ("a\x1b[2J\nb", r"\nb")])
+def test_a_failure_shows_the_control_characters_of_arguments_as_escapes(at, name, shown):
+    for command in [["topic", "create", name], ["cluster", "reassign", f"{name}-0", "--to", "0"]]:
+        said = millrace(*command, *at, code=1)[1]
+        assert shown in said and said.removesuffix("\n").isprintable()
+    said = millrace("topic", "create", "t", "--partitions", name, code=2)[1]
+    assert "invalid value" in said and said.replace("\n", "").isprintable()
+
+
+@pytest.mark.parametrize("content", [b"", b"\xef\xbb\xbf\r\n# security.protocol=SSL\r\n"])
+def test_a_client_file_without_properties_gets_a_warning(at, tmp_path, content):
+    (tmp_path / "client").write_bytes(content)
+    assert "client has no properties" in millrace("topic", "list", "--command-config", tmp_path / "client", *at)[1]

@@ -27,6 +27,8 @@ pub mod config;
 pub mod core;
 #[doc(hidden)]
 pub mod core_pins;
+#[doc(hidden)]
+pub mod failure;
 pub mod group;
 #[doc(hidden)]
 pub mod kafka_tools;

@@ -11,8 +11,24 @@ use millrace_net::settings::properties;
 
 /// Loads the file of `--command-config`. It is read once, because it may be a pipe.
 pub(crate) fn load(path: &Path) -> Result<(Security, BTreeMap<String, String>), ClientError> {
-    let all = read(path)?;
+    let all = read_client_file(path)?;
     Ok((security(&path.display().to_string(), &all)?, all))
+}
+
+/// As [`read`], with a warning if the file is empty: the failure that may follow cannot name that cause.
+///
+/// # Errors
+/// As [`read`].
+#[doc(hidden)]
+pub fn read_client_file(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
+    let all = read(path)?;
+    if all.is_empty() {
+        tell(format_args!(
+            "millrace: {} has no properties, so it names no brokers, and the connection has no TLS and no login",
+            path.display()
+        ));
+    }
+    Ok(all)
 }
 
 /// The names and values in a file of properties.

@@ -50,7 +50,8 @@ pub(super) struct Client {
 impl Client {
     /// The properties in `overrides` replace those of the `file`.
     pub(super) fn new(brokers: &str, file: Option<&Path>, overrides: &[(String, String)]) -> Result<Self, ClientError> {
-        let all = read_properties(file, overrides)?;
+        let mut all = file.map(properties::read_client_file).transpose()?.unwrap_or_default();
+        all.extend(overrides.iter().cloned());
         let origin = file.map_or_else(|| "client properties".to_owned(), |file| file.display().to_string());
         Ok(Self {
             target: Target {

@@ -21,6 +21,8 @@ use clap::{ArgMatches, Command};
 use millrace_broker::{config::LogFormat, logging};
 use millrace_client::requests::{ClientError, tell, terminal};
 
+use super::failure::{tell_failure, tell_usage};
+
 /// One of Kafka's tools.
 struct Tool {
     /// Without `.sh`.
@@ -76,7 +78,7 @@ impl Tool {
         let matches = match flags::parse(self, words) {
             Ok(matches) => matches,
             Err(error) => {
-                _ = error.print();
+                tell_usage(&error);
                 return ExitCode::from(if error.use_stderr() { self.usage_code } else { 0 });
             }
         };
@@ -93,7 +95,7 @@ impl Tool {
     }
 
     fn fail(&self, error: impl Display) -> ExitCode {
-        tell(format_args!("{}: {error}", self.name));
+        tell_failure(format_args!("{}: {error}", self.name));
         ExitCode::FAILURE
     }
 }
