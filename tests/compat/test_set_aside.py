@@ -12,6 +12,7 @@ from conftest import free_port
 from logins import AUTHORIZER
 from monitoring import get
 from playwright.sync_api import expect
+from record_batches import plain_batch, zigzag
 from transaction_requests import OK, Client, Writer, wait
 
 
@@ -74,6 +75,20 @@ def test_only_entries_that_are_whole_in_the_partition_again_are_dismissed(broker
     assert json.loads(set_aside(broker, "show", "0", partly, "--missing")[0])["value"] == "lost"
     assert "is damaged" in str(set_aside(broker, "show", "0", damaged, "--missing", code=1)[1])
     assert "only a complete" in str(set_aside(broker, "show", "0", cut, "--missing", code=1)[1])
+
+
+def test_a_batch_that_is_too_large_to_print_is_not_called_damaged(broker):
+    def block(kind, size, content, is_last=False):
+        """Of a Zstandard frame (RFC 8878): kind 0 has its bytes, and kind 1 one byte that is repeated."""
+        return (size << 3 | kind << 1 | is_last).to_bytes(3, "little") + content
+
+    value_bytes = 1 << 30
+    fields = b"\0\0\0" + zigzag(-1) + zigzag(value_bytes)
+    start = zigzag(len(fields) + value_bytes + 1) + fields
+    value = block(1, 1 << 17, b"x") * (value_bytes >> 17)
+    frame = b"\x28\xb5\x2f\xfd\x00\x38" + block(0, len(start), start) + value + block(0, 1, b"\0", is_last=True)
+    said = set_aside(broker, "show", "0", add_entry(broker, plain_batch(frame, attributes=4)), code=1)[1]
+    assert "offset 0 has more than 1.00 GiB after decompression" in said and "damaged" not in said
 
 
 def test_records_of_transactions_never_count_as_retried(broker, client):

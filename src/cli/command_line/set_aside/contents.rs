@@ -13,7 +13,7 @@ use indicatif::HumanBytes;
 use millrace_broker::kafka::common::set_aside::{CHUNK_BYTES, Chunk, Command, Listed};
 use millrace_cli_records::{
     retried_batches::{self, SEARCH_BYTES_MAX},
-    stored_batches,
+    stored_batches::{self, Unprintable},
 };
 use millrace_client::requests::{ClientError, Cluster, Connection, Target, terminal};
 use serde::de::DeserializeOwned;
@@ -67,10 +67,17 @@ fn damaged(cause: impl Display) -> ClientError {
     ))
 }
 
+fn unprintable(error: Unprintable) -> ClientError {
+    match error {
+        Unprintable::TooLarge { .. } => ClientError::Refused(format!("{error}: --to saves the entry as it is")),
+        Unprintable::Damaged(cause) => damaged(cause),
+    }
+}
+
 /// Takes the complete batches from `unread`, and prints their records.
 fn print_batches(entry: &Listed, unread: &mut Bytes) -> Result<(), ClientError> {
     while let Some(lines) =
-        stored_batches::next_lines(&entry.topic, entry.partition.cast_signed(), unread).map_err(damaged)?
+        stored_batches::next_lines(&entry.topic, entry.partition.cast_signed(), unread).map_err(unprintable)?
     {
         write(&lines)?;
     }
