@@ -73,6 +73,23 @@ def test_commands_run_and_a_folder_of_another_user_is_explained(podman, disk_pat
     assert not list(disk_path.iterdir())
 
 
+def test_health_checks_and_init_containers_find_kafkas_tools(podman):
+    # As in files for Confluent's image, which edit its scripts first.
+    edits = "sed -i /ZOOKEEPER/d configure ensure && echo 'kafka-storage format' >>ensure && ./configure"
+    podman("run", "--detach", "--name=kafka", "--hostname=kafka", "--network", NETWORK, "--user=1000",
+           "--env=KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9092", IMAGE,
+           "bash", "-c", f"(cd /etc/confluent/docker && {edits}) && exec /entrypoint.sh /run.sh")
+    beside = ["run", "--rm", "--interactive", "--network", NETWORK, IMAGE]
+    server = "--bootstrap-server=kafka:9092"
+    podman(*beside, "cub", "kafka-ready", "-b", "kafka:9092", "1", "60")
+    assert podman(*beside, "kafka-topics.sh", "--create", "--topic=t", server) == "Created topic t."
+    podman(*beside, "bash", "-c", f"kafka-console-producer {server} -topic t", stdin="a\n")
+    assert podman(*beside, "kafka-console-consumer", server, "--topic=t", "--from-beginning", "--max-messages=1") == "a"
+    for folder in ("", "/usr/bin/", "/opt/kafka/bin/", "/opt/bitnami/kafka/bin/", "/kafka/bin/"):
+        assert podman("exec", "kafka", f"{folder}kafka-topics.sh", "--list", "--bootstrap-server=localhost:9092") == "t"
+    assert [podman.attempt("exec", "kafka", "nc", "-z", "localhost", port).returncode for port in (9092, 9091)] == [0, 1]
+
+
 def test_three_containers_form_a_cluster(podman):
     names = [f"kafka-{number}" for number in (1, 2, 3)]
     for number, name in enumerate(names, 1):
