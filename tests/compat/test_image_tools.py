@@ -265,6 +265,8 @@ def test_every_link_is_a_tool(image, broker):
         else:
             assert done.returncode == 1 and "lacks this tool: use `millrace " in done.stderr, done
             image(f"{BINARY} {re.search('`millrace (.*)`', done.stderr)[1]} --help")
+    # Errors advise this flag.
+    image(f"kafka-topics --list --bootstrap {broker.bootstrap}")
     for folder in FOLDERS:
         assert image(f"{image.root}/{folder}/kafka-cluster.sh cluster-id -b :{broker.port}").startswith("Cluster ID: ")
 

@@ -8,7 +8,7 @@ use millrace_net::kafka::messages::{DescribeClusterRequest, DescribeClusterRespo
 
 use super::{
     Tool,
-    connect::{CHECK_WAIT, Client},
+    connect::{CHECK_WAIT, Client, IN_ERRORS},
     flags,
 };
 
@@ -41,7 +41,7 @@ enum ClusterTool {
 #[derive(clap::Args)]
 struct Connection {
     /// Brokers of the cluster, separated by commas.
-    #[arg(long, short, value_name = "HOST:PORT")]
+    #[arg(long, short, alias = IN_ERRORS, value_name = "HOST:PORT")]
     bootstrap_server: String,
     /// File with client properties, such as those for TLS and SASL.
     #[arg(long, short, visible_alias = "config", value_name = "FILE")]

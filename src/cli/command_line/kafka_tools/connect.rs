@@ -21,6 +21,9 @@ pub(super) const WORK_WAIT: Duration = Duration::from_secs(60);
 /// The client property that replaces both waits.
 pub(super) const WAIT_PROPERTY: &str = "default.api.timeout.ms";
 
+/// The name that the client's errors give the flag for brokers. Every tool takes it, so that their advice works.
+pub(super) const IN_ERRORS: &str = "bootstrap";
+
 /// Names and values, as in a file of Java's.
 pub(super) type Properties = BTreeMap<String, String>;
 
@@ -28,7 +31,7 @@ pub(super) type Properties = BTreeMap<String, String>;
 #[derive(clap::Args)]
 pub(super) struct Server {
     /// Brokers of the cluster, separated by commas.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, alias = IN_ERRORS, value_name = "HOST:PORT")]
     bootstrap_server: String,
     /// File with client properties, such as those for TLS and SASL.
     #[arg(long, value_name = "FILE")]

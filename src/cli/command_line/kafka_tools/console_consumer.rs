@@ -8,7 +8,7 @@ use millrace_client::requests::{ClientError, Cluster, isolation::Isolation, offs
 
 use super::{
     Tool,
-    connect::{CHECK_WAIT, Client, WORK_WAIT},
+    connect::{CHECK_WAIT, Client, IN_ERRORS, WORK_WAIT},
     console::{self, LineProperties},
     flags,
     pattern::{self, Pattern, name_of},
@@ -37,7 +37,7 @@ pub(super) const TOOL: Tool = Tool {
 #[command(group = ArgGroup::new("topics").required(true).args(["topic", "include"]))]
 struct Options {
     /// Brokers of the cluster, separated by commas.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, alias = IN_ERRORS, value_name = "HOST:PORT")]
     bootstrap_server: String,
     /// Name of the topic.
     #[arg(long)]

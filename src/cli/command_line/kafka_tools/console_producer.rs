@@ -8,7 +8,7 @@ use millrace_client::requests::{ClientError, tell};
 
 use super::{
     Tool,
-    connect::WORK_WAIT,
+    connect::{IN_ERRORS, WORK_WAIT},
     console::{self, LineProperties},
     flags, refused,
 };
@@ -40,7 +40,7 @@ pub(super) const TOOL: Tool = Tool {
 #[derive(Parser)]
 struct Options {
     /// Brokers of the cluster, separated by commas.
-    #[arg(long, visible_alias = "broker-list", value_name = "HOST:PORT")]
+    #[arg(long, visible_alias = "broker-list", alias = IN_ERRORS, value_name = "HOST:PORT")]
     bootstrap_server: String,
     /// Name of the topic.
     #[arg(long)]

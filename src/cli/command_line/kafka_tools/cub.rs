@@ -7,7 +7,7 @@ use millrace_client::requests::ClientError;
 
 use super::{
     Tool,
-    connect::{Client, missing_brokers},
+    connect::{Client, IN_ERRORS, missing_brokers},
     flags,
 };
 
@@ -43,7 +43,7 @@ enum Cub {
         /// How long to wait, seconds.
         timeout: u32,
         /// Brokers of the cluster, separated by commas.
-        #[arg(short, long = "bootstrap_broker_list", value_name = "HOST:PORT")]
+        #[arg(short, long = "bootstrap_broker_list", alias = IN_ERRORS, value_name = "HOST:PORT")]
         bootstrap: String,
         /// File with client properties, such as those for TLS and SASL.
         #[arg(short, long, alias = "command-config", value_name = "FILE")]
