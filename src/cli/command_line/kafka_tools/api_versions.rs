@@ -12,7 +12,7 @@ use millrace_net::kafka::{
     messages::{ApiVersionsRequest, api_versions::ApiVersion},
 };
 
-use super::{Tool, connect::Server, flags};
+use super::{connect::Server, flags, tool::Tool};
 use crate::command_line::brokers::ask_each;
 
 pub(super) const TOOL: Tool = Tool {

@@ -7,9 +7,9 @@ use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_net::kafka::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 use super::{
-    Tool,
     connect::{CHECK_WAIT, Client, IN_ERRORS},
     flags,
+    tool::Tool,
 };
 
 pub(super) const TOOL: Tool = Tool {

@@ -12,16 +12,13 @@ use millrace_client::requests::{ClientError, terminal::escaped};
 
 use self::{
     changes::Changes,
-    entities::{Entities, Name},
+    entities::{Entities, NO_METRICS, Name, SET_LEVEL},
 };
 use super::{
-    Tool,
     connect::{CHECK_WAIT, Server, WORK_WAIT},
-    flags, refused,
+    flags,
+    tool::{Tool, refused},
 };
-
-const SET_LEVEL: &str = "Set the broker's logging.level with --broker ID --add-config";
-const NO_METRICS: &str = "Leave it out: Millrace collects no metrics from clients";
 
 pub(super) const TOOL: Tool = Tool {
     name: "kafka-configs",

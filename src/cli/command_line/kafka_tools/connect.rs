@@ -11,7 +11,7 @@ use millrace_cli_common::properties;
 use millrace_client::requests::{ClientError, Cluster, Target, attempts::Attempts};
 use millrace_net::{address, kafka::messages::MetadataResponse};
 
-use super::refused;
+use super::tool::refused;
 
 /// The wait of a tool that only looks, as health checks do. It ends within their usual timeout of 5 s.
 pub(super) const CHECK_WAIT: Duration = Duration::from_secs(3);

@@ -10,7 +10,7 @@ use millrace_net::kafka::{
 
 use super::{
     connect::{Client, Properties, WAIT_PROPERTY, read_properties},
-    refused,
+    tool::refused,
 };
 
 /// Client properties without which other records would be written or printed.

@@ -7,12 +7,11 @@ use millrace_cli_records::consume::{Column, Following, Formatter};
 use millrace_client::requests::{ClientError, Cluster, isolation::Isolation, offsets::Place, tell};
 
 use super::{
-    Tool,
     connect::{CHECK_WAIT, Client, IN_ERRORS, WORK_WAIT},
     console::{self, LineProperties},
     flags,
     pattern::{self, Pattern, name_of},
-    refused,
+    tool::{Tool, refused},
 };
 use crate::command_line::{
     config::{self, Kind},

@@ -7,10 +7,10 @@ use millrace_cli_records::produce::{self, Codec, LineReader};
 use millrace_client::requests::{ClientError, tell};
 
 use super::{
-    Tool,
     connect::{IN_ERRORS, WORK_WAIT},
     console::{self, LineProperties},
-    flags, refused,
+    flags,
+    tool::{Tool, refused},
 };
 use crate::command_line::name_and_value;
 

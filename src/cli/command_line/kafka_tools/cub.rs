@@ -6,9 +6,9 @@ use clap::{ArgMatches, CommandFactory, Parser};
 use millrace_client::requests::ClientError;
 
 use super::{
-    Tool,
     connect::{Client, IN_ERRORS, missing_brokers},
     flags,
+    tool::Tool,
 };
 
 const USE_BROKER: &str = "Millrace has no ZooKeeper: use `cub kafka-ready -b HOST:PORT BROKERS SECONDS`";

@@ -8,7 +8,7 @@ use clap::{
 };
 use millrace_client::requests::tell;
 
-use super::Tool;
+use super::tool::Tool;
 
 /// The id of the words that belong to no flag.
 const STRAY: &str = "stray";

@@ -13,28 +13,16 @@ mod console_producer;
 mod cub;
 mod flags;
 mod pattern;
+mod tool;
 mod topics;
 
 use std::{env, ffi::OsString, fmt::Display, io, path::Path, process::ExitCode};
 
-use clap::{ArgMatches, Command};
 use millrace_broker::{config::LogFormat, logging};
-use millrace_client::requests::{ClientError, tell, terminal};
+use millrace_client::requests::{tell, terminal};
 
+use self::tool::Tool;
 use super::failure::{tell_failure, tell_usage};
-
-/// One of Kafka's tools.
-struct Tool {
-    /// Without `.sh`.
-    name: &'static str,
-    command: fn() -> Command,
-    /// The flags and subcommands of Kafka's tool that this one lacks, each with what to do instead.
-    unsupported: &'static [(&'static str, &'static str)],
-    /// The exit code for wrong usage.
-    usage_code: u8,
-    /// Returns what the tool prints.
-    run: fn(&ArgMatches) -> Result<String, ClientError>,
-}
 
 const TOOLS: &[Tool] = &[
     api_versions::TOOL,
@@ -98,8 +86,4 @@ impl Tool {
         tell_failure(format_args!("{}: {error}", self.name));
         ExitCode::FAILURE
     }
-}
-
-fn refused(reason: impl Into<String>) -> ClientError {
-    ClientError::Refused(reason.into())
 }

@@ -4,7 +4,7 @@ use fancy_regex::Regex;
 use millrace_client::requests::{ClientError, Cluster};
 use millrace_net::kafka::messages::metadata::MetadataResponseTopic;
 
-use super::refused;
+use super::tool::refused;
 
 /// An expression that must match the whole name of a topic.
 #[derive(Clone)]

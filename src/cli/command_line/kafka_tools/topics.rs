@@ -17,11 +17,10 @@ use millrace_net::kafka::messages::{
 
 use self::describe::Filters;
 use super::{
-    Tool,
     connect::{CHECK_WAIT, Server, WORK_WAIT},
     flags,
     pattern::{self, Pattern, name_of},
-    refused,
+    tool::{Tool, refused},
 };
 use crate::command_line::{name_and_value, topic};
 
@@ -65,19 +64,24 @@ struct Options {
     #[arg(long)]
     topic: Option<String>,
     /// With --describe: the id of the topic, instead of its name.
-    #[arg(long, value_name = "ID", allow_hyphen_values = true, conflicts_with_all = ["create", "list", "alter", "delete"])]
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["create", "list", "alter", "delete"])]
     topic_id: Option<String>,
     /// Number of partitions.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..), conflicts_with_all = ["list", "describe", "delete"])]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    #[arg(conflicts_with_all = ["list", "describe", "delete"])]
     partitions: Option<i32>,
     /// With --create: replicas of each partition.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..), conflicts_with_all = ["list", "describe", "alter", "delete", "replica_assignment"])]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(conflicts_with_all = ["list", "describe", "alter", "delete", "replica_assignment"])]
     replication_factor: Option<i16>,
     /// The brokers of each partition, such as 1:2,2:3 for two partitions with two replicas.
-    #[arg(long, value_name = "ID:ID,…", value_delimiter = ',', value_parser = replicas, conflicts_with_all = ["list", "describe", "delete"])]
+    #[arg(long, value_name = "ID:ID,…", value_delimiter = ',', value_parser = replicas)]
+    #[arg(conflicts_with_all = ["list", "describe", "delete"])]
     replica_assignment: Vec<Replicas>,
     /// With --create: a setting of the topic. Can be given more than once.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value, conflicts_with_all = ["list", "describe", "delete"])]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
+    #[arg(conflicts_with_all = ["list", "describe", "delete"])]
     config: Vec<(String, String)>,
     /// Succeed if no topic matches.
     #[arg(long, conflicts_with_all = ["create", "list"])]

@@ -40,7 +40,7 @@ use millrace_client::{
 pub use self::formatter::{Column, Formatter};
 use self::{
     decoding::Decoding,
-    plan::{Places, Plan},
+    plan::{Partitions, Places, Plan},
     printer::{Form, Printer},
     reading::Reading,
     working::{Working, start_at_beginning},
@@ -58,9 +58,6 @@ const REBALANCE: Duration = Duration::from_secs(45);
 /// The maximum poll interval, so that a member stays in its group however slowly the output is
 /// read.
 const STAYING: Duration = Duration::from_millis(i32::MAX as u64);
-
-/// The partitions that are read, by topic.
-type Partitions = BTreeMap<ByteString, BTreeSet<i32>>;
 
 /// `millrace consume`
 #[derive(clap::Args)]

@@ -1,6 +1,9 @@
 //! What a `consume` is to read.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytestring::ByteString;
 use millrace_client::{
@@ -8,6 +11,9 @@ use millrace_client::{
     requests::isolation::Isolation,
 };
 use uuid::Uuid;
+
+/// The partitions that are read, by topic.
+pub(super) type Partitions = BTreeMap<ByteString, BTreeSet<i32>>;
 
 /// An offset for each partition.
 pub(super) type Places = BTreeMap<TopicPartition, i64>;

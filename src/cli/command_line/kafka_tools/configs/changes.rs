@@ -6,7 +6,7 @@ use millrace_client::requests::ClientError;
 
 use crate::command_line::kafka_tools::{
     connect::{Properties, read_properties},
-    refused,
+    tool::refused,
 };
 
 pub(super) struct Changes {

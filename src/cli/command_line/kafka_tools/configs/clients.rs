@@ -14,7 +14,7 @@ use super::{
     changes::Changes,
     entities::{Entity, EntityType, Name},
 };
-use crate::command_line::{kafka_tools::refused, quota, user};
+use crate::command_line::{kafka_tools::tool::refused, quota, user};
 
 fn quota_type(entity: &Entity) -> &'static str {
     match entity.kind {

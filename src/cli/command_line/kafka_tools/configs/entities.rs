@@ -3,8 +3,10 @@
 use clap::{ArgAction, ArgMatches, builder::NonEmptyStringValueParser};
 use millrace_client::requests::ClientError;
 
-use super::{NO_METRICS, SET_LEVEL};
-use crate::command_line::{config::Kind, kafka_tools::refused};
+use crate::command_line::{config::Kind, kafka_tools::tool::refused};
+
+pub(super) const SET_LEVEL: &str = "Set the broker's logging.level with --broker ID --add-config";
+pub(super) const NO_METRICS: &str = "Leave it out: Millrace collects no metrics from clients";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum EntityType {

@@ -8,7 +8,7 @@ use millrace_client::requests::{
 };
 
 use super::Reading;
-use crate::consume::Partitions;
+use crate::consume::plan::Partitions;
 
 /// The start of a time without records.
 pub(super) struct Activity {
