@@ -9,7 +9,7 @@ use std::{
 
 use millrace_cli_common::properties;
 use millrace_client::requests::{ClientError, Cluster, Target, attempts::Attempts};
-use millrace_net::{address, kafka::messages::MetadataResponse};
+use millrace_net::address;
 
 use super::tool::refused;
 
@@ -90,7 +90,7 @@ impl Client {
     /// Connects once the cluster has a broker. `wait` applies without [`WAIT_PROPERTY`].
     pub(super) fn connect(&self, wait: Duration) -> Result<Cluster, ClientError> {
         self.connect_when(self.wait_or(wait)?, |cluster| {
-            Ok(missing_brokers(&cluster.metadata(Some(&[]))?, 1))
+            Ok(missing_brokers(cluster.metadata(Some(&[]))?.brokers.len(), 1))
         })
     }
 
@@ -118,9 +118,8 @@ impl Client {
     }
 }
 
-/// The failure if fewer than `expected` brokers are up.
-pub(super) fn missing_brokers(metadata: &MetadataResponse, expected: usize) -> Option<ClientError> {
-    let count = metadata.brokers.len();
+/// The failure if the `count` of brokers that are up is below `expected`.
+pub(super) fn missing_brokers(count: usize, expected: usize) -> Option<ClientError> {
     (count < expected).then(|| refused(format!("only {count} of {expected} expected brokers are up")))
 }
 

@@ -3,7 +3,8 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{ArgMatches, CommandFactory, Parser};
-use millrace_client::requests::ClientError;
+use millrace_client::requests::{ClientError, Cluster};
+use millrace_net::kafka::messages::DescribeClusterRequest;
 
 use super::{
     connect::{Client, IN_ERRORS, missing_brokers},
@@ -60,7 +61,17 @@ fn run(matches: &ArgMatches) -> Result<String, ClientError> {
     } = flags::options(matches);
     let client = Client::new(&bootstrap, config.as_deref(), &[])?;
     client.connect_when(Duration::from_secs(timeout.into()), |cluster| {
-        Ok(missing_brokers(&cluster.metadata(Some(&[]))?, expected_brokers))
+        Ok(missing_brokers(count_brokers(cluster)?, expected_brokers))
     })?;
     Ok(String::new())
+}
+
+/// Metadata keeps a fenced broker for a moment, so that clients change leaders without a backoff.
+/// DescribeCluster does not, but it knows only what a quorum has recorded.
+fn count_brokers(cluster: &mut Cluster) -> Result<usize, ClientError> {
+    let mut brokers = cluster.metadata(Some(&[]))?.brokers;
+    let described = cluster.any().call(0, &DescribeClusterRequest::default())?;
+    ClientError::check(described.error_code, described.error_message.as_ref())?;
+    brokers.retain(|broker| described.brokers.iter().any(|it| it.broker_id == broker.node_id));
+    Ok(brokers.len())
 }
