@@ -4,6 +4,6 @@
 case "${1-}" in
   # Debezium's and wurstmeister's images start their broker with these words.
   '' | start | start-kafka.sh) exec millrace serve ;;
-  sh | bash | millrace | kafka-* | cub | nc | sleep | tail | /* | ./*) exec "$@" ;;
+  sh | bash | millrace | kafka-* | cub | cub.sh | nc | sleep | tail | /* | ./*) exec "$@" ;;
   *) exec millrace "$@" ;;
 esac

@@ -1,22 +1,17 @@
 #!/bin/sh
-# usage: link-tools.sh ROOT PROGRAM
+# usage: link-tools.sh ROOT PROGRAM NAME...
 #
-# Links PROGRAM under the names of Kafka's tools, in the folders below ROOT where Kafka's images have
-# them. Only the image does this: on a host, the links would hide Kafka's own tools.
+# Links PROGRAM under each NAME, with and without .sh, in the folders below ROOT where Kafka's images
+# have their tools. Only the image does this: on a host, the links would hide Kafka's own tools.
 set -eu
 root=${1:?name the root folder}
 program=${2:?name the program}
-tools='topics configs console-producer console-consumer broker-api-versions cluster'
-# These only name their replacement.
-replaced='acls consumer-groups delete-records get-offsets metadata-quorum reassign-partitions server-start storage'
+shift 2
 
-for folder in usr/bin opt/kafka/bin opt/bitnami/kafka/bin kafka/bin; do
+for folder in usr/bin usr/local/bin opt/kafka/bin opt/bitnami/kafka/bin kafka/bin; do
   mkdir -p "$root/$folder"
-  for tool in $tools $replaced; do
-    ln -s "$program" "$root/$folder/kafka-$tool"
-    ln -s "$program" "$root/$folder/kafka-$tool.sh"
+  for name in "$@"; do
+    ln -s "$program" "$root/$folder/$name"
+    ln -s "$program" "$root/$folder/$name.sh"
   done
 done
-mkdir -p "$root/usr/local/bin"
-ln -s "$program" "$root/usr/bin/cub"
-ln -s "$program" "$root/usr/local/bin/cub"

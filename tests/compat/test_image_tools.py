@@ -33,7 +33,9 @@ class Image:
 
     def __init__(self, root):
         self.root = root
-        subprocess.run([ROOT / "scripts/container/link-tools.sh", root, BINARY], check=True)
+        recipe = (ROOT / "scripts/container/Containerfile").read_text().replace("\\\n", "")
+        names = re.search(r"(?m)^RUN \S+/link-tools.sh / \S+ (.*)", recipe)[1].split()
+        subprocess.run([ROOT / "scripts/container/link-tools.sh", root, BINARY, *names], check=True)
         self.environment = clean_environment() | {"PATH": f"{root}/usr/bin:{os.environ['PATH']}"}
 
     def start(self, line):
