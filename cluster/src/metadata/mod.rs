@@ -46,7 +46,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 23);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 24);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -99,3 +99,6 @@ pub const STREAMS_LEVEL: u16 = 22;
 /// Since this level there are delegation tokens (KIP-48).
 #[doc(hidden)]
 pub const DELEGATION_LEVEL: u16 = 23;
+/// Since this level the state of a share partition can be larger than one call.
+#[doc(hidden)]
+pub const LARGE_SHARE_STATE_LEVEL: u16 = 24;

@@ -279,6 +279,54 @@ fn finished_records_behind_a_stuck_one_take_bounded_room() {
 }
 
 #[test]
+fn a_state_that_exceeds_a_call_is_written_and_read_in_parts() {
+    let (mut logged, state_epoch) = Logged::in_use(MEMORY);
+    let alternating = |n: i64| batch(n, n, [Available, Acknowledged][n as usize % 2], 1);
+    let whole = Update {
+        state_epoch,
+        leader_epoch: 1,
+        start_offset: 0,
+        batches: (0..80_000).map(alternating).collect(),
+    };
+    let parts = Vec::from_iter(whole.clone().into_parts().into_iter().map(Operation::Write));
+    logged.run(&parts[2]).expect("it fits a call");
+    assert_eq!(logged.run(&parts[0]), Err(StateError::NoRoom));
+    logged.state.allow_large_states();
+    logged.run(&parts[0]).expect("written");
+    logged.run(&parts[1]).expect("written");
+    logged.state = load(&snapshot(&logged.state));
+
+    let mut stored = logged.read(1).expect("a state");
+    let mut next = stored.continued_at();
+    assert_eq!(next, Some(BATCHES_MAX as i64));
+    // The start offset passes the end of the first part, and a batch reaches across that end.
+    logged
+        .run(&write(
+            state_epoch,
+            1,
+            32_000,
+            &[batch(32_000, 40_000, Acknowledged, 1)],
+        ))
+        .expect("it shrinks");
+    while let Some(offset) = next {
+        let part = logged.state.read_from(&jobs(), 1, offset).expect("a part");
+        next = part.continued_at();
+        stored.extend(offset, part).expect("the same state");
+    }
+    assert_eq!(stored.start_offset, Some(32_000));
+    assert_eq!(stored.batches[BATCHES_MAX], batch(32_768, 40_001, Acknowledged, 1));
+    assert_eq!(stored.batches[BATCHES_MAX + 1..], whole.batches[40_002..]);
+
+    let reset = Operation::Reset {
+        state_epoch: Some(state_epoch),
+        start_offset: 0,
+    };
+    logged.run(&reset).expect("reset");
+    let part = logged.state.read_from(&jobs(), 1, 0).expect("a part");
+    assert_eq!(stored.extend(0, part), Err(StateError::FencedStateEpoch));
+}
+
+#[test]
 fn a_snapshot_may_end_after_any_record() {
     let (mut logged, epoch) = Logged::in_use(MEMORY);
     for (topic, partition) in [(3, 0), (3, 1), (u128::MAX, 0), (9, 0)] {

@@ -42,6 +42,8 @@ channels! {
     Cleaned = Cleaned 0,
     /// To a share coordinator: read or change the state of share partitions.
     ShareState = ShareState 0,
+    /// To a share coordinator: read or change a state that may be larger than a call. From feature level 24 on.
+    LargeShareState = ShareState 1,
     /// To a partition that share groups consume: drop cached state, or tell the end offset.
     ShareLeader = ShareLeader 0,
     /// To a partition of a dead-letter topic: append a batch.
@@ -123,6 +125,7 @@ mod tests {
             (Channel::Marker, last, CallKind::Marker, last),
             (Channel::Cleaned, 1, CallKind::Cleaned, 1),
             (Channel::ShareState, 1, CallKind::ShareState, 1),
+            (Channel::LargeShareState, 0, CallKind::ShareState, 1 << INDEX_BITS),
             (Channel::ShareLeader, 1, CallKind::ShareLeader, 1),
             (Channel::DeadLetters, 1, CallKind::DeadLetters, 1),
             (Channel::Registry, 0, CallKind::DeadLetters, 1 << INDEX_BITS),

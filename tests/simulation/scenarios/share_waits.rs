@@ -151,14 +151,15 @@ fn the_backoff_doubles_up_to_its_maximum_while_other_jobs_go_on() {
 }
 
 #[test]
-fn waiting_jobs_count_against_the_locks_and_return_when_the_backoff_is_lowered() {
+fn waiting_jobs_take_no_locks_and_return_when_the_backoff_is_lowered() {
     let mut queue = Queue::new(1, 100);
     queue.set(BACKOFF, 3_600_000);
     queue.set("share.partition.max.record.locks", 100);
     queue.add(100);
-    queue.add(1);
+    let added_ms = queue.add(1);
     queue.scene.wait(1_000);
-    assert_eq!(queue.deliveries.borrow().len(), 100);
+    assert_eq!(queue.deliveries.borrow().len(), 101);
+    queue.assert_delivered_once(100, added_ms);
     queue.set(BACKOFF, 0);
     queue.scene.wait(2_000);
     assert_eq!(queue.deliveries.borrow().len(), 5 * 100 + 1);

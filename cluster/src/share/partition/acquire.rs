@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use millrace_engine::Offset;
+use millrace_engine::{Offset, sync::Usage};
 
 use super::{
     Holder, SharePartition,
@@ -58,6 +58,8 @@ struct Plan {
     taken: usize,
     /// The end of the batch from which records were last taken.
     batch_end: Offset,
+    /// Records taken from that batch.
+    taken_of_batch: usize,
     /// The delivery count of the records taken, if they are suspect.
     suspect_count: Option<i16>,
     /// Locks left under [`Limits::locks_max`](super::Limits::locks_max).
@@ -80,24 +82,51 @@ impl SharePartition {
     /// limits allow no more. The log may end before that offset.
     #[must_use]
     pub fn acquirable(&self) -> Option<(Offset, usize)> {
-        let (free_locks, free_runs) = self.room();
-        let count = self.runs.tally().available + free_locks.min(free_runs).min(self.likely_due());
+        let count = self
+            .free_locks()
+            .min(self.runs.tally().available.saturating_add(self.acquirable_new()));
         (count > 0).then(|| (self.runs.available_from(self.runs.start()).first, count))
     }
 
-    /// How many more records may be unfinished, and how many more runs there may be. Each
-    /// unfinished record counts as a run, since acknowledgements can make it one.
-    fn room(&self) -> (usize, usize) {
-        if self.writes.is_stalled() {
-            return (0, 0);
+    /// As [`acquirable`](Self::acquirable), for a log that ends at `log_end`. With a backoff, retries and new records
+    /// take turns: the retries that are due may be many, and go out one by one near the delivery limit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn next_read(&self, log_end: Offset) -> Option<(Offset, usize)> {
+        let new_count = self.acquirable_new();
+        if self.is_turn_of_new && new_count > 0 && self.runs.end() < log_end {
+            return Some((self.runs.end(), new_count));
         }
+        self.acquirable().filter(|(next, _)| *next < log_end)
+    }
+
+    /// The runs that count toward [`Limits::runs_max`](super::Limits::runs_max). Each unfinished record counts as a
+    /// run, since acknowledgements can make it one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn run_usage(&self) -> Usage {
         let tally = self.runs.tally();
-        (
-            self.limits.locks_max.saturating_sub(tally.unfinished()),
-            self.limits
-                .runs_max
-                .saturating_sub(tally.unfinished() + tally.finished_runs),
-        )
+        Usage {
+            used: (tally.unfinished() + tally.finished_runs) as u64,
+            limit: self.limits.runs_max as u64,
+        }
+    }
+
+    fn acquirable_new(&self) -> usize {
+        self.free_locks().min(self.free_runs()).min(self.likely_due())
+    }
+
+    fn free_locks(&self) -> usize {
+        let tally = self.runs.tally();
+        self.limits.locks_max.saturating_sub(tally.locked + tally.archiving)
+    }
+
+    fn free_runs(&self) -> usize {
+        let usage = self.run_usage();
+        match self.writes.is_stalled() {
+            true => 0,
+            false => usage.limit.saturating_sub(usage.used) as usize,
+        }
     }
 
     /// Locks the first available records of `supply`, and archives the holes on the way.
@@ -137,13 +166,13 @@ impl SharePartition {
             "offsets from {end_before} on are acquired while writes fail: {acquired:?}"
         );
         if !acquired.is_empty() {
+            self.is_turn_of_new = self.waits.backoff_ms > 0 && self.runs.end() == end_before;
             self.next_expiry_ms = Some(self.next_expiry_ms.map_or(until_ms, |next| next.min(until_ms)));
         }
         acquired
     }
 
     fn plan(&self, demand: Demand, supply: &Supply) -> Plan {
-        let (free_locks, free_runs) = self.room();
         let mut plan = Plan {
             actions: Vec::new(),
             max_records: demand.max_records,
@@ -151,9 +180,10 @@ impl SharePartition {
             has_other_records: demand.has_other_records,
             taken: 0,
             batch_end: Offset::MIN,
+            taken_of_batch: 0,
             suspect_count: None,
-            free_locks,
-            free_runs,
+            free_locks: self.free_locks(),
+            free_runs: self.free_runs(),
         };
         let mut batches = supply.batches.iter().peekable();
         let mut at = supply.offsets.start.min(self.runs.end());
@@ -198,21 +228,22 @@ impl SharePartition {
             plan.max_records = plan.max_records.min(size);
             plan.is_record_limit = true;
         }
-        let mut allowed = plan.max_records.saturating_sub(plan.taken);
-        if is_new {
-            allowed = allowed.min(plan.free_locks);
+        let mut allowed = plan.max_records.saturating_sub(plan.taken).min(plan.free_locks);
+        if batch_end != plan.batch_end {
+            plan.taken_of_batch = 0;
         }
         if !plan.is_record_limit && (allowed > 0 || batch_end == plan.batch_end) {
             // A batch is sent whole anyway, so it is split only if it alone exceeds the locks.
-            allowed = self.limits.locks_max;
+            allowed = self.limits.locks_max.saturating_sub(plan.taken_of_batch);
         }
         let mut count = run.len().min(allowed);
         if is_new {
             count = count.min(plan.free_runs);
             plan.free_runs -= count;
-            plan.free_locks = plan.free_locks.saturating_sub(count);
         }
+        plan.free_locks = plan.free_locks.saturating_sub(count);
         plan.taken += count;
+        plan.taken_of_batch += count;
         plan.batch_end = batch_end;
         plan.suspect_count = suspect_count;
         count

@@ -39,11 +39,17 @@ use self::{
 };
 use super::{
     dead_letters::{Cause, Undelivered},
-    state::{BATCHES_MAX, DeliveryState, StateBatch},
+    state::{BATCHES_MAX, DeliveryState, LARGE_BATCHES_MAX, StateBatch},
 };
 
-/// The highest [`Limits::runs_max`]. A moving log start may add one more run.
+/// The highest [`Limits::runs_max`] for a state that fits one call. A moving log start may add one more run.
 pub const RUNS_MAX: usize = BATCHES_MAX - 1;
+/// The highest [`Limits::runs_max`] from [`LARGE_SHARE_STATE_LEVEL`](crate::metadata::LARGE_SHARE_STATE_LEVEL) on. A
+/// waiting record between finished ones takes two runs.
+#[doc(hidden)]
+pub const LARGE_RUNS_MAX: usize = 300_000;
+// The stored state lags behind the leader's, and may have finished batches that the leader has joined.
+const _: () = assert!(LARGE_RUNS_MAX < LARGE_BATCHES_MAX * 15 / 16);
 
 /// The share session that holds a lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -56,9 +62,9 @@ pub struct Limits {
     pub lock_ms: i64,
     /// Deliveries of one record.
     pub deliveries_max: i16,
-    /// No new batch is begun while so many records are unfinished.
+    /// No new batch is begun while this number of records is locked or waits for a dead letter.
     pub locks_max: usize,
-    /// Bound of unfinished records plus runs of finished ones, at most [`RUNS_MAX`].
+    /// Bound of unfinished records plus runs of finished ones, at most [`RUNS_MAX`] or 300,000.
     pub runs_max: usize,
     /// Whether locks may be renewed.
     pub may_renew: bool,
@@ -100,6 +106,8 @@ pub struct SharePartition {
     delay: Delay,
     /// No lock or wait ends before this.
     next_expiry_ms: Option<i64>,
+    /// The last delivery had retries, so the next read is of new records.
+    is_turn_of_new: bool,
     counts: Rc<RefCell<Counts>>,
 }
 
@@ -138,6 +146,7 @@ impl SharePartition {
             waits: Waits::default(),
             delay: Delay::default(),
             next_expiry_ms: None,
+            is_turn_of_new: false,
             counts,
         };
         partition.give_up_exhausted();

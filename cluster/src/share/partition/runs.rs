@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use millrace_engine::Offset;
 
-use super::Holder;
+use super::{Holder, LARGE_RUNS_MAX};
 use crate::{
     is_fully_checked,
     share::{
@@ -237,7 +237,7 @@ impl Runs {
     /// Includes a run for each record that is unlocked and unfinished, since acknowledgements can make it one.
     pub(super) fn memory_bytes(&self) -> usize {
         let possible = self.tally.available + self.tally.waiting + self.tally.finished_runs;
-        self.all.len().max(possible) * size_of::<Run>() + size_of_val(self.all.pages())
+        self.all.len().max(possible.min(LARGE_RUNS_MAX)) * size_of::<Run>() + size_of_val(self.all.pages())
     }
 
     /// The first end of a lock or a backoff.

@@ -25,7 +25,7 @@ pub struct Write {
     pub version: Version,
     /// Everything below is finished.
     pub start_offset: Offset,
-    /// Ascending, without overlaps.
+    /// Ascending, without overlaps. They may be more than one call holds.
     pub batches: Vec<StateBatch>,
 }
 

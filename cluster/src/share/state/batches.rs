@@ -11,9 +11,11 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::share::pages::{Item, Pages, Rewrite, items_of};
 
-/// Most batches of one state or write. They fit a call, and hold the 10,000 unfinished records that
-/// a share partition may have with finished ones between all of them.
+/// Most batches of one call, and of a state below
+/// [`LARGE_SHARE_STATE_LEVEL`](crate::metadata::LARGE_SHARE_STATE_LEVEL).
 pub const BATCHES_MAX: usize = 32_768;
+/// Most batches of a state from that level on. Its snapshot is one record of 6.6 MB.
+pub(crate) const LARGE_BATCHES_MAX: usize = 10 * BATCHES_MAX;
 /// Number of batches above which adjacent finished batches are joined.
 pub(crate) const DETAILED_MAX: usize = 1024;
 

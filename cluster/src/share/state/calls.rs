@@ -24,7 +24,8 @@ pub type Response = Result<Vec<Result<Answer, StateError>>, StateError>;
 /// An operation on the state of one share partition.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// Returns the state, and fences the partition's earlier leaders.
+    /// Returns the state with up to [`BATCHES_MAX`](super::BATCHES_MAX) batches, and fences the partition's earlier
+    /// leaders.
     Read { leader_epoch: i32 },
     /// Merges changes into the state.
     Write(Update),

@@ -16,7 +16,7 @@ use millrace_engine::{Offset, PartitionKey, sync::Usage};
 use uuid::Uuid;
 
 use super::{
-    BATCHES_MAX, ShareKey, StateBatch, StateError, Stored, Summary, Update,
+    BATCHES_MAX, LARGE_BATCHES_MAX, ShareKey, StateBatch, StateError, Stored, Summary, Update,
     batches::{self, Batches, Merged},
     calls::{Answer, Operation},
     records::{Change, Fields, GROUP_BYTES_MAX},
@@ -53,6 +53,8 @@ pub struct Coordinator {
     /// Memory of the states of this coordinator and its siblings.
     bytes: Rc<Cell<usize>>,
     bytes_max: Rc<Cell<usize>>,
+    /// Most batches of one state.
+    batches_max: Rc<Cell<usize>>,
 }
 
 fn bytes_of(key: &ShareKey, batch_count: usize) -> usize {
@@ -90,6 +92,7 @@ impl Coordinator {
             states: BTreeMap::new(),
             bytes: Rc::default(),
             bytes_max: Rc::new(Cell::new(bytes_max)),
+            batches_max: Rc::new(Cell::new(BATCHES_MAX)),
         }
     }
 
@@ -100,6 +103,7 @@ impl Coordinator {
             states: BTreeMap::new(),
             bytes: Rc::clone(&self.bytes),
             bytes_max: Rc::clone(&self.bytes_max),
+            batches_max: Rc::clone(&self.batches_max),
         }
     }
 
@@ -122,6 +126,20 @@ impl Coordinator {
             used: self.bytes() as u64,
             limit: self.bytes_max.get() as u64 / 2,
         }
+    }
+
+    /// Lets the states of all siblings grow beyond one call. Every node must be able to read them in parts.
+    #[doc(hidden)]
+    pub fn allow_large_states(&self) {
+        self.batches_max.set(LARGE_BATCHES_MAX);
+    }
+
+    /// Whether large states should stop growing, so that they do not cause new states to be refused.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_memory_scarce(&self) -> bool {
+        let usage = self.usage();
+        usage.used > usage.limit / 4 * 3
     }
 
     /// Drops all states.
@@ -179,21 +197,29 @@ impl Coordinator {
     /// The state was reset or deleted, or a later leader has read it.
     pub fn answer(&self, key: &ShareKey, operation: &Operation) -> Result<Answer, StateError> {
         match operation {
-            Operation::Read { leader_epoch } => {
-                let state = self.state_for(key, *leader_epoch)?;
-                if state.leader_epoch != *leader_epoch {
-                    return Err(StateError::unavailable("the state was reset while it was read"));
-                }
-                Ok(Answer::Stored(Stored {
-                    state_epoch: state.state_epoch,
-                    start_offset: state.start_offset,
-                    batches: state.batches.from(0).collect(),
-                }))
-            }
+            Operation::Read { leader_epoch } => self.read_from(key, *leader_epoch, 0).map(Answer::Stored),
             Operation::Write(update) => self.state_of(key, update).map(|_| Answer::Done),
             Operation::Summarize => Ok(Answer::Summary(self.states.get(key).map(State::summary))),
             Operation::Initialize { .. } | Operation::Reset { .. } | Operation::Delete { .. } => Ok(Answer::Done),
         }
+    }
+
+    /// The state with up to [`BATCHES_MAX`] batches that have offsets from `offset` on, for a leader whose read has
+    /// fenced the earlier ones.
+    ///
+    /// # Errors
+    /// The state was reset or deleted, or a later leader has read it.
+    #[doc(hidden)]
+    pub fn read_from(&self, key: &ShareKey, leader_epoch: i32, offset: i64) -> Result<Stored, StateError> {
+        let state = self.state_for(key, leader_epoch)?;
+        if state.leader_epoch != leader_epoch {
+            return Err(StateError::unavailable("the state was reset while it was read"));
+        }
+        Ok(Stored {
+            state_epoch: state.state_epoch,
+            start_offset: state.start_offset,
+            batches: state.batches.from(offset).take(BATCHES_MAX).collect(),
+        })
     }
 
     /// The state, unless the leader of this epoch is fenced.
@@ -235,7 +261,7 @@ impl Coordinator {
         let state = self.state_of(key, update)?;
         let merged = state.merged(Some(update.start_offset), &update.batches);
         let growth = merged.len.saturating_sub(state.batches.len()) * size_of::<StateBatch>();
-        if growth > 0 && (merged.len > BATCHES_MAX || self.bytes() + growth > self.bytes_max.get()) {
+        if growth > 0 && (merged.len > self.batches_max.get() || self.bytes() + growth > self.bytes_max.get()) {
             return Err(StateError::NoRoom);
         }
         Ok(Change::Update(Fields {

@@ -26,7 +26,7 @@ pub enum StateError {
     /// The topic is deleted.
     #[error("the partition does not exist")]
     UnknownPartition,
-    /// The state would exceed the coordinator's memory or [`BATCHES_MAX`](super::BATCHES_MAX).
+    /// The state would exceed the coordinator's memory, or the number of batches that a state may have.
     #[error("the share coordinator has no room for more state: delete unused share groups, or raise `memory`")]
     NoRoom,
     /// The operation is malformed.

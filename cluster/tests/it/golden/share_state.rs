@@ -9,6 +9,7 @@ use millrace_cluster::{
         state::{
             DeliveryState, ShareKey, StateBatch, StateError, Stored, Summary, Update,
             calls::{Answer, LeaderRequest, LeaderResponse, Operation, Request, Response},
+            large_calls::{LargeAnswer, LargeOperation, LargeRequest, LargeResponse},
             records::{self, Change, Fields},
         },
     },
@@ -152,6 +153,35 @@ fn share_request_7() {
         ("unavailable", Err(StateError::unavailable("it is loading"))),
     ];
     check("share-response-7", &responses, encode, decode);
+}
+
+#[test]
+fn large_share_state_24() {
+    let read = LargeOperation::ReadFrom {
+        leader_epoch: 11,
+        offset: 120,
+    };
+    let write = LargeOperation::Write(Update {
+        state_epoch: 5,
+        leader_epoch: 11,
+        start_offset: 100,
+        batches: batches(),
+    });
+    let request = |operation| LargeRequest::new("workers", PARTITION.into(), operation);
+    let requests = [("read from", request(read)), ("write", request(write))];
+    check("large-share-request-24", &requests, encode, decode);
+
+    let part = Stored {
+        state_epoch: 5,
+        start_offset: Some(100),
+        batches: batches(),
+    };
+    let responses: [(&str, LargeResponse); 3] = [
+        ("part", Ok(LargeAnswer::Part(part))),
+        ("written", Ok(LargeAnswer::Written { is_memory_scarce: true })),
+        ("refused", Err(StateError::FencedLeaderEpoch)),
+    ];
+    check("large-share-response-24", &responses, encode, decode);
 }
 
 #[test]

@@ -60,11 +60,12 @@ impl Queue {
 
     /// The acquired ranges with their delivery counts.
     fn fetch(&mut self, holder: Holder, max_records: usize) -> Vec<(Range<i64>, i16)> {
-        let Some((from, _)) = self.state.acquirable() else {
+        let log_end = Offset(self.log.last().map_or(0, |batch| batch.end));
+        let Some((from, _)) = self.state.next_read(log_end) else {
             return Vec::new();
         };
         let supply = Supply {
-            offsets: from..Offset(self.log.last().map_or(0, |batch| batch.end)),
+            offsets: from..log_end,
             batches: self.log.iter().map(offsets).collect(),
         };
         let demand = Demand {
@@ -84,6 +85,13 @@ impl Queue {
         };
         let all: Vec<_> = all.iter().map(one).collect();
         self.state.acknowledge(self.now_ms, holder, &all)
+    }
+
+    fn set_backoff(&mut self, backoff_ms: i64) {
+        let mut waits = Waits::default();
+        waits.backoff_ms = backoff_ms;
+        waits.backoff_max_ms = 8 * backoff_ms;
+        self.state.set_waits(waits);
     }
 
     fn start(&self) -> i64 {
@@ -218,6 +226,32 @@ fn finished_records_behind_a_slow_one_do_not_use_up_the_runs() -> Outcome {
     assert!(queue.state.memory_bytes() < 100_000);
     queue.say(A, &[(0..1, Accept)])?;
     assert_eq!(queue.start(), 50_001);
+    Ok(())
+}
+
+#[test]
+fn waiting_records_take_no_locks_and_their_retries_take_turns_with_new_ones() -> Outcome {
+    let mut queue = Queue::new(
+        Limits {
+            locks_max: 10,
+            runs_max: 45,
+            ..LIMITS
+        },
+        &[0, 10, 20, 30, 40, 50],
+    );
+    queue.set_backoff(1_000);
+    for first in [0, 10, 20] {
+        assert_eq!(queue.fetch(A, 100), [(first..first + 10, 1)]);
+        queue.say(A, &[(first..first + 10, Release)])?;
+    }
+    queue.state.expire(2_000);
+    for expected in [(0..10, 2), (30..40, 1), (10..20, 2)] {
+        assert_eq!(queue.fetch(A, 100), std::slice::from_ref(&expected));
+        assert_eq!(queue.fetch(B, 100), [], "retries keep to the locks");
+        queue.say(A, &[(expected.0, Release)])?;
+    }
+    assert_eq!(queue.fetch(A, 100), [(40..45, 1)], "the runs are used up");
+    assert_eq!(queue.state.run_usage().used, 45);
     Ok(())
 }
 

@@ -9,14 +9,21 @@ mod deleted_topics;
 mod machine;
 mod operations;
 
-use std::{cell::Cell, rc::Rc};
+use std::{
+    cell::Cell,
+    rc::{Rc, Weak},
+};
 
 use bytes::Bytes;
 use millrace_cluster::{
-    metadata::record::{decode, encode},
+    metadata::{
+        LARGE_SHARE_STATE_LEVEL,
+        record::{decode, encode},
+    },
     share::state::{
         Coordinator, ShareKey, StateError, Summary,
-        calls::{Request, Response},
+        calls::{Operation, Request, Response},
+        large_calls::{LargeAnswer, LargeOperation, LargeRequest, LargeResponse},
     },
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, host::Host, sync::Usage};
@@ -56,6 +63,11 @@ pub struct ShareCoordinator<P: Platform = LinuxQuic> {
     no_room: LogRateLimiter,
 }
 
+fn alive<P: Platform>(weak: &Weak<ShareCoordinator<P>>) -> Result<Rc<ShareCoordinator<P>>, StateError> {
+    weak.upgrade()
+        .ok_or_else(|| StateError::unavailable(BrokerError::Stopping))
+}
+
 impl<P: Platform> ShareCoordinator<P> {
     /// Follows the shard's view and serves its calls from now on.
     #[must_use]
@@ -75,20 +87,22 @@ impl<P: Platform> ShareCoordinator<P> {
             if let (Some(coordinator), Ok(())) = (weak.upgrade(), check_enabled(&view.image)) {
                 let shard = coordinator.replication.context.shard;
                 (coordinator.empty).set_bytes_max(memory_of_shard(view, shard, Machine::TOPIC, of_node));
+                if view.image.feature_level >= LARGE_SHARE_STATE_LEVEL {
+                    coordinator.empty.allow_large_states();
+                }
                 coordinator.follow();
                 coordinator.sweep_soon();
             }
         });
         let weak = Rc::downgrade(&coordinator);
         (replication.calls).serve(Channel::ShareState, move |key, call| {
-            let coordinator = weak.upgrade();
-            async move {
-                let response = match coordinator {
-                    Some(coordinator) => coordinator.serve(key, &call).await,
-                    None => Err(StateError::unavailable(BrokerError::Stopping)),
-                };
-                encode(&response).into()
-            }
+            let coordinator = alive(&weak);
+            async move { encode(&async { coordinator?.serve(key, &call).await }.await).into() }
+        });
+        let weak = Rc::downgrade(&coordinator);
+        (replication.calls).serve(Channel::LargeShareState, move |key, call| {
+            let coordinator = alive(&weak);
+            async move { encode(&async { coordinator?.serve_large(key, &call).await }.await).into() }
         });
         coordinator
     }
@@ -110,7 +124,35 @@ impl<P: Platform> ShareCoordinator<P> {
     }
 
     async fn serve(self: &Rc<Self>, partition: PartitionKey, call: &Bytes) -> Response {
-        let Request { group, operations } = decode(call).map_err(StateError::invalid)?;
+        self.run(partition, decode(call).map_err(StateError::invalid)?).await
+    }
+
+    async fn serve_large(self: &Rc<Self>, partition: PartitionKey, call: &Bytes) -> LargeResponse {
+        let LargeRequest {
+            group, key, operation, ..
+        } = decode(call).map_err(StateError::invalid)?;
+        match operation {
+            LargeOperation::ReadFrom { leader_epoch, offset } => {
+                let states = self.runtime.get(&self.replication, partition.partition).await?;
+                // After a failed commit the log may have a record that the state lacks.
+                states.check_takes_records().await?;
+                states.check_active()?;
+                let key = ShareKey::new(&group, key.into());
+                let part = states.look(|machine| machine.state.read_from(&key, leader_epoch, offset));
+                part.map(LargeAnswer::Part)
+            }
+            LargeOperation::Write(update) => {
+                let operations = vec![(key, Operation::Write(update))];
+                let mut answers = self.run(partition, Request { group, operations }).await?;
+                answers.pop().expect("each operation has an answer")?;
+                let is_memory_scarce = self.empty.is_memory_scarce();
+                Ok(LargeAnswer::Written { is_memory_scarce })
+            }
+            _ => Err(StateError::invalid("this version does not know the operation")),
+        }
+    }
+
+    async fn run(self: &Rc<Self>, partition: PartitionKey, Request { group, operations }: Request) -> Response {
         let states = self.runtime.get(&self.replication, partition.partition).await?;
         let operations: Vec<_> = (operations.into_iter())
             .map(|(key, operation)| (ShareKey::new(&group, key.into()), operation))

@@ -17,7 +17,7 @@ use std::{
 
 use millrace_cluster::{
     group::settings::IsolationLevel,
-    share::partition::{Limits, RUNS_MAX, SharePartition, Version, Waits},
+    share::partition::{LARGE_RUNS_MAX, Limits, RUNS_MAX, SharePartition, Version, Waits},
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
@@ -29,12 +29,15 @@ use super::{batches::Sizes, given_up::GivenUp};
 use crate::{
     error::BrokerError,
     replication::{Replication, partition_operations::Isolation, services::Platform, slot::Slot},
+    share::store::StoreRoom,
 };
 
 /// Memory of an instance without its runs and its group id. Most of it is its task.
 pub(super) const INSTANCE_BYTES: u64 = 4 << 10;
 /// [`Limits::runs_max`] while the shard's memory for share partitions is used up.
 const RUNS_WHEN_FULL: usize = 100;
+/// The least [`Limits::runs_max`] while memory is scarce. It leaves room for the finished runs that are not joined.
+const RUNS_WHEN_SCARCE_MIN: usize = 4_096;
 
 /// Why an instance has stopped serving.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,6 +77,7 @@ pub(super) struct Instance<P: Platform> {
     /// When a fetch last left the queue, or a delay ended.
     pub(super) used_ms: Cell<i64>,
     pub(super) sizes: Cell<Sizes>,
+    pub(super) store_room: Cell<StoreRoom>,
     all_memory: Rc<Budget>,
     memory: RefCell<Permit>,
     given_up: Rc<GivenUp>,
@@ -123,6 +127,7 @@ impl<P: Platform> Instance<P> {
             commits: ThresholdList::default(),
             used_ms: Cell::new(replication.context.monotonic_ms()),
             sizes: Cell::default(),
+            store_room: Cell::new(StoreRoom::OneCall),
             all_memory: Rc::clone(all_memory),
             memory: RefCell::new(memory),
             given_up: Rc::clone(given_up),
@@ -163,13 +168,22 @@ impl<P: Platform> Instance<P> {
             lock_ms: share.record_lock_duration_ms.into(),
             deliveries_max: share.delivery_count_limit,
             locks_max: share.partition_max_record_locks,
-            runs_max: if self.all_memory.free() > 0 {
-                RUNS_MAX
-            } else {
-                RUNS_WHEN_FULL
-            },
+            runs_max: self.runs_max(share.partition_max_record_locks),
             may_renew: share.renew_acknowledge_enable,
             has_dead_letters: share.dead_letters.is_some(),
+        }
+    }
+
+    /// Waiting records leave a quarter of the memory here, and of that at the coordinator, to other share partitions.
+    fn runs_max(&self, locks_max: usize) -> usize {
+        let memory = self.all_memory.usage();
+        let when_scarce = (4 * locks_max).clamp(RUNS_WHEN_SCARCE_MIN, RUNS_MAX);
+        match self.store_room.get() {
+            _ if memory.used >= memory.limit => RUNS_WHEN_FULL,
+            _ if memory.used > memory.limit / 4 * 3 => when_scarce,
+            StoreRoom::Scarce => when_scarce,
+            StoreRoom::OneCall => RUNS_MAX,
+            StoreRoom::Ample => LARGE_RUNS_MAX,
         }
     }
 
@@ -219,12 +233,10 @@ impl<P: Platform> Instance<P> {
         self.change(|_| ());
     }
 
-    /// As [`SharePartition::acquirable`], if the log has something at that offset that the group may
-    /// see.
+    /// As [`SharePartition::next_read`], for the records that the group may see.
     pub(super) fn acquirable(&self) -> Option<(Offset, usize)> {
         let limit = self.visible_end();
-        self.with_state(SharePartition::acquirable)?
-            .filter(|(next, _)| *next < limit)
+        self.with_state(|state| state.next_read(limit))?
     }
 
     /// The end of the records that the group may see.

@@ -19,6 +19,9 @@ use crate::replication::services::Platform;
 
 /// Pause after a failed read or write. The store has already retried unless it was refused.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A failed write is followed by another [`RETRY_PAUSE`] for each this number of runs, up to [`PAUSES_MAX`].
+const RUNS_PER_PAUSE: u64 = 8_192;
+const PAUSES_MAX: u32 = 40;
 /// First pause while a new leader waits for its followers to respond.
 const FOLLOWERS_PAUSE: Duration = Duration::from_millis(1);
 /// Time for a worker that was called to come. It may not, because its fetch has ended or has got records elsewhere.
@@ -109,6 +112,7 @@ async fn load<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) 
                 match state {
                     Ok(state) => {
                         warn_if_beyond_log(instance, state.start_offset());
+                        instance.store_room.set(shares.store.presumed_room());
                         instance.activate(state);
                         return Ok(stored.state_epoch);
                     }
@@ -185,12 +189,16 @@ async fn write<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instanc
         batches: write.batches,
     };
     shares.totals.borrow_mut().writes += 1;
-    let Err(error) = shares.store.write(group, key, update).await else {
-        // After a core transfer the successor may have loaded the state before this write.
-        if instance.check_alive().is_ok() {
-            instance.change(|state| state.written(version));
+    let error = match shares.store.write_in_parts(group, key, update).await {
+        Ok(room) => {
+            instance.store_room.set(room);
+            // After a core transfer the successor may have loaded the state before this write.
+            if instance.check_alive().is_ok() {
+                instance.change(|state| state.written(version));
+            }
+            return;
         }
-        return;
+        Err(error) => error,
     };
     shares.totals.borrow_mut().failed_writes += 1;
     let end = end_after(&error);
@@ -205,7 +213,14 @@ async fn write<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instanc
     if let Some(end) = end {
         return instance.end(end);
     }
-    shares.replication.context.sleep(RETRY_PAUSE).await;
+    // The next write has the whole state, so a large one is repeated less often.
+    let runs = instance.with_state(|state| state.run_usage().used).unwrap_or(0);
+    let pauses = u32::try_from(1 + runs / RUNS_PER_PAUSE).unwrap_or(u32::MAX);
+    shares
+        .replication
+        .context
+        .sleep(RETRY_PAUSE * pauses.min(PAUSES_MAX))
+        .await;
     instance.change(|state| state.write_failed(version));
 }
 

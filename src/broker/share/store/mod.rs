@@ -1,10 +1,11 @@
 //! The durable state of share partitions, as any shard reads and changes it: by calls to the share
 //! coordinators (`coordinator::share`). `leaders.rs` has both ends of the calls to the leaders of the
-//! partitions that the states are about.
+//! partitions that the states are about, and `large.rs` the reads and writes that may need several calls.
 //!
 //! Every method tries again for `share.coordinator.write.timeout.ms`, and returns only what is
 //! committed.
 
+mod large;
 mod leaders;
 
 use std::{cell::OnceCell, collections::BTreeMap, rc::Rc, time::Duration};
@@ -28,6 +29,7 @@ use millrace_engine::{
     sync::{Budget, concurrently},
 };
 
+pub(crate) use self::large::StoreRoom;
 use crate::{
     error::{BrokerError, MetadataError},
     replication::{
@@ -151,7 +153,7 @@ impl<P: Platform> Store<P> {
     pub async fn read(&self, group: &str, key: PartitionKey, leader_epoch: LeaderEpoch) -> Result<Stored, StateError> {
         let leader_epoch = leader_epoch.0;
         match self.run_one(group, key, Operation::Read { leader_epoch }).await? {
-            Answer::Stored(stored) => Ok(stored),
+            Answer::Stored(first) => self.read_rest(group, key, leader_epoch, first).await,
             _ => Err(unexpected()),
         }
     }
@@ -162,7 +164,7 @@ impl<P: Platform> Store<P> {
     /// The state does not exist, a later leader or a reset has fenced the caller, or no coordinator
     /// has confirmed the operation in time.
     pub async fn write(&self, group: &str, key: PartitionKey, update: Update) -> Result<(), StateError> {
-        self.run_one(group, key, Operation::Write(update)).await.map(drop)
+        self.write_in_parts(group, key, update).await.map(drop)
     }
 
     /// The summary of each state; `None` where there is none.
@@ -297,13 +299,17 @@ impl<P: Platform> Store<P> {
         Ok(topic.key(ShareKey::new(group, key).place(topic.partitions.len())))
     }
 
-    async fn run_one(&self, group: &str, key: PartitionKey, operation: Operation) -> Result<Answer, StateError> {
+    /// As [`coordinating`](Self::coordinating), for a partition that must exist.
+    fn coordinating_known(&self, group: &str, key: PartitionKey) -> Result<PartitionKey, StateError> {
         if (self.replication.context.view().image.find(&key.topic, key.partition)).is_none() {
             return Err(StateError::UnknownPartition);
         }
-        let mut outcomes = self
-            .call(self.coordinating(group, key)?, group, vec![(key, operation)])
-            .await?;
+        self.coordinating(group, key)
+    }
+
+    async fn run_one(&self, group: &str, key: PartitionKey, operation: Operation) -> Result<Answer, StateError> {
+        let to = self.coordinating_known(group, key)?;
+        let mut outcomes = self.call(to, group, vec![(key, operation)]).await?;
         outcomes.pop().ok_or_else(unexpected)?
     }
 
@@ -350,11 +356,7 @@ impl<P: Platform> Store<P> {
                 .collect(),
         }));
         self.persist(async || {
-            let response = calls::call(&self.replication, Channel::ShareState, to, request.clone()).await;
-            let response = response.map_err(|error| match error {
-                CallError::TooLarge { .. } => StateError::invalid(error),
-                _ => StateError::unavailable(error),
-            })?;
+            let response = self.send(Channel::ShareState, to, request.clone()).await?;
             let outcomes = decode::<Response>(&response).map_err(StateError::invalid)??;
             match outcomes
                 .iter()
@@ -366,6 +368,14 @@ impl<P: Platform> Store<P> {
             }
         })
         .await
+    }
+
+    async fn send(&self, channel: Channel, to: PartitionKey, request: Bytes) -> Result<Bytes, StateError> {
+        let response = calls::call(&self.replication, channel, to, request).await;
+        response.map_err(|error| match error {
+            CallError::TooLarge { .. } => StateError::invalid(error),
+            _ => StateError::unavailable(error),
+        })
     }
 
     async fn persist<T>(&self, attempt: impl AsyncFnMut() -> Result<T, StateError>) -> Result<T, StateError> {
