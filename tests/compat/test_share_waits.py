@@ -5,10 +5,13 @@ import json
 import pathlib
 import re
 import shlex
+import subprocess
 import sys
+import time
 
 import pytest
 from commands import millrace, run, shown
+from confluent_kafka import Producer
 from console_cluster import ConsoleCluster
 from faults import Program, start_cluster
 from kafka_tools import JAVA, TOOLS, needs_java
@@ -29,6 +32,18 @@ while True:
     for message in consumer.poll(1):
         if not message.error():
             consumer.acknowledge(message, AcknowledgeType.RELEASE)
+"""
+CLOSING_WORKER = """
+import sys
+from confluent_kafka import AcknowledgeType, ShareConsumer
+
+bootstrap, group, topic = sys.argv[1:]
+consumer = ShareConsumer({"bootstrap.servers": bootstrap, "group.id": group, "share.acknowledgement.mode": "explicit"})
+consumer.subscribe([topic])
+while not (messages := [message for message in consumer.poll(1) if not message.error()]):
+    pass
+consumer.acknowledge(messages[0], AcknowledgeType.ACCEPT)
+consumer.close()
 """
 
 
@@ -65,6 +80,51 @@ def test_the_jobs_of_a_stock_worker_wait_for_the_delay_and_then_for_the_backoff(
     assert b"jobs: 0 delayed, 0 in backoff, 3 given up" in text
     assert "has given up 3 of the jobs" in warnings
     assert "gives up records" in cluster.node(1).log_text()
+
+
+@pytest.mark.parametrize("client", ["librdkafka", pytest.param("java", marks=needs_java)])
+def test_a_stock_worker_that_closes_puts_no_job_into_backoff(make_cluster, client):
+    cluster = start_cluster(make_cluster, 1, SETTINGS)
+    queue = Queue(cluster.bootstrap, share_retry_backoff_ms=HOUR_MS).assigned()
+    cluster.clients.append(queue)
+    queue.add(3)
+    commands = {
+        "librdkafka": [sys.executable, "-c", CLOSING_WORKER, cluster.bootstrap, queue.group, queue.topic],
+        "java": [*JAVA, TOOLS + "consumer.ConsoleShareConsumer", "--bootstrap-server", cluster.bootstrap,
+                 "--group", queue.group, "--topic", queue.topic, "--max-messages", "1"],
+    }
+    subprocess.run(commands[client], check=True, timeout=120)
+    assert jobs(queue) == counts()
+    assert queue.worker().take() == [(1, 2, 2)]
+
+
+def test_a_restart_of_the_only_broker_neither_ends_a_backoff_nor_begins_one(make_cluster):
+    cluster = start_cluster(make_cluster, 1, SETTINGS)
+    queue = Queue(cluster.bootstrap, share_retry_backoff_ms=HOUR_MS).assigned()
+    cluster.clients.append(queue)
+    queue.add(3)
+    worker = queue.worker()
+    assert worker.take() == [(0, 2, 1)]
+    assert worker.acknowledge((0, 0, RELEASE)) == OK
+    cluster.node(1).stop()
+    cluster.start(1)
+    queue.close()
+    assert queue.worker().take() == [(1, 2, 1)]
+    assert jobs(queue) == counts(in_backoff=1)
+
+
+def test_a_new_group_gets_the_jobs_that_are_not_due_yet(make_cluster):
+    cluster = start_cluster(make_cluster, 1, SETTINGS)
+    queue = Queue(cluster.bootstrap, share_auto_offset_reset="latest", share_delivery_delay_ms=HOUR_MS).assigned()
+    cluster.clients.append(queue)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    for age_ms in (2 * HOUR_MS, HOUR_MS // 2, 0):
+        producer.produce(queue.topic, b"job", timestamp=int(time.time() * 1000) - age_ms)
+        assert producer.flush(30) == 0
+    worker = queue.worker()
+    wait("the jobs are delayed", lambda: worker.take(wait_ms=100) == [] and jobs(queue) == counts(delayed=2))
+    queue.configure(share_delivery_delay_ms=0)
+    assert worker.take() == [(1, 2, 1)]
 
 
 @pytest.fixture

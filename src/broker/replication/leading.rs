@@ -79,6 +79,7 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     let checkpoint = replication.checkpoints.recall(&slot).unwrap_or_default();
     let high_watermark = slot.partition.status().high_watermark.max(checkpoint);
     slot.shards.borrow_mut().clear();
+    slot.led_since_ms.set(context.monotonic_ms());
     slot.update(replication, |replica, log| {
         let log_start = slot.start_for_followers(log.log_start);
         let epochs = &slot.epochs(log.epochs);

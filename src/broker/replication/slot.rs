@@ -83,6 +83,8 @@ pub struct Slot {
     /// This leader has asked for a change that takes it out of the ISR, so that its successor does
     /// not wait for it.
     pub(super) is_handing_over: Cell<bool>,
+    /// When this replica last began to lead, by the monotonic clock.
+    pub(crate) led_since_ms: Cell<i64>,
 }
 
 impl Slot {
@@ -116,6 +118,7 @@ impl Slot {
             stall: Stall::default(),
             is_unsettled: Cell::new(false),
             is_handing_over: Cell::new(false),
+            led_since_ms: Cell::new(context.monotonic_ms()),
         }
     }
 

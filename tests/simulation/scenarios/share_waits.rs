@@ -8,17 +8,18 @@ use millrace_cluster::{
 };
 use millrace_engine::{
     Offset, PartitionKey,
+    host::Host,
     kafka_batch::{self, NewRecord},
 };
 use uuid::Uuid;
 
 use super::{
     Scene,
-    steps::{fail_over, first_partition, leader, topic_on},
+    steps::{fail_over, first_partition, leader, poll, swap_cores, topic_on},
     worker::{self, Worker},
 };
 use crate::{
-    node,
+    coordinator_faults, node,
     plan::Plan,
     requests::{self, PRODUCE},
     share_groups::session::{self, Session},
@@ -40,20 +41,20 @@ struct Delivery {
 
 type Deliveries = Rc<RefCell<Vec<Delivery>>>;
 
-/// A topic with one worker, which releases the jobs below an offset and accepts the others.
+/// A topic and its share group.
 struct Queue {
     scene: Scene,
     deliveries: Deliveries,
 }
 
-async fn work(wire: Rc<Wire>, failing_below: i64, deliveries: Deliveries) {
+async fn work(wire: Rc<Wire>, is_failing: fn(i64) -> bool, deliveries: Deliveries) {
     for holder in (2..).map(Holder) {
         wire.sleep(5).await;
         let leader = wire.cluster.leader_of(JOBS);
         let Some(mut session) = leader.and_then(|node| Session::open(&wire, node, GROUP, holder)) else {
             continue;
         };
-        while let Some(response) = session.fetch(&[JOBS].into(), 100, 500).await
+        while let Some(response) = session.fetch(&[JOBS].into(), 1_000, 500).await
             && wire.cluster.leader_of(JOBS) == leader
         {
             let runs = session::partitions(response).flat_map(|(_, data)| data.acquired_records);
@@ -63,7 +64,7 @@ async fn work(wire: Rc<Wire>, failing_below: i64, deliveries: Deliveries) {
                     offset,
                     at_ms: wire.now(),
                 });
-                let verdict = if offset < failing_below {
+                let verdict = if is_failing(offset) {
                     Verdict::Release
                 } else {
                     Verdict::Accept
@@ -79,16 +80,45 @@ async fn work(wire: Rc<Wire>, failing_below: i64, deliveries: Deliveries) {
     }
 }
 
+fn plan() -> Plan {
+    worker::plan(&[], "").with(topic_on(JOBS, "jobs", &[0, 1, 2], &[]))
+}
+
 impl Queue {
-    fn new(shards: usize, failing_below: i64) -> Self {
-        let plan = worker::plan(&[], "").with(topic_on(JOBS, "jobs", &[0, 1, 2], &[]));
-        let mut scene = Scene::new(Plan { shards, ..plan });
+    /// With one worker, which releases the failing jobs and accepts the others.
+    fn new(shards: usize, is_failing: fn(i64) -> bool) -> Self {
+        let mut queue = Self::without_workers(Plan { shards, ..plan() });
+        queue.start_worker(is_failing);
+        queue
+    }
+
+    fn without_workers(plan: Plan) -> Self {
+        let mut scene = Scene::new(plan);
         drop(Worker::start(&mut scene, GROUP, JOBS));
         let deliveries = Deliveries::default();
-        scene
-            .wire
-            .spawn(work(Rc::clone(&scene.wire), failing_below, Rc::clone(&deliveries)));
         Self { scene, deliveries }
+    }
+
+    fn start_worker(&mut self, is_failing: fn(i64) -> bool) {
+        let wire = &self.scene.wire;
+        wire.spawn(work(Rc::clone(wire), is_failing, Rc::clone(&self.deliveries)));
+    }
+
+    /// Runs a worker that fetches once, and releases the first job in the request that closes its session. Returns the
+    /// number of jobs that it has got.
+    fn visit(&mut self) -> i64 {
+        let mut session =
+            Session::open(&self.scene.wire, leader(&self.scene, JOBS), GROUP, Holder(1)).expect("it runs");
+        self.scene.run(async move |_| {
+            let response = session.fetch(&[JOBS].into(), 100, 500).await.expect("a response");
+            let runs = Vec::from_iter(session::partitions(response).flat_map(|(_, data)| data.acquired_records));
+            if let Some(first) = runs.first() {
+                session.close_next();
+                let released = [(Offset(first.first_offset), Verdict::Release)];
+                assert_eq!(session.acknowledge(JOBS, &released).await, Some(Ok(())));
+            }
+            runs.iter().map(|run| run.last_offset - run.first_offset + 1).sum()
+        })
     }
 
     fn set(&mut self, name: &str, value: i64) {
@@ -135,7 +165,7 @@ impl Queue {
 
 #[test]
 fn the_backoff_doubles_up_to_its_maximum_while_other_jobs_go_on() {
-    let mut queue = Queue::new(16, 1);
+    let mut queue = Queue::new(16, |offset| offset == 0);
     queue.set(BACKOFF, 200);
     queue.set("share.retry.backoff.max.ms", 500);
     queue.add(1);
@@ -152,7 +182,7 @@ fn the_backoff_doubles_up_to_its_maximum_while_other_jobs_go_on() {
 
 #[test]
 fn waiting_jobs_take_no_locks_and_return_when_the_backoff_is_lowered() {
-    let mut queue = Queue::new(1, 100);
+    let mut queue = Queue::new(1, |offset| offset < 100);
     queue.set(BACKOFF, 3_600_000);
     queue.set("share.partition.max.record.locks", 100);
     queue.add(100);
@@ -167,7 +197,7 @@ fn waiting_jobs_take_no_locks_and_return_when_the_backoff_is_lowered() {
 
 #[test]
 fn the_next_leader_delivers_each_job_when_its_delay_ends() {
-    let mut queue = Queue::new(2, 0);
+    let mut queue = Queue::new(2, |_| false);
     queue.set(DELAY, 8_000);
     let added_ms = [0, 7, 130, 400].map(|pause_ms| {
         queue.scene.wait(pause_ms);
@@ -182,7 +212,7 @@ fn the_next_leader_delivers_each_job_when_its_delay_ends() {
 
 #[test]
 fn a_job_without_a_usable_timestamp_waits_from_its_arrival() {
-    let mut queue = Queue::new(1, 0);
+    let mut queue = Queue::new(1, |_| false);
     queue.set(DELAY, 700);
     for (offset, timestamp) in (0..).zip([-1, queue.scene.wire.now() + 600_000]) {
         let added_ms = queue.scene.wire.now();
@@ -194,7 +224,7 @@ fn a_job_without_a_usable_timestamp_waits_from_its_arrival() {
 
 #[test]
 fn delayed_jobs_take_no_memory_and_no_reads_until_the_delay_is_removed() {
-    let mut queue = Queue::new(1, 0);
+    let mut queue = Queue::new(1, |_| false);
     queue.set(DELAY, 3_600_000);
     let [few, many] = [1, 20].map(|batches| {
         (0..batches).for_each(|_| _ = queue.add(100));
@@ -208,4 +238,103 @@ fn delayed_jobs_take_no_memory_and_no_reads_until_the_delay_is_removed() {
     queue.set(DELAY, 0);
     queue.scene.wait(1_000);
     assert_eq!(queue.deliveries.borrow().len(), 2_100);
+}
+
+#[test]
+fn the_jobs_that_a_closing_worker_releases_or_leaves_do_not_wait() {
+    let mut queue = Queue::without_workers(plan());
+    queue.set(BACKOFF, 3_600_000);
+    queue.add(3);
+    assert_eq!(queue.visit(), 3);
+    assert_eq!(queue.visit(), 3);
+    // Long enough for an idle share partition to be dropped.
+    queue.scene.wait(62_000);
+    assert_eq!(queue.visit(), 3);
+}
+
+#[test]
+fn a_new_leader_or_core_begins_a_backoff_again() {
+    let mut queue = Queue::new(2, |offset| offset == 0);
+    queue.set(BACKOFF, 10_000);
+    queue.add(1);
+    queue.scene.wait(500);
+    fail_over(&mut queue.scene, 0);
+    queue.scene.wait(1_000);
+    let moving_ms = queue.scene.wire.now();
+    swap_cores(&mut queue.scene, &[JOBS]);
+    let moved_ms = queue.scene.wire.now();
+    queue.scene.wait(10_500);
+    let times = queue.times(0);
+    assert_eq!(times.len(), 2, "{times:?}");
+    assert!(
+        (moving_ms..moved_ms + LATE_MS).contains(&(times[1] - 10_000)),
+        "{times:?}"
+    );
+}
+
+#[test]
+fn a_periodic_worker_gets_the_jobs_that_have_waited_since_its_last_run() {
+    let mut queue = Queue::without_workers(plan());
+    queue.set(BACKOFF, 4_000);
+    queue.set(DELAY, 4_000);
+    queue.add_stamped(2, queue.scene.wire.now() + 600_000);
+    assert_eq!(queue.visit(), 0);
+    queue.scene.wait(70_000);
+    assert_eq!(queue.visit(), 2);
+    queue.scene.wait(70_000);
+    let shard = queue.scene.cluster.replica(0, JOBS).expect("node 0 leads");
+    assert_eq!(shard.shares.totals().partitions, 0);
+    assert_eq!(queue.visit(), 2);
+}
+
+#[test]
+fn a_state_that_exceeds_a_call_survives_a_snapshot_and_a_failover() {
+    const COUNT: usize = 40_000;
+    let mut queue = Queue::without_workers(plan().set("memory", 256 << 20));
+    queue.set(BACKOFF, 3_600_000);
+    queue.start_worker(|offset| offset % 2 == 0);
+    (0..COUNT / 1_000).for_each(|_| _ = queue.add(1_000));
+    let deliveries = Rc::clone(&queue.deliveries);
+    poll(&mut queue.scene, "all jobs are delivered", |_| {
+        deliveries.borrow().len() == COUNT
+    });
+    queue.scene.wait(200);
+    for member in (0..3).flat_map(|node| queue.scene.cluster.shards(node)) {
+        let host = member.context.host.clone();
+        host.spawn(coordinator_faults::snapshot(member));
+    }
+    queue.scene.wait(500);
+    fail_over(&mut queue.scene, 0);
+    queue.add(2);
+    poll(&mut queue.scene, "the new jobs are delivered", |_| {
+        deliveries.borrow().len() > COUNT
+    });
+    queue.scene.wait(200);
+    assert_eq!(deliveries.borrow().len(), COUNT + 2);
+    let shard = queue
+        .scene
+        .cluster
+        .replica(leader(&queue.scene, JOBS), JOBS)
+        .expect("it leads");
+    assert_eq!(shard.shares.jobs(|_| true)[0].jobs.in_backoff, COUNT as u64 / 2 + 1);
+}
+
+#[test]
+fn waiting_jobs_leave_memory_for_other_groups() {
+    let mut queue = Queue::without_workers(plan());
+    queue.set(BACKOFF, 3_600_000);
+    queue.start_worker(|_| true);
+    (0..100).for_each(|_| _ = queue.add(1_000));
+    queue.scene.wait(5_000);
+    let totals = queue
+        .scene
+        .cluster
+        .replica(0, JOBS)
+        .expect("node 0 leads")
+        .shares
+        .totals();
+    assert!((50_000..100_000).contains(&queue.deliveries.borrow().len()));
+    assert!(totals.memory_bytes < totals.memory_limit_bytes / 10 * 8, "{totals:?}");
+    let mut other = Worker::start(&mut queue.scene, "others", JOBS);
+    assert_eq!(other.take(&mut queue.scene).len(), 1_000);
 }

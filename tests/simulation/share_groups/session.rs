@@ -59,6 +59,11 @@ impl Session {
         self.epoch - 1
     }
 
+    /// Makes the next request the one that closes the session.
+    pub(crate) fn close_next(&mut self) {
+        self.epoch = -1;
+    }
+
     /// Acquires records of these partitions; an odd `max_records` is an exact limit. `None` if the session
     /// is lost.
     pub(crate) async fn fetch(

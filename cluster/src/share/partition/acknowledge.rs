@@ -86,6 +86,31 @@ impl SharePartition {
         holder: Holder,
         all: &[Acknowledgement],
     ) -> Result<(), AcknowledgeError> {
+        self.acknowledge_with(now_ms, holder, all, self.waits)
+    }
+
+    /// As [`acknowledge`](Self::acknowledge), for the request that closes a session. Clients release there what they
+    /// have fetched ahead, so those records get no backoff.
+    ///
+    /// # Errors
+    /// As [`acknowledge`](Self::acknowledge).
+    #[doc(hidden)]
+    pub fn acknowledge_at_close(
+        &mut self,
+        now_ms: i64,
+        holder: Holder,
+        all: &[Acknowledgement],
+    ) -> Result<(), AcknowledgeError> {
+        self.acknowledge_with(now_ms, holder, all, Waits::default())
+    }
+
+    fn acknowledge_with(
+        &mut self,
+        now_ms: i64,
+        holder: Holder,
+        all: &[Acknowledgement],
+        waits: Waits,
+    ) -> Result<(), AcknowledgeError> {
         let mut previous_end = Offset(0);
         for Acknowledgement { offsets, verdict } in all {
             if offsets.is_empty() || offsets.start < std::mem::replace(&mut previous_end, offsets.end) {
@@ -107,12 +132,7 @@ impl SharePartition {
             }
             Verdict::Release => {
                 counts.released += run.len() as u64;
-                unlock(
-                    run,
-                    self.waits.after_failure(now_ms, run.delivery_count),
-                    limits,
-                    counts,
-                );
+                unlock(run, waits.after_failure(now_ms, run.delivery_count), limits, counts);
                 self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(run.state.deadline_ms()).min();
             }
             Verdict::Reject => {

@@ -183,7 +183,8 @@ impl SharePartition {
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         let tally = self.runs.tally();
-        let has_waits = tally.waiting > 0 || self.delay.until_ms.is_some();
+        let is_delayed = self.delay.until_ms.is_some() || self.delay.untimed_end > self.runs.end();
+        let has_waits = tally.waiting > 0 || is_delayed;
         !has_waits && tally.locked == 0 && tally.archiving == 0 && self.committed() >= self.version()
     }
 

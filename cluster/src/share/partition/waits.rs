@@ -1,7 +1,7 @@
 //! Records that wait: for a growing *backoff* between two deliveries, or for a fixed *delay* before the first.
 //!
-//! Neither wait is stored. The next leader finds records in backoff available, and computes the delay again from their
-//! timestamps. Delayed records stay in the log, so they cost one deadline however many they are.
+//! Neither wait is stored. The next leader begins a backoff again from the stored delivery count, and computes the delay
+//! from the records' timestamps. Delayed records stay in the log, so they cost one deadline however many they are.
 
 use millrace_engine::Offset;
 
@@ -47,6 +47,11 @@ impl Waits {
         let until_ms = deadline(now_ms, self.backoff_after(delivery_count));
         State::Waiting { until_ms }
     }
+
+    fn is_resumed(&self, run: &Run, now_ms: i64, led_since_ms: i64) -> bool {
+        let has_failed = run.state == State::Available && run.delivery_count > 0;
+        has_failed && self.after_failure(led_since_ms, run.delivery_count).deadline_ms() > Some(now_ms)
+    }
 }
 
 fn deadline(now_ms: i64, wait_ms: i64) -> i64 {
@@ -66,6 +71,8 @@ pub(super) struct Delay {
     /// missing or lies in the future, and so of the records behind it.
     seen_end: Offset,
     seen_ms: i64,
+    /// The end of the last batch whose wait has depended on `seen_ms`. A reload would begin that wait again.
+    pub(super) untimed_end: Offset,
 }
 
 impl SharePartition {
@@ -79,6 +86,32 @@ impl SharePartition {
         if waits.backoff_ms < before.backoff_ms || waits.backoff_max_ms < before.backoff_max_ms {
             self.end_backoffs(i64::MAX);
         }
+    }
+
+    /// Puts the loaded records that have failed before back into their backoff. The times of their failures are not
+    /// stored, so the wait counts from `led_since_ms`, when the leadership began. That also suits a partition that is
+    /// loaded again under the same leader, if it was dropped without [`has_resumable`](Self::has_resumable) records.
+    #[doc(hidden)]
+    pub fn resume_backoffs(&mut self, now_ms: i64, led_since_ms: i64) {
+        let waits = self.waits;
+        self.runs.change_where(
+            |page| page.tally.available > 0,
+            |run| waits.is_resumed(run, now_ms, led_since_ms),
+            |run| run.state = waits.after_failure(led_since_ms, run.delivery_count),
+        );
+        self.next_expiry_ms = self
+            .next_expiry_ms
+            .into_iter()
+            .chain(self.runs.next_deadline_ms())
+            .min();
+    }
+
+    /// Whether [`resume_backoffs`](Self::resume_backoffs) would hold back records that are available now.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_resumable(&self, now_ms: i64, led_since_ms: i64) -> bool {
+        let mut runs = self.runs.search(|page| page.tally.available > 0);
+        runs.any(|run| self.waits.is_resumed(run, now_ms, led_since_ms))
     }
 
     /// The number of records that wait for their next delivery.
@@ -122,6 +155,9 @@ impl SharePartition {
             let seen_for_ms = if is_seen { now_ms - delay.seen_ms } else { 0 };
             let left_ms = self.waits.delay_ms - age_ms.unwrap_or(0).max(seen_for_ms);
             if left_ms > 0 {
+                if age_ms.is_none_or(|age_ms| age_ms < seen_for_ms) {
+                    delay.untimed_end = batch.end;
+                }
                 end = batch.start.max(first_new);
                 // A worker may take only some of the due records, so only the very next batch sets the deadline.
                 delay.until_ms = (end == first_new).then(|| deadline(now_ms, left_ms));

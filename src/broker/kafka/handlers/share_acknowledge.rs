@@ -27,6 +27,7 @@ use crate::{
         },
     },
     node::services::NodePlatform,
+    share::partitions::Retry,
 };
 
 /// Handles a request.
@@ -56,7 +57,8 @@ async fn serve(
         return Err(Failure::new(ResponseError::InvalidShareSessionEpoch, message));
     }
     let holder = (service.clients.share_sessions.advance(&id, epoch, Change::default())?).holder;
-    let (mut all, mut acknowledgements) = (Confirmations::new(), Acknowledgements::new(request.is_renew_ack));
+    let mut all = Confirmations::new();
+    let mut acknowledgements = Acknowledgements::in_epoch(epoch, request.is_renew_ack);
     for topic in request.topics {
         for partition in topic.partitions {
             let key = share::key(topic.topic_id, partition.partition_index);
@@ -69,7 +71,7 @@ async fn serve(
     let refused = RefusedTopics::among(service, peer, all.keys());
     all.extend((acknowledgements.confirm(service, &id.group, holder, |key| refused.failure(key))).await);
     if epoch == CLOSING {
-        share::release(service, Arc::clone(&id.group), holder).await;
+        share::release_with(service, Arc::clone(&id.group), holder, Retry::AtOnce).await;
     }
     Ok(ShareAcknowledgeResponse {
         acquisition_lock_timeout_ms: share::lock_duration_ms(service, &id.group),

@@ -41,7 +41,7 @@ use crate::{
         },
     },
     node::services::NodePlatform,
-    share::partitions::{Delivery, Fetch},
+    share::partitions::{Delivery, Fetch, Retry},
 };
 
 /// Partitions that a session may have beyond the number in the cluster: deleted ones, and new ones
@@ -152,7 +152,7 @@ async fn serve(
 
     let mut permit = service.answers.nothing();
     if epoch == CLOSING {
-        share::release(service, Arc::clone(&id.group), session.holder).await;
+        share::release_with(service, Arc::clone(&id.group), session.holder, Retry::AtOnce).await;
     } else if fetch.max_records > 0 && has_no_room {
         // Clients repeat an empty fetch at once.
         future::or(service.context.sleep(fetch.wait), peer.hangup.wait()).await;
@@ -173,7 +173,7 @@ async fn serve(
             _ = sessions.advance(&id, CLOSING, Change::default());
         }
         if !sessions.is_open(&id, session.holder) {
-            share::release(service, Arc::clone(&id.group), session.holder).await;
+            share::release_with(service, Arc::clone(&id.group), session.holder, Retry::AtOnce).await;
             return Err(ShareSessionError::NotFound.into());
         }
         for (key, delivery) in fetched {
@@ -205,7 +205,8 @@ fn parse(request: &ShareFetchRequest) -> Result<(Vec<PartitionKey>, Acknowledgem
             "with IsRenewAck, MaxBytes, MinBytes, MaxRecords and MaxWaitMs must be 0",
         ));
     }
-    let (mut named, mut acknowledgements) = (Vec::new(), Acknowledgements::new(request.is_renew_ack));
+    let mut named = Vec::new();
+    let mut acknowledgements = Acknowledgements::in_epoch(request.share_session_epoch, request.is_renew_ack);
     for topic in &request.topics {
         for partition in &topic.partitions {
             let key = share::key(topic.topic_id, partition.partition_index);

@@ -10,9 +10,10 @@ use super::{invalid, shard_of};
 use crate::{
     kafka::{
         errors::{Failure, of_partition},
-        service::Service,
+        service::{Service, share_sessions::CLOSING},
     },
     node::services::NodePlatform,
+    share::partitions::Retry,
 };
 
 /// Partitions of one request that wait for the share coordinator at once, on each shard.
@@ -25,6 +26,7 @@ pub type Confirmations = BTreeMap<PartitionKey, Result<(), Failure>>;
 pub struct Acknowledgements {
     by_partition: BTreeMap<PartitionKey, Result<Vec<Acknowledgement>, Failure>>,
     may_renew: bool,
+    retry: Retry,
 }
 
 impl Acknowledgements {
@@ -35,6 +37,20 @@ impl Acknowledgements {
         Self {
             by_partition,
             may_renew,
+            retry: Retry::AfterBackoff,
+        }
+    }
+
+    /// An empty set for a request with this session epoch.
+    pub(crate) fn in_epoch(epoch: i32, may_renew: bool) -> Self {
+        let retry = if epoch == CLOSING {
+            Retry::AtOnce
+        } else {
+            Retry::AfterBackoff
+        };
+        Self {
+            retry,
+            ..Self::new(may_renew)
         }
     }
 
@@ -76,13 +92,14 @@ impl Acknowledgements {
             }
         }
         let group = Arc::clone(group);
+        let retry = self.retry;
         let apply = move |service: Rc<Service<_>>, items: Vec<(PartitionKey, Vec<Acknowledgement>)>| {
             let group = Arc::clone(&group);
             async move {
                 let shares = &service.node.shares;
                 let each = items
                     .iter()
-                    .map(|(key, all)| shares.acknowledge(&group, *key, holder, all));
+                    .map(|(key, all)| shares.acknowledge_with(&group, *key, holder, all, retry));
                 concurrently(CONCURRENT_MAX, each).await
             }
         };

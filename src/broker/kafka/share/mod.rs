@@ -23,7 +23,12 @@ use super::{
     errors::Failure,
     service::{Peer, Service, share_sessions::SessionKey},
 };
-use crate::{error::BrokerError, node::services::NodePlatform, shard::view::View, share::partitions::ShareError};
+use crate::{
+    error::BrokerError,
+    node::services::NodePlatform,
+    shard::view::View,
+    share::partitions::{Retry, ShareError},
+};
 
 /// The session that a request names.
 ///
@@ -84,8 +89,17 @@ pub fn lock_duration_ms(service: &Service<impl NodePlatform>, group: &str) -> i3
 /// Releases the records of a session that has ended. It may hold locks in partitions that it has
 /// forgotten, so every shard is asked.
 pub async fn release(service: &Rc<Service<impl NodePlatform>>, group: Arc<str>, holder: Holder) {
+    release_with(service, group, holder, Retry::AfterBackoff).await;
+}
+
+pub(crate) async fn release_with(
+    service: &Rc<Service<impl NodePlatform>>,
+    group: Arc<str>,
+    holder: Holder,
+    retry: Retry,
+) {
     let release = move |service: Rc<Service<_>>| {
-        service.node.shares.release(&group, holder);
+        service.node.shares.release_with(&group, holder, retry);
         async {}
     };
     // The locks end with a broker that is stopping.

@@ -74,7 +74,7 @@ pub(super) struct Instance<P: Platform> {
     /// The state's committed version. It stays known after the instance has ended.
     pub(super) committed: Cell<Version>,
     pub(super) commits: ThresholdList<Version>,
-    /// When a fetch last left the queue, or a delay ended.
+    /// When a fetch last left the queue.
     pub(super) used_ms: Cell<i64>,
     pub(super) sizes: Cell<Sizes>,
     pub(super) store_room: Cell<StoreRoom>,
@@ -191,8 +191,16 @@ impl<P: Platform> Instance<P> {
     pub(super) fn activate(&self, state: SharePartition) {
         if self.check_alive().is_ok() {
             self.state.replace(Some(state));
-            self.refresh();
+            let now_ms = self.replication.context.monotonic_ms();
+            self.change(|state| state.resume_backoffs(now_ms, self.slot.led_since_ms.get()));
         }
+    }
+
+    /// Whether it can be dropped, because loading it again would change nothing.
+    pub(super) fn is_at_rest(&self, now_ms: i64) -> bool {
+        let led_since_ms = self.slot.led_since_ms.get();
+        let is_at_rest = |state: &SharePartition| state.is_at_rest() && !state.has_resumable(now_ms, led_since_ms);
+        self.queue_len() == 0 && self.with_state(is_at_rest) == Some(true)
     }
 
     /// Reads the state; `None` without one.

@@ -113,6 +113,15 @@ pub struct Totals {
     pub failed_writes: u64,
 }
 
+/// When released records are delivered again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Retry {
+    /// The worker has failed at them, or has gone without a word.
+    AfterBackoff,
+    /// The worker has closed its session, and has probably not seen them.
+    AtOnce,
+}
+
 /// The share partitions of one group on a shard.
 type Instances<P> = BTreeMap<PartitionKey, Rc<Instance<P>>>;
 
@@ -232,10 +241,26 @@ impl<P: Platform> SharePartitions<P> {
         holder: Holder,
         all: &[Acknowledgement],
     ) -> Result<(), ShareError> {
+        self.acknowledge_with(group, key, holder, all, Retry::AfterBackoff)
+            .await
+    }
+
+    /// As [`acknowledge`](Self::acknowledge). `retry` applies to the records that are released.
+    pub(crate) async fn acknowledge_with(
+        &self,
+        group: &str,
+        key: PartitionKey,
+        holder: Holder,
+        all: &[Acknowledgement],
+        retry: Retry,
+    ) -> Result<(), ShareError> {
         let context = &self.replication.context;
         let Some(first) = all.first() else { return Ok(()) };
         let apply = |state: &mut SharePartition| {
-            let applied = state.acknowledge(context.monotonic_ms(), holder, all);
+            let applied = match retry {
+                Retry::AfterBackoff => state.acknowledge(context.monotonic_ms(), holder, all),
+                Retry::AtOnce => state.acknowledge_at_close(context.monotonic_ms(), holder, all),
+            };
             applied.map(|()| state.version())
         };
         let instance = self.find(group, key).filter(|instance| instance.check_alive().is_ok());
@@ -279,9 +304,21 @@ impl<P: Platform> SharePartitions<P> {
 
     /// Releases the records that a session holds in this shard's partitions.
     pub fn release(&self, group: &str, holder: Holder) {
+        self.release_with(group, holder, Retry::AfterBackoff);
+    }
+
+    pub(crate) fn release_with(&self, group: &str, holder: Holder, retry: Retry) {
+        let context = &self.replication.context;
+        // A broker that stops ends the sessions itself. As after a failover, their deliveries do not count.
+        if context.is_stopping() {
+            return;
+        }
         let of_group = self.by_group.borrow().get(group).cloned().unwrap_or_default();
         for instance in of_group.values() {
-            instance.change(|state| state.release_at(self.replication.context.monotonic_ms(), holder));
+            instance.change(|state| match retry {
+                Retry::AfterBackoff => state.release_at(context.monotonic_ms(), holder),
+                Retry::AtOnce => state.release(holder),
+            });
         }
     }
 

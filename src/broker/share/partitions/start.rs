@@ -1,4 +1,5 @@
-//! Where a group begins in a partition that it has never used: `share.auto.offset.reset`.
+//! Where a group begins in a partition that it has never used: `share.auto.offset.reset`. A group with a
+//! delay skips no record that is not due yet.
 
 use bytes::Bytes;
 use millrace_cluster::group::settings::OffsetReset;
@@ -37,16 +38,18 @@ pub(super) async fn find<P: Platform>(
     let latest = *first_end.get_or_insert(look_up(Lookup::Latest).await?);
     // Another node may have just confirmed a change of the setting.
     shares.store.catch_up().await?;
-    match context.group_settings(&of.group).share.auto_offset_reset {
-        OffsetReset::Latest => Ok(latest),
-        OffsetReset::Earliest => look_up(Lookup::Earliest).await,
-        OffsetReset::ByDuration { ms } => {
-            let _turn = shares.time_lookup.acquire(1).await;
-            let found = look_up(Lookup::Time(context.wall_ms().saturating_sub(ms).max(0))).await?;
-            // All records may be older.
-            Ok(if found < Offset(0) { latest } else { found })
-        }
-    }
+    let settings = context.all_group_settings(&of.group);
+    let delay_ms = settings.waits.delay_ms;
+    let age_max_ms = match settings.released.share.auto_offset_reset {
+        OffsetReset::Latest if delay_ms == 0 => return Ok(latest),
+        OffsetReset::Latest => delay_ms,
+        OffsetReset::Earliest => return look_up(Lookup::Earliest).await,
+        OffsetReset::ByDuration { ms } => ms.max(delay_ms),
+    };
+    let _turn = shares.time_lookup.acquire(1).await;
+    let found = look_up(Lookup::Time(context.wall_ms().saturating_sub(age_max_ms).max(0))).await?;
+    // All records may be older, and the record that is found may have arrived after the first fetch.
+    Ok(if found < Offset(0) { latest } else { found.min(latest) })
 }
 
 /// Decompresses a batch on a helper thread, up to `decompress.max.bytes`.

@@ -258,14 +258,10 @@ async fn keep_time<P: Platform>(shares: &SharePartitions<P>, instance: &Instance
         let now_ms = context.monotonic_ms();
         if next_expiry_ms().is_some_and(|due_ms| due_ms <= now_ms) {
             instance.change(|state| state.expire(now_ms));
-            // A worker is on its way, and a new instance would delay records without timestamps again.
-            if instance.waits.get().delay_ms > 0 {
-                instance.used_ms.set(now_ms);
-            }
         }
         let mut idle_ms = instance.used_ms.get() + IDLE_MS;
         if idle_ms <= now_ms {
-            if instance.queue_len() == 0 && instance.with_state(SharePartition::is_at_rest) == Some(true) {
+            if instance.is_at_rest(now_ms) {
                 return End::Superseded;
             }
             idle_ms = now_ms + IDLE_MS;
