@@ -23,6 +23,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a share group has given up jobs on {{ $labels.instance }}: the console and the log name it"
+      - alert: MillraceJobsDiscarded
+        expr: increase(millrace_share_discarded_records_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "workers without a dead-letter topic reject jobs on {{ $labels.instance }}: the console and the log name the group"
+      - alert: MillraceJobsExpired
+        expr: increase(millrace_share_deleted_records_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "unfinished jobs were deleted on {{ $labels.instance }}: the console and the log name the group"
+      - alert: MillraceQueueCrowded
+        expr: millrace_share_crowded_partitions > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "jobs in backoff are stopping a queue on {{ $labels.instance }}: the console and the log name the group"
       - alert: MillraceJobsWaiting
         expr: avg_over_time(millrace_share_waiting_records{reason="backoff"}[5m]) > 50
         for: 5m

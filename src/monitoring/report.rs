@@ -20,7 +20,10 @@ use millrace_broker::{
     node::Node,
     replication::Replication,
     shard::{cleaner_stats::CleanerStats, topics::METADATA_KEY, view::View},
-    share::partitions::{self, jobs::Jobs},
+    share::partitions::{
+        self,
+        jobs::{JobTotals, Jobs},
+    },
     tiering,
 };
 use millrace_cluster::{controller::slow_disks, metadata::NodeId, transaction::Totals};
@@ -90,6 +93,7 @@ pub(super) struct ShardReport {
     pub shares: partitions::Totals,
     /// The records that wait in its share partitions.
     pub jobs: Jobs,
+    pub job_totals: JobTotals,
     /// Share sessions of the whole node.
     pub share_sessions: usize,
     /// What its cleaner has done, and has left to do.
@@ -257,6 +261,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         limits: usage::of_shard(&service),
         shares: service.node.shares.totals(),
         jobs: Jobs::sum(&service.node.shares.jobs(|_| true)),
+        job_totals: service.node.shares.job_totals(),
         share_sessions: service.clients.share_sessions.count(),
         cleaner: service.context.cleaner_stats.get(),
         scrubber: ScrubberReport::of(&service.context),

@@ -1,6 +1,6 @@
 //! Metrics of the share partitions that this broker leads, over all shards.
 
-use millrace_broker::share::partitions::Totals;
+use millrace_broker::share::partitions::{Totals, jobs::JobTotals};
 use prometheus_client::registry::Unit;
 
 use super::{
@@ -117,6 +117,26 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
         "Records that wait for their group's backoff or delay.",
         None,
         by_reason.map(|(reason, count)| (vec![("reason", reason.to_owned())], count as f64)),
+    );
+    let of_jobs =
+        |value: fn(&JobTotals) -> u64| one(reports.iter().flatten().map(|r| value(&r.job_totals)).sum::<u64>() as f64);
+    page.counters(
+        "millrace_share_deleted_records",
+        "Offsets that were deleted before a share group had finished them.",
+        None,
+        of_jobs(|totals| totals.expired),
+    );
+    page.counters(
+        "millrace_share_discarded_records",
+        "Records that were rejected in a group without a dead-letter topic.",
+        None,
+        of_jobs(|totals| totals.discarded),
+    );
+    page.gauges(
+        "millrace_share_crowded_partitions",
+        "Partitions of share groups in which records in backoff take 80 % or more of their room.",
+        None,
+        of_jobs(|totals| totals.crowded_partitions),
     );
     // Every shard reports the count of the whole node.
     let sessions = reports.iter().flatten().next().map_or(0, |r| r.share_sessions);

@@ -14,9 +14,10 @@ from commands import millrace, run, shown
 from confluent_kafka import Producer
 from console_cluster import ConsoleCluster
 from faults import Program, start_cluster
+from group_requests import GroupClient
 from kafka_tools import JAVA, TOOLS, needs_java
 from monitoring import samples
-from share_requests import RELEASE, SETTINGS, Queue
+from share_requests import ACCEPT, REJECT, RELEASE, SETTINGS, Queue
 from transaction_requests import OK, wait
 
 HOUR_MS = 3_600_000
@@ -47,8 +48,8 @@ consumer.close()
 """
 
 
-def counts(delayed=0, in_backoff=0, given_up=0):
-    return {"delayed": delayed, "in_backoff": in_backoff, "given_up": given_up}
+def counts(delayed=0, in_backoff=0, given_up=0, rejected=0, expired=0):
+    return {"delayed": delayed, "in_backoff": in_backoff, "given_up": given_up, "rejected": rejected, "expired": expired}
 
 
 def describe(queue, *options):
@@ -98,19 +99,20 @@ def test_a_stock_worker_that_closes_puts_no_job_into_backoff(make_cluster, clien
     assert queue.worker().take() == [(1, 2, 2)]
 
 
-def test_a_restart_of_the_only_broker_neither_ends_a_backoff_nor_begins_one(make_cluster):
-    cluster = start_cluster(make_cluster, 1, SETTINGS)
-    queue = Queue(cluster.bootstrap, share_retry_backoff_ms=HOUR_MS).assigned()
-    cluster.clients.append(queue)
+def test_a_restart_of_the_only_broker_neither_ends_a_backoff_nor_begins_one(make_broker):
+    broker = make_broker(settings=SETTINGS)
+    queue = Queue(broker.bootstrap, share_retry_backoff_ms=HOUR_MS).assigned()
     queue.add(3)
     worker = queue.worker()
     assert worker.take() == [(0, 2, 1)]
     assert worker.acknowledge((0, 0, RELEASE)) == OK
-    cluster.node(1).stop()
-    cluster.start(1)
-    queue.close()
+    assert broker.stop() == 0
+    queue.client.close()
+    broker.start()
+    queue.client = GroupClient(broker.bootstrap)
     assert queue.worker().take() == [(1, 2, 1)]
     assert jobs(queue) == counts(in_backoff=1)
+    queue.close()
 
 
 def test_a_new_group_gets_the_jobs_that_are_not_due_yet(make_cluster):
@@ -162,6 +164,31 @@ def test_the_console_shows_the_jobs_of_another_node_to_those_who_may_describe_th
 
     consoles.limit(hidden, queue.group if hidden == "GROUP" else queue.topic)
     consoles.until("overview", lambda overview: queue.group not in json.dumps(overview))
+
+
+def test_rejected_and_deleted_jobs_are_counted_and_shown(consoles):
+    queue = Queue(consoles.bootstrap, share_retry_backoff_ms=HOUR_MS)
+    consoles.clients.append(queue)
+    consoles.command("reassign", f"{queue.topic}-0", "--to", "2")
+    worker = queue.assigned().worker()
+    queue.add(4)
+    assert worker.take() == [(0, 3, 1)]
+    assert worker.acknowledge((0, 3, REJECT, RELEASE, ACCEPT, REJECT)) == OK
+    queue.add(5)
+    millrace("topic", "trim", queue.topic, "--partition", "0", "--before", "6", "-b", queue.bootstrap)
+
+    group = consoles.until("group", lambda group: group["jobs"] == counts(rejected=2, expired=3), id=queue.group)
+    text, warnings = describe(queue)
+    assert b"0 given up, 2 rejected, 3 expired" in text
+    for problem in ("have rejected 2 of the jobs", f"3 of the jobs in {queue.topic} were deleted"):
+        assert problem in warnings and problem in str(group["warnings"])
+        consoles.until("overview", lambda overview, problem=problem: problem in str(overview["problems"]))
+    found = samples(consoles.admin_ports[2])
+    for name, count in (("share_discarded_records", 2), ("share_deleted_records", 3)):
+        assert [value for key, value in found.items() if name in str(key)] == [count]
+    assert "workers reject records" in consoles.node(2).log_text()
+    assert "deleted before a share group had finished them" in consoles.node(2).log_text()
+    assert worker.take() == [(6, 8, 1)]
 
 
 def test_the_settings_of_the_guide_are_taken_and_values_out_of_range_are_refused(make_broker):

@@ -432,8 +432,8 @@ impl Described {
         }
         if let Some(jobs) = self.jobs.filter(|jobs| *jobs != Jobs::default()) {
             text += &format!(
-                "\njobs: {} delayed, {} in backoff, {} given up\n",
-                jobs.delayed, jobs.in_backoff, jobs.given_up
+                "\njobs: {} delayed, {} in backoff, {} given up, {} rejected, {} expired\n",
+                jobs.delayed, jobs.in_backoff, jobs.given_up, jobs.rejected, jobs.expired
             );
         }
         text

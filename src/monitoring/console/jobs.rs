@@ -1,4 +1,4 @@
-//! The waiting and given-up jobs of the share groups that a viewer may see.
+//! The waiting and failed jobs of the share groups that a viewer may see.
 
 use std::rc::Rc;
 

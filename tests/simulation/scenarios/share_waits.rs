@@ -335,6 +335,15 @@ fn waiting_jobs_leave_memory_for_other_groups() {
         .totals();
     assert!((50_000..100_000).contains(&queue.deliveries.borrow().len()));
     assert!(totals.memory_bytes < totals.memory_limit_bytes / 10 * 8, "{totals:?}");
+    let reports = queue
+        .scene
+        .cluster
+        .replica(0, JOBS)
+        .expect("node 0 leads")
+        .shares
+        .jobs(|_| true);
+    let problems = Vec::from_iter(reports[0].problems());
+    assert!(problems[0].contains("workers gets no new jobs"), "{problems:?}");
     let mut other = Worker::start(&mut queue.scene, "others", JOBS);
     assert_eq!(other.take(&mut queue.scene).len(), 1_000);
 }

@@ -108,6 +108,8 @@ pub struct SharePartition {
     next_expiry_ms: Option<i64>,
     /// The last delivery had retries, so the next read is of new records.
     is_turn_of_new: bool,
+    /// Offsets that were skipped since [`take_deleted`](Self::take_deleted).
+    deleted: u64,
     counts: Rc<RefCell<Counts>>,
 }
 
@@ -147,6 +149,7 @@ impl SharePartition {
             delay: Delay::default(),
             next_expiry_ms: None,
             is_turn_of_new: false,
+            deleted: 0,
             counts,
         };
         partition.give_up_exhausted();
@@ -197,9 +200,16 @@ impl SharePartition {
         }
         self.runs.change(&[(start..log_start, ())], |run, ()| {
             if run.state.is_pending() {
+                self.deleted += run.len() as u64;
                 run.set(State::Archived);
             }
         });
+    }
+
+    /// The number of offsets that [`skip_below`](Self::skip_below) has archived since the last call.
+    #[doc(hidden)]
+    pub fn take_deleted(&mut self) -> u64 {
+        std::mem::take(&mut self.deleted)
     }
 
     /// The first records for which a dead letter is due, at most `records_max`. Send them once the

@@ -291,9 +291,11 @@ fn holes_and_a_moving_log_start_archive_what_nobody_holds() -> Outcome {
     queue.say(A, &[(11..13, Release)])?;
     queue.state.skip_below(Offset(2_000_000));
     assert_eq!(queue.start(), 13);
+    assert_eq!(queue.state.take_deleted(), 2 + (2_000_000 - 1_000_005));
     queue.say(A, &[(13..15, Accept), (1_000_000..1_000_005, Release)])?;
     queue.state.skip_below(Offset(2_000_000));
     assert_eq!(queue.start(), 2_000_000);
+    assert_eq!(queue.state.take_deleted(), 5);
     Ok(())
 }
 

@@ -25,7 +25,10 @@ use millrace_engine::{
     watch::{Mark, Marks},
 };
 
-use super::{batches::Sizes, given_up::GivenUp};
+use super::{
+    batches::Sizes,
+    failed_jobs::{Change, FailedJobs},
+};
 use crate::{
     error::BrokerError,
     replication::{Replication, partition_operations::Isolation, services::Platform, slot::Slot},
@@ -80,7 +83,7 @@ pub(super) struct Instance<P: Platform> {
     pub(super) store_room: Cell<StoreRoom>,
     all_memory: Rc<Budget>,
     memory: RefCell<Permit>,
-    given_up: Rc<GivenUp>,
+    failed_jobs: Rc<FailedJobs>,
 }
 
 /// The replica and leader epoch of a partition that this shard leads.
@@ -104,7 +107,7 @@ impl<P: Platform> Instance<P> {
         slot: Rc<Slot>,
         epoch: LeaderEpoch,
         all_memory: &Rc<Budget>,
-        given_up: &Rc<GivenUp>,
+        failed_jobs: &Rc<FailedJobs>,
     ) -> Self {
         let mut memory = all_memory.nothing();
         memory.resize(INSTANCE_BYTES + group.len() as u64);
@@ -130,7 +133,7 @@ impl<P: Platform> Instance<P> {
             store_room: Cell::new(StoreRoom::OneCall),
             all_memory: Rc::clone(all_memory),
             memory: RefCell::new(memory),
-            given_up: Rc::clone(given_up),
+            failed_jobs: Rc::clone(failed_jobs),
         }
     }
 
@@ -214,16 +217,25 @@ impl<P: Platform> Instance<P> {
         let mut borrowed = self.state.borrow_mut();
         let state = borrowed.as_mut()?;
         let expiry_before = state.next_expiry_ms();
-        state.set_limits(self.refresh_limits());
+        let limits = self.refresh_limits();
+        state.set_limits(limits);
         state.set_waits(self.waits.get());
         let result = change(state);
-        state.skip_below(self.slot.log_start());
+        let log_start = self.slot.log_start();
+        state.skip_below(log_start);
+        let change = Change {
+            group: &self.group,
+            key: self.slot.key,
+            expired: state.take_deleted(),
+            log_start,
+            has_dead_letters: limits.has_dead_letters,
+        };
         let bytes = INSTANCE_BYTES + (self.group.len() + state.memory_bytes()) as u64;
         let committed = state.committed();
         let needs_upkeep = state.has_write() || state.next_expiry_ms() != expiry_before;
         drop(borrowed);
-        self.given_up
-            .attribute(&self.group, self.slot.key, || self.replication.context.monotonic_ms());
+        self.failed_jobs
+            .attribute(&change, || self.replication.context.monotonic_ms());
         self.memory.borrow_mut().resize(bytes);
         let has_advanced = self.committed.replace(committed) < committed;
         if has_advanced {

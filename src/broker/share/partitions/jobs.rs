@@ -1,4 +1,4 @@
-//! The waiting and given-up records of share groups, for `group describe`, the console and metrics.
+//! The waiting and failed records of share groups, for `group describe`, the console and metrics.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,8 +8,10 @@ use uuid::Uuid;
 use super::{SharePartitions, instance::Instance};
 use crate::{commands::Arguments, replication::services::Platform};
 
-/// Given-up records are a problem of the cluster for this long, as in the alert rule.
+/// Failed records are a problem of the cluster for this long, as in the alert rules.
 const RECENT_MS: i64 = 15 * 60_000;
+/// The part of a partition's runs, in percent, from which waiting records are a problem.
+const NEARLY_FULL_PERCENT: u64 = 80;
 
 /// Asks a node for the [`TopicJobs`] of one group.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,6 +41,24 @@ pub struct Jobs {
     pub in_backoff: u64,
     /// Records that have reached the delivery limit.
     pub given_up: u64,
+    /// Records that workers have rejected.
+    #[serde(default)]
+    pub rejected: u64,
+    /// Offsets that were deleted before the group had finished them.
+    #[serde(default)]
+    pub expired: u64,
+}
+
+/// Counts of one shard for metrics, beside those of [`Totals`](super::Totals).
+#[derive(Clone, Copy, Default, Debug)]
+#[non_exhaustive]
+pub struct JobTotals {
+    /// Offsets that were deleted before a group had finished them, since the start.
+    pub expired: u64,
+    /// Records that were rejected in a group without a dead-letter topic, since the start.
+    pub discarded: u64,
+    /// Share partitions whose waiting records have nearly or wholly used up their room.
+    pub crowded_partitions: u64,
 }
 
 impl Jobs {
@@ -51,6 +71,8 @@ impl Jobs {
             delayed: self.delayed.saturating_add(other.delayed),
             in_backoff: self.in_backoff.saturating_add(other.in_backoff),
             given_up: self.given_up.saturating_add(other.given_up),
+            rejected: self.rejected.saturating_add(other.rejected),
+            expired: self.expired.saturating_add(other.expired),
         }
     }
 }
@@ -65,6 +87,17 @@ pub struct TopicJobs {
     pub jobs: Jobs,
     pub has_given_up_recently: bool,
     pub waits_exceed_retention: bool,
+    /// Workers have rejected records, and the group has no dead-letter topic.
+    #[serde(default)]
+    pub has_discarded_recently: bool,
+    #[serde(default)]
+    pub has_expired_recently: bool,
+    /// Waiting records have nearly or wholly used up the room of a partition.
+    #[serde(default)]
+    pub is_crowded: bool,
+    /// They have used it up, so that partition delivers no new records.
+    #[serde(default)]
+    pub is_stopped: bool,
 }
 
 impl TopicJobs {
@@ -75,13 +108,21 @@ impl TopicJobs {
         all.dedup_by(|next, sum| {
             let is_same = next.group == sum.group && next.topic == sum.topic;
             if is_same {
-                sum.jobs = sum.jobs.plus(next.jobs);
-                sum.has_given_up_recently |= next.has_given_up_recently;
-                sum.waits_exceed_retention |= next.waits_exceed_retention;
+                sum.add(next);
             }
             is_same
         });
         all
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.jobs = self.jobs.plus(other.jobs);
+        self.has_given_up_recently |= other.has_given_up_recently;
+        self.waits_exceed_retention |= other.waits_exceed_retention;
+        self.has_discarded_recently |= other.has_discarded_recently;
+        self.has_expired_recently |= other.has_expired_recently;
+        self.is_crowded |= other.is_crowded;
+        self.is_stopped |= other.is_stopped;
     }
 
     /// Sentences for an operator.
@@ -94,7 +135,22 @@ impl TopicJobs {
             )
         });
         let expiring = self.waits_exceed_retention.then(|| expiry_warning(group, topic));
-        given_up.into_iter().chain(expiring)
+        let discarded = self.has_discarded_recently.then(|| {
+            format!(
+                "the workers of share group {group} have rejected {} of the jobs in {topic}, and it has no dead-letter \
+                 topic: have them release the jobs that deserve a retry",
+                self.jobs.rejected
+            )
+        });
+        let expired = self.has_expired_recently.then(|| {
+            format!(
+                "{} of the jobs in {topic} were deleted before share group {group} had finished them: raise the \
+                 topic's retention, or add workers",
+                self.jobs.expired
+            )
+        });
+        let crowded = self.is_crowded.then(|| crowding_warning(group, topic, self.is_stopped));
+        [crowded, given_up, discarded, expired, expiring].into_iter().flatten()
     }
 }
 
@@ -105,7 +161,27 @@ fn expiry_warning(group: &str, topic: &str) -> String {
     )
 }
 
+fn crowding_warning(group: &str, topic: &str, is_stopped: bool) -> String {
+    let effect = if is_stopped { "gets no" } else { "will soon get no" };
+    format!(
+        "share group {group} {effect} new jobs from a partition of {topic}, because too many wait for a retry: fix \
+         its workers and lower its backoff, or add partitions or memory"
+    )
+}
+
 impl<P: Platform> SharePartitions<P> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn job_totals(&self) -> JobTotals {
+        let by_group = self.by_group.borrow();
+        let instances = by_group.values().flat_map(BTreeMap::values);
+        JobTotals {
+            expired: self.failed_jobs.expired_total(),
+            discarded: self.failed_jobs.discarded_total(),
+            crowded_partitions: instances.filter(|instance| waiting(instance).is_crowded).count() as u64,
+        }
+    }
+
     /// The topics of this shard in which a group has anything to report.
     #[doc(hidden)]
     pub fn jobs(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<TopicJobs> {
@@ -115,23 +191,33 @@ impl<P: Platform> SharePartitions<P> {
         let by_group = self.by_group.borrow();
         let groups = by_group.iter().filter(|(group, _)| is_wanted(group));
         for instance in groups.flat_map(|(_, instances)| instances.values()) {
-            let jobs = waiting(instance);
-            let waits_exceed_retention = self.waits_exceed_retention(instance);
-            if jobs != Jobs::default() || waits_exceed_retention {
-                let sum = found
-                    .entry((Arc::clone(&instance.group), instance.slot.key.topic))
-                    .or_default();
-                sum.jobs = sum.jobs.plus(jobs);
-                sum.waits_exceed_retention = waits_exceed_retention;
+            let report = TopicJobs {
+                waits_exceed_retention: self.waits_exceed_retention(instance),
+                ..waiting(instance)
+            };
+            if report != TopicJobs::default() {
+                let id = (Arc::clone(&instance.group), instance.slot.key.topic);
+                found.entry(id).or_default().add(&report);
             }
         }
-        self.given_up.for_each(now_ms, |group, key, count| {
+        self.failed_jobs.for_each(now_ms, |group, key, failures| {
             if !is_wanted(group) {
                 return;
             }
-            let sum = found.entry((Arc::clone(group), key.topic)).or_default();
-            sum.jobs.given_up += count.records;
-            sum.has_given_up_recently |= now_ms - count.last_ms < RECENT_MS;
+            let has_dead_letters = context.group_settings(group).share.dead_letters.is_some();
+            let report = TopicJobs {
+                jobs: Jobs {
+                    given_up: failures.given_up.records,
+                    rejected: failures.rejected.records,
+                    expired: failures.expired.records,
+                    ..Jobs::default()
+                },
+                has_given_up_recently: failures.given_up.has_grown_within(RECENT_MS, now_ms),
+                has_discarded_recently: !has_dead_letters && failures.rejected.has_grown_within(RECENT_MS, now_ms),
+                has_expired_recently: failures.expired.has_grown_within(RECENT_MS, now_ms),
+                ..TopicJobs::default()
+            };
+            found.entry((Arc::clone(group), key.topic)).or_default().add(&report);
         });
         let view = context.view();
         let named = found.into_iter().filter_map(|((group, topic), sum)| {
@@ -154,6 +240,20 @@ impl<P: Platform> SharePartitions<P> {
             && topic.is_some_and(|topic| (0..=total_ms).contains(&context.untiered_log_config(topic).retention_ms))
     }
 
+    pub(super) fn warn_of_crowding(&self, instance: &Instance<P>) {
+        let report = waiting(instance);
+        if report.is_crowded
+            && let Some(before) = self.crowding.note()
+        {
+            let group = format!("{:?}", instance.group);
+            tracing::warn!(
+                before,
+                "{}",
+                crowding_warning(&group, &instance.slot.key.to_string(), report.is_stopped)
+            );
+        }
+    }
+
     pub(super) fn warn_of_expiring_jobs(&self, instance: &Instance<P>) {
         if self.waits_exceed_retention(instance)
             && let Some(before) = self.expiring_jobs.note()
@@ -164,13 +264,24 @@ impl<P: Platform> SharePartitions<P> {
     }
 }
 
-fn waiting<P: Platform>(instance: &Instance<P>) -> Jobs {
-    let jobs = instance.with_state(|state| Jobs {
-        delayed: state
+/// The report of one share partition, without names.
+fn waiting<P: Platform>(instance: &Instance<P>) -> TopicJobs {
+    let report = instance.with_state(|state| {
+        let delayed = state
             .delayed_from()
-            .map_or(0, |first| (instance.visible_end() - first).max(0).cast_unsigned()),
-        in_backoff: state.in_backoff() as u64,
-        given_up: 0,
+            .map_or(0, |first| (instance.visible_end() - first).max(0));
+        let in_backoff = state.in_backoff() as u64;
+        let runs = state.run_usage();
+        TopicJobs {
+            jobs: Jobs {
+                delayed: delayed.cast_unsigned(),
+                in_backoff,
+                ..Jobs::default()
+            },
+            is_crowded: in_backoff > 0 && runs.used >= runs.limit * NEARLY_FULL_PERCENT / 100,
+            is_stopped: in_backoff > 0 && runs.used >= runs.limit,
+            ..TopicJobs::default()
+        }
     });
-    jobs.unwrap_or_default()
+    report.unwrap_or_default()
 }

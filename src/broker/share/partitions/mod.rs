@@ -5,7 +5,7 @@
 //! `instance.rs` has its state and its queue of waiting fetches, `upkeep.rs` the task that loads
 //! and writes it, `start.rs` the offset at which a new group begins, `truncation.rs` the check of a
 //! stored state against the log, `fetch.rs` what a fetch does here, and `batches.rs` the records
-//! that it sends. `jobs.rs` reports the records that wait, with the counts of `given_up.rs`.
+//! that it sends. `jobs.rs` reports the records that wait, with the counts of `failed_jobs.rs`.
 //!
 //! Invariants:
 //! - A new leader loads a share partition only after all in-sync followers have responded, because
@@ -17,8 +17,8 @@
 //!   coordinator reads the state epoch that it replaces only under its lease.
 
 mod batches;
+mod failed_jobs;
 mod fetch;
-mod given_up;
 mod instance;
 #[doc(hidden)]
 pub mod jobs;
@@ -46,7 +46,7 @@ use thiserror::Error;
 
 pub use self::fetch::{Deliveries, Delivery, Fetch, Ticket};
 use self::{
-    given_up::GivenUp,
+    failed_jobs::FailedJobs,
     instance::{End, INSTANCE_BYTES, Instance},
 };
 use super::{dead_letters::DeadLetters, store::Store};
@@ -139,13 +139,14 @@ pub struct SharePartitions<P: Platform = LinuxQuic> {
     /// Counts the partitions of the fetches that wait on this shard for their marks.
     waiting: Rc<Budget>,
     counts: Rc<RefCell<Counts>>,
-    given_up: Rc<GivenUp>,
+    failed_jobs: Rc<FailedJobs>,
     /// The counters of writes and dead letters.
     totals: RefCell<Totals>,
     store_failures: LogRateLimiter,
     no_state: LogRateLimiter,
     no_room: LogRateLimiter,
     expiring_jobs: LogRateLimiter,
+    crowding: LogRateLimiter,
 }
 
 impl<P: Platform> SharePartitions<P> {
@@ -165,18 +166,19 @@ impl<P: Platform> SharePartitions<P> {
             time_lookup: Budget::new(1),
             fetches: Cell::new(0),
             waiting: Budget::new(u64::MAX),
-            given_up: Rc::new(GivenUp::new(&counts)),
+            failed_jobs: Rc::new(FailedJobs::new(&counts)),
             counts,
             totals: RefCell::default(),
             store_failures: LogRateLimiter::default(),
             no_state: LogRateLimiter::default(),
             no_room: LogRateLimiter::default(),
             expiring_jobs: LogRateLimiter::default(),
+            crowding: LogRateLimiter::default(),
         });
         let weak = Rc::downgrade(&shares);
         store.on_reset(move |group, key| {
             let Some(shares) = weak.upgrade() else { return };
-            shares.given_up.forget(group, key);
+            shares.failed_jobs.forget(group, key);
             if let Some(instance) = shares.find(group, key) {
                 instance.end(End::Superseded);
             }
@@ -206,7 +208,7 @@ impl<P: Platform> SharePartitions<P> {
             slot,
             epoch,
             &self.memory,
-            &self.given_up,
+            &self.failed_jobs,
         ));
         let mut by_group = self.by_group.borrow_mut();
         (by_group.entry(Arc::clone(group)).or_default()).insert(key, Rc::clone(&instance));

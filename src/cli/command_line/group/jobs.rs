@@ -1,4 +1,4 @@
-//! The waiting and given-up jobs of a share group, which only the leaders of its partitions know.
+//! The waiting and failed jobs of a share group, which only the leaders of its partitions know.
 
 use millrace_broker::share::partitions::jobs::{Jobs, JobsQuery, TopicJobs};
 use millrace_client::requests::{ClientError, Cluster, tell, terminal::escaped};

@@ -137,6 +137,8 @@ export async function groupPage(query, signal) {
       ['Delayed', number(group.jobs.delayed), 'wait for their first delivery'],
       ['In backoff', number(group.jobs.in_backoff), 'wait for a retry'],
       ['Given up', number(group.jobs.given_up), 'have reached the delivery limit'],
+      ['Rejected', number(group.jobs.rejected), 'by workers'],
+      ['Expired', number(group.jobs.expired), 'were deleted unfinished'],
     ]),
     lagChart('Lag', `group ${group.id}`, group),
     section('Partitions', list({
