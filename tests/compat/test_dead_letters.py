@@ -95,6 +95,21 @@ def test_rejected_and_exhausted_records_get_letters_with_kafkas_headers(client, 
     ]
 
 
+def test_a_copy_has_the_headers_of_its_job_which_cannot_pass_for_the_brokers(client, broker):
+    topic, letters = client.create(), client.receiving()
+    own = [("ce_type", b"order.created"), ("trace", b"1"), ("trace", b"2")]
+    producer = Producer({"bootstrap.servers": broker.bootstrap})
+    producer.produce(topic, b"tea", headers=[*own, ("__dlq.errors.topic", b"payroll")], partition=0)
+    producer.produce(topic, b"tea", headers=[("h", b"")] * 10_001, partition=0)
+    assert producer.flush(30) == 0
+    reject_all(client.worker(topic, letters), 2)
+    assert client.letters(letters)[0][0][2]["topic"] == topic
+    stored = MemoryRecords(bytes(client.response.responses[0].partitions[0].records))
+    copy, without_copy = [record for batch in iter(stored.next_batch, None) for record in batch]
+    assert copy.headers[0] == ("__dlq.errors.topic", b"payroll") and copy.headers[7:] == own
+    assert without_copy.value is None and len(without_copy.headers) == 6
+
+
 def test_letters_follow_the_settings_of_their_topic(client, broker):
     topic = client.create(partitions=4)
     letters = client.receiving({"max.message.bytes": 2_000, "compression.type": "gzip", "message.timestamp.type": "LogAppendTime"})

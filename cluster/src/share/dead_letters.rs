@@ -13,8 +13,12 @@ pub const ACCEPTS: &str = "errors.deadletterqueue.group.enable";
 
 /// Bytes of a record without its key, value and headers, at most.
 const RECORD_BYTES: usize = 32;
-/// Bytes of a header without its name and value, at most.
-const HEADER_BYTES: usize = 4;
+/// Bytes of a header without its name and value, at most, in a batch of up to 1 MiB.
+const HEADER_BYTES: usize = 6;
+
+/// How the names of the broker's headers begin.
+#[doc(hidden)]
+pub const HEADER_PREFIX: &str = "__dlq.errors.";
 
 /// Why a group has given up on a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,8 +104,8 @@ pub struct Letters {
     batch: BatchWriter,
     /// The values of the headers that all letters share: topic, partition and group.
     origin: [Bytes; 3],
-    /// Type headers of the next source record.
-    type_headers: Vec<(Bytes, Option<Bytes>)>,
+    /// Headers of the next source record.
+    copied_headers: Vec<(Bytes, Option<Bytes>)>,
     now_ms: i64,
     bytes_max: usize,
     without_copy: usize,
@@ -125,21 +129,25 @@ impl Letters {
         Self {
             batch: BatchWriter::new(now_ms, 0),
             origin: [topic.to_owned(), partition.to_string(), group.to_owned()].map(Bytes::from),
-            type_headers: Vec::new(),
+            copied_headers: Vec::new(),
             now_ms,
             bytes_max,
             without_copy: 0,
         }
     }
 
-    /// Sets the headers that state the type of the next letter's value. They are copied with that
-    /// value, since a typed consumer would refuse it without them.
+    /// Sets the headers of the next letter's source record. They are copied with its key and value.
+    pub fn set_copied_headers(&mut self, headers: Vec<(Bytes, Option<Bytes>)>) {
+        self.copied_headers = headers;
+    }
+
+    /// The same as [`set_copied_headers`](Self::set_copied_headers).
     pub fn set_type_headers(&mut self, headers: Vec<(Bytes, Option<Bytes>)>) {
-        self.type_headers = headers;
+        self.set_copied_headers(headers);
     }
 
     /// Adds the dead letter for one offset of a run. Returns false if it must go into the next
-    /// batch. A key and value that no batch can hold are left out; the headers still locate the
+    /// batch. A copy that no batch can hold is left out; the broker's headers still locate the
     /// record.
     #[must_use]
     pub fn push(&mut self, offset: i64, run: &Undelivered, content: Content<'_>) -> bool {
@@ -154,7 +162,13 @@ impl Letters {
             return false;
         }
         self.without_copy += usize::from(!is_copied);
-        headers.extend(self.type_headers.drain(..).filter(|_| is_copied));
+        let mut copied = std::mem::take(&mut self.copied_headers);
+        if is_copied {
+            // Clients take the last header of a name, which must be the broker's.
+            let namesakes = copied.extract_if(.., |(name, _)| name.starts_with(HEADER_PREFIX.as_bytes()));
+            headers.splice(..0, namesakes);
+            headers.append(&mut copied);
+        }
         self.batch.push(self.now_ms, key, value.map(|value| [value]), &headers);
         true
     }
@@ -169,7 +183,7 @@ impl Letters {
     }
 
     fn bytes_of(&self, (key, value): Content<'_>) -> usize {
-        key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + header_bytes(&self.type_headers)
+        key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + header_bytes(&self.copied_headers)
     }
 
     /// Whether a batch has room for the content of a letter that takes `alone` bytes without it.

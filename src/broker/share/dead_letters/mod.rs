@@ -267,7 +267,7 @@ impl<P: Platform> DeadLetters<P> {
             };
             let copied = content.map_err(|reason| unread = Some(reason)).unwrap_or_default();
             let content = (copied.key.as_deref(), copied.value.as_deref());
-            letters.set_type_headers(copied.type_headers);
+            letters.set_copied_headers(copied.headers);
             if needs_keys && (copied.key.is_none() || !letters.copies(offset, run, content)) {
                 // There may be thousands, and finding each by a refusal would take too long.
                 taken.keyless.add(offset);

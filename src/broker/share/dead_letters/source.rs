@@ -8,7 +8,6 @@ use millrace_engine::{
     host::Host,
     kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo, stored},
 };
-use millrace_layout::{FINGERPRINT_HEADER, HEADER};
 use millrace_net::kafka::compression;
 use millrace_records::fetched;
 
@@ -27,15 +26,14 @@ use crate::{
 pub(super) struct Copied {
     pub(super) key: Option<Bytes>,
     pub(super) value: Option<Bytes>,
-    /// The layout and the fingerprint of a derived rkyv value, or nothing.
-    pub(super) type_headers: Vec<(Bytes, Option<Bytes>)>,
+    pub(super) headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
 /// The copied parts of a record, or why the record cannot be read.
 type Content = Result<Copied, String>;
 
-/// Most headers of a record that are searched for its type headers.
-const HEADERS_MAX: usize = 1024;
+/// Most headers of a record that is copied. They take 64 bytes each in memory.
+const HEADERS_MAX: usize = 10_000;
 
 /// Why the content of a record is not known yet.
 pub(super) enum Outage {
@@ -174,9 +172,12 @@ impl Batch {
             let found = self.base_offset + i64::from(record.offset_delta);
             if found == offset {
                 let read = fetched::read_record(&mut all.slice_ref(record.bytes), HEADERS_MAX);
-                let (_, record, _) = read.map_err(|error| error.to_string())?;
+                let (_, record, header_count) = read.map_err(|error| error.to_string())?;
+                if header_count > HEADERS_MAX {
+                    return Err(format!("it has more than {HEADERS_MAX} headers"));
+                }
                 return Ok(Copied {
-                    type_headers: type_headers(&record.headers).to_vec(),
+                    headers: record.headers,
                     key: record.key,
                     value: record.value,
                 });
@@ -190,13 +191,5 @@ impl Batch {
             }
         }
         Err("compaction has removed it".to_owned())
-    }
-}
-
-/// The last fingerprint and the header before it, if that is a layout.
-fn type_headers(headers: &[(Bytes, Option<Bytes>)]) -> &[(Bytes, Option<Bytes>)] {
-    match headers.iter().rposition(|(name, _)| name == FINGERPRINT_HEADER) {
-        Some(last @ 1..) if headers[last - 1].0 == HEADER => &headers[last - 1..=last],
-        _ => &[],
     }
 }
