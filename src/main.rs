@@ -26,7 +26,7 @@ use millrace::{
             core::Core,
             core_pins::Pins,
             failure::{tell_failure, tell_usage},
-            group::Group,
+            group::GroupCommand,
             kafka_tools,
             mirror::Mirror,
             name_and_value,
@@ -119,7 +119,7 @@ enum Command {
     Consume(Consume),
     /// Manages consumer groups and their committed offsets.
     #[command(subcommand)]
-    Group(Group),
+    Group(GroupCommand),
     /// Shows transactions, finds those that hang, and aborts them.
     #[command(subcommand)]
     Txn(Txn),

@@ -3,6 +3,8 @@
 mod jobs;
 mod list;
 mod modern;
+pub(super) mod queue_settings;
+mod resend;
 pub(super) mod seek;
 mod streams;
 
@@ -31,6 +33,31 @@ use super::{At, brokers::complete, partitions::tell_of_missing_offsets, place::p
 use crate::output::{Output, or_dash, report, show, table};
 
 /// `millrace group …`
+#[derive(Subcommand)]
+#[non_exhaustive]
+pub enum GroupCommand {
+    /// The commands that [`Group`] has.
+    #[command(flatten)]
+    Basic(Group),
+    /// Writes the jobs of a share group's dead letters to their topics again. Each run goes on where the last one
+    /// ended.
+    Resend(resend::Resend),
+}
+
+impl GroupCommand {
+    /// Runs the command and returns what it prints.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub fn run(self) -> Result<String, ClientError> {
+        match self {
+            Self::Basic(command) => command.run(),
+            Self::Resend(command) => command.run(),
+        }
+    }
+}
+
+/// The commands of [`GroupCommand`] that apply to groups of all types.
 #[derive(Subcommand)]
 pub enum Group {
     /// Lists all groups. If those of a node are missing, it says so, and the exit code is 1.
@@ -69,7 +96,8 @@ pub enum Group {
         at: At,
     },
     /// Sets where a group goes on to read, and prints the new and the old offsets. Its consumers
-    /// have to be stopped. A group that does not exist becomes a consumer group.
+    /// have to be stopped. A group that does not exist becomes a consumer group, or a share group
+    /// if it has settings of one.
     #[command(name = "seek", group = clap::ArgGroup::new("destination").required(true))]
     SeekPartitions {
         /// Name of the group.

@@ -9,6 +9,8 @@ pub mod offline;
 pub mod produce;
 mod record_json;
 #[doc(hidden)]
+pub mod resend;
+#[doc(hidden)]
 pub mod retried_batches;
 mod signals;
 #[doc(hidden)]

@@ -20,13 +20,13 @@ use millrace_client::requests::{
 use millrace_net::kafka::{errors::ResponseError, messages::OffsetCommitRequest};
 use serde::Serialize;
 
-use super::{ByPartition, Position, committed_positions, describe_classic, list, modern, streams};
+use super::{ByPartition, Position, committed_positions, describe_classic, list, modern, queue_settings, streams};
 use crate::{
     command_line::{names::warn_of_id, partitions::select, place::warn_of_future},
     output::{or_dash, table},
 };
 
-/// How long the search for a group with a similar name may delay a command whose work is done.
+/// How long the search for a hint may delay a command whose work is done.
 const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a group is to resume.
@@ -116,6 +116,11 @@ fn find(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Found>, Clie
     }))
 }
 
+/// Whether a group is known to exist with another type than that of a share group.
+pub(super) fn is_other_than_shared(cluster: &mut Cluster, group: &ByteString) -> bool {
+    find(cluster, group).is_ok_and(|found| found.is_some_and(|found| !found.is_shared))
+}
+
 /// Moves a group in the `named` partitions, or in all if none is named.
 pub(super) fn seek(
     target: &Target,
@@ -142,6 +147,7 @@ pub(super) fn seek(
         )),
         _ if dry_run => {}
         Some(found) if found.is_shared => modern::set_starts(cluster, group, &offsets)?,
+        None if queue_settings::has_any(cluster, group) => modern::set_starts(cluster, group, &offsets)?,
         _ => commit(cluster, group, &offsets)?,
     }
     if found.is_none() {
@@ -270,12 +276,17 @@ fn commit(cluster: &mut Cluster, group: &ByteString, offsets: &ByPartition<i64>)
     ClientError::check_about(&about, refused, None)
 }
 
+/// The result of a search that must not hold up a command whose work is done; `None` if it takes too long.
+pub(super) fn hint<T: Send + 'static>(search: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let (sender, found) = mpsc::channel();
+    // If a broker hangs, the thread is left to end with its timeout, or with the process.
+    thread::spawn(move || _ = sender.send(search()));
+    found.recv_timeout(HINT_TIMEOUT).ok()
+}
+
 /// Scripts create groups in this way, so they get a message only if the name looks mistyped.
 fn tell_of_new_group(mut cluster: Cluster, group: &str, dry_run: bool) {
-    let (sender, listed) = mpsc::channel();
-    // If a broker hangs, the thread is left to end with its timeout, or with the process.
-    thread::spawn(move || _ = sender.send(list::list_once(&mut cluster)));
-    let listing = listed.recv_timeout(HINT_TIMEOUT).ok().and_then(Result::ok);
+    let listing = hint(move || list::list_once(&mut cluster)).and_then(Result::ok);
     let others = listing.map(|listing| listing.groups).unwrap_or_default();
     let similar = others.iter().find(|other| looks_mistyped(group, &other.group));
     if similar.is_none() && !dry_run && !io::stderr().is_terminal() {

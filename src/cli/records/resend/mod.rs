@@ -1,0 +1,206 @@
+//! The records of `group resend`: reads dead letters, and writes their jobs again. `letter.rs` parses a letter, and
+//! `cursor.rs` reads letters, and the jobs of letters that have no copy.
+
+mod cursor;
+mod letter;
+
+use std::{collections::BTreeSet, ops::Range};
+
+use millrace_client::{
+    Config, Delivery, Error, ProduceError, Producer, ProducerConfig, ResponseError,
+    consumer::TopicPartition,
+    producer::Record,
+    requests::{ClientError, Target, tell, terminal::escaped},
+};
+use serde::Serialize;
+
+use self::{
+    cursor::Cursor,
+    letter::{Job, Letter},
+};
+use crate::client_errors::explained;
+
+/// Letters of one round. The broker writes up to 10,000 together, and repeats as many after a failover.
+const ROUND_LETTERS_MAX: usize = 20_000;
+/// Memory of the copies of one round.
+const ROUND_BYTES_MAX: usize = 16 << 20;
+/// Letters that are named when their jobs cannot be sent. The others are only counted.
+const NAMED_MAX: u64 = 20;
+/// Above any `max.message.bytes` in use, so that the topic decides.
+const RECORD_BYTES_MAX: usize = 16 << 20;
+
+/// Numbers of records of the dead-letter topic.
+#[derive(Clone, Copy, Default, Serialize)]
+#[non_exhaustive]
+pub struct Resent {
+    /// Letters whose jobs were written again.
+    pub resent: u64,
+    /// Letters whose jobs cannot be written again.
+    pub failed: u64,
+    /// Further letters for a job that was written again.
+    pub duplicates: u64,
+    /// Letters of other groups, and records that are no letters.
+    pub others: u64,
+}
+
+/// Sends the jobs of one group again.
+pub struct Resender {
+    group: String,
+    /// The topics that the group reads. Whoever may write to the dead-letter topic can name any other in a letter.
+    topics: BTreeSet<String>,
+    /// The topic that gets all jobs, in place of their own.
+    destination: Option<String>,
+    letters: Cursor,
+    originals: Cursor,
+    /// `None` in a dry run.
+    producer: Option<Producer>,
+    counts: Resent,
+}
+
+impl Resender {
+    /// # Errors
+    /// A client cannot start.
+    pub fn new(
+        target: &Target,
+        group: &str,
+        topics: BTreeSet<String>,
+        destination: Option<String>,
+        is_dry_run: bool,
+    ) -> Result<Self, ClientError> {
+        let config = Config::from(target);
+        let settings = ProducerConfig::new()
+            .create_topics(false)
+            .record_bytes_max(RECORD_BYTES_MAX);
+        let producer = (!is_dry_run).then(|| Producer::new(&config, settings));
+        Ok(Self {
+            group: group.to_owned(),
+            topics,
+            destination,
+            letters: Cursor::new(&config)?,
+            originals: Cursor::new(&config)?,
+            producer: producer.transpose().map_err(explained)?,
+            counts: Resent::default(),
+        })
+    }
+
+    /// The outcomes so far.
+    #[must_use]
+    pub fn counts(&self) -> Resent {
+        self.counts
+    }
+
+    /// Handles the first letters among `offsets` of a dead-letter partition. Returns the offset at which to go on, once
+    /// their jobs are stored.
+    ///
+    /// # Errors
+    /// A failure that another attempt may not have. Some jobs of the round may be stored.
+    pub fn round(&mut self, partition: &TopicPartition, mut offsets: Range<i64>) -> Result<i64, ClientError> {
+        let mut letters = self.read_letters(partition, &mut offsets)?;
+        letters.sort_by(|a, b| a.origin.cmp(&b.origin).then(a.origin_offset.cmp(&b.origin_offset)));
+        let count = letters.len();
+        letters.dedup_by(|next, kept| next.repeats(kept));
+        self.counts.duplicates += (count - letters.len()) as u64;
+        let mut pending = Vec::new();
+        for mut letter in letters {
+            match self.job_of(&mut letter)? {
+                Err(reason) => self.give_up(partition, letter.offset, &reason),
+                Ok(job) => match self.send(&letter, &job) {
+                    Some(sent) => pending.push((letter.offset, sent)),
+                    None => self.counts.resent += 1,
+                },
+            }
+        }
+        for (offset, sent) in pending {
+            let producer = self.producer.as_ref().expect("it has sent the job");
+            match sent.and_then(|delivery| producer.wait(&delivery)) {
+                Ok(_) => self.counts.resent += 1,
+                Err(error) if is_about_the_job(&error) => self.give_up(partition, offset, &error.to_string()),
+                Err(error) => return Err(explained(error)),
+            }
+        }
+        Ok(offsets.start)
+    }
+
+    /// Reads the group's letters for one round, and moves the start of `offsets` past them.
+    fn read_letters(
+        &mut self,
+        partition: &TopicPartition,
+        offsets: &mut Range<i64>,
+    ) -> Result<Vec<Letter>, ClientError> {
+        let mut letters = Vec::new();
+        let mut bytes = 0;
+        while letters.len() < ROUND_LETTERS_MAX && bytes < ROUND_BYTES_MAX {
+            let Some(record) = self.letters.read(partition, offsets.start, offsets.end)? else {
+                offsets.start = offsets.end;
+                break;
+            };
+            offsets.start = record.offset() + 1;
+            match Letter::of(&record).filter(|letter| letter.group == self.group) {
+                Some(letter) => {
+                    bytes += letter.copy.as_ref().map_or(0, Job::bytes);
+                    letters.push(letter);
+                }
+                None => self.counts.others += 1,
+            }
+        }
+        Ok(letters)
+    }
+
+    /// The letter's copy or else its original, or why the job cannot be had.
+    fn job_of(&mut self, letter: &mut Letter) -> Result<Result<Job, String>, ClientError> {
+        let topic = &letter.origin.topic;
+        if !self.topics.contains(&**topic) {
+            return Ok(Err(format!("the group does not read a topic {topic}")));
+        }
+        if let Some(copy) = letter.copy.take() {
+            return Ok(Ok(copy));
+        }
+        let offset = letter.origin_offset;
+        let original = self.originals.read(&letter.origin, offset, offset.saturating_add(1))?;
+        Ok(match original {
+            None => Err(format!("it has no copy, and {topic} no longer has the job")),
+            Some(record) if record.timestamp() > letter.written_ms => Err(format!(
+                "it has no copy, and offset {offset} of {topic} is younger than the letter, so it may be another job"
+            )),
+            Some(record) => Ok(Job::of(&record)),
+        })
+    }
+
+    /// `None` in a dry run.
+    fn send(&self, letter: &Letter, job: &Job) -> Option<Result<Delivery, Error>> {
+        let headers = Vec::from_iter(job.headers.iter().map(|(name, value)| (&name[..], value.as_deref())));
+        let topic = self.destination.as_deref().unwrap_or(&letter.origin.topic);
+        let record = Record::nullable(topic, job.value.as_deref())
+            .key(&job.key)
+            .binary_headers(&headers);
+        let record = match self.destination {
+            Some(_) => record,
+            None => record.partition(letter.origin.partition),
+        };
+        Some(self.producer.as_ref()?.send(record))
+    }
+
+    fn give_up(&mut self, partition: &TopicPartition, offset: i64, reason: &str) {
+        self.counts.failed += 1;
+        if self.counts.failed <= NAMED_MAX {
+            tell(format_args!(
+                "millrace: the job of the letter at offset {offset} of {}-{} cannot be sent: {}",
+                partition.topic,
+                partition.partition,
+                escaped(reason)
+            ));
+        }
+    }
+}
+
+/// Whether a topic will never take this job, so that waiting for it would hold up the later letters for good.
+fn is_about_the_job(error: &Error) -> bool {
+    match error {
+        Error::Produce(ProduceError::NotDelivered { cause, .. }) => is_about_the_job(cause),
+        Error::Produce(ProduceError::RecordTooLarge { .. } | ProduceError::UnknownPartition { .. }) => true,
+        _ => matches!(
+            error.code(),
+            Some(ResponseError::MessageTooLarge | ResponseError::InvalidRecord)
+        ),
+    }
+}

@@ -1,0 +1,121 @@
+"""`group resend`, and what the commands say about the settings of a queue."""
+
+import json
+
+import pytest
+from commands import millrace, run
+from confluent_kafka import Producer
+from conftest import Broker
+from kafka.record import MemoryRecords
+from letters import Letters, reject_all
+from share_offsets import SETTINGS
+from share_requests import ACCEPT, REJECT
+from transaction_requests import OK, unique
+
+HEADERS = [("ce_type", b"order.created"), ("trace", b"1"), ("trace", b"2")]
+
+
+@pytest.fixture(scope="module")
+def broker():
+    broker = Broker(settings=SETTINGS).start()
+    yield broker
+    assert broker.stop() == 0, broker.log_text()
+    broker.cleanup()
+
+
+@pytest.fixture
+def client(broker):
+    client = Letters(broker.bootstrap)
+    yield client
+    client.close()
+
+
+def produce(broker, topic, values, headers=HEADERS, partition=0):
+    producer = Producer({"bootstrap.servers": broker.bootstrap})
+    for value in values:
+        producer.produce(topic, value, b"k", headers=headers, partition=partition)
+    assert producer.flush(30) == 0
+
+
+def stored(client, topic, partition=0):
+    assert client.fetch(topic, partition) == OK
+    batches = MemoryRecords(bytes(client.response.responses[0].partitions[0].records or b""))
+    return [(r.key, r.value, r.headers) for batch in iter(batches.next_batch, None) for r in batch]
+
+
+def resend(broker, group, *options, code=0):
+    out, errors = millrace("group", "resend", group, "-b", broker.bootstrap, "--output", "json", *options, code=code)
+    counts = json.loads(out)
+    return {name: counts[name] for name in ("resent", "failed", "duplicates", "others") if counts[name]}, errors
+
+
+def origin(topic, offset, group):
+    named = {"topic": topic, "partition": 0, "offset": offset, "group": group}
+    return [(f"__dlq.errors.{name}", str(value).encode()) for name, value in named.items()]
+
+
+@pytest.mark.parametrize("copies", [True, False])
+def test_each_failed_job_returns_once_and_unchanged(client, broker, copies):
+    topic, letters = client.create(partitions=2), client.receiving()
+    produce(broker, topic, [b"a", b"b", None], partition=1)
+    worker = client.worker(topic, letters, copies, partition=1)
+    assert worker.offsets() == [0, 1, 2]
+    worker.settle({0: REJECT, 1: ACCEPT, 2: REJECT})
+    client.wait_until_done(worker)
+    assert resend(broker, worker.group, "--dry-run")[0] == {"resent": 2}
+    assert len(stored(client, topic, 1)) == 3
+
+    assert resend(broker, worker.group) == ({"resent": 2}, "")
+    assert resend(broker, worker.group) == ({}, "")
+    assert stored(client, topic, 1)[3:] == [(b"k", b"a", HEADERS), (b"k", None, HEADERS)]
+
+    reject_all(worker, 2)
+    other = client.create()
+    assert resend(broker, worker.group, "--to", other)[0] == {"resent": 2}
+    assert stored(client, other) == stored(client, topic, 1)[3:]
+
+
+def test_letters_that_are_repeated_foreign_or_without_a_job_are_accounted_for(client, broker):
+    topic, payroll, letters = client.create(), client.filled(1), client.receiving()
+    produce(broker, topic, [b"a", b"b"])
+    worker = client.worker(topic, letters, copies=False)
+    reject_all(worker, 2)
+    run(broker, "topic", "trim", topic, "--partition", "0", "--before", "1")
+    run(broker, "config", "set", "topic", topic, "max.message.bytes=2000")
+    produce(broker, letters, [b"c", b"c"], origin(topic, 7, worker.group))
+    produce(broker, letters, [bytes(5_000)], origin(topic, 8, worker.group))
+    produce(broker, letters, [b"d"], origin(topic, 0, "another"))
+    produce(broker, letters, [b"no letter"])
+    produce(broker, letters, [b"a raise"], origin(payroll, 0, worker.group))
+
+    counts, errors = resend(broker, worker.group, code=1)
+    assert counts == {"resent": 2, "failed": 3, "duplicates": 1, "others": 2}
+    assert "no longer has the job" in errors and f"does not read a topic {payroll}" in errors
+    assert len(stored(client, payroll)) == 1
+    assert resend(broker, worker.group) == ({}, "")
+
+
+def test_a_group_without_letters_is_refused_with_the_cause(client, broker):
+    worker = client.worker(client.filled(1), letters := client.receiving())
+    assert "name a topic that workers read" in run(broker, "group", "resend", worker.group, "--to", letters, code=1)
+    run(broker, "config", "unset", "group", worker.group, "errors.deadletterqueue.topic.name")
+    assert "it has no dead letters" in run(broker, "group", "resend", worker.group, code=1)
+    assert "nobody" in run(broker, "group", "resend", "nobody", code=1)
+
+
+def test_settings_that_have_no_effect_are_named(client, broker):
+    def warnings(group, setting):
+        return millrace("config", "set", "group", group, setting, "-b", broker.bootstrap)[1]
+
+    topic, readers, workers = client.filled(1), unique("readers"), unique("workers")
+    run(broker, "group", "seek", readers, "--topic", topic, "--to", "beginning")
+    assert "is no share group" in warnings(readers, "share.retry.backoff.ms=5s")
+    assert warnings(workers, "share.retry.backoff.ms=5s") == ""
+    run(broker, "group", "seek", workers, "--topic", topic, "--to", "beginning")
+    assert client.offsets(workers) == {(topic, 0): (0, 1)}
+
+    letters = unique("dlq.jobs")
+    assert "does not exist yet" in warnings(workers, f"errors.deadletterqueue.topic.name={letters}")
+    client.create(name=letters)
+    assert "takes no dead letters" in warnings(workers, f"errors.deadletterqueue.topic.name={letters}")
+    assert warnings(workers, f"errors.deadletterqueue.topic.name={client.receiving()}") == ""
