@@ -210,6 +210,7 @@ java_clients() {
   java_programs java tests/compat/java/{Tools,Zombie}.java
   java_programs java/streams tests/compat/java/streams/{Counts,SmokeDriver}.java
   jars java/broker
+  jars java/spring
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
     java_programs java/flink tests/compat/java/flink/FlinkCopy.java
     apicurio
