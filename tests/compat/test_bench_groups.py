@@ -38,5 +38,7 @@ def test_every_workload_of_groups_gives_its_figures(tmp_path):
     # At least 40 records, less the first of each of four workers.
     assert found["acknowledgement, millrace-client: records timed"] >= 36
     assert 2 <= found["failover: groups of the killed node"] <= 6
+    behind = figures(tmp_path, "--only=backoff", "--waiting=3000")
+    assert behind["backoff, millrace-client: rate behind waiting jobs, as a ratio"] > 0
     refused = bench(tmp_path, "--only=failover")
     assert refused.returncode == 1 and "failover cannot run with --nodes 1" in refused.stderr

@@ -3,6 +3,7 @@
 //! Each workload checks what it sees, and fails instead of giving a figure for a wrong result.
 
 mod assignment;
+mod backlog;
 pub(super) mod coordinators;
 mod crew;
 mod failover;
@@ -32,6 +33,8 @@ enum Workload {
     Restart,
     /// Records per second of many workers on one partition.
     Workers,
+    /// The same behind jobs in backoff, which only Millrace has. It runs only with --only.
+    Backoff,
     /// Time from asking for a record until its acknowledgement is confirmed.
     Acknowledgement,
     /// Time to assign a very large group. It needs one node.
@@ -49,7 +52,7 @@ pub(crate) struct Options {
     /// or more, otherwise the others]
     #[arg(long, value_enum)]
     only: Vec<Workload>,
-    /// Client of restart, workers and acknowledgement. May be repeated.
+    /// Client of restart, workers, backoff and acknowledgement. May be repeated.
     #[arg(long = "client", value_enum, default_value = "millrace")]
     clients: Vec<Library>,
     /// Seconds of load before workers and acknowledgement, so that a JVM has compiled the code that it
@@ -78,6 +81,9 @@ pub(crate) struct Options {
     /// Records that a worker asks for at a time in workers. 500 is the default of Java and librdkafka.
     #[arg(long, default_value_t = 500, value_parser = value_parser!(u16).range(1..))]
     poll_records: u16,
+    /// Jobs that wait in backoff.
+    #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u32).range(1..))]
+    waiting: u32,
     /// Members in assignment, which has ten partitions for each.
     #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u16).range(2..=10_000))]
     assignment_members: u16,
@@ -101,6 +107,7 @@ impl Options {
             return Err(format!("{name} cannot run with --nodes {nodes}; --help says what it needs").into());
         }
         let is_chosen = |workload: &Workload| match self.only.is_empty() {
+            true if *workload == Workload::Backoff => false,
             true => matches!(workload, Workload::Acknowledgement | Workload::Failover) == (nodes >= 3),
             false => self.only.contains(workload),
         };
@@ -153,6 +160,7 @@ fn measure(subject: &mut Subject, workload: Workload, options: &Options) -> Outc
     let with_client: fn(&mut Subject, Library, &Options) -> Outcome<()> = match workload {
         Workload::Restart => restart::run,
         Workload::Workers => share::workers,
+        Workload::Backoff => share::backoff,
         Workload::Acknowledgement => share::acknowledgement,
         Workload::Assignment => return assignment::run(subject, options),
         Workload::Failover => return failover::run(subject, options),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    Options, POLL,
+    Options, POLL, backlog,
     coordinators::Coordinators,
     crew::Crew,
     library::{Library, Subscription, Worker},
@@ -20,6 +20,7 @@ use crate::{
         client::{self, GROUP, Producer},
         ms, unique_name,
     },
+    process,
 };
 
 /// Bytes of a value. It begins with the record's offset.
@@ -142,8 +143,35 @@ impl Queue {
     }
 }
 
+/// What is run on one partition.
+#[derive(Clone, Copy)]
+struct Load {
+    workers: u16,
+    /// Records that a worker asks for at a time.
+    poll: u16,
+    /// Jobs that are in backoff throughout.
+    waiting: usize,
+    warm_up: Duration,
+    rounds: usize,
+}
+
+impl Load {
+    fn of(options: &Options, library: Library) -> Self {
+        // Later clients find a warm broker.
+        let is_first = library == options.clients[0];
+        Self {
+            workers: options.workers,
+            poll: options.poll_records,
+            waiting: 0,
+            warm_up: Duration::from_secs(if is_first { options.warm_up } else { 0 }),
+            rounds: options.common.rounds as usize,
+        }
+    }
+}
+
 /// Warms up, and returns the rounds that count. Each has records for about `--seconds`.
-fn rounds(subject: &Subject, library: Library, options: &Options, workers: u16, poll: u16) -> Outcome<Vec<Round>> {
+fn rounds(subject: &Subject, library: Library, options: &Options, load: Load) -> Outcome<Vec<Round>> {
+    let Load { workers, poll, .. } = load;
     let (address, group) = (&subject.broker.address, unique_name());
     client::set(address, GROUP, &group, "share.auto.offset.reset", "earliest")?;
     let queue = Queue {
@@ -158,6 +186,11 @@ fn rounds(subject: &Subject, library: Library, options: &Options, workers: u16, 
             topic: &partition.topic,
         };
         let mut producer = Producer::of_values(partition, poll.min(BATCH).into(), RECORD)?;
+        if load.waiting > 0 {
+            // The ledger then refuses a job that returns early.
+            let records = backlog::fill(subscription, &mut producer, &[b'x'; RECORD], load.waiting)?;
+            queue.ledger().is_confirmed.resize(records, true);
+        }
         let (mut coordinators, mut rounds) = (Coordinators::new(address)?, Vec::new());
         let work = |number| queue.work(number, library.worker(subscription, poll)?);
         queue.crew.run(workers.into(), work, || {
@@ -165,14 +198,8 @@ fn rounds(subject: &Subject, library: Library, options: &Options, workers: u16, 
             queue.crew.wait("the workers' assignments", POLL, have_joined)?;
             let least = FIRST_POLLS * usize::from(poll);
             let mut rate = queue.round(&mut producer, least)?.records_per_s();
-            // Later clients find a warm broker.
-            let warm_up = if library == options.clients[0] {
-                options.warm_up
-            } else {
-                0
-            };
-            let warm = Instant::now() + Duration::from_secs(warm_up);
-            while rounds.len() < options.common.rounds as usize {
+            let warm = Instant::now() + load.warm_up;
+            while rounds.len() < load.rounds {
                 let counts = Instant::now() >= warm;
                 let seconds = if counts { options.common.seconds as f64 } else { 1.0 };
                 let round = queue.round(&mut producer, least.max((rate * seconds) as usize))?;
@@ -187,7 +214,7 @@ fn rounds(subject: &Subject, library: Library, options: &Options, workers: u16, 
 
 /// Measures the rate of many workers.
 pub(super) fn workers(subject: &mut Subject, library: Library, options: &Options) -> Outcome<()> {
-    for round in rounds(subject, library, options, options.workers, options.poll_records)? {
+    for round in rounds(subject, library, options, Load::of(options, library))? {
         let name = format!("workers, {}", library.name());
         subject.note(&format!("{name}: thousand records/s"), round.records_per_s() / 1000.0);
         subject.note(&format!("{name}: workers that got records"), round.workers.len() as f64);
@@ -195,9 +222,37 @@ pub(super) fn workers(subject: &mut Subject, library: Library, options: &Options
     Ok(())
 }
 
+/// Measures the rate of good jobs with and without waiting ones, in turns.
+pub(super) fn backoff(subject: &mut Subject, library: Library, options: &Options) -> Outcome<()> {
+    let name = format!("backoff, {}", library.name());
+    let mut load = Load {
+        rounds: 1,
+        ..Load::of(options, library)
+    };
+    for _ in 0..options.common.rounds {
+        let alone = rounds(subject, library, options, load)?[0].records_per_s();
+        load.warm_up = Duration::ZERO;
+        let waiting = options.waiting as usize;
+        let behind = rounds(subject, library, options, Load { waiting, ..load })?[0].records_per_s();
+        subject.note(&format!("{name}: thousand records/s, none waiting"), alone / 1000.0);
+        subject.note(&format!("{name}: rate behind waiting jobs, as a ratio"), behind / alone);
+    }
+    let resident_max = process::usage_of_all(&subject.broker.pids).resident_max;
+    subject.note(
+        &format!("{name}: most resident memory, MiB"),
+        (resident_max >> 20) as f64,
+    );
+    Ok(())
+}
+
 /// Measures the latency of a few workers that take one record at a time.
 pub(super) fn acknowledgement(subject: &mut Subject, library: Library, options: &Options) -> Outcome<()> {
-    for round in rounds(subject, library, options, TIMED_WORKERS, 1)? {
+    let load = Load {
+        workers: TIMED_WORKERS,
+        poll: 1,
+        ..Load::of(options, library)
+    };
+    for round in rounds(subject, library, options, load)? {
         let name = format!("acknowledgement, {}", library.name());
         subject.note(&format!("{name}: records timed"), round.cycles.len() as f64);
         for (figure, mut times) in [
