@@ -7,6 +7,7 @@ from cluster import Load
 from commands import millrace, refused
 from confluent_kafka import Producer
 from conftest import BINARY
+from frozen_folders import PREVIOUS, needs_previous
 
 
 def counts(cluster, topic, of=lambda p: p.replicas):
@@ -121,6 +122,23 @@ def test_a_fixed_placement_is_kept_and_any_other_gets_a_warning(make_cluster):
     assert "nothing is to be moved" in cluster.command("rebalance")
     run("config unset topic t replica.placement.fixed")
     assert cluster.command("rebalance", "--dry-run").count("nodes 1 -> ") == 2
+
+
+@needs_previous
+def test_a_node_of_the_last_release_prevents_a_fixed_placement_and_reports_its_full_disk(make_cluster):
+    cluster = make_cluster(start=False)
+    for node in cluster.nodes:
+        node.binary = PREVIOUS
+    cluster.node(3).settings = {**cluster.node(3).settings, "disk.free.bytes.min": 1 << 50}
+    cluster.start_all()
+    cluster.create("t", 1, 2)
+    cluster.node(1).kill()
+    cluster.node(1).binary = BINARY
+    cluster.node(1).launch().wait_ready()
+    at = ["--bootstrap", f"127.0.0.1:{cluster.node(1).port}"]
+    told = millrace("config", "set", "topic", "t", "replica.placement.fixed=true", *at, code=1)[1]
+    assert "needs feature level 20" in told
+    assert b"- the disk of node 3 is full" in millrace("cluster", "status", "--strict", *at, code=3)[0]
 
 
 def test_equal_numbers_of_replicas_are_balanced_by_their_bytes(make_cluster):
