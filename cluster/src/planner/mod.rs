@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Only [`Plan::resize`] changes a partition's number of replicas.
-//! - [`Plan::replace`] and [`Plan::balance`] leave an offline partition alone: any of its replicas may be the last copy.
+//! - [`Plan::replace`] and [`Plan::balance`] leave an offline partition alone: any replica may be the last copy.
 //! - A plan's moves fit the disks in any order, because the space that they free does not count.
 //! - A move for balance narrows the gap between two nodes, so the same sizes never ask for its reverse.
 

@@ -230,8 +230,8 @@ impl Status {
         })
     }
 
-    /// Whether no drain is unfinished, and the cluster survives the loss of any node and any rack. `None` if the cluster
-    /// has not said.
+    /// Whether no drain is unfinished, and the cluster survives the loss of any node and any rack. `None` if the
+    /// cluster has not said.
     pub(crate) fn is_safe(&self) -> Option<bool> {
         let is_draining = self.nodes.iter().any(|n| n.draining && !n.drained);
         Some(self.survives.as_ref()?.is_safe() && !is_draining)
