@@ -101,7 +101,7 @@ def test_a_key_store_and_its_password_come_from_the_folder_of_secrets(image, pre
     (APACHE | {"CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "broker:39093"}, "one of several nodes"),
     ({"SECURITY_PROTOCOL": "SASL_SSL"}, "it is for clients"),
     (FIRST | {"NODE_ID": 4}, "lacks this node's id"),
-    (FIRST | {"PROCESS_ROLES": "controller"}, "every node is a broker"),
+    ({"PROCESS_ROLES": "controller"}, "every node is a broker"),
     (FIRST | {"LISTENER_SECURITY_PROTOCOL_MAP": "CONTROLLER:SSL"}, "need certificates"),
     (FIRST | {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT"}, "need certificates"),
     (FIRST | {"AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}, "need certificates"),

@@ -562,7 +562,7 @@ define_broker_settings! {
         "Nodes without certificates" {
             /// Lets nodes form a cluster without `cluster.tls.ca` and their certificates. Whoever reaches
             /// `cluster.listen` can then join, and read, change and delete everything. The container image turns it
-            /// on for Kafka's voters if all listeners are PLAINTEXT and there is no authorizer.
+            /// on where anyone could act as one of Kafka's brokers.
             cluster_tls_anonymous: bool = "cluster.tls.anonymous", Bool, "false";
         }
         "Kerberos" {

@@ -1,8 +1,10 @@
 //! What the variables of Kafka's images ask of a broker's start, beyond its settings. `image/` fills it in, and the
 //! server acts on it.
 
+use std::time::Duration;
+
 use millrace_cluster::{access::scram::ScramMechanism, controller::topics::NewTopic};
-use millrace_net::text::Secret;
+use millrace_net::{certificates::KeyStore, text::Secret};
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ImageTasks {
@@ -10,6 +12,12 @@ pub(crate) struct ImageTasks {
     pub(crate) users: Vec<ScramUser>,
     /// Each start creates those that are missing.
     pub(crate) topics: Vec<NewTopic>,
+    /// How a broker finds the others, if its settings do not name them.
+    pub(crate) discovery: Option<Discovery>,
+    /// The nodes make their certificates from it.
+    pub(crate) shared_secret: Option<SharedSecret>,
+    /// HOST:PORT on which a node that is only a controller introduces the brokers to each other.
+    pub(crate) controller_listen: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -17,4 +25,45 @@ pub(crate) struct ScramUser {
     pub(crate) name: String,
     pub(crate) password: Secret,
     pub(crate) mechanism: ScramMechanism,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Discovery {
+    pub(crate) directory: Directory,
+    /// The value of `cluster.listen`.
+    pub(crate) listen: String,
+    /// HOST:PORT at which other nodes reach this one.
+    pub(crate) address: String,
+    pub(crate) standing: Standing,
+    /// How long the directory may fail to answer.
+    pub(crate) patience: Duration,
+}
+
+/// The place that all brokers of a file for Kafka know.
+#[derive(Clone, Debug)]
+pub(crate) enum Directory {
+    /// The value of `zookeeper.connect`.
+    ZooKeeper(String),
+    /// The value of `controller.quorum.voters`, and HOST:PORT of the voter with the lowest id.
+    Controllers { voters: String, first: String },
+}
+
+/// What a broker's id and replication factors say about other brokers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Standing {
+    /// It may be the only broker, and runs alone if there is no ZooKeeper.
+    MayBeAlone,
+    /// Another broker may run alone, so this one founds no cluster.
+    Joins,
+    /// Every broker asks the directory, so any of them may found the cluster.
+    OneOfSeveral,
+}
+
+/// What all of Kafka's brokers have, and their clients lack.
+#[derive(Clone, Debug)]
+pub(crate) enum SharedSecret {
+    /// The brokers log in to each other with it.
+    Password(Secret),
+    /// The brokers show its key to each other.
+    KeyStore(KeyStore),
 }

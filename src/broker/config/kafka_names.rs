@@ -244,7 +244,7 @@ pub(super) fn names_other_nodes(name: &str, value: &str, node_id: &str, listener
 }
 
 /// Whether a server, as HOST:PORT or HOST, is on this machine by its address alone.
-fn is_loopback(server: &str) -> bool {
+pub(super) fn is_loopback(server: &str) -> bool {
     let host = address::split(server).map_or(server, |(host, _)| host);
     host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }

@@ -260,7 +260,7 @@ pub struct Undo {
     dir: PathBuf,
     /// Folders that the start created.
     made: Vec<PathBuf>,
-    /// Files and whole folders that belong to the journal folder.
+    /// Further files and whole folders, such as those of the journal folder.
     of_journal: Vec<PathBuf>,
     /// The folder has joined no cluster yet.
     is_due: Arc<AtomicBool>,
@@ -271,7 +271,7 @@ pub struct Undo {
 }
 
 impl Undo {
-    pub(super) fn also_remove(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
+    pub(crate) fn also_remove(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
         self.of_journal.extend(paths);
     }
 }

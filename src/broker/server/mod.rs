@@ -7,6 +7,7 @@
 
 #[doc(hidden)]
 pub mod assemble;
+mod discovery;
 mod error;
 mod first_topics;
 pub mod first_user;
@@ -14,6 +15,7 @@ pub mod first_user;
 pub mod journal_folder;
 mod levels;
 mod linux;
+mod shared_ca;
 mod signals;
 mod sizes;
 mod volumes;
@@ -136,6 +138,9 @@ pub fn run(
             "these settings of Kafka have no effect"
         );
     }
+    if let Some(listen) = &static_settings.image_tasks.controller_listen {
+        return discovery::serve_as_controller(listen, Path::new(static_settings.get("data.dir")));
+    }
     let memory_limit = container::memory(Path::new("/"));
     let topology = Topology::read(Path::new("/"));
     let sizing = Sizing::on(&topology, &static_settings, memory_limit.as_ref());
@@ -180,6 +185,9 @@ pub fn run(
     identity
         .watch()
         .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the data folder: {e}")))?;
+    let listing = discovery::find_peers(&mut static_settings, &identity, &mut undo)?;
+    // With the peers that were found.
+    let settings = static_settings.broker(|_| None);
     let plan = CpuPlan::of(&topology, &static_settings, sizing.shards, identity.node_id)?;
     for warning in sizing.warning().into_iter().chain(plan.warning(&topology)) {
         tracing::warn!("{warning}");
@@ -217,6 +225,9 @@ pub fn run(
             &members,
             identity.node_id,
         )?))
+    } else if let Some(secret) = &static_settings.image_tasks.shared_secret {
+        let settings = shared_ca::issue(secret, &settings, &members, identity.node_id, &mut undo)?;
+        Some(Arc::new(NodeCredentials::new(&settings, &members, identity.node_id)?))
     } else {
         Some(Arc::new(NodeCredentials::new(&settings, &members, identity.node_id)?))
     };
@@ -265,6 +276,9 @@ pub fn run(
     };
     let (setup, first, others) = assemble::shards(shared, clients, storage, journal_place, sizes.buffers, was_unclean);
     signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;
+    if let Some(listing) = listing {
+        listing.keep(Arc::clone(&setup.shared))?;
+    }
     let (shared, clients) = (Arc::clone(&setup.shared), Arc::clone(&setup.clients));
     monitoring
         .start(setup.services.clone(), shared, clients, &helper_cores)

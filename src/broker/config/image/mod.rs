@@ -3,7 +3,7 @@
 //!
 //! [`variables`] gives `KAFKA_…` variables their meaning. Once all sources are read, [`addresses`], [`logins`],
 //! [`nodes`], [`stores`] and [`volumes`] derive the settings that those images, or Kafka itself, would imply.
-//! [`scripts`] has what those images would run.
+//! [`scripts`] has what those images would run, and [`trust`] how the nodes authenticate each other.
 //!
 //! Invariant: a setting about security or the data's place is followed or refused, and never left unused.
 
@@ -12,6 +12,7 @@ mod logins;
 mod nodes;
 mod scripts;
 mod stores;
+mod trust;
 mod variables;
 mod volumes;
 
@@ -123,10 +124,13 @@ impl Surroundings {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         addresses::derive(&mut image, &mut sources, &host)?;
         nodes::name_controllers(&mut sources)?;
+        if let Some(settings) = nodes::of_controller(&sources)? {
+            return Ok(settings);
+        }
         variables::check_protocol(&image, &sources)?;
         stores::follow(&mut image, &mut sources)?;
-        logins::follow(&mut image, &mut sources)?;
-        let quorum = nodes::derive(&mut image, &mut sources, &host)?;
+        let password = logins::follow(&mut image, &mut sources)?;
+        let cluster = nodes::derive(&mut image, &mut sources, &host)?;
         let protocol = image.explicit(&sources, PROTOCOL);
         let mut settings = sources.finish()?.in_image(ImageUse::ForKafka, image.take_unused());
         settings.image_tasks = image.tasks;
@@ -138,8 +142,8 @@ impl Surroundings {
             return Err(refusal(&given.origin, reason));
         }
         volumes::check_no_data_is_left(&image.root, &settings)?;
-        if let Some(quorum) = quorum {
-            quorum.choose_authentication(&mut settings)?;
+        if let Some(cluster) = cluster {
+            trust::choose(&cluster, password, &mut settings)?;
         }
         Ok(settings)
     }

@@ -1,30 +1,46 @@
-//! Makes a cluster of Kafka's controller quorum, and a single broker of one that has a ZooKeeper to itself.
+//! Makes a cluster of Kafka's voters, of brokers with separate controllers, and of those that share a ZooKeeper.
+//!
+//! Invariant: settings for several nodes end in one cluster, or are refused.
 
-use super::{Image, addresses::Listener, refusal, text_of};
+use std::time::Duration;
+
+use super::{Image, addresses::Listener, logins::brokers_listener, refusal, text_of};
 use crate::config::{
-    choices::SecurityProtocol,
     errors::{ConfigError, Origin},
-    kafka_names::elements,
+    image_tasks::{Directory, Discovery, Standing},
+    kafka_names::{elements, is_loopback},
     listener_settings::{ADVERTISED, LISTENERS, OF_CONTROLLERS, PROTOCOLS},
-    sources::{ANONYMOUS, Sources},
+    sources::{Given, Sources},
     static_settings::StaticSettings,
 };
 
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 const VOTERS: &str = "controller.quorum.voters";
+const ROLES: &str = "process.roles";
 const BETWEEN_BROKERS: &str = "security.inter.broker.protocol";
 const ZOOKEEPER: &str = "zookeeper.connect";
+const CLUSTER_LISTEN: &str = "cluster.listen";
 const REPLICATION_FACTORS: [&str; 3] = [
     "default.replication.factor",
     "offsets.topic.replication.factor",
     "transaction.state.log.replication.factor",
 ];
+/// The port for other nodes of a broker that has no controller's listener.
+const NODES_PORT: &str = "9192";
+/// Time for ZooKeeper or a controller to start.
+const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const ALONE: &str =
+    "zookeeper.connect joins this broker with no other: a cluster needs controller.quorum.voters";
 
-/// A cluster whose `peers` are Kafka's voters.
-pub(super) struct Quorum {
-    origin: Origin,
-    /// Kafka's controllers would authenticate nobody.
-    is_plaintext: bool,
+/// How Kafka's nodes would reach each other.
+pub(super) struct Cluster {
+    pub(super) origin: Origin,
+    /// Kafka's controllers or ZooKeeper would authenticate nobody.
+    pub(super) has_open_metadata: bool,
+    /// The name of the listener for other brokers.
+    pub(super) listener: String,
+    /// The nodes' port is at no more addresses than that listener.
+    pub(super) is_within_listener: bool,
 }
 
 /// The images of Debezium and Confluent know the listener CONTROLLER by its name.
@@ -48,60 +64,204 @@ fn node_id(sources: &Sources) -> Option<&str> {
         .find(|id| !id.is_empty())
 }
 
-/// [`Sources::finish`] refuses the settings for several nodes that remain without `peers`.
-pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Result<Option<Quorum>, ConfigError> {
-    if is_unreplicated(sources) {
-        // Only ZooKeeper would know of other brokers, but a higher id gives most clusters away.
-        if matches!(node_id(sources), None | Some("-1" | "0" | "1")) && sources.remove(ZOOKEEPER).is_some() {
-            image.unused.push(ZOOKEEPER.into());
-            sources.warn(format!(
-                "{ZOOKEEPER} joins this broker with no other: a cluster needs {VOTERS}"
-            ));
-        }
-        if is_own_bootstrap_server(sources, host) {
-            sources.remove(BOOTSTRAP_SERVERS);
-        }
-    }
-    let voters = image.explicit(sources, VOTERS);
-    let Some(voters) =
-        voters.filter(|voters| elements(&voters.value).count() > 1 && text_of(sources, "peers").is_empty())
-    else {
-        if text_of(sources, "cluster.listen").is_empty() && sources.remove(BETWEEN_BROKERS).is_some() {
-            image.unused.push(BETWEEN_BROKERS.into());
-        }
+fn has_role(sources: &Sources, role: &str) -> bool {
+    let roles = text_of(sources, ROLES);
+    roles.is_empty() || elements(roles).any(|other| other == role)
+}
+
+/// The address of this node among `voters`.
+fn own_voter<'a>(sources: &Sources, voters: &'a str) -> Option<&'a str> {
+    let mut all = elements(voters).filter_map(|voter| voter.split_once('@'));
+    all.find(|(id, _)| Some(*id) == node_id(sources))
+        .map(|(_, address)| address)
+}
+
+fn listener_in<'a>(sources: &'a Sources, setting: &str, name: &str) -> Option<Listener<'a>> {
+    let all = Listener::all(text_of(sources, setting))?;
+    all.into_iter()
+        .find(|listener| listener.name.eq_ignore_ascii_case(name))
+}
+
+fn controllers_listener(sources: &Sources) -> &str {
+    elements(text_of(sources, OF_CONTROLLERS)).next().unwrap_or_default()
+}
+
+/// The settings of a voter that is no broker. It stores no metadata, which the brokers keep among themselves.
+pub(super) fn of_controller(sources: &Sources) -> Result<Option<StaticSettings>, ConfigError> {
+    let voter = own_voter(sources, text_of(sources, VOTERS)).and_then(|address| address.rsplit_once(':'));
+    let Some((_, port)) = voter.filter(|_| !has_role(sources, "broker") && text_of(sources, "peers").is_empty()) else {
         return Ok(None);
     };
-    if elements(&voters.value).all(|voter| voter.split('@').next() != node_id(sources)) {
-        let reason = "it lacks this node's id. Every node is a broker and a controller: name all of them here, and \
-                      give each its KAFKA_NODE_ID";
+    let mut own = Sources::default();
+    for name in ["data.dir", "log.dir", "log.dirs", "logging.format", "logging.level"] {
+        if let Some(given) = sources.get(name) {
+            own.put(given.origin.clone(), name, &given.value)?;
+        }
+    }
+    let mut settings = own.finish()?;
+    settings.image_tasks.controller_listen =
+        Some(match listener_in(sources, LISTENERS, controllers_listener(sources)) {
+            Some(listener) => format!("{}:{}", listener.host_or("0.0.0.0"), listener.port),
+            None => format!("0.0.0.0:{port}"),
+        });
+    Ok(Some(settings))
+}
+
+/// [`Sources::finish`] refuses the settings for several nodes that remain without `peers`.
+pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Result<Option<Cluster>, ConfigError> {
+    if is_unreplicated(sources) && is_own_bootstrap_server(sources, host) {
+        sources.remove(BOOTSTRAP_SERVERS);
+    }
+    let cluster = match image.explicit(sources, VOTERS) {
+        _ if !text_of(sources, "peers").is_empty() => None,
+        Some(voters) => of_voters(image, sources, voters)?,
+        None => of_zookeeper(image, sources),
+    };
+    if standing(sources) == Standing::MayBeAlone && sources.remove(ZOOKEEPER).is_some() {
+        image.unused.push(ZOOKEEPER.into());
+        sources.warn(ALONE.into());
+    }
+    let is_replaced = cluster.is_some() || text_of(sources, CLUSTER_LISTEN).is_empty();
+    if is_replaced && sources.remove(BETWEEN_BROKERS).is_some() {
+        image.unused.push(BETWEEN_BROKERS.into());
+    }
+    Ok(cluster)
+}
+
+fn of_voters(image: &mut Image, sources: &mut Sources, voters: Given) -> Result<Option<Cluster>, ConfigError> {
+    let has_open_metadata = is_plaintext(controllers_listener(sources), text_of(sources, PROTOCOLS));
+    let is_voter = own_voter(sources, &voters.value).is_some();
+    if !is_voter && !has_role(sources, "controller") && node_id(sources).is_some() {
+        return of_broker(image, sources, voters, has_open_metadata);
+    }
+    if elements(&voters.value).count() == 1 {
+        return Ok(None);
+    }
+    if !is_voter {
+        let reason = "it lacks this node's id: give each node its KAFKA_NODE_ID, and set KAFKA_PROCESS_ROLES=broker on \
+                      those that are no voters";
         return Err(refusal(&voters.origin, reason));
     }
-    let name = elements(text_of(sources, OF_CONTROLLERS)).next().unwrap_or_default();
-    let listeners = Listener::all(text_of(sources, LISTENERS)).unwrap_or_default();
-    let Some(listener) = listeners
-        .iter()
-        .find(|listener| listener.name.eq_ignore_ascii_case(name))
-    else {
+    let Some(listener) = listener_in(sources, LISTENERS, controllers_listener(sources)) else {
         let reason =
             format!("the nodes have no port: add CONTROLLER://:9093 to {LISTENERS}, and name it in {OF_CONTROLLERS}");
         return Err(refusal(&voters.origin, reason));
     };
-    let is_plaintext = is_plaintext(name, text_of(sources, PROTOCOLS));
+    let name = brokers_listener(sources);
+    let of_brokers = listener_in(sources, LISTENERS, &name);
+    let is_within_listener = of_brokers.is_some_and(|other| other.host_or(listener.host) == listener.host);
     let bound = if listener.host.is_empty() {
         "0.0.0.0"
     } else {
         listener.host
     };
     let address = format!("{bound}:{}", listener.port);
-    if sources.get("cluster.listen").is_none() {
-        sources.put(voters.origin.clone(), "cluster.listen", &address)?;
+    if sources.get(CLUSTER_LISTEN).is_none() {
+        sources.put(voters.origin.clone(), CLUSTER_LISTEN, &address)?;
     }
     sources.put(voters.origin.clone(), "peers", &voters.value)?;
     sources.remove(VOTERS);
-    Ok(Some(Quorum {
+    Ok(Some(Cluster {
         origin: voters.origin,
-        is_plaintext,
+        has_open_metadata,
+        listener: name,
+        is_within_listener,
     }))
+}
+
+/// A broker that is no voter.
+fn of_broker(
+    image: &mut Image,
+    sources: &mut Sources,
+    voters: Given,
+    has_open_metadata: bool,
+) -> Result<Option<Cluster>, ConfigError> {
+    let all = elements(&voters.value).map(|voter| {
+        let (id, address) = voter.split_once('@')?;
+        Some((id.parse::<i32>().ok()?, address.to_owned()))
+    });
+    let Some((_, first)) = all.collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().min()) else {
+        return Err(refusal(&voters.origin, "expected ID@HOST:PORT for each voter"));
+    };
+    let directory = Directory::Controllers {
+        voters: voters.value,
+        first,
+    };
+    let Some(discovery) = discovery(sources, directory, Standing::OneOfSeveral) else {
+        return Ok(None);
+    };
+    sources.remove(VOTERS);
+    sources.remove(ROLES);
+    Ok(Some(discovered(
+        image,
+        sources,
+        discovery,
+        voters.origin,
+        has_open_metadata,
+    )))
+}
+
+fn of_zookeeper(image: &mut Image, sources: &mut Sources) -> Option<Cluster> {
+    let given = image.explicit(sources, ZOOKEEPER)?;
+    let standing = standing(sources);
+    let discovery = discovery(sources, Directory::ZooKeeper(given.value.clone()), standing)?;
+    let is_private = elements(given.value.split('/').next()?).all(is_loopback) || is_loopback(&discovery.address);
+    let is_protected = ["zookeeper.set.acl", "zookeeper.ssl.client.enable"]
+        .iter()
+        .any(|name| text_of(sources, name).eq_ignore_ascii_case("true"))
+        || !matches!(text_of(sources, "zookeeper.protocol"), "" | "PLAINTEXT");
+    let has_own_cluster = standing == Standing::MayBeAlone && !text_of(sources, CLUSTER_LISTEN).is_empty();
+    if is_private || is_protected || has_own_cluster {
+        return None;
+    }
+    sources.remove(ZOOKEEPER);
+    sources.remove("zookeeper.connection.timeout.ms");
+    image.unused.push(format!("{ZOOKEEPER} (except to find other brokers)"));
+    Some(discovered(image, sources, discovery, given.origin, true))
+}
+
+/// `None` if the brokers have no listener for each other.
+fn discovery(sources: &Sources, directory: Directory, standing: Standing) -> Option<Discovery> {
+    let name = brokers_listener(sources);
+    let bound = listener_in(sources, LISTENERS, &name)?;
+    let told = listener_in(sources, ADVERTISED, &name)?;
+    let listen = match text_of(sources, CLUSTER_LISTEN) {
+        "" => format!("{}:{NODES_PORT}", bound.host_or("0.0.0.0")),
+        given => given.to_owned(),
+    };
+    let address = format!("{}:{}", told.host, listen.rsplit_once(':')?.1);
+    let given = text_of(sources, "zookeeper.connection.timeout.ms").parse();
+    Some(Discovery {
+        directory,
+        listen,
+        address,
+        standing,
+        patience: given.map_or(PATIENCE, Duration::from_millis),
+    })
+}
+
+fn discovered(
+    image: &mut Image,
+    sources: &Sources,
+    discovery: Discovery,
+    origin: Origin,
+    has_open_metadata: bool,
+) -> Cluster {
+    image.tasks.discovery = Some(discovery);
+    Cluster {
+        origin,
+        has_open_metadata,
+        listener: brokers_listener(sources),
+        is_within_listener: true,
+    }
+}
+
+fn standing(sources: &Sources) -> Standing {
+    match node_id(sources) {
+        _ if !is_unreplicated(sources) => Standing::OneOfSeveral,
+        None | Some("-1" | "0" | "1") => Standing::MayBeAlone,
+        Some(_) => Standing::Joins,
+    }
 }
 
 fn is_unreplicated(sources: &Sources) -> bool {
@@ -129,29 +289,5 @@ fn is_plaintext(listener: &str, protocols: &str) -> bool {
         None => !["SSL", "SASL_PLAINTEXT", "SASL_SSL"]
             .iter()
             .any(|name| name.eq_ignore_ascii_case(listener)),
-    }
-}
-
-impl Quorum {
-    /// Nodes go without certificates only where the settings let everyone do everything in any case.
-    pub(super) fn choose_authentication(self, settings: &mut StaticSettings) -> Result<(), ConfigError> {
-        if settings.given().any(|(name, _)| name.starts_with("cluster.tls.")) {
-            return Ok(());
-        }
-        let mut protocols = settings
-            .listeners()
-            .into_iter()
-            .map(|(_, listener)| listener.security_protocol);
-        let is_open = self.is_plaintext
-            && settings.get("authorizer.class.name").is_empty()
-            && protocols.all(|protocol| protocol == SecurityProtocol::Plaintext);
-        if !is_open {
-            let reason = "with TLS, SASL or ACLs the nodes need certificates, or anyone could join them: see \"Three \
-                          nodes\" in docs/containers.md. If only the nodes reach their port, set \
-                          MILLRACE_CLUSTER_TLS_ANONYMOUS=true";
-            return Err(refusal(&self.origin, reason));
-        }
-        settings.set_host_default(ANONYMOUS, "true");
-        Ok(())
     }
 }

@@ -1,0 +1,92 @@
+//! How the nodes of a file for Kafka authenticate each other without certificates of their own.
+//!
+//! Invariant: joining the nodes takes no less than acting as one of Kafka's brokers would.
+
+use millrace_net::text::Secret;
+
+use super::{
+    nodes::{ALONE, Cluster},
+    refusal,
+};
+use crate::config::{
+    choices::{AuthorizerClass, SecurityProtocol, SslClientAuth},
+    entries::BrokerSettings,
+    errors::ConfigError,
+    image_tasks::{SharedSecret, Standing},
+    sources::ANONYMOUS,
+    static_settings::StaticSettings,
+};
+
+enum Trust {
+    Anyone,
+    Secret(SharedSecret),
+}
+
+/// `password` is the one with which Kafka's brokers log in to each other.
+pub(super) fn choose(
+    cluster: &Cluster,
+    password: Option<Secret>,
+    settings: &mut StaticSettings,
+) -> Result<(), ConfigError> {
+    if settings.given().any(|(name, _)| name.starts_with("cluster.tls.")) {
+        return Ok(());
+    }
+    let standing = settings
+        .image_tasks
+        .discovery
+        .as_ref()
+        .map(|discovery| discovery.standing);
+    match of_kafka(cluster, password, settings) {
+        Some(Trust::Anyone) => settings.set_host_default(ANONYMOUS, "true"),
+        Some(Trust::Secret(secret)) => settings.image_tasks.shared_secret = Some(secret),
+        None if standing == Some(Standing::MayBeAlone) => {
+            settings.image_tasks.discovery = None;
+            settings.warn(ALONE.into());
+        }
+        None => {
+            let reason = "with TLS, SASL or ACLs the nodes need certificates, or anyone could join them: see \"Three \
+                          nodes\" in docs/containers.md. If only the nodes reach their port, set \
+                          MILLRACE_CLUSTER_TLS_ANONYMOUS=true";
+            return Err(refusal(&cluster.origin, reason));
+        }
+    }
+    Ok(())
+}
+
+fn of_kafka(cluster: &Cluster, password: Option<Secret>, settings: &StaticSettings) -> Option<Trust> {
+    if !cluster.has_open_metadata {
+        return None;
+    }
+    // Whoever reaches the nodes' port can test guesses of the password offline. That is no loss only at a voter's
+    // port, where Kafka would let the same person change the metadata.
+    let password = password.filter(|_| settings.image_tasks.discovery.is_none());
+    let listeners = settings.listeners();
+    let is_open = |listener: &BrokerSettings| {
+        listener.security_protocol == SecurityProtocol::Plaintext && admits_anonymous(listener)
+    };
+    if listeners.iter().all(|(_, listener)| is_open(listener)) {
+        return Some(Trust::Anyone);
+    }
+    let (_, listener) = listeners.iter().find(|(name, _)| *name == cluster.listener)?;
+    let secret = match listener.security_protocol {
+        SecurityProtocol::Plaintext => {
+            return (is_open(listener) && cluster.is_within_listener).then_some(Trust::Anyone);
+        }
+        SecurityProtocol::Ssl => SharedSecret::KeyStore(listener.key_store().ok()??),
+        SecurityProtocol::SaslPlaintext => SharedSecret::Password(password?),
+        // Kafka's brokers would need a certificate in addition to the password.
+        SecurityProtocol::SaslSsl if listener.ssl_client_auth == SslClientAuth::Required => return None,
+        SecurityProtocol::SaslSsl => SharedSecret::Password(password?),
+    };
+    Some(Trust::Secret(secret))
+}
+
+/// Whether Kafka would let a client without a name act as a broker, which can read everything.
+fn admits_anonymous(listener: &BrokerSettings) -> bool {
+    listener.authorizer_class_name != AuthorizerClass::Standard
+        || listener.allow_everyone_if_no_acl_found
+        || listener
+            .super_users
+            .split(';')
+            .any(|user| user.trim() == "User:ANONYMOUS")
+}

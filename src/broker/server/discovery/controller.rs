@@ -1,0 +1,99 @@
+//! A node that is only a controller in a file for Kafka. It keeps the list of brokers and nothing else.
+//!
+//! It greets each connection with one line, reads one entry, and answers with the list and a last line.
+
+use std::{
+    fs,
+    io::{self, BufRead, BufReader, ErrorKind, Read, Write},
+    net::{TcpListener, TcpStream},
+    path::Path,
+    time::Duration,
+};
+
+use millrace_net::text;
+
+use super::{
+    connection::{connect, limited},
+    roster::{BYTES_MAX, ENTRY_BYTES_MAX, Entry, Roster},
+};
+use crate::{data_dir::identity, peers::credentials::replace};
+
+const GREETING: &[u8] = b"millrace brokers 1\n";
+const END: &str = "end\n";
+/// The list's file in the data folder.
+const FILE: &str = "brokers";
+/// Time for each read or write. Connections are served one after another, and the next must be greeted in time.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Returns the list with the entry. `None` if the voter is a whole node, whose TCP port sends nothing.
+pub(super) fn enter(voter: &str, entry: &Entry) -> io::Result<Option<Roster>> {
+    let mut stream = connect(voter)?;
+    let mut greeting = [0; GREETING.len()];
+    match stream.read_exact(&mut greeting) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
+        read => read?,
+    }
+    if greeting != GREETING {
+        return Err(io::Error::other("another program has its port"));
+    }
+    stream.write_all(format!("{entry}\n").as_bytes())?;
+    let mut answer = String::new();
+    stream
+        .take((BYTES_MAX + END.len()) as u64)
+        .read_to_string(&mut answer)?;
+    let list = answer
+        .strip_suffix(END)
+        .ok_or_else(|| io::Error::other("it sent no list: see its log"))?;
+    list.parse().map(Some)
+}
+
+/// Serves until the process ends.
+pub(super) fn serve(listen: &str, dir: &Path) -> io::Result<()> {
+    if identity::node_id(dir).is_some() {
+        return Err(io::Error::other(
+            "the folder has a broker's data: add the role broker to process.roles",
+        ));
+    }
+    fs::create_dir_all(dir)?;
+    let file = dir.join(FILE);
+    let mut roster = match text::read_file(&file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Roster::default(),
+        read => text::decode(&read?).parse()?,
+    };
+    store(&roster, &file)?;
+    let listener = TcpListener::bind(listen)?;
+    tracing::warn!(
+        "this node only introduces the brokers to each other: they keep the metadata, and a majority of them must \
+         run. See \"Three nodes\" in docs/containers.md"
+    );
+    _ = writeln!(io::stdout(), "millrace: ready, brokers find each other at {listen}");
+    for stream in listener.incoming() {
+        // Health checks connect, and send nothing.
+        let Ok((mut stream, entry)) = stream.and_then(ask) else {
+            continue;
+        };
+        let before = roster.clone();
+        if let Err(error) = roster.enter(&entry) {
+            tracing::warn!(%entry, %error, "cannot list a broker");
+            continue;
+        }
+        if roster != before {
+            store(&roster, &file)?;
+            tracing::info!(%entry, "listed a broker");
+        }
+        _ = stream.write_all(format!("{roster}{END}").as_bytes());
+    }
+    Ok(())
+}
+
+fn ask(stream: TcpStream) -> io::Result<(TcpStream, Entry)> {
+    let mut stream = limited(stream, TIMEOUT)?;
+    stream.write_all(GREETING)?;
+    let mut line = String::new();
+    BufReader::new((&stream).take(ENTRY_BYTES_MAX as u64)).read_line(&mut line)?;
+    Ok((stream, line.trim_end().parse()?))
+}
+
+fn store(roster: &Roster, file: &Path) -> io::Result<()> {
+    replace(file, &roster.to_string()).map_err(io::Error::other)
+}

@@ -1,0 +1,234 @@
+"""The image makes one cluster of the nodes in a file for Kafka, and lets no more join it than Kafka would."""
+
+import contextlib
+import json
+import select
+import shutil
+import subprocess
+
+import pytest
+from image_root import image_fixture, millrace  # noqa: F401
+from kafka_images import voter
+from kafka_tools import LIB, needs_java
+from timing import limit, wait
+from zookeeper_stand_in import stand_in
+
+HOSTS = {number: f"192.0.2.{10 + number}" for number in range(5)}
+ZOOKEEPER = ("192.0.2.1", 2181)
+PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+
+
+class Nodes:
+    def __init__(self, image):
+        self.image = image
+        self.running = {}
+        self.logs = {}
+
+    def launch(self, number, variables):
+        self.running[number] = self.image.launch({"LOG_DIRS": self.image.root / f"data/{number}"} | variables)
+        self.logs[number] = self.image.log
+
+    def wait_ready(self, *numbers):
+        for number in numbers:
+            output = self.running[number].stdout
+            assert select.select([output], [], [], limit(60))[0] and "ready" in output.readline(), self.logs[number].read_text()
+
+    def wait_log(self, number, words):
+        wait(f"node {number} logs {words}", lambda: words in self.logs[number].read_text(), 60)
+
+    def stop(self, *numbers):
+        for number in numbers:
+            self.running[number].terminate()
+            assert self.running[number].wait(60) == 0
+
+    def kill(self, *numbers):
+        for number in numbers:
+            self.running[number].kill()
+            self.running[number].wait(60)
+
+    def founders(self):
+        return sum("founded a new cluster" in log.read_text() for log in self.image.root.glob("*.log"))
+
+
+@pytest.fixture
+def nodes(image):
+    for host in HOSTS.values():
+        subprocess.run(["ip", "address", "add", f"{host}/32", "dev", "lo"], check=True)
+    return Nodes(image)
+
+
+@contextlib.contextmanager
+def apache_zookeeper(folder):
+    settings = folder / "zoo.cfg"
+    settings.write_text(f"dataDir={folder}/zoo\nclientPortAddress={ZOOKEEPER[0]}\nclientPort={ZOOKEEPER[1]}\nadmin.enableServer=false\n")
+    line = ["java", "-Xmx64m", "-cp", f"{LIB}/broker-3.9/*", "org.apache.zookeeper.server.ZooKeeperServerMain", settings]
+    with subprocess.Popen(line, stderr=subprocess.DEVNULL) as server:
+        try:
+            yield
+        finally:
+            server.kill()
+
+
+def at(number):
+    return f"--bootstrap={HOSTS[number]}:9092"
+
+
+def with_zookeeper(number, **more):
+    return {"BROKER_ID": number, "ZOOKEEPER_CONNECT": "{}:{}/shop".format(*ZOOKEEPER), "LISTENERS": f"PLAINTEXT://{HOSTS[number]}:9092"} | more
+
+
+def of_voters(number, protocol="PLAINTEXT", **more):
+    variables = voter(number, f"{HOSTS[number]}:9092", [f"{HOSTS[other]}:9093" for other in (1, 2)])
+    return variables | {"LISTENER_SECURITY_PROTOCOL_MAP": f"PLAINTEXT:{protocol}"} | more
+
+
+def broker_only(number, voters):
+    return {
+        "NODE_ID": number, "PROCESS_ROLES": "broker", "LISTENERS": f"PLAINTEXT://{HOSTS[number]}:9092",
+        "CONTROLLER_LISTENER_NAMES": "CONTROLLER", "CONTROLLER_QUORUM_VOTERS": voters,
+    }
+
+
+def write(number, replicas, *options):
+    millrace("topic", "create", "t", "--replicas", replicas, at(number), *options)
+    millrace("produce", "t", at(number), *options, input="kept\n")
+
+
+@pytest.mark.parametrize("is_real", [False, pytest.param(True, marks=[needs_java, pytest.mark.soak(only=True)])])
+def test_brokers_that_share_a_zookeeper_form_one_cluster_and_restart_without_it(nodes, tmp_path, is_real):
+    variables = {"AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer", "ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}
+    # The ids 0 and 1 could each be a file's only broker.
+    for number in (2, 1, 0):
+        nodes.launch(number, with_zookeeper(number, **variables))
+    with apache_zookeeper(tmp_path) if is_real else stand_in(ZOOKEEPER):
+        nodes.wait_ready(0, 1, 2)
+        write(2, 3)
+        wait("all vote", lambda: "".join(log.read_text() for log in nodes.logs.values()).count("becomes a voter") == 2)
+        (founder,) = (number for number, log in nodes.logs.items() if "founded a new cluster" in log.read_text())
+        nodes.stop(founder)
+        shutil.rmtree(tmp_path / f"data/{founder}")
+        nodes.launch(founder, with_zookeeper(founder, **variables))
+        nodes.wait_ready(founder)
+    nodes.kill(0, 1, 2)
+    for number in (0, 1, 2):
+        nodes.launch(number, with_zookeeper(number, **variables))
+    nodes.wait_ready(0, 1, 2)
+    assert millrace("consume", "t", at(founder)) == "kept\n" and nodes.founders() == 1
+
+
+def test_no_second_cluster_is_founded_beside_zookeepers_own(nodes, image):
+    impatient = with_zookeeper(2, ZOOKEEPER_CONNECTION_TIMEOUT_MS=300)
+    replicated = impatient | {"DEFAULT_REPLICATION_FACTOR": 2}
+    assert "Connection refused" in image.refusal(replicated)
+    with stand_in(ZOOKEEPER) as zookeeper:
+        assert "lists no broker with the id 0 or 1" in image.refusal(impatient)
+        zookeeper.nodes[b"/shop/controller"] = b"{}", 0
+        assert "brokers of Kafka use it" in image.refusal(replicated)
+        zookeeper.nodes = {b"/millrace:shop": (b"2@192.0.2.1:2181 member\n", 0)}
+        assert "has this id too" in image.refusal(replicated)
+        zookeeper.greeting = b"HTTP/1.1 400 Bad Request\r\n"
+        assert "is not ZooKeeper's" in image.refusal(replicated)
+    with_logins = {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"}
+    assert "need certificates" in image.refusal(replicated | with_logins)
+    assert "one of several nodes" in image.refusal(replicated | {"ZOOKEEPER_SET_ACL": "true"})
+
+
+def test_the_only_broker_keeps_its_records_when_zookeeper_is_removed_from_its_file(nodes):
+    with stand_in(ZOOKEEPER):
+        nodes.launch(1, with_zookeeper(1))
+        nodes.wait_ready(1)
+        write(1, 1)
+        nodes.stop(1)
+    nodes.launch(1, with_zookeeper(1, ZOOKEEPER_CONNECT=""))
+    nodes.wait_ready(1)
+    assert millrace("consume", "t", at(1)) == "kept\n"
+
+
+def test_a_broker_that_has_run_alone_opens_no_port_for_others(nodes):
+    nodes.launch(1, with_zookeeper(1, ZOOKEEPER_CONNECT="localhost:2181"))
+    nodes.wait_ready(1)
+    nodes.stop(1)
+    with stand_in(ZOOKEEPER) as zookeeper:
+        nodes.launch(1, with_zookeeper(1))
+        nodes.wait_ready(1)
+        nodes.wait_log(1, "it runs alone")
+        assert not zookeeper.nodes and "do not authenticate" not in nodes.logs[1].read_text()
+
+
+def test_separate_controllers_introduce_the_brokers_and_remember_them(nodes):
+    voters = f"1@{HOSTS[1]}:9093,0@{HOSTS[0]}:9093"
+    controller = broker_only(0, voters) | {"PROCESS_ROLES": "controller", "LISTENERS": f"CONTROLLER://{HOSTS[0]}:9093"}
+    for number in (2, 3):
+        nodes.launch(number, broker_only(number, voters))
+    nodes.launch(0, controller)
+    nodes.wait_ready(0, 2, 3)
+    write(2, 2)
+    assert len(json.loads(millrace("cluster", "status", "--output=json", at(3)))["nodes"]) == 2
+    nodes.stop(0)
+    nodes.kill(2, 3)
+    nodes.launch(0, controller)
+    nodes.launch(4, broker_only(4, voters))
+    # Longer than a first broker waits before it founds a cluster.
+    nodes.wait_log(4, "waiting for a cluster: start")
+    for number in (2, 3):
+        nodes.launch(number, broker_only(number, voters))
+    nodes.wait_ready(2, 3, 4)
+    assert millrace("consume", "t", at(4)) == "kept\n" and nodes.founders() == 1
+
+
+def test_a_broker_joins_voters_that_are_brokers(nodes):
+    nodes.launch(3, broker_only(3, of_voters(1)["CONTROLLER_QUORUM_VOTERS"]))
+    for number in (1, 2):
+        nodes.launch(number, of_voters(number))
+    nodes.wait_ready(1, 2, 3)
+    write(3, 3)
+    assert nodes.founders() == 1
+
+
+def check_secret(nodes, variables, with_other_secret):
+    """Node 2 is refused with another secret, and without any. Then it gets the right one."""
+    nodes.launch(1, variables(1))
+    for wrong in (with_other_secret, of_voters(2)):
+        nodes.launch(2, wrong)
+        nodes.wait_log(2, "certificate")
+        nodes.wait_log(2, "waiting for a cluster")
+        nodes.stop(2)
+    assert nodes.founders() == 0
+    nodes.launch(2, variables(2))
+    nodes.wait_ready(1, 2)
+
+
+def test_nodes_with_logins_know_each_other_by_the_brokers_password(nodes, image):
+    def variables(number, password="hidden"):
+        jaas = f'{PLAIN} username="node" password="{password}" user_node="{password}" user_ann="a";'
+        return of_voters(number, "SASL_PLAINTEXT", SASL_MECHANISM_INTER_BROKER_PROTOCOL="PLAIN", LISTENER_NAME_PLAINTEXT_PLAIN_SASL_JAAS_CONFIG=jaas)
+
+    assert "need certificates" in image.refusal(variables(1) | {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL"})
+    check_secret(nodes, variables, variables(2, "a"))
+    login = image.write("client.properties", "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=ann\nsasl.password=a\n")
+    write(2, 2, "--command-config", login)
+
+
+def test_nodes_with_tls_know_each_other_by_their_common_key_store(nodes, image):
+    def store(name, *hosts):
+        folder = image.write(f"etc/kafka/secrets/{name}/.gitkeep", "").parent
+        millrace("cert", "init-ca", cwd=folder)
+        millrace("cert", "broker", *hosts, cwd=folder)
+        return f"{name}/millrace-clients/broker.pem"
+
+    own = of_voters(1, "SSL", SSL_KEYSTORE_FILENAME=store("own", "localhost"), CONTROLLER_QUORUM_VOTERS="1@localhost:9093,2@other:9093")
+    assert "a key store of its own" in image.refusal(own)
+    common = store("common", HOSTS[1], HOSTS[2])
+    other = store("other", HOSTS[1], HOSTS[2])
+    check_secret(nodes, lambda number: of_voters(number, "SSL", SSL_KEYSTORE_FILENAME=common), of_voters(2, "SSL", SSL_KEYSTORE_FILENAME=other))
+
+
+def test_an_open_listener_for_brokers_opens_the_nodes_only_at_its_own_addresses(nodes, image):
+    def variables(number, controller):
+        listeners = f"PLAINTEXT://{HOSTS[number]}:9092,SASL_PLAINTEXT://{HOSTS[number]}:9094,CONTROLLER://{controller}:9093"
+        return of_voters(number, LISTENERS=listeners)
+
+    assert "need certificates" in image.refusal(variables(1, ""))
+    for number in (1, 2):
+        nodes.launch(number, variables(number, HOSTS[number]))
+    nodes.wait_ready(1, 2)
