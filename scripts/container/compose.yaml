@@ -14,7 +14,7 @@ services:
   topics:
     image: millrace
     environment: {MILLRACE_BOOTSTRAP: "kafka:19092"}
-    command: sh -c 'millrace topic describe orders || millrace topic create orders --partitions 3'
+    command: topic create orders --partitions 3 --if-not-exists
     depends_on:
       kafka: {condition: service_healthy}
 volumes:
