@@ -181,6 +181,8 @@ def test_outside_the_image_the_variables_only_get_a_warning(image):
     ({"ADVERTISED_HOST_NAME": "queue", "ADVERTISED_PORT": 19092, "LISTENERS": "PLAINTEXT://:9092"}, "queue:19092"),
     ({"ADVERTISED_HOST_NAME": "queue", "PORT": 9000}, "queue:9000"),
     ({"ADVERTISED_HOST_NAME": "old", "ADVERTISED_LISTENERS": "PLAINTEXT://new:9092"}, "new:9092"),
+    ({"CFG_NUM_PARTITIONS": 2}, f"{socket.gethostname()}:9092"),
+    ({"ENABLE_KRAFT": "yes"}, f"{socket.gethostname()}:9092"),
     ({"NUM_PARTITIONS": 2}, "localhost:9092"),
 ])
 def test_the_address_without_advertised_listeners(image, variables, told):

@@ -1,4 +1,5 @@
-//! Completes `listeners` and `advertised.listeners` from each other, from their older spellings and from the host's name.
+//! Completes `listeners` and `advertised.listeners` from each other, from their older spellings and from the host's
+//! name.
 
 use super::Image;
 use crate::config::{
@@ -75,7 +76,7 @@ pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Re
         sources.put(listeners.origin, LISTENERS, &plain.at(plain.host))?;
     }
     let cause = bound.or_else(|| OF_A_BROKER.iter().find_map(|name| sources.get(name)));
-    let cause = cause.cloned();
+    let cause = cause.or(image.of_bitnami.as_ref()).cloned();
     advertise_by_parts(image, sources, plain, host, cause.as_ref())
 }
 

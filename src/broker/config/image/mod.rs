@@ -66,6 +66,8 @@ struct Image {
     deferred: BTreeMap<String, Given>,
     /// The mounted settings, if Bitnami's image would skip all variables because of them.
     bitnami_file: Option<PathBuf>,
+    /// A variable that only Bitnami's image has. That image advertises the host's name by default.
+    of_bitnami: Option<Given>,
     tasks: ImageTasks,
 }
 
@@ -91,6 +93,7 @@ impl Surroundings {
             unused: Vec::new(),
             deferred: BTreeMap::new(),
             bitnami_file: None,
+            of_bitnami: None,
             tasks: ImageTasks::default(),
         };
         // A file that the user names replaces all others.

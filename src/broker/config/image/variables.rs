@@ -37,6 +37,8 @@ const DEFERRED: &[&str] = &[
     "tls.truststore.file",
     "tls.type",
 ];
+/// Files for Bitnami's image may have no other variable than one of these.
+const OF_BITNAMI: [&str; 2] = ["ALLOW_PLAINTEXT_LISTENER", "KAFKA_ENABLE_KRAFT"];
 /// Variables of Debezium's image, and the names that they stand for.
 const OF_DEBEZIUM: [(&str, &str); 6] = [
     ("ADVERTISED_HOST_NAME", "advertised.host.name"),
@@ -143,6 +145,13 @@ pub(super) fn follow(
     // Compose passes a variable that the host lacks as an empty one.
     for (variable, value) in environment.iter().filter(|(_, value)| !value.trim().is_empty()) {
         let origin = Origin::Environment(variable.clone());
+        if variable.starts_with("KAFKA_CFG_") || OF_BITNAMI.contains(&variable.as_str()) {
+            image.replaces_kafka = true;
+            image.of_bitnami = Some(Given {
+                origin: origin.clone(),
+                value: value.clone(),
+            });
+        }
         if let Some(name) = setting_of(variable, value) {
             image.replaces_kafka |= is_known(&name) && name != PROTOCOL;
             follow_one(image, sources, &origin, &name, value)?;
