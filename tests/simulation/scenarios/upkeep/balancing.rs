@@ -169,9 +169,8 @@ fn a_node_gets_its_share_again_after_a_replacement_and_after_a_drain() {
     has(scene, 1, 6);
 }
 
-#[test]
-fn a_replica_does_not_return_within_a_day_and_the_log_says_so() {
-    let scene = &mut Scene::new(automatic(plan(1, "aaaa", 3)));
+/// Creates a topic, fills the disk of node 3, and waits until that node is empty.
+fn relieve_last_disk(scene: &mut Scene) -> Vec<PartitionKey> {
     let keys = create(scene, "t", 4, -1);
     fill(scene, &keys);
     scene.wait(2_000);
@@ -180,6 +179,13 @@ fn a_replica_does_not_return_within_a_day_and_the_log_says_so() {
     poll(scene, "the disk is relieved", |scene| {
         held(scene, 3) == 0 && is_at_rest(scene)
     });
+    keys
+}
+
+#[test]
+fn a_replica_does_not_return_within_a_day_and_the_log_says_so() {
+    let scene = &mut Scene::new(automatic(plan(1, "aaaa", 3)));
+    relieve_last_disk(scene);
     leave_free(scene, 3, 64 << 20);
     poll(scene, "the cause is logged", |scene| {
         has_logged(scene, "node 3 has too few replicas") && is_at_rest(scene)
@@ -219,14 +225,7 @@ fn a_fixed_placement_stays_until_one_of_its_nodes_is_gone() {
 #[test]
 fn a_filling_disk_is_relieved_and_then_takes_nothing_from_a_drain() {
     let scene = &mut Scene::new(automatic(plan(1, "aaaa", 3)));
-    let keys = create(scene, "t", 4, -1);
-    fill(scene, &keys);
-    scene.wait(2_000);
-    (0..3).for_each(|node| leave_free(scene, node, 64 << 20));
-    leave_free(scene, 3, FREE_BYTES_MIN / 2);
-    poll(scene, "the disk is relieved", |scene| {
-        held(scene, 3) == 0 && is_at_rest(scene)
-    });
+    let keys = relieve_last_disk(scene);
     set_draining(scene, 2, "true");
     poll(scene, "the cause is logged", |scene| {
         has_logged(scene, "on node 3, which has room for 0 MiB")
