@@ -3,8 +3,8 @@
 use std::{cell::RefCell, rc::Rc};
 
 use millrace_cluster::{
-    metadata::ConfigResource,
-    share::partition::{Holder, Verdict},
+    metadata::{ConfigResource, LARGE_SHARE_STATE_LEVEL, MetadataRecord},
+    share::partition::{Holder, RUNS_MAX, Verdict},
 };
 use millrace_engine::{
     Offset, PartitionKey,
@@ -346,4 +346,47 @@ fn waiting_jobs_leave_memory_for_other_groups() {
     assert!(problems[0].contains("workers gets no new jobs"), "{problems:?}");
     let mut other = Worker::start(&mut queue.scene, "others", JOBS);
     assert_eq!(other.take(&mut queue.scene).len(), 1_000);
+}
+
+#[test]
+fn a_partition_that_is_full_below_the_feature_level_goes_on_after_the_upgrade() {
+    let level = LARGE_SHARE_STATE_LEVEL;
+    let mut queue = Queue::without_workers(Plan {
+        level: level - 1,
+        ..plan()
+    });
+    queue.set(BACKOFF, 3_600_000);
+    queue.start_worker(|_| true);
+    (0..34).for_each(|_| _ = queue.add(1_000));
+    queue.scene.wait(3_000);
+    assert_eq!(queue.deliveries.borrow().len(), RUNS_MAX);
+    let upgrade = vec![MetadataRecord::FeatureLevel { level }];
+    queue.scene.stage.apply(0, upgrade).expect("there is a quorum");
+    queue.scene.wait(1_500);
+    assert_eq!(queue.deliveries.borrow().len(), 34_000);
+}
+
+#[test]
+fn waiting_jobs_stop_while_the_coordinator_is_short_of_memory_and_go_on_afterwards() {
+    let mut queue = Queue::without_workers(plan());
+    let names = || (0..55).map(|number| format!("{number:030000}"));
+    let store = Rc::clone(&queue.scene.cluster.replica(0, JOBS).expect("node 0 leads").share_store);
+    let filling = Rc::clone(&store);
+    queue.scene.run(async move |_| {
+        for name in names() {
+            assert_eq!(filling.initialize(&name, &[(JOBS, Some(0))]).await, [Ok(())]);
+        }
+    });
+    queue.set(BACKOFF, 3_600_000);
+    queue.start_worker(|_| true);
+    (0..10).for_each(|_| _ = queue.add(1_000));
+    queue.scene.wait(7_000);
+    assert_eq!(queue.deliveries.borrow().len(), 8_000);
+    queue.scene.run(async move |_| {
+        for name in names() {
+            assert_eq!(store.delete(&name, &[JOBS]).await, [Ok(())]);
+        }
+    });
+    queue.scene.wait(6_000);
+    assert_eq!(queue.deliveries.borrow().len(), 10_000);
 }

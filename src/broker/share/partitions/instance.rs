@@ -32,7 +32,7 @@ use super::{
 use crate::{
     error::BrokerError,
     replication::{Replication, partition_operations::Isolation, services::Platform, slot::Slot},
-    share::store::StoreRoom,
+    share::store::allows_large_states,
 };
 
 /// Memory of an instance without its runs and its group id. Most of it is its task.
@@ -80,7 +80,8 @@ pub(super) struct Instance<P: Platform> {
     /// When a fetch last left the queue.
     pub(super) used_ms: Cell<i64>,
     pub(super) sizes: Cell<Sizes>,
-    pub(super) store_room: Cell<StoreRoom>,
+    /// What the coordinator has said of its memory at the last write.
+    pub(super) is_store_scarce: Cell<bool>,
     all_memory: Rc<Budget>,
     memory: RefCell<Permit>,
     failed_jobs: Rc<FailedJobs>,
@@ -130,7 +131,7 @@ impl<P: Platform> Instance<P> {
             commits: ThresholdList::default(),
             used_ms: Cell::new(replication.context.monotonic_ms()),
             sizes: Cell::default(),
-            store_room: Cell::new(StoreRoom::OneCall),
+            is_store_scarce: Cell::new(false),
             all_memory: Rc::clone(all_memory),
             memory: RefCell::new(memory),
             failed_jobs: Rc::clone(failed_jobs),
@@ -180,13 +181,14 @@ impl<P: Platform> Instance<P> {
     /// Waiting records leave a quarter of the memory here, and of that at the coordinator, to other share partitions.
     fn runs_max(&self, locks_max: usize) -> usize {
         let memory = self.all_memory.usage();
-        let when_scarce = (4 * locks_max).clamp(RUNS_WHEN_SCARCE_MIN, RUNS_MAX);
-        match self.store_room.get() {
-            _ if memory.used >= memory.limit => RUNS_WHEN_FULL,
-            _ if memory.used > memory.limit / 4 * 3 => when_scarce,
-            StoreRoom::Scarce => when_scarce,
-            StoreRoom::OneCall => RUNS_MAX,
-            StoreRoom::Ample => LARGE_RUNS_MAX,
+        if memory.used >= memory.limit {
+            RUNS_WHEN_FULL
+        } else if memory.used > memory.limit / 4 * 3 || self.is_store_scarce.get() {
+            (4 * locks_max).clamp(RUNS_WHEN_SCARCE_MIN, RUNS_MAX)
+        } else if allows_large_states(&self.replication.context.view().image) {
+            LARGE_RUNS_MAX
+        } else {
+            RUNS_MAX
         }
     }
 

@@ -22,6 +22,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A failed write is followed by another [`RETRY_PAUSE`] for each this number of runs, up to [`PAUSES_MAX`].
 const RUNS_PER_PAUSE: u64 = 8_192;
 const PAUSES_MAX: u32 = 40;
+/// Pause before a stopped partition asks its coordinator for room again.
+const ROOM_PAUSE: Duration = Duration::from_secs(5);
 /// First pause while a new leader waits for its followers to respond.
 const FOLLOWERS_PAUSE: Duration = Duration::from_millis(1);
 /// Time for a worker that was called to come. It may not, because its fetch has ended or has got records elsewhere.
@@ -38,7 +40,10 @@ pub(super) async fn run<P: Platform>(shares: Rc<SharePartitions<P>>, instance: R
             Ok(state_epoch) => state_epoch,
             Err(end) => return end,
         };
-        let writes = write_changes(&shares, &instance, state_epoch);
+        let writes = future::or(
+            write_changes(&shares, &instance, state_epoch),
+            ask_for_room(&shares, &instance, state_epoch),
+        );
         let letters = send_dead_letters(&shares, &instance);
         let times = future::or(keep_time(&shares, &instance), repeat_calls(&shares, &instance));
         future::or(writes, future::or(letters, times)).await
@@ -112,7 +117,6 @@ async fn load<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) 
                 match state {
                     Ok(state) => {
                         warn_if_beyond_log(instance, state.start_offset());
-                        instance.store_room.set(shares.store.presumed_room());
                         instance.activate(state);
                         return Ok(stored.state_epoch);
                     }
@@ -190,8 +194,8 @@ async fn write<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instanc
     };
     shares.totals.borrow_mut().writes += 1;
     let error = match shares.store.write_in_parts(group, key, update).await {
-        Ok(room) => {
-            instance.store_room.set(room);
+        Ok(is_scarce) => {
+            instance.is_store_scarce.set(is_scarce);
             // After a core transfer the successor may have loaded the state before this write.
             if instance.check_alive().is_ok() {
                 instance.change(|state| state.written(version));
@@ -222,6 +226,30 @@ async fn write<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instanc
         .sleep(RETRY_PAUSE * pauses.min(PAUSES_MAX))
         .await;
     instance.change(|state| state.write_failed(version));
+}
+
+/// A partition that its coordinator's scarce memory has stopped has nothing to write, so it would never learn that
+/// there is room again. It therefore writes updates that change nothing.
+async fn ask_for_room<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>, state_epoch: i32) -> End {
+    let is_stopped = || {
+        let runs = instance.with_state(SharePartition::run_usage)?;
+        (instance.is_store_scarce.get() && runs.used >= runs.limit).then_some(())
+    };
+    loop {
+        instance.upkeep.wait(is_stopped).await;
+        shares.replication.context.sleep(ROOM_PAUSE).await;
+        let nothing = Update {
+            state_epoch,
+            leader_epoch: instance.epoch.0,
+            start_offset: 0,
+            batches: Vec::new(),
+        };
+        let written = Box::pin(shares.store.write_in_parts(&instance.group, instance.slot.key, nothing)).await;
+        if written == Ok(false) {
+            instance.is_store_scarce.set(false);
+            instance.refresh();
+        }
+    }
 }
 
 /// Sends dead letters, and archives their records even if the letters could not be written.

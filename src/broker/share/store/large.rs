@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use millrace_cluster::{
     metadata::{
-        LARGE_SHARE_STATE_LEVEL,
+        Image, LARGE_SHARE_STATE_LEVEL,
         record::{decode, encode},
     },
     share::state::{
@@ -17,26 +17,13 @@ use millrace_engine::PartitionKey;
 use super::{Store, unexpected};
 use crate::replication::{calls::Channel, services::Platform};
 
-/// How far a state may grow, as of the last write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum StoreRoom {
-    /// The feature level allows only states that fit one call.
-    OneCall,
-    Ample,
-    Scarce,
+pub(crate) fn allows_large_states(image: &Image) -> bool {
+    image.feature_level >= LARGE_SHARE_STATE_LEVEL
 }
 
 impl<P: Platform> Store<P> {
-    /// The room to assume before the first write.
-    pub(crate) fn presumed_room(&self) -> StoreRoom {
-        match self.has_large_states() {
-            true => StoreRoom::Ample,
-            false => StoreRoom::OneCall,
-        }
-    }
-
     fn has_large_states(&self) -> bool {
-        self.replication.context.view().image.feature_level >= LARGE_SHARE_STATE_LEVEL
+        allows_large_states(&self.replication.context.view().image)
     }
 
     /// Completes a state whose first part a read has returned.
@@ -63,26 +50,26 @@ impl<P: Platform> Store<P> {
         Ok(stored)
     }
 
-    /// As [`write`](Self::write). After an error, some parts of the update may be stored.
+    /// As [`write`](Self::write). Returns whether the coordinator's memory is scarce. After an error, some parts of the
+    /// update may be stored.
     pub(crate) async fn write_in_parts(
         &self,
         group: &str,
         key: PartitionKey,
         update: Update,
-    ) -> Result<StoreRoom, StateError> {
-        let mut room = StoreRoom::OneCall;
+    ) -> Result<bool, StateError> {
+        let mut is_scarce = false;
         for part in update.into_parts() {
             if !self.has_large_states() {
                 self.run_one(group, key, Operation::Write(part)).await?;
                 continue;
             }
-            room = match self.call_large(group, key, LargeOperation::Write(part)).await? {
-                LargeAnswer::Written { is_memory_scarce: true } => StoreRoom::Scarce,
-                LargeAnswer::Written { .. } => StoreRoom::Ample,
+            is_scarce = match self.call_large(group, key, LargeOperation::Write(part)).await? {
+                LargeAnswer::Written { is_memory_scarce } => is_memory_scarce,
                 _ => return Err(unexpected()),
             };
         }
-        Ok(room)
+        Ok(is_scarce)
     }
 
     async fn call_large(&self, group: &str, key: PartitionKey, operation: LargeOperation) -> LargeResponse {

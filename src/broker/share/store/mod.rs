@@ -29,7 +29,7 @@ use millrace_engine::{
     sync::{Budget, concurrently},
 };
 
-pub(crate) use self::large::StoreRoom;
+pub(crate) use self::large::allows_large_states;
 use crate::{
     error::{BrokerError, MetadataError},
     replication::{
