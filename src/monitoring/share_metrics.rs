@@ -134,9 +134,15 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
     );
     page.gauges(
         "millrace_share_crowded_partitions",
-        "Partitions of share groups in which records in backoff take 80 % or more of their room.",
+        "Partitions of share groups whose records in backoff have nearly or wholly used up their room.",
         None,
         of_jobs(|totals| totals.crowded_partitions),
+    );
+    page.gauges(
+        "millrace_share_waiting_memory",
+        "Memory of the records that wait for a retry.",
+        Some(Unit::Bytes),
+        of_jobs(|totals| totals.waiting_bytes),
     );
     // Every shard reports the count of the whole node.
     let sessions = reports.iter().flatten().next().map_or(0, |r| r.share_sessions);

@@ -262,6 +262,15 @@ fn states_in_use_go_on_when_new_ones_have_no_room() {
 }
 
 #[test]
+fn waiting_records_beyond_half_of_the_memory_keep_no_new_state_out() {
+    let (mut logged, epoch) = Logged::in_use(10_000);
+    let released = Vec::from_iter((0..300).map(|n| batch(2 * n, 2 * n, Available, 1)));
+    logged.run(&write(epoch, 1, 0, &released)).expect("it fits");
+    assert!(logged.state.memory_percent() > 100);
+    assert_eq!(logged.initialize(&key("other", 8, 0), None), Ok(()));
+}
+
+#[test]
 fn finished_records_behind_a_stuck_one_take_bounded_room() {
     let (mut logged, epoch) = Logged::in_use(MEMORY);
     logged

@@ -32,6 +32,8 @@ pub(crate) struct Pools {
     /// Memory of the cleaner's key maps.
     pub(crate) key_maps: Pool,
     pub(crate) share_partitions: Pool,
+    /// Memory of the records that wait in share partitions for a retry.
+    pub(crate) share_waiting: Pool,
     pub(crate) scrubber_rate: SharedRate,
     /// Bytes to and from the object store.
     pub(crate) upload_rate: SharedRate,
@@ -64,6 +66,7 @@ impl Pools {
             cleaner_rate: SharedRate::default(),
             key_maps: pool(),
             share_partitions: pool(),
+            share_waiting: pool(),
             scrubber_rate: SharedRate::default(),
             upload_rate: SharedRate::default(),
             download_rate: SharedRate::default(),

@@ -4,10 +4,13 @@ use std::{cell::RefCell, rc::Rc};
 
 use millrace_cluster::{
     metadata::{ConfigResource, LARGE_SHARE_STATE_LEVEL, MetadataRecord},
-    share::partition::{Holder, RUNS_MAX, Verdict},
+    share::{
+        partition::{Holder, RUNS_MAX, Verdict},
+        state::{DeliveryState, StateBatch, Update},
+    },
 };
 use millrace_engine::{
-    Offset, PartitionKey,
+    LeaderEpoch, Offset, PartitionKey,
     host::Host,
     kafka_batch::{self, NewRecord},
 };
@@ -332,9 +335,9 @@ fn waiting_jobs_leave_memory_for_other_groups() {
         .replica(0, JOBS)
         .expect("node 0 leads")
         .shares
-        .totals();
+        .job_totals();
     assert!((50_000..100_000).contains(&queue.deliveries.borrow().len()));
-    assert!(totals.memory_bytes < totals.memory_limit_bytes / 10 * 8, "{totals:?}");
+    assert!(totals.waiting_bytes < (64 << 20) / 16 / 10 * 8, "{totals:?}");
     let reports = queue
         .scene
         .cluster
@@ -389,4 +392,40 @@ fn waiting_jobs_stop_while_the_coordinator_is_short_of_memory_and_go_on_afterwar
     });
     queue.scene.wait(6_000);
     assert_eq!(queue.deliveries.borrow().len(), 10_000);
+}
+
+#[test]
+fn waiting_jobs_that_exceed_their_memory_stop_no_other_group() {
+    let mut queue = Queue::without_workers(plan());
+    queue.set(BACKOFF, 3_600_000);
+    (0..100).for_each(|_| _ = queue.add(1_000));
+    // As after a failover, the leader loads more than it would have let accumulate.
+    let store = Rc::clone(&queue.scene.cluster.replica(0, JOBS).expect("node 0 leads").share_store);
+    queue.scene.run(async move |_| {
+        let stored = store.read(GROUP, JOBS, LeaderEpoch(1)).await.expect("a state");
+        let failed = StateBatch {
+            first_offset: 0,
+            last_offset: 98_999,
+            state: DeliveryState::Available,
+            delivery_count: 1,
+        };
+        let update = Update {
+            state_epoch: stored.state_epoch,
+            leader_epoch: 1,
+            start_offset: 0,
+            batches: vec![failed],
+        };
+        assert_eq!(store.write(GROUP, JOBS, update).await, Ok(()));
+    });
+    assert_eq!(queue.visit(), 0);
+    let totals = queue
+        .scene
+        .cluster
+        .replica(0, JOBS)
+        .expect("node 0 leads")
+        .shares
+        .job_totals();
+    assert!(totals.waiting_bytes > (64 << 20) / 16, "{totals:?}");
+    let mut other = Worker::start(&mut queue.scene, "others", JOBS);
+    assert_eq!(other.take(&mut queue.scene).len(), 1_000);
 }

@@ -19,6 +19,7 @@ use super::{
     BATCHES_MAX, LARGE_BATCHES_MAX, ShareKey, StateBatch, StateError, Stored, Summary, Update,
     batches::{self, Batches, Merged},
     calls::{Answer, Operation},
+    large_calls::used_percent,
     records::{Change, Fields, GROUP_BYTES_MAX},
 };
 
@@ -52,6 +53,8 @@ pub struct Coordinator {
     states: BTreeMap<ShareKey, State>,
     /// Memory of the states of this coordinator and its siblings.
     bytes: Rc<Cell<usize>>,
+    /// The part of `bytes` that batches take.
+    batch_bytes: Rc<Cell<usize>>,
     bytes_max: Rc<Cell<usize>>,
     /// Most batches of one state.
     batches_max: Rc<Cell<usize>>,
@@ -91,6 +94,7 @@ impl Coordinator {
         Self {
             states: BTreeMap::new(),
             bytes: Rc::default(),
+            batch_bytes: Rc::default(),
             bytes_max: Rc::new(Cell::new(bytes_max)),
             batches_max: Rc::new(Cell::new(BATCHES_MAX)),
         }
@@ -102,6 +106,7 @@ impl Coordinator {
         Self {
             states: BTreeMap::new(),
             bytes: Rc::clone(&self.bytes),
+            batch_bytes: Rc::clone(&self.batch_bytes),
             bytes_max: Rc::clone(&self.bytes_max),
             batches_max: Rc::clone(&self.batches_max),
         }
@@ -118,28 +123,29 @@ impl Coordinator {
         self.bytes_max.set(bytes_max);
     }
 
-    /// Memory of the states of all siblings, and the amount of it from which new states are
-    /// refused.
+    /// Memory of the states of all siblings, and the amount of it from which new states are refused. Batches may take
+    /// 3/8 of the memory before they count, so that the waiting records of some groups keep no other group out.
     #[must_use]
     pub fn usage(&self) -> Usage {
+        let uncounted = self.batch_bytes.get().min(self.bytes_max.get() / 8 * 3);
         Usage {
-            used: self.bytes() as u64,
+            used: (self.bytes() - uncounted) as u64,
             limit: self.bytes_max.get() as u64 / 2,
         }
+    }
+
+    /// For [`LargeAnswer::Written`](super::large_calls::LargeAnswer::Written).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory_percent(&self) -> u8 {
+        let used = self.bytes() as u64;
+        used_percent(Usage { used, ..self.usage() })
     }
 
     /// Lets the states of all siblings grow beyond one call. Every node must be able to read them in parts.
     #[doc(hidden)]
     pub fn allow_large_states(&self) {
         self.batches_max.set(LARGE_BATCHES_MAX);
-    }
-
-    /// Whether large states should stop growing, so that they do not cause new states to be refused.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_memory_scarce(&self) -> bool {
-        let usage = self.usage();
-        usage.used > usage.limit / 4 * 3
     }
 
     /// Drops all states.
@@ -150,6 +156,9 @@ impl Coordinator {
             .map(|(key, state)| bytes_of(key, state.batches.len()))
             .sum();
         self.bytes.set(self.bytes.get() - freed);
+        let batch_count: usize = states.values().map(|state| state.batches.len()).sum();
+        self.batch_bytes
+            .update(|bytes| bytes - batch_count * size_of::<StateBatch>());
     }
 
     /// Decides on an operation. `log_end` is that of the coordinator's own log, and `now_ms` the
@@ -283,9 +292,10 @@ impl Coordinator {
         if start_offset.is_some_and(|offset| offset < 0) {
             return Err(StateError::invalid("a start offset cannot be negative"));
         }
+        let usage = self.usage();
         let leader_epoch = match self.states.get(key) {
             Some(state) => state.leader_epoch,
-            None if self.bytes() + bytes_of(key, 0) > self.bytes_max.get() / 2 => return Err(StateError::NoRoom),
+            None if usage.used + bytes_of(key, 0) as u64 > usage.limit => return Err(StateError::NoRoom),
             None => -1,
         };
         let fields = Fields {
@@ -308,6 +318,9 @@ impl Coordinator {
     pub fn apply(&mut self, key: &ShareKey, change: Change) {
         let charge = |state: Option<&State>| state.map_or(0, |state| bytes_of(key, state.batches.len()));
         let before = charge(self.states.get(key));
+        let batch_charge =
+            |state: Option<&State>| state.map_or(0, |state| state.batches.len() * size_of::<StateBatch>());
+        let batches_before = batch_charge(self.states.get(key));
         match change {
             Change::Snapshot { fields, created_ms, .. } => {
                 let state = State {
@@ -333,6 +346,8 @@ impl Coordinator {
             Change::Removal => drop(self.states.remove(key)),
         }
         self.bytes.set(self.bytes.get() + charge(self.states.get(key)) - before);
+        let batches_after = batch_charge(self.states.get(key));
+        self.batch_bytes.update(|bytes| bytes + batches_after - batches_before);
     }
 
     /// The one record that restores a state, whatever the log has before it.

@@ -3,6 +3,7 @@
 
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 
+use millrace_engine::sync::Usage;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::{BATCHES_MAX, StateError, Stored, Update};
@@ -41,12 +42,18 @@ pub enum LargeAnswer {
     Part(Stored),
     /// The write is committed.
     Written {
-        /// The leader should not let a large state grow, so that the coordinator keeps room for others.
-        is_memory_scarce: bool,
+        /// The coordinator's memory in use, of half its limit. Leaders stop large states from growing before 100.
+        memory_percent: u8,
     },
 }
 
 pub type LargeResponse = Result<LargeAnswer, StateError>;
+
+/// As [`LargeAnswer::Written`] reports it.
+#[must_use]
+pub fn used_percent(usage: Usage) -> u8 {
+    u8::try_from(usage.used.saturating_mul(100) / usage.limit.max(1)).unwrap_or(u8::MAX)
+}
 
 impl Stored {
     /// The offset from which to read on, if this part of a state has filled its call.

@@ -178,7 +178,7 @@ fn large_share_state_24() {
     };
     let responses: [(&str, LargeResponse); 3] = [
         ("part", Ok(LargeAnswer::Part(part))),
-        ("written", Ok(LargeAnswer::Written { is_memory_scarce: true })),
+        ("written", Ok(LargeAnswer::Written { memory_percent: 70 })),
         ("refused", Err(StateError::FencedLeaderEpoch)),
     ];
     check("large-share-response-24", &responses, encode, decode);

@@ -145,8 +145,8 @@ impl<P: Platform> ShareCoordinator<P> {
                 let operations = vec![(key, Operation::Write(update))];
                 let mut answers = self.run(partition, Request { group, operations }).await?;
                 answers.pop().expect("each operation has an answer")?;
-                let is_memory_scarce = self.empty.is_memory_scarce();
-                Ok(LargeAnswer::Written { is_memory_scarce })
+                let memory_percent = self.empty.memory_percent();
+                Ok(LargeAnswer::Written { memory_percent })
             }
             _ => Err(StateError::invalid("this version does not know the operation")),
         }

@@ -17,30 +17,24 @@ use std::{
 
 use millrace_cluster::{
     group::settings::IsolationLevel,
-    share::partition::{LARGE_RUNS_MAX, Limits, RUNS_MAX, SharePartition, Version, Waits},
+    share::partition::{Limits, SharePartition, Version, Waits},
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
-    sync::{Budget, Permit, ThresholdList, WaitList},
+    sync::{ThresholdList, WaitList},
     watch::{Mark, Marks},
 };
 
 use super::{
     batches::Sizes,
     failed_jobs::{Change, FailedJobs},
+    room::{Memory, Room},
 };
 use crate::{
     error::BrokerError,
     replication::{Replication, partition_operations::Isolation, services::Platform, slot::Slot},
     share::store::allows_large_states,
 };
-
-/// Memory of an instance without its runs and its group id. Most of it is its task.
-pub(super) const INSTANCE_BYTES: u64 = 4 << 10;
-/// [`Limits::runs_max`] while the shard's memory for share partitions is used up.
-const RUNS_WHEN_FULL: usize = 100;
-/// The least [`Limits::runs_max`] while memory is scarce. It leaves room for the finished runs that are not joined.
-const RUNS_WHEN_SCARCE_MIN: usize = 4_096;
 
 /// Why an instance has stopped serving.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,10 +74,7 @@ pub(super) struct Instance<P: Platform> {
     /// When a fetch last left the queue.
     pub(super) used_ms: Cell<i64>,
     pub(super) sizes: Cell<Sizes>,
-    /// What the coordinator has said of its memory at the last write.
-    pub(super) is_store_scarce: Cell<bool>,
-    all_memory: Rc<Budget>,
-    memory: RefCell<Permit>,
+    pub(super) room: RefCell<Room>,
     failed_jobs: Rc<FailedJobs>,
 }
 
@@ -107,11 +98,9 @@ impl<P: Platform> Instance<P> {
         group: &Arc<str>,
         slot: Rc<Slot>,
         epoch: LeaderEpoch,
-        all_memory: &Rc<Budget>,
+        memory: &Rc<Memory>,
         failed_jobs: &Rc<FailedJobs>,
     ) -> Self {
-        let mut memory = all_memory.nothing();
-        memory.resize(INSTANCE_BYTES + group.len() as u64);
         Self {
             replication: Rc::clone(replication),
             group: Arc::clone(group),
@@ -131,9 +120,7 @@ impl<P: Platform> Instance<P> {
             commits: ThresholdList::default(),
             used_ms: Cell::new(replication.context.monotonic_ms()),
             sizes: Cell::default(),
-            is_store_scarce: Cell::new(false),
-            all_memory: Rc::clone(all_memory),
-            memory: RefCell::new(memory),
+            room: RefCell::new(Room::new(memory, group)),
             failed_jobs: Rc::clone(failed_jobs),
         }
     }
@@ -168,27 +155,17 @@ impl<P: Platform> Instance<P> {
             IsolationLevel::ReadUncommitted => Isolation::Uncommitted,
             IsolationLevel::ReadCommitted => Isolation::Committed,
         });
+        let allows_large_states = allows_large_states(&self.replication.context.view().image);
         Limits {
             lock_ms: share.record_lock_duration_ms.into(),
             deliveries_max: share.delivery_count_limit,
             locks_max: share.partition_max_record_locks,
-            runs_max: self.runs_max(share.partition_max_record_locks),
+            runs_max: self
+                .room
+                .borrow()
+                .runs_max(share.partition_max_record_locks, allows_large_states),
             may_renew: share.renew_acknowledge_enable,
             has_dead_letters: share.dead_letters.is_some(),
-        }
-    }
-
-    /// Waiting records leave a quarter of the memory here, and of that at the coordinator, to other share partitions.
-    fn runs_max(&self, locks_max: usize) -> usize {
-        let memory = self.all_memory.usage();
-        if memory.used >= memory.limit {
-            RUNS_WHEN_FULL
-        } else if memory.used > memory.limit / 4 * 3 || self.is_store_scarce.get() {
-            (4 * locks_max).clamp(RUNS_WHEN_SCARCE_MIN, RUNS_MAX)
-        } else if allows_large_states(&self.replication.context.view().image) {
-            LARGE_RUNS_MAX
-        } else {
-            RUNS_MAX
         }
     }
 
@@ -232,13 +209,13 @@ impl<P: Platform> Instance<P> {
             log_start,
             has_dead_letters: limits.has_dead_letters,
         };
-        let bytes = INSTANCE_BYTES + (self.group.len() + state.memory_bytes()) as u64;
+        let has_backoff = self.waits.get().backoff_ms > 0;
+        (self.room.borrow_mut()).resize(state.memory_bytes() as u64, state.in_backoff(), has_backoff);
         let committed = state.committed();
         let needs_upkeep = state.has_write() || state.next_expiry_ms() != expiry_before;
         drop(borrowed);
         self.failed_jobs
             .attribute(&change, || self.replication.context.monotonic_ms());
-        self.memory.borrow_mut().resize(bytes);
         let has_advanced = self.committed.replace(committed) < committed;
         if has_advanced {
             self.commits.reach(committed);

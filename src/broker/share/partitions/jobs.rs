@@ -59,6 +59,8 @@ pub struct JobTotals {
     pub discarded: u64,
     /// Share partitions whose waiting records have nearly or wholly used up their room.
     pub crowded_partitions: u64,
+    /// Memory of the records that wait for a retry.
+    pub waiting_bytes: u64,
 }
 
 impl Jobs {
@@ -149,7 +151,9 @@ impl TopicJobs {
                 self.jobs.expired
             )
         });
-        let crowded = self.is_crowded.then(|| crowding_warning(group, topic, self.is_stopped));
+        let crowded = self
+            .is_crowded
+            .then(|| crowding_warning(group, &format!("a partition of {topic}"), self.is_stopped));
         [crowded, given_up, discarded, expired, expiring].into_iter().flatten()
     }
 }
@@ -161,11 +165,11 @@ fn expiry_warning(group: &str, topic: &str) -> String {
     )
 }
 
-fn crowding_warning(group: &str, topic: &str, is_stopped: bool) -> String {
+fn crowding_warning(group: &str, place: &str, is_stopped: bool) -> String {
     let effect = if is_stopped { "gets no" } else { "will soon get no" };
     format!(
-        "share group {group} {effect} new jobs from a partition of {topic}, because too many wait for a retry: fix \
-         its workers and lower its backoff, or add partitions or memory"
+        "share group {group} {effect} new jobs from {place}, because too many wait for a retry: fix its workers and \
+         lower its backoff, add partitions or memory, or run `millrace cluster upgrade` if that is due"
     )
 }
 
@@ -176,6 +180,7 @@ impl<P: Platform> SharePartitions<P> {
         let by_group = self.by_group.borrow();
         let instances = by_group.values().flat_map(BTreeMap::values);
         JobTotals {
+            waiting_bytes: self.memory.waiting.used(),
             expired: self.failed_jobs.expired_total(),
             discarded: self.failed_jobs.discarded_total(),
             crowded_partitions: instances.filter(|instance| waiting(instance).is_crowded).count() as u64,
@@ -278,7 +283,8 @@ fn waiting<P: Platform>(instance: &Instance<P>) -> TopicJobs {
                 in_backoff,
                 ..Jobs::default()
             },
-            is_crowded: in_backoff > 0 && runs.used >= runs.limit * NEARLY_FULL_PERCENT / 100,
+            is_crowded: in_backoff > 0 && runs.used >= runs.limit * NEARLY_FULL_PERCENT / 100
+                || instance.room.borrow().is_nearly_scarce(),
             is_stopped: in_backoff > 0 && runs.used >= runs.limit,
             ..TopicJobs::default()
         }

@@ -5,7 +5,8 @@
 //! `instance.rs` has its state and its queue of waiting fetches, `upkeep.rs` the task that loads
 //! and writes it, `start.rs` the offset at which a new group begins, `truncation.rs` the check of a
 //! stored state against the log, `fetch.rs` what a fetch does here, and `batches.rs` the records
-//! that it sends. `jobs.rs` reports the records that wait, with the counts of `failed_jobs.rs`.
+//! that it sends. `jobs.rs` reports the records that wait, with the counts of `failed_jobs.rs`, and `room.rs`
+//! limits them.
 //!
 //! Invariants:
 //! - A new leader loads a share partition only after all in-sync followers have responded, because
@@ -22,6 +23,7 @@ mod fetch;
 mod instance;
 #[doc(hidden)]
 pub mod jobs;
+mod room;
 mod start;
 mod truncation;
 mod upkeep;
@@ -47,7 +49,8 @@ use thiserror::Error;
 pub use self::fetch::{Deliveries, Delivery, Fetch, Ticket};
 use self::{
     failed_jobs::FailedJobs,
-    instance::{End, INSTANCE_BYTES, Instance},
+    instance::{End, Instance},
+    room::{INSTANCE_BYTES, Memory},
 };
 use super::{dead_letters::DeadLetters, store::Store};
 use crate::{
@@ -59,7 +62,7 @@ use crate::{
     },
 };
 
-/// Share partitions may take this part of a node's memory.
+/// Share partitions may take this part of a node's memory, and their waiting records as much again.
 const MEMORY_DIVISOR: u64 = 16;
 
 /// Why a request to a share partition failed.
@@ -131,7 +134,7 @@ pub struct SharePartitions<P: Platform = LinuxQuic> {
     store: Rc<Store<P>>,
     dead_letters: Rc<DeadLetters<P>>,
     by_group: RefCell<BTreeMap<Arc<str>, Instances<P>>>,
-    memory: Rc<Budget>,
+    memory: Rc<Memory>,
     /// Held during a lookup of a start offset by time, which may decompress a whole batch.
     time_lookup: Rc<Budget>,
     /// Number of fetches so far. It orders the fetches in every queue.
@@ -155,14 +158,16 @@ impl<P: Platform> SharePartitions<P> {
     pub fn new(replication: &Rc<Replication<P>>, store: &Rc<Store<P>>, dead_letters: &Rc<DeadLetters<P>>) -> Rc<Self> {
         let context = &replication.context;
         let counts = Rc::default();
+        let memory_bytes = context.settings().memory.0 / MEMORY_DIVISOR;
         let shares = Rc::new(Self {
             replication: Rc::clone(replication),
             store: Rc::clone(store),
             dead_letters: Rc::clone(dead_letters),
             by_group: RefCell::default(),
-            memory: Budget::of(
-                (context.pools.share_partitions).coarse_allowance(context.settings().memory.0 / MEMORY_DIVISOR),
-            ),
+            memory: Rc::new(Memory {
+                ordinary: Budget::of(context.pools.share_partitions.coarse_allowance(memory_bytes)),
+                waiting: Budget::of(context.pools.share_waiting.coarse_allowance(memory_bytes)),
+            }),
             time_lookup: Budget::new(1),
             fetches: Cell::new(0),
             waiting: Budget::new(u64::MAX),
@@ -196,7 +201,7 @@ impl<P: Platform> SharePartitions<P> {
             return Ok(instance);
         }
         let (slot, epoch) = instance::leadership(&self.replication, key)?;
-        if self.memory.free() < INSTANCE_BYTES {
+        if self.memory.ordinary.free() < INSTANCE_BYTES {
             if let Some(before) = self.no_room.note() {
                 tracing::warn!(?group, partition = %key, before, "refused a share fetch: {}", ShareError::NoRoom);
             }
@@ -327,7 +332,7 @@ impl<P: Platform> SharePartitions<P> {
     /// For metrics.
     #[must_use]
     pub fn totals(&self) -> Totals {
-        let memory = self.memory.usage();
+        let memory = self.memory.ordinary.usage();
         let mut totals = Totals {
             memory_bytes: memory.used,
             memory_limit_bytes: memory.limit,

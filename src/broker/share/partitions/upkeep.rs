@@ -194,8 +194,8 @@ async fn write<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instanc
     };
     shares.totals.borrow_mut().writes += 1;
     let error = match shares.store.write_in_parts(group, key, update).await {
-        Ok(is_scarce) => {
-            instance.is_store_scarce.set(is_scarce);
+        Ok(store_percent) => {
+            instance.room.borrow_mut().store_percent = store_percent;
             // After a core transfer the successor may have loaded the state before this write.
             if instance.check_alive().is_ok() {
                 instance.change(|state| state.written(version));
@@ -233,7 +233,7 @@ async fn write<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instanc
 async fn ask_for_room<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>, state_epoch: i32) -> End {
     let is_stopped = || {
         let runs = instance.with_state(SharePartition::run_usage)?;
-        (instance.is_store_scarce.get() && runs.used >= runs.limit).then_some(())
+        (instance.room.borrow().is_store_scarce() && runs.used >= runs.limit).then_some(())
     };
     loop {
         instance.upkeep.wait(is_stopped).await;
@@ -245,8 +245,8 @@ async fn ask_for_room<P: Platform>(shares: &SharePartitions<P>, instance: &Insta
             batches: Vec::new(),
         };
         let written = Box::pin(shares.store.write_in_parts(&instance.group, instance.slot.key, nothing)).await;
-        if written == Ok(false) {
-            instance.is_store_scarce.set(false);
+        if let Ok(store_percent) = written {
+            instance.room.borrow_mut().store_percent = store_percent;
             instance.refresh();
         }
     }

@@ -50,26 +50,26 @@ impl<P: Platform> Store<P> {
         Ok(stored)
     }
 
-    /// As [`write`](Self::write). Returns whether the coordinator's memory is scarce. After an error, some parts of the
-    /// update may be stored.
+    /// As [`write`](Self::write). Returns the use of the coordinator's memory in percent, or 0 if the feature level
+    /// does not report it. After an error, some parts of the update may be stored.
     pub(crate) async fn write_in_parts(
         &self,
         group: &str,
         key: PartitionKey,
         update: Update,
-    ) -> Result<bool, StateError> {
-        let mut is_scarce = false;
+    ) -> Result<u8, StateError> {
+        let mut used_percent = 0;
         for part in update.into_parts() {
             if !self.has_large_states() {
                 self.run_one(group, key, Operation::Write(part)).await?;
                 continue;
             }
-            is_scarce = match self.call_large(group, key, LargeOperation::Write(part)).await? {
-                LargeAnswer::Written { is_memory_scarce } => is_memory_scarce,
+            used_percent = match self.call_large(group, key, LargeOperation::Write(part)).await? {
+                LargeAnswer::Written { memory_percent } => memory_percent,
                 _ => return Err(unexpected()),
             };
         }
-        Ok(is_scarce)
+        Ok(used_percent)
     }
 
     async fn call_large(&self, group: &str, key: PartitionKey, operation: LargeOperation) -> LargeResponse {
