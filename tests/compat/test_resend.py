@@ -1,6 +1,7 @@
 """`group resend`, and what the commands say about the settings of a queue."""
 
 import json
+import re
 
 import pytest
 from commands import millrace, run
@@ -76,7 +77,7 @@ def test_each_failed_job_returns_once_and_unchanged(client, broker, copies):
 
 
 def test_letters_that_are_repeated_foreign_or_without_a_job_are_accounted_for(client, broker):
-    topic, payroll, letters = client.create(), client.filled(1), client.receiving()
+    topic, letters = client.create(), client.receiving()
     produce(broker, topic, [b"a", b"b"])
     worker = client.worker(topic, letters, copies=False)
     reject_all(worker, 2)
@@ -86,13 +87,27 @@ def test_letters_that_are_repeated_foreign_or_without_a_job_are_accounted_for(cl
     produce(broker, letters, [bytes(5_000)], origin(topic, 8, worker.group))
     produce(broker, letters, [b"d"], origin(topic, 0, "another"))
     produce(broker, letters, [b"no letter"])
-    produce(broker, letters, [b"a raise"], origin(payroll, 0, worker.group))
+    produce(broker, letters, [None], [*origin(topic, 0, worker.group), ("__dlq.errors.partition", b"9")])
 
     counts, errors = resend(broker, worker.group, code=1)
     assert counts == {"resent": 2, "failed": 3, "duplicates": 1, "others": 2}
-    assert "no longer has the job" in errors and f"does not read a topic {payroll}" in errors
-    assert len(stored(client, payroll)) == 1
+    assert "no longer has the job" in errors and "reads no partition 9" in errors
     assert resend(broker, worker.group) == ({}, "")
+
+
+def test_a_letter_for_a_topic_that_the_group_does_not_read_is_neither_sent_nor_passed(client, broker):
+    topic, payroll, letters = client.create(), client.filled(1), client.receiving()
+    worker = client.worker(topic, letters)
+    for name, value in ((topic, b"skipped"), (topic, b"a"), (payroll, b"a raise"), (topic, b"b")):
+        produce(broker, letters, [value], origin(name, 0, worker.group))
+    run(broker, "group", "seek", f"{worker.group}.resend", "--topic", letters, "--to", "1")
+    for _ in range(2):
+        refusal = run(broker, "group", "resend", worker.group, code=1)
+    assert f"is for topic {payroll}" in refusal
+    run(broker, *re.search("`millrace (group seek .*?)`", refusal)[1].split())
+    assert resend(broker, worker.group)[0] == {"resent": 1}
+    assert [value for _, value, _ in stored(client, topic)] == [b"a", b"b"]
+    assert len(stored(client, payroll)) == 1
 
 
 def test_a_group_without_letters_is_refused_with_the_cause(client, broker):

@@ -3,7 +3,7 @@
 //! Another share group's start offsets in the dead-letter topic record how far that has come. Unlike the offsets of a
 //! consumer group they do not expire, so a run after a quiet month repeats nothing.
 
-use std::{collections::BTreeSet, io};
+use std::{collections::BTreeMap, io};
 
 use bytestring::ByteString;
 use clap::Args;
@@ -19,11 +19,22 @@ use millrace_client::{
 };
 use serde::Serialize;
 
-use super::{ByPartition, modern, queue_settings, unknown_group};
+use super::{ByPartition, modern, queue_settings};
 use crate::{
     command_line::{At, partitions::select},
     output::{Output, show},
 };
+
+/// Follows a group's name in that of the group which records its progress.
+const PROGRESS_SUFFIX: &str = ".resend";
+
+/// Whether a name is that of the progress of a share group.
+pub(super) fn is_progress(cluster: &mut Cluster, name: &str) -> Result<bool, ClientError> {
+    let Some(group) = name.strip_suffix(PROGRESS_SUFFIX) else {
+        return Ok(false);
+    };
+    Ok(modern::find_shared(cluster, &group.into())?.is_some())
+}
 
 #[derive(Args)]
 #[non_exhaustive]
@@ -76,15 +87,15 @@ impl Resend {
         let cluster = &mut Cluster::connect(&target)?;
         let group = ByteString::from(self.group.as_str());
         let letters = self.dead_letter_topic(cluster)?;
-        let topics = BTreeSet::from_iter(
-            modern::start_positions(cluster, &group)?
-                .keys()
-                .map(ToString::to_string),
-        );
+        let mut topics = BTreeMap::new();
+        for topic in modern::start_positions(cluster, &group)?.keys() {
+            let count = i32::try_from(cluster.topic(topic)?.partitions.len()).unwrap_or(i32::MAX);
+            topics.insert(topic.to_string(), count);
+        }
         if let Some(to) = &self.to {
             cluster.topic(&to.as_str().into())?;
         }
-        let progress = ByteString::from(format!("{group}.resend"));
+        let progress = ByteString::from(format!("{group}{PROGRESS_SUFFIX}"));
         let done = modern::start_positions(cluster, &progress)?
             .remove(&letters)
             .unwrap_or_default();
@@ -129,7 +140,10 @@ impl Resend {
 
     fn dead_letter_topic(&self, cluster: &mut Cluster) -> Result<ByteString, ClientError> {
         if modern::find_shared(cluster, &self.group.as_str().into())?.is_none() {
-            return Err(unknown_group(&self.group));
+            let group = escaped(&self.group);
+            return Err(ClientError::Refused(format!(
+                "there is no share group {group}, or this user may not describe it"
+            )));
         }
         let topic = queue_settings::dead_letter_topic(cluster, &self.group)?;
         let refusal = match topic {
@@ -158,7 +172,7 @@ impl Resend {
         _ = terminal::write(io::stdout(), &text);
         Err(ClientError::Refused(format!(
             "{} of the jobs cannot be sent. Their letters stay in {letters}, and once a run has passed them, `millrace \
-             group seek {}` goes back",
+             group seek {} --topic {letters} --to OFFSET` goes back",
             counts.failed,
             escaped(progress)
         )))

@@ -20,7 +20,9 @@ use millrace_client::requests::{
 use millrace_net::kafka::{errors::ResponseError, messages::OffsetCommitRequest};
 use serde::Serialize;
 
-use super::{ByPartition, Position, committed_positions, describe_classic, list, modern, queue_settings, streams};
+use super::{
+    ByPartition, Position, committed_positions, describe_classic, list, modern, queue_settings, resend, streams,
+};
 use crate::{
     command_line::{names::warn_of_id, partitions::select, place::warn_of_future},
     output::{or_dash, table},
@@ -147,7 +149,9 @@ pub(super) fn seek(
         )),
         _ if dry_run => {}
         Some(found) if found.is_shared => modern::set_starts(cluster, group, &offsets)?,
-        None if queue_settings::has_any(cluster, group) => modern::set_starts(cluster, group, &offsets)?,
+        None if queue_settings::has_any(cluster, group) || resend::is_progress(cluster, group)? => {
+            modern::set_starts(cluster, group, &offsets)?
+        }
         _ => commit(cluster, group, &offsets)?,
     }
     if found.is_none() {

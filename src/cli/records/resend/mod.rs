@@ -4,7 +4,7 @@
 mod cursor;
 mod letter;
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{collections::BTreeMap, ops::Range};
 
 use millrace_client::{
     Config, Delivery, Error, ProduceError, Producer, ProducerConfig, ResponseError,
@@ -28,6 +28,8 @@ const ROUND_BYTES_MAX: usize = 16 << 20;
 const NAMED_MAX: u64 = 20;
 /// Above any `max.message.bytes` in use, so that the topic decides.
 const RECORD_BYTES_MAX: usize = 16 << 20;
+/// How far a timestamp may lie ahead, by the default of `message.timestamp.after.max.ms`.
+const CLOCK_AHEAD_MAX_MS: i64 = 3_600_000;
 
 /// Numbers of records of the dead-letter topic.
 #[derive(Clone, Copy, Default, Serialize)]
@@ -46,8 +48,8 @@ pub struct Resent {
 /// Sends the jobs of one group again.
 pub struct Resender {
     group: String,
-    /// The topics that the group reads. Whoever may write to the dead-letter topic can name any other in a letter.
-    topics: BTreeSet<String>,
+    /// The topics that the group reads, with their numbers of partitions. Whoever may write to the dead-letter topic can name any other in a letter.
+    topics: BTreeMap<String, i32>,
     /// The topic that gets all jobs, in place of their own.
     destination: Option<String>,
     letters: Cursor,
@@ -63,7 +65,7 @@ impl Resender {
     pub fn new(
         target: &Target,
         group: &str,
-        topics: BTreeSet<String>,
+        topics: BTreeMap<String, i32>,
         destination: Option<String>,
         is_dry_run: bool,
     ) -> Result<Self, ClientError> {
@@ -136,6 +138,14 @@ impl Resender {
             };
             offsets.start = record.offset() + 1;
             match Letter::of(&record).filter(|letter| letter.group == self.group) {
+                Some(letter) if self.destination.is_none() && !self.topics.contains_key(&*letter.origin.topic) => {
+                    // A missing right or a re-created topic is the likely cause, so the letter must not be passed.
+                    offsets.start = letter.offset;
+                    return match letters.is_empty() {
+                        true => Err(unread_topic(partition, &letter)),
+                        false => Ok(letters),
+                    };
+                }
                 Some(letter) => {
                     bytes += letter.copy.as_ref().map_or(0, Job::bytes);
                     letters.push(letter);
@@ -149,17 +159,25 @@ impl Resender {
     /// The letter's copy or else its original, or why the job cannot be had.
     fn job_of(&mut self, letter: &mut Letter) -> Result<Result<Job, String>, ClientError> {
         let topic = &letter.origin.topic;
-        if !self.topics.contains(&**topic) {
-            return Ok(Err(format!("the group does not read a topic {topic}")));
-        }
-        if let Some(copy) = letter.copy.take() {
-            return Ok(Ok(copy));
+        let is_read = self
+            .topics
+            .get(&**topic)
+            .is_some_and(|count| letter.origin.partition < *count);
+        match letter.copy.take() {
+            Some(copy) if is_read || self.destination.is_some() => return Ok(Ok(copy)),
+            _ if !is_read => {
+                return Ok(Err(format!(
+                    "the group reads no partition {} of {topic}",
+                    letter.origin.partition
+                )));
+            }
+            _ => {}
         }
         let offset = letter.origin_offset;
         let original = self.originals.read(&letter.origin, offset, offset.saturating_add(1))?;
         Ok(match original {
             None => Err(format!("it has no copy, and {topic} no longer has the job")),
-            Some(record) if record.timestamp() > letter.written_ms => Err(format!(
+            Some(record) if record.timestamp() > letter.written_ms.saturating_add(CLOCK_AHEAD_MAX_MS) => Err(format!(
                 "it has no copy, and offset {offset} of {topic} is younger than the letter, so it may be another job"
             )),
             Some(record) => Ok(Job::of(&record)),
@@ -191,6 +209,22 @@ impl Resender {
             ));
         }
     }
+}
+
+fn unread_topic(partition: &TopicPartition, letter: &Letter) -> ClientError {
+    ClientError::Refused(format!(
+        "the letter at offset {} of {}-{} is for topic {}, which the group does not read or this user may not \
+         describe. Grant that right, start the workers if the topic is new, or send the copies elsewhere with --to. \
+         `millrace group seek {}.resend --topic {} --partition {} --to {}` skips the letter",
+        letter.offset,
+        partition.topic,
+        partition.partition,
+        escaped(&letter.origin.topic),
+        escaped(&letter.group),
+        partition.topic,
+        partition.partition,
+        letter.offset + 1
+    ))
 }
 
 /// Whether a topic will never take this job, so that waiting for it would hold up the later letters for good.
