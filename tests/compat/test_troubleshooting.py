@@ -216,6 +216,19 @@ def test_a_consumer_stops_before_the_end(terminal):
     eventually("the consumer goes on", lambda: terminal.type(consume) == "tea\n")
 
 
+def test_a_worker_gets_no_jobs(terminal):
+    text = PAGE["A worker gets no jobs"]
+    find, fix = blocks(text, "sh")
+    work = "millrace consume orders --share workers --max-messages 1"
+    serve(terminal)
+    terminal.type(f"{CREATE}; echo tea | millrace produce orders")
+    terminal.type("millrace group seek workers --topic orders --to beginning")
+    assert "tea" not in terminal.type(work, codes=[1])
+    assert_quoted(text, terminal.type(find), "classic")
+    terminal.type(fix)
+    assert "tea\n" in terminal.type(f"{work} --follow")
+
+
 def test_the_commands_for_latency_and_for_help(terminal):
     text = PAGE["Latency is high"]
     serve(terminal)
