@@ -248,8 +248,8 @@ define_broker_settings! {
             leader_imbalance_check_interval: Duration =
                 "leader.imbalance.check.interval.seconds", Int(1, 1_000_000), "300";
             /// Maximum rate, in bytes per second, at which this broker sends data to followers that
-            /// are not in sync. It applies to the replicas that topics list in
-            /// `leader.replication.throttled.replicas` or
+            /// are not in sync. It applies to the new replicas of every reassignment, and to the
+            /// replicas that topics list in `leader.replication.throttled.replicas` or
             /// `follower.replication.throttled.replicas`. While no topic lists any, it applies to
             /// all.
             leader_replication_throttled_rate: u64 =

@@ -57,10 +57,7 @@ pub fn reassign(target: &Target, topic: &str, partition: i32, replicas: Vec<i32>
         )));
     }
     if Racks::of(&snapshot.staying(cluster.any())?).are_too_few(&nodes(&now)) {
-        tell(format_args!(
-            "{} spans fewer racks than it could: `millrace cluster rebalance` would move it again",
-            wanted.name()
-        ));
+        tell(format_args!("{} spans fewer racks than it could", wanted.name()));
     }
     Ok(format!("{} is on nodes {}\n", wanted.name(), ids(&now)))
 }
@@ -97,7 +94,7 @@ impl Rebalanced {
     pub(crate) fn run(target: &Target, dry_run: bool) -> Result<Self, ClientError> {
         let mut cluster = Cluster::connect(target)?;
         let mut survey = Survey::first(cluster.any())?;
-        if !survey.running.is_empty() {
+        if !survey.advancing().is_empty() {
             return Err(ClientError::Refused(
                 "partitions are being reassigned: wait until that is done".to_owned(),
             ));
