@@ -126,11 +126,10 @@ impl Resend {
             // A user who may not store the progress must find that out before any job is sent.
             store(next)?;
             while next < ends[&index] {
-                next = resender.round(&partition, next..ends[&index]).inspect_err(|_| {
-                    let resent = resender.counts().resent;
-                    tell(format_args!(
-                        "millrace: stopped after {resent} jobs; another run goes on, and may repeat some"
-                    ));
+                let round = resender.round(&partition, next..ends[&index]);
+                next = round.map_err(|error| match resender.counts().resent {
+                    0 => error,
+                    resent => ClientError::Refused(format!("stopped after sending {resent} of the jobs: {error}")),
                 })?;
                 store(next)?;
             }
