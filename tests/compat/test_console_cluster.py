@@ -285,3 +285,14 @@ def test_a_stranger_sees_no_settings_where_clients_must_log_in(make_broker, tmp_
     wait("the node responds", lambda: nodes.extend(json.loads(get(port, "/console/cores")[1])["nodes"]) or nodes)
     assert [node["settings"] for node in nodes] == [None]
     assert json.loads(get(port, "/console/state")[1])["settings"] == []
+
+
+def test_the_overview_does_not_count_a_full_disk_as_a_copy(own_console_cluster):
+    cluster = own_console_cluster
+    cluster.create("orders", 1, **{"min.insync.replicas": 2})
+    cluster.until("overview", lambda overview: overview["survives"]["any_node"])
+    cluster.node(3).kill()
+    cluster.node(3).settings = {**cluster.node(3).settings, "disk.free.bytes.min": 1 << 50}
+    cluster.node(3).launch().wait_ready()
+    overview = cluster.until("overview", lambda overview: "the disk of node 3 is full" in str(overview["survives"]))
+    assert not overview["survives"]["any_node"]

@@ -18,7 +18,7 @@ use millrace_broker::{
 use millrace_cluster::{
     controller::slow_disks,
     metadata::{Broker, NodeId},
-    survival::Survival,
+    survival::{Condition, Survival},
 };
 use serde::{Deserialize, Serialize};
 
@@ -96,16 +96,26 @@ pub(super) struct NodeSummary {
     saturation: Option<Saturation>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     jobs: Vec<TopicJobs>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_disk_full: bool,
+}
+
+struct ShardSummary {
+    offline_cause: Option<String>,
+    limits: Vec<LimitUsage>,
+    store_problem: Option<String>,
+    is_disk_full: bool,
 }
 
 pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
     let baseline = console.history.baseline();
     let of_shards = console.on_shards(|service: Rc<Service>| async move {
-        (
-            service.context.engine.offline_cause(),
-            usage::of_shard(&service),
-            service.tiering().store_problem(),
-        )
+        ShardSummary {
+            offline_cause: service.context.engine.offline_cause(),
+            limits: usage::of_shard(&service),
+            store_problem: service.tiering().store_problem(),
+            is_disk_full: service.context.engine.is_disk_full(),
+        }
     });
     let of_shards = futures_lite::future::zip(
         of_shards,
@@ -117,10 +127,14 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
     )
     .await;
     let all = all?;
-    let limits = of_shards.iter().flatten().flat_map(|(_, limits, ..)| limits);
+    let is_disk_full = of_shards.iter().flatten().any(|shard| shard.is_disk_full);
+    let limits = of_shards.iter().flatten().flat_map(|shard| &shard.limits);
     let near_limits = usage::fullest(limits.filter(|row| row.is_near()).cloned());
     let visible = || all.logs().filter(|(replica, _)| viewer.sees(&replica.key));
-    let store_problem = of_shards.iter().flatten().find_map(|(.., problem)| problem.as_deref());
+    let store_problem = of_shards
+        .iter()
+        .flatten()
+        .find_map(|shard| shard.store_problem.as_deref());
     let store_problem = store_problem.map(|problem| viewer.store_problem(problem).to_owned());
     let failing = visible().filter_map(|(replica, _)| replica.tiering.as_ref()?.problem.as_ref());
     let upload_problems = Some(failing.count()).filter(|count| *count > 0);
@@ -130,7 +144,7 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         offline_cores: (of_shards
             .into_iter()
             .enumerate()
-            .filter_map(|(core, found)| Some((core, found?.0?))))
+            .filter_map(|(core, found)| Some((core, found?.offline_cause?))))
         .collect(),
         offline_replicas: visible().filter(|(_, log)| log.is_offline).count(),
         bytes: visible().map(|(_, log)| log.bytes).sum(),
@@ -142,6 +156,7 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         set_aside_entries: set_aside.entries,
         saturation,
         jobs,
+        is_disk_full,
     })
 }
 
@@ -365,7 +380,13 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
     let voters = console
         .monitor
         .ask(|service| async move { survival::voters(&service.node) });
-    let mut survives = Survival::of(&view.image, &voters.await?);
+    let condition = |(node, summary): (&NodeId, &&NodeSummary)| {
+        let mut condition = Condition::default();
+        condition.is_disk_full = summary.is_disk_full;
+        (*node, Some(condition))
+    };
+    let conditions = summaries.iter().map(condition).collect();
+    let mut survives = Survival::with_conditions(&view.image, &voters.await?, &conditions);
     let is_visible = |name: &String| viewer.topics().any(|topic| topic.name == *name);
     survives
         .obstacles
