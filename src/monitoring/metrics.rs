@@ -568,6 +568,7 @@ mod tests {
             limits: Vec::new(),
             shares: Default::default(),
             jobs: millrace_broker::share::partitions::jobs::Jobs::default(),
+            job_totals: Default::default(),
             share_sessions: 0,
             cleaner: Default::default(),
             scrubber: Default::default(),

@@ -16,8 +16,12 @@ pub(super) enum Cause<'a> {
     Blocked(NodeId, NodeId),
     FewNodes,
     FewRacks,
-    FewVoters { next: NodeId },
-    VotersInOneRack { next: Option<NodeId> },
+    FewVoters {
+        next: NodeId,
+    },
+    VotersInOneRack {
+        next: Option<NodeId>,
+    },
     FewReplicas(&'a str),
     HighMinInsync(&'a str),
     Narrow(&'a str),
