@@ -115,7 +115,9 @@ def test_a_share_group(make_broker):
         (member,), (partition,) = described["members"], described["partitions"]
         assert (described["group_type"], member["client_id"]) == ("share", "worker")
         assert partition["members"] == [member["member"]]
-        table = rows(run(broker, "group", "describe", "workers"))[-2:]
+        text, jobs = run(broker, "group", "describe", "workers").split("\njobs: ")
+        assert jobs == "0 delayed, 0 in backoff, 0 given up, 1 rejected, 0 expired\n"
+        table = rows(text)[-2:]
         assert table[0][2] == "start" and table[1] == ["jobs", "0", "0", "10", "2", "1"]
 
         found = samples(port)

@@ -269,11 +269,12 @@ impl Config {
             } => {
                 let change = |(name, value): (String, String)| (name, SET, Some(value.into()));
                 let changes = without_units(settings)?.into_iter().map(change).collect();
-                let mut cluster = Cluster::connect(&at.target()?)?;
+                let target = at.target()?;
+                let mut cluster = Cluster::connect(&target)?;
                 let changed = alter(&mut cluster, kind, &name, changes)?;
                 if matches!(kind, Kind::Group) {
                     let settings = Vec::from_iter(changed.iter().map(|c| (&*c.name, c.value.as_deref().unwrap_or(""))));
-                    super::group::queue_settings::warn_if_useless(cluster, &name, &settings);
+                    super::group::queue_settings::warn_if_useless(&target, cluster, &name, &settings);
                 }
                 let line = |c: &Changed| {
                     let value = with_readable(&c.name, c.value.as_deref());

@@ -11,7 +11,7 @@ use millrace_cli_records::resend::{Resender, Resent};
 use millrace_client::{
     consumer::TopicPartition,
     requests::{
-        ClientError, Cluster,
+        ClientError, Cluster, Target,
         offsets::{self, Place},
         tell,
         terminal::{self, escaped},
@@ -86,7 +86,7 @@ impl Resend {
         let target = self.at.target()?;
         let cluster = &mut Cluster::connect(&target)?;
         let group = ByteString::from(self.group.as_str());
-        let letters = self.dead_letter_topic(cluster)?;
+        let letters = self.dead_letter_topic(&target, cluster)?;
         let mut topics = BTreeMap::new();
         for topic in modern::start_positions(cluster, &group)?.keys() {
             let count = i32::try_from(cluster.topic(topic)?.partitions.len()).unwrap_or(i32::MAX);
@@ -137,14 +137,14 @@ impl Resend {
         self.report(&letters, &progress, resender.counts())
     }
 
-    fn dead_letter_topic(&self, cluster: &mut Cluster) -> Result<ByteString, ClientError> {
+    fn dead_letter_topic(&self, target: &Target, cluster: &mut Cluster) -> Result<ByteString, ClientError> {
         if modern::find_shared(cluster, &self.group.as_str().into())?.is_none() {
             let group = escaped(&self.group);
             return Err(ClientError::Refused(format!(
                 "there is no share group {group}, or this user may not describe it"
             )));
         }
-        let topic = queue_settings::dead_letter_topic(cluster, &self.group)?;
+        let topic = queue_settings::dead_letter_topic(target, &self.group)?;
         let refusal = match topic {
             Some(topic) if Some(&topic) != self.to.as_ref() => return Ok(topic.into()),
             Some(_) => "--to names its dead-letter topic: name a topic that workers read",

@@ -149,7 +149,7 @@ pub(super) fn seek(
         )),
         _ if dry_run => {}
         Some(found) if found.is_shared => modern::set_starts(cluster, group, &offsets)?,
-        None if queue_settings::has_any(cluster, group) || resend::is_progress(cluster, group)? => {
+        None if queue_settings::has_any(target, group) || resend::is_progress(cluster, group)? => {
             modern::set_starts(cluster, group, &offsets)?
         }
         _ => commit(cluster, group, &offsets)?,
