@@ -185,6 +185,8 @@ def of_a_cluster():
         cluster.create("single", 1, 1)
         (other, *_) = {1, 2, 3} - set(cluster.partitions("single")[0].replicas)
         for command, *arguments in [
+            # With a topic among its obstacles.
+            ("cluster status",),
             ("cluster reassign", "single-0", "--to", other), ("topic set-replicas", "single", "--replicas", 2),
             ("cluster rebalance", "--dry-run"), ("cluster upgrade", "--dry-run"), ("cluster drain", 1, "--undo"),
         ]:

@@ -36,6 +36,7 @@ def replace(broker, group, settings):
 def test_settings_are_set_shown_and_kept_through_a_kill(make_broker):
     broker = make_broker(settings={"group.share.delivery.count.limit": 3})
     settings = {"consumer.session.timeout.ms": "50000", "share.auto.offset.reset": "by_duration:PT1H", TOPIC: "dlq.g"}
+    run(broker, "topic", "create", "dlq.g", "--config", "errors.deadletterqueue.group.enable=true")
     run(broker, "config", "set", "group", "g", *map("=".join, settings.items()))
     run(broker, "config", "set", "broker", 0, "group.share.assignment.interval.ms=7")
     broker.kill()
