@@ -19,7 +19,7 @@ def test_a_refused_drain_leaves_the_node_as_it_was(make_cluster):
     assert "node 3 is up: stop it first" in refused(cluster, "remove-node", 3)
     assert all_vote()
     cluster.create("t")
-    assert "on every node that is up: add a node first" in refused(cluster, "drain", 3)
+    assert "has a replica of it or is being drained: add a node first" in refused(cluster, "drain", 3)
     cluster.create("after", 3)
     assert {n for p in cluster.partitions("after").values() for n in p.replicas} == {1, 2, 3}
     assert "is not in this cluster" in refused(cluster, "drain", 9)

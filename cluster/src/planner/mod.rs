@@ -108,7 +108,10 @@ impl Move {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Obstacle {
-    #[error("has a replica on every node that is up: add a node first, or give the topic fewer replicas")]
+    #[error(
+        "needs another node, but each node that is up has a replica of it or is being drained: add a node first, undo \
+         another drain, or give the topic fewer replicas"
+    )]
     NoNode,
     #[error(
         "needs a replica on node {node} to span as many racks as it can, and that node is down or slow. Try again \
