@@ -95,6 +95,48 @@ def test_an_undo_ends_a_running_drain_and_cancels_its_moves(make_cluster):
     assert "learner" not in cluster.command("status")
 
 
+def place(cluster, topic, replicas):
+    admin = cluster.admin()
+    admin.create_topics([NewTopic(topic, 1, replica_assignment=[replicas])])[topic].result(10)
+
+
+def kill_and_wait(cluster, dead):
+    cluster.node(dead).kill()
+    for node in cluster.nodes:
+        if node.number != dead:
+            cluster.wait("nobody is told of it", lambda node=node: dead not in named_brokers(node))
+
+
+def learners(cluster):
+    rows = [line.split() for line in cluster.command("status").splitlines()]
+    return [int(row[0]) for row in rows if "learner" in row and row[0].isdigit()]
+
+
+def test_a_vote_stays_if_the_other_voters_have_no_majority(make_cluster):
+    cluster = make_cluster(settings={"default.replication.factor": 1, "min.insync.replicas": 1})
+    place(cluster, "t", [1])
+    kill_and_wait(cluster, 3)
+    told = refused(cluster, "drain", 1)
+    assert "node 1 keeps its vote" in told and "while node 3 is down" in told and "(1 moved)" in told, told
+    assert "voters left: 2" in cluster.command("drain", 3)
+    cluster.command("drain", 1, "--undo")
+    assert learners(cluster) == [3]
+
+
+def test_a_partial_drain_keeps_a_dead_vote_that_no_node_takes_over(make_cluster):
+    cluster = make_cluster()
+    millrace("config", "set", "broker", "default", "controller.quorum.auto.voters.enable=false", "--bootstrap", cluster.bootstrap)
+    cluster.add_node()
+    cluster.command("drain", 4)
+    cluster.command("drain", 4, "--undo")
+    place(cluster, "single", [3])
+    place(cluster, "t", [1, 2, 3])
+    kill_and_wait(cluster, 3)
+    told = refused(cluster, "drain", 3)
+    assert "node 3 keeps its vote" in told and "still has 1 replicas (1 moved)" in told, told
+    assert learners(cluster) == [4]
+
+
 def test_strict_status_fails_for_an_unfinished_drain_and_a_full_disk(make_cluster):
     cluster = make_cluster(settings={"default.replication.factor": 3})
     cluster.create("t")

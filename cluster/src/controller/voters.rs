@@ -4,7 +4,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use super::{placement::places, racks::Racks, safe_defaults::NODES_MIN};
+use super::{ControllerError, placement::places, racks::Racks, safe_defaults::NODES_MIN};
 use crate::metadata::{Image, Member, MetadataRecord, NodeId, NodeState, UPKEEP_LEVEL, rows::CHOSEN_VOTE};
 
 /// The record of an operator's choice. A vote that a drain takes may return when the drain is undone.
@@ -29,6 +29,41 @@ pub fn fill(image: &Image) -> Vec<MetadataRecord> {
         records.extend(vote(image, next, true));
     }
     records
+}
+
+/// Checks that `node` can lose its vote now. `after` has that change, and the successor if there is one.
+///
+/// # Errors
+/// [`ControllerError::InvalidRequest`] if Raft would put the removal off, or if a partial drain would leave too few
+/// voters.
+pub fn check_removal(before: &Image, after: &Image, node: NodeId) -> Result<(), ControllerError> {
+    if !of(before).contains(&node) {
+        return Ok(());
+    }
+    let refused = |reason: String| Err(ControllerError::InvalidRequest { reason });
+    let left = of(after);
+    let is_down = |voter: &&NodeId| after.broker(**voter).is_some_and(|broker| broker.fenced);
+    let down = Vec::from_iter(left.iter().filter(is_down).map(ToString::to_string));
+    if down.len() * 2 >= left.len() {
+        return refused(format!(
+            "node {node} keeps its vote, because the other voters have no majority while node {} is down. Start what \
+             is down, or add a voter with `millrace cluster add-node`",
+            down.join(",")
+        ));
+    }
+    if left.len() < NODES_MIN && NodeState::Draining.holds(after, node) && !is_drained(after, node) {
+        return refused(format!(
+            "node {node} keeps its vote until its drain is finished or undone, because fewer than {NODES_MIN} voters \
+             would be left. Add a voter with `millrace cluster add-node`"
+        ));
+    }
+    Ok(())
+}
+
+/// Whether Raft's voters, `in_effect`, are those of the metadata.
+#[must_use]
+pub fn are_in_effect(image: &Image, in_effect: &[NodeId]) -> bool {
+    BTreeSet::from_iter(&of(image)) == BTreeSet::from_iter(in_effect)
 }
 
 /// The next change of the voters. `in_effect` are Raft's voters, and `gone` the nodes that are to be replaced.

@@ -7,7 +7,7 @@ use millrace_broker::{
 };
 use millrace_client::requests::{ClientError, Connection, Target, tell};
 use millrace_cluster::{
-    controller::{members::REPLACEABLE, safe_defaults::NODES_MIN},
+    controller::{members::REPLACEABLE, placement::Place, safe_defaults::NODES_MIN},
     metadata::NodeId,
     planner::Obstacle,
 };
@@ -142,7 +142,8 @@ fn remove_voter(client: &mut Connection, cluster: &Snapshot, node: i32) -> Resul
         // It was to vote once it had caught up, which it has not.
         return Ok(String::new());
     }
-    let voters = Snapshot::take(client)?.quorum.voters;
+    let after = Snapshot::take(client)?;
+    let voters = &after.quorum.voters;
     let left = voters.len();
     let mut text = format!("node {node} is no longer a voter\n");
     for new in voters.iter().filter(|new| !quorum.voters.contains(new)) {
@@ -150,8 +151,10 @@ fn remove_voter(client: &mut Connection, cluster: &Snapshot, node: i32) -> Resul
     }
     if left.is_multiple_of(2) || left < 3 {
         let failures = left.div_ceil(2);
-        let next = quorum.learners.iter().find(|n| **n != node && cluster.is_up(**n));
-        let advice = match next {
+        // The removal is done, so a user who may not read settings still gets its report.
+        let draining = after.quorum.draining(client).unwrap_or_default();
+        let is_fit = |n: &&i32| **n != node && after.is_up(**n) && !draining.contains(n);
+        let advice = match after.quorum.learners.iter().find(is_fit) {
             Some(next) => format!("run: millrace cluster add-node {next}"),
             None => "start another node, and make it one with `millrace cluster add-node`".to_owned(),
         };
@@ -191,7 +194,9 @@ pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, Strin
     }
     let is_up = cluster.is_up(node);
     let up = Vec::from_iter(cluster.nodes());
-    let has_successor = cluster.quorum.learners.iter().any(|learner| up.contains(learner));
+    // The controller has the last word on whether a learner takes the vote over.
+    let is_successor = |place: &Place| place.active && cluster.quorum.learners.contains(&place.node.0);
+    let has_successor = survey.places.iter().any(is_successor);
     let has_spare_vote = has_successor || cluster.quorum.voters.len() > NODES_MIN;
     let moves_dead_vote = !is_up && has_spare_vote && cluster.quorum.voters.contains(&node);
     let held = cluster.held_by(node).count();
@@ -229,12 +234,13 @@ pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, Strin
     if survey.cluster.quorum.voters.contains(&node) && !cluster.quorum.voters.contains(&node) {
         cluster.quorum = survey.cluster.quorum;
     }
-    let voters = match kept.is_empty() || moves_dead_vote && !cluster.is_up(node) {
-        true => remove_voter(&mut client, &cluster, node)?,
-        false => String::new(),
-    };
     if !kept.is_empty() {
-        voters.lines().for_each(tell);
+        if moves_dead_vote && !cluster.is_up(node) {
+            match remove_voter(&mut client, &cluster, node) {
+                Ok(voters) => voters.lines().for_each(tell),
+                Err(error) => tell(error),
+            }
+        }
         return Err(ClientError::Refused(format!(
             "node {node} still has {} replicas ({moved} moved). {}. The node takes no new replicas: run the command \
              again later, or undo it with --undo",
@@ -242,6 +248,13 @@ pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, Strin
             draining::explain(&kept)
         )));
     }
+    let voters = remove_voter(&mut client, &cluster, node).map_err(|error| match error {
+        ClientError::Refused(reason) => ClientError::Refused(format!(
+            "{reason}. Node {node} has no replicas left ({moved} moved), and takes no new ones: run the command again \
+             later, or undo it with --undo"
+        )),
+        other => other,
+    })?;
     let text = format!(
         "{voters}node {node} has no replicas left ({moved} moved). Stop it, then run: millrace cluster remove-node \
          {node}\n"

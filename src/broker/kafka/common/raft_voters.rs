@@ -14,6 +14,12 @@ use crate::{
     node::{controller::propose_on, services::NodePlatform, upkeep},
 };
 
+/// Time between two looks at Raft's voters.
+const POLL: Duration = Duration::from_millis(20);
+/// A removal waits this many polls for the changes that follow from it, so that the caller then sees the final voters.
+/// The wait has a limit because a new voter that is down never begins to vote.
+const SETTLING_POLLS: usize = 150;
+
 /// Adds or removes a voter in the metadata. Raft's configuration follows later.
 ///
 /// # Errors
@@ -41,6 +47,9 @@ pub async fn record(
         if !votes && upkeep::keeps_voters(node, image) {
             records.extend(voters::fill(&image.apply(&records)));
         }
+        if !votes {
+            voters::check_removal(image, &image.apply(&records), voter)?;
+        }
         Ok(records)
     })
     .await
@@ -64,7 +73,7 @@ pub async fn set(
         let quorum = &coordinator.controller.quorum;
         let holds = async {
             while quorum.with(|q| q.members().0.contains(&voter) != votes) {
-                service.context.sleep(Duration::from_millis(20)).await;
+                service.context.sleep(POLL).await;
             }
             true
         };
@@ -72,14 +81,29 @@ pub async fn set(
             service.context.sleep(patience).await;
             false
         };
-        futures_lite::future::or(holds, patience).await
+        let holds = futures_lite::future::or(holds, patience).await;
+        if holds && !votes {
+            for _ in 0..SETTLING_POLLS {
+                let (in_effect, _) = quorum.with(|q| q.members());
+                if voters::are_in_effect(&quorum.image(), &in_effect) {
+                    break;
+                }
+                service.context.sleep(POLL).await;
+            }
+        }
+        holds
     });
     match holds.await.map_err(Failure::controller_stopping)? {
         true => Ok(()),
+        false if votes => Err(Failure::new(
+            ResponseError::RequestTimedOut,
+            format!("the change is committed, and takes effect once node {voter} has caught up"),
+        )),
         false => Err(Failure::new(
             ResponseError::RequestTimedOut,
             format!(
-                "the change is committed, and takes effect once node {voter} has caught up and a majority would remain"
+                "the change is committed, and node {voter} loses its vote once a majority of the other voters is up. \
+                 `millrace cluster add-node {voter}` withdraws the change"
             ),
         )),
     }
