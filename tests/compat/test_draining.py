@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 from cluster import voters
-from commands import millrace, refused
+from commands import millrace, refused, start
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 from conftest import BINARY
@@ -112,6 +112,15 @@ def learners(cluster):
     return [int(row[0]) for row in rows if "learner" in row and row[0].isdigit()]
 
 
+@contextlib.contextmanager
+def running_drain(cluster, node):
+    with start(cluster, "cluster", "drain", node) as drain:
+        try:
+            yield drain
+        finally:
+            drain.kill()
+
+
 def test_a_vote_stays_if_the_other_voters_have_no_majority(make_cluster):
     cluster = make_cluster(settings={"default.replication.factor": 1, "min.insync.replicas": 1})
     place(cluster, "t", [1])
@@ -135,6 +144,33 @@ def test_a_partial_drain_keeps_a_dead_vote_that_no_node_takes_over(make_cluster)
     told = refused(cluster, "drain", 3)
     assert "node 3 keeps its vote" in told and "still has 1 replicas (1 moved)" in told, told
     assert learners(cluster) == [4]
+
+
+def test_the_drain_of_a_dead_node_gives_a_stuck_move_another_target(make_cluster):
+    cluster = make_cluster()
+    cluster.add_node()
+    place(cluster, "t", [1, 4])
+    kill_and_wait(cluster, 4)
+    with running_drain(cluster, 1) as drain:
+        cluster.wait("the move begins", lambda: len(cluster.partitions("t")[0].replicas) == 3)
+        assert "node 4 has no replicas left" in cluster.command("drain", 4)
+        assert drain.wait(30) == 0
+    assert sorted(cluster.partitions("t")[0].replicas) == [2, 3]
+
+
+def test_a_drain_names_its_dead_receiver_and_an_undo_restores_the_preferred_leader(make_cluster):
+    cluster = make_cluster()
+    cluster.add_node()
+    place(cluster, "t", [1, 2, 3])
+    kill_and_wait(cluster, 4)
+    with contextlib.closing(KafkaAdminClient(bootstrap_servers=f"127.0.0.1:{cluster.node(1).port}")) as client:
+        moving = TopicPartition("t", 0)
+        assert client.alter_partition_reassignments({moving: [4, 2, 3]}) == {moving: None}
+    with running_drain(cluster, 1) as drain:
+        assert "node 4 is down, and the moves of t-0 wait for it" in drain.stderr.readline()
+        cluster.command("drain", 1, "--undo")
+        assert drain.wait(30) == 1
+    cluster.wait("the order is restored", lambda: cluster.partitions("t")[0].replicas == [1, 2, 3])
 
 
 def test_strict_status_fails_for_an_unfinished_drain_and_a_full_disk(make_cluster):

@@ -1,12 +1,12 @@
 //! Moves all replicas off a node. The plan is made again before each step.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     thread,
     time::{Duration, Instant},
 };
 
-use millrace_client::requests::{ClientError, Connection};
+use millrace_client::requests::{ClientError, Connection, tell};
 use millrace_cluster::{
     metadata::NodeId,
     planner::{Move, Obstacle, Partition, Refusal, Window},
@@ -14,8 +14,8 @@ use millrace_cluster::{
 
 use super::{
     moves::{Moves, STALLED},
-    reassignments,
-    snapshot::{listed, names},
+    reassignments::{self, Running},
+    snapshot::{Snapshot, ids, listed, names, numbers},
     survey::{POLL, Survey},
 };
 
@@ -39,6 +39,7 @@ pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<Outcome, C
     // When each node was up last. One that only restarts goes on with what it has copied.
     let mut seen: HashMap<i32, Instant> = HashMap::new();
     let mut worked_at = Instant::now();
+    let mut told_of = BTreeSet::new();
     loop {
         let mut survey = Survey::take(client)?;
         if survey.places.iter().any(|place| place.node.0 == node) {
@@ -61,6 +62,15 @@ pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<Outcome, C
         survey.check_disks(client, |one| one.from.contains(&NodeId(node)))?;
         let mut others = survey.advancing();
         moves.iter().for_each(|one| _ = others.remove(&one.name()));
+        let awaited = awaited(&survey, &others, node, is_down);
+        for (down, partitions) in awaited.iter().filter(|(down, _)| !told_of.contains(*down)) {
+            progress.tell(format_args!(
+                "node {down} is down, and the moves of {} wait for it. Start it, or replace it with another node \
+                 (`millrace cluster drain {down}`), or end this drain with `millrace cluster drain {node} --undo`",
+                listed(partitions)
+            ));
+        }
+        told_of = awaited.into_keys().collect();
         // Moves that get another target go first, because they hold places in the window.
         moves.sort_by_cached_key(|one| !survey.running.contains_key(&one.name()));
         let mut window = Window::new(&survey.usage, others.values());
@@ -70,8 +80,24 @@ pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<Outcome, C
     }
 }
 
+/// The nodes that are down and hold up `running` moves of partitions on `node`, with the names of those partitions.
+fn awaited(survey: &Survey, running: &Running, node: i32, is_down: impl Fn(i32) -> bool) -> BTreeMap<i32, Vec<String>> {
+    let mut awaited: BTreeMap<i32, Vec<String>> = BTreeMap::new();
+    for (topic, state) in survey.cluster.held_by(node) {
+        let Some(one) = running.get(&format!("{topic}-{}", state.partition_index)) else {
+            continue;
+        };
+        let is_copied = one.receivers().all(|new| state.isr_nodes.contains(&new.0));
+        let needed = one.to.iter().filter(|replica| is_copied || !one.from.contains(replica));
+        for down in needed.filter(|replica| is_down(replica.0)) {
+            awaited.entry(down.0).or_default().push(one.name());
+        }
+    }
+    awaited
+}
+
 /// Cancels the running moves that replace only `node`, and returns their number. Those of a node that is down
-/// continue, because they restore missing copies.
+/// continue, because they restore missing copies. The replicas get their former order, and so their preferred leader.
 ///
 /// # Errors
 /// [`ClientError`].
@@ -83,6 +109,36 @@ pub(super) fn cancel_moves(client: &mut Connection, node: i32) -> Result<usize, 
     };
     let moves = Vec::from_iter(survey.advancing().into_values().filter(is_of_drain));
     reassignments::cancel(client, &moves)?;
+    // A cancellation leaves `node` last. A drain puts the new replica where `node` was.
+    let mut orders = Vec::new();
+    let after = Snapshot::take(client)?;
+    let still_held = BTreeSet::from_iter(names(after.held_by(node)));
+    // A move that has ended meanwhile is not reversed.
+    for one in moves.iter().filter(|one| still_held.contains(&one.name())) {
+        let former = |replica: &NodeId| {
+            if one.from.contains(replica) {
+                *replica
+            } else {
+                NodeId(node)
+            }
+        };
+        let order = Vec::from_iter(one.to.iter().map(former));
+        if order != one.from {
+            orders.push(Move::new(&one.topic, one.partition, one.from.clone(), order));
+        }
+    }
+    if let Err(error) = reassignments::begin(client, &orders) {
+        tell(format_args!(
+            "the former order of the replicas is not restored: {error}"
+        ));
+        for one in &orders {
+            let order = ids(&numbers(&one.to));
+            tell(format_args!(
+                "run: millrace cluster reassign {} --to {order}",
+                one.name()
+            ));
+        }
+    }
     Ok(moves.len())
 }
 
@@ -94,7 +150,8 @@ pub(super) struct Step {
 }
 
 /// The moves that replace `node` in each partition with a replica there. Running ones are left alone, unless they wait
-/// for a new replica on `node` or on one that `is_down`: these get another target.
+/// for a new replica on `node` or on one that `is_down`, or keep a replica on `node` while it `is_down`: these get
+/// another target.
 pub(super) fn plan(survey: &mut Survey, node: NodeId, is_down: impl Fn(i32) -> bool) -> Step {
     // The replicas of a node that is down are copied at once, even if its whole rack is lost.
     survey
@@ -103,7 +160,9 @@ pub(super) fn plan(survey: &mut Survey, node: NodeId, is_down: impl Fn(i32) -> b
     let is_leaving = |partition: &Partition, replica: NodeId| {
         let is_stuck = |other: &NodeId| partition.is_adding(*other) && (*other == node || is_down(other.0));
         let is_here = partition.settled.contains(&node) || partition.target.contains(&node);
-        let may_change = partition.settled == partition.target || partition.target.iter().any(is_stuck);
+        // A move does not end while a replica that it keeps is down.
+        let keeps_dead = is_down(node.0) && partition.target.contains(&node);
+        let may_change = partition.settled == partition.target || keeps_dead || partition.target.iter().any(is_stuck);
         is_here && may_change && (replica == node || is_stuck(&replica))
     };
     let mut plan = survey.plan();
@@ -155,7 +214,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::admin::snapshot::{Quorum, Snapshot, nodes, numbers};
+    use crate::admin::snapshot::{Quorum, nodes};
 
     /// What a drain of `node` plans for a partition with these replicas. `running` has the replicas
     /// that it is to have, and those of them that are new.

@@ -1,6 +1,9 @@
 //! The progress of replicas that move between nodes.
 
-use std::time::{Duration, Instant};
+use std::{
+    fmt::Display,
+    time::{Duration, Instant},
+};
 
 use indicatif::HumanDuration;
 
@@ -26,6 +29,11 @@ impl Moves {
             least: usize::MAX,
             since: Instant::now(),
         }
+    }
+
+    /// Prints a line above the progress bar.
+    pub(super) fn tell(&self, what: impl Display) {
+        self.progress.tell(what);
     }
 
     /// Notes the partitions that are left. Returns whether there is none.
