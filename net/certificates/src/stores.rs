@@ -103,6 +103,28 @@ impl KeyStore {
     /// # Errors
     /// [`TlsFileError`].
     pub fn load(&self) -> Result<CertifiedKey, TlsFileError> {
+        let (contents, key) = self.unlock()?;
+        let identity = contents.certificates().and_then(|all| identity(&all, key));
+        identity.map_err(|problem| match problem {
+            Problem::KeyKind => self.key_source().error(problem),
+            _ => self.certificates.error(problem),
+        })
+    }
+
+    /// Decrypts the key that [`Self::load`] uses. Do not call it on a shard.
+    ///
+    /// # Errors
+    /// [`TlsFileError`].
+    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsFileError> {
+        self.unlock().map(|(_, key)| key)
+    }
+
+    fn key_source(&self) -> &Source {
+        self.key.as_ref().unwrap_or(&self.certificates)
+    }
+
+    /// Returns the contents of `certificates`, and the decrypted key.
+    fn unlock(&self) -> Result<(Contents, PrivateKeyDer<'static>), TlsFileError> {
         let of_store = Password {
             setting: KEYSTORE_PASSWORD,
             value: self.password.as_ref(),
@@ -114,7 +136,7 @@ impl KeyStore {
         let contents = self.certificates.read(of_store)?;
         let apart = self.key.as_ref().map(|key| key.read(of_store)).transpose()?;
         let with_key = apart.as_ref().unwrap_or(&contents);
-        let key_source = self.key.as_ref().unwrap_or(&self.certificates);
+        let key_source = self.key_source();
         if with_key.key_count() > 1 {
             tracing::warn!(
                 store = %key_source.name().display(),
@@ -123,11 +145,7 @@ impl KeyStore {
             );
         }
         let key = with_key.unlock_key(of_key).map_err(|p| key_source.error(p))?;
-        let identity = contents.certificates().and_then(|all| identity(&all, key));
-        identity.map_err(|problem| match problem {
-            Problem::KeyKind => key_source.error(problem),
-            _ => self.certificates.error(problem),
-        })
+        Ok((contents, key))
     }
 }
 

@@ -4,10 +4,7 @@
 use std::{fs, path::Path};
 
 use millrace_cluster::{access::scram::ScramMechanism, metadata::NodeId};
-use millrace_net::{
-    certificates::{KeyStore, Source},
-    text,
-};
+use millrace_net::certificates::KeyStore;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate};
 
@@ -49,10 +46,13 @@ pub(super) fn issue(
         }
         SharedSecret::KeyStore(store) => {
             check_shared(store, members, node)?;
-            (
-                ScramMechanism::Sha512.salted_password(NAME, &key_bytes(store)?, 1),
-                "key store",
-            )
+            // The file's bytes would admit whoever has an encrypted store without its password. One round is enough,
+            // since a private key cannot be guessed.
+            let key = store
+                .private_key()
+                .map_err(|error| failed(store.certificates.name(), error))?;
+            let seed = ScramMechanism::Sha512.salted_password(NAME, key.secret_der(), 1);
+            (seed, "key store")
         }
     };
     tracing::warn!(
@@ -86,14 +86,6 @@ fn authority(seed: &[u8]) -> Result<Ca, rcgen::Error> {
         certificate: params.self_signed(&key)?.pem(),
         key: key.serialize_pem(),
     })
-}
-
-/// The bytes of the file or setting that has the private key.
-fn key_bytes(store: &KeyStore) -> Result<Vec<u8>, ServeError> {
-    match store.key.as_ref().unwrap_or(&store.certificates) {
-        Source::File(path) => text::read_file(path).map_err(|error| failed(path, error)),
-        Source::Inline { pem, .. } => Ok(pem.expose().into()),
-    }
 }
 
 /// Fails if the certificate names this node and not another, which then has a key store of its own.
