@@ -1,5 +1,6 @@
 """Who can log in when the image is given JAAS settings, a JAAS file or Bitnami's variables."""
 
+import re
 import subprocess
 
 import pytest
@@ -14,6 +15,8 @@ TWO_LISTENERS = {
     "CONNECTION_FAILED_AUTHENTICATION_DELAY_MS": 0,
 }
 JAAS_FILE = {"OPTS": "-Xmx1G -Djava.security.auth.login.config=/etc/kafka/jaas.conf"}
+STORED_USER = {"MILLRACE_BOOTSTRAP_USER": "app:p", "MILLRACE_SASL_PLAIN_WITHOUT_TLS": "true"}
+NO_USERS = {"LISTENER_NAME_OUTER_PLAIN_SASL_JAAS_CONFIG": f"{PLAIN};"}
 
 
 def login(image, user, password, mechanism="PLAIN", port=9092, more="security.protocol=SASL_PLAINTEXT"):
@@ -75,6 +78,65 @@ def test_bitnamis_users_log_in_with_each_mechanism_and_its_default_user_does_not
     admits(image, "node", "n", port=9093)
     refuses(image, "ann", "b")
     refuses(image, "user", "bitnami")
+
+
+def test_each_start_names_the_stored_users_that_differ_from_bitnamis_variables(image):
+    def commands():
+        log = image.stop()
+        assert "hidden" not in log
+        return set(re.findall(r'WARN .*`millrace user (\w+) "(\w+)"', log))
+
+    common = TWO_LISTENERS | {"MILLRACE_BOOTSTRAP_USER": "first:f"}
+    image.start(common | {"CLIENT_USERS": "ann,bo,cy", "CLIENT_PASSWORDS": "hidden1,hidden2,c"})
+    assert commands() == set()
+    changed = common | {"CLIENT_USERS": "ann,cy,di", "CLIENT_PASSWORDS": "hidden3,c,d"}
+    image.start(changed)
+    millrace("user", "add", "ann", *login(image, "cy", "c"), input="hidden3\n")
+    millrace("user", "delete", "bo", *login(image, "cy", "c"))
+    for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):
+        millrace("user", "add", "di", "--mechanism", mechanism, *login(image, "cy", "c"), input="d\n")
+        refuses(image, "ann", "hidden1", mechanism)
+    assert commands() == {("add", "ann"), ("delete", "bo"), ("add", "di")}
+    image.start(changed)
+    assert commands() == set()
+
+
+def test_bitnamis_jaas_file_says_whom_it_admits(image):
+    image.write("opt/bitnami/kafka/config/kafka_jaas.conf", f'KafkaServer {{ {PLAIN} user_ann="a"; }};')
+    image.start(TWO_LISTENERS | STORED_USER)
+    admits(image, "ann", "a")
+    refuses(image, "app", "p")
+    assert re.search(r"WARN .*kafka_jaas.conf.*OUTER, and the cluster's stored users cannot.*unmount the file\n", image.stop())
+    image.write("opt/bitnami/kafka/config/kafka_jaas.conf", "")
+    image.start(TWO_LISTENERS | STORED_USER)
+    admits(image, "app", "p")
+    assert "no section KafkaServer" in image.stop()
+    assert "no section KafkaServer" in image.refusal(TWO_LISTENERS | {"SASL_ENABLED_MECHANISMS": "PLAIN"})
+
+
+@pytest.mark.parametrize("variables", [
+    NO_USERS | {"LISTENER_NAME_INNER_PLAIN_SASL_JAAS_CONFIG": f'{PLAIN} user_node="n";'},
+    JAAS_FILE,
+    {"INTER_BROKER_PASSWORD": "n"},
+])
+def test_a_listener_that_is_given_no_user_admits_nobody_with_plain(image, variables):
+    image.write("etc/kafka/jaas.conf", f"KafkaServer {{ {PLAIN}; }};")
+    image.start(TWO_LISTENERS | STORED_USER | variables)
+    refuses(image, "app", "p")
+    admits(image, "app", "p", "SCRAM-SHA-256")
+    assert "nobody can log in with PLAIN at the listener OUTER" in image.stop()
+
+
+def test_settings_without_any_user_admit_the_stored_users_as_in_0_4_with_a_warning(image):
+    image.start(TWO_LISTENERS | STORED_USER | NO_USERS)
+    admits(image, "app", "p")
+    assert "stored users can log in with PLAIN at the listener OUTER" in image.stop()
+
+
+@pytest.mark.parametrize("text", ["", f'kafkaServer {{ {PLAIN} user_a="a"; }};'])
+def test_a_missing_section_is_named(image, text):
+    image.write("etc/kafka/jaas.conf", text)
+    assert "no section KafkaServer or outer.KafkaServer" in image.refusal(TWO_LISTENERS | JAAS_FILE | {"SASL_ENABLED_MECHANISMS": "PLAIN"})
 
 
 def test_bitnamis_certificates_protect_its_logins(image):

@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 use millrace_cluster::{controller::leadership::UNCLEAN, metadata::NodeState};
 
 use super::{
-    choices::SecurityProtocol,
+    choices::{SaslMechanism, SecurityProtocol},
     errors::{ConfigError, Origin},
     files, groups,
     kafka_names::{Meaning, elements, is_about_security, meaning, names_other_nodes, of_listener, tolerates_invalid},
@@ -50,6 +50,8 @@ pub struct Sources {
     of_kafka: BTreeMap<String, Given>,
     /// The reasons why invalid values were ignored.
     invalid: Vec<String>,
+    /// Warnings about settings that do take effect.
+    pub(super) cautions: Vec<String>,
     /// The users of a JAAS file or of variables, by the listener's name. A listener's JAAS setting replaces them.
     pub(super) users: BTreeMap<String, ListenerUsers>,
 }
@@ -286,6 +288,7 @@ impl Sources {
         let of_others = |name: &&String| of_listener(name).is_some_and(|(listener, _)| !is_served(listener));
         ignored.extend(of_kafka.keys().filter(of_others).cloned());
         let mut settings = StaticSettings::new(set, ignored, listeners);
+        settings.cautions = self.cautions;
         keep_users(&mut settings, self.users, &of_kafka)?;
         settings.read_kerberos().map_err(|(listener, reason)| {
             let name = format!("listener.name.{listener}.{MECHANISMS}");
@@ -368,9 +371,32 @@ fn keep_users(
     mut others: BTreeMap<String, ListenerUsers>,
     of_kafka: &BTreeMap<String, Given>,
 ) -> Result<(), ConfigError> {
-    for (index, (name, listener)) in settings.listeners().into_iter().enumerate() {
+    let listeners = settings.listeners();
+    let names_users = |name: &str| {
+        let users = jaas_of(name, "PLAIN", of_kafka).and_then(|given| ListenerUsers::of_setting(&given.value).ok());
+        users.is_some_and(|users| !users.is_empty())
+    };
+    // Version 0.4 runs with settings that name no user at all, and admits the stored users there.
+    let has_own_users = !others.is_empty() || listeners.iter().any(|(name, _)| names_users(name));
+    for (index, (name, listener)) in listeners.into_iter().enumerate() {
+        let has_login = matches!(
+            listener.security_protocol,
+            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
+        );
+        let offers_plain = has_login && listener.sasl_enabled_mechanisms.contains(&SaslMechanism::Plain);
+        let keep = |settings: &mut StaticSettings, users: ListenerUsers| {
+            if users.is_empty() && offers_plain {
+                settings.cautions.push(format!(
+                    "nobody can log in with PLAIN at the listener {name}, since JAAS and the variables give it no \
+                     user: add user_NAME=\"PASSWORD\" to its PlainLoginModule"
+                ));
+            }
+            settings.set_users(index, users);
+        };
         let Some(given) = jaas_of(&name, "PLAIN", of_kafka) else {
-            settings.set_users(index, others.remove(&name).unwrap_or_default());
+            if let Some(users) = others.remove(&name) {
+                keep(settings, users);
+            }
             continue;
         };
         let invalid = |reason| ConfigError::Invalid {
@@ -378,17 +404,21 @@ fn keep_users(
             reason,
         };
         let users = ListenerUsers::of_setting(&given.value).map_err(invalid)?;
-        let has_login = matches!(
-            listener.security_protocol,
-            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
-        );
         if !users.is_empty() && !has_login {
             return Err(invalid(format!(
                 "it names users, but the listener {name} asks nobody to log in: give it the protocol SASL_SSL or \
                  SASL_PLAINTEXT, or remove the users"
             )));
         }
-        settings.set_users(index, users);
+        if has_own_users {
+            keep(settings, users);
+        } else if offers_plain {
+            settings.cautions.push(format!(
+                "{}: it names no user, so the cluster's stored users can log in with PLAIN at the listener {name}, \
+                 where Kafka would admit nobody. To keep them out, remove PLAIN from {MECHANISMS}",
+                given.origin
+            ));
+        }
     }
     Ok(())
 }

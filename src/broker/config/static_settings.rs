@@ -28,6 +28,8 @@ pub struct StaticSettings {
     host_defaults: BTreeMap<&'static str, String>,
     ignored: Vec<String>,
     invalid: Vec<String>,
+    /// Warnings about settings that do take effect.
+    pub(crate) cautions: Vec<String>,
     /// The listeners for clients by name, each with the settings in which it differs.
     listeners: Vec<(String, BTreeMap<&'static str, String>)>,
     /// By the index of a listener that offers GSSAPI.
@@ -122,9 +124,12 @@ impl StaticSettings {
     }
 
     pub(super) fn set_users(&mut self, listener: usize, users: ListenerUsers) {
-        if !users.is_empty() {
-            self.users.insert(listener, Arc::new(users));
-        }
+        self.users.insert(listener, Arc::new(users));
+    }
+
+    /// Whether the listener with this index has at least one user of its own.
+    pub(crate) fn has_users(&self, listener: usize) -> bool {
+        self.users(listener).is_some_and(|users| !users.is_empty())
     }
 
     /// The users who can log in with PLAIN at the listener with this index, if they are not the cluster's.
@@ -136,7 +141,7 @@ impl StaticSettings {
     pub(crate) fn implies_plain_without_tls(&self, listener: usize) -> bool {
         const NAME: &str = "sasl.plain.without.tls";
         self.image == Some(ImageUse::ForKafka)
-            && self.users.contains_key(&listener)
+            && self.has_users(listener)
             && !self.is_set(NAME)
             && !self.listeners[listener].1.contains_key(NAME)
     }

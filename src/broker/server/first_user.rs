@@ -1,7 +1,7 @@
 //! The first user of a new cluster, from the environment of the node that founds it. Without it
 //! nobody could log in to add users.
 
-use std::{env, ffi::OsStr};
+use std::{collections::BTreeSet, env, ffi::OsStr};
 
 use millrace_cluster::{
     access::scram::{ITERATIONS, ScramCredential, ScramMechanism, readable},
@@ -9,7 +9,9 @@ use millrace_cluster::{
 };
 
 use crate::{
-    config::{BrokerSettings, ConfigError, Origin, SaslMechanism, SecurityProtocol, StaticSettings},
+    config::{
+        BrokerSettings, ConfigError, Origin, SaslMechanism, SecurityProtocol, StaticSettings, image_tasks::ScramUser,
+    },
     random,
 };
 
@@ -83,17 +85,7 @@ pub fn check(image: &Image, settings: &StaticSettings) {
              `millrace user add` adds users"
         );
     }
-    for user in &settings.image_tasks.users {
-        if image.credential(&user.name, user.mechanism).is_none() {
-            tracing::warn!(
-                target: LOG_TARGET,
-                user = user.name,
-                mechanism = user.mechanism.name(),
-                "the variables give SCRAM users only to a new cluster, and this one lacks the user: `millrace user \
-                 add` adds users"
-            );
-        }
-    }
+    compare_with_variables(image, &settings.image_tasks.users, name);
     let by_password = |s: &BrokerSettings| {
         let has_login = matches!(
             s.security_protocol,
@@ -102,7 +94,7 @@ pub fn check(image: &Image, settings: &StaticSettings) {
         has_login && !s.sasl_enabled_mechanisms.contains(&SaslMechanism::OauthBearer)
     };
     let listeners = settings.listeners();
-    let has_other_users = |index| settings.kerberos(index).is_some() || settings.users(index).is_some();
+    let has_other_users = |index| settings.kerberos(index).is_some() || settings.has_users(index);
     if !(0..listeners.len()).any(has_other_users)
         && listeners.iter().all(|(_, s)| by_password(s))
         && image.credentials().next().is_none()
@@ -111,6 +103,57 @@ pub fn check(image: &Image, settings: &StaticSettings) {
             target: LOG_TARGET,
             "nobody can log in: there are no users. Start a new cluster with {VARIABLE}=NAME:PASSWORD, or add users \
              through a listener without log-in: see docs/security.md"
+        );
+    }
+}
+
+/// Warns of each difference between the stored users and those of Bitnami's variables. `first` is the user of
+/// [`VARIABLE`].
+///
+/// A start changes no stored user: a node that still has the old variables would bring a revoked password back.
+fn compare_with_variables(image: &Image, given: &[ScramUser], first: Option<&str>) {
+    if given.is_empty() {
+        return;
+    }
+    for user in given {
+        if image.credential(&user.name, user.mechanism).is_none() {
+            tracing::warn!(
+                target: LOG_TARGET,
+                user = user.name,
+                "the variables give SCRAM users only to a new cluster, and this one lacks the user: run `millrace \
+                 user add {:?} --mechanism {}`",
+                user.name,
+                user.mechanism.name()
+            );
+        }
+    }
+    let mut outdated = BTreeSet::new();
+    let mut unnamed = BTreeSet::new();
+    for (name, mechanism, stored) in image.credentials().filter(|(name, ..)| Some(*name) != first) {
+        match given.iter().rfind(|user| user.name == name) {
+            Some(user) if stored.is_of(mechanism, user.password.expose()) => {}
+            Some(_) => {
+                outdated.insert(name);
+            }
+            None => {
+                unnamed.insert(name);
+            }
+        }
+    }
+    for name in outdated {
+        tracing::warn!(
+            target: LOG_TARGET,
+            user = name,
+            "the stored password still logs in with SCRAM, and the one in the variables does not. To replace the \
+             stored password, run `millrace user add {name:?}`"
+        );
+    }
+    for name in unnamed {
+        tracing::warn!(
+            target: LOG_TARGET,
+            user = name,
+            "the variables do not name this stored user, who can still log in with SCRAM. To revoke the login, run \
+             `millrace user delete {name:?}`"
         );
     }
 }

@@ -129,6 +129,9 @@ pub fn run(
     for reason in static_settings.invalid() {
         tracing::warn!("{reason}. This value is ignored");
     }
+    for caution in &static_settings.cautions {
+        tracing::warn!("{caution}");
+    }
     if static_settings.stops_cleaner() {
         tracing::warn!("no log is compacted until the log.cleaner.* settings are valid");
     }

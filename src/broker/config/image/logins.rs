@@ -21,12 +21,17 @@ use crate::config::{
 };
 
 const BROKERS_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+const PLAIN_WITHOUT_TLS: &str = "sasl.plain.without.tls";
+/// All mechanisms but PLAIN.
+const OTHER_MECHANISMS: [&str; 4] = ["GSSAPI", "OAUTHBEARER", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 /// Bitnami's image uses this file without being told.
 const BITNAMI_FILE: &str = "/opt/bitnami/kafka/config/kafka_jaas.conf";
 
 /// The sections of a JAAS file.
 struct JaasFile {
     origin: Origin,
+    /// An option of the JVM names the file. Version 0.4 refuses that option, but runs beside Bitnami's file.
+    is_named: bool,
     sections: BTreeMap<String, Vec<LoginModule>>,
 }
 
@@ -74,6 +79,17 @@ fn offers(sources: &Sources, listener: &Addresses, mechanism: &str) -> bool {
     }
 }
 
+/// Whether the listener offers only PLAIN without TLS, which is not allowed for the stored users.
+fn needs_own_users(sources: &Sources, listener: &Addresses) -> bool {
+    let own = format!(
+        "listener.name.{}.{PLAIN_WITHOUT_TLS}",
+        listener.name.to_ascii_lowercase()
+    );
+    listener.protocol == "SASL_PLAINTEXT"
+        && !OTHER_MECHANISMS.iter().any(|other| offers(sources, listener, other))
+        && sources.get(&own).or(sources.get(PLAIN_WITHOUT_TLS)).is_none()
+}
+
 fn no_login(origin: &Origin) -> ConfigError {
     let reason = "it says who may log in, but no listener asks for a login: give one the protocol SASL_SSL or \
                   SASL_PLAINTEXT, or remove the users";
@@ -84,6 +100,7 @@ impl JaasFile {
     fn find(image: &mut Image, has_logins: bool) -> Result<Option<Self>, ConfigError> {
         let named = image.deferred.remove(JAAS_FILE);
         let path = image.path_of(named.as_ref().map_or(BITNAMI_FILE, |given| &given.value));
+        let is_named = named.is_some();
         let origin = match named {
             Some(given) => given.origin,
             None if has_logins && path.exists() => Origin::File {
@@ -104,7 +121,11 @@ impl JaasFile {
             path,
             reason: error.to_string(),
         })?;
-        Ok(Some(Self { origin, sections }))
+        Ok(Some(Self {
+            origin,
+            is_named,
+            sections,
+        }))
     }
 
     /// As in Kafka, a listener's own section replaces the common one.
@@ -115,18 +136,64 @@ impl JaasFile {
         own.or(self.sections.get("KafkaServer")).map_or(&[], Vec::as_slice)
     }
 
+    /// Kafka does not start if a listener has neither a section nor a JAAS setting.
+    fn check_section(&self, sources: &mut Sources, listener: &Addresses) -> Result<(), ConfigError> {
+        let has_setting = |mechanism: &str| sources.jaas(&listener.name, mechanism).is_some();
+        if !self.section(&listener.name).is_empty()
+            || has_setting("PLAIN")
+            || OTHER_MECHANISMS.into_iter().any(has_setting)
+        {
+            return Ok(());
+        }
+        let reason = format!(
+            "the JAAS file has no section KafkaServer or {}.KafkaServer with a login module: add one, in exactly \
+             this spelling",
+            listener.name.to_ascii_lowercase()
+        );
+        if self.is_named || needs_own_users(sources, listener) {
+            return Err(refusal(&self.origin, reason));
+        }
+        sources.cautions.push(format!("{}: {reason}", self.origin));
+        Ok(())
+    }
+
+    /// Says who logs in because of a file that no setting names.
+    fn warn_of_users(&self, sources: &mut Sources, listener: &Addresses, users: &ListenerUsers) {
+        if !offers(sources, listener, "PLAIN") || sources.jaas(&listener.name, "PLAIN").is_some() {
+            return;
+        }
+        let name = &listener.name;
+        let reason = match users.is_empty() {
+            true => format!(
+                "this file names no user, so the cluster's stored users can log in with PLAIN at the listener \
+                 {name}, where Kafka would admit nobody"
+            ),
+            false => format!(
+                "the users of this file can log in with PLAIN at the listener {name}, and the cluster's stored users \
+                 cannot. To admit the stored users instead, unmount the file"
+            ),
+        };
+        sources.cautions.push(format!("{}: {reason}", self.origin));
+    }
+
     fn follow(&self, image: &Image, sources: &mut Sources, listeners: &[Addresses]) -> Result<(), ConfigError> {
         if listeners.is_empty() && self.sections.keys().any(|name| name.ends_with("KafkaServer")) {
             return Err(no_login(&self.origin));
         }
         for listener in listeners {
+            self.check_section(sources, listener)?;
             let modules = self.section(&listener.name);
             let users = ListenerUsers::of_modules(modules)
                 .map_err(|reason| refusal(&self.origin, format!("the JAAS file cannot be followed: {reason}")))?;
             if users.is_empty() && modules.iter().any(|module| module.has_option_with_prefix("user_")) {
                 sources.warn(format!("{}: as in Kafka, only PlainLoginModule has users", self.origin));
             }
-            sources.users.insert(listener.name.clone(), users);
+            if !self.is_named {
+                self.warn_of_users(sources, listener, &users);
+            }
+            if self.is_named || !users.is_empty() {
+                sources.users.insert(listener.name.clone(), users);
+            }
             if !offers(sources, listener, "GSSAPI") || sources.jaas(&listener.name, "GSSAPI").is_some() {
                 continue;
             }
