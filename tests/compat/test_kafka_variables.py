@@ -95,7 +95,6 @@ def test_a_key_store_and_its_password_come_from_the_folder_of_secrets(image, pre
     ({"CONTROLLER_QUORUM_VOTERS_COMMAND": "echo 1@a:9093,2@b:9093"}, "set KAFKA_CONTROLLER_QUORUM_VOTERS"),
     ({"ADVERTISED_LISTENERS": "PLAINTEXT://_{HOSTNAME_COMMAND}:9092"}, "no command is run"),
     ({"ADVERTISED_LISTENERS": '"PLAINTEXT://localhost:9092"'}, "the quotes are part of its value"),
-    ({"CREATE_TOPICS": "orders:3"}, "is not NAME:PARTITIONS:REPLICAS"),
     ({"GROUP_SHARE_DELIVERY_DELAY_MS": "15m"}, "millrace config set group"),
     ({"MILLRACE_SECURITY_PROTOCOL": ""}, "MILLRACE_SECURITY_PROTOCOL"),
     (APACHE | {"CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "broker:39093"}, "one of several nodes"),
@@ -187,6 +186,22 @@ def test_outside_the_image_the_variables_only_get_a_warning(image):
 ])
 def test_the_address_without_advertised_listeners(image, variables, told):
     assert image.start(variables).endswith(f" {told}\n")
+    is_implied = told != "localhost:9092" and "ADVERTISED_HOST_NAME" not in variables
+    assert ("set KAFKA_ADVERTISED_HOST_NAME=localhost" in image.stop()) == is_implied
+
+
+@pytest.mark.parametrize("place", ["own", "volume", "named"])
+def test_a_folder_of_0_4_keeps_its_id_beside_debeziums_variables(image, place):
+    if place == "volume":
+        image.mount("/var/lib/kafka/data")
+    variables = {"LOG_DIRS": image.root / "data"} if place == "named" else {}
+    # Version 0.4 ignores Debezium's variables.
+    image.start(variables)
+    millrace("topic", "create", "t")
+    millrace("produce", "t", input="kept\n")
+    image.stop()
+    image.start(variables | {"ADVERTISED_HOST_NAME": "localhost"}, ZOOKEEPER_CONNECT="localhost:2181", BROKER_ID="1")
+    assert millrace("consume", "t") == "kept\n"
 
 
 def test_debeziums_single_node_starts_and_has_no_open_controller(image):
@@ -197,7 +212,7 @@ def test_debeziums_single_node_starts_and_has_no_open_controller(image):
 
 
 def test_the_topics_of_a_variable_are_created_once(image):
-    variables = {"CREATE_TOPICS": "orders:3:1, state:1:1:compact,wrong:1:1:never"}
+    variables = {"CREATE_TOPICS": "short:1,orders:3:1, state:1:1:compact,wrong:1:1:never"}
     image.start(variables)
     wait("the topics exist", lambda: {"orders", "state"} <= set(millrace("topic", "list").split()))
     millrace("produce", "orders", "--partition", 2, input="kept\n")
@@ -205,6 +220,7 @@ def test_the_topics_of_a_variable_are_created_once(image):
     assert re.findall(r'WARN .*KAFKA_CREATE_TOPICS topic="(\w+)"', image.stop()) == ["wrong"]
     image.start(variables)
     assert millrace("consume", "orders") == "kept\n"
+    assert '"short:1" is not NAME:PARTITIONS:REPLICAS' in image.stop()
 
 
 def test_what_is_skipped_gets_a_warning(image):

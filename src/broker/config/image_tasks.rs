@@ -6,6 +6,10 @@ use std::time::Duration;
 use millrace_cluster::{access::scram::ScramMechanism, controller::topics::NewTopic};
 use millrace_net::{certificates::KeyStore, text::Secret};
 
+/// A file in the data folder of a broker that has found its cluster in a [`Directory`]. It has the address at which the
+/// cluster knows the broker, and is empty while that address changes.
+pub(crate) const DISCOVERED: &str = "discovered";
+
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ImageTasks {
     /// A new cluster begins with these.

@@ -97,6 +97,13 @@ fn advertise_by_parts(
     let Some(cause) = told_host.as_ref().or(told_port.as_ref()).or(cause) else {
         return Ok(());
     };
+    if told_host.is_none() && listener.host_or("").is_empty() {
+        sources.cautions.push(format!(
+            "because of {}, clients are sent to the container's host name, {host}, and not to localhost. If they \
+             connect through a published port, set KAFKA_ADVERTISED_HOST_NAME=localhost",
+            cause.origin
+        ));
+    }
     let told = Listener {
         port: part(told_port.as_ref(), listener.port),
         ..listener

@@ -119,8 +119,9 @@ impl Surroundings {
             return sources.finish();
         };
         volumes::choose(&mut image, &mut sources)?;
+        variables::follow_debeziums_id(&mut image, &mut sources)?;
         scripts::check(&image, &mut sources)?;
-        image.tasks.topics = scripts::take_topics(&mut image)?;
+        image.tasks.topics = scripts::take_topics(&mut image, &mut sources);
         if !image.replaces_kafka {
             return Ok(sources.finish()?.in_image(ImageUse::Own, image.take_unused()));
         }

@@ -5,7 +5,7 @@ use std::fs;
 use millrace_cluster::controller::topics::NewTopic;
 use millrace_net::text;
 
-use super::{Image, refusal};
+use super::Image;
 use crate::config::{errors::ConfigError, sources::Sources};
 
 /// Bitnami's image runs the scripts in this folder.
@@ -59,9 +59,9 @@ pub(super) fn check(image: &Image, sources: &mut Sources) -> Result<(), ConfigEr
 }
 
 /// The topics of `KAFKA_CREATE_TOPICS`.
-pub(super) fn take_topics(image: &mut Image) -> Result<Vec<NewTopic>, ConfigError> {
+pub(super) fn take_topics(image: &mut Image, sources: &mut Sources) -> Vec<NewTopic> {
     let Some(given) = image.deferred.remove("create.topics") else {
-        return Ok(Vec::new());
+        return Vec::new();
     };
     let separator = image.deferred.remove("create.topics.separator");
     let separator = separator.as_ref().map_or(",", |given| &given.value);
@@ -69,10 +69,16 @@ pub(super) fn take_topics(image: &mut Image) -> Result<Vec<NewTopic>, ConfigErro
     let separator = if separator.contains("\\n") { "\n" } else { separator };
     let all = given.value.split(|c| c == '\n' || separator.contains(c)).map(str::trim);
     let read = |text: &str| {
-        let reason = format!("{text:?} is not NAME:PARTITIONS:REPLICAS, or that with :CLEANUP_POLICY");
-        topic(text).ok_or_else(|| refusal(&given.origin, reason))
+        let found = topic(text);
+        if found.is_none() {
+            sources.warn(format!(
+                "{}: {text:?} is not NAME:PARTITIONS:REPLICAS, or that with :CLEANUP_POLICY",
+                given.origin
+            ));
+        }
+        found
     };
-    all.filter(|text| !text.is_empty()).map(read).collect()
+    all.filter(|text| !text.is_empty()).filter_map(read).collect()
 }
 
 fn topic(text: &str) -> Option<NewTopic> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_net::text;
 
-use super::{Image, PROTOCOL, refusal, volumes::has_own_data};
+use super::{Image, PROTOCOL, refusal, volumes::has_run_alone};
 use crate::config::{
     errors::{ConfigError, Origin},
     kafka_names::{IGNORED, elements, is_about_security, meaning},
@@ -48,6 +48,8 @@ const OF_DEBEZIUM: [(&str, &str); 6] = [
     ("NODE_ROLE", "process.roles"),
     ("ZOOKEEPER_CONNECT", "zookeeper.connect"),
 ];
+/// The name under which Debezium's `NODE_ID` or `BROKER_ID` is deferred.
+const DEBEZIUMS_ID: &str = "debezium.node.id";
 /// wurstmeister's image runs the commands in these variables.
 const COMMANDS: [&str; 4] = ["CUSTOM_INIT_SCRIPT", "HOSTNAME_COMMAND", "PORT_COMMAND", "RACK_COMMAND"];
 /// These decide as KRaft's authorizer does.
@@ -211,13 +213,24 @@ fn follow_debezium(
             follow_one(image, sources, &Origin::Environment(variable.into()), name, value)?;
         }
     }
-    // A folder of version 0.4 has the id 0, whatever these variables say.
-    let has_id = sources.get("node.id").or(sources.get("broker.id")).is_some() || !has_voters && has_own_data(image);
-    let given = ["NODE_ID", "BROKER_ID"]
+    if let Some((variable, id)) = ["NODE_ID", "BROKER_ID"]
         .into_iter()
-        .find_map(|variable| Some((variable, value(variable)?)));
-    match given.filter(|_| !has_id) {
-        Some((variable, id)) => sources.put(Origin::Environment(variable.into()), "node.id", id),
+        .find_map(|variable| Some((variable, value(variable)?)))
+    {
+        image.defer(&Origin::Environment(variable.into()), DEBEZIUMS_ID, id);
+    }
+    Ok(())
+}
+
+/// Call it once the data folder is chosen.
+pub(super) fn follow_debeziums_id(image: &mut Image, sources: &mut Sources) -> Result<(), ConfigError> {
+    // Version 0.4 ignores these variables, so its folder has the id 0 whatever they say.
+    let keeps_id = sources.get("controller.quorum.voters").is_none() && has_run_alone(image, sources);
+    if keeps_id || sources.get("node.id").or(sources.get("broker.id")).is_some() {
+        return Ok(());
+    }
+    match image.deferred.remove(DEBEZIUMS_ID) {
+        Some(given) => sources.put(given.origin, "node.id", &given.value),
         None => Ok(()),
     }
 }

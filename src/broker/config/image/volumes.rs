@@ -8,6 +8,7 @@ use rustix::fs::Access;
 use super::{DEFAULTS, Image, refusal};
 use crate::config::{
     errors::{ConfigError, Origin},
+    image_tasks::DISCOVERED,
     sources::Sources,
     static_settings::StaticSettings,
 };
@@ -41,7 +42,19 @@ const NOT_FOR_DATA: [&str; 9] = [
     "/var/run",
 ];
 
-pub(super) fn has_own_data(image: &Image) -> bool {
+/// Whether the folder that [`choose`] has left in `sources` has data, and has found no cluster through a directory.
+pub(super) fn has_run_alone(image: &Image, sources: &Sources) -> bool {
+    let named = [DATA_DIR, "log.dirs", "log.dir"]
+        .into_iter()
+        .find_map(|name| sources.get(name));
+    let folder = named.map_or_else(
+        || image.root.join(OWN_FOLDERS[1]),
+        |given| given.value.trim().trim_end_matches(',').into(),
+    );
+    has_data(&folder) && !folder.join(DISCOVERED).exists()
+}
+
+fn has_own_data(image: &Image) -> bool {
     OWN_FOLDERS.iter().any(|folder| has_data(&image.root.join(folder)))
 }
 
