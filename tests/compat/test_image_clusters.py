@@ -89,6 +89,10 @@ def broker_only(number, voters):
     }
 
 
+def controller_only(voters):
+    return broker_only(0, voters) | {"PROCESS_ROLES": "controller", "LISTENERS": f"CONTROLLER://{HOSTS[0]}:9093"}
+
+
 def write(number, replicas, *options):
     millrace("topic", "create", "t", "--replicas", replicas, at(number), *options)
     millrace("produce", "t", at(number), *options, input="kept\n")
@@ -157,7 +161,7 @@ def test_a_broker_that_has_run_alone_opens_no_port_for_others(nodes):
 
 def test_separate_controllers_introduce_the_brokers_and_remember_them(nodes):
     voters = f"1@{HOSTS[1]}:9093,0@{HOSTS[0]}:9093"
-    controller = broker_only(0, voters) | {"PROCESS_ROLES": "controller", "LISTENERS": f"CONTROLLER://{HOSTS[0]}:9093"}
+    controller = controller_only(voters)
     for number in (2, 3):
         nodes.launch(number, broker_only(number, voters))
     nodes.launch(0, controller)
@@ -174,6 +178,18 @@ def test_separate_controllers_introduce_the_brokers_and_remember_them(nodes):
         nodes.launch(number, broker_only(number, voters))
     nodes.wait_ready(2, 3, 4)
     assert millrace("consume", "t", at(4)) == "kept\n" and nodes.founders() == 1
+
+
+def test_no_list_is_kept_or_read_where_the_controllers_listener_is_protected(nodes, image):
+    voters = f"0@{HOSTS[0]}:9093"
+    for protocol in ("SSL", "SASL_PLAINTEXT", "SASL_SSL"):
+        protected = {"LISTENER_SECURITY_PROTOCOL_MAP": f"PLAINTEXT:PLAINTEXT,CONTROLLER:{protocol}"}
+        assert "neither TLS nor logins" in image.refusal(controller_only(voters) | protected)
+    nodes.launch(0, controller_only(voters))
+    nodes.wait_ready(0)
+    nodes.launch(1, broker_only(1, voters) | protected | {"MILLRACE_CLUSTER_TLS_ANONYMOUS": "true"})
+    nodes.wait_log(1, "not reached: 0")
+    assert (image.root / "data/0/brokers").read_text() == ""
 
 
 def test_a_broker_joins_voters_that_are_brokers(nodes):

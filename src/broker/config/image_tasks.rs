@@ -48,8 +48,9 @@ pub(crate) struct Discovery {
 pub(crate) enum Directory {
     /// The value of `zookeeper.connect`.
     ZooKeeper(String),
-    /// The value of `controller.quorum.voters`, and HOST:PORT of the voter with the lowest id.
-    Controllers { voters: String, first: String },
+    /// The value of `controller.quorum.voters`, and HOST:PORT of the voter with the lowest id. That is `None` if
+    /// the controllers' listener has TLS or logins: a list has neither, so the voters must be brokers.
+    Controllers { voters: String, first: Option<String> },
 }
 
 /// What a broker's id and replication factors say about other brokers.

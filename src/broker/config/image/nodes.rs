@@ -92,6 +92,14 @@ pub(super) fn of_controller(sources: &Sources) -> Result<Option<StaticSettings>,
     let Some((_, port)) = voter.filter(|_| !has_role(sources, "broker") && text_of(sources, "peers").is_empty()) else {
         return Ok(None);
     };
+    if !is_plaintext(controllers_listener(sources), text_of(sources, PROTOCOLS))
+        && let Some(roles) = sources.get(ROLES)
+    {
+        let reason = "a node that is only a controller has neither TLS nor logins, which its listener asks for. Give \
+                      all nodes KAFKA_PROCESS_ROLES=broker,controller and certificates: see \"Three nodes\" in \
+                      docs/containers.md";
+        return Err(refusal(&roles.origin, reason));
+    }
     let mut own = Sources::default();
     for name in ["data.dir", "log.dir", "log.dirs", "logging.format", "logging.level"] {
         if let Some(given) = sources.get(name) {
@@ -185,7 +193,7 @@ fn of_broker(
     };
     let directory = Directory::Controllers {
         voters: voters.value,
-        first,
+        first: has_open_metadata.then_some(first),
     };
     let Some(discovery) = discovery(sources, directory, Standing::OneOfSeveral) else {
         return Ok(None);

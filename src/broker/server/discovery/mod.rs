@@ -170,14 +170,15 @@ fn poll(discovery: &Discovery, own: &Entry) -> io::Result<Vec<String>> {
 fn enter(directory: &Directory, entry: &Entry) -> io::Result<Option<Roster>> {
     match directory {
         Directory::ZooKeeper(setting) => zookeeper::enter(setting, entry).map(Some),
-        Directory::Controllers { first, .. } => controller::enter(first, entry),
+        Directory::Controllers { first: Some(first), .. } => controller::enter(first, entry),
+        Directory::Controllers { first: None, .. } => Ok(None),
     }
 }
 
 fn name(directory: &Directory) -> String {
     match directory {
         Directory::ZooKeeper(setting) => format!("ZooKeeper at {setting}"),
-        Directory::Controllers { first, .. } => format!("the controller at {first}"),
+        Directory::Controllers { voters, first } => format!("the controller at {}", first.as_ref().unwrap_or(voters)),
     }
 }
 
