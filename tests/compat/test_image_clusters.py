@@ -4,6 +4,7 @@ import contextlib
 import json
 import select
 import shutil
+import signal
 import subprocess
 
 import pytest
@@ -132,6 +133,8 @@ def test_no_second_cluster_is_founded_beside_zookeepers_own(nodes, image):
         assert "has this id too" in image.refusal(replicated)
         zookeeper.greeting = b"HTTP/1.1 400 Bad Request\r\n"
         assert "is not ZooKeeper's" in image.refusal(replicated)
+        zookeeper.drips = True
+        assert "does not answer in time" in image.refusal(replicated)
     with_logins = {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"}
     assert "need certificates" in image.refusal(replicated | with_logins)
     assert "one of several nodes" in image.refusal(replicated | {"ZOOKEEPER_SET_ACL": "true"})
@@ -178,6 +181,24 @@ def test_separate_controllers_introduce_the_brokers_and_remember_them(nodes):
         nodes.launch(number, broker_only(number, voters))
     nodes.wait_ready(2, 3, 4)
     assert millrace("consume", "t", at(4)) == "kept\n" and nodes.founders() == 1
+
+
+def test_a_paused_controller_is_not_taken_for_a_broker(nodes):
+    voters = f"0@{HOSTS[0]}:9093"
+    nodes.launch(0, controller_only(voters))
+    nodes.wait_ready(0)
+    nodes.running[0].send_signal(signal.SIGSTOP)
+    nodes.launch(1, broker_only(1, voters))
+    nodes.wait_log(1, "waiting for a cluster")
+    assert "does not answer in time" in nodes.logs[1].read_text()
+    nodes.running[0].send_signal(signal.SIGCONT)
+    nodes.wait_ready(1)
+
+
+def test_a_replicated_broker_waits_for_zookeepers_name(nodes):
+    nodes.launch(2, with_zookeeper(2, ZOOKEEPER_CONNECT="zookeeper.invalid", DEFAULT_REPLICATION_FACTOR=2))
+    nodes.wait_log(2, "waiting for a cluster: ZooKeeper at")
+    nodes.stop(2)
 
 
 def test_no_list_is_kept_or_read_where_the_controllers_listener_is_protected(nodes, image):

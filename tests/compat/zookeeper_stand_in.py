@@ -4,6 +4,7 @@ import contextlib
 import socketserver
 import struct
 import threading
+import time
 
 CREATE, GET_DATA, SET_DATA = 1, 4, 5
 NO_NODE, BAD_VERSION, NODE_EXISTS = -101, -103, -110
@@ -28,6 +29,9 @@ class Session(socketserver.StreamRequestHandler):
 
     def serve(self):
         self.frame()
+        while self.server.drips:
+            self.wfile.write(b"\0\0\1\0")
+            time.sleep(1)
         self.wfile.write(self.server.greeting)
         while request := self.frame():
             number, operation = struct.unpack_from(">ii", request)
@@ -61,6 +65,7 @@ def stand_in(address):
     with socketserver.ThreadingTCPServer(address, Session) as server:
         server.daemon_threads = True
         server.nodes = {}
+        server.drips = False
         server.lock = threading.Lock()
         server.greeting = sized(struct.pack(">iiq", 0, 10_000, 1) + sized(bytes(16)))
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()

@@ -13,7 +13,7 @@ use std::{
 use millrace_net::text;
 
 use super::{
-    connection::{connect, limited},
+    connection::{self, Connection, connect},
     roster::{BYTES_MAX, ENTRY_BYTES_MAX, Entry, Roster},
 };
 use crate::{data_dir::identity, peers::credentials::replace};
@@ -22,20 +22,21 @@ const GREETING: &[u8] = b"millrace brokers 1\n";
 const END: &str = "end\n";
 /// The list's file in the data folder.
 const FILE: &str = "brokers";
-/// Time for each read or write. Connections are served one after another, and the next must be greeted in time.
+/// Time for a request, and for its answer. Connections are served one after another, and the next must be greeted in time.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Returns the list with the entry. `None` if the voter is a whole node, whose TCP port sends nothing.
+/// Returns the list with the entry. `None` if the voter is a whole node.
 pub(super) fn enter(voter: &str, entry: &Entry) -> io::Result<Option<Roster>> {
     let mut stream = connect(voter)?;
     let mut greeting = [0; GREETING.len()];
     match stream.read_exact(&mut greeting) {
-        Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
+        Err(error) if error.kind() == ErrorKind::TimedOut => return check_whole_node(voter, stream).map(|()| None),
         read => read?,
     }
     if greeting != GREETING {
         return Err(io::Error::other("another program has its port"));
     }
+    stream.allow(connection::TIMEOUT);
     stream.write_all(format!("{entry}\n").as_bytes())?;
     let mut answer = String::new();
     stream
@@ -45,6 +46,24 @@ pub(super) fn enter(voter: &str, entry: &Entry) -> io::Result<Option<Roster>> {
         .strip_suffix(END)
         .ok_or_else(|| io::Error::other("it sent no list: see its log"))?;
     list.parse().map(Some)
+}
+
+/// Silence proves nothing, since a paused controller is silent too. A whole node's TCP port
+/// ([`hold`](crate::node::liveness::hold)) closes a connection that has sent something when it accepts the next one,
+/// and holds that one. A controller that ends closes both.
+fn check_whole_node(voter: &str, mut silent: Connection) -> io::Result<()> {
+    silent.allow(connection::TIMEOUT);
+    silent.write_all(b"\n")?;
+    let mut next = connect(voter)?;
+    let is_closed = match silent.read(&mut [0]) {
+        Ok(length) => length == 0,
+        Err(error) => error.kind() == ErrorKind::ConnectionReset,
+    };
+    next.allow(TIMEOUT);
+    let is_held = next
+        .read(&mut [0])
+        .is_err_and(|error| error.kind() == ErrorKind::TimedOut);
+    (is_closed && is_held).then_some(()).ok_or_else(connection::timed_out)
 }
 
 /// Serves until the process ends.
@@ -81,16 +100,17 @@ pub(super) fn serve(listen: &str, dir: &Path) -> io::Result<()> {
             store(&roster, &file)?;
             tracing::info!(%entry, "listed a broker");
         }
+        stream.allow(TIMEOUT);
         _ = stream.write_all(format!("{roster}{END}").as_bytes());
     }
     Ok(())
 }
 
-fn ask(stream: TcpStream) -> io::Result<(TcpStream, Entry)> {
-    let mut stream = limited(stream, TIMEOUT)?;
+fn ask(stream: TcpStream) -> io::Result<(Connection, Entry)> {
+    let mut stream = Connection::new(stream, TIMEOUT);
     stream.write_all(GREETING)?;
     let mut line = String::new();
-    BufReader::new((&stream).take(ENTRY_BYTES_MAX as u64)).read_line(&mut line)?;
+    BufReader::new((&mut stream).take(ENTRY_BYTES_MAX as u64)).read_line(&mut line)?;
     Ok((stream, line.trim_end().parse()?))
 }
 

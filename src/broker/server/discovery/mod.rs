@@ -105,10 +105,9 @@ pub(super) fn find_peers(
 fn wait_for_cluster(discovery: &Discovery, own: &Entry) -> io::Result<Option<Vec<String>>> {
     let is_waiting = exit_at_signals()?;
     let found = match &discovery.directory {
-        Directory::ZooKeeper(setting) if !has_address(setting) => match discovery.standing {
-            Standing::MayBeAlone => Ok(None),
-            Standing::Joins | Standing::OneOfSeveral => Err(io::Error::other("its name has no address")),
-        },
+        Directory::ZooKeeper(setting) if discovery.standing == Standing::MayBeAlone && !has_address(setting) => {
+            Ok(None)
+        }
         _ => poll(discovery, own).map(Some),
     };
     is_waiting.store(false, Ordering::SeqCst);
@@ -215,8 +214,7 @@ impl Listing {
             let started = Instant::now();
             loop {
                 match enter(&self.directory, &self.own) {
-                    Ok(None) => return,
-                    Ok(Some(_)) => thread::sleep(REFRESH),
+                    Ok(_) => thread::sleep(REFRESH),
                     Err(error) => {
                         tracing::debug!(%error, "cannot reach {}", name(&self.directory));
                         thread::sleep(if started.elapsed() < REFRESH { PAUSE } else { REFRESH });

@@ -1,15 +1,12 @@
 //! Keeps the list of brokers in one node of ZooKeeper. Each change is a short session that reads the node and
 //! replaces it if its version is still the same. The messages are those of ZooKeeper's `zookeeper.jute`.
 
-use std::{
-    io::{self, Read, Write},
-    net::TcpStream,
-};
+use std::io::{self, Read, Write};
 
 use bytes::{Buf, BufMut, Bytes};
 
 use super::{
-    connection::connect,
+    connection::{Connection, TIMEOUT, connect},
     roster::{BYTES_MAX, Entry, Roster},
 };
 
@@ -49,7 +46,7 @@ pub(super) fn enter(setting: &str, entry: &Entry) -> io::Result<Roster> {
 }
 
 struct Session {
-    stream: TcpStream,
+    stream: Connection,
     calls: i32,
 }
 
@@ -158,6 +155,7 @@ impl Session {
     fn exchange(&mut self, request: &[u8]) -> io::Result<Bytes> {
         let mut frame = Vec::new();
         put_bytes(&mut frame, request);
+        self.stream.allow(TIMEOUT);
         self.stream.write_all(&frame)?;
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
