@@ -151,7 +151,7 @@ def test_the_only_broker_keeps_its_records_when_zookeeper_is_removed_from_its_fi
     assert millrace("consume", "t", at(1)) == "kept\n"
 
 
-def test_a_broker_that_has_run_alone_opens_no_port_for_others(nodes):
+def test_a_broker_that_has_run_alone_opens_no_port_and_keeps_others_from_founding(nodes, image):
     nodes.launch(1, with_zookeeper(1, ZOOKEEPER_CONNECT="localhost:2181"))
     nodes.wait_ready(1)
     nodes.stop(1)
@@ -159,7 +159,28 @@ def test_a_broker_that_has_run_alone_opens_no_port_for_others(nodes):
         nodes.launch(1, with_zookeeper(1))
         nodes.wait_ready(1)
         nodes.wait_log(1, "it runs alone")
-        assert not zookeeper.nodes and "do not authenticate" not in nodes.logs[1].read_text()
+        assert "do not authenticate" not in nodes.logs[1].read_text()
+        wait("it is listed", lambda: zookeeper.nodes, 20)
+        nodes.stop(1)
+        assert "has run alone" in image.refusal(with_zookeeper(2, DEFAULT_REPLICATION_FACTOR=2))
+        zookeeper.nodes = {b"/millrace:shop": (b"2@192.0.2.12:9192 member other\n", 0)}
+        nodes.launch(1, with_zookeeper(1))
+        nodes.wait_log(1, "lists two clusters")
+
+
+def test_brokers_find_each_other_after_all_have_moved(nodes):
+    with stand_in(ZOOKEEPER) as zookeeper:
+        # This broker was stopped before it could found the cluster.
+        zookeeper.nodes[b"/millrace:shop"] = b"0@192.0.2.10:9192 new\n", 0
+        for number in (1, 2):
+            nodes.launch(number, with_zookeeper(number))
+        nodes.wait_ready(1, 2)
+        write(1, 2)
+        nodes.kill(1, 2)
+        for number in (1, 2):
+            nodes.launch(number, with_zookeeper(number, LISTENERS=f"PLAINTEXT://{HOSTS[number + 2]}:9092"))
+        nodes.wait_ready(1, 2)
+    assert millrace("consume", "t", at(4)) == "kept\n" and nodes.founders() == 1
 
 
 def test_separate_controllers_introduce_the_brokers_and_remember_them(nodes):

@@ -1,6 +1,7 @@
 //! The list in which brokers enter themselves, and what a broker with a new data folder makes of it.
 //!
-//! Invariant: only the first new broker founds a cluster, and only while the list names no other member.
+//! Invariant: only the first broker that claims it founds a cluster, and only while the list names no other broker
+//! with data.
 
 use std::{fmt, io, str::FromStr};
 
@@ -8,32 +9,39 @@ use crate::address;
 
 /// Most entries of a list.
 const ENTRIES_MAX: usize = 1_000;
-/// Longest entry as text. A host's name has at most 253 bytes.
-pub(super) const ENTRY_BYTES_MAX: usize = 300;
+/// Longest entry as text. A host's name has at most 253 bytes, and a cluster's id 22.
+pub(super) const ENTRY_BYTES_MAX: usize = 330;
 pub(super) const BYTES_MAX: usize = ENTRIES_MAX * ENTRY_BYTES_MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
     /// Its folder is new, and it may found a cluster.
     New,
+    /// Its folder is new, and it founds the cluster. A broker asks for this state, and the list grants it to one.
+    Founding,
     /// Its folder is new, and it only joins.
     Joining,
     /// Its folder belongs to the cluster.
     Member,
+    /// Its folder has a cluster that no other broker can join.
+    Alone,
 }
 
-const STATES: [(State, &str); 3] = [
+const STATES: [(State, &str); 5] = [
     (State::New, "new"),
     (State::Joining, "joining"),
+    (State::Founding, "founding"),
     (State::Member, "member"),
+    (State::Alone, "alone"),
 ];
 
-/// As text, `ID@HOST:PORT STATE`.
+/// As text, `ID@HOST:PORT STATE`, and a member's cluster after a further space.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Entry {
     pub(super) id: i32,
     pub(super) address: String,
     pub(super) state: State,
+    pub(super) cluster: Option<String>,
 }
 
 impl Entry {
@@ -46,10 +54,20 @@ impl Entry {
         self.id == other.id && self.address == other.address
     }
 
+    fn has_data(&self) -> bool {
+        matches!(self.state, State::Member | State::Alone)
+    }
+
     fn read(line: &str) -> Option<Self> {
-        let (peer, word) = line.split_once(' ')?;
+        let mut words = line.splitn(3, ' ');
+        let peer = words.next()?;
+        let word = words.next()?;
+        let cluster = words.next();
         let (id, address) = peer.split_once('@')?;
-        let is_plain = address.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
+        let is_plain = address
+            .bytes()
+            .chain(cluster.unwrap_or_default().bytes())
+            .all(|byte| byte.is_ascii_graphic() && byte != b',');
         address::split_told(address)
             .ok()
             .filter(|_| is_plain && line.len() < ENTRY_BYTES_MAX)?;
@@ -57,6 +75,7 @@ impl Entry {
             id: id.parse().ok().filter(|id| *id >= 0)?,
             address: address.to_owned(),
             state: STATES.iter().find(|(_, name)| *name == word)?.0,
+            cluster: cluster.map(str::to_owned),
         })
     }
 }
@@ -75,7 +94,8 @@ impl fmt::Display for Entry {
             .iter()
             .find(|(state, _)| *state == self.state)
             .expect("all are listed");
-        write!(f, "{} {word}", self.peer())
+        write!(f, "{} {word}", self.peer())?;
+        self.cluster.iter().try_for_each(|cluster| write!(f, " {cluster}"))
     }
 }
 
@@ -87,6 +107,8 @@ pub(super) struct Roster(Vec<Entry>);
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Step {
     Found,
+    /// Asks for [`State::Founding`].
+    Claim,
     /// Asks these members to admit it.
     Join(Vec<String>),
     /// Waits for these nodes, which have or found the cluster.
@@ -95,17 +117,27 @@ pub(super) enum Step {
     NoFounder,
     /// The member at this address runs with the same id.
     Duplicate(String),
+    /// This node has the data, and admits no other.
+    Alone(String),
 }
 
 impl Roster {
     pub(super) fn enter(&mut self, entry: &Entry) -> io::Result<()> {
-        if entry.state == State::Member {
+        let mut entry = entry.clone();
+        if entry.has_data() {
             self.0
                 .retain(|other| other.id != entry.id || other.address == entry.address);
         }
-        match self.0.iter().position(|other| other.is_same_node(entry)) {
-            Some(index) => self.0[index].state = entry.state,
-            None if self.0.len() < ENTRIES_MAX => self.0.push(entry.clone()),
+        let is_ahead = |other: &Entry| match other.state {
+            State::Founding => !other.is_same_node(&entry),
+            _ => other.has_data() && other.id != entry.id,
+        };
+        if entry.state == State::Founding && self.0.iter().any(is_ahead) {
+            entry.state = State::New;
+        }
+        match self.0.iter().position(|other| other.is_same_node(&entry)) {
+            Some(index) => self.0[index] = entry,
+            None if self.0.len() < ENTRIES_MAX => self.0.push(entry),
             None => {
                 return Err(io::Error::other(format!(
                     "the list has its limit of {ENTRIES_MAX} brokers"
@@ -124,13 +156,39 @@ impl Roster {
             return Step::Duplicate(twin.address.clone());
         }
         let peers = Vec::from_iter(members.iter().map(|member| member.peer()));
-        match self.0.iter().find(|entry| entry.state == State::New) {
-            _ if members.iter().any(|member| runs(member)) => Step::Join(peers),
-            _ if !peers.is_empty() => Step::Wait(peers),
-            Some(first) if first.is_same_node(own) => Step::Found,
-            Some(first) => Step::Wait(vec![first.peer()]),
-            None => Step::NoFounder,
+        if members.iter().any(|member| runs(member)) {
+            return Step::Join(peers);
         }
+        if !peers.is_empty() {
+            return Step::Wait(peers);
+        }
+        if let Some(lone) = self
+            .0
+            .iter()
+            .find(|entry| entry.state == State::Alone && entry.id != own.id)
+        {
+            return Step::Alone(lone.peer());
+        }
+        match self.0.iter().find(|entry| entry.state == State::Founding) {
+            Some(founder) if founder.is_same_node(own) => Step::Found,
+            Some(founder) => Step::Wait(vec![founder.peer()]),
+            None if own.state == State::Joining => Step::NoFounder,
+            None => Step::Claim,
+        }
+    }
+
+    /// The other members of the cluster of `own`, as elements of `peers`.
+    pub(super) fn fellows(&self, own: &Entry) -> Vec<String> {
+        let is_fellow =
+            |entry: &&Entry| entry.state == State::Member && entry.cluster == own.cluster && entry.id != own.id;
+        self.0.iter().filter(is_fellow).map(Entry::peer).collect()
+    }
+
+    /// A broker with the data of another cluster than that of `own`.
+    pub(super) fn stranger(&self, own: &Entry) -> Option<&Entry> {
+        self.0
+            .iter()
+            .find(|entry| entry.has_data() && entry.cluster != own.cluster)
     }
 }
 
@@ -156,15 +214,20 @@ mod tests {
     fn one_broker_founds_the_cluster_and_only_without_members() {
         let peers = |peer: &str| vec![peer.to_owned()];
         for (listed, own, step) in [
-            ("", "2@b:1 new", Step::Found),
-            ("3@c:1 joining", "2@b:1 new", Step::Found),
-            ("2@b:1 new\n1@a:1 new", "2@b:1 new", Step::Found),
-            ("3@c:1 new", "2@b:1 new", Step::Wait(peers("3@c:1"))),
-            ("2@a:1 new", "2@b:1 new", Step::Wait(peers("2@a:1"))),
+            ("", "2@b:1 new", Step::Claim),
+            ("3@c:1 new", "2@b:1 new", Step::Claim),
+            ("3@c:1 joining\n1@a:1 new", "2@b:1 founding", Step::Found),
+            (
+                "2@b:1 new\n3@c:1 founding",
+                "2@b:1 founding",
+                Step::Wait(peers("3@c:1")),
+            ),
+            ("2@a:1 founding", "2@b:1 founding", Step::Wait(peers("2@a:1"))),
+            ("1@a:1 alone x", "2@b:1 founding", Step::Alone("1@a:1".into())),
             ("", "2@b:1 joining", Step::NoFounder),
             ("2@b:1 member\n1@up:1 member", "2@b:1 new", Step::Join(peers("1@up:1"))),
             ("2@b:1 member\n1@a:1 member", "2@b:1 new", Step::Wait(peers("1@a:1"))),
-            ("2@a:1 member", "2@b:1 new", Step::Found),
+            ("2@a:1 member", "2@b:1 founding", Step::Found),
             ("2@up:1 member", "2@b:1 new", Step::Duplicate("up:1".into())),
         ] {
             let mut roster: Roster = listed.parse().expect(listed);
@@ -183,6 +246,7 @@ mod tests {
             "-1@a:1 new",
             "1@a new",
             "1@a:1 old",
+            "1@a:1 member \x1b",
             "1@a:1",
         ] {
             line.parse::<Entry>().expect_err(line);
