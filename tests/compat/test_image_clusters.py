@@ -168,6 +168,17 @@ def test_a_broker_that_has_run_alone_opens_no_port_and_keeps_others_from_foundin
         nodes.wait_log(1, "lists two clusters")
 
 
+def test_a_folder_that_has_run_alone_keeps_running_with_any_id(nodes):
+    nodes.launch(2, with_zookeeper(2, ZOOKEEPER_CONNECT=""))
+    nodes.wait_ready(2)
+    write(2, 1)
+    for more in ({}, {"OFFSETS_TOPIC_REPLICATION_FACTOR": 3}, {"LISTENERS": f"PLAINTEXT://{HOSTS[2]}:9092,SASL_PLAINTEXT://:9094"}):
+        nodes.stop(2)
+        nodes.launch(2, with_zookeeper(2, **more))
+        nodes.wait_ready(2)
+        assert millrace("consume", "t", at(2)) == "kept\n"
+
+
 def test_brokers_find_each_other_after_all_have_moved(nodes):
     with stand_in(ZOOKEEPER) as zookeeper:
         # This broker was stopped before it could found the cluster.

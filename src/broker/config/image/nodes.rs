@@ -2,12 +2,14 @@
 //!
 //! Invariant: settings for several nodes end in one cluster, or are refused.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
+
+use millrace_engine::format::layout;
 
 use super::{Image, addresses::Listener, logins::brokers_listener, refusal, text_of};
 use crate::config::{
     errors::{ConfigError, Origin},
-    image_tasks::{Directory, Discovery, Standing},
+    image_tasks::{DISCOVERED, Directory, Discovery, Standing},
     kafka_names::{elements, is_loopback},
     listener_settings::{ADVERTISED, LISTENERS, OF_CONTROLLERS, PROTOCOLS},
     sources::{Given, Sources},
@@ -266,10 +268,24 @@ fn discovered(
 
 fn standing(sources: &Sources) -> Standing {
     match node_id(sources) {
+        _ if has_run_alone(sources) => Standing::MayBeAlone,
         _ if !is_unreplicated(sources) => Standing::OneOfSeveral,
         None | Some("-1" | "0" | "1") => Standing::MayBeAlone,
         Some(_) => Standing::Joins,
     }
+}
+
+/// Release 0.4 ignores Debezium's `ZOOKEEPER_CONNECT`, and runs alone with any id, replication factor and listener.
+fn has_run_alone(sources: &Sources) -> bool {
+    let mut folders = ["data.dir", "log.dirs", "log.dir"]
+        .into_iter()
+        .flat_map(|name| elements(text_of(sources, name)));
+    let is_lone = |folder: &Path| layout::checkpoint_dir(folder).exists() && !folder.join(DISCOVERED).exists();
+    text_of(sources, "peers").is_empty()
+        && folders
+            .find(|folder| !folder.is_empty())
+            .map(Path::new)
+            .is_some_and(is_lone)
 }
 
 fn is_unreplicated(sources: &Sources) -> bool {
