@@ -129,8 +129,9 @@ impl Roster {
                 .retain(|other| other.id != entry.id || other.address == entry.address);
         }
         let is_ahead = |other: &Entry| match other.state {
-            State::Founding => !other.is_same_node(&entry),
-            _ => other.has_data() && other.id != entry.id,
+            State::Founding | State::Alone => !other.is_same_node(&entry),
+            State::Member => other.id != entry.id,
+            State::New | State::Joining => false,
         };
         if entry.state == State::Founding && self.0.iter().any(is_ahead) {
             entry.state = State::New;
@@ -162,11 +163,7 @@ impl Roster {
         if !peers.is_empty() {
             return Step::Wait(peers);
         }
-        if let Some(lone) = self
-            .0
-            .iter()
-            .find(|entry| entry.state == State::Alone && entry.id != own.id)
-        {
+        if let Some(lone) = self.0.iter().find(|entry| entry.state == State::Alone) {
             return Step::Alone(lone.peer());
         }
         match self.0.iter().find(|entry| entry.state == State::Founding) {
@@ -224,6 +221,8 @@ mod tests {
             ),
             ("2@a:1 founding", "2@b:1 founding", Step::Wait(peers("2@a:1"))),
             ("1@a:1 alone x", "2@b:1 founding", Step::Alone("1@a:1".into())),
+            ("2@a:1 alone x", "2@b:1 new", Step::Alone("2@a:1".into())),
+            ("2@b:1 alone x", "2@b:1 new", Step::Claim),
             ("", "2@b:1 joining", Step::NoFounder),
             ("2@b:1 member\n1@up:1 member", "2@b:1 new", Step::Join(peers("1@up:1"))),
             ("2@b:1 member\n1@a:1 member", "2@b:1 new", Step::Wait(peers("1@a:1"))),
