@@ -22,7 +22,7 @@ const GREETING: &[u8] = b"millrace brokers 1\n";
 const END: &str = "end\n";
 /// The list's file in the data folder.
 const FILE: &str = "brokers";
-/// Time for a request, and for its answer. Connections are served one after another, and the next must be greeted in time.
+/// Time for a request or an answer. Connections are served one after another, and the next must be greeted in time.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the list with the entry. `None` if the voter is a whole node.

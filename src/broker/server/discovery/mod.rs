@@ -133,7 +133,8 @@ fn wait_for_addresses(discovery: &Discovery, own: &Entry) -> Vec<String> {
         match enter(&discovery.directory, own) {
             Ok(roster) => return roster.unwrap_or_default().fellows(own),
             Err(error) if started.elapsed() > discovery.patience => {
-                tracing::warn!(%error, "cannot reach {}: the other brokers are sought at their last addresses", name(&discovery.directory));
+                let directory = name(&discovery.directory);
+                tracing::warn!(%error, "cannot reach {directory}: the others are sought at their last addresses");
                 return Vec::new();
             }
             Err(_) => thread::sleep(PAUSE),
@@ -285,8 +286,9 @@ impl Listing {
                     if let Some(other) = roster.stranger(&self.own) {
                         tracing::error!(
                             own = %self.own, %other,
-                            "{} lists two clusters, which do not share their topics. Stop the brokers of one, and copy \
-                             the records that you need. With empty volumes they can join the other, unless it runs alone",
+                            "{} lists two clusters, which do not share their topics. Stop the brokers of one, and \
+                             copy the records that you need. With empty volumes they can join the other, unless that \
+                             is a lone broker",
                             name(directory)
                         );
                     }
