@@ -8,22 +8,32 @@ from commands import millrace
 
 CPUS = sorted(os.sched_getaffinity(0))[:2]
 pytestmark = pytest.mark.skipif(len(CPUS) < 2, reason="there is one CPU")
+# In the ninth field of a thread's `stat` (include/linux/sched.h).
+PF_IO_WORKER = 0x10
 
 
 def threads(pid):
-    """Each thread's name and CPUs, without the kernel's workers."""
+    """Each thread's name and CPUs, the oldest first, without the kernel's workers."""
     found = []
     for thread in pathlib.Path(f"/proc/{pid}/task").iterdir():
         try:
-            found.append(((thread / "comm").read_text().strip(), os.sched_getaffinity(int(thread.name))))
+            # A worker has the name of its shard until it first runs.
+            flags = int((thread / "stat").read_text().rpartition(")")[2].split()[6])
+            if not flags & PF_IO_WORKER:
+                found.append(((thread / "comm").read_text().strip(), os.sched_getaffinity(int(thread.name))))
         except (FileNotFoundError, ProcessLookupError):
             continue
-    return [(name, cpus) for name, cpus in found if not name.startswith("iou-")]
+    return found
+
+
+def cpus_by_name(pid):
+    """Of the oldest thread with each name, because a new thread inherits the name of the one that starts it."""
+    return dict(reversed(threads(pid)))
 
 
 def test_a_thread_that_a_shard_starts_does_not_keep_its_cpu(make_cluster):
     cluster = make_cluster(settings={"shard.placement": "pinned"})
-    found = dict(threads(cluster.node(1).process.pid))
+    found = cpus_by_name(cluster.node(1).process.pid)
     assert len(found["shard-0"]) == 1
     assert found["liveness"] == os.sched_getaffinity(0)
 
@@ -31,7 +41,7 @@ def test_a_thread_that_a_shard_starts_does_not_keep_its_cpu(make_cluster):
 @pytest.mark.parametrize("runtime", ["auto", "glommio"])
 def test_shards_take_the_listed_cpus_in_order(make_broker, runtime):
     broker = make_broker(settings={"cores": 0, "shard.cpus": f"{CPUS[1]}, {CPUS[0]}", "runtime": runtime})
-    found = dict(threads(broker.pid))
+    found = cpus_by_name(broker.pid)
     assert (found["shard-0"], found["shard-1"], found.get("shard-2")) == ({CPUS[1]}, {CPUS[0]}, None)
 
 
@@ -74,6 +84,6 @@ def test_serve_and_doctor_refuse_a_bad_list_with_the_cause(tmp_path, settings, c
 @pytest.mark.parametrize("node_id", [1, 2])
 def test_doctor_names_the_cpu_that_the_node_of_a_data_folder_takes(make_broker, node_id):
     broker = make_broker(settings={"cores": 1, "shard.placement": "pinned", "node.id": node_id})
-    (cpu,) = dict(threads(broker.pid))["shard-0"]
+    (cpu,) = cpus_by_name(broker.pid)["shard-0"]
     printed, _ = millrace("doctor", "--data-dir", broker.data_dir, "--set", "cores=1")
     assert f"one shard, on CPU {cpu} " in printed.decode()
