@@ -80,25 +80,35 @@ def test_bitnamis_users_log_in_with_each_mechanism_and_its_default_user_does_not
     refuses(image, "user", "bitnami")
 
 
-def test_each_start_names_the_stored_users_that_differ_from_bitnamis_variables(image):
-    def commands():
-        log = image.stop()
-        assert "hidden" not in log
-        return set(re.findall(r'WARN .*`millrace user (\w+) "(\w+)"', log))
-
-    common = TWO_LISTENERS | {"MILLRACE_BOOTSTRAP_USER": "first:f"}
-    image.start(common | {"CLIENT_USERS": "ann,bo,cy", "CLIENT_PASSWORDS": "hidden1,hidden2,c"})
-    assert commands() == set()
-    changed = common | {"CLIENT_USERS": "ann,cy,di", "CLIENT_PASSWORDS": "hidden3,c,d"}
-    image.start(changed)
-    millrace("user", "add", "ann", *login(image, "cy", "c"), input="hidden3\n")
-    millrace("user", "delete", "bo", *login(image, "cy", "c"))
-    for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):
-        millrace("user", "add", "di", "--mechanism", mechanism, *login(image, "cy", "c"), input="d\n")
+def test_a_change_of_bitnamis_variables_revokes_the_old_passwords(image):
+    mechanisms = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
+    image.start(TWO_LISTENERS | {"CLIENT_USERS": "ann,bo", "CLIENT_PASSWORDS": "hidden1,hidden2"})
+    admits(image, "ann", "hidden1", "SCRAM-SHA-512")
+    assert "hidden" not in image.stop()
+    image.start(TWO_LISTENERS | {"CLIENT_USERS": "ann,cy", "CLIENT_PASSWORDS": "new,c"})
+    for mechanism in mechanisms:
         refuses(image, "ann", "hidden1", mechanism)
-    assert commands() == {("add", "ann"), ("delete", "bo"), ("add", "di")}
-    image.start(changed)
-    assert commands() == set()
+        refuses(image, "bo", "hidden2", mechanism)
+        admits(image, "ann", "new", mechanism)
+        admits(image, "cy", "c", mechanism)
+    image.stop()
+    image.start(TWO_LISTENERS)
+    for mechanism in mechanisms:
+        refuses(image, "ann", "new", mechanism)
+
+
+def test_a_stored_password_replaces_that_of_bitnamis_variables_with_a_warning(image):
+    variables = TWO_LISTENERS | {"CLIENT_USERS": "ann,bo", "CLIENT_PASSWORDS": "a,b"}
+    image.start(variables)
+    millrace("user", "add", "ann", *login(image, "bo", "b"), input="hidden\n")
+    millrace("user", "add", "bo", *login(image, "bo", "b"), input="b\n")
+    image.stop()
+    image.start(variables)
+    refuses(image, "ann", "a", "SCRAM-SHA-256")
+    admits(image, "ann", "hidden", "SCRAM-SHA-256")
+    millrace("user", "delete", "ann", *login(image, "bo", "b"))
+    admits(image, "ann", "a", "SCRAM-SHA-256")
+    assert re.findall(r'WARN .*`millrace user delete "(\w+)"', image.stop()) == ["ann"]
 
 
 def test_bitnamis_jaas_file_says_whom_it_admits(image):

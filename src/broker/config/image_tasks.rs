@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
-use millrace_cluster::{access::scram::ScramMechanism, controller::topics::NewTopic};
+use millrace_cluster::controller::topics::NewTopic;
 use millrace_net::{certificates::KeyStore, text::Secret};
+
+use super::users::ScramUsers;
 
 /// A file in the data folder of a broker that has found its cluster in a [`Directory`]. It has the address at which the
 /// cluster knows the broker, and is empty while that address changes.
@@ -12,8 +14,7 @@ pub(crate) const DISCOVERED: &str = "discovered";
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ImageTasks {
-    /// A new cluster begins with these.
-    pub(crate) users: Vec<ScramUser>,
+    pub(crate) users: ScramUsers,
     /// Each start creates those that are missing.
     pub(crate) topics: Vec<NewTopic>,
     /// How a broker finds the others, if its settings do not name them.
@@ -22,13 +23,6 @@ pub(crate) struct ImageTasks {
     pub(crate) shared_secret: Option<SharedSecret>,
     /// HOST:PORT on which a node that is only a controller introduces the brokers to each other.
     pub(crate) controller_listen: Option<String>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct ScramUser {
-    pub(crate) name: String,
-    pub(crate) password: Secret,
-    pub(crate) mechanism: ScramMechanism,
 }
 
 #[derive(Clone, Debug)]

@@ -1,8 +1,9 @@
-//! The users that JAAS names for one listener. As in Kafka, they are the only ones who can log in there with PLAIN,
-//! and the cluster does not store them: a user who is removed from the settings is gone after the restart.
+//! The users that a node's own settings name. The cluster does not store them: a user who is removed from the
+//! settings, or gets another password there, cannot log in with the old one after the restart.
 
 use std::collections::BTreeMap;
 
+use millrace_cluster::access::scram::{ITERATIONS, ScramCredential, ScramMechanism, readable};
 use millrace_net::{
     settings::jaas::{self, LoginModule},
     text::Secret,
@@ -10,8 +11,9 @@ use millrace_net::{
 use subtle::ConstantTimeEq;
 
 use super::restrictions::check_modules;
+use crate::random;
 
-/// Passwords by the user's name.
+/// The passwords of one listener by the user's name. As in Kafka, only these users can log in there with PLAIN.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ListenerUsers(BTreeMap<String, Secret>);
 
@@ -50,4 +52,52 @@ impl ListenerUsers {
         let known = self.0.get(name);
         known.is_some_and(|known| known.expose().as_bytes().ct_eq(password.as_bytes()).into())
     }
+}
+
+/// The users of Bitnami's variables who can log in with SCRAM, at every listener. A stored credential has precedence.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ScramUsers(Vec<ScramUser>);
+
+#[derive(Clone, Debug)]
+pub(crate) struct ScramUser {
+    pub(crate) name: String,
+    pub(crate) password: Secret,
+    pub(crate) mechanism: ScramMechanism,
+    credential: ScramCredential,
+}
+
+impl ScramUsers {
+    /// Hashes the password, which takes milliseconds.
+    pub(super) fn add(&mut self, name: &str, password: &Secret, mechanism: ScramMechanism) {
+        self.0.retain(|user| user.name != name || user.mechanism != mechanism);
+        self.0.push(ScramUser {
+            name: name.to_owned(),
+            password: password.clone(),
+            mechanism,
+            credential: new_credential(password.expose(), mechanism),
+        });
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &ScramUser> {
+        self.0.iter()
+    }
+
+    pub(crate) fn credential(&self, name: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
+        let user = self
+            .iter()
+            .find(|user| user.name == name && user.mechanism == mechanism)?;
+        Some(&user.credential)
+    }
+}
+
+/// A credential with a random salt.
+pub(crate) fn new_credential(password: &str, mechanism: ScramMechanism) -> ScramCredential {
+    let iterations = *ITERATIONS.start();
+    let salt = readable(&random::bytes());
+    let salted = mechanism.salted_password(password, &salt, iterations);
+    ScramCredential::new(mechanism, salt, iterations, &salted)
 }

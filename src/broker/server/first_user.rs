@@ -1,16 +1,17 @@
 //! The first user of a new cluster, from the environment of the node that founds it. Without it
 //! nobody could log in to add users.
 
-use std::{collections::BTreeSet, env, ffi::OsStr};
+use std::{env, ffi::OsStr};
 
 use millrace_cluster::{
-    access::scram::{ITERATIONS, ScramCredential, ScramMechanism, readable},
+    access::scram::ScramMechanism,
     metadata::{Image, MetadataRecord},
 };
 
 use crate::{
     config::{
-        BrokerSettings, ConfigError, Origin, SaslMechanism, SecurityProtocol, StaticSettings, image_tasks::ScramUser,
+        BrokerSettings, ConfigError, Origin, SaslMechanism, ScramUsers, SecurityProtocol, StaticSettings,
+        new_credential,
     },
     random,
 };
@@ -59,15 +60,12 @@ pub(super) fn check_guard(image: &Image) -> Result<(), ConfigError> {
     })
 }
 
-/// What makes the user of the environment, and those that the image's variables name.
+/// What makes the user of the environment, or only the secret for decoys if the image's variables name users.
 pub(super) fn all(settings: &StaticSettings) -> Result<Vec<MetadataRecord>, ConfigError> {
-    let users = settings.image_tasks.users.iter();
-    let mut records = Vec::from_iter(users.map(|user| credential(&user.name, user.password.expose(), user.mechanism)));
-    let first = from_environment()?;
-    if first.is_empty() && !records.is_empty() {
+    let mut records = from_environment()?;
+    if records.is_empty() && !settings.image_tasks.users.is_empty() {
         records.push(decoy_secret());
     }
-    records.extend(first);
     Ok(records)
 }
 
@@ -85,7 +83,7 @@ pub fn check(image: &Image, settings: &StaticSettings) {
              `millrace user add` adds users"
         );
     }
-    compare_with_variables(image, &settings.image_tasks.users, name);
+    warn_of_overridden(image, &settings.image_tasks.users);
     let by_password = |s: &BrokerSettings| {
         let has_login = matches!(
             s.security_protocol,
@@ -96,6 +94,7 @@ pub fn check(image: &Image, settings: &StaticSettings) {
     let listeners = settings.listeners();
     let has_other_users = |index| settings.kerberos(index).is_some() || settings.has_users(index);
     if !(0..listeners.len()).any(has_other_users)
+        && settings.image_tasks.users.is_empty()
         && listeners.iter().all(|(_, s)| by_password(s))
         && image.credentials().next().is_none()
     {
@@ -107,54 +106,20 @@ pub fn check(image: &Image, settings: &StaticSettings) {
     }
 }
 
-/// Warns of each difference between the stored users and those of Bitnami's variables. `first` is the user of
-/// [`VARIABLE`].
-///
-/// A start changes no stored user: a node that still has the old variables would bring a revoked password back.
-fn compare_with_variables(image: &Image, given: &[ScramUser], first: Option<&str>) {
-    if given.is_empty() {
-        return;
-    }
-    for user in given {
-        if image.credential(&user.name, user.mechanism).is_none() {
+/// Warns of each password in Bitnami's variables that a stored one replaces.
+fn warn_of_overridden(image: &Image, users: &ScramUsers) {
+    for user in users.iter() {
+        let stored = image.credential(&user.name, user.mechanism);
+        if stored.is_some_and(|stored| !stored.is_of(user.mechanism, user.password.expose())) {
             tracing::warn!(
                 target: LOG_TARGET,
                 user = user.name,
-                "the variables give SCRAM users only to a new cluster, and this one lacks the user: run `millrace \
-                 user add {:?} --mechanism {}`",
-                user.name,
-                user.mechanism.name()
+                "a stored password replaces that of the variables for {}. To use that of the variables, run `millrace \
+                 user delete {:?}`",
+                user.mechanism.name(),
+                user.name
             );
         }
-    }
-    let mut outdated = BTreeSet::new();
-    let mut unnamed = BTreeSet::new();
-    for (name, mechanism, stored) in image.credentials().filter(|(name, ..)| Some(*name) != first) {
-        match given.iter().rfind(|user| user.name == name) {
-            Some(user) if stored.is_of(mechanism, user.password.expose()) => {}
-            Some(_) => {
-                outdated.insert(name);
-            }
-            None => {
-                unnamed.insert(name);
-            }
-        }
-    }
-    for name in outdated {
-        tracing::warn!(
-            target: LOG_TARGET,
-            user = name,
-            "the stored password still logs in with SCRAM, and the one in the variables does not. To replace the \
-             stored password, run `millrace user add {name:?}`"
-        );
-    }
-    for name in unnamed {
-        tracing::warn!(
-            target: LOG_TARGET,
-            user = name,
-            "the variables do not name this stored user, who can still log in with SCRAM. To revoke the login, run \
-             `millrace user delete {name:?}`"
-        );
     }
 }
 
@@ -178,13 +143,10 @@ fn decoy_secret() -> MetadataRecord {
 }
 
 fn credential(user: &str, password: &str, mechanism: ScramMechanism) -> MetadataRecord {
-    let iterations = *ITERATIONS.start();
-    let salt = readable(&random::bytes());
-    let salted = mechanism.salted_password(password, &salt, iterations);
     MetadataRecord::Credential {
         user: user.to_owned(),
         mechanism,
-        credential: Some(ScramCredential::new(mechanism, salt, iterations, &salted)),
+        credential: Some(new_credential(password, mechanism)),
     }
 }
 

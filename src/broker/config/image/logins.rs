@@ -11,7 +11,6 @@ use millrace_net::{
 use super::{Image, refusal, text_of, variables::JAAS_FILE};
 use crate::config::{
     errors::{ConfigError, Origin},
-    image_tasks::ScramUser,
     kafka_names::elements,
     kerberos,
     listeners::Addresses,
@@ -35,7 +34,6 @@ struct JaasFile {
     sections: BTreeMap<String, Vec<LoginModule>>,
 }
 
-#[derive(Clone)]
 struct User {
     name: String,
     password: Secret,
@@ -249,12 +247,8 @@ fn follow_variables(
             .any(|listener| offers(sources, listener, mechanism.name()));
         let is_of_brokers = text_of(sources, BROKERS_MECHANISM) == mechanism.name();
         let users = clients.iter().filter(|_| is_offered);
-        for user in users.chain(broker.iter().filter(|_| is_of_brokers)).cloned() {
-            image.tasks.users.push(ScramUser {
-                name: user.name,
-                password: user.password,
-                mechanism,
-            });
+        for user in users.chain(broker.iter().filter(|_| is_of_brokers)) {
+            image.tasks.users.add(&user.name, &user.password, mechanism);
         }
     }
     Ok(broker.map(|user| user.password))

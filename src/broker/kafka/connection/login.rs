@@ -436,7 +436,11 @@ impl Login {
         let nonce = String::from_utf8(readable(&random::bytes())).expect("letters and digits");
         let view = service.context.view();
         let Some(id) = scram::token_id(message) else {
-            let find = |user: &str| credential(&view.image, user, mechanism);
+            let own_users = &service.context.shared.static_settings.image_tasks.users;
+            let find = |user: &str| match own_users.credential(user, mechanism) {
+                Some(own) if view.image.credential(user, mechanism).is_none() => own.clone(),
+                _ => credential(&view.image, user, mechanism),
+            };
             let (exchange, answer) = Exchange::begin(mechanism, message, &nonce, find)?;
             self.state = State::Proving(exchange);
             return Ok(answer.into());
@@ -509,7 +513,7 @@ async fn find_token(service: &Rc<Service<impl NodePlatform>>, id: &str) -> Resul
     ValidToken::find(&service.context, id).ok_or_else(|| Refused::new(DelegationError::Expired))
 }
 
-/// A user's credential, or one that no password fits.
+/// A user's stored credential, or one that no password fits.
 fn credential(image: &Image, user: &str, mechanism: ScramMechanism) -> ScramCredential {
     let known = image.credential(user, mechanism).cloned();
     known.unwrap_or_else(|| {
