@@ -13,7 +13,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use crate::metadata::NodeId;
 
 /// Smallest and largest version of the protocol between nodes that this build speaks.
-pub const VERSIONS: (u16, u16) = (1, 5);
+pub const VERSIONS: (u16, u16) = (1, 6);
 /// From this version on followers answer with their log start offset.
 pub const LOG_START_VERSION: u16 = 2;
 /// From this version on there are streams of [`StreamKind::Calls`].
@@ -23,6 +23,10 @@ pub const CALLS_VERSION: u16 = 3;
 pub const BUSY_VERSION: u16 = 4;
 /// From this version on the partitions of a replica stream share frames.
 pub(crate) const SHARED_FRAMES_VERSION: u16 = 5;
+/// From this version on a node that asks for an [`Introduction`] first sends a frame of one byte: 1 if all its
+/// listeners require a login, and otherwise 0.
+#[doc(hidden)]
+pub const LOGINS_VERSION: u16 = 6;
 
 /// What a stream is for.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]

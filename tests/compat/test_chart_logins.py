@@ -1,12 +1,13 @@
 """No pod of the chart serves a cluster without logins that has required them, unless an operator consents."""
 
 import shutil
+import signal
 import subprocess
 
 import pytest
 from chart_pod import USERS, render, start_fifth_pod
 from conftest import BINARY, SMALL_JOURNAL_BYTES, clean_environment, free_port
-from frozen_folders import PREVIOUS, needs_previous
+from frozen_folders import PREVIOUS, needs_previous, replace_build
 
 CONSENT = "millrace-logins-off/confirm"
 
@@ -79,6 +80,40 @@ def test_a_volume_without_a_mark_does_not_open_a_cluster_that_has_the_user_admin
     assert serve(tmp_path / "open", MILLRACE_BOOTSTRAP_USER="alice:secret", **guard) is None
     assert serve(tmp_path / "secured", MILLRACE_BOOTSTRAP_USER="admin:secret") is None
     assert 'this cluster has the user "admin"' in serve(tmp_path / "secured", **guard)
+
+
+@pytest.mark.parametrize(
+    ("binary", "reason"),
+    [(BINARY, "would let anyone in"), pytest.param(PREVIOUS, "a node of version 0.4", marks=needs_previous)],
+    ids=["this", "released"],
+)
+def test_pods_with_logins_admit_no_empty_pod_without_them(secure, make_cluster, tmp_path, binary, reason):
+    lines = start_fifth_pod(tmp_path, secure).stdout.splitlines()
+    guard = dict(line.split("=") for line in lines if line.startswith("REFUSE_"))
+    logins = {"security.protocol": "SASL_PLAINTEXT"}
+    cluster = make_cluster(settings=logins, start=False)
+    for node in cluster.nodes:
+        node.environment = guard | {"MILLRACE_BOOTSTRAP_USER": "admin:secret"}
+        node.binary = binary
+    # A cluster that the released build has founded keeps its feature level.
+    cluster.start_all()
+    for node in cluster.nodes:
+        replace_build(node, BINARY)
+    node = cluster.node(3)
+    node.signal(signal.SIGTERM)
+    node.process.wait(60)
+    shutil.rmtree(node.folder)
+
+    node.binary = binary
+    node.environment = {}
+    node.settings = {}
+    node.launch()
+    cluster.wait("node 3 is refused", lambda: reason in node.log_text())
+    assert "joining a cluster" not in node.log_text().rpartition("stopping")[2]
+    node.kill()
+    node.binary = BINARY
+    node.settings = logins
+    node.launch().wait_ready()
 
 
 def test_an_empty_volume_stays_empty_for_its_broker(secure, tmp_path):

@@ -124,6 +124,8 @@ start_with_logins() {
   fi
   mark_volume
   set_first_user
+  # A pod of version 0.4 of the chart with an empty volume has no guard of its own.
+  export REFUSE_NODES_WITHOUT_LOGINS=yes
 }
 
 start_without_logins() {

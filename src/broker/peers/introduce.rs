@@ -2,19 +2,21 @@
 //! an existing cluster, or until all are there to found one. [`arrive`] decides.
 
 use std::{
-    cell::RefCell, collections::BTreeMap, io::ErrorKind, net::SocketAddr, rc::Rc, sync::atomic::Ordering,
+    cell::RefCell, collections::BTreeMap, env, io::ErrorKind, net::SocketAddr, rc::Rc, sync::atomic::Ordering,
     time::Duration,
 };
 
+use bytes::Bytes;
 use millrace_cluster::{
     metadata::{NodeId, record},
-    peer::{Arrival, Heard, Hello, Introduction, StreamKind, arrive},
+    peer::{Arrival, Heard, Hello, Introduction, LOGINS_VERSION, StreamKind, arrive},
 };
 use millrace_engine::{ShardId, sync::WaitList};
-use millrace_net::quic::LinkError;
+use millrace_net::quic::{FrameReceiver, LinkError};
 use millrace_runtime::net::TcpStream;
 
 use super::{Peers, dial};
+use crate::config::SecurityProtocol;
 
 /// Pause before a node is asked again.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -29,6 +31,18 @@ const PROBE: Duration = Duration::from_secs(1);
 const TELL: Duration = Duration::from_secs(10);
 /// Time before the first such line.
 const TELL_FIRST: Duration = Duration::from_secs(1);
+/// The Helm chart sets this variable in pods with logins, so that a rollback cannot add a pod without them. It lacks
+/// the prefix `MILLRACE_`, because the chart also runs older images, which refuse unknown settings.
+const GUARD_VARIABLE: &str = "REFUSE_NODES_WITHOUT_LOGINS";
+
+/// What a node that asks for admission says about its listeners.
+#[derive(Clone, Copy)]
+pub(super) enum Logins {
+    Required,
+    NotRequired,
+    /// Its version is below [`LOGINS_VERSION`].
+    Unknown,
+}
 
 /// Finds the cluster that this node is to join or found. `None` if the broker is told to stop;
 /// [`Arrival::Wait`] if it must not found one, since it is a member of another.
@@ -126,6 +140,10 @@ pub async fn find_cluster(peers: &Rc<Peers>) -> Option<Arrival> {
 pub(super) async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction, LinkError> {
     let asked = async {
         let mut stream = dial::open(peers, peer, ShardId::FIRST, StreamKind::Introduce).await?;
+        if stream.version >= LOGINS_VERSION {
+            let logins = Bytes::from(vec![u8::from(requires_logins(peers))]);
+            stream.tx.send([vec![logins]]).await?;
+        }
         let garbage = || LinkError::Garbage("no introduction".into());
         let frame = stream.rx.next().await?.ok_or_else(garbage)?;
         let said = record::decode(&frame).map_err(|_| garbage());
@@ -137,6 +155,16 @@ pub(super) async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction,
         Err(LinkError::Lost(format!("node {peer} does not answer")))
     };
     futures_lite::future::or(asked, patience).await
+}
+
+fn requires_logins(peers: &Peers) -> bool {
+    let listeners = peers.context.shared.static_settings.listeners();
+    listeners.iter().all(|(_, listener)| {
+        matches!(
+            listener.security_protocol,
+            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
+        )
+    })
 }
 
 /// Whether connections to all addresses of this name are refused, which proves that the process there has ended
@@ -167,8 +195,41 @@ pub(crate) async fn are_refused(peers: &Peers, addresses: &[SocketAddr]) -> bool
     futures_lite::future::or(connecting, patience).await.unwrap_or(false)
 }
 
+/// Reads what [`ask`] sends after the handshake.
+pub(super) async fn read_logins(rx: &mut FrameReceiver, version: u16) -> Result<Logins, LinkError> {
+    if version < LOGINS_VERSION {
+        return Ok(Logins::Unknown);
+    }
+    match rx.next().await?.as_deref() {
+        Some([0]) => Ok(Logins::NotRequired),
+        Some([1]) => Ok(Logins::Required),
+        _ => Err(LinkError::Garbage("no statement about logins".into())),
+    }
+}
+
+/// Why a node with a new data folder must not serve this cluster's clients.
+fn guard_logins(hello: &Hello, logins: Logins) -> Option<&'static str> {
+    if !hello.cluster_id.is_empty() || env::var_os(GUARD_VARIABLE).is_none() {
+        return None;
+    }
+    match logins {
+        Logins::Required => None,
+        Logins::NotRequired => Some(
+            "the cluster requires logins, and the new node would let anyone in: set secrets.tls and secrets.users, or \
+             see \"Turning logins on or off\" in docs/kubernetes.md",
+        ),
+        Logins::Unknown => Some(
+            "the cluster requires logins, and a node of version 0.4 cannot tell whether it does too: let the node \
+             join with version 0.5 or later",
+        ),
+    }
+}
+
 /// Answers a node with a new data folder.
-pub(super) async fn answer(peers: &Peers, hello: Hello) -> Introduction {
+pub(super) async fn answer(peers: &Peers, hello: Hello, logins: Logins) -> Introduction {
+    if let Some(reason) = guard_logins(&hello, logins) {
+        return Introduction::NotNow { reason: reason.into() };
+    }
     if let Some(quorum) = peers.quorum() {
         return quorum.admit(hello).await;
     }

@@ -116,7 +116,8 @@ async fn stream(
             millrace_runtime::spawn_urgent(receive_quorum(Rc::clone(peers), connection.clone(), hello.node, rx)).await
         }
         StreamKind::Introduce => {
-            let said = introduce::answer(peers, hello).await;
+            let logins = introduce::read_logins(&mut rx, version).await?;
+            let said = introduce::answer(peers, hello, logins).await;
             tx.send([vec![record::encode(&said).into()]]).await?;
             tx.finish();
             // The other node closes the stream once it has read the answer.
