@@ -12,6 +12,7 @@ class Image:
     def __init__(self, root):
         self.root = root
         self.processes = []
+        self.workdir = None
         self.defaults = self.write(
             "usr/share/millrace/defaults.properties",
             f"data.dir={root}/var/lib/millrace\nlisteners=PLAINTEXT://0.0.0.0:9092\nadvertised.listeners=PLAINTEXT://localhost:9092\n"
@@ -34,7 +35,8 @@ class Image:
         environment = prefixed(own | variables) | others
         self.log = self.root / f"{len(self.processes)}.log"
         with self.log.open("w") as log:
-            self.processes.append(subprocess.Popen([BINARY, "serve"], env=environment, stdout=subprocess.PIPE, stderr=log, text=True))
+            process = subprocess.Popen([BINARY, "serve"], cwd=self.workdir, env=environment, stdout=subprocess.PIPE, stderr=log, text=True)
+        self.processes.append(process)
         return self.processes[-1]
 
     def start(self, variables, **others):

@@ -179,6 +179,18 @@ def test_a_folder_that_has_run_alone_keeps_running_with_any_id(nodes):
         assert millrace("consume", "t", at(2)) == "kept\n"
 
 
+def test_a_default_folder_that_has_run_alone_keeps_running_with_any_id(image):
+    image.workdir = image.root / "var/lib/millrace"
+    image.workdir.mkdir(parents=True)
+    own_file = {"MILLRACE_CONFIG": image.write("own.properties", f"cores=1\njournal.bytes={16 << 20}\n")}
+    variables = own_file | {"BROKER_ID": 2, "LISTENERS": "PLAINTEXT://:9092", "ADVERTISED_LISTENERS": "PLAINTEXT://kafka:9092"}
+    image.start(variables)
+    image.stop()
+    assert image.folders() == ["var/lib/millrace/millrace-data"]
+    image.start(variables | {"ZOOKEEPER_CONNECT": "zookeeper.invalid"})
+    assert "it runs alone" in image.stop()
+
+
 def test_brokers_find_each_other_after_all_have_moved(nodes):
     with stand_in(ZOOKEEPER) as zookeeper:
         # This broker was stopped before it could found the cluster.

@@ -2,14 +2,12 @@
 //!
 //! Invariant: settings for several nodes end in one cluster, or are refused.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
-use millrace_engine::format::layout;
-
-use super::{Image, addresses::Listener, logins::brokers_listener, refusal, text_of};
+use super::{Image, addresses::Listener, logins::brokers_listener, refusal, text_of, volumes::has_run_alone};
 use crate::config::{
     errors::{ConfigError, Origin},
-    image_tasks::{DISCOVERED, Directory, Discovery, Standing},
+    image_tasks::{Directory, Discovery, Standing},
     kafka_names::{elements, is_loopback},
     listener_settings::{ADVERTISED, LISTENERS, OF_CONTROLLERS, PROTOCOLS},
     sources::{Given, Sources},
@@ -127,7 +125,7 @@ pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Re
         Some(voters) => of_voters(image, sources, voters)?,
         None => of_zookeeper(image, sources),
     };
-    if standing(sources) == Standing::MayBeAlone && sources.remove(ZOOKEEPER).is_some() {
+    if standing(image, sources) == Standing::MayBeAlone && sources.remove(ZOOKEEPER).is_some() {
         image.unused.push(ZOOKEEPER.into());
         sources.warn(ALONE.into());
     }
@@ -213,7 +211,7 @@ fn of_broker(
 
 fn of_zookeeper(image: &mut Image, sources: &mut Sources) -> Option<Cluster> {
     let given = image.explicit(sources, ZOOKEEPER)?;
-    let standing = standing(sources);
+    let standing = standing(image, sources);
     let discovery = discovery(sources, Directory::ZooKeeper(given.value.clone()), standing)?;
     let is_private = elements(given.value.split('/').next()?).all(is_loopback) || is_loopback(&discovery.address);
     let is_protected = ["zookeeper.set.acl", "zookeeper.ssl.client.enable"]
@@ -266,26 +264,15 @@ fn discovered(
     }
 }
 
-fn standing(sources: &Sources) -> Standing {
+fn standing(image: &Image, sources: &Sources) -> Standing {
     match node_id(sources) {
-        _ if has_run_alone(sources) => Standing::MayBeAlone,
+        // Release 0.4 ignores Debezium's `ZOOKEEPER_CONNECT`, and runs alone with any id, replication factor and
+        // listener.
+        _ if text_of(sources, "peers").is_empty() && has_run_alone(image, sources) => Standing::MayBeAlone,
         _ if !is_unreplicated(sources) => Standing::OneOfSeveral,
         None | Some("-1" | "0" | "1") => Standing::MayBeAlone,
         Some(_) => Standing::Joins,
     }
-}
-
-/// Release 0.4 ignores Debezium's `ZOOKEEPER_CONNECT`, and runs alone with any id, replication factor and listener.
-fn has_run_alone(sources: &Sources) -> bool {
-    let mut folders = ["data.dir", "log.dirs", "log.dir"]
-        .into_iter()
-        .flat_map(|name| elements(text_of(sources, name)));
-    let is_lone = |folder: &Path| layout::checkpoint_dir(folder).exists() && !folder.join(DISCOVERED).exists();
-    text_of(sources, "peers").is_empty()
-        && folders
-            .find(|folder| !folder.is_empty())
-            .map(Path::new)
-            .is_some_and(is_lone)
 }
 
 fn is_unreplicated(sources: &Sources) -> bool {
