@@ -165,7 +165,65 @@ def test_a_broker_that_has_run_alone_opens_no_port_and_keeps_others_from_foundin
         assert "has run alone" in image.refusal(with_zookeeper(2, DEFAULT_REPLICATION_FACTOR=2))
         zookeeper.nodes = {b"/millrace:shop": (b"2@192.0.2.12:9192 member other\n", 0)}
         nodes.launch(1, with_zookeeper(1))
-        nodes.wait_log(1, "lists two clusters")
+        assert nodes.running[1].wait(60) == 1
+        assert "belongs to another cluster, that of 2@192.0.2.12:9192" in nodes.logs[1].read_text()
+        assert zookeeper.nodes[b"/millrace:shop"][0] == b"2@192.0.2.12:9192 member other\n"
+
+
+@pytest.mark.parametrize("alone_because", [
+    {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"},
+    {"ZOOKEEPER_CONNECT": "zookeeper.invalid"},
+], ids=["it lacks certificates", "the name had no address"])
+def test_of_two_brokers_that_began_alone_the_second_stops(nodes, alone_because):
+    for number in (0, 1):
+        nodes.launch(number, with_zookeeper(number, **alone_because))
+    nodes.wait_ready(0, 1)
+    nodes.stop(0, 1)
+    reachable = alone_because | {"ZOOKEEPER_CONNECT": with_zookeeper(0)["ZOOKEEPER_CONNECT"]}
+    for number in (0, 1):
+        nodes.launch(number, with_zookeeper(number, **reachable))
+    nodes.wait_ready(0, 1)
+    with stand_in(ZOOKEEPER) as zookeeper:
+        wait("one stops", lambda: any(node.poll() == 1 for node in nodes.running.values()), 60)
+        (listed,) = zookeeper.nodes[b"/millrace:shop"][0].splitlines()
+    first = int(listed[:1])
+    second = 1 - first
+    assert nodes.running[first].poll() is None
+    assert "remove KAFKA_ZOOKEEPER_CONNECT" in nodes.logs[second].read_text()
+    nodes.launch(second, with_zookeeper(second, **alone_because | {"ZOOKEEPER_CONNECT": ""}))
+    nodes.wait_ready(second)
+
+
+def test_a_new_broker_joins_the_members_when_zookeeper_has_lost_the_list(nodes):
+    with stand_in(ZOOKEEPER) as zookeeper:
+        nodes.launch(1, with_zookeeper(1))
+        nodes.wait_ready(1)
+        write(1, 1)
+        wait("it is listed", lambda: b"member" in zookeeper.nodes[b"/millrace:shop"][0], 20)
+        zookeeper.nodes = {}
+        nodes.launch(0, with_zookeeper(0))
+        nodes.wait_ready(0)
+        assert nodes.founders() == 1 and millrace("consume", "t", at(0)) == "kept\n"
+
+        # Brokers that have been in the list keep running.
+        with zookeeper.lock:
+            zookeeper.nodes = {b"/millrace:shop": (b"2@192.0.2.12:9192 member other\n", 0)}
+        nodes.wait_log(1, "lists another cluster")
+        assert millrace("consume", "t", at(1)) == "kept\n"
+
+
+def test_a_new_broker_joins_the_members_when_the_controller_has_lost_the_list(nodes, image):
+    voters = f"0@{HOSTS[0]}:9093"
+    nodes.launch(0, controller_only(voters))
+    nodes.launch(1, broker_only(1, voters))
+    nodes.wait_ready(0, 1)
+    wait("it is listed", lambda: "member" in (image.root / "data/0/brokers").read_text(), 20)
+    nodes.kill(0)
+    shutil.rmtree(image.root / "data/0")
+    nodes.launch(0, controller_only(voters))
+    nodes.launch(2, broker_only(2, voters))
+    nodes.wait_ready(0, 2)
+    assert nodes.founders() == 1
 
 
 def test_a_folder_that_has_run_alone_keeps_running_with_any_id(nodes):

@@ -50,6 +50,8 @@ pub(crate) enum Directory {
 /// What a broker's id and replication factors say about other brokers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Standing {
+    /// It may be the only broker, and cannot authenticate others. It uses the list only to find a second cluster.
+    Alone,
     /// It may be the only broker, and runs alone if there is no ZooKeeper.
     MayBeAlone,
     /// Another broker may run alone, so this one founds no cluster.

@@ -84,11 +84,6 @@ impl StaticSettings {
         self
     }
 
-    /// Notes why a value is ignored.
-    pub(super) fn warn(&mut self, reason: String) {
-        self.invalid.push(reason);
-    }
-
     pub(super) fn with_invalid(self, invalid: Vec<String>) -> Self {
         Self { invalid, ..self }
     }

@@ -279,9 +279,14 @@ pub fn run(
     };
     let (setup, first, others) = assemble::shards(shared, clients, storage, journal_place, sizes.buffers, was_unclean);
     signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;
-    if let Some(listing) = listing {
-        listing.keep(Arc::clone(&setup.shared))?;
-    }
+    let to_stop = Arc::clone(&setup);
+    let stop = move || {
+        to_stop.shared.stop_wanted.store(true, Ordering::Release);
+        signals::wake_all(&to_stop.nodes);
+    };
+    let unlisted = listing
+        .map(|listing| listing.keep(Arc::clone(&setup.shared), stop))
+        .transpose()?;
     let (shared, clients) = (Arc::clone(&setup.shared), Arc::clone(&setup.clients));
     monitoring
         .start(setup.services.clone(), shared, clients, &helper_cores)
@@ -350,7 +355,10 @@ pub fn run(
     if result.is_ok() && !setup.has_unchecked_logs() {
         power_loss::end(&setup.shared.data_dir);
     }
-    result
+    match unlisted.and_then(|errors| errors.try_recv().ok()) {
+        Some(error) => Err(error),
+        None => result,
+    }
 }
 
 /// Fails if the host lacks what a broker needs, and logs what makes its I/O slower.

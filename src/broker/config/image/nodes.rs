@@ -29,8 +29,7 @@ const REPLICATION_FACTORS: [&str; 3] = [
 const NODES_PORT: &str = "9192";
 /// Time for ZooKeeper or a controller to start.
 const PATIENCE: Duration = Duration::from_secs(120);
-pub(super) const ALONE: &str =
-    "zookeeper.connect joins this broker with no other: a cluster needs controller.quorum.voters";
+const ALONE: &str = "zookeeper.connect joins this broker with no other: a cluster needs controller.quorum.voters";
 
 /// How Kafka's nodes would reach each other.
 pub(super) struct Cluster {

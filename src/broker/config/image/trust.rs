@@ -4,10 +4,7 @@
 
 use millrace_net::text::Secret;
 
-use super::{
-    nodes::{ALONE, Cluster},
-    refusal,
-};
+use super::{nodes::Cluster, refusal};
 use crate::config::{
     choices::{AuthorizerClass, SecurityProtocol, SslClientAuth},
     entries::BrokerSettings,
@@ -31,19 +28,16 @@ pub(super) fn choose(
     if settings.given().any(|(name, _)| name.starts_with("cluster.tls.")) {
         return Ok(());
     }
-    let standing = settings
-        .image_tasks
-        .discovery
-        .as_ref()
-        .map(|discovery| discovery.standing);
     match of_kafka(cluster, password, settings) {
         Some(Trust::Anyone) => settings.set_host_default(ANONYMOUS, "true"),
         Some(Trust::Secret(secret)) => settings.image_tasks.shared_secret = Some(secret),
-        None if standing == Some(Standing::MayBeAlone) => {
-            settings.image_tasks.discovery = None;
-            settings.warn(ALONE.into());
-        }
         None => {
+            if let Some(discovery) = &mut settings.image_tasks.discovery
+                && discovery.standing == Standing::MayBeAlone
+            {
+                discovery.standing = Standing::Alone;
+                return Ok(());
+            }
             let reason = "with TLS, SASL or ACLs the nodes need certificates, or anyone could join them: see \"Three \
                           nodes\" in docs/containers.md. If only the nodes reach their port, set \
                           MILLRACE_CLUSTER_TLS_ANONYMOUS=true";

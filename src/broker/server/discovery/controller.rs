@@ -25,7 +25,7 @@ const FILE: &str = "brokers";
 /// Time for a request or an answer. Connections are served one after another, and the next must be greeted in time.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Returns the list with the entry. `None` if the voter is a whole node.
+/// Returns the list after [`Roster::enter`]. `None` if the voter is a whole node.
 pub(super) fn enter(voter: &str, entry: &Entry) -> io::Result<Option<Roster>> {
     let mut stream = connect(voter)?;
     let mut greeting = [0; GREETING.len()];

@@ -1,18 +1,20 @@
 //! How the brokers of a file for Kafka find each other if it names only ZooKeeper or separate controllers. They enter
 //! themselves in a [`roster`] there. The first founds the cluster, and the others join it.
 //!
-//! Only a new data folder depends on the list. Members know each other from their metadata, and read the list only
-//! after a change of their address.
+//! Only a new data folder depends on the list. Members know each other from their metadata, and need the list only
+//! after a change of their address. [`listing`] keeps them in it.
 
 mod connection;
 mod controller;
+mod directory;
+mod listing;
 mod roster;
 mod zookeeper;
 
 use std::{
     fs, io,
     net::ToSocketAddrs,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -23,36 +25,28 @@ use std::{
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use self::roster::{Entry, Roster, State, Step};
+use self::{
+    directory::{Client, name},
+    listing::Listing,
+    roster::{Entry, State, Step},
+};
 use super::error::ServeError;
 use crate::{
     config::{
         StaticSettings,
         image_tasks::{DISCOVERED, Directory, Discovery, Standing},
     },
-    data_dir::identity::{self, Identity, Undo},
-    shard::context::Shared,
+    data_dir::identity::{Identity, Undo},
 };
 
 const PAUSE: Duration = Duration::from_millis(250);
 /// Time in which ZooKeeper's name gets an address, if its container starts together with this one.
 const NAMING: Duration = Duration::from_secs(3);
-/// Time in which members that start together with a new broker enter themselves in a list that was lost.
-const ARRIVING: Duration = Duration::from_secs(2);
-/// Time between two entries of a member, which restore a list that was lost.
-const REFRESH: Duration = Duration::from_secs(30);
-/// Time between two attempts of a broker with data to enter itself. It is shorter than [`ARRIVING`].
-const RETRY: Duration = Duration::from_secs(1);
+/// Time in which running members enter themselves in a list that was lost: an attempt that has just missed the new
+/// directory times out, and the next one succeeds.
+const ARRIVING: Duration = connection::TIMEOUT.saturating_add(listing::CHECK.saturating_mul(2));
 /// Time between two log lines about what is missing.
 const TELL: Duration = Duration::from_secs(10);
-
-/// A broker that keeps its entry in a directory.
-pub(super) struct Listing {
-    discovery: Discovery,
-    own: Entry,
-    /// The file [`DISCOVERED`], while the cluster may not know this broker's address.
-    outdated_mark: Option<PathBuf>,
-}
 
 /// Runs a node that is only a controller.
 pub(super) fn serve_as_controller(listen: &str, dir: &Path) -> Result<(), ServeError> {
@@ -78,15 +72,17 @@ pub(super) fn find_peers(
         state: match discovery.standing {
             _ if !identity.is_new => State::Member,
             Standing::Joins => State::Joining,
-            Standing::MayBeAlone | Standing::OneOfSeveral => State::New,
+            Standing::Alone | Standing::MayBeAlone | Standing::OneOfSeveral => State::New,
         },
         cluster: (!identity.is_new).then(|| identity.cluster_id.clone()),
     };
-    let has_moved = !identity.is_new && fs::read(&mark).is_ok_and(|known| known != own.address.as_bytes());
+    let is_alone = discovery.standing == Standing::Alone;
+    let has_moved = !is_alone && !identity.is_new && fs::read(&mark).is_ok_and(|known| known != own.address.as_bytes());
     if has_moved {
         write_mark("")?;
     }
     let found = match identity.is_new {
+        _ if is_alone => Ok(None),
         true => until_signal(|| wait_for_cluster(&discovery, &own)),
         false if has_moved => until_signal(|| Ok(Some(wait_for_addresses(&discovery, &own)))),
         false if mark.exists() => Ok(Some(Vec::new())),
@@ -129,8 +125,9 @@ fn wait_for_addresses(discovery: &Discovery, own: &Entry) -> Vec<String> {
         "this broker has a new address, and asks {} for those of the others",
         name(&discovery.directory)
     );
+    let mut client = Client::new(&discovery.directory);
     loop {
-        match enter(&discovery.directory, own) {
+        match client.enter(own) {
             Ok(roster) => return roster.unwrap_or_default().fellows(own),
             Err(error) if started.elapsed() > discovery.patience => {
                 let directory = name(&discovery.directory);
@@ -167,9 +164,10 @@ fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
     let started = Instant::now();
     let mut told = started;
     let mut first_answer = None;
+    let mut client = Client::new(&discovery.directory);
     loop {
         let is_late = started.elapsed() > discovery.patience;
-        let reason = match (enter(&discovery.directory, &own), &discovery.directory) {
+        let reason = match (client.enter(&own), &discovery.directory) {
             (Ok(Some(roster)), _) => {
                 let has_waited = first_answer.get_or_insert_with(Instant::now).elapsed() > ARRIVING;
                 match roster.step(&own, |member| connection::connect(&member.address).is_ok()) {
@@ -204,29 +202,17 @@ fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
             (Ok(None), Directory::Controllers { voters, .. }) => return Ok(vec![voters.clone()]),
             (Ok(None), Directory::ZooKeeper(_)) => unreachable!("ZooKeeper always has the list"),
             (Err(error), _) if is_late => return Err(error),
-            (Err(error), directory) => format!("{}: {error}", name(directory)),
+            (Err(error), directory) => {
+                // The directory may return without its list.
+                first_answer = None;
+                format!("{}: {error}", name(directory))
+            }
         };
         if told.elapsed() > TELL {
             tracing::warn!("waiting for a cluster: {reason}");
             told = Instant::now();
         }
         thread::sleep(PAUSE);
-    }
-}
-
-/// `None` if the voters are whole nodes, which need no list.
-fn enter(directory: &Directory, entry: &Entry) -> io::Result<Option<Roster>> {
-    match directory {
-        Directory::ZooKeeper(setting) => zookeeper::enter(setting, entry).map(Some),
-        Directory::Controllers { first: Some(first), .. } => controller::enter(first, entry),
-        Directory::Controllers { first: None, .. } => Ok(None),
-    }
-}
-
-fn name(directory: &Directory) -> String {
-    match directory {
-        Directory::ZooKeeper(setting) => format!("ZooKeeper at {setting}"),
-        Directory::Controllers { voters, first } => format!("the controller at {}", first.as_ref().unwrap_or(voters)),
     }
 }
 
@@ -250,57 +236,4 @@ fn exit_at_signals() -> io::Result<Arc<AtomicBool>> {
         signal_hook::flag::register_conditional_shutdown(signal, 0, Arc::clone(&is_wanted))?;
     }
     Ok(is_wanted)
-}
-
-impl Listing {
-    /// Keeps the broker in the list, from the time at which it has a cluster.
-    pub(super) fn keep(self, shared: Arc<Shared>) -> Result<(), ServeError> {
-        let started = thread::Builder::new()
-            .name("discovery".into())
-            .spawn(move || self.refresh(&shared));
-        let failed = |error| ServeError::Host(format!("cannot start the thread that lists this broker: {error}"));
-        started.map(drop).map_err(failed)
-    }
-
-    fn refresh(mut self, shared: &Shared) {
-        let is_ready = || shared.is_ready.load(Ordering::Acquire);
-        while self.own.cluster.is_none() {
-            thread::sleep(PAUSE);
-            if is_ready() {
-                self.own.state = State::Member;
-                self.own.cluster = identity::cluster_id(&shared.data_dir);
-            }
-        }
-        let directory = &self.discovery.directory;
-        let mut answered = Instant::now();
-        loop {
-            if let Some(mark) = self.outdated_mark.take_if(|_| is_ready())
-                && let Err(error) = fs::write(&mark, &self.own.address)
-            {
-                tracing::warn!(%error, "cannot write {}", mark.display());
-            }
-            let is_urgent = match enter(directory, &self.own) {
-                Ok(roster) => {
-                    answered = Instant::now();
-                    let roster = roster.unwrap_or_default();
-                    if let Some(other) = roster.stranger(&self.own) {
-                        tracing::error!(
-                            own = %self.own, %other,
-                            "{} lists two clusters, which do not share their topics. Stop the brokers of one, and \
-                             copy the records that you need. With empty volumes they can join the other, unless that \
-                             is a lone broker",
-                            name(directory)
-                        );
-                    }
-                    false
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "cannot reach {}", name(directory));
-                    answered.elapsed() < REFRESH + self.discovery.patience
-                }
-            };
-            let has_moved = self.outdated_mark.is_some();
-            thread::sleep(if is_urgent || has_moved { RETRY } else { REFRESH });
-        }
-    }
 }

@@ -1,9 +1,10 @@
 //! The list in which brokers enter themselves, and what a broker with a new data folder makes of it.
 //!
-//! Invariant: only the first broker that claims it founds a cluster, and only while the list names no other broker
-//! with data.
+//! Invariants:
+//! - Only the first broker that claims it founds a cluster, and only while the list names no other broker with data.
+//! - No entry adds a second cluster to the list.
 
-use std::{fmt, io, str::FromStr};
+use std::{collections::BTreeSet, fmt, io, str::FromStr};
 
 use crate::address;
 
@@ -54,7 +55,14 @@ impl Entry {
         self.id == other.id && self.address == other.address
     }
 
-    fn has_data(&self) -> bool {
+    /// Whether this entry, which has data, replaces `other`. Two lone brokers may have the same id.
+    fn supersedes(&self, other: &Self) -> bool {
+        let is_other_cluster = other.has_data() && other.cluster != self.cluster;
+        let are_members = self.state == State::Member && other.state == State::Member;
+        self.id == other.id && (self.address == other.address || are_members || !is_other_cluster)
+    }
+
+    pub(super) fn has_data(&self) -> bool {
         matches!(self.state, State::Member | State::Alone)
     }
 
@@ -122,9 +130,30 @@ pub(super) enum Step {
 }
 
 impl Roster {
+    /// Leaves the list unchanged if the entry has data, and there is a [`stranger`](Self::stranger).
     pub(super) fn enter(&mut self, entry: &Entry) -> io::Result<()> {
-        let mut entry = entry.clone();
+        let founders = self.founders();
+        let clusters = self.clusters();
+        self.put(entry.clone())?;
+        assert!(self.founders() <= founders.max(1), "a second founder");
+        assert!(self.clusters() <= clusters.max(1), "a second cluster");
+        Ok(())
+    }
+
+    fn founders(&self) -> usize {
+        self.0.iter().filter(|entry| entry.state == State::Founding).count()
+    }
+
+    fn clusters(&self) -> usize {
+        let with_data = self.0.iter().filter(|entry| entry.has_data());
+        with_data.map(|entry| &entry.cluster).collect::<BTreeSet<_>>().len()
+    }
+
+    fn put(&mut self, mut entry: Entry) -> io::Result<()> {
         if entry.has_data() {
+            if self.stranger(&entry).is_some() {
+                return Ok(());
+            }
             self.0
                 .retain(|other| other.id != entry.id || other.address == entry.address);
         }
@@ -185,7 +214,7 @@ impl Roster {
     pub(super) fn stranger(&self, own: &Entry) -> Option<&Entry> {
         self.0
             .iter()
-            .find(|entry| entry.has_data() && entry.cluster != own.cluster)
+            .find(|entry| entry.has_data() && entry.cluster != own.cluster && !own.supersedes(entry))
     }
 }
 
@@ -234,6 +263,25 @@ mod tests {
             roster.enter(&own).expect("there is room");
             assert_eq!(roster.step(&own, |entry| entry.address == "up:1"), step, "{listed}");
             assert_eq!(roster.to_string().parse::<Roster>().expect("its own text"), roster);
+        }
+    }
+
+    #[test]
+    fn the_list_keeps_its_first_cluster() {
+        for (listed, own, after) in [
+            ("1@a:1 member x", "2@b:1 member x", "1@a:1 member x\n2@b:1 member x\n"),
+            ("1@a:1 member x", "2@b:1 member y", "1@a:1 member x\n"),
+            ("1@a:1 member x", "2@b:1 alone y", "1@a:1 member x\n"),
+            ("1@a:1 alone x", "1@b:1 alone y", "1@a:1 alone x\n"),
+            ("1@a:1 alone x", "1@b:1 alone x", "1@b:1 alone x\n"),
+            ("1@a:1 alone x", "1@a:1 alone y", "1@a:1 alone y\n"),
+            ("1@a:1 member x\n1@b:1 founding", "1@b:1 member y", "1@b:1 member y\n"),
+        ] {
+            let mut roster: Roster = listed.parse().expect(listed);
+            let own: Entry = own.parse().expect(own);
+            roster.enter(&own).expect("there is room");
+            assert_eq!(roster.to_string(), after);
+            assert_eq!(roster.stranger(&own).is_none(), roster.0.contains(&own), "{listed}");
         }
     }
 

@@ -1,5 +1,5 @@
-//! Keeps the list of brokers in one node of ZooKeeper. Each change is a short session that reads the node and
-//! replaces it if its version is still the same. The messages are those of ZooKeeper's `zookeeper.jute`.
+//! Keeps the list of brokers in one node of ZooKeeper. Each change reads the node, and replaces it if its version
+//! is still the same. The messages are those of ZooKeeper's `zookeeper.jute`.
 
 use std::io::{self, Read, Write};
 
@@ -13,7 +13,6 @@ use super::{
 const CREATE: i32 = 1;
 const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
-const CLOSE: i32 = -11;
 const NO_NODE: i32 = -101;
 const BAD_VERSION: i32 = -103;
 const NODE_EXISTS: i32 = -110;
@@ -33,16 +32,36 @@ pub(super) fn servers(setting: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Returns the list with the entry.
-pub(super) fn enter(setting: &str, entry: &Entry) -> io::Result<Roster> {
-    let root = setting
-        .find('/')
-        .map_or("", |start| setting[start..].trim_end_matches('/'));
-    let mut session = Session::open(servers(setting))?;
-    let entered = session.enter(root, entry);
-    // Otherwise the session ends by its timeout.
-    _ = session.call(CLOSE, &[]);
-    entered
+/// A client that keeps its session, because ZooKeeper logs each new one on its disk.
+pub(super) struct ZooKeeper {
+    /// The value of `zookeeper.connect`.
+    setting: String,
+    session: Option<Session>,
+}
+
+impl ZooKeeper {
+    pub(super) fn new(setting: &str) -> Self {
+        Self {
+            setting: setting.to_owned(),
+            session: None,
+        }
+    }
+
+    /// Returns the list after [`Roster::enter`].
+    pub(super) fn enter(&mut self, entry: &Entry) -> io::Result<Roster> {
+        let setting = &self.setting;
+        let root = setting
+            .find('/')
+            .map_or("", |start| setting[start..].trim_end_matches('/'));
+        let mut session = match self.session.take() {
+            Some(session) => session,
+            None => Session::open(servers(setting))?,
+        };
+        // A session that is dropped ends by its timeout.
+        let roster = session.enter(root, entry)?;
+        self.session = Some(session);
+        Ok(roster)
+    }
 }
 
 struct Session {
@@ -95,8 +114,13 @@ impl Session {
             let stored = self.get(&path)?;
             let mut roster: Roster =
                 String::from_utf8_lossy(stored.as_ref().map_or(&[], |stored| &stored.data)).parse()?;
+            let before = roster.clone();
             roster.enter(entry)?;
-            // It is written even without a change, because a server may have answered the read with old data.
+            // A server may have answered the read with old data, which only a write shows. A listed broker reads again
+            // soon, but the others act on the result.
+            if roster == before && entry.has_data() && roster.stranger(entry).is_none() {
+                return Ok(roster);
+            }
             let mut request = Vec::new();
             put_bytes(&mut request, path.as_bytes());
             put_bytes(&mut request, roster.to_string().as_bytes());
