@@ -26,6 +26,7 @@ use crate::{
         controller::{CaughtUp, create_internal},
         services::NodePlatform,
     },
+    peers::FRAME_MAX,
     replication::calls::{self, Channel},
     shard::{
         topics::{OFFSETS, REGISTRY_SETTINGS},
@@ -200,6 +201,11 @@ pub async fn read<P: NodePlatform>(node: &Rc<Node<P>>, from: Position) -> Result
             other => return Err(error_of(other)),
         };
         let total_bytes = piece.total_bytes as usize;
+        if total_bytes > FRAME_MAX {
+            return Err(passing(format!(
+                "its leader announces a batch of {total_bytes} bytes, and the limit is {FRAME_MAX}"
+            )));
+        }
         bytes.extend_from_slice(&piece.bytes);
         if total_bytes != *expected.get_or_insert(total_bytes) || piece.bytes.is_empty() && total_bytes > 0 {
             return Err(passing("a large batch was compacted while it was read"));
