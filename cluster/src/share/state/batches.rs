@@ -144,19 +144,19 @@ impl Item for StateBatch {
 }
 
 /// The batches of one state.
-pub(super) struct Batches {
+pub(super) struct StateBatches {
     all: Pages<StateBatch>,
     complete_count: i64,
 }
 
-/// What a write makes of [`Batches`].
+/// What a write makes of [`StateBatches`].
 pub(super) struct Merged {
     rewrites: Vec<Rewrite<StateBatch>>,
     pub(super) len: usize,
     pub(super) complete_count: i64,
 }
 
-impl Batches {
+impl StateBatches {
     pub(super) fn new(batches: Vec<StateBatch>) -> Self {
         Self {
             complete_count: StateBatch::summarize(&batches),
@@ -254,7 +254,7 @@ mod tests {
     proptest! {
         #[test]
         fn merging_by_pages_equals_merging_whole_lists(writes in collection::vec((0..6_i64, any_batches()), 1..40)) {
-            let mut paged = Batches::new(Vec::new());
+            let mut paged = StateBatches::new(Vec::new());
             let mut whole = Vec::new();
             let mut start = 0;
             for (advance, written) in writes {

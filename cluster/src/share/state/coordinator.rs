@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::{
     BATCHES_MAX, LARGE_BATCHES_MAX, ShareKey, StateBatch, StateError, Stored, Summary, Update,
-    batches::{self, Batches, Merged},
+    batches::{self, Merged, StateBatches},
     calls::{Answer, Operation},
     large_calls::used_percent,
     records::{Change, Fields, GROUP_BYTES_MAX},
@@ -30,7 +30,7 @@ struct State {
     state_epoch: i32,
     leader_epoch: i32,
     start_offset: Option<i64>,
-    batches: Batches,
+    batches: StateBatches,
     created_ms: i64,
 }
 
@@ -327,7 +327,7 @@ impl Coordinator {
                     state_epoch: fields.state_epoch,
                     leader_epoch: fields.leader_epoch,
                     start_offset: fields.start_offset,
-                    batches: Batches::new(fields.batches),
+                    batches: StateBatches::new(fields.batches),
                     created_ms,
                 };
                 self.states.insert(key.clone(), state);

@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const ALONE: &str = "zookeeper.connect joins this broker with no other: a cluster needs controller.quorum.voters";
 
 /// How Kafka's nodes would reach each other.
-pub(super) struct Cluster {
+pub(super) struct KafkaNodes {
     pub(super) origin: Origin,
     /// Kafka's controllers or ZooKeeper would authenticate nobody.
     pub(super) has_open_metadata: bool,
@@ -115,7 +115,7 @@ pub(super) fn of_controller(sources: &Sources) -> Result<Option<StaticSettings>,
 }
 
 /// [`Sources::finish`] refuses the settings for several nodes that remain without `peers`.
-pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Result<Option<Cluster>, ConfigError> {
+pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Result<Option<KafkaNodes>, ConfigError> {
     if is_unreplicated(sources) && is_own_bootstrap_server(sources, host) {
         sources.remove(BOOTSTRAP_SERVERS);
     }
@@ -135,7 +135,7 @@ pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Re
     Ok(cluster)
 }
 
-fn of_voters(image: &mut Image, sources: &mut Sources, voters: Given) -> Result<Option<Cluster>, ConfigError> {
+fn of_voters(image: &mut Image, sources: &mut Sources, voters: Given) -> Result<Option<KafkaNodes>, ConfigError> {
     let has_open_metadata = is_plaintext(controllers_listener(sources), text_of(sources, PROTOCOLS));
     let is_voter = own_voter(sources, &voters.value).is_some();
     if !is_voter && !has_role(sources, "controller") && node_id(sources).is_some() {
@@ -168,7 +168,7 @@ fn of_voters(image: &mut Image, sources: &mut Sources, voters: Given) -> Result<
     }
     sources.put(voters.origin.clone(), "peers", &voters.value)?;
     sources.remove(VOTERS);
-    Ok(Some(Cluster {
+    Ok(Some(KafkaNodes {
         origin: voters.origin,
         has_open_metadata,
         listener: name,
@@ -182,7 +182,7 @@ fn of_broker(
     sources: &mut Sources,
     voters: Given,
     has_open_metadata: bool,
-) -> Result<Option<Cluster>, ConfigError> {
+) -> Result<Option<KafkaNodes>, ConfigError> {
     let all = elements(&voters.value).map(|voter| {
         let (id, address) = voter.split_once('@')?;
         Some((id.parse::<i32>().ok()?, address.to_owned()))
@@ -208,7 +208,7 @@ fn of_broker(
     )))
 }
 
-fn of_zookeeper(image: &mut Image, sources: &mut Sources) -> Option<Cluster> {
+fn of_zookeeper(image: &mut Image, sources: &mut Sources) -> Option<KafkaNodes> {
     let given = image.explicit(sources, ZOOKEEPER)?;
     let standing = standing(image, sources);
     let discovery = discovery(sources, Directory::ZooKeeper(given.value.clone()), standing)?;
@@ -253,9 +253,9 @@ fn discovered(
     discovery: Discovery,
     origin: Origin,
     has_open_metadata: bool,
-) -> Cluster {
+) -> KafkaNodes {
     image.tasks.discovery = Some(discovery);
-    Cluster {
+    KafkaNodes {
         origin,
         has_open_metadata,
         listener: brokers_listener(sources),

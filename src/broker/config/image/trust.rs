@@ -4,7 +4,7 @@
 
 use millrace_net::text::Secret;
 
-use super::{nodes::Cluster, refusal};
+use super::{nodes::KafkaNodes, refusal};
 use crate::config::{
     choices::{AuthorizerClass, SecurityProtocol, SslClientAuth},
     entries::BrokerSettings,
@@ -21,14 +21,14 @@ enum Trust {
 
 /// `password` is the one with which Kafka's brokers log in to each other.
 pub(super) fn choose(
-    cluster: &Cluster,
+    nodes: &KafkaNodes,
     password: Option<Secret>,
     settings: &mut StaticSettings,
 ) -> Result<(), ConfigError> {
     if settings.given().any(|(name, _)| name.starts_with("cluster.tls.")) {
         return Ok(());
     }
-    match of_kafka(cluster, password, settings) {
+    match of_kafka(nodes, password, settings) {
         Some(Trust::Anyone) => settings.set_host_default(ANONYMOUS, "true"),
         Some(Trust::Secret(secret)) => settings.image_tasks.shared_secret = Some(secret),
         None => {
@@ -41,14 +41,14 @@ pub(super) fn choose(
             let reason = "with TLS, SASL or ACLs the nodes need certificates, or anyone could join them: see \"Three \
                           nodes\" in docs/containers.md. If only the nodes reach their port, set \
                           MILLRACE_CLUSTER_TLS_ANONYMOUS=true";
-            return Err(refusal(&cluster.origin, reason));
+            return Err(refusal(&nodes.origin, reason));
         }
     }
     Ok(())
 }
 
-fn of_kafka(cluster: &Cluster, password: Option<Secret>, settings: &StaticSettings) -> Option<Trust> {
-    if !cluster.has_open_metadata {
+fn of_kafka(nodes: &KafkaNodes, password: Option<Secret>, settings: &StaticSettings) -> Option<Trust> {
+    if !nodes.has_open_metadata {
         return None;
     }
     // Whoever reaches the nodes' port can test guesses of the password offline. That is no loss only at a voter's
@@ -61,10 +61,10 @@ fn of_kafka(cluster: &Cluster, password: Option<Secret>, settings: &StaticSettin
     if listeners.iter().all(|(_, listener)| is_open(listener)) {
         return Some(Trust::Anyone);
     }
-    let (_, listener) = listeners.iter().find(|(name, _)| *name == cluster.listener)?;
+    let (_, listener) = listeners.iter().find(|(name, _)| *name == nodes.listener)?;
     let secret = match listener.security_protocol {
         SecurityProtocol::Plaintext => {
-            return (is_open(listener) && cluster.is_within_listener).then_some(Trust::Anyone);
+            return (is_open(listener) && nodes.is_within_listener).then_some(Trust::Anyone);
         }
         SecurityProtocol::Ssl => SharedSecret::KeyStore(listener.key_store().ok()??),
         SecurityProtocol::SaslPlaintext => SharedSecret::Password(password?),

@@ -63,7 +63,7 @@ impl Failures {
 }
 
 /// What one change of a share partition means for its jobs.
-pub(super) struct Change<'a> {
+pub(super) struct FailureContext<'a> {
     pub(super) group: &'a Arc<str>,
     pub(super) key: PartitionKey,
     /// Offsets that the log has deleted before they were finished.
@@ -106,7 +106,7 @@ impl FailedJobs {
     }
 
     /// Call this after each change of a share partition.
-    pub(super) fn attribute(&self, change: &Change<'_>, now_ms: impl FnOnce() -> i64) {
+    pub(super) fn attribute(&self, change: &FailureContext<'_>, now_ms: impl FnOnce() -> i64) {
         let totals = *self.totals.borrow();
         let given_up = totals.exhausted - self.attributed_given_up.replace(totals.exhausted);
         let rejected = totals.rejected - self.attributed_rejected.replace(totals.rejected);
@@ -129,8 +129,8 @@ impl FailedJobs {
         failures.expired.add(change.expired, now_ms);
     }
 
-    fn warn(&self, change: &Change<'_>, given_up: u64, discarded: u64) {
-        let Change {
+    fn warn(&self, change: &FailureContext<'_>, given_up: u64, discarded: u64) {
+        let FailureContext {
             group,
             key,
             expired,
@@ -206,7 +206,7 @@ mod tests {
         let group = Arc::from("g".repeat(30_000));
         for partition in 0..100 {
             given_up.totals.borrow_mut().exhausted += 2;
-            let change = Change {
+            let change = FailureContext {
                 group: &group,
                 key: PartitionKey {
                     topic: Uuid::nil(),

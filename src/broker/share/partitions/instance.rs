@@ -27,7 +27,7 @@ use millrace_engine::{
 
 use super::{
     batches::Sizes,
-    failed_jobs::{Change, FailedJobs},
+    failed_jobs::{FailedJobs, FailureContext},
     room::{Memory, Room},
 };
 use crate::{
@@ -202,7 +202,7 @@ impl<P: Platform> Instance<P> {
         let result = change(state);
         let log_start = self.slot.log_start();
         state.skip_below(log_start);
-        let change = Change {
+        let change = FailureContext {
             group: &self.group,
             key: self.slot.key,
             expired: state.take_deleted(),
