@@ -205,11 +205,36 @@ def test_a_new_broker_joins_the_members_when_zookeeper_has_lost_the_list(nodes):
         nodes.wait_ready(0)
         assert nodes.founders() == 1 and millrace("consume", "t", at(0)) == "kept\n"
 
-        # Brokers that have been in the list keep running.
-        with zookeeper.lock:
-            zookeeper.nodes = {b"/millrace:shop": (b"2@192.0.2.12:9192 member other\n", 0)}
-        nodes.wait_log(1, "lists another cluster")
-        assert millrace("consume", "t", at(1)) == "kept\n"
+
+def test_of_two_clusters_with_one_id_the_one_that_runs_stays(nodes):
+    with_logins = {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"}
+    with stand_in(ZOOKEEPER) as zookeeper:
+
+        def start(number):
+            nodes.launch(number, with_zookeeper(number, BROKER_ID=1, **with_logins))
+            nodes.wait_ready(number)
+            wait("it is listed", lambda: HOSTS[number].encode() in zookeeper.nodes.get(b"/millrace:shop", [b""])[0])
+
+        start(1)
+        nodes.stop(1)
+        # Its container is made again, with another address and without its volume.
+        start(2)
+        with pytest.raises(subprocess.TimeoutExpired):
+            nodes.running[2].wait(7)
+        nodes.launch(1, with_zookeeper(1, **with_logins))
+        assert nodes.running[1].wait(60) == 1
+        assert "give each broker its own id" in nodes.logs[1].read_text()
+        nodes.wait_log(2, "lists another cluster")
+        assert nodes.running[2].poll() is None
+
+
+def test_of_two_new_brokers_with_one_id_and_one_host_one_stops(nodes):
+    with stand_in(ZOOKEEPER):
+        for number in (1, 2):
+            advertised = f"PLAINTEXT://{HOSTS[4]}:{32000 + number}"
+            nodes.launch(number, with_zookeeper(number, BROKER_ID=1, ADVERTISED_LISTENERS=advertised))
+        wait("one stops", lambda: any(node.poll() == 1 for node in nodes.running.values()), 60)
+    assert sum("give each broker its own id" in log.read_text() for log in nodes.logs.values()) == 1
 
 
 def test_a_new_broker_joins_the_members_when_the_controller_has_lost_the_list(nodes, image):

@@ -1,6 +1,7 @@
 //! A node that is only a controller in a file for Kafka. It keeps the list of brokers and nothing else.
 //!
-//! It greets each connection with one line, reads one entry, and answers with the list and a last line.
+//! It greets each connection with one line, reads one entry after a sign for its [`Twin`], and answers with the list
+//! and a last line.
 
 use std::{
     fs,
@@ -14,19 +15,21 @@ use millrace_net::text;
 
 use super::{
     connection::{self, Connection, connect},
-    roster::{BYTES_MAX, ENTRY_BYTES_MAX, Entry, Roster},
+    roster::{BYTES_MAX, ENTRY_BYTES_MAX, Entry, Roster, Twin},
 };
 use crate::{data_dir::identity, peers::credentials::replace};
 
 const GREETING: &[u8] = b"millrace brokers 1\n";
 const END: &str = "end\n";
+const KEEP: char = '+';
+const REPLACE: char = '!';
 /// The list's file in the data folder.
 const FILE: &str = "brokers";
 /// Time for a request or an answer. Connections are served one after another, and the next must be greeted in time.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the list after [`Roster::enter`]. `None` if the voter is a whole node.
-pub(super) fn enter(voter: &str, entry: &Entry) -> io::Result<Option<Roster>> {
+pub(super) fn enter(voter: &str, entry: &Entry, twin: Twin) -> io::Result<Option<Roster>> {
     let mut stream = connect(voter)?;
     let mut greeting = [0; GREETING.len()];
     match stream.read_exact(&mut greeting) {
@@ -37,7 +40,11 @@ pub(super) fn enter(voter: &str, entry: &Entry) -> io::Result<Option<Roster>> {
         return Err(io::Error::other("another program has its port"));
     }
     stream.allow(connection::TIMEOUT);
-    stream.write_all(format!("{entry}\n").as_bytes())?;
+    let sign = match twin {
+        Twin::Keep => KEEP,
+        Twin::Replace => REPLACE,
+    };
+    stream.write_all(format!("{sign}{entry}\n").as_bytes())?;
     let mut answer = String::new();
     stream
         .take((BYTES_MAX + END.len()) as u64)
@@ -88,11 +95,16 @@ pub(super) fn serve(listen: &str, dir: &Path) -> io::Result<()> {
     _ = writeln!(io::stdout(), "millrace: ready, brokers find each other at {listen}");
     for stream in listener.incoming() {
         // Health checks connect, and send nothing.
-        let Ok((mut stream, entry)) = stream.and_then(ask) else {
+        let Ok(Request {
+            mut stream,
+            entry,
+            twin,
+        }) = stream.and_then(ask)
+        else {
             continue;
         };
         let before = roster.clone();
-        if let Err(error) = roster.enter(&entry) {
+        if let Err(error) = roster.enter(&entry, twin) {
             tracing::warn!(%entry, %error, "cannot list a broker");
             continue;
         }
@@ -106,12 +118,24 @@ pub(super) fn serve(listen: &str, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn ask(stream: TcpStream) -> io::Result<(Connection, Entry)> {
+struct Request {
+    stream: Connection,
+    entry: Entry,
+    twin: Twin,
+}
+
+fn ask(stream: TcpStream) -> io::Result<Request> {
     let mut stream = Connection::new(stream, TIMEOUT);
     stream.write_all(GREETING)?;
     let mut line = String::new();
-    BufReader::new((&mut stream).take(ENTRY_BYTES_MAX as u64)).read_line(&mut line)?;
-    Ok((stream, line.trim_end().parse()?))
+    BufReader::new((&mut stream).take(1 + ENTRY_BYTES_MAX as u64)).read_line(&mut line)?;
+    let twin = if line.starts_with(REPLACE) {
+        Twin::Replace
+    } else {
+        Twin::Keep
+    };
+    let entry = line.trim_start_matches([KEEP, REPLACE]).trim_end().parse()?;
+    Ok(Request { stream, entry, twin })
 }
 
 fn store(roster: &Roster, file: &Path) -> io::Result<()> {

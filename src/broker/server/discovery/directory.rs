@@ -4,7 +4,7 @@ use std::io;
 
 use super::{
     controller,
-    roster::{Entry, Roster},
+    roster::{Entry, Roster, Twin},
     zookeeper::ZooKeeper,
 };
 use crate::config::image_tasks::Directory;
@@ -27,10 +27,10 @@ impl Client {
     }
 
     /// Returns the list after [`Roster::enter`]; `None` if the voters are whole nodes, which need no list.
-    pub(super) fn enter(&mut self, entry: &Entry) -> io::Result<Option<Roster>> {
+    pub(super) fn enter(&mut self, entry: &Entry, twin: Twin) -> io::Result<Option<Roster>> {
         match self {
-            Self::ZooKeeper(zookeeper) => zookeeper.enter(entry).map(Some),
-            Self::Voter(address) => controller::enter(address, entry),
+            Self::ZooKeeper(zookeeper) => zookeeper.enter(entry, twin).map(Some),
+            Self::Voter(address) => controller::enter(address, entry, twin),
             Self::Unneeded => Ok(None),
         }
     }

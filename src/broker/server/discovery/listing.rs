@@ -1,10 +1,10 @@
 //! Keeps a broker with data in the list, so that no new broker founds a cluster beside it.
 //!
-//! As in Kafka, a broker stops if the list belongs to another cluster when it first reaches it. A broker that has been
-//! listed keeps running, because the other cluster is the newer one.
+//! As in Kafka, a broker stops if the list belongs to another cluster when it arrives. A broker that has been listed
+//! for a while keeps running, because the other cluster is the newer one.
 
 use std::{
-    fs,
+    fs, io,
     path::PathBuf,
     sync::{Arc, atomic::Ordering, mpsc},
     thread,
@@ -12,18 +12,23 @@ use std::{
 };
 
 use super::{
+    connection,
     directory::{Client, name},
-    roster::{Entry, State},
+    roster::{Entry, State, Twin},
 };
 use crate::{
-    config::image_tasks::{Directory, Discovery},
+    config::image_tasks::{Directory, Discovery, Standing},
     data_dir::identity,
+    node::join::JoinError,
     server::error::ServeError,
     shard::context::Shared,
 };
 
 /// Time between two checks that the list has this broker.
-pub(super) const CHECK: Duration = Duration::from_secs(1);
+const CHECK: Duration = Duration::from_secs(1);
+/// Time in which a running broker restores its entry: an attempt that has just missed a new directory times out, and
+/// the next one succeeds.
+pub(super) const ARRIVING: Duration = connection::TIMEOUT.saturating_add(CHECK.saturating_mul(2));
 /// That time while there seems to be no list, and the time between two log lines about another cluster.
 const SELDOM: Duration = Duration::from_secs(30);
 /// Time between two checks whether a new broker has its cluster.
@@ -36,6 +41,15 @@ pub(in crate::server) struct Listing {
     /// The file [`DISCOVERED`](crate::config::image_tasks::DISCOVERED), while the cluster may not know this broker's
     /// address.
     pub(super) outdated_mark: Option<PathBuf>,
+}
+
+/// The result of one check.
+enum Found {
+    Listed,
+    /// The voters are whole nodes.
+    NoList,
+    /// This broker has another cluster.
+    Stranger(Entry),
 }
 
 impl Listing {
@@ -74,7 +88,7 @@ impl Listing {
         let directory = &self.discovery.directory;
         let mut client = Client::new(directory);
         let started = Instant::now();
-        let mut was_listed = false;
+        let mut first_listed: Option<Instant> = None;
         let mut told: Option<Instant> = None;
         loop {
             if let Some(mark) = self.outdated_mark.take_if(|_| is_ready())
@@ -82,51 +96,80 @@ impl Listing {
             {
                 tracing::warn!(%error, "cannot write {}", mark.display());
             }
-            let expects_list = match client.enter(&self.own) {
-                Ok(Some(roster)) => {
-                    match roster.stranger(&self.own) {
-                        None => was_listed = true,
-                        Some(other) if !was_listed => return belongs_to_other(directory, other),
-                        Some(_) if told.is_some_and(|told| told.elapsed() < SELDOM) => {}
-                        Some(other) => {
-                            told = Some(Instant::now());
-                            tell_of_other(directory, other);
-                        }
-                    }
+            let is_settled = first_listed.is_some_and(|listed| listed.elapsed() > ARRIVING);
+            // An entry with this id is taken for this broker's earlier life. If it returns, its broker runs.
+            let twin = if first_listed.is_none() {
+                Twin::Replace
+            } else {
+                Twin::Keep
+            };
+            let expects_list = match self.check(&mut client, twin) {
+                Ok(Found::Listed) => {
+                    first_listed.get_or_insert_with(Instant::now);
                     true
                 }
-                Ok(None) => false,
+                Ok(Found::Stranger(other)) if !is_settled => return self.refusal(&other),
+                Ok(Found::Stranger(other)) => {
+                    if told.is_none_or(|told| told.elapsed() > SELDOM) {
+                        told = Some(Instant::now());
+                        tell_of_other(directory, &other);
+                    }
+                    // After a failure the next check tries again.
+                    _ = self.check(&mut client, Twin::Replace);
+                    true
+                }
+                Ok(Found::NoList) => false,
                 Err(error) => {
                     tracing::debug!(%error, "cannot reach {}", name(directory));
                     // The file of a lone broker often names a ZooKeeper that does not exist.
-                    was_listed || self.own.state == State::Member || started.elapsed() < self.discovery.patience
+                    first_listed.is_some()
+                        || self.own.state == State::Member
+                        || started.elapsed() < self.discovery.patience
                 }
             };
             let has_moved = self.outdated_mark.is_some();
             thread::sleep(if expects_list || has_moved { CHECK } else { SELDOM });
         }
     }
+
+    fn check(&self, client: &mut Client, twin: Twin) -> io::Result<Found> {
+        let Some(roster) = client.enter(&self.own, twin)? else {
+            return Ok(Found::NoList);
+        };
+        let stranger = roster.stranger(&self.own);
+        Ok(stranger.cloned().map_or(Found::Listed, Found::Stranger))
+    }
+
+    fn refusal(&self, other: &Entry) -> ServeError {
+        let remedy = if other.id == self.own.id {
+            "That broker runs: give each broker its own id"
+        } else if self.discovery.standing == Standing::Alone {
+            "With TLS, SASL or ACLs the nodes need certificates to form one cluster: see \"Who can join\" in \
+             docs/containers.md"
+        } else if other.state == State::Alone {
+            "That broker runs alone, and admits no other: see \"ZooKeeper and separate controllers\" in \
+             docs/containers.md"
+        } else {
+            "To join it, empty this broker's volume, which deletes its records. To keep this broker's cluster instead, \
+             stop the other, and empty its volumes and that of the list"
+        };
+        let reading = match self.own.state {
+            State::Alone => ". To serve this broker's records apart, remove KAFKA_ZOOKEEPER_CONNECT",
+            _ => "",
+        };
+        let directory = name(&self.discovery.directory);
+        let peer = other.peer();
+        let reason = format!("{directory} belongs to another cluster, that of {peer}. {remedy}{reading}");
+        JoinError::MustNotFound(reason).into()
+    }
 }
 
 fn tell_of_other(directory: &Directory, other: &Entry) {
     tracing::error!(
         %other,
-        "{} lists another cluster, which does not share this one's topics. Stop its brokers, copy the records that \
-         you need, and empty their volumes and that of the list. Until then this broker cannot restart",
+        "{} lists another cluster, which does not share this one's topics. If its brokers keep running, copy the \
+         records that you need, stop them, and empty their volumes and that of the list. Until then this broker \
+         cannot restart",
         name(directory)
     );
-}
-
-fn belongs_to_other(directory: &Directory, other: &Entry) -> ServeError {
-    let alone = match directory {
-        Directory::ZooKeeper(_) => ". To run a lone broker with its data, remove KAFKA_ZOOKEEPER_CONNECT",
-        Directory::Controllers { .. } => "",
-    };
-    ServeError::Host(format!(
-        "{} belongs to another cluster, that of {}. This broker's data is unchanged. To keep this broker's cluster, \
-         stop the other, and empty the volume of the list. To make one new cluster, empty all volumes, and start \
-         the brokers last{alone}",
-        name(directory),
-        other.peer()
-    ))
 }

@@ -27,8 +27,8 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use self::{
     directory::{Client, name},
-    listing::Listing,
-    roster::{Entry, State, Step},
+    listing::{ARRIVING, Listing},
+    roster::{Entry, State, Step, Twin},
 };
 use super::error::ServeError;
 use crate::{
@@ -37,14 +37,12 @@ use crate::{
         image_tasks::{DISCOVERED, Directory, Discovery, Standing},
     },
     data_dir::identity::{Identity, Undo},
+    node::join::JoinError,
 };
 
 const PAUSE: Duration = Duration::from_millis(250);
 /// Time in which ZooKeeper's name gets an address, if its container starts together with this one.
 const NAMING: Duration = Duration::from_secs(3);
-/// Time in which running members enter themselves in a list that was lost: an attempt that has just missed the new
-/// directory times out, and the next one succeeds.
-const ARRIVING: Duration = connection::TIMEOUT.saturating_add(listing::CHECK.saturating_mul(2));
 /// Time between two log lines about what is missing.
 const TELL: Duration = Duration::from_secs(10);
 
@@ -127,7 +125,7 @@ fn wait_for_addresses(discovery: &Discovery, own: &Entry) -> Vec<String> {
     );
     let mut client = Client::new(&discovery.directory);
     loop {
-        match client.enter(own) {
+        match client.enter(own, Twin::Keep) {
             Ok(roster) => return roster.unwrap_or_default().fellows(own),
             Err(error) if started.elapsed() > discovery.patience => {
                 let directory = name(&discovery.directory);
@@ -167,7 +165,7 @@ fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
     let mut client = Client::new(&discovery.directory);
     loop {
         let is_late = started.elapsed() > discovery.patience;
-        let reason = match (client.enter(&own), &discovery.directory) {
+        let reason = match (client.enter(&own, Twin::Keep), &discovery.directory) {
             (Ok(Some(roster)), _) => {
                 let has_waited = first_answer.get_or_insert_with(Instant::now).elapsed() > ARRIVING;
                 match roster.step(&own, |member| connection::connect(&member.address).is_ok()) {
@@ -221,11 +219,11 @@ fn not_found(directory: &Directory, error: &io::Error) -> ServeError {
         Directory::ZooKeeper(_) => "For a single broker, remove KAFKA_ZOOKEEPER_CONNECT",
         Directory::Controllers { .. } => "A single voter that is also a broker runs alone",
     };
-    ServeError::Host(format!(
+    ServeError::Join(JoinError::MustNotFound(format!(
         "the settings are for one of several nodes, which {} does not introduce: {error}. {remedy}. Or give all nodes \
          KAFKA_PROCESS_ROLES=broker,controller and name them in KAFKA_CONTROLLER_QUORUM_VOTERS",
         name(directory)
-    ))
+    )))
 }
 
 /// The first process of a container ignores signals that have no handler. This one ends the process while the

@@ -55,13 +55,6 @@ impl Entry {
         self.id == other.id && self.address == other.address
     }
 
-    /// Whether this entry, which has data, replaces `other`. Two lone brokers may have the same id.
-    fn supersedes(&self, other: &Self) -> bool {
-        let is_other_cluster = other.has_data() && other.cluster != self.cluster;
-        let are_members = self.state == State::Member && other.state == State::Member;
-        self.id == other.id && (self.address == other.address || are_members || !is_other_cluster)
-    }
-
     pub(super) fn has_data(&self) -> bool {
         matches!(self.state, State::Member | State::Alone)
     }
@@ -107,6 +100,14 @@ impl fmt::Display for Entry {
     }
 }
 
+/// What a broker with data does to an entry that has its id and another cluster. That may be its own earlier life, or
+/// another broker that runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Twin {
+    Keep,
+    Replace,
+}
+
 /// In the order of their first arrival. As text, a line for each.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Roster(Vec<Entry>);
@@ -130,11 +131,11 @@ pub(super) enum Step {
 }
 
 impl Roster {
-    /// Leaves the list unchanged if the entry has data, and there is a [`stranger`](Self::stranger).
-    pub(super) fn enter(&mut self, entry: &Entry) -> io::Result<()> {
+    /// Leaves the list unchanged if the entry has data, and a [`stranger`](Self::stranger) would remain.
+    pub(super) fn enter(&mut self, entry: &Entry, twin: Twin) -> io::Result<()> {
         let founders = self.founders();
         let clusters = self.clusters();
-        self.put(entry.clone())?;
+        self.put(entry.clone(), twin)?;
         assert!(self.founders() <= founders.max(1), "a second founder");
         assert!(self.clusters() <= clusters.max(1), "a second cluster");
         Ok(())
@@ -149,9 +150,10 @@ impl Roster {
         with_data.map(|entry| &entry.cluster).collect::<BTreeSet<_>>().len()
     }
 
-    fn put(&mut self, mut entry: Entry) -> io::Result<()> {
+    fn put(&mut self, mut entry: Entry, twin: Twin) -> io::Result<()> {
         if entry.has_data() {
-            if self.stranger(&entry).is_some() {
+            let is_replaced = |other: &Entry| other.id == entry.id && twin == Twin::Replace;
+            if self.stranger(&entry).is_some_and(|other| !is_replaced(other)) {
                 return Ok(());
             }
             self.0
@@ -210,11 +212,10 @@ impl Roster {
         self.0.iter().filter(is_fellow).map(Entry::peer).collect()
     }
 
-    /// A broker with the data of another cluster than that of `own`.
+    /// A broker with the data of another cluster than that of `own`. It has the id of `own` only if all such brokers do.
     pub(super) fn stranger(&self, own: &Entry) -> Option<&Entry> {
-        self.0
-            .iter()
-            .find(|entry| entry.has_data() && entry.cluster != own.cluster && !own.supersedes(entry))
+        let is_stranger = |entry: &&Entry| entry.has_data() && entry.cluster != own.cluster;
+        self.0.iter().filter(is_stranger).min_by_key(|entry| entry.id == own.id)
     }
 }
 
@@ -260,7 +261,7 @@ mod tests {
         ] {
             let mut roster: Roster = listed.parse().expect(listed);
             let own: Entry = own.parse().expect(own);
-            roster.enter(&own).expect("there is room");
+            roster.enter(&own, Twin::Keep).expect("there is room");
             assert_eq!(roster.step(&own, |entry| entry.address == "up:1"), step, "{listed}");
             assert_eq!(roster.to_string().parse::<Roster>().expect("its own text"), roster);
         }
@@ -268,18 +269,35 @@ mod tests {
 
     #[test]
     fn the_list_keeps_its_first_cluster() {
-        for (listed, own, after) in [
-            ("1@a:1 member x", "2@b:1 member x", "1@a:1 member x\n2@b:1 member x\n"),
-            ("1@a:1 member x", "2@b:1 member y", "1@a:1 member x\n"),
-            ("1@a:1 member x", "2@b:1 alone y", "1@a:1 member x\n"),
-            ("1@a:1 alone x", "1@b:1 alone y", "1@a:1 alone x\n"),
-            ("1@a:1 alone x", "1@b:1 alone x", "1@b:1 alone x\n"),
-            ("1@a:1 alone x", "1@a:1 alone y", "1@a:1 alone y\n"),
-            ("1@a:1 member x\n1@b:1 founding", "1@b:1 member y", "1@b:1 member y\n"),
+        use Twin::{Keep, Replace};
+        for (listed, own, twin, after) in [
+            (
+                "1@a:1 member x",
+                "2@b:1 member x",
+                Keep,
+                "1@a:1 member x\n2@b:1 member x\n",
+            ),
+            ("1@a:1 member x", "2@b:1 member y", Replace, "1@a:1 member x\n"),
+            ("1@a:1 member x", "2@b:1 alone y", Replace, "1@a:1 member x\n"),
+            ("1@a:1 alone x", "1@b:1 alone x", Keep, "1@b:1 alone x\n"),
+            ("1@a:1 alone x", "1@a:1 alone y", Keep, "1@a:1 alone x\n"),
+            ("1@a:1 alone x", "1@b:1 alone y", Replace, "1@b:1 alone y\n"),
+            (
+                "1@a:1 member x\n1@b:1 founding",
+                "1@b:1 member y",
+                Replace,
+                "1@b:1 member y\n",
+            ),
+            (
+                "1@a:1 member x\n2@b:1 member x",
+                "1@a:1 member y",
+                Replace,
+                "1@a:1 member x\n2@b:1 member x\n",
+            ),
         ] {
             let mut roster: Roster = listed.parse().expect(listed);
             let own: Entry = own.parse().expect(own);
-            roster.enter(&own).expect("there is room");
+            roster.enter(&own, twin).expect("there is room");
             assert_eq!(roster.to_string(), after);
             assert_eq!(roster.stranger(&own).is_none(), roster.0.contains(&own), "{listed}");
         }

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::{
     connection::{Connection, TIMEOUT, connect},
-    roster::{BYTES_MAX, Entry, Roster},
+    roster::{BYTES_MAX, Entry, Roster, Twin},
 };
 
 const CREATE: i32 = 1;
@@ -48,7 +48,7 @@ impl ZooKeeper {
     }
 
     /// Returns the list after [`Roster::enter`].
-    pub(super) fn enter(&mut self, entry: &Entry) -> io::Result<Roster> {
+    pub(super) fn enter(&mut self, entry: &Entry, twin: Twin) -> io::Result<Roster> {
         let setting = &self.setting;
         let root = setting
             .find('/')
@@ -58,7 +58,7 @@ impl ZooKeeper {
             None => Session::open(servers(setting))?,
         };
         // A session that is dropped ends by its timeout.
-        let roster = session.enter(root, entry)?;
+        let roster = session.enter(root, entry, twin)?;
         self.session = Some(session);
         Ok(roster)
     }
@@ -102,7 +102,7 @@ impl Session {
         Ok(session)
     }
 
-    fn enter(&mut self, root: &str, entry: &Entry) -> io::Result<Roster> {
+    fn enter(&mut self, root: &str, entry: &Entry, twin: Twin) -> io::Result<Roster> {
         if self.get(&format!("{root}/controller"))?.is_some() {
             return Err(io::Error::other(
                 "brokers of Kafka use it, and cannot be joined: stop them",
@@ -115,7 +115,7 @@ impl Session {
             let mut roster: Roster =
                 String::from_utf8_lossy(stored.as_ref().map_or(&[], |stored| &stored.data)).parse()?;
             let before = roster.clone();
-            roster.enter(entry)?;
+            roster.enter(entry, twin)?;
             // A server may have answered the read with old data, which only a write shows. A listed broker reads again
             // soon, but the others act on the result.
             if roster == before && entry.has_data() && roster.stranger(entry).is_none() {
