@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 
 import pytest
 from commands import millrace, run
@@ -31,10 +32,10 @@ def client(broker):
     client.close()
 
 
-def produce(broker, topic, values, headers=HEADERS, partition=0):
+def produce(broker, topic, values, headers=HEADERS, partition=0, ahead_s=0):
     producer = Producer({"bootstrap.servers": broker.bootstrap})
     for value in values:
-        producer.produce(topic, value, b"k", headers=headers, partition=partition)
+        producer.produce(topic, value, b"k", headers=headers, partition=partition, timestamp=int(1000 * (time.time() + ahead_s)))
     assert producer.flush(30) == 0
 
 
@@ -108,6 +109,27 @@ def test_a_letter_for_a_topic_that_the_group_does_not_read_is_neither_sent_nor_p
     assert resend(broker, worker.group)[0] == {"resent": 1}
     assert [value for _, value, _ in stored(client, topic)] == [b"a", b"b"]
     assert len(stored(client, payroll)) == 1
+
+
+@pytest.mark.parametrize(("oldest_ahead_s", "counts"), [(0, {"resent": 1}), (60, {"failed": 1})], ids=["a clock is ahead", "the topic is new"])
+def test_a_record_that_is_younger_than_its_letter_is_sent_only_if_the_topic_is_older(client, broker, oldest_ahead_s, counts):
+    topic, letters = client.create(), client.receiving()
+    produce(broker, topic, [b"oldest"], ahead_s=oldest_ahead_s)
+    produce(broker, topic, [b"job"], ahead_s=60)
+    worker = client.worker(topic, letters, copies=False)
+    assert worker.offsets() == [0, 1]
+    worker.settle({0: ACCEPT, 1: REJECT})
+    client.wait_until_done(worker)
+    assert resend(broker, worker.group, code=counts.get("failed", 0))[0] == counts
+
+
+def test_the_first_run_names_deleted_letters(client, broker):
+    topic, letters = client.filled(2), client.receiving()
+    worker = client.worker(topic, letters)
+    reject_all(worker, 2)
+    run(broker, "topic", "trim", letters, "--partition", "0", "--before", "1")
+    counts, errors = resend(broker, worker.group)
+    assert counts == {"resent": 1} and "has deleted records below offset 1" in errors
 
 
 def test_a_group_without_letters_is_refused_with_the_cause(client, broker):

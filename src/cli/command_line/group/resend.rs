@@ -107,9 +107,9 @@ impl Resend {
         for index in partitions {
             let position = done.get(&index).copied().unwrap_or_default();
             ClientError::check_about(&format!("group {progress}"), position.error_code, None)?;
-            if position.offset.is_some_and(|offset| offset < starts[&index]) {
+            if position.offset.unwrap_or(0) < starts[&index] {
                 tell(format_args!(
-                    "millrace: {letters}-{index} has deleted records below offset {} that were not sent again",
+                    "millrace: {letters}-{index} has deleted records below offset {}, and letters among them were not sent again",
                     starts[&index]
                 ));
             }

@@ -30,6 +30,8 @@ const NAMED_MAX: u64 = 20;
 const RECORD_BYTES_MAX: usize = 16 << 20;
 /// How far a timestamp may lie ahead, by the default of `message.timestamp.after.max.ms`.
 const CLOCK_AHEAD_MAX_MS: i64 = 3_600_000;
+/// Difference between synchronized clocks.
+const CLOCK_SKEW_MS: i64 = 1_000;
 
 /// Numbers of records of the dead-letter topic.
 #[derive(Clone, Copy, Default, Serialize)]
@@ -177,11 +179,25 @@ impl Resender {
         let original = self.originals.read(&letter.origin, offset, offset.saturating_add(1))?;
         Ok(match original {
             None => Err(format!("it has no copy, and {topic} no longer has the job")),
-            Some(record) if record.timestamp() > letter.written_ms.saturating_add(CLOCK_AHEAD_MAX_MS) => Err(format!(
+            Some(record) if self.may_be_of_new_topic(letter, record.timestamp())? => Err(format!(
                 "it has no copy, and offset {offset} of {topic} is younger than the letter, so it may be another job"
             )),
             Some(record) => Ok(Job::of(&record)),
         })
+    }
+
+    /// Whether the topic may have been created again since the letter, given the timestamp of the record at the
+    /// letter's offset. A producer's clock may be ahead, so an older record in the partition clears the doubt.
+    fn may_be_of_new_topic(&mut self, letter: &Letter, timestamp: i64) -> Result<bool, ClientError> {
+        let is_later = |timestamp: i64, by_ms: i64| timestamp > letter.written_ms.saturating_add(by_ms);
+        if is_later(timestamp, CLOCK_AHEAD_MAX_MS) {
+            return Ok(true);
+        }
+        if !is_later(timestamp, CLOCK_SKEW_MS) {
+            return Ok(false);
+        }
+        let oldest = self.originals.read(&letter.origin, 0, letter.origin_offset)?;
+        Ok(oldest.is_none_or(|oldest| is_later(oldest.timestamp(), CLOCK_SKEW_MS)))
     }
 
     /// `None` in a dry run.
