@@ -347,6 +347,8 @@ fn waiting_jobs_leave_memory_for_other_groups() {
         .jobs(|_| true);
     let problems = Vec::from_iter(reports[0].problems());
     assert!(problems[0].contains("workers gets no new jobs"), "{problems:?}");
+    assert_eq!(queue.scene.logged(0, "will soon get no new jobs").len(), 1);
+    assert_eq!(queue.scene.logged(0, "gets no new jobs").len(), 1);
     let mut other = Worker::start(&mut queue.scene, "others", JOBS);
     assert_eq!(other.take(&mut queue.scene).len(), 1_000);
 }

@@ -336,7 +336,6 @@ impl<P: Platform> Fetching<'_, P> {
         let waits = instance.waits.get();
         if waits.delay_ms > 0 || waits.backoff_ms > 0 {
             self.shares.warn_of_expiring_jobs(instance);
-            self.shares.warn_of_crowding(instance);
         }
         let acquired = instance.change(|state| {
             if instance.waits.get().delay_ms > 0 {

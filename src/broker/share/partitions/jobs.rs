@@ -1,17 +1,22 @@
 //! The waiting and failed records of share groups, for `group describe`, the console and metrics.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{SharePartitions, instance::Instance};
+use super::{
+    SharePartitions,
+    instance::{End, Instance},
+};
 use crate::{commands::Arguments, replication::services::Platform};
 
 /// Failed records are a problem of the cluster for this long, as in the alert rules.
 const RECENT_MS: i64 = 15 * 60_000;
 /// The part of a partition's runs, in percent, from which waiting records are a problem.
 const NEARLY_FULL_PERCENT: u64 = 80;
+/// Time after a crowded partition has got room in which it does not warn again.
+const CROWDING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Asks a node for the [`TopicJobs`] of one group.
 #[derive(Debug, Serialize, Deserialize)]
@@ -168,8 +173,9 @@ fn expiry_warning(group: &str, topic: &str) -> String {
 fn crowding_warning(group: &str, place: &str, is_stopped: bool) -> String {
     let effect = if is_stopped { "gets no" } else { "will soon get no" };
     format!(
-        "share group {group} {effect} new jobs from {place}, because too many wait for a retry: fix its workers and \
-         lower its backoff, add partitions or memory, or run `millrace cluster upgrade` if that is due"
+        "share group {group} {effect} new jobs from {place}, because too many wait for a retry. All groups of a node \
+         share the memory for those: find the groups with most jobs in backoff, and fix their workers and lower their \
+         backoff. Or add partitions or memory, or run `millrace cluster upgrade` if that is due"
     )
 }
 
@@ -245,20 +251,6 @@ impl<P: Platform> SharePartitions<P> {
             && topic.is_some_and(|topic| (0..=total_ms).contains(&context.untiered_log_config(topic).retention_ms))
     }
 
-    pub(super) fn warn_of_crowding(&self, instance: &Instance<P>) {
-        let report = waiting(instance);
-        if report.is_crowded
-            && let Some(before) = self.crowding.note()
-        {
-            let group = format!("{:?}", instance.group);
-            tracing::warn!(
-                before,
-                "{}",
-                crowding_warning(&group, &instance.slot.key.to_string(), report.is_stopped)
-            );
-        }
-    }
-
     pub(super) fn warn_of_expiring_jobs(&self, instance: &Instance<P>) {
         if self.waits_exceed_retention(instance)
             && let Some(before) = self.expiring_jobs.note()
@@ -266,6 +258,34 @@ impl<P: Platform> SharePartitions<P> {
             let group = format!("{:?}", instance.group);
             tracing::warn!(before, "{}", expiry_warning(&group, &instance.slot.key.to_string()));
         }
+    }
+}
+
+/// Logs when waiting jobs have nearly filled a partition's room, and when they stop the partition.
+pub(super) async fn warn_of_crowding<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> End {
+    let wait_for = async |is_wanted: fn(&TopicJobs) -> bool| {
+        let look = || Some(waiting(instance)).filter(is_wanted);
+        instance.upkeep.wait(look).await
+    };
+    let warn = |is_stopped| {
+        let group = format!("{:?}", instance.group);
+        tracing::warn!(
+            "{}",
+            crowding_warning(&group, &instance.slot.key.to_string(), is_stopped)
+        );
+    };
+    loop {
+        if !wait_for(|report| report.is_crowded).await.is_stopped {
+            warn(false);
+        }
+        if wait_for(|report| report.is_stopped || !report.is_crowded)
+            .await
+            .is_stopped
+        {
+            warn(true);
+        }
+        wait_for(|report| !report.is_crowded).await;
+        shares.replication.context.sleep(CROWDING_PAUSE).await;
     }
 }
 

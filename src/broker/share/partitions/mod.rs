@@ -149,7 +149,6 @@ pub struct SharePartitions<P: Platform = LinuxQuic> {
     no_state: LogRateLimiter,
     no_room: LogRateLimiter,
     expiring_jobs: LogRateLimiter,
-    crowding: LogRateLimiter,
 }
 
 impl<P: Platform> SharePartitions<P> {
@@ -178,7 +177,6 @@ impl<P: Platform> SharePartitions<P> {
             no_state: LogRateLimiter::default(),
             no_room: LogRateLimiter::default(),
             expiring_jobs: LogRateLimiter::default(),
-            crowding: LogRateLimiter::default(),
         });
         let weak = Rc::downgrade(&shares);
         store.on_reset(move |group, key| {

@@ -13,6 +13,7 @@ use millrace_engine::{Offset, host::Host};
 use super::{
     ShareError, SharePartitions,
     instance::{End, Instance},
+    jobs::warn_of_crowding,
     start, truncation,
 };
 use crate::replication::services::Platform;
@@ -46,7 +47,8 @@ pub(super) async fn run<P: Platform>(shares: Rc<SharePartitions<P>>, instance: R
         );
         let letters = send_dead_letters(&shares, &instance);
         let times = future::or(keep_time(&shares, &instance), repeat_calls(&shares, &instance));
-        future::or(writes, future::or(letters, times)).await
+        let warnings = warn_of_crowding(&shares, &instance);
+        future::or(future::or(writes, warnings), future::or(letters, times)).await
     };
     let end = future::or(watch_log(&instance), serve).await;
     instance.end(end);
