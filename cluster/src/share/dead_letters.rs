@@ -136,12 +136,13 @@ impl Letters {
         }
     }
 
-    /// Sets the headers of the next letter's source record. They are copied with its key and value.
+    /// The same as [`set_type_headers`](Self::set_type_headers).
+    #[doc(hidden)]
     pub fn set_copied_headers(&mut self, headers: Vec<(Bytes, Option<Bytes>)>) {
         self.copied_headers = headers;
     }
 
-    /// The same as [`set_copied_headers`](Self::set_copied_headers).
+    /// Sets the headers of the next letter's source record. They are copied with its key and value.
     pub fn set_type_headers(&mut self, headers: Vec<(Bytes, Option<Bytes>)>) {
         self.set_copied_headers(headers);
     }
