@@ -245,6 +245,10 @@ impl Cluster {
         self.image.borrow().clone()
     }
 
+    pub(crate) fn feature_level(&self) -> u16 {
+        self.image.borrow().feature_level
+    }
+
     /// The version of the latest metadata.
     pub(crate) fn version(&self) -> u64 {
         self.image.borrow().version

@@ -255,7 +255,8 @@ fn nothing_is_lost_while_the_feature_level_is_raised() {
                 bad_disk,
                 ..Plan::mixed(seed)
             },
-            seed / 5 % 5,
+            // Few seeds reach most workloads, and 25 reach each at every level.
+            (seed + seed / 5) % 5,
         )
     };
     if let Some(tallies) = histories(SHAPE_SEEDS, run) {
