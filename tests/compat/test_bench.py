@@ -67,7 +67,7 @@ def test_compare_with_three_nodes_counts_all_of_them(disk_path):
     assert done.returncode == 0, done.stdout + done.stderr
     runs, cold = runs_and_cold_variants(disk_path)
     assert cold == ["Millrace"]
-    variants = ["Millrace", "Millrace, majority", "Millrace, memory", "Millrace, relaxed flush"]
+    variants = ["Floor", "Floor, written", "Millrace", "Millrace, majority", "Millrace, memory", "Millrace, relaxed flush"]
     assert sorted(run["variant"] for run in runs) == variants, done.stdout + done.stderr
     for run in runs:
         assert run["workload"]["replicas"] == 3
