@@ -29,7 +29,7 @@ const CHECK: Duration = Duration::from_secs(1);
 /// Time in which a running broker restores its entry: an attempt that has just missed a new directory times out, and
 /// the next one succeeds.
 pub(super) const ARRIVING: Duration = connection::TIMEOUT.saturating_add(CHECK.saturating_mul(2));
-/// That time while there seems to be no list, and the time between two log lines about another cluster.
+/// Time between two checks while there seems to be no list, and between two log lines about another cluster.
 const SELDOM: Duration = Duration::from_secs(30);
 /// Time between two checks whether a new broker has its cluster.
 const PAUSE: Duration = Duration::from_millis(250);
