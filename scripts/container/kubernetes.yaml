@@ -160,6 +160,8 @@ data:
       fi
       mark_volume
       set_first_user
+      # A pod of version 0.4 of the chart with an empty volume has no guard of its own.
+      export REFUSE_NODES_WITHOUT_LOGINS=yes
     }
 
     start_without_logins() {
@@ -254,7 +256,7 @@ spec:
         app: millrace
       annotations:
         # Another script restarts the pods.
-        checksum/script: "445c33739d4ac7931b9d27049b0ba2700bb1d29a6911600a915ab9b5419ef6f2"
+        checksum/script: "977d69c110800b0b780d7ee83cad89d06c06845603df35368811c9fc5a06988d"
     spec:
       # It includes preStop. The stop then moves leaderships away and writes everything to segments.
       terminationGracePeriodSeconds: 240
