@@ -6,6 +6,7 @@ import pytest
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from disks import KEPT_FREE, fill, loop_mounts_can_be_made
+from timing import wait
 
 pytestmark = pytest.mark.skipif(not loop_mounts_can_be_made(), reason="needs root and loop devices")
 
@@ -58,6 +59,9 @@ def test_a_broker_starts_on_a_full_disk_and_topics_are_deleted_to_free_it(small_
     assert broker.stop() == 0, broker.log_text()
     fill(small_disk)
     broker.start()
+    # A start on a full disk takes its room from the journal's spare files, which the broker then makes again.
+    journal = small_disk / "data/journal"
+    wait("a spare file is back", lambda: sum(file.stat().st_size == 4 << 20 for file in journal.glob("*.journal")) > 1)
     broker.kill()
     fill(small_disk)
     broker.start()

@@ -63,9 +63,11 @@ def test_the_level_changes_while_the_broker_serves(make_broker):
 
 def test_slow_requests_say_where_their_time_went(make_broker):
     broker = make_broker(settings={"slow.request.log.ms": "1"})
-    producer = Producer({"bootstrap.servers": broker.bootstrap})
-    for _ in range(20):
-        producer.produce("t", bytes(100_000))
+    # Even an optimised build needs several milliseconds to decompress and check such a batch.
+    large = {"compression.type": "gzip", "message.max.bytes": 40_000_000}
+    producer = Producer({"bootstrap.servers": broker.bootstrap, **large})
+    for _ in range(3):
+        producer.produce("t", bytes(30_000_000))
         producer.flush(10)
     line = wait_for(lambda: next((line for line in broker.log_text().splitlines() if "slow request" in line), None))
     assert re.search(r"api=\w+ peer=127.0.0.1:\d+ all_ms=\d+ receive_ms=\d+ wait_ms=\d+ (check_ms=\d+ )?handle_ms=\d+ "

@@ -714,7 +714,7 @@ def test_a_first_user_for_a_cluster_that_exists_is_told_of(make_broker, tmp_path
     broker.stop()
     broker.process_options["env"] = {**clean_environment(), "MILLRACE_BOOTSTRAP_USER": "admin:secret"}
     broker.start()
-    assert "is for new clusters and has no effect" in broker.log_text()
+    wait("it warns", lambda: "is for new clusters and has no effect" in broker.log_text())
 
 
 def test_the_audit_log_has_a_file_of_its_own(make_broker, tmp_path):

@@ -133,14 +133,14 @@ def test_old_versions_do_not_create_partitions_on_credit(broker):
 
 def test_new_connections_get_no_time_on_credit(broker):
     run(broker, "topic", "create", "wide", "--partitions", 1_000)
-    limit(broker, "--requests", 1)
+    limit(broker, "--requests", "0.01")
 
     def is_served(_):
         with connect(broker) as connection:
             send(connection, METADATA, 1, struct.pack(">i", -1))
             return not is_closed(connection)
 
-    # The quota gives 10 ms a second, and 6,400 requests take more than the longest pause pays for.
+    # The quota gives 0.1 ms a second, so even an optimised build takes more than the longest pause pays for.
     with ThreadPoolExecutor(64) as pool:
         for _ in range(100):
             if not all(list(pool.map(is_served, range(64)))):
