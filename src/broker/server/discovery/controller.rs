@@ -95,7 +95,7 @@ pub(super) fn serve(listen: &str, dir: &Path) -> io::Result<()> {
     _ = writeln!(io::stdout(), "millrace: ready, brokers find each other at {listen}");
     for stream in listener.incoming() {
         // Health checks connect, and send nothing.
-        let Ok(Request {
+        let Ok(EntryRequest {
             mut stream,
             entry,
             twin,
@@ -118,13 +118,13 @@ pub(super) fn serve(listen: &str, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-struct Request {
+struct EntryRequest {
     stream: Connection,
     entry: Entry,
     twin: Twin,
 }
 
-fn ask(stream: TcpStream) -> io::Result<Request> {
+fn ask(stream: TcpStream) -> io::Result<EntryRequest> {
     let mut stream = Connection::new(stream, TIMEOUT);
     stream.write_all(GREETING)?;
     let mut line = String::new();
@@ -135,7 +135,7 @@ fn ask(stream: TcpStream) -> io::Result<Request> {
         Twin::Keep
     };
     let entry = line.trim_start_matches([KEEP, REPLACE]).trim_end().parse()?;
-    Ok(Request { stream, entry, twin })
+    Ok(EntryRequest { stream, entry, twin })
 }
 
 fn store(roster: &Roster, file: &Path) -> io::Result<()> {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::config::image_tasks::Directory;
 
-pub(super) enum Client {
+pub(super) enum DirectoryClient {
     ZooKeeper(ZooKeeper),
     /// HOST:PORT of the voter with the lowest id.
     Voter(String),
@@ -17,7 +17,7 @@ pub(super) enum Client {
     Unneeded,
 }
 
-impl Client {
+impl DirectoryClient {
     pub(super) fn new(directory: &Directory) -> Self {
         match directory {
             Directory::ZooKeeper(setting) => Self::ZooKeeper(ZooKeeper::new(setting)),

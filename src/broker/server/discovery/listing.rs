@@ -13,7 +13,7 @@ use std::{
 
 use super::{
     connection,
-    directory::{Client, name},
+    directory::{DirectoryClient, name},
     roster::{Entry, State, Twin},
 };
 use crate::{
@@ -44,7 +44,7 @@ pub(in crate::server) struct Listing {
 }
 
 /// The result of one check.
-enum Found {
+enum ListCheck {
     Listed,
     /// The voters are whole nodes.
     NoList,
@@ -86,7 +86,7 @@ impl Listing {
             }
         }
         let directory = &self.discovery.directory;
-        let mut client = Client::new(directory);
+        let mut client = DirectoryClient::new(directory);
         let started = Instant::now();
         let mut first_listed: Option<Instant> = None;
         let mut told: Option<Instant> = None;
@@ -104,12 +104,12 @@ impl Listing {
                 Twin::Keep
             };
             let expects_list = match self.check(&mut client, twin) {
-                Ok(Found::Listed) => {
+                Ok(ListCheck::Listed) => {
                     first_listed.get_or_insert_with(Instant::now);
                     true
                 }
-                Ok(Found::Stranger(other)) if !is_settled => return self.refusal(&other),
-                Ok(Found::Stranger(other)) => {
+                Ok(ListCheck::Stranger(other)) if !is_settled => return self.refusal(&other),
+                Ok(ListCheck::Stranger(other)) => {
                     if told.is_none_or(|told| told.elapsed() > SELDOM) {
                         told = Some(Instant::now());
                         tell_of_other(directory, &other);
@@ -118,7 +118,7 @@ impl Listing {
                     _ = self.check(&mut client, Twin::Replace);
                     true
                 }
-                Ok(Found::NoList) => false,
+                Ok(ListCheck::NoList) => false,
                 Err(error) => {
                     tracing::debug!(%error, "cannot reach {}", name(directory));
                     // The file of a lone broker often names a ZooKeeper that does not exist.
@@ -132,12 +132,12 @@ impl Listing {
         }
     }
 
-    fn check(&self, client: &mut Client, twin: Twin) -> io::Result<Found> {
+    fn check(&self, client: &mut DirectoryClient, twin: Twin) -> io::Result<ListCheck> {
         let Some(roster) = client.enter(&self.own, twin)? else {
-            return Ok(Found::NoList);
+            return Ok(ListCheck::NoList);
         };
         let stranger = roster.stranger(&self.own);
-        Ok(stranger.cloned().map_or(Found::Listed, Found::Stranger))
+        Ok(stranger.cloned().map_or(ListCheck::Listed, ListCheck::Stranger))
     }
 
     fn refusal(&self, other: &Entry) -> ServeError {

@@ -26,7 +26,7 @@ use std::{
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use self::{
-    directory::{Client, name},
+    directory::{DirectoryClient, name},
     listing::{ARRIVING, Listing},
     roster::{Entry, State, Step, Twin},
 };
@@ -123,7 +123,7 @@ fn wait_for_addresses(discovery: &Discovery, own: &Entry) -> Vec<String> {
         "this broker has a new address, and asks {} for those of the others",
         name(&discovery.directory)
     );
-    let mut client = Client::new(&discovery.directory);
+    let mut client = DirectoryClient::new(&discovery.directory);
     loop {
         match client.enter(own, Twin::Keep) {
             Ok(roster) => return roster.unwrap_or_default().fellows(own),
@@ -162,7 +162,7 @@ fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
     let started = Instant::now();
     let mut told = started;
     let mut first_answer = None;
-    let mut client = Client::new(&discovery.directory);
+    let mut client = DirectoryClient::new(&discovery.directory);
     loop {
         let is_late = started.elapsed() > discovery.patience;
         let reason = match (client.enter(&own, Twin::Keep), &discovery.directory) {
