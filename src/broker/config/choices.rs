@@ -100,6 +100,13 @@ words! {
     }
 }
 
+impl SecurityProtocol {
+    /// Whether clients log in.
+    pub(crate) fn is_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
 words! {
     /// Whether clients show certificates.
     pub enum SslClientAuth {

@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeMap, fmt, path::Path};
 use millrace_cluster::{controller::leadership::UNCLEAN, metadata::NodeState};
 
 use super::{
-    choices::{SaslMechanism, SecurityProtocol},
+    choices::SaslMechanism,
     errors::{ConfigError, Origin},
     files, groups,
     kafka_names::{Meaning, elements, is_about_security, meaning, names_other_nodes, of_listener, tolerates_invalid},
@@ -379,10 +379,7 @@ fn keep_users(
     // Version 0.4 runs with settings that name no user at all, and admits the stored users there.
     let has_own_users = !others.is_empty() || listeners.iter().any(|(name, _)| names_users(name));
     for (index, (name, listener)) in listeners.into_iter().enumerate() {
-        let has_login = matches!(
-            listener.security_protocol,
-            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
-        );
+        let has_login = listener.security_protocol.is_sasl();
         let offers_plain = has_login && listener.sasl_enabled_mechanisms.contains(&SaslMechanism::Plain);
         let keep = |settings: &mut StaticSettings, users: ListenerUsers| {
             if users.is_empty() && offers_plain {

@@ -16,7 +16,6 @@ use millrace_net::quic::{FrameReceiver, LinkError};
 use millrace_runtime::net::TcpStream;
 
 use super::{Peers, dial};
-use crate::config::SecurityProtocol;
 
 /// Pause before a node is asked again.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -159,12 +158,9 @@ pub(super) async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction,
 
 fn requires_logins(peers: &Peers) -> bool {
     let listeners = peers.context.shared.static_settings.listeners();
-    listeners.iter().all(|(_, listener)| {
-        matches!(
-            listener.security_protocol,
-            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
-        )
-    })
+    listeners
+        .iter()
+        .all(|(_, listener)| listener.security_protocol.is_sasl())
 }
 
 /// Whether connections to all addresses of this name are refused, which proves that the process there has ended

@@ -9,10 +9,7 @@ use millrace_cluster::{
 };
 
 use crate::{
-    config::{
-        BrokerSettings, ConfigError, Origin, SaslMechanism, ScramUsers, SecurityProtocol, StaticSettings,
-        new_credential,
-    },
+    config::{BrokerSettings, ConfigError, Origin, SaslMechanism, ScramUsers, StaticSettings, new_credential},
     random,
 };
 
@@ -85,10 +82,7 @@ pub fn check(image: &Image, settings: &StaticSettings) {
     }
     warn_of_overridden(image, &settings.image_tasks.users);
     let by_password = |s: &BrokerSettings| {
-        let has_login = matches!(
-            s.security_protocol,
-            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
-        );
+        let has_login = s.security_protocol.is_sasl();
         has_login && !s.sasl_enabled_mechanisms.contains(&SaslMechanism::OauthBearer)
     };
     let listeners = settings.listeners();
