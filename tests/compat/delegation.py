@@ -48,5 +48,6 @@ def log_in(port, name, password, extension=",tokenauth=true"):
         proof = base64.b64encode(bytes(a ^ b for a, b in zip(key, signature))).decode()
         told = user.ask(port, SaslAuthenticateRequest, 1, auth_bytes=f"{last},p={proof}".encode())
     user.failure, user.lifetime_ms = told.error_message, told.session_lifetime_ms
+    user.error = ERRORS[told.error_code]
     user.may_see = lambda topic: ERRORS[user.ask(port, MetadataRequest, 9, topics=[{"name": topic}]).topics[0].error_code]
     return user

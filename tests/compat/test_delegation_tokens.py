@@ -3,6 +3,7 @@
 import base64
 import hmac
 import time
+from types import SimpleNamespace
 
 import pytest
 from acls import TOPIC_DENIED, wait_for_audit
@@ -17,6 +18,7 @@ from transaction_requests import OK, wait
 
 SECRET = "a secret of all brokers"
 NOT_ALLOWED, NOT_FOUND = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED", "DELEGATION_TOKEN_NOT_FOUND"
+CANNOT_TELL = "cannot tell whether the token is valid"
 SETTINGS = {
     "sasl.plain.without.tls": "true", "authorizer.class.name": AUTHORIZER, "super.users": "User:admin",
     "allow.everyone.if.no.acl.found": "true", "delegation.token.secret.key": SECRET,
@@ -123,11 +125,16 @@ def test_an_anonymous_client_gets_no_token(make_broker):
     assert [stranger.create_token(), stranger.create_token("admin"), stranger.request("Describe", 3)] == [NOT_ALLOWED] * 3
 
 
-def test_every_node_knows_a_token_as_soon_as_it_is_created_or_expired(make_cluster):
+def start_cluster(make_cluster):
     cluster = make_cluster(settings={**SETTINGS, "security.protocol": "SASL_PLAINTEXT"}, start=False)
     for node in cluster.nodes:
         node.environment = {**clean_environment(), "MILLRACE_BOOTSTRAP_USER": "admin:admin:secret"}
     cluster.start_all()
+    return cluster
+
+
+def test_every_node_knows_a_token_as_soon_as_it_is_created_or_expired(make_cluster):
+    cluster = start_cluster(make_cluster)
     ports = [node.port for node in cluster.nodes]
     admins = [User(f"127.0.0.1:{port}", ADMIN.values()) for port in ports]
     for turn in range(6):
@@ -138,7 +145,28 @@ def test_every_node_knows_a_token_as_soon_as_it_is_created_or_expired(make_clust
     token = admins[0].create_token()
     wait("the last node has the token", lambda: admins[2].tokens())
     cluster.node(1).kill()
-    assert log_in(ports[2], token.TokenId, token.Hmac).failure is None
+
+    def logs_in():
+        failure = log_in(ports[2], token.TokenId, token.Hmac).failure
+        assert failure is None or CANNOT_TELL in failure, "only while the quorum elects a leader"
+        return failure is None
+
+    wait("the quorum has a leader", logs_in)
+
+
+def test_a_node_without_the_quorum_says_that_it_cannot_know_a_token(make_cluster):
+    cluster = start_cluster(make_cluster)
+    port = cluster.node(3).port
+    admin = User(f"127.0.0.1:{port}", ADMIN.values())
+    known = admin.create_token()
+    unknown = SimpleNamespace(Hmac=bytes(64))
+    assert admin.expire(unknown) == NOT_FOUND
+    for node in (1, 2):
+        cluster.node(node).kill()
+    assert [admin.expire(unknown), admin.renew(unknown), admin.request("Describe", 3)] == ["NOT_CONTROLLER"] * 3
+    refused = log_in(port, known.TokenId, known.Hmac)
+    assert CANNOT_TELL in str(refused.failure)
+    assert refused.error == "BROKER_NOT_AVAILABLE", "clients give up after SASL_AUTHENTICATION_FAILED"
 
 
 @needs_java

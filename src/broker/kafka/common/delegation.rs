@@ -11,7 +11,7 @@ use millrace_cluster::{
 };
 use millrace_engine::host::Host;
 
-use super::topics::catch_up;
+use super::topics::require_latest;
 use crate::{
     kafka::{
         auth::delegation::secret,
@@ -35,13 +35,14 @@ pub(in crate::kafka) fn lifetimes(service: &Service<impl NodePlatform>) -> Token
     TokenLifetimes::new(settings.token_lifetime_max_ms, settings.token_renewal_ms)
 }
 
-/// Runs `read` on a helper thread, with the secret and all metadata that was committed before the call.
+/// Runs `read` on a helper thread, with the secret and all metadata that was committed before the call. A node
+/// that may lack some of it fails.
 pub(in crate::kafka) async fn read_all<T: Send + 'static>(
     service: &Rc<Service<impl NodePlatform>>,
     read: impl FnOnce(&TokenSecret, &Image) -> T + Send + 'static,
 ) -> Result<T, Failure> {
     let secret = secret(&service.context).ok_or(DelegationError::Disabled)?;
-    catch_up(service).await;
+    require_latest(service).await?;
     let _turn = service.reading_tokens.acquire(1).await;
     let view = service.context.view();
     Ok(service

@@ -6,6 +6,7 @@ use millrace_cluster::metadata::TopicImage;
 use uuid::Uuid;
 
 use crate::{
+    error::MetadataError,
     kafka::{errors::Failure, service::Service},
     node::{controller::CaughtUp, services::NodePlatform},
     shard::view::View,
@@ -38,6 +39,17 @@ pub async fn catch_up(service: &Rc<Service<impl NodePlatform>>) -> CaughtUp {
     });
     // This broker is stopping.
     caught_up.await.unwrap_or(CaughtUp::NoQuorum)
+}
+
+/// As [`catch_up`], for an answer that would be false with older metadata, such as "not found".
+///
+/// # Errors
+/// [`MetadataError::NoQuorum`]: this node cannot know whether it has all.
+pub(in crate::kafka) async fn require_latest(service: &Rc<Service<impl NodePlatform>>) -> Result<(), MetadataError> {
+    match catch_up(service).await {
+        CaughtUp::Yes => Ok(()),
+        CaughtUp::NotInTime | CaughtUp::NoQuorum => Err(MetadataError::NoQuorum),
+    }
 }
 
 /// Finds a topic by its id, or by its name.

@@ -39,7 +39,7 @@ use crate::{
             security::Security,
             token_keys::TokenKeys,
         },
-        common::topics::catch_up,
+        common::topics::require_latest,
         service::{Reply, Service},
     },
     node::services::NodePlatform,
@@ -109,6 +109,8 @@ struct Refused {
     reason: String,
     /// The client gets the reason, which otherwise only the log has.
     is_for_client: bool,
+    /// Clients give up after SASL_AUTHENTICATION_FAILED, and connect again after other errors.
+    error: ResponseError,
 }
 
 impl Refused {
@@ -116,6 +118,15 @@ impl Refused {
         Self {
             reason: reason.to_string(),
             is_for_client: true,
+            error: ResponseError::SaslAuthenticationFailed,
+        }
+    }
+
+    /// This node cannot tell whether the credential is valid.
+    fn for_now(reason: impl Display) -> Self {
+        Self {
+            error: ResponseError::BrokerNotAvailable,
+            ..Self::new(reason)
         }
     }
 
@@ -143,8 +154,8 @@ impl From<ScramError> for Refused {
 impl From<KerberosError> for Refused {
     fn from(error: KerberosError) -> Self {
         Self {
-            reason: error.to_string(),
             is_for_client: error.is_for_client(),
+            ..Self::new(&error)
         }
     }
 }
@@ -244,7 +255,7 @@ impl Login {
                         ..Default::default()
                     },
                     Err(refused) => SaslAuthenticateResponse {
-                        error_code: ResponseError::SaslAuthenticationFailed.code(),
+                        error_code: refused.error.code(),
                         error_message: Some(ByteString::from(format!(
                             "Authentication failed: {}",
                             refused.for_client()
@@ -509,7 +520,8 @@ impl Login {
 /// The delegation token whose password a client has proved.
 async fn find_token(service: &Rc<Service<impl NodePlatform>>, id: &str) -> Result<ValidToken, Refused> {
     // Another node may have just created, renewed or removed it.
-    catch_up(service).await;
+    let unknown = |error| Refused::for_now(format!("this broker cannot tell whether the token is valid: {error}"));
+    require_latest(service).await.map_err(unknown)?;
     ValidToken::find(&service.context, id).ok_or_else(|| Refused::new(DelegationError::Expired))
 }
 
