@@ -46,7 +46,7 @@ pub use record::{
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
 /// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 24);
+pub const FEATURE_LEVELS: (u16, u16) = (1, 25);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.
@@ -102,3 +102,5 @@ pub const DELEGATION_LEVEL: u16 = 23;
 /// Since this level the state of a share partition can be larger than one call.
 #[doc(hidden)]
 pub const LARGE_SHARE_STATE_LEVEL: u16 = 24;
+/// Since this level the cluster stores and sends what its safe defaults need.
+pub const SAFE_DEFAULTS_LEVEL: u16 = 25;
