@@ -15,7 +15,7 @@
 //! prints times and sizes, and `cpu_list.rs` reads lists of CPUs. What clients need too is in
 //! [`millrace_net::settings`]. `image/` has what only the container image reads, and `image_tasks.rs`
 //! what follows from that for the start. `kerberos.rs` has what a listener with GSSAPI needs, and
-//! `users.rs` a listener's own users.
+//! `users.rs` a listener's own users. `retired.rs` has the names of settings that no longer exist.
 //!
 //! Tiered storage has `object_store.rs` for the store's place and credentials, `tiering.rs` for its other
 //! settings, and `tiering_rules.rs` for what a tiered topic's settings must keep together.
@@ -40,6 +40,7 @@ pub mod object_store;
 mod reference;
 pub mod registry;
 pub(crate) mod restrictions;
+mod retired;
 mod sources;
 mod static_settings;
 mod suggestions;

@@ -14,6 +14,7 @@ use super::{
     listeners::Addresses,
     object_store::URL,
     registry::{Entry, find_broker_setting},
+    retired,
     static_settings::{MECHANISMS, StaticSettings},
     suggestions,
     tiering::DEFAULT_BACKUP,
@@ -175,6 +176,8 @@ impl Sources {
             if counts {
                 self.ours.insert(entry.name, given);
             }
+        } else if let Some(reason) = retired::reason(name) {
+            self.warn(format!("{origin}: {name} is no longer a setting, because {reason}"));
         } else if meaning(name).is_some() {
             let value = value.trim().to_owned();
             self.of_kafka.insert(name.into(), Given { origin, value });
