@@ -559,6 +559,11 @@ define_broker_settings! {
             /// this limit a replica keeps such records in its log, and stays out of the ISR.
             set_aside_max_bytes: ByteSize = "set.aside.max.bytes", Long(0, MAX), "10737418240";
         }
+        "Erasure" {
+            /// Records that a deletion, retention or the cleaner has removed leave the journals and the backups within
+            /// this time. A shorter time rewrites the backups of compacted topics more often.
+            erasure_max: Duration = "log.erasure.max.ms", Long(1_000, MAX), "3600000";
+        }
         "Nodes without certificates" {
             /// Lets nodes form a cluster without `cluster.tls.ca` and their certificates. Whoever reaches
             /// `cluster.listen` can then join, and read, change and delete everything. The container image turns it
