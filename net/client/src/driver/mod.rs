@@ -10,6 +10,7 @@
 //! On other systems than Linux, `portable.rs` takes the place of epoll.
 
 mod errands;
+mod exit;
 mod link;
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "no local socket is proven"))]
 mod local;
@@ -60,8 +61,9 @@ const READ_INTERVAL: Duration = Duration::from_micros(50);
 
 /// A running machine. Clones share it.
 ///
-/// Dropping the last clone never blocks. The keeper calls [`Machine::abandon`], drives the machine
-/// until it is finished, closes the sockets and ends.
+/// After the last clone is dropped, the keeper calls [`Machine::abandon`], drives the machine until it
+/// is finished, closes the sockets and ends. If the machine [owes a delivery](Machine::owes_delivery),
+/// the drop of a blocking driver waits for that, and for an async one the end of the process does.
 ///
 /// The closures that the methods take run under the driver's lock: they must not use this driver.
 pub struct Driver<M: Machine, R: Runtime> {
@@ -73,11 +75,17 @@ pub struct Driver<M: Machine, R: Runtime> {
 struct Handle<M: Machine> {
     shared: Arc<Shared<M>>,
     spin: Duration,
+    is_blocking: bool,
 }
 
 impl<M: Machine> Drop for Handle<M> {
     fn drop(&mut self) {
         self.shared.abandon();
+        if M::TAKES_DATA && self.is_blocking {
+            self.shared.wait_for_delivery();
+        } else if M::TAKES_DATA {
+            exit::wait_for(&self.shared);
+        }
     }
 }
 
@@ -109,7 +117,11 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
             reason: error.to_string(),
         })?;
         Ok(Self {
-            handle: Arc::new(Handle { shared, spin }),
+            handle: Arc::new(Handle {
+                shared,
+                spin,
+                is_blocking: R::IS_BLOCKING,
+            }),
             runtime: PhantomData,
         })
     }

@@ -130,6 +130,16 @@ impl<M: Machine> Shared<M> {
         self.bell.ring();
     }
 
+    /// Waits while an abandoned machine owes a delivery. Its keeper gives up after the request timeout.
+    pub(super) fn wait_for_delivery(&self) {
+        let mut state = self.lock();
+        // The limit matters only without a keeper: after its panic, or in the child of a fork.
+        let limit = state.machine.network().config().request_timeout.saturating_mul(2);
+        state.follower_count += 1;
+        let is_owed = |state: &mut State<M>| !state.is_finished && state.machine.owes_delivery();
+        drop(self.followers.wait_timeout_while(state, limit, is_owed));
+    }
+
     /// Steps the machine and writes until neither has an effect on the other. Returns whether the
     /// machine reported news.
     pub(super) fn turn(&self, state: &mut State<M>, now: Instant) -> bool {
@@ -274,6 +284,8 @@ impl<M: Machine> Shared<M> {
         {
             // The bell keeps ringing, so that both a task and its standby come here and end.
             state.is_finished = true;
+            state.machine.give_up();
+            self.followers.notify_all();
             self.bell.ring();
             return Kept::Finished;
         }

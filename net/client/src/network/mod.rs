@@ -53,6 +53,9 @@ const THROTTLE_MAX: Duration = Duration::from_secs(300);
 /// A driver calls [`Self::step`] after every event and at [`Self::next_step`]. After each step it
 /// carries out the network's actions and writes its unsent bytes.
 pub trait Machine: Send + 'static {
+    /// Whether the machine takes data from the application, which is lost if the process ends before the machine.
+    const TAKES_DATA: bool = false;
+
     /// The machine's network.
     fn network(&mut self) -> &mut Network;
 
@@ -76,10 +79,18 @@ pub trait Machine: Send + 'static {
     /// The application has dropped its last handle.
     fn abandon(&mut self, _now: Instant) {}
 
+    /// Whether an abandoned machine still holds [data](Self::TAKES_DATA) that it will deliver.
+    fn owes_delivery(&self) -> bool {
+        false
+    }
+
     /// Whether an abandoned machine has nothing left to do. It gets at most the request timeout.
     fn is_finished(&self) -> bool {
         true
     }
+
+    /// An abandoned machine takes no further step.
+    fn give_up(&mut self) {}
 
     /// Advances the network and the machine.
     fn step(&mut self, now: Instant) {

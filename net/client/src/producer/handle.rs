@@ -50,9 +50,9 @@ use crate::{
 /// Give each task a clone: clones share one producer, and the `flush` of each reports the failures of
 /// its own records.
 ///
-/// Dropping the last clone never blocks. Records are then delivered in the background for up to the
-/// request timeout, if the process lives that long, and only their deliveries report a failure.
-/// Call `close` to be sure.
+/// When the last clone is dropped, its records are delivered for up to the request timeout. The drop of a
+/// blocking producer waits for that. That of an async one returns at once, and the end of the process
+/// waits instead. Only the log and the records' deliveries report a failure then, so prefer `close`.
 pub struct Producer<T = Raw, R: Runtime = Blocking> {
     driver: Driver<ProducerMachine, R>,
     call_timeout: Duration,

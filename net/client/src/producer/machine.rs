@@ -588,6 +588,8 @@ impl ProducerMachine {
 }
 
 impl Machine for ProducerMachine {
+    const TAKES_DATA: bool = true;
+
     fn network(&mut self) -> &mut Network {
         &mut self.network
     }
@@ -648,6 +650,16 @@ impl Machine for ProducerMachine {
         drop(self.start_close());
     }
 
+    /// An open transaction is aborted anyway.
+    fn owes_delivery(&self) -> bool {
+        !self.is_transactional() && self.ledger.pending_records > 0
+    }
+
+    fn give_up(&mut self) {
+        // The ledger logs the records that fail.
+        drop(self.finish_close(&Error::Closed));
+    }
+
     fn is_finished(&self) -> bool {
         let is_ending = matches!(self.mode.stage(), Some(Stage::Commit | Stage::Abort));
         self.active.is_empty() && (!is_ending || self.fatal().is_some())
@@ -657,7 +669,7 @@ impl Machine for ProducerMachine {
 impl Drop for ProducerMachine {
     /// Deliveries outlive the producer, and learn that it has gone.
     fn drop(&mut self) {
-        drop(self.finish_close(&Error::Closed));
+        self.give_up();
     }
 }
 

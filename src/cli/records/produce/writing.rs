@@ -110,8 +110,10 @@ impl Writing {
         self.finish().err().unwrap_or_else(refusal)
     }
 
-    /// What became of all lines. Those that are still being sent are uncertain.
+    /// What became of all lines. Those that were sent and not answered are uncertain.
     pub(super) fn into_summary(mut self) -> Summary {
+        // A drop would go on sending. The deliveries have the failures.
+        _ = self.producer.close(Duration::ZERO);
         for (line, topic, delivery) in self.open {
             match delivery.result() {
                 Some(Ok(receipt)) => self.summary.note_written(line, (topic, &self.topics[topic]), receipt),

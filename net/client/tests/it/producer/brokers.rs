@@ -179,13 +179,12 @@ fn nothing_is_lost_doubled_or_reordered_when_leaders_are_killed() {
 }
 
 #[test]
-fn close_gives_up_at_its_deadline_and_a_drop_delivers_in_the_background() {
+fn close_gives_up_at_its_deadline_and_a_drop_waits_for_the_delivery() {
     let mut cluster = Cluster::start(1, &[]);
     let topic = cluster.topic(1);
     let dropped = producer(&cluster, ProducerConfig::new().linger(PATIENCE));
     let delivery = dropped.send(Record::new(&topic, "0")).expect("taken");
     drop(dropped);
-    eventually("it is delivered", || delivery.result().is_some());
     assert!(matches!(delivery.result(), Some(Ok(_))));
 
     let producer = producer(&cluster, ProducerConfig::new());
@@ -201,6 +200,49 @@ fn close_gives_up_at_its_deadline_and_a_drop_delivers_in_the_background() {
     );
     assert!(matches!(delivery.result(), Some(Err(_))));
     assert!(matches!(clone.send(Record::new(&topic, "2")), Err(Error::Closed)));
+}
+
+#[test]
+fn a_drop_gives_up_after_the_request_timeout() {
+    let mut cluster = Cluster::start(1, &[]);
+    let topic = cluster.topic(1);
+    let config = cluster.config().request_timeout(Duration::from_secs(1));
+    let producer: Producer = Producer::new(&config, ProducerConfig::new()).expect("valid settings");
+    producer.partitions(&topic).expect("it exists");
+    cluster.kill(1);
+    let delivery = producer.try_send(Record::new(&topic, "0")).expect("taken");
+    drop(producer);
+    assert!(matches!(delivery.result(), Some(Err(_))));
+}
+
+/// The test runs itself as the process that ends.
+#[cfg(feature = "tokio")]
+#[test]
+fn the_end_of_the_process_waits_for_a_dropped_async_producer() {
+    use std::{env, process};
+
+    use millrace_client::{Config, Tokio, typed::Raw};
+
+    const TARGET: &str = "MILLRACE_TEST_DROPPED_AT";
+    if let Ok(target) = env::var(TARGET) {
+        let (bootstrap, topic) = target.split_once(' ').expect("an address and a topic");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
+        runtime.expect("a runtime").block_on(async {
+            let lingering = ProducerConfig::new().linger(PATIENCE);
+            let producer =
+                Producer::<Raw, _>::with_runtime(&Config::new(bootstrap), lingering, Tokio).expect("valid settings");
+            producer.send(Record::new(topic, "7")).await.expect("taken");
+        });
+        process::exit(0);
+    }
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(1);
+    let name = thread::current().name().expect("the test's name").to_owned();
+    let mut child = process::Command::new(env::current_exe().expect("the test's path"));
+    child.args(["--exact", &name]);
+    child.env(TARGET, format!("{} {topic}", cluster.bootstrap()));
+    assert!(child.output().expect("it runs").status.success());
+    assert_eq!(read_numbers(&cluster, &topic, 1), [[7]]);
 }
 
 #[test]
