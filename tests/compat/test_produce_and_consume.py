@@ -123,11 +123,16 @@ def test_the_last_records_are_counted_without_markers_and_aborted_records(broker
         if end:
             getattr(producer, f"{end}_transaction")(30)
     write(broker, "marked", [{"value": "other", "partition": 1}])
-    committed = ["marked", "--isolation", "read_committed", "--last"]
-    assert consumed(broker, *committed, 3) == ["a7", "a8", "b0", "other"]
-    assert len(consumed(broker, *committed, 11)) == 11
-    assert consumed(broker, *committed, 0) == []
-    assert consumed(broker, "marked", "--partition", 0, "--last", 2) == ["open0", "x29"]
+
+    def last(count):
+        done = completed("consume", "marked", "--last", count, "--bootstrap", broker.bootstrap)
+        assert done.returncode == 0 and "marked-0 has an open transaction" in done.stderr, done
+        return sorted(done.stdout.splitlines())
+
+    assert last(3) == ["a7", "a8", "b0", "other"]
+    assert len(last(11)) == 11
+    assert last(0) == []
+    assert consumed(broker, "marked", "--isolation", "read_uncommitted", "--partition", 0, "--last", 2) == ["open0", "x29"]
     producer.abort_transaction(30)
     assert completed("consume", "marked", "--last", 1, "--group", "g").returncode == 2
 

@@ -2,7 +2,7 @@
 
 import pytest
 from clients import FEW_COORDINATORS, transactional
-from commands import run, shown
+from commands import millrace, run, shown
 from confluent_kafka import KafkaException
 from conftest import free_port
 from monitoring import records, samples
@@ -38,20 +38,22 @@ def test_read_committed_shows_only_what_is_committed(story):
     broker, port, producer = story
 
     def consumed(*options):
-        return run(broker, "consume", "t", *options).split()
+        return millrace("consume", "t", *options, "--bootstrap", broker.bootstrap)[0].decode().split()
 
     def browsed(query):
         found = records(port, f"topic=t&partition=0&offset=0{query}")
         return [record["value"] for record in found["records"]], found["next"], found["last_stable_offset"]
 
     everything = ["aborted", "aborted", "committed", "open", "plain"]
-    assert consumed() == everything and browsed("") == (everything, 7, 5)
+    assert consumed("--isolation", "read_uncommitted") == everything and browsed("") == (everything, 7, 5)
     assert consumed(*COMMITTED) == consumed(*COMMITTED, "--from", 1) == consumed(*COMMITTED, "--group", "g") == ["committed"]
+    printed, told = millrace("consume", "t", "--bootstrap", broker.bootstrap)
+    assert printed == b"committed\n" and "t-0 has an open transaction at offset 5" in told
     assert consumed(*COMMITTED, "--from", 6) == []
     assert browsed("&isolation=read_committed") == (["committed"], 5, 5)
     producer.commit_transaction(30)
     wait("the marker is written", lambda: browsed("")[2] == 8)
-    assert consumed(*COMMITTED, "--group", "g") == ["open", "plain"]
+    assert run(broker, "consume", "t", "--group", "g").split() == ["open", "plain"]
     assert shown(broker, "group", "describe", "g")["partitions"][0]["lag"] == 0, "the last marker is passed"
 
 

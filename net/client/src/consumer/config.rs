@@ -75,7 +75,7 @@ impl Default for ConsumerConfig {
             rack: None,
             instance_id: None,
             assignors: Assignor::ALL.into(),
-            isolation: Isolation::ReadUncommitted,
+            isolation: Isolation::ReadCommitted,
             start_at: Seek::Start,
             reset: Reset::Nearest,
             auto_commit: None,
@@ -147,7 +147,7 @@ impl ConsumerConfig {
         self
     }
 
-    /// Which records of transactions are read. Default: `ReadUncommitted`, as in Java.
+    /// Which records of transactions are read. Default: `ReadCommitted`, as in librdkafka.
     pub fn isolation(mut self, isolation: Isolation) -> Self {
         self.isolation = isolation;
         self

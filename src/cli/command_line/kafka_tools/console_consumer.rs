@@ -62,7 +62,7 @@ struct Options {
     /// End when no record has come for this time; a negative number sets no limit.
     #[arg(long, value_name = "MS", allow_negative_numbers = true)]
     timeout_ms: Option<i64>,
-    /// read_committed or read_uncommitted [default: read_uncommitted]
+    /// read_committed or read_uncommitted [default: read_committed]
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<Isolation>,
     /// File with client properties, such as those for TLS and SASL.
@@ -121,7 +121,7 @@ fn run(matches: &ArgMatches) -> Result<String, ClientError> {
     let from = options.start(&client)?;
     let isolation = match (options.isolation_level, client.get("isolation.level")) {
         (None, Some(level)) => (level.parse()).map_err(|error| refused(format!("isolation.level={level}: {error}")))?,
-        (level, _) => level.unwrap_or_default(),
+        (level, _) => level.unwrap_or(Isolation::ReadCommitted),
     };
     let mut formatter = options.formatter()?;
     let idle_timeout = (options.timeout_ms).and_then(|ms| Some(Duration::from_millis(ms.try_into().ok()?)));

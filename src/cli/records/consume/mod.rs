@@ -119,7 +119,7 @@ struct Options {
     follow: bool,
     /// With read_committed, records of aborted transactions are left out, and a partition ends before
     /// its oldest open transaction. With read_uncommitted all records are printed.
-    #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted")]
+    #[arg(long, value_name = "LEVEL", default_value = "read_committed")]
     isolation: Isolation,
     /// Form of the output. With json each line is an object.
     #[arg(long, value_enum, default_value_t)]
@@ -220,6 +220,9 @@ impl Options {
             offsets::refuse_time_as_offset(&mut cluster, topic, indexes, self.from)?;
         }
         warn_of_future("--from", self.from, "the records that exist now are skipped");
+        if !self.follow {
+            self.tell_of_open_transactions(&mut cluster, &partitions)?;
+        }
         let mut resolve = |place| self.resolve(&mut cluster, &partitions, place);
         let ends = (!self.follow || self.last.is_some())
             .then(|| resolve(Place::End))
@@ -254,6 +257,32 @@ impl Options {
             places.extend(found.into_iter().map(|(partition, offset)| (key(partition), offset)));
         }
         Ok(places)
+    }
+
+    /// Names the partitions whose output ends early, at an open transaction.
+    fn tell_of_open_transactions(&self, cluster: &mut Cluster, partitions: &Partitions) -> Result<(), ClientError> {
+        if self.isolation == Isolation::ReadUncommitted {
+            return Ok(());
+        }
+        for (topic, indexes) in partitions {
+            // In this order, records that arrive meanwhile are not taken for held ones.
+            let ends = offsets::resolve(cluster, topic, indexes, Place::End)?;
+            let stable_ends = offsets::resolve_isolated(cluster, topic, indexes, Place::End, self.isolation)?;
+            let is_held =
+                |(partition, stable_end): &(i32, i64)| ends.get(partition).is_some_and(|end| stable_end < end);
+            let mut held = stable_ends.into_iter().filter(is_held);
+            if let Some((partition, offset)) = held.next() {
+                let others = match held.count() {
+                    0 => String::new(),
+                    count => format!(", as in {count} other partitions"),
+                };
+                tell(format_args!(
+                    "millrace: {topic}-{partition} has an open transaction at offset {offset}, so later records are \
+                     left out{others}. To print them too, add --isolation read_uncommitted"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// A pipe or file gets the stored bytes unless a flag asks for JSON, whatever the profile says.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_client::{
     Config, Consumer, ConsumerConfig,
-    consumer::{OwnedRecord, Seek, TopicPartition},
+    consumer::{Isolation, OwnedRecord, Seek, TopicPartition},
     requests::ClientError,
 };
 
@@ -28,7 +28,9 @@ pub(super) struct Cursor {
 
 impl Cursor {
     pub(super) fn new(config: &Config) -> Result<Self, ClientError> {
-        let settings = ConsumerConfig::new().stall_timeout(PATIENCE).prefetch_bytes(1 << 20);
+        // An open transaction must not hide the jobs behind it.
+        let settings = ConsumerConfig::new().isolation(Isolation::ReadUncommitted);
+        let settings = settings.stall_timeout(PATIENCE).prefetch_bytes(1 << 20);
         Ok(Self {
             consumer: Consumer::new(config, settings).map_err(explained)?,
             partition: None,

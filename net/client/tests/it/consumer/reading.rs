@@ -105,11 +105,12 @@ fn a_truncation_goes_back_to_the_start_of_an_epoch_that_the_new_leader_lacks() {
 
 #[test]
 fn holes_markers_and_aborted_records_are_passed() {
-    for (isolation, expected) in [
-        (Isolation::ReadCommitted, "t-0 [2, 10, 11]"),
-        (Isolation::ReadUncommitted, "t-0 [0, 1, 2, 10, 11]"),
+    let uncommitted = ConsumerConfig::new().isolation(Isolation::ReadUncommitted);
+    for (config, expected) in [
+        (ConsumerConfig::new(), "t-0 [2, 10, 11]"),
+        (uncommitted, "t-0 [0, 1, 2, 10, 11]"),
     ] {
-        let mut script = assigned(&[], Seek::Offset(0), ConsumerConfig::new().isolation(isolation));
+        let mut script = assigned(&[], Seek::Offset(0), config);
         let log = &mut script.logs[0];
         let marker = |outcome| Marker {
             producer_id: 7,
