@@ -53,6 +53,7 @@ use millrace::{
     server,
 };
 use millrace_broker::server::journal_folder;
+use rustix::fs::Mode;
 use serde_json::json;
 
 #[global_allocator]
@@ -324,6 +325,10 @@ fn main() -> ExitCode {
     let _flushes_when_dropped = logging::start(LogFormat::Text, None);
     // Commands report the client's events in their own words.
     logging::set_levels("info,millrace_client=off");
+    // These commands save records or names, which other users of the host must not read.
+    if let Command::Log(_) | Command::Export { .. } | Command::SetAside(_) | Command::SupportBundle(_) = command {
+        rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    }
     match command {
         Command::Serve(_) => unreachable!("it was run above"),
         Command::Doctor {

@@ -346,6 +346,7 @@ def test_a_support_bundle_has_no_secrets(make_broker, tmp_path):
     port = free_port()
     broker = make_broker(settings={"admin.listen": f"127.0.0.1:{port}"})
     run(broker, "topic", "create", "orders")
+    run(broker, "group", "seek", "red\x1b[31m", "--topic", "orders", "--to", "end")
     login = tmp_path / "client.properties"
     login.write_text("security.protocol=PLAINTEXT\nsasl.password=hidden\n")
     bundle = tmp_path / "bundle.txt"
@@ -355,6 +356,8 @@ def test_a_support_bundle_has_no_secrets(make_broker, tmp_path):
                  'topic="orders"', "readyz\nok"]:
         assert part in text, part
     assert "not available" not in text and "hidden" not in text
+    assert "red\\u001b[31m" in text and "\x1b" not in text
+    assert bundle.stat().st_mode & 0o077 == 0
 
 
 def test_status_says_whether_anything_is_offline(make_cluster):

@@ -40,6 +40,10 @@ def test_records_are_verified_printed_and_exported(make_broker, tmp_path):
     assert sum(batch["records"] for batch in batches) == 150 and batches[-1]["last_offset"] == 149
     assert "the data folder has: kept-0, kept-1" in log("dump", broker, "kept-2").stderr
 
+    subprocess.run([BINARY, "log", "export", "--data-dir", broker.data_dir, "--to", tmp_path / "saved"], check=True, umask=0o022)
+    saved = [tmp_path / "saved", *(tmp_path / "saved").rglob("*")]
+    assert len(saved) > 2 and [path for path in saved if path.stat().st_mode & 0o077] == []
+
     # What is exported is smaller than the buffer, so that only the end of the file writes it.
     few_bytes = lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (1000, 1000))
     command = [BINARY, "log", "export", "--data-dir", broker.data_dir, "--to", tmp_path / "export"]

@@ -10,6 +10,7 @@ use std::{
 use millrace_broker::{
     config::StaticSettings, host::doctor, kafka::auth::provider_keys::tls_config, server::journal_folder,
 };
+use millrace_client::requests::terminal::escaped_lines;
 use serde_json::json;
 use ureq::Agent;
 
@@ -67,7 +68,9 @@ impl Bundle {
             self.missing.push(title.to_owned());
             format!("not available: {error}")
         });
-        writeln!(self.text, "===== {title}\n{}\n", text.trim_end()).expect("a String takes everything");
+        // Clients choose the names of groups, and people read the bundle in a terminal.
+        let text = escaped_lines(text.trim_end());
+        writeln!(self.text, "===== {title}\n{text}\n").expect("a String takes everything");
     }
 }
 

@@ -20,7 +20,7 @@ pub fn tell(what: impl Display) {
 /// The errors of writing to `stream`.
 pub fn write(mut stream: impl Write + IsTerminal, lines: &str) -> io::Result<()> {
     let lines = match stream.is_terminal() {
-        true => escape(lines, &['\n', '\t']),
+        true => escaped_lines(lines),
         false => lines.into(),
     };
     stream.write_all(lines.as_bytes())?;
@@ -31,6 +31,12 @@ pub fn write(mut stream: impl Write + IsTerminal, lines: &str) -> io::Result<()>
 #[must_use]
 pub fn escaped(text: &str) -> Cow<'_, str> {
     escape(text, &[])
+}
+
+/// Text that may reach a terminal later, with no control characters but line feeds and tabs.
+#[must_use]
+pub fn escaped_lines(text: &str) -> Cow<'_, str> {
+    escape(text, &['\n', '\t'])
 }
 
 fn escape<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
