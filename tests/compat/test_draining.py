@@ -1,7 +1,11 @@
 """`millrace cluster drain`: a drain does what it can and says what is missing, and an undo ends it."""
 
 import contextlib
+import socket
+import socketserver
 import subprocess
+import threading
+from types import SimpleNamespace
 
 import pytest
 from cluster import voters
@@ -10,6 +14,8 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 from conftest import BINARY
 from kafka import KafkaAdminClient, TopicPartition
+
+ALTER_PARTITION_REASSIGNMENTS = 45
 
 
 def test_a_refused_drain_leaves_the_node_as_it_was(make_cluster):
@@ -241,3 +247,58 @@ def test_a_drain_avoids_a_full_disk_and_is_refused_if_nothing_else_is_left(make_
     admin.delete_topics(["pair"])["pair"].result(10)
     cluster.command("drain", 3)
     cluster.wait("node 1 has all", lambda: [p.replicas for p in cluster.partitions("t").values()] == [[1]] * 4)
+
+
+def test_a_drain_outlasts_the_restart_of_its_broker(make_cluster):
+    cluster = make_cluster()
+    at = ["--bootstrap", cluster.bootstrap]
+    place(cluster, "t", [3])
+    millrace("produce", "t", *at, input=(b"x" * 100_000 + b"\n") * 20)
+    millrace("config", "set", "broker", "default", "leader.replication.throttled.rate=1000", *at)
+    used = cluster.node(1)
+    with running_drain(SimpleNamespace(bootstrap=f"127.0.0.1:{used.port}"), 3) as drain:
+        cluster.wait("the move begins", lambda: len(cluster.partitions("t")[0].replicas) == 2)
+        used.kill()
+        used.launch().wait_ready()
+        millrace("config", "unset", "broker", "default", "leader.replication.throttled.rate", *at)
+        printed, told = drain.communicate(timeout=90)
+    assert drain.returncode == 0 and "node 3 has no replicas left" in printed, told
+    assert 3 not in cluster.partitions("t")[0].replicas
+
+
+def test_a_drain_skips_a_topic_that_is_deleted_after_its_survey(make_cluster):
+    cluster = make_cluster()
+    for topic in ("kept", "deleted"):
+        place(cluster, topic, [3])
+    deletions = []
+
+    def delete_before_the_first_move(api_key):
+        if api_key == ALTER_PARTITION_REASSIGNMENTS and not deletions:
+            deletions.append(millrace("topic", "delete", "deleted", "--yes", "--bootstrap", cluster.bootstrap))
+
+    with watching_requests(cluster.node(1).port, delete_before_the_first_move) as address:
+        printed, _ = millrace("cluster", "drain", 3, "--bootstrap", address)
+    assert deletions and b"node 3 has no replicas left" in printed
+    assert 3 not in cluster.partitions("kept")[0].replicas
+
+
+@contextlib.contextmanager
+def watching_requests(port, watch):
+    """The address of a proxy that calls `watch` with the API key of each request, before it passes the request on."""
+
+    class Proxy(socketserver.StreamRequestHandler):
+        def handle(self):
+            with socket.create_connection(("127.0.0.1", port)) as broker, broker.makefile("rb") as responses:
+                while size := self.rfile.read(4):
+                    request = self.rfile.read(int.from_bytes(size))
+                    watch(int.from_bytes(request[:2]))
+                    broker.sendall(size + request)
+                    size = responses.read(4)
+                    self.wfile.write(size + responses.read(int.from_bytes(size)))
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Proxy) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()

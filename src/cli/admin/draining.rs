@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_client::requests::{ClientError, Connection, tell};
+use millrace_client::requests::{ClientError, Cluster, Connection, tell};
 use millrace_cluster::{
     metadata::NodeId,
     planner::{Move, Obstacle, Partition, Refusal, Window},
@@ -34,14 +34,14 @@ pub(super) enum Outcome {
 ///
 /// # Errors
 /// [`ClientError`].
-pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<Outcome, ClientError> {
+pub(super) fn move_from(brokers: &mut Cluster, node: i32) -> Result<Outcome, ClientError> {
     let mut progress = None;
     // When each node was up last. One that only restarts goes on with what it has copied.
     let mut seen: HashMap<i32, Instant> = HashMap::new();
     let mut worked_at = Instant::now();
     let mut told_of = BTreeSet::new();
     loop {
-        let mut survey = Survey::take(client)?;
+        let mut survey = brokers.with_any(Survey::take)?;
         if survey.places.iter().any(|place| place.node.0 == node) {
             return Ok(Outcome::Undone);
         }
@@ -59,7 +59,7 @@ pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<Outcome, C
             let moved = progress.total.saturating_sub(held);
             return Ok(Outcome::Ended { moved, kept });
         }
-        survey.check_disks(client, |one| one.from.contains(&NodeId(node)))?;
+        brokers.with_any(|client| survey.check_disks(client, |one| one.from.contains(&NodeId(node))))?;
         let mut others = survey.advancing();
         moves.iter().for_each(|one| _ = others.remove(&one.name()));
         let awaited = awaited(&survey, &others, node, is_down);
@@ -75,7 +75,7 @@ pub(super) fn move_from(client: &mut Connection, node: i32) -> Result<Outcome, C
         moves.sort_by_cached_key(|one| !survey.running.contains_key(&one.name()));
         let mut window = Window::new(&survey.usage, others.values());
         moves.retain(|one| window.admit(one));
-        reassignments::begin(client, &moves)?;
+        brokers.with_any(|client| reassignments::begin(client, &moves))?;
         thread::sleep(POLL);
     }
 }

@@ -5,7 +5,7 @@ use millrace_broker::{
     kafka::{common::configs::BROKER, service::endpoints::node_of},
     node::controller::DRAINING,
 };
-use millrace_client::requests::{ClientError, Connection, Target, tell};
+use millrace_client::requests::{ClientError, Cluster, Connection, Target, tell};
 use millrace_cluster::{
     controller::{members::REPLACEABLE, placement::Place, safe_defaults::NODES_MIN},
     metadata::NodeId,
@@ -178,8 +178,8 @@ pub fn drain(target: &Target, node: i32) -> Result<String, ClientError> {
 
 /// As [`drain`], with the number of replicas that were moved.
 pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, String), ClientError> {
-    let mut client = Connection::to_any(target)?;
-    let mut survey = Survey::first(&mut client)?;
+    let mut brokers = Cluster::connect(target)?;
+    let mut survey = Survey::first(&mut brokers)?;
     let cluster = &survey.cluster;
     if !cluster.quorum.has(node) {
         return Err(ClientError::Refused(format!(
@@ -206,18 +206,18 @@ pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, Strin
     if can_wait || !kept.is_empty() && kept.len() == held && !moves_dead_vote {
         return Err(ClientError::Refused(draining::explain(&kept)));
     }
-    set_draining(&mut client, node, true)?;
-    let (moved, kept) = match draining::move_from(&mut client, node) {
+    set_draining(brokers.any(), node, true)?;
+    let (moved, kept) = match draining::move_from(&mut brokers, node) {
         Ok(Outcome::Ended { moved, kept }) => (moved, kept),
         Ok(Outcome::Undone) => {
             // This command may have begun further moves during the undo.
-            draining::cancel_moves(&mut client, node)?;
+            brokers.with_any(|client| draining::cancel_moves(client, node))?;
             return Err(ClientError::Refused(format!(
                 "the drain of node {node} was undone. Replicas that have moved stay where they are"
             )));
         }
         Err(ClientError::Refused(reason)) => {
-            set_draining(&mut client, node, false)?;
+            brokers.with_any(|client| set_draining(client, node, false))?;
             return Err(ClientError::Refused(format!(
                 "{reason}. Node {node} takes new replicas again; reassignments that have begun continue"
             )));
@@ -229,14 +229,14 @@ pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, Strin
             return Err(other);
         }
     };
-    let mut cluster = Snapshot::take(&mut client)?;
+    let mut cluster = brokers.with_any(Snapshot::take)?;
     // The cluster itself may have moved the vote of the empty node a moment ago.
     if survey.cluster.quorum.voters.contains(&node) && !cluster.quorum.voters.contains(&node) {
         cluster.quorum = survey.cluster.quorum;
     }
     if !kept.is_empty() {
         if moves_dead_vote && !cluster.is_up(node) {
-            match remove_voter(&mut client, &cluster, node) {
+            match remove_voter(brokers.any(), &cluster, node) {
                 Ok(voters) => voters.lines().for_each(tell),
                 Err(error) => tell(error),
             }
@@ -248,8 +248,9 @@ pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, Strin
             draining::explain(&kept)
         )));
     }
-    let voters = remove_voter(&mut client, &cluster, node).map_err(|error| match error {
-        ClientError::Refused(reason) => ClientError::Refused(format!(
+    let removal = brokers.with_any(|client| remove_voter(client, &cluster, node));
+    let voters = removal.map_err(|error| match error {
+        ClientError::Refused(reason) | ClientError::NoController(reason) => ClientError::Refused(format!(
             "{reason}. Node {node} has no replicas left ({moved} moved), and takes no new ones: run the command again \
              later, or undo it with --undo"
         )),

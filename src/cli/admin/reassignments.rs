@@ -86,8 +86,10 @@ fn alter(client: &mut Connection, moves: &[Move], replicas: fn(&Move) -> Option<
     ClientError::check(answer.error_code, answer.error_message.as_ref())?;
     for topic in &answer.responses {
         for partition in &topic.partitions {
-            // The move has ended, or someone else has cancelled it.
-            if partition.error_code == ResponseError::NoReassignmentInProgress.code() {
+            // The move has ended, someone else has cancelled it, or its topic was deleted.
+            if let Some(ResponseError::NoReassignmentInProgress | ResponseError::UnknownTopicOrPartition) =
+                ResponseError::from_code(partition.error_code)
+            {
                 continue;
             }
             let name = format!("{}-{}", topic.name, partition.partition_index);

@@ -41,11 +41,17 @@ pub fn reassign(target: &Target, topic: &str, partition: i32, replicas: Vec<i32>
     let wanted = Move::new(topic, partition.cast_unsigned(), Vec::new(), nodes(&replicas));
     begin(cluster.any(), std::slice::from_ref(&wanted))?;
     let mut progress = Moves::new(1);
-    while !progress.is_done(running(cluster.any())?.get(&wanted.name()).map(Move::name).as_slice()) {
+    while !progress.is_done(
+        cluster
+            .with_any(running)?
+            .get(&wanted.name())
+            .map(Move::name)
+            .as_slice(),
+    ) {
         thread::sleep(POLL);
     }
     drop(progress);
-    let snapshot = Snapshot::take(cluster.any())?;
+    let snapshot = cluster.with_any(Snapshot::take)?;
     // With `core.endpoints`, either list may have the id of a core.
     let to_nodes = |all: &[i32]| Vec::from_iter(all.iter().map(|id| node_of(*id, |n| snapshot.quorum.has(n.0)).0));
     let now = to_nodes(&cluster.partition(&ByteString::from(topic), partition)?.replica_nodes);
@@ -93,7 +99,7 @@ struct ListedMove {
 impl Rebalanced {
     pub(crate) fn run(target: &Target, dry_run: bool) -> Result<Self, ClientError> {
         let mut cluster = Cluster::connect(target)?;
-        let mut survey = Survey::first(cluster.any())?;
+        let mut survey = Survey::first(&mut cluster)?;
         if !survey.advancing().is_empty() {
             return Err(ClientError::Refused(
                 "partitions are being reassigned: wait until that is done".to_owned(),
@@ -106,7 +112,7 @@ impl Rebalanced {
         plan.balance();
         let moves = plan.moves();
         if !dry_run && !moves.is_empty() {
-            carry_out(cluster.any(), &moves)?;
+            carry_out(&mut cluster, &moves)?;
         }
         let list = |one: &Move| ListedMove {
             topic: one.topic.clone(),
@@ -118,7 +124,7 @@ impl Rebalanced {
         Ok(Self {
             dry_run,
             moves: moves.iter().map(list).collect(),
-            elected: if dry_run { 0 } else { elect_preferred(cluster.any())? },
+            elected: if dry_run { 0 } else { cluster.with_any(elect_preferred)? },
         })
     }
 
@@ -165,8 +171,9 @@ fn elect_preferred(client: &mut Connection) -> Result<usize, ClientError> {
         for topic in &answer.replica_election_results {
             for partition in &topic.partition_result {
                 let name = format!("{}-{}", topic.topic, partition.partition_id);
-                // Its leader has changed meanwhile.
-                if partition.error_code != ResponseError::ElectionNotNeeded.code() {
+                // Its leader has changed meanwhile, or its topic was deleted.
+                let harmless = [ResponseError::ElectionNotNeeded, ResponseError::UnknownTopicOrPartition];
+                if harmless.iter().all(|error| partition.error_code != error.code()) {
                     ClientError::check_about(&name, partition.error_code, partition.error_message.as_ref())?;
                 }
             }
@@ -182,7 +189,7 @@ fn elect_preferred(client: &mut Connection) -> Result<usize, ClientError> {
 pub fn set_count(target: &Target, topic: &str, count: usize) -> Result<String, ClientError> {
     let mut cluster = Cluster::connect(target)?;
     cluster.topic(&ByteString::from(topic))?;
-    let mut survey = Survey::first(cluster.any())?;
+    let mut survey = Survey::first(&mut cluster)?;
     // The plan replaces the topic's running moves, so it chooses among both their old and their new replicas.
     survey.running.retain(|_, one| one.topic != topic);
     let mut plan = survey.plan();
@@ -195,7 +202,9 @@ pub fn set_count(target: &Target, topic: &str, count: usize) -> Result<String, C
     })?;
     let wanted = plan.moves();
     if !wanted.is_empty() {
-        carry_out(cluster.any(), &wanted)?;
+        carry_out(&mut cluster, &wanted)?;
+        // Moves of a deleted topic end without an error.
+        cluster.topic(&ByteString::from(topic))?;
     }
     Ok(format!("each partition of topic {topic} has {count} replicas\n"))
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use millrace_broker::node::usage::UsageQuery;
-use millrace_client::requests::{ClientError, Connection, tell};
+use millrace_client::requests::{ClientError, Cluster, Connection, tell};
 use millrace_cluster::{
     controller::placement::Place,
     metadata::NodeId,
@@ -37,8 +37,10 @@ pub(super) struct Survey {
 
 impl Survey {
     /// The survey before a command's first change.
-    pub(super) fn first(client: &mut Connection) -> Result<Self, ClientError> {
-        let survey = Self::take(client)?;
+    pub(super) fn first(brokers: &mut Cluster) -> Result<Self, ClientError> {
+        // This also learns the addresses of the brokers through which the command can go on.
+        brokers.metadata(Some(&[]))?;
+        let survey = Self::take(brokers.any())?;
         if survey.usage.free_bytes.is_empty() {
             tell("not all brokers report sizes, so the moves go by the number of replicas: watch the disks");
         }
@@ -184,12 +186,12 @@ pub(super) fn usage(client: &mut Connection) -> Result<Usage, ClientError> {
 }
 
 /// Begins moves as the [`Window`] allows, and waits until all are done.
-pub(super) fn carry_out(client: &mut Connection, moves: &[Move]) -> Result<(), ClientError> {
+pub(super) fn carry_out(brokers: &mut Cluster, moves: &[Move]) -> Result<(), ClientError> {
     let mut waiting = moves.to_vec();
     let mut begun: Vec<Move> = Vec::new();
     let mut progress = Moves::new(moves.len());
     loop {
-        let survey = Survey::take(client)?;
+        let survey = brokers.with_any(Survey::take)?;
         begun.retain(|one| survey.running.contains_key(&one.name()));
         if progress.is_done(&Vec::from_iter(begun.iter().chain(&waiting).map(Move::name))) {
             return match survey.first_other(moves, |one| &one.to) {
@@ -199,9 +201,10 @@ pub(super) fn carry_out(client: &mut Connection, moves: &[Move]) -> Result<(), C
                 None => Ok(()),
             };
         }
-        survey.check_disks(client, |running| begun.iter().any(|one| one.name() == running.name()))?;
+        let is_own = |running: &Move| begun.iter().any(|one| one.name() == running.name());
+        brokers.with_any(|client| survey.check_disks(client, is_own))?;
         let admitted = survey.admit(&mut waiting)?;
-        reassignments::begin(client, &admitted)?;
+        brokers.with_any(|client| reassignments::begin(client, &admitted))?;
         begun.extend(admitted);
         thread::sleep(POLL);
     }

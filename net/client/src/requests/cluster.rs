@@ -64,6 +64,35 @@ impl Cluster {
         &mut self.any
     }
 
+    /// Runs `step` with [`Self::any`]. If that broker goes away or lacks the quorum, runs it again with any broker of
+    /// the latest metadata or of the target, for [`PATIENCE`]. So `step` must be safe to repeat.
+    ///
+    /// # Errors
+    /// The last error of `step`, or of connecting.
+    pub fn with_any<T>(
+        &mut self,
+        mut step: impl FnMut(&mut Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let mut attempts = Attempts::new(PATIENCE);
+        let mut outcome = step(&mut self.any);
+        while (outcome.as_ref()).is_err_and(|error| error.passes() && attempts.wait_next_after(error)) {
+            outcome = self.reconnect().and_then(|()| step(&mut self.any));
+        }
+        outcome
+    }
+
+    fn reconnect(&mut self) -> Result<(), ClientError> {
+        let mut all = Vec::from_iter(self.addresses.values().map(String::as_str));
+        // The first broker may accept connections and be the one that fails.
+        fastrand::shuffle(&mut all);
+        all.push(&self.target.bootstrap);
+        self.any = Connection::to_any(&Target {
+            bootstrap: all.join(","),
+            security: Arc::clone(&self.target.security),
+        })?;
+        Ok(())
+    }
+
     /// Metadata of some topics, or of all. Topics that do not exist have an error code and are not
     /// created.
     ///
@@ -82,12 +111,7 @@ impl Cluster {
         let metadata = match self.any.call(12, &request) {
             // After a timeout the late answer would be taken for that of the next request.
             Err(ClientError::Io { .. } | ClientError::Response(_)) => {
-                let known = self.addresses.values().map(String::as_str);
-                let all: Vec<&str> = known.chain([self.target.bootstrap.as_str()]).collect();
-                self.any = Connection::to_any(&Target {
-                    bootstrap: all.join(","),
-                    security: Arc::clone(&self.target.security),
-                })?;
+                self.reconnect()?;
                 self.any.call(12, &request)?
             }
             answered => answered?,

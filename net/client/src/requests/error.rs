@@ -143,6 +143,9 @@ pub enum ClientError {
         /// The failure.
         source: io::Error,
     },
+    /// The broker does not reach the metadata quorum, or is stopping; the text says which.
+    #[error("{0}")]
+    NoController(String),
     /// The broker, or this command, refuses; the text says why.
     #[error("{0}")]
     Refused(String),
@@ -152,22 +155,29 @@ impl ClientError {
     /// Fails if a response has an error code, with the message that came with it.
     ///
     /// # Errors
-    /// [`ClientError::Refused`].
+    /// [`ClientError::NoController`] or [`ClientError::Refused`].
     pub fn check(code: i16, text: Option<&ByteString>) -> Result<(), Self> {
         match code {
             0 => Ok(()),
-            _ => Err(Self::Refused(explain(code, text))),
+            _ => Err(Self::of_code(code, explain(code, text))),
         }
     }
 
     /// As [`Self::check`], for an error about the thing that `what` names.
     ///
     /// # Errors
-    /// [`ClientError::Refused`].
+    /// [`ClientError::NoController`] or [`ClientError::Refused`].
     pub fn check_about(what: &str, code: i16, text: Option<&ByteString>) -> Result<(), Self> {
         match code {
             0 => Ok(()),
-            _ => Err(Self::Refused(format!("{what}: {}", explain(code, text)))),
+            _ => Err(Self::of_code(code, format!("{what}: {}", explain(code, text)))),
+        }
+    }
+
+    fn of_code(code: i16, reason: String) -> Self {
+        match ResponseError::from_code(code) {
+            Some(ResponseError::NotController) => Self::NoController(reason),
+            _ => Self::Refused(reason),
         }
     }
 
@@ -181,7 +191,7 @@ impl ClientError {
             // A broker that ends has accepted a connection and does not answer.
             Self::NotKafka { .. } | Self::Silent { .. } => true,
             Self::NoBroker(_) | Self::NoLeader { .. } | Self::NoCoordinator(_) => true,
-            Self::NoTransactionCoordinator | Self::UnstableOffsets(_) => true,
+            Self::NoTransactionCoordinator | Self::UnstableOffsets(_) | Self::NoController(_) => true,
             _ => false,
         }
     }
