@@ -50,7 +50,7 @@ def docker_environment(podman_of_module):
     ({}, "/var/lib/millrace", "10001"),
     ({}, "/var/lib/millrace", "1000650000:0"),
     (APACHE | {"LOG_DIRS": "/tmp/kraft-combined-logs"}, "/tmp/kraft-combined-logs", "1000:1000"),
-    (CONFLUENT, "/var/lib/kafka/data", "1000:1000"),
+    (CONFLUENT | {"ZOOKEEPER_CONNECT": ""}, "/var/lib/kafka/data", "1000:1000"),
     (BITNAMI, "/bitnami", "1001"),
 ], ids=["own", "any-uid", "apache", "confluent", "bitnami"])
 def test_the_next_container_has_the_records_of_the_volume(podman, variables, volume, user):

@@ -37,6 +37,12 @@ class Nodes:
     def wait_log(self, number, words):
         wait(f"node {number} logs {words}", lambda: words in self.logs[number].read_text(), 60)
 
+    def refusal(self, number, variables):
+        """The log of a node that refuses to start beside running ones."""
+        self.launch(number, variables)
+        assert self.running[number].communicate(timeout=limit(60))[0] == "" and self.running[number].returncode == 1
+        return self.logs[number].read_text()
+
     def stop(self, *numbers):
         for number in numbers:
             self.running[number].terminate()
@@ -170,18 +176,50 @@ def test_a_broker_that_has_run_alone_opens_no_port_and_keeps_others_from_foundin
         assert zookeeper.nodes[b"/millrace:shop"][0] == b"2@192.0.2.12:9192 member other\n"
 
 
-@pytest.mark.parametrize("alone_because", [
-    {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"},
-    {"ZOOKEEPER_CONNECT": "zookeeper.invalid"},
-], ids=["it lacks certificates", "the name had no address"])
-def test_of_two_brokers_that_began_alone_the_second_stops(nodes, alone_because):
+def alone(number, because):
+    if because == "it lacks certificates":
+        return with_zookeeper(number, LISTENER_SECURITY_PROTOCOL_MAP="PLAINTEXT:SASL_PLAINTEXT", INTER_BROKER_PASSWORD="hidden")
+    return with_zookeeper(number, ADVERTISED_LISTENERS=f"PLAINTEXT://localhost:{9092 + number}")
+
+
+ALONE = pytest.mark.parametrize("because", ["it lacks certificates", "it has a loopback address"])
+
+
+@ALONE
+def test_a_new_broker_that_runs_alone_starts_only_through_the_list(nodes, image, because):
+    impatient = {"ZOOKEEPER_CONNECTION_TIMEOUT_MS": 300}
+    assert "remove KAFKA_ZOOKEEPER_CONNECT" in image.refusal(alone(0, because) | impatient)
+    with stand_in(ZOOKEEPER):
+        nodes.launch(0, alone(0, because))
+        nodes.wait_ready(0)
+        assert "belongs to another cluster, that of 0@" in nodes.refusal(1, alone(1, because))
+
+
+@pytest.mark.parametrize("unusable", [{"ZOOKEEPER_CONNECT": "zookeeper.invalid"}, {"ZOOKEEPER_SET_ACL": "true"}])
+def test_a_new_broker_does_not_guess_that_it_is_the_only_one(nodes, image, unusable):
+    assert "remove KAFKA_ZOOKEEPER_CONNECT" in image.refusal(with_zookeeper(1, ZOOKEEPER_CONNECTION_TIMEOUT_MS=300, **unusable))
+
+
+def test_of_two_brokers_with_one_zookeeper_on_loopback_the_second_refuses(nodes):
+    nodes.launch(0, with_zookeeper(0, ZOOKEEPER_CONNECT="localhost:2181"))
+    nodes.wait_ready(0)
+    for number in (1, 2):
+        assert "a cluster of its own" in nodes.refusal(number, with_zookeeper(number, ZOOKEEPER_CONNECT="127.0.0.1"))
+    nodes.launch(1, with_zookeeper(1, ZOOKEEPER_CONNECT="localhost:2181/other"))
+    nodes.wait_ready(1)
+    nodes.kill(0)
+    nodes.launch(0, with_zookeeper(0, ZOOKEEPER_CONNECT="localhost:2181"))
+    nodes.wait_ready(0)
+
+
+@ALONE
+def test_of_two_brokers_that_began_alone_the_second_stops(nodes, because):
     for number in (0, 1):
-        nodes.launch(number, with_zookeeper(number, **alone_because))
+        nodes.launch(number, alone(number, because) | {"ZOOKEEPER_CONNECT": ""})
     nodes.wait_ready(0, 1)
     nodes.stop(0, 1)
-    reachable = alone_because | {"ZOOKEEPER_CONNECT": with_zookeeper(0)["ZOOKEEPER_CONNECT"]}
     for number in (0, 1):
-        nodes.launch(number, with_zookeeper(number, **reachable))
+        nodes.launch(number, alone(number, because))
     nodes.wait_ready(0, 1)
     with stand_in(ZOOKEEPER) as zookeeper:
         wait("one stops", lambda: any(node.poll() == 1 for node in nodes.running.values()), 60)
@@ -190,7 +228,7 @@ def test_of_two_brokers_that_began_alone_the_second_stops(nodes, alone_because):
     second = 1 - first
     assert nodes.running[first].poll() is None
     assert "remove KAFKA_ZOOKEEPER_CONNECT" in nodes.logs[second].read_text()
-    nodes.launch(second, with_zookeeper(second, **alone_because | {"ZOOKEEPER_CONNECT": ""}))
+    nodes.launch(second, alone(second, because) | {"ZOOKEEPER_CONNECT": ""})
     nodes.wait_ready(second)
 
 

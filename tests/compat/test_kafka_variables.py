@@ -17,7 +17,7 @@ FIRST = voter(1, "127.0.0.1:9092", NODES)
 
 @pytest.mark.parametrize(("variables", "inner", "unused"), [
     (APACHE, "broker", ["KAFKA_HEAP_OPTS"]),
-    (CONFLUENT, "broker", ["zookeeper.connect", "KAFKA_JMX_PORT", "KAFKA_LOG4J_LOGGERS"]),
+    (CONFLUENT | {"ZOOKEEPER_CONNECT": "localhost:2181"}, "broker", ["zookeeper.connect", "KAFKA_JMX_PORT", "KAFKA_LOG4J_LOGGERS"]),
     (BITNAMI, socket.gethostname(), ["KAFKA_ENABLE_KRAFT"]),
 ], ids=["apache", "confluent", "bitnami"])
 def test_one_node(image, variables, inner, unused):

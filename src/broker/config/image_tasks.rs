@@ -50,9 +50,10 @@ pub(crate) enum Directory {
 /// What a broker's id and replication factors say about other brokers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Standing {
-    /// It may be the only broker, and cannot authenticate others. It uses the list only to find a second cluster.
+    /// It may be the only broker, and others cannot reach it or prove who they are. It uses the list only to find a
+    /// second cluster.
     Alone,
-    /// It may be the only broker, and runs alone if there is no ZooKeeper.
+    /// It may be the only broker, and its folder may have run alone.
     MayBeAlone,
     /// Another broker may run alone, so this one founds no cluster.
     Joins,

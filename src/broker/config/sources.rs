@@ -305,8 +305,10 @@ impl Sources {
             .iter()
             .filter(|state| settings.get(state.setting()) == "true");
         self.invalid.extend(states.map(|state| state.explanation()));
-        let settings = settings.with_invalid(self.invalid);
+        let mut settings = settings.with_invalid(self.invalid);
         check_other_nodes(&settings, &of_kafka)?;
+        let zookeeper = of_kafka.get("zookeeper.connect").map(|given| given.value.clone());
+        settings.local_zookeeper = zookeeper.filter(|value| !value.is_empty() && settings.get("peers").is_empty());
         settings.store_location()?;
         Ok(settings)
     }

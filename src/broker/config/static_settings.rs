@@ -39,6 +39,8 @@ pub struct StaticSettings {
     /// `None` outside the container image.
     pub(crate) image: Option<ImageUse>,
     pub(crate) image_tasks: ImageTasks,
+    /// The value of `zookeeper.connect`, if it has only loopback addresses and `peers` is empty.
+    pub(crate) local_zookeeper: Option<String>,
 }
 
 /// The product that the settings of a container are written for.

@@ -144,6 +144,8 @@ pub fn run(
     if let Some(listen) = &static_settings.image_tasks.controller_listen {
         return discovery::serve_as_controller(listen, Path::new(static_settings.get("data.dir")));
     }
+    let local_zookeeper = static_settings.local_zookeeper.as_deref();
+    let _claims_while_it_runs = local_zookeeper.map(discovery::claim_zookeeper).transpose()?;
     let memory_limit = container::memory(Path::new("/"));
     let topology = Topology::read(Path::new("/"));
     let sizing = Sizing::on(&topology, &static_settings, memory_limit.as_ref());

@@ -8,7 +8,7 @@ use super::{Image, addresses::Listener, logins::brokers_listener, refusal, text_
 use crate::config::{
     errors::{ConfigError, Origin},
     image_tasks::{Directory, Discovery, Standing},
-    kafka_names::{elements, is_loopback},
+    kafka_names::{elements, is_loopback, names_other_nodes},
     listener_settings::{ADVERTISED, LISTENERS, OF_CONTROLLERS, PROTOCOLS},
     sources::{Given, Sources},
     static_settings::StaticSettings,
@@ -19,6 +19,7 @@ const VOTERS: &str = "controller.quorum.voters";
 const ROLES: &str = "process.roles";
 const BETWEEN_BROKERS: &str = "security.inter.broker.protocol";
 const ZOOKEEPER: &str = "zookeeper.connect";
+const ZOOKEEPER_TIMEOUT: &str = "zookeeper.connection.timeout.ms";
 const CLUSTER_LISTEN: &str = "cluster.listen";
 const REPLICATION_FACTORS: [&str; 3] = [
     "default.replication.factor",
@@ -122,9 +123,13 @@ pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Re
     let cluster = match image.explicit(sources, VOTERS) {
         _ if !text_of(sources, "peers").is_empty() => None,
         Some(voters) => of_voters(image, sources, voters)?,
-        None => of_zookeeper(image, sources),
+        None => of_zookeeper(image, sources, host)?,
     };
-    if standing(image, sources) == Standing::MayBeAlone && sources.remove(ZOOKEEPER).is_some() {
+    // Voters or peers name this broker's cluster, or its folder is one.
+    if standing(image, sources) == Standing::MayBeAlone
+        && names_other_host(sources)
+        && sources.remove(ZOOKEEPER).is_some()
+    {
         image.unused.push(ZOOKEEPER.into());
         sources.warn(ALONE.into());
     }
@@ -208,23 +213,55 @@ fn of_broker(
     )))
 }
 
-fn of_zookeeper(image: &mut Image, sources: &mut Sources) -> Option<KafkaNodes> {
-    let given = image.explicit(sources, ZOOKEEPER)?;
-    let standing = standing(image, sources);
-    let discovery = discovery(sources, Directory::ZooKeeper(given.value.clone()), standing)?;
-    let is_private = elements(given.value.split('/').next()?).all(is_loopback) || is_loopback(&discovery.address);
+fn names_other_host(sources: &Sources) -> bool {
+    names_other_nodes(ZOOKEEPER, text_of(sources, ZOOKEEPER), "", &[])
+}
+
+/// A ZooKeeper at a loopback address stays among the settings: it needs no list to keep a second broker out.
+fn of_zookeeper(image: &mut Image, sources: &mut Sources, host: &str) -> Result<Option<KafkaNodes>, ConfigError> {
+    let Some(given) = image.explicit(sources, ZOOKEEPER).filter(|_| names_other_host(sources)) else {
+        return Ok(None);
+    };
     let is_protected = ["zookeeper.set.acl", "zookeeper.ssl.client.enable"]
         .iter()
         .any(|name| text_of(sources, name).eq_ignore_ascii_case("true"))
         || !matches!(text_of(sources, "zookeeper.protocol"), "" | "PLAINTEXT");
-    let has_own_cluster = standing == Standing::MayBeAlone && !text_of(sources, CLUSTER_LISTEN).is_empty();
-    if is_private || is_protected || has_own_cluster {
-        return None;
+    if is_protected && has_run_alone(image, sources) {
+        return Ok(None);
+    } else if is_protected {
+        let reason = "it is for one of several nodes, which cannot find each other in a ZooKeeper with TLS or ACLs. For \
+                      a single broker, remove KAFKA_ZOOKEEPER_CONNECT. For several, see \"Three nodes\" in \
+                      docs/containers.md";
+        return Err(refusal(&given.origin, reason));
     }
+    let standing = standing(image, sources);
+    let directory = Directory::ZooKeeper(given.value.clone());
+    let has_own_cluster = standing == Standing::MayBeAlone && !text_of(sources, CLUSTER_LISTEN).is_empty();
+    let reachable = discovery(sources, directory.clone(), standing)
+        .filter(|discovery| !is_loopback(&discovery.address) && !has_own_cluster);
+    let nodes = match reachable {
+        Some(discovery) => Some(discovered(image, sources, discovery, given.origin, true)),
+        None if standing == Standing::MayBeAlone => {
+            image.tasks.discovery = Some(Discovery {
+                directory,
+                listen: String::new(),
+                address: format!("{host}:{NODES_PORT}"),
+                standing: Standing::Alone,
+                patience: patience(sources),
+            });
+            None
+        }
+        None => return Ok(None),
+    };
     sources.remove(ZOOKEEPER);
-    sources.remove("zookeeper.connection.timeout.ms");
+    sources.remove(ZOOKEEPER_TIMEOUT);
     image.unused.push(format!("{ZOOKEEPER} (except to find other brokers)"));
-    Some(discovered(image, sources, discovery, given.origin, true))
+    Ok(nodes)
+}
+
+fn patience(sources: &Sources) -> Duration {
+    let given = text_of(sources, ZOOKEEPER_TIMEOUT).parse();
+    given.map_or(PATIENCE, Duration::from_millis)
 }
 
 /// `None` if the brokers have no listener for each other.
@@ -237,13 +274,12 @@ fn discovery(sources: &Sources, directory: Directory, standing: Standing) -> Opt
         given => given.to_owned(),
     };
     let address = format!("{}:{}", told.host, listen.rsplit_once(':')?.1);
-    let given = text_of(sources, "zookeeper.connection.timeout.ms").parse();
     Some(Discovery {
         directory,
         listen,
         address,
         standing,
-        patience: given.map_or(PATIENCE, Duration::from_millis),
+        patience: patience(sources),
     })
 }
 

@@ -44,7 +44,7 @@ pub(in crate::server) struct Listing {
 }
 
 /// The result of one check.
-enum ListCheck {
+pub(super) enum ListCheck {
     Listed,
     /// The voters are whole nodes.
     NoList,
@@ -132,7 +132,7 @@ impl Listing {
         }
     }
 
-    fn check(&self, client: &mut DirectoryClient, twin: Twin) -> io::Result<ListCheck> {
+    pub(super) fn check(&self, client: &mut DirectoryClient, twin: Twin) -> io::Result<ListCheck> {
         let Some(roster) = client.enter(&self.own, twin)? else {
             return Ok(ListCheck::NoList);
         };
@@ -140,12 +140,12 @@ impl Listing {
         Ok(stranger.cloned().map_or(ListCheck::Listed, ListCheck::Stranger))
     }
 
-    fn refusal(&self, other: &Entry) -> ServeError {
+    pub(super) fn refusal(&self, other: &Entry) -> ServeError {
         let remedy = if other.id == self.own.id {
             "That broker runs: give each broker its own id"
         } else if self.discovery.standing == Standing::Alone {
-            "With TLS, SASL or ACLs the nodes need certificates to form one cluster: see \"Who can join\" in \
-             docs/containers.md"
+            "To form one cluster the nodes need addresses other than loopback, and with TLS, SASL or ACLs certificates: \
+             see \"Three nodes\" in docs/containers.md"
         } else if other.state == State::Alone {
             "That broker runs alone, and admits no other: see \"ZooKeeper and separate controllers\" in \
              docs/containers.md"

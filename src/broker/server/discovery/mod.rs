@@ -8,12 +8,12 @@ mod connection;
 mod controller;
 mod directory;
 mod listing;
+mod local;
 mod roster;
 mod zookeeper;
 
 use std::{
     fs, io,
-    net::ToSocketAddrs,
     path::Path,
     sync::{
         Arc,
@@ -25,9 +25,10 @@ use std::{
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+pub(super) use self::local::claim_zookeeper;
 use self::{
     directory::{DirectoryClient, name},
-    listing::{ARRIVING, Listing},
+    listing::{ARRIVING, ListCheck, Listing},
     roster::{Entry, State, Step, Twin},
 };
 use super::error::ServeError;
@@ -41,8 +42,6 @@ use crate::{
 };
 
 const PAUSE: Duration = Duration::from_millis(250);
-/// Time in which ZooKeeper's name gets an address, if its container starts together with this one.
-const NAMING: Duration = Duration::from_secs(3);
 /// Time between two log lines about what is missing.
 const TELL: Duration = Duration::from_secs(10);
 
@@ -81,7 +80,7 @@ pub(super) fn find_peers(
     }
     let found = match identity.is_new {
         _ if is_alone => Ok(None),
-        true => until_signal(|| wait_for_cluster(&discovery, &own)),
+        true => until_signal(|| poll(&discovery, own.clone()).map(Some)),
         false if has_moved => until_signal(|| Ok(Some(wait_for_addresses(&discovery, &own)))),
         false if mark.exists() => Ok(Some(Vec::new())),
         false if discovery.standing == Standing::MayBeAlone => Ok(None),
@@ -101,11 +100,15 @@ pub(super) fn find_peers(
         own.state = State::Alone;
         own.cluster = Some(identity.cluster_id.clone());
     }
-    Ok(Some(Listing {
+    let listing = Listing {
         discovery,
         own,
         outdated_mark: has_moved.then_some(mark),
-    }))
+    };
+    if is_alone && identity.is_new {
+        enter_alone(&listing)?;
+    }
+    Ok(Some(listing))
 }
 
 fn until_signal<T>(wait: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
@@ -137,34 +140,62 @@ fn wait_for_addresses(discovery: &Discovery, own: &Entry) -> Vec<String> {
     }
 }
 
-/// Returns the other nodes for `peers`; `None` if the broker runs alone.
-fn wait_for_cluster(discovery: &Discovery, own: &Entry) -> io::Result<Option<Vec<String>>> {
-    match &discovery.directory {
-        Directory::ZooKeeper(setting) if discovery.standing == Standing::MayBeAlone && !has_address(setting) => {
-            Ok(None)
+/// Enters a broker that runs alone with a new folder. It must not serve before it knows that there is no other cluster.
+fn enter_alone(listing: &Listing) -> Result<(), ServeError> {
+    let directory = &listing.discovery.directory;
+    let mut waiting = Waiting::new(&listing.discovery);
+    let mut client = DirectoryClient::new(directory);
+    let checked = until_signal(|| {
+        loop {
+            match listing.check(&mut client, Twin::Replace) {
+                Err(error) if !waiting.is_late() => waiting.pause(&no_answer(directory, &error)),
+                checked => return checked,
+            }
         }
-        _ => poll(discovery, own.clone()).map(Some),
+    });
+    match checked.map_err(|error| not_found(directory, &error))? {
+        ListCheck::Stranger(other) => Err(listing.refusal(&other)),
+        ListCheck::Listed | ListCheck::NoList => Ok(()),
     }
 }
 
-fn has_address(setting: &str) -> bool {
-    let started = Instant::now();
-    while !zookeeper::servers(setting).any(|server| server.to_socket_addrs().is_ok()) {
-        if started.elapsed() > NAMING {
-            return false;
+/// A new broker's wait for its directory.
+struct Waiting {
+    started: Instant,
+    patience: Duration,
+    told: Instant,
+}
+
+impl Waiting {
+    fn new(discovery: &Discovery) -> Self {
+        let now = Instant::now();
+        Self {
+            started: now,
+            patience: discovery.patience,
+            told: now,
+        }
+    }
+
+    fn is_late(&self) -> bool {
+        self.started.elapsed() > self.patience
+    }
+
+    fn pause(&mut self, reason: &str) {
+        if self.told.elapsed() > TELL {
+            tracing::warn!("waiting for a cluster: {reason}");
+            self.told = Instant::now();
         }
         thread::sleep(PAUSE);
     }
-    true
 }
 
+/// Returns the other nodes for `peers`.
 fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
-    let started = Instant::now();
-    let mut told = started;
+    let mut waiting = Waiting::new(discovery);
     let mut first_answer = None;
     let mut client = DirectoryClient::new(&discovery.directory);
     loop {
-        let is_late = started.elapsed() > discovery.patience;
+        let is_late = waiting.is_late();
         let reason = match (client.enter(&own, Twin::Keep), &discovery.directory) {
             (Ok(Some(roster)), _) => {
                 let has_waited = first_answer.get_or_insert_with(Instant::now).elapsed() > ARRIVING;
@@ -203,22 +234,26 @@ fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
             (Err(error), directory) => {
                 // The directory may return without its list.
                 first_answer = None;
-                format!("{}: {error}", name(directory))
+                no_answer(directory, &error)
             }
         };
-        if told.elapsed() > TELL {
-            tracing::warn!("waiting for a cluster: {reason}");
-            told = Instant::now();
-        }
-        thread::sleep(PAUSE);
+        waiting.pause(&reason);
     }
 }
 
-fn not_found(directory: &Directory, error: &io::Error) -> ServeError {
-    let remedy = match directory {
+fn way_to_run_alone(directory: &Directory) -> &'static str {
+    match directory {
         Directory::ZooKeeper(_) => "For a single broker, remove KAFKA_ZOOKEEPER_CONNECT",
         Directory::Controllers { .. } => "A single voter that is also a broker runs alone",
-    };
+    }
+}
+
+fn no_answer(directory: &Directory, error: &io::Error) -> String {
+    format!("{}: {error}. {}", name(directory), way_to_run_alone(directory))
+}
+
+fn not_found(directory: &Directory, error: &io::Error) -> ServeError {
+    let remedy = way_to_run_alone(directory);
     ServeError::Join(JoinError::MustNotFound(format!(
         "the settings are for one of several nodes, which {} does not introduce: {error}. {remedy}. Or give all nodes \
          KAFKA_PROCESS_ROLES=broker,controller and name them in KAFKA_CONTROLLER_QUORUM_VOTERS",
