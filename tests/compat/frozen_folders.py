@@ -27,7 +27,7 @@ MEMORY_JOURNAL_DIR = f"/proc/self/cwd/{MEMORY}"
 RELEASE = pathlib.Path(__file__).with_name("upgrade-from").read_text().strip()
 PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
 needs_previous = pytest.mark.runs("release")
-PREVIOUS_LEVEL = 19
+PREVIOUS_LEVEL = 24
 NEWEST_LEVEL = int(re.search(r"FEATURE_LEVELS: .* = \(1, (\d+)\)", (ROOT / "cluster/src/metadata/mod.rs").read_text())[1])
 # No build founds a cluster below its own level, so tests of lower levels begin with these archives.
 ONE_NODE_AT_LEVEL_2 = "2f02460-one-node.tar.xz"
@@ -37,6 +37,7 @@ THREE_NODES_AT_LEVEL_8 = "346af391-three-nodes.tar.xz"
 ONE_NODE_AT_LEVEL_12 = "751083c9-one-node.tar.xz"
 THREE_NODES_AT_LEVEL_12 = "751083c9-three-nodes.tar.xz"
 THREE_NODES_AT_LEVEL_17 = "7b9334e0-three-nodes.tar.xz"
+THREE_NODES_AT_LEVEL_19 = "1e3c1245-three-nodes.tar.xz"
 
 FAKETIME = next(iter(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")), None)
 needs_faketime = pytest.mark.skipif(FAKETIME is None, reason="needs libfaketime")

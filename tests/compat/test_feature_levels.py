@@ -15,7 +15,8 @@ from confluent_kafka import KafkaException, Producer
 from conftest import BINARY
 from frozen_folders import (
     NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, RELEASE, SETTINGS, THREE_NODES_AT_LEVEL_2, THREE_NODES_AT_LEVEL_8,
-    THREE_NODES_AT_LEVEL_12, THREE_NODES_AT_LEVEL_17, needs_previous, open_cluster, replace_build, unpack,
+    THREE_NODES_AT_LEVEL_12, THREE_NODES_AT_LEVEL_17, THREE_NODES_AT_LEVEL_19, needs_previous, open_cluster,
+    replace_build, unpack,
 )
 from frozen_folders import read as read_frozen
 
@@ -130,6 +131,7 @@ def test_a_cluster_of_the_previous_release_rolls_to_the_newest_level(make_cluste
     (8, THREE_NODES_AT_LEVEL_8),
     (12, THREE_NODES_AT_LEVEL_12),
     (17, THREE_NODES_AT_LEVEL_17),
+    (19, THREE_NODES_AT_LEVEL_19),
 ])
 def test_a_cluster_at_an_older_level_waits_for_its_last_node_and_rises_under_load(make_cluster, level, archive):
     cluster = make_cluster(settings=SETTINGS, racks=True, start=False)
