@@ -82,12 +82,8 @@ def test_a_volume_without_a_mark_does_not_open_a_cluster_that_has_the_user_admin
     assert 'this cluster has the user "admin"' in serve(tmp_path / "secured", **guard)
 
 
-@pytest.mark.parametrize(
-    ("binary", "reason"),
-    [(BINARY, "would let anyone in"), pytest.param(PREVIOUS, "a node of version 0.4", marks=needs_previous)],
-    ids=["this", "released"],
-)
-def test_pods_with_logins_admit_no_empty_pod_without_them(secure, make_cluster, tmp_path, binary, reason):
+@pytest.mark.parametrize("binary", [BINARY, pytest.param(PREVIOUS, marks=needs_previous)], ids=["this", "released"])
+def test_pods_with_logins_admit_no_empty_pod_without_them(secure, make_cluster, tmp_path, binary):
     lines = start_fifth_pod(tmp_path, secure).stdout.splitlines()
     guard = dict(line.split("=") for line in lines if line.startswith("REFUSE_"))
     logins = {"security.protocol": "SASL_PLAINTEXT"}
@@ -108,7 +104,7 @@ def test_pods_with_logins_admit_no_empty_pod_without_them(secure, make_cluster, 
     node.environment = {}
     node.settings = {}
     node.launch()
-    cluster.wait("node 3 is refused", lambda: reason in node.log_text())
+    cluster.wait("node 3 is refused", lambda: "would let anyone in" in node.log_text())
     assert "joining a cluster" not in node.log_text().rpartition("stopping")[2]
     node.kill()
     node.binary = BINARY

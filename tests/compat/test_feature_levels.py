@@ -155,6 +155,7 @@ def test_a_cluster_at_an_older_level_waits_for_its_last_node_and_rises_under_loa
     load = Load(cluster, "load", pause=0.1)
     commit(cluster, "paid")
     cluster.wait("the load runs", lambda: len(load.acked) > 250)
+    assert "needs feature level 20" in command(cluster, "config", "set", "topic", "paid", "replica.placement.fixed=true", code=1)
 
     raised = json.loads(cluster.command("upgrade", "--output", "json"))
     assert (raised["level"], raised["target_level"]) == (level, NEWEST_LEVEL)

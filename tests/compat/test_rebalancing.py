@@ -125,7 +125,7 @@ def test_a_fixed_placement_is_kept_and_any_other_gets_a_warning(make_cluster):
 
 
 @needs_previous
-def test_a_node_of_the_last_release_prevents_a_fixed_placement_and_reports_its_full_disk(make_cluster):
+def test_a_node_of_the_last_release_reports_its_full_disk(make_cluster):
     cluster = make_cluster(start=False)
     for node in cluster.nodes:
         node.binary = PREVIOUS
@@ -136,8 +136,6 @@ def test_a_node_of_the_last_release_prevents_a_fixed_placement_and_reports_its_f
     cluster.node(1).binary = BINARY
     cluster.node(1).launch().wait_ready()
     at = ["--bootstrap", f"127.0.0.1:{cluster.node(1).port}"]
-    told = millrace("config", "set", "topic", "t", "replica.placement.fixed=true", *at, code=1)[1]
-    assert "needs feature level 20" in told
     assert b"- the disk of node 3 is full" in millrace("cluster", "status", "--strict", *at, code=3)[0]
 
 
