@@ -18,14 +18,16 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Buf;
+use uuid::Uuid;
 
 use super::{
     error::GroupError,
     member::{Member, Members, Protocols},
-    modern::{GroupKind, GroupType, ModernGroup, StreamsGroup},
+    modern::{GroupKind, GroupType, ModernGroup, StreamsGroup, decode_assignment},
     offsets::Offsets,
     pending::PendingOffsets,
 };
+use crate::metadata::{Image, TopicImage};
 
 /// State of a group, as Kafka's tools show it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -186,8 +188,8 @@ impl Group {
             .map_or(Ok(()), |modern| modern.check_fetch(member_id, member_epoch))
     }
 
-    /// Memory that the group takes because of its members. Without members it is 0, since offsets
-    /// are kept for as long as `offsets.retention.minutes` says.
+    /// Memory that the group takes because of its members. Without members it is 0, since the
+    /// group then stays for its offsets.
     #[must_use]
     pub fn members_bytes(&self) -> usize {
         if self.member_count() == 0 && self.pending.is_empty() && self.has_offsets() {
@@ -326,10 +328,40 @@ impl Group {
         }
         Some(topics)
     }
+
+    /// The topics of which members have partitions; none for a share group, which does not commit.
+    #[must_use]
+    pub fn assigned_topics(&self, image: &Image) -> HashSet<Uuid> {
+        let mut topics = HashSet::new();
+        if self.kind() == GroupKind::Share {
+            return topics;
+        }
+        if let Some(modern) = self.modern() {
+            topics.extend(modern.members().flat_map(|member| member.topic_ids()));
+        } else if let Some(streams) = self.streams() {
+            topics.extend(streams.assigned_topics().filter_map(|name| Some(image.topic(name)?.id)));
+        } else if self.protocol_type.as_deref() == Some("consumer") {
+            for member in self.members.iter() {
+                topics.extend(decode_assignment(&member.assignment, image).unwrap_or_default().keys());
+            }
+        }
+        topics
+    }
+
+    /// Whether it has an offset in a topic, or members that consume the topic and may commit one.
+    #[must_use]
+    pub fn reads(&self, image: &Image, topic: &TopicImage) -> bool {
+        let is_subscribed = || (self.subscribed_topics()).is_some_and(|topics| topics.contains(&topic.name));
+        let has_members = self.member_count() > 0 && self.kind() != GroupKind::Share;
+        self.offsets.has_topic(&topic.name)
+            || self.pending_offsets.partitions().any(|(name, _)| name == topic.name)
+            || has_members && (is_subscribed() || self.assigned_topics(image).contains(&topic.id))
+    }
 }
 
 /// Topics of a consumer protocol subscription: `version i16 | topics [string] | …`.
-pub(super) fn parse_subscription(mut bytes: &[u8]) -> Option<Vec<String>> {
+#[must_use]
+pub fn parse_subscription(mut bytes: &[u8]) -> Option<Vec<String>> {
     if bytes.len() < 6 {
         return None;
     }

@@ -60,6 +60,11 @@ impl Offsets {
         self.by_topic.get(topic)?.get(&partition)
     }
 
+    /// Whether there is an offset of this topic.
+    pub(super) fn has_topic(&self, topic: &str) -> bool {
+        self.by_topic.contains_key(topic)
+    }
+
     /// Stores a committed offset.
     pub fn put(&mut self, topic: &str, partition: i32, committed: Committed) {
         if !self.by_topic.contains_key(topic) {

@@ -1,7 +1,10 @@
 //! Rights to consumer groups and their offsets.
 
 use bytestring::ByteString;
-use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
+use millrace_cluster::{
+    access::acl::{CLUSTER, Operation, ResourceType},
+    group::classic::parse_subscription,
+};
 use millrace_net::kafka::errors::ResponseError;
 use millrace_net::kafka::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest,
@@ -30,13 +33,30 @@ use crate::kafka::common::{
 
 impl Guarded for JoinGroupRequest {
     fn guard(&mut self, version: i16, ask: &Ask) -> Guard<JoinGroupResponse> {
-        Guard::whole(ask.group(Operation::Read, &self.group_id), || JoinGroupResponse {
-            error_code: GROUP_DENIED.code(),
+        let error = if !ask.group(Operation::Read, &self.group_id) {
+            GROUP_DENIED
+        } else if !may_subscribe(self, ask) {
+            TOPIC_DENIED
+        } else {
+            return Guard::Open;
+        };
+        Guard::Closed(JoinGroupResponse {
+            error_code: error.code(),
             protocol_name: (version < 7).then(ByteString::default),
             member_id: self.member_id.clone(),
             ..Default::default()
         })
     }
+}
+
+/// A consumer needs Describe on its topics, because its assignment shows which of them exist. That holds in a classic
+/// group too, which may become a consumer group at any time.
+fn may_subscribe(request: &JoinGroupRequest, ask: &Ask) -> bool {
+    if request.protocol_type != "consumer" || !ask.shard.authorizer().is_on {
+        return true;
+    }
+    let mut subscriptions = (request.protocols.iter()).filter_map(|protocol| parse_subscription(&protocol.metadata));
+    subscriptions.all(|topics| topics.iter().all(|topic| ask.topic(Operation::Describe, topic)))
 }
 
 impl Guarded for SyncGroupRequest {
