@@ -5,7 +5,7 @@
 //! SyncGroup, Heartbeat, LeaveGroup). [`modern`] has the members of the other kinds, which use
 //! [`assignors`], [`pattern`], `streams` and [`settings`]. [`offsets`] are the committed offsets,
 //! and [`pending`] those of open transactions. [`records`] is the format of offsets and classic
-//! groups in `__consumer_offsets`.
+//! groups in `__consumer_offsets`. [`positions`] tells partitions where their groups stand.
 
 pub mod assignors;
 pub mod classic;
@@ -17,6 +17,7 @@ pub mod modern;
 pub mod offsets;
 pub mod pattern;
 pub mod pending;
+pub mod positions;
 pub mod records;
 mod requests;
 pub mod settings;

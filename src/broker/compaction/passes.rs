@@ -1,9 +1,9 @@
 //! Runs the engine's passes over the partitions that `schedule.rs` picks, and accounts for them.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use millrace_engine::{
-    PartitionKey,
+    Offset, PartitionKey,
     compaction::{CleanError, Pass, PassReport},
     host::Host,
 };
@@ -13,7 +13,14 @@ use super::{
     replicas::Replicas,
     schedule::{self, Limits, Round},
 };
-use crate::{config::TopicSettings, replication::services::Platform, shard::cleaner_stats::CleanerStats};
+use crate::{
+    config::TopicSettings,
+    replication::{
+        positions::{self, Groups},
+        services::Platform,
+    },
+    shard::cleaner_stats::CleanerStats,
+};
 
 /// Partitions that are looked at before other tasks run.
 const LOOKED_AT_ONCE: usize = 128;
@@ -54,8 +61,9 @@ pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
         stats.stalled_partitions = stalled;
     });
     let mut has_progressed = false;
+    let passed = passed_by_groups(replicas, &due).await;
     for key in due {
-        let Some(result) = clean(replicas, key).await else {
+        let Some(result) = clean(replicas, key, passed.get(&key).copied()).await else {
             continue;
         };
         note_progress(replicas, key, &result);
@@ -67,8 +75,22 @@ pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
     has_progressed
 }
 
-/// One pass, unless it is no longer wanted. Returns whether it has made progress.
-async fn clean<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option<Result<bool, CleanError>> {
+/// For those of these partitions whose tombstones wait for groups, the offset that all groups have reached. Each
+/// replica asks for itself, because it cleans its own log and may lead next.
+async fn passed_by_groups<P: Platform>(replicas: &Replicas<P>, due: &[PartitionKey]) -> BTreeMap<PartitionKey, Offset> {
+    let keys = Vec::from_iter(due.iter().copied().filter(|key| replicas.waits_for_groups(key)));
+    let lowest = positions::lowest(&replicas.replication, Groups::All, &keys).await;
+    let lowest = lowest.inspect_err(|cause| tracing::debug!("tombstones stay until groups can be asked: {cause}"));
+    keys.into_iter().zip(lowest.unwrap_or_default()).collect()
+}
+
+/// One pass, unless it is no longer wanted. Returns whether it has made progress. `passed` is the offset that all
+/// groups have reached, if that is known.
+async fn clean<P: Platform>(
+    replicas: &Replicas<P>,
+    key: PartitionKey,
+    passed: Option<Offset>,
+) -> Option<Result<bool, CleanError>> {
     let context = &replicas.replication.context;
     let current_limits = || Limits::of(&context.settings()).filter(|_| !context.is_stopping());
     let limits = current_limits().filter(|_| !context.shared.static_settings.stops_cleaner())?;
@@ -77,6 +99,17 @@ async fn clean<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option
         return None;
     }
     let horizon = replicas.horizon(&slot);
+    let mut removable_below = horizon.removable_below;
+    if replicas.waits_for_groups(&key) {
+        removable_below = removable_below.min(passed.unwrap_or_default());
+        let need = (context.engine).cleaning_need(&slot.partition, &schedule::config(&topic, horizon), removable_below);
+        if !schedule::is_due(&need, horizon) {
+            if need.is_held_back && passed == Some(removable_below) {
+                note_waiting(replicas, key, removable_below);
+            }
+            return None;
+        }
+    }
     let is_wanted = || {
         let is_unchanged = |now: &TopicSettings| schedule::config(now, horizon) == schedule::config(&topic, horizon);
         current_limits() == Some(limits)
@@ -87,7 +120,7 @@ async fn clean<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option
     let (map_bytes, _map_memory) = limits.take_map(&context.pools.key_maps, dirty_records.max(0).cast_unsigned());
     let pass = Pass {
         config: schedule::config(&topic, horizon),
-        removable_below: horizon.removable_below,
+        removable_below,
         map_bytes,
         bytes_per_second: limits.bytes_per_second,
         codecs: Arc::new(TopicCodecs {
@@ -102,6 +135,17 @@ async fn clean<P: Platform>(replicas: &Replicas<P>, key: PartitionKey) -> Option
         note_pass(replicas, key, &report, context.monotonic_ms() - began_ms);
         report.cleaned_to > cleaned_to || report.bytes_after < report.bytes_before
     }))
+}
+
+/// Logs once that a group keeps expired tombstones.
+fn note_waiting<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, offset: Offset) {
+    if !replicas.with_notes(key, |notes| std::mem::replace(&mut notes.has_logged_waiting, true)) {
+        tracing::info!(
+            partition = %key, %offset,
+            "expired tombstones stay, because a group has not passed them. Start its consumers, delete the group, or \
+             set the topic's delete.retention.ms"
+        );
+    }
 }
 
 fn count<P: Platform>(replicas: &Replicas<P>, change: impl FnOnce(&mut CleanerStats)) {

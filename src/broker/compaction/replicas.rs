@@ -28,6 +28,7 @@ pub(super) struct Notes {
     pub(super) retry_at_ms: Option<i64>,
     /// Passes in a row that ended early or changed nothing, since the replica last needed none.
     pub(super) futile_passes: u32,
+    pub(super) has_logged_waiting: bool,
     pub(super) has_logged_keyless: bool,
     pub(super) has_logged_unopened: bool,
 }
@@ -96,6 +97,14 @@ impl<P: Platform> Replicas<P> {
             notes.exchange.follow(image);
             with(&mut notes.exchange)
         })
+    }
+
+    /// Whether a partition's tombstones stay until all groups have passed them.
+    pub(super) fn waits_for_groups(&self, key: &PartitionKey) -> bool {
+        let context = &self.replication.context;
+        let view = context.view();
+        let topic = view.image.topic_by_id(&key.topic);
+        topic.is_none_or(|topic| !context.all_topic_settings(topic).is_delete_retention_set)
     }
 
     pub(super) fn standing(&self, slot: &Slot) -> Standing {

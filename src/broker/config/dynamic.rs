@@ -49,7 +49,10 @@ impl StaticSettings {
 
     /// As [`topic_defaults`](Self::topic_defaults), with the added settings.
     pub(crate) fn all_topic_defaults(&self, image: &Image, node: NodeId) -> AllTopicSettings {
+        let is_set = |name| self.is_set(name) || dynamic_value(image, node, name).is_some();
         AllTopicSettings {
+            is_retention_set: is_set("log.retention.ms"),
+            is_delete_retention_set: is_set("log.cleaner.delete.retention.ms"),
             released: Rc::new(self.topic_defaults(image, node)),
             added: AddedTopicSettings::read(|name| self.topic_default(name, |name| self.in_cluster(image, node, name))),
         }
@@ -61,6 +64,10 @@ impl StaticSettings {
 pub(crate) struct AllTopicSettings {
     pub(crate) released: Rc<TopicSettings>,
     pub(crate) added: AddedTopicSettings,
+    /// Someone has chosen `retention.ms`, for the topic or as a default. It then waits for no group.
+    pub(crate) is_retention_set: bool,
+    /// The same for `delete.retention.ms`.
+    pub(crate) is_delete_retention_set: bool,
 }
 
 impl AllTopicSettings {
@@ -70,6 +77,8 @@ impl AllTopicSettings {
         for (name, value) in own.filter_map(checked) {
             Rc::make_mut(&mut settings.released).set(name, &value);
             settings.added.set(name, &value);
+            settings.is_retention_set |= name == "retention.ms";
+            settings.is_delete_retention_set |= name == "delete.retention.ms";
         }
         settings
     }

@@ -21,7 +21,7 @@ use super::{
     clock, condition,
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
-    handovers, held_names, lease, pins,
+    handovers, held_names, lease, pins, positions,
     producer_ids::ProducerIds,
     promises,
     quorum::{QuorumDriver, QuorumLink},
@@ -156,6 +156,7 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
     spawn_urgent(node, |n| async move { lease::run(&n).await });
     usage::serve(node);
     condition::serve(node);
+    positions::serve(node);
     if node.peers.members().is_cluster() {
         spawn(node, |n| async move { clock::watch(&n).await });
         spawn(node, |n| async move { upkeep::run(&n).await });

@@ -11,6 +11,7 @@
 //! `clock.rs` stops a broker whose clock is wrong. `promises.rs` stands in for the lease while the quorum is away.
 //! `upkeep.rs` chooses voters, and `rebalancing.rs` moves replicas between nodes. `handovers.rs` has leaders prepare
 //! before they are replaced on purpose. `held_names.rs` frees the names of deleted topics.
+//! `added_partitions.rs` gives groups their offsets in new partitions, and `positions.rs` tells where groups stand.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
@@ -34,6 +35,7 @@ pub mod liveness;
 mod load;
 pub mod member;
 mod pins;
+mod positions;
 pub mod producer_ids;
 mod promises;
 pub mod quorum;

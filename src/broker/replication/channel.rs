@@ -72,6 +72,8 @@ channels! {
     Installed = Scrub 6,
     /// To a node: whether its disk is full, and which nodes it cannot reach. Builds of feature level 20 have it.
     Condition = Scrub 7,
+    /// To a node: where the groups that it coordinates stand in some partitions. From feature level 25 on.
+    Positions = Scrub 8,
 }
 
 impl Channel {
@@ -140,6 +142,7 @@ mod tests {
             (Channel::Handover, 0, CallKind::Scrub, 5),
             (Channel::Installed, 0, CallKind::Scrub, 6),
             (Channel::Condition, 0, CallKind::Scrub, 7),
+            (Channel::Positions, 0, CallKind::Scrub, 8),
         ] {
             assert_eq!(channel.write(key(index)), (kind, key(in_frame)));
             assert_eq!(Channel::read(kind, key(in_frame)), Some((channel, key(index))));

@@ -11,6 +11,7 @@
 //! [`remote_log`] joins a log with its records in the object store, and [`deletions`] makes it start
 //! where the metadata says. `read_back` checks the store before a log with uploaded records is emptied,
 //! and `removals` before a reassignment deletes one.
+//! [`positions`] asks where groups stand, and `default_retention` deletes only what share groups have finished.
 
 mod backlog;
 mod backpressure;
@@ -30,6 +31,7 @@ pub mod node_calls;
 mod outbox;
 mod outgoing_calls;
 pub mod partition_operations;
+pub mod positions;
 mod read_back;
 mod remote_log;
 mod removals;

@@ -4,12 +4,14 @@
 //! This file has the classic protocol, `members.rs` the heartbeats of consumer and share groups, and
 //! `streams.rs` those of streams groups. `machine.rs` adapts the state machine to the runtime, and
 //! `jobs.rs` runs what it asks for. `offsets.rs` commits and removes offsets, `transactions.rs` has
-//! those of transactions, and `share_offsets.rs` those of share groups.
+//! those of transactions, `share_offsets.rs` those of share groups, and `added_partitions.rs`
+//! the first ones of new partitions. `positions.rs` tells partitions where the groups stand.
 
 mod jobs;
 mod machine;
 mod members;
 mod offsets;
+mod positions;
 mod share_offsets;
 mod streams;
 mod transactions;

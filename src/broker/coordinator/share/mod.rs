@@ -16,6 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use millrace_cluster::{
+    group::positions::Tally,
     metadata::{
         LARGE_SHARE_STATE_LEVEL,
         record::{decode, encode},
@@ -193,6 +194,17 @@ impl<P: Platform> ShareCoordinator<P> {
     pub(crate) fn serving(&self) -> Vec<(u32, LeaderEpoch)> {
         let serving = self.runtime.serving().into_iter();
         serving.map(|states| (states.key().partition, states.epoch())).collect()
+    }
+
+    /// Adds the states of those partitions.
+    pub(crate) async fn tally(&self, tally: &mut Tally) {
+        for states in self.runtime.serving() {
+            if states.check_active().is_ok() {
+                states.look(|machine| (machine.state.summaries()).for_each(|(key, state)| tally.add_share(key, state)));
+                tally.note_share_coordinator(states.key().partition);
+            }
+            self.replication.context.host.yield_now().await;
+        }
     }
 
     /// The start offsets in one of those partitions; `None` once that leadership has ended.
