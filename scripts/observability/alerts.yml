@@ -27,7 +27,7 @@ groups:
         expr: increase(millrace_share_discarded_records_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "workers without a dead-letter topic reject jobs on {{ $labels.instance }}: the console and the log name the group"
+          summary: "workers of a group that names no dead-letter topic reject jobs on {{ $labels.instance }}: the console and the log name the group"
       - alert: MillraceJobsExpired
         expr: increase(millrace_share_deleted_records_total[15m]) > 0
         labels: {severity: warning}
@@ -44,11 +44,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "jobs of share groups keep failing on {{ $labels.instance }}, and wait for a retry"
-      - alert: MillraceDroppedDeadLetters
-        expr: increase(millrace_share_dropped_dead_letters_total[15m]) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has archived records of a share group without their dead letters"
       - alert: MillraceDown
         expr: up{job="millrace"} == 0
         for: 1m

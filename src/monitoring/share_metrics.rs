@@ -42,7 +42,7 @@ const MEMORY: [Metric; 2] = [
     ),
 ];
 
-const COUNTERS: [Metric; 8] = [
+const COUNTERS: [Metric; 7] = [
     (
         "millrace_share_deliveries",
         "Deliveries of records to share groups, including repeated ones.",
@@ -66,11 +66,6 @@ const COUNTERS: [Metric; 8] = [
     ("millrace_share_dead_letters", "Dead letters that were written.", |t| {
         t.dead_letters
     }),
-    (
-        "millrace_share_dropped_dead_letters",
-        "Dead letters that could not be written.",
-        |t| t.dead_letters_dropped,
-    ),
     (
         "millrace_share_state_writes",
         "Writes of the state of share partitions.",
@@ -128,7 +123,7 @@ pub(super) fn add(page: &mut Page, reports: &Reports) {
     );
     page.counters(
         "millrace_share_discarded_records",
-        "Records that were rejected in a group without a dead-letter topic.",
+        "Records that were rejected in a group that names no dead-letter topic.",
         None,
         of_jobs(|totals| totals.discarded),
     );

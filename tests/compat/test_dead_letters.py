@@ -3,11 +3,12 @@ that are elsewhere, missing, unfit or down."""
 
 
 import pytest
+from commands import millrace, run
 from confluent_kafka import Producer
 from conftest import Broker, free_port
 from kafka.record import MemoryRecords
-from letters import Letters, reject_all
-from monitoring import samples
+from letters import TOPIC, Letters, reject_all
+from monitoring import get
 from share_offsets import SETTINGS
 from share_requests import ACCEPT, REJECT, RELEASE
 from transaction_requests import wait
@@ -83,20 +84,26 @@ def test_letters_follow_the_settings_of_their_topic(client, broker):
     assert "a dead letter has no copy of its record" in broker.log_text()
 
 
-def test_a_compacted_topic_gets_all_letters_that_have_a_key(client, broker, admin_port):
-    def counts():
-        found = samples(admin_port)
-        return [found[f"millrace_share_{name}_total",] for name in ("dead_letters", "dropped_dead_letters")]
+def test_a_letter_that_its_topic_refuses_is_a_problem_until_it_is_stored(client, broker, admin_port):
+    def reports():
+        described = millrace("group", "describe", worker.group, "-b", broker.bootstrap)[1]
+        return described, get(admin_port, "/console/overview")[1], run(broker, "cluster", "status")
 
-    topic, letters = client.create(partitions=1), client.receiving({"cleanup.policy": "compact", "max.message.bytes": 2_000})
-    records = [(None if n % 7 == 6 else b"%d" % n, b"job") for n in range(40)]
-    # Its letter has no copy, and so no key.
-    records[17] = (b"large", bytes(2_000))
+    topic, letters = client.create(partitions=1), client.receiving({"cleanup.policy": "compact"})
+    keys = [b"a", b"b", None, b"c"]
     producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 1_000})
-    for key, value in records:
-        producer.produce(topic, value, key)
+    for key in keys:
+        producer.produce(topic, b"job", key)
     assert producer.flush(30) == 0
-    written, dropped = counts()
-    reject_all(client.worker(topic, letters), len(records))
-    assert [key for key, *_ in client.letters(letters)[0]] == [key for key, _ in records if key not in (None, b"large")]
-    wait("the letters are counted", lambda: counts() == [written + 34, dropped + 6])
+    worker = client.worker(topic, letters)
+    worker.settle(dict.fromkeys(worker.offsets(), REJECT))
+    problem = f"cannot store the dead letters of 2 of the jobs in {topic}"
+    wait("the problem is named", lambda: [problem in str(text) for text in reports()[:2]] == [True, True])
+    assert "overdue_dead_letters" in reports()[2]
+    assert problem in run(broker, "group", "resend", worker.group, "--dry-run", code=1)
+    wait("only the first two are finished", lambda: client.offsets(worker.group)[topic, 0] == (2, 2))
+
+    client.configure(TOPIC, letters, {"cleanup.policy": "delete"})
+    client.wait_until_done(worker)
+    assert [key for key, *_ in client.letters(letters)[0]] == keys
+    wait("the problem is over", lambda: not any(problem in str(text) or "overdue" in str(text) for text in reports()))

@@ -45,7 +45,7 @@ def test_settings_are_set_shown_and_kept_through_a_kill(make_broker):
     found = {s["name"]: (s["value"], s["source"]) for s in shown(broker, "config", "get", "group", "g")}
     assert found["share.delivery.count.limit"] == ("3", "static")
     assert found["share.assignment.interval.ms"] == ("7", "dynamic")
-    assert found["share.isolation.level"] == ("read_uncommitted", "default")
+    assert found["share.isolation.level"] == ("read_committed", "default")
     assert [d["name"] for d in shown(broker, "config", "diff", "group", "g", "other")] == sorted(settings)
     assert "is 45000 again (default)" in run(broker, "config", "unset", "group", "g", "consumer.session.timeout.ms")
     assert replace(broker, "g", {COPY: "TRUE"}) is None

@@ -132,11 +132,11 @@ def test_the_first_run_names_deleted_letters(client, broker):
     assert counts == {"resent": 1} and "has deleted records below offset 1" in errors
 
 
-def test_a_group_without_letters_is_refused_with_the_cause(client, broker):
+def test_a_group_without_letters_is_told_so(client, broker):
     worker = client.worker(client.filled(1), letters := client.receiving())
     assert "name a topic that workers read" in run(broker, "group", "resend", worker.group, "--to", letters, code=1)
     run(broker, "config", "unset", "group", worker.group, "errors.deadletterqueue.topic.name")
-    assert "it has no dead letters" in run(broker, "group", "resend", worker.group, code=1)
+    assert "has no dead letters" in run(broker, "group", "resend", worker.group)
     assert "nobody" in run(broker, "group", "resend", "nobody", code=1)
 
 

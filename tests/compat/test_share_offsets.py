@@ -38,6 +38,7 @@ def half_done(client, **options):
     worker = Worker(client, group, topic)
     assert worker.offsets() == list(range(10))
     worker.settle(dict.fromkeys(range(10), RELEASE) | {0: ACCEPT, 1: ACCEPT, 4: ACCEPT, 5: REJECT})
+    wait("the dead letter is stored", lambda: client.offsets(group)[topic, 0] == (2, 6))
     return group, topic, worker
 
 
@@ -124,10 +125,11 @@ def test_kafkas_command_manages_the_offsets_and_its_formatter_reads_the_state(cl
         rest = rest[end:].lstrip()
     # A partition without state is initialized first, and then reset.
     assert [value and value["startOffset"] for kind, value in history if kind == 0] == [-1, 0, 10, None, -1, 0, None], printed
-    (update,) = (value for kind, value in history if kind == 1 and value["stateBatches"])
-    runs = [(b["firstOffset"], b["lastOffset"], b["deliveryState"], b["deliveryCount"]) for b in update["stateBatches"]]
-    assert (update["startOffset"], update["deliveryCompleteCount"]) == (2, 2)
-    assert runs == [(2, 3, 0, 1), (4, 4, 2, 1), (5, 5, 4, 1), (6, 9, 0, 1)]
+    # The rejected record is archived by a second update, once it has its dead letter.
+    updates = [value for kind, value in history if kind == 1 and value["stateBatches"]]
+    runs = [[(b["firstOffset"], b["lastOffset"], b["deliveryState"], b["deliveryCount"]) for b in u["stateBatches"]] for u in updates]
+    assert [(update["startOffset"], update["deliveryCompleteCount"]) for update in updates] == [(2, 1), (2, 2)]
+    assert runs == [[(2, 3, 0, 1), (4, 4, 2, 1), (5, 5, 3, 1), (6, 9, 0, 1)], [(5, 5, 4, 1)]]
 
 
 def test_offsets_need_the_rights_that_kafka_asks_for(make_broker, tmp_path):

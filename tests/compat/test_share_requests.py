@@ -58,7 +58,8 @@ def test_each_verdict_has_its_effect(queue):
     assert first.acknowledge((4, 4, ACCEPT)) == OK
     # It would outlast the connection's timeout if it waited for records.
     assert second.fetch((1, 1, ACCEPT), (5, 5, ACCEPT), wait_ms=120_000) == OK
-    assert (second.told[0].AcknowledgeErrorCode, queue.start_offset()) == (0, 6)
+    assert second.told[0].AcknowledgeErrorCode == 0
+    wait("the rejected record has its letter", lambda: queue.start_offset() == 6)
 
 
 def test_bad_acknowledgements_are_refused_and_change_nothing(queue):
@@ -217,7 +218,8 @@ def test_a_new_group_begins_where_its_settings_say(broker, make_queue, queue):
 
 
 def test_markers_are_skipped_and_aborted_records_by_the_isolation_level(broker, make_queue, queue):
-    strict = make_queue(broker, topic=queue.topic, share_isolation_level="read_committed")
+    strict = make_queue(broker, topic=queue.topic)
+    queue.configure(share_isolation_level="read_uncommitted")
     writer, careful = Writer(queue.client, 2).started(), strict.worker()
     assert [writer.write(queue.topic, 0, "a", "b"), writer.end(ABORT), writer.write(queue.topic, 0, "c")] == [OK] * 3
     assert queue.worker().take() == [(0, 1, 1), (3, 3, 1)]
@@ -254,7 +256,8 @@ def test_deleted_records_are_archived(queue):
     assert worker.take(count=5) == [(0, 4, 1)]
     topics = [{"Name": queue.topic, "Partitions": [{"PartitionIndex": 0, "Offset": 12}]}]
     assert queue.client.ask_any(APIS["DeleteRecords"], 2, Topics=topics, TimeoutMs=30_000).Topics[0].Partitions[0].ErrorCode == 0
-    assert (worker.acknowledge((0, 4, ACCEPT, ACCEPT, RELEASE, RELEASE, REJECT)), queue.start_offset()) == (OK, 12)
+    assert worker.acknowledge((0, 4, ACCEPT, ACCEPT, RELEASE, RELEASE, REJECT)) == OK
+    wait("the rejected record has its letter", lambda: queue.start_offset() == 12)
     assert worker.take() == [(12, 14, 1)]
     queue.client.delete(queue.topic)
     assert worker.fetch() == "UNKNOWN_TOPIC_ID"

@@ -43,7 +43,7 @@ def test_a_worker_accepts_retries_rejects_and_leaves(title, language):
         worker, screen = terminal.start(work)
 
         def group():
-            return json.loads(terminal.type("millrace group describe mailers --output json"))
+            return json.loads(terminal.type("millrace group describe mailers --output json 2>/dev/null"))
 
         expected = blocks(PAGE["Before you start"], "text")[0].splitlines()
         eventually("the mails are sent", lambda: re.findall("^sent to .*", screen.read_text(), re.MULTILINE) == expected)
@@ -53,7 +53,7 @@ def test_a_worker_accepts_retries_rejects_and_leaves(title, language):
         assert group()["members"] == []
 
         printed = terminal.type(*blocks(PAGE["Failed jobs"], "sh"))
-        for line in ("0 given up, 1 rejected", "nobody: Offset rejected by client.", "sent 1 of the jobs in dlq.mails again"):
+        for line in ("0 given up, 1 rejected", "nobody: Offset rejected by client.", "sent 1 of the jobs in __dead_letters.mails again"):
             assert line in printed
 
 

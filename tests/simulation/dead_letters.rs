@@ -31,7 +31,7 @@ const LETTERS: PartitionKey = key(21);
 const LEADER: usize = 0;
 const RECEIVER: usize = 1;
 const FOLLOWER: usize = 2;
-/// Longer than letters wait for their topic, ms.
+/// Longer than letters wait for a record that cannot be read, ms.
 const LONG_MS: i64 = 31_000;
 
 const fn key(topic: u128) -> PartitionKey {
@@ -127,7 +127,7 @@ impl Scene {
         };
         let runs: Vec<_> = offsets.iter().map(rejected).collect();
         Box::new(self.start(LEADER, |member| async move {
-            member.dead_letters.send(GROUP, SOURCE, &runs).await.expect("it leads")
+            member.dead_letters.send(GROUP, SOURCE, &runs).await
         }))
     }
 
@@ -145,17 +145,21 @@ fn copies<const N: usize>(values: [&'static str; N]) -> [Option<Bytes>; N] {
 }
 
 #[test]
-fn only_the_letters_that_the_topic_refuses_are_dropped() {
+fn a_letter_that_the_topic_refuses_stays_due_with_all_later_ones() {
     let mut scene = Scene::new();
     let compact = node::setting(ConfigResource::Topic("dlq.jobs".into()), "cleanup.policy", "compact");
     scene.0.apply(LEADER, vec![compact]).expect("the quorum is up");
-    for value in ["bad", "a", "b", "bad", "bad", "c", "d", "e", "bad"] {
+    for value in ["a", "b", "bad", "c"] {
         scene.produce(value.as_bytes());
     }
     scene.wait(100);
-    let sent = scene.reject(&Vec::from_iter(0..9))(&mut scene);
-    assert_eq!((sent.written, sent.dropped), (5, 4));
-    assert_eq!(scene.letters(), copies(["a", "b", "c", "d", "e"]));
+    let sent = scene.reject(&Vec::from_iter(0..4))(&mut scene);
+    assert!(
+        matches!(sent.obstacle, Some(DeadLetterError::Refused { .. })),
+        "{sent:?}"
+    );
+    assert_eq!(sent.written, 2);
+    assert_eq!(scene.letters(), copies(["a", "b"]));
 }
 
 #[test]

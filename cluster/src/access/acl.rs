@@ -1,11 +1,14 @@
 //! Access control lists, with the rules of Kafka's `StandardAuthorizer`: one matching entry that
-//! denies counts more than any that allow.
+//! denies counts more than any that allow. A topic's own dead letters are read and described with the
+//! rights to that topic.
 
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 
 use std::{collections::BTreeSet, net::IpAddr};
 
 use rkyv::{Archive, Deserialize, Serialize};
+
+use crate::share::dead_letters;
 
 /// The name that stands for all resources, the host that stands for all hosts.
 pub const ANY: &str = "*";
@@ -307,7 +310,7 @@ impl Acls {
     #[must_use]
     pub fn decide(&self, subject: Subject<'_>, operation: Operation, resource: ResourceType, name: &str) -> Decision {
         let mut decision = Decision::NoEntries;
-        for acl in self.about(resource, name) {
+        for acl in self.about(resource, judged_name(operation, resource, name)) {
             if acl.denies(subject, operation) {
                 return Decision::Denied;
             }
@@ -323,6 +326,7 @@ impl Acls {
     /// Whether an entry denies this to a subject.
     #[must_use]
     pub fn denies(&self, subject: Subject<'_>, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        let name = judged_name(operation, resource, name);
         self.about(resource, name).any(|acl| acl.denies(subject, operation))
     }
 
@@ -332,6 +336,14 @@ impl Acls {
         let of_type = || self.0.iter().filter(|a| a.resource == resource);
         let denied: Vec<&Acl> = of_type().filter(|a| a.denies(subject, operation)).collect();
         of_type().any(|a| a.allows(subject, operation) && !denied.iter().any(|d| d.covers(a)))
+    }
+}
+
+/// The name whose entries decide on an operation.
+fn judged_name(operation: Operation, resource: ResourceType, name: &str) -> &str {
+    match (resource, operation) {
+        (ResourceType::Topic, Operation::Read | Operation::Describe) => dead_letters::read_as(name),
+        _ => name,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The effective settings of one consumer, share or streams group: the broker's defaults, and the
 //! group's own from the metadata. Fields are named after Kafka's settings, and `Default` has
-//! Kafka's values.
+//! the broker's values.
 
 use super::assignors::Assignor;
 
@@ -96,7 +96,8 @@ pub struct ShareSettings {
     pub isolation_level: IsolationLevel,
     /// Whether members may renew their locks (KIP-1222).
     pub renew_acknowledge_enable: bool,
-    /// Where rejected and undeliverable records are reported, if anywhere (KIP-1191).
+    /// Where rejected and undeliverable records are reported (KIP-1191). `None` stands for the own dead-letter topic
+    /// of each record's topic.
     pub dead_letters: Option<DeadLetterSettings>,
 }
 
@@ -110,8 +111,8 @@ impl Default for ShareSettings {
             record_lock_duration_ms: 30_000,
             delivery_count_limit: 5,
             partition_max_record_locks: 2_000,
-            auto_offset_reset: OffsetReset::Latest,
-            isolation_level: IsolationLevel::ReadUncommitted,
+            auto_offset_reset: OffsetReset::Earliest,
+            isolation_level: IsolationLevel::ReadCommitted,
             renew_acknowledge_enable: true,
             dead_letters: None,
         }
@@ -220,7 +221,7 @@ pub enum IsolationLevel {
     ReadCommitted,
 }
 
-/// The dead-letter topic of a share group.
+/// The dead-letter topic that a share group names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeadLetterSettings {
     /// Its name. It is valid, and does not begin with `__`.

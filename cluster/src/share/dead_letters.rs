@@ -1,5 +1,9 @@
 //! Dead letters (KIP-1191): records in another topic that report what a share group has given up
 //! on.
+//!
+//! They go to the topic that the group names, or else to the source topic's *own* dead-letter topic, which all its
+//! groups share. Those letters have copies of their records, so whoever may read the source may read them, nobody
+//! else may, and they are deleted with it.
 
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 
@@ -7,9 +11,17 @@ use bytes::Bytes;
 use millrace_engine::kafka_batch::{BATCH_HEADER_LEN, BatchWriter};
 use rkyv::{Archive, Deserialize, Serialize};
 use thiserror::Error;
+use uuid::Uuid;
+
+use crate::controller::topics;
 
 /// The topic setting by which a topic accepts dead letters.
 pub const ACCEPTS: &str = "errors.deadletterqueue.group.enable";
+
+/// Precedes the name of a topic in that of its own dead-letter topic.
+const OWN_PREFIX: &str = "__dead_letters.";
+/// Precedes its id instead, if that name would be too long.
+const OWN_ID_PREFIX: &str = "__dead_letters-";
 
 /// Bytes of a record without its key, value and headers, at most.
 const RECORD_BYTES: usize = 32;
@@ -42,10 +54,47 @@ pub struct Undelivered {
     pub cause: Cause,
 }
 
+/// The first `count` records of `runs`.
+pub fn first_of(runs: impl IntoIterator<Item = Undelivered>, count: usize) -> Vec<Undelivered> {
+    let mut left = i64::try_from(count).unwrap_or(i64::MAX);
+    let shortened = runs.into_iter().map_while(|run| {
+        let taken = left.min(run.last_offset - run.first_offset + 1);
+        left -= taken;
+        (taken > 0).then(|| Undelivered {
+            last_offset: run.first_offset + taken - 1,
+            ..run
+        })
+    });
+    shortened.collect()
+}
+
+/// The name of a topic's own dead-letter topic.
+#[must_use]
+pub fn own_topic(source: &str, source_id: Uuid) -> String {
+    let name = format!("{OWN_PREFIX}{source}");
+    match topics::check_name(&name) {
+        Ok(()) => name,
+        Err(_) => format!("{OWN_ID_PREFIX}{}", source_id.simple()),
+    }
+}
+
+/// Whether this is the name of some topic's own dead-letter topic.
+#[must_use]
+pub fn is_own_topic(topic: &str) -> bool {
+    topic.starts_with(OWN_PREFIX) || topic.starts_with(OWN_ID_PREFIX)
+}
+
+/// The topic whose ACLs say who may read and describe `topic`. That is `topic` itself, unless it is the own
+/// dead-letter topic of one that it names.
+#[must_use]
+pub fn read_as(topic: &str) -> &str {
+    topic.trim_start_matches(OWN_PREFIX)
+}
+
 /// Why dead letters were not written. It is sent between nodes, so new variants go last.
 #[derive(Archive, Serialize, Deserialize, Error, Clone, PartialEq, Eq, Debug)]
 pub enum DeadLetterError {
-    /// The group's setting was removed after the records were given up.
+    /// Never returned. It keeps the numbers of the later variants.
     #[error("the group has no errors.deadletterqueue.topic.name")]
     NoTopic,
     /// The topic's name is not allowed.
@@ -136,15 +185,9 @@ impl Letters {
         }
     }
 
-    /// The same as [`set_type_headers`](Self::set_type_headers).
-    #[doc(hidden)]
+    /// Sets the headers of the next letter's source record. They are copied with its key and value.
     pub fn set_copied_headers(&mut self, headers: Vec<(Bytes, Option<Bytes>)>) {
         self.copied_headers = headers;
-    }
-
-    /// Sets the headers of the next letter's source record. They are copied with its key and value.
-    pub fn set_type_headers(&mut self, headers: Vec<(Bytes, Option<Bytes>)>) {
-        self.set_copied_headers(headers);
     }
 
     /// Adds the dead letter for one offset of a run. Returns false if it must go into the next

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use millrace_cluster::share::{
-    dead_letters::{Cause, DeadLetterError, Letters, Undelivered, check_name},
+    dead_letters::{Cause, DeadLetterError, Letters, Undelivered, check_name, is_own_topic, own_topic, read_as},
     state::{
         BATCHES_MAX, Coordinator,
         DeliveryState::{self, Acknowledged, Archived, Archiving, Available},
@@ -431,6 +431,18 @@ fn dead_letters_go_only_to_topics_with_the_prefix() {
         check_name("dlq.a", "dlq.", "dlq.a"),
         Err(DeadLetterError::Source { .. })
     ));
+}
+
+#[test]
+fn own_letters_are_read_as_their_source_or_as_no_other_topic() {
+    let id = uuid::Uuid::from_u128(7);
+    for source in ["jobs", "__dead_letters.jobs", &"x".repeat(234)] {
+        let own = own_topic(source, id);
+        assert!(is_own_topic(&own) && read_as(&own) == read_as(source), "{own}");
+    }
+    let by_id = own_topic(&"x".repeat(235), id);
+    assert!(is_own_topic(&by_id) && read_as(&by_id) == by_id && by_id.len() < 50);
+    assert!(!is_own_topic("dlq.jobs") && read_as("dlq.jobs") == "dlq.jobs");
 }
 
 #[test]

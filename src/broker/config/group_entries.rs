@@ -49,27 +49,29 @@ pub(super) const GROUP: &[Entry] = entries! {
         "consumer.assignment.interval.ms", Int(0, INT), "1000", default in "group.consumer.assignment.interval.ms";
     }
     "Share groups (feature level 7)" {
-        /// Where the group begins to read a topic: `latest`, `earliest`, or an age such as
-        /// `by_duration:P1DT12H` (ISO 8601).
-        "share.auto.offset.reset", Text, "latest";
+        /// Where the group begins to read a topic: `earliest`, `latest`, or an age such as
+        /// `by_duration:P1DT12H` (ISO 8601). Kafka's default is `latest`.
+        "share.auto.offset.reset", Text, "earliest";
         /// With `read_committed`, records of open and aborted transactions are not delivered.
-        "share.isolation.level", OneOf(&["read_committed", "read_uncommitted"]), "read_uncommitted";
+        /// Kafka's default is `read_uncommitted`.
+        "share.isolation.level", OneOf(&["read_committed", "read_uncommitted"]), "read_committed";
         /// Time that a member has to acknowledge a record. Then the record is delivered again.
         "share.record.lock.duration.ms", Int(1_000, INT), "30000", default in "group.share.record.lock.duration.ms";
         /// Allows members to renew the locks of their records.
         "share.renew.acknowledge.enable", Bool, "true";
-        /// Maximum number of deliveries of a record. Then it is archived.
+        /// Maximum number of deliveries of a record. Then it becomes a dead letter.
         "share.delivery.count.limit", Int(2, INT), "5", default in "group.share.delivery.count.limit";
         /// Maximum number of unfinished records of one partition. At the limit, no new ones are
         /// delivered.
         "share.partition.max.record.locks", Int(100, INT), "2000", default in "group.share.partition.max.record.locks";
         /// Topic that gets a dead letter for each record that is rejected or reaches the delivery
-        /// limit; none if empty. The topic needs `errors.deadletterqueue.group.enable`, and its name
-        /// the broker's `errors.deadletterqueue.topic.name.prefix`. Setting it needs Write on the
-        /// topic, and Create if it does not exist.
+        /// limit. If empty, the letters of a topic `T` go to `__dead_letters.T`. The topic needs
+        /// `errors.deadletterqueue.group.enable`, and its name the broker's
+        /// `errors.deadletterqueue.topic.name.prefix`. Setting it needs Write on the topic, and Create
+        /// if it does not exist.
         "errors.deadletterqueue.topic.name", Text, "";
-        /// Copies the record's key and value into its dead letter. Setting it needs Read on all
-        /// topics, because the group may read any of them.
+        /// Copies the record's key and value into its dead letter in the topic that the group names.
+        /// Setting it needs Read on all topics, because the group may read any of them.
         "errors.deadletterqueue.copy.record.enable", Bool, "false";
         /// A member that sends no heartbeat for this long is removed.
         "share.session.timeout.ms", Int(1, INT), "45000", default in "group.share.session.timeout.ms";

@@ -259,7 +259,7 @@ mod tests {
         let own = [
             ("share.delivery.count.limit", "100000"),
             ("share.record.lock.duration.ms", "20000"),
-            ("share.isolation.level", "read_committed"),
+            ("share.isolation.level", "read_uncommitted"),
             ("share.auto.offset.reset", "of a later version"),
             (DEAD_LETTER_TOPIC, "dlq.a"),
         ];
@@ -274,7 +274,7 @@ mod tests {
             share: ShareSettings {
                 delivery_count_limit: 7,
                 record_lock_duration_ms: 20_000,
-                isolation_level: IsolationLevel::ReadCommitted,
+                isolation_level: IsolationLevel::ReadUncommitted,
                 dead_letters: Some(DeadLetterSettings {
                     topic: "dlq.a".into(),
                     copy_record: false,

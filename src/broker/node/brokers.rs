@@ -5,6 +5,7 @@ use std::{rc::Rc, time::Duration};
 use millrace_cluster::{
     controller::{brokers, reassign, registry_topic},
     metadata::{Image, Registration},
+    share::dead_letters,
 };
 use millrace_engine::host::Host;
 use millrace_load::WatchLimits;
@@ -23,7 +24,7 @@ pub use super::{
 };
 use crate::{
     error::MetadataError,
-    shard::topics::{INTERNAL_TOPICS, OFFSETS},
+    shard::topics::{INTERNAL_TOPICS, OFFSETS, SHARE_STATE},
 };
 
 /// Name of this module in the log and in `logging.level`.
@@ -38,13 +39,29 @@ const LOOK_FOR_SHORT: Duration = Duration::from_secs(5);
 /// Time between two questions to the other members why the quorum is lost.
 const ASK_WHY: Duration = Duration::from_secs(1);
 
-/// Adds replicas to the topics of the coordinators and of the registry, if those were created when there
-/// were fewer brokers, or by a client.
+/// Adds replicas to the topics of the coordinators, of dead letters and of the registry, if those were created when
+/// there were fewer brokers, or by a client.
 async fn widen_all<P: NodePlatform>(node: &Rc<Node<P>>) {
     let settings = node.context.settings();
     for internal in INTERNAL_TOPICS {
         let is_in_use = |image: &Image| image.feature_level >= internal.level;
         widen(node, internal.name, internal.replication_factor(&settings), &is_in_use).await;
+    }
+    let view = node.context.view();
+    let of_letters = view
+        .image
+        .topics()
+        .filter(|topic| dead_letters::is_own_topic(&topic.name));
+    let factor = SHARE_STATE.replication_factor(&settings);
+    let short = of_letters.filter(|topic| {
+        topic
+            .enumerate()
+            .any(|(_, _, partition)| partition.replicas.len() < factor)
+    });
+    let short = Vec::from_iter(short.map(|topic| topic.name.clone()));
+    drop(view);
+    for name in short {
+        widen(node, &name, factor, &|_| true).await;
     }
     let is_in_use = |image: &Image| registry_topic::is_managed(image, registry_topic::TOPIC);
     widen(

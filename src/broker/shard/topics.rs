@@ -6,6 +6,7 @@ use millrace_cluster::{
         topics::NewTopic,
     },
     metadata::{FEATURE_LEVELS, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL},
+    share::dead_letters::{self, ACCEPTS},
 };
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
@@ -114,10 +115,41 @@ impl InternalTopic {
     }
 }
 
-/// Whether only brokers write to this topic.
+/// Whether this is a coordinator's topic.
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
     InternalTopic::find(name).is_some()
+}
+
+/// Whether only brokers write to this topic. Clients are told that it is internal.
+#[must_use]
+pub fn is_written_by_brokers(name: &str) -> bool {
+    is_internal(name) || dead_letters::is_own_topic(name)
+}
+
+/// The request that creates a topic's own dead-letter topic. Whatever the broker's defaults are, it keeps each
+/// letter as safely as [`SHARE_STATE_TOPIC`] keeps the fact that its job is finished.
+pub(crate) fn new_letters_topic(name: &str, settings: &BrokerSettings) -> NewTopic {
+    let min_insync = settings.share_coordinator_state_topic_min_isr.to_string();
+    let configs = [
+        // A node of an older release takes letters only with this.
+        (ACCEPTS, "true"),
+        ("cleanup.policy", "delete"),
+        ("retention.ms", "-1"),
+        ("retention.bytes", "-1"),
+        ("flush.messages", "1"),
+        ("max.message.bytes", "1048588"),
+        ("message.timestamp.type", "CreateTime"),
+        (MIN_INSYNC, min_insync.as_str()),
+        (UNCLEAN, "false"),
+    ];
+    NewTopic {
+        name: name.into(),
+        partitions: 1,
+        replication_factor: settings.share_coordinator_state_topic_replication_factor,
+        assignments: Vec::new(),
+        configs: configs.map(|(name, value)| (name.into(), Some(value.into()))).into(),
+    }
 }
 
 /// What the registry's topic has, whatever its own settings say. Tombstones carry the highest id.

@@ -54,6 +54,7 @@ pub(super) struct Shares {
     renewed: u64,
     expired: u64,
     dead_letters: u64,
+    /// Always 0. Consoles of older releases cannot read an answer without it.
     dead_letters_dropped: u64,
 }
 
@@ -168,7 +169,7 @@ pub(super) fn shares<'a>(shards: impl Iterator<Item = &'a Totals> + Clone) -> Sh
         renewed: sum(|t| t.records.renewed),
         expired: sum(|t| t.records.expired),
         dead_letters: sum(|t| t.dead_letters),
-        dead_letters_dropped: sum(|t| t.dead_letters_dropped),
+        dead_letters_dropped: 0,
     }
 }
 

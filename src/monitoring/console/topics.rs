@@ -4,7 +4,7 @@ use std::{collections::HashMap, rc::Rc};
 
 use millrace_broker::{
     replication::calls::Channel,
-    shard::{topics::is_internal, view::View},
+    shard::{topics::is_written_by_brokers, view::View},
     tiering::PartitionStats,
 };
 use millrace_cluster::metadata::TopicImage;
@@ -163,7 +163,7 @@ impl<'a> Row<'a> {
         let sums = sums.reduce(Sums::plus);
         Self {
             layout: Layout::of(&viewer.view.image, topic),
-            is_internal: is_internal(&topic.name),
+            is_internal: is_written_by_brokers(&topic.name),
             volume: Volume::of(sums),
             is_partial: sums.is_none_or(|sums| sums.0 < topic.partitions.len()),
         }

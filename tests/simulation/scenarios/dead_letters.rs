@@ -1,22 +1,26 @@
-//! Records that workers reject, while the dead-letter topic is elsewhere, missing, unfit or down.
+//! Records that workers reject, while the dead-letter topic is elsewhere, missing, unfit or down, or the group names
+//! none.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use millrace_cluster::{
-    metadata::ConfigResource,
-    share::{dead_letters::ACCEPTS, partition::Verdict},
+    metadata::{ConfigResource, MetadataRecord},
+    share::{
+        dead_letters::{ACCEPTS, own_topic},
+        partition::Verdict,
+    },
 };
 use millrace_engine::PartitionKey;
-use millrace_records::Record;
 use uuid::Uuid;
 
 use super::{
     Scene,
-    steps::{first_partition, freeze, recover, topic_on, wait_for_isr},
+    steps::{first_partition, freeze, name_of, recover, topic_on, wait_for_isr},
     worker::{self, Worker},
 };
 use crate::{
+    coordinator_faults::internal_topics,
     node::{self, key},
     plan::Plan,
 };
@@ -28,6 +32,8 @@ const JOBS: [&str; 2] = ["job 0", "job 1"];
 /// The leader of the jobs' partition, and the only node that has the letters' topic.
 const SENDER: usize = 0;
 const RECEIVER: usize = 1;
+/// How long the obstacles last.
+const OUTAGE_MS: i64 = 35_000;
 
 fn with_letters(groups: &[&str], configs: &[(&str, &str)]) -> Plan {
     worker::plan(groups, LETTERS_NAME).with(topic_on(LETTERS, LETTERS_NAME, &[RECEIVER as i32], configs))
@@ -80,36 +86,72 @@ fn letters_reach_a_topic_that_is_created_for_them() {
     assert_eq!(values(scene, created), JOBS);
 }
 
-#[test]
-fn a_missing_topic_is_logged_and_blocks_nothing() {
-    let scene = &mut with_jobs(worker::plan(&[GROUP], LETTERS_NAME), key(0));
-    reject_and_finish(scene, key(0));
-    assert!(!scene.logged(SENDER, "does not exist: create it with").is_empty());
-    assert!(scene.cluster.image().topic(LETTERS_NAME).is_none());
+/// The values in the own dead-letter topic of `source`.
+fn own_letters(scene: &mut Scene, source: PartitionKey) -> Vec<Bytes> {
+    let name = own_topic(&name_of(scene, source), source.topic);
+    let letters = scene.cluster.image().topic(&name).expect("it was created").key(0);
+    values(scene, letters)
+}
+
+fn of_letters(name: &str, value: &str) -> Vec<MetadataRecord> {
+    vec![node::setting(ConfigResource::Topic(LETTERS_NAME.into()), name, value)]
 }
 
 #[test]
-fn a_topic_that_takes_no_letters_is_logged_and_blocks_nothing() {
-    let without_copies = node::setting(
-        ConfigResource::Group(GROUP.into()),
-        "errors.deadletterqueue.copy.record.enable",
-        false,
-    );
-    for (configs, cause) in [
-        (&[(ACCEPTS, "false")][..], "takes no dead letters"),
+fn a_group_without_settings_has_letters_with_copies() {
+    let scene = &mut with_jobs(Plan::new(1).with(internal_topics(1, 1)), key(0));
+    reject_and_finish(scene, key(0));
+    assert_eq!(own_letters(scene, key(0)), JOBS);
+}
+
+#[test]
+fn jobs_stay_unfinished_until_a_missing_or_unfit_topic_is_repaired() {
+    let unfit = |configs| with_letters(&[GROUP], configs);
+    let created = topic_on(LETTERS, LETTERS_NAME, &[RECEIVER as i32], &[(ACCEPTS, "true")]);
+    for (plan, cause, repair) in [
         (
-            &[(ACCEPTS, "true"), ("cleanup.policy", "compact")],
+            worker::plan(&[GROUP], LETTERS_NAME),
+            "does not exist: create it with",
+            created,
+        ),
+        (
+            unfit(&[(ACCEPTS, "false")][..]),
+            "takes no dead letters",
+            of_letters(ACCEPTS, "true"),
+        ),
+        (
+            unfit(&[(ACCEPTS, "true"), ("cleanup.policy", "compact")][..]),
             "takes no records without a key",
+            of_letters("cleanup.policy", "delete"),
         ),
     ] {
-        let scene = &mut with_jobs(
-            with_letters(&[GROUP], configs).with(vec![without_copies.clone()]),
-            key(0),
-        );
-        reject_and_finish(scene, key(0));
+        let scene = &mut with_jobs(plan, key(0));
+        let mut worker = Worker::start(scene, GROUP, key(0));
+        reject_jobs(scene, &mut worker);
+        scene.wait(2_000);
         assert!(!scene.logged(SENDER, cause).is_empty(), "{cause}");
-        assert_eq!(values(scene, LETTERS), [""; 0]);
+        assert_eq!(worker.start_offset(scene), Some(0), "{cause}");
+        scene.stage.apply(SENDER, repair).expect("the quorum is up");
+        worker.wait_for_start(scene, 2);
+        assert_eq!(values(scene, LETTERS), JOBS, "{cause}");
     }
+}
+
+#[test]
+fn the_next_leader_writes_the_letters_that_were_due() {
+    let scene = &mut with_jobs(with_letters(&[GROUP], &[(ACCEPTS, "false")]), key(0));
+    let mut worker = Worker::start(scene, GROUP, key(0));
+    reject_jobs(scene, &mut worker);
+    scene.kill(SENDER);
+    wait_for_isr(scene, key(0), 2);
+    scene.wait(1_000);
+    scene
+        .stage
+        .apply(RECEIVER, of_letters(ACCEPTS, "true"))
+        .expect("the quorum is up");
+    worker.follow_leader(scene);
+    worker.wait_for_start(scene, 2);
+    assert_eq!(values(scene, LETTERS), JOBS);
 }
 
 #[test]
@@ -118,34 +160,22 @@ fn a_group_writes_no_letters_to_the_topic_that_they_come_from() {
     let scene = &mut with_jobs(worker::plan(&[GROUP], LETTERS_NAME).with(source), LETTERS);
     reject_and_finish(scene, LETTERS);
     assert_eq!(values(scene, LETTERS), JOBS);
+    assert_eq!(own_letters(scene, LETTERS), JOBS);
 }
 
 #[test]
-fn letters_wait_for_a_topic_that_is_down_but_not_for_ever() {
-    let scene = &mut with_jobs(with_letters(&[GROUP, "patient"], &[(ACCEPTS, "true")]), key(0));
-    let [mut given_up, mut patient] = [GROUP, "patient"].map(|group| Worker::start(scene, group, key(0)));
+fn letters_wait_for_a_topic_that_is_down() {
+    let scene = &mut with_jobs(with_letters(&[GROUP], &[(ACCEPTS, "true")]), key(0));
+    let mut worker = Worker::start(scene, GROUP, key(0));
     scene.kill(RECEIVER);
     wait_for_isr(scene, key(0), 2);
-    reject_jobs(scene, &mut given_up);
-    given_up.wait_for_start(scene, 2);
-    assert!(
-        !scene
-            .logged(SENDER, "records are archived without dead letters")
-            .is_empty()
-    );
-
-    reject_jobs(scene, &mut patient);
+    reject_jobs(scene, &mut worker);
+    scene.wait(OUTAGE_MS);
+    assert!(!scene.logged(SENDER, "wait for their dead letters").is_empty());
+    assert_eq!(worker.start_offset(scene), Some(0));
     recover(scene);
-    patient.wait_for_start(scene, 2);
-    let group_of = |(_, letter): (_, Record)| {
-        letter
-            .headers
-            .into_iter()
-            .find(|(name, _)| name == "__dlq.errors.group")?
-            .1
-    };
-    let groups: Vec<_> = scene.read(LETTERS).records.into_iter().map(group_of).collect();
-    assert_eq!(groups, vec![Some("patient".into()); 2]);
+    worker.wait_for_start(scene, 2);
+    assert_eq!(values(scene, LETTERS), JOBS);
 }
 
 #[test]
@@ -157,8 +187,7 @@ fn a_leader_without_its_lease_gives_up_no_letters() {
     wait_for_isr(scene, key(0), 2);
     reject_jobs(scene, &mut worker);
     freeze(scene, &[2]);
-    // Letters wait 30 s for their topic.
-    scene.wait(35_000);
+    scene.wait(OUTAGE_MS);
     recover(scene);
     worker.wait_for_start(scene, 2);
     // A letter may be written twice.

@@ -90,17 +90,29 @@ impl Worker {
         result.expect("a response")
     }
 
+    /// Fetches from the partition's present leader, which then loads the group's state.
+    pub(super) fn follow_leader(&mut self, scene: &mut Scene) {
+        self.session = Session::open(&scene.wire, leader(scene, self.key), self.group, Holder(2));
+        assert_eq!(self.take(scene), [0; 0]);
+    }
+
+    /// The group's start offset, as its share coordinator has stored it.
+    pub(super) fn start_offset(&self, scene: &mut Scene) -> Option<i64> {
+        let groups = vec![DescribeShareGroupOffsetsRequestGroup {
+            group_id: self.group.into(),
+            topics: None,
+        }];
+        let request = DescribeShareGroupOffsetsRequest { groups };
+        let response = to_leader(scene, GROUP_LOG, (1, request), |r| r.groups[0].error_code).expect("the group");
+        let mut partitions = response.groups[0].topics[0].partitions.iter();
+        let own = partitions.find(|p| p.partition_index == self.key.partition as i32);
+        own.map(|p| p.start_offset)
+    }
+
     /// Waits until the group's start offset is `offset`.
     pub(super) fn wait_for_start(&self, scene: &mut Scene, offset: i64) {
         poll(scene, "the records are finished", |scene| {
-            let groups = vec![DescribeShareGroupOffsetsRequestGroup {
-                group_id: self.group.into(),
-                topics: None,
-            }];
-            let request = DescribeShareGroupOffsetsRequest { groups };
-            let response = to_leader(scene, GROUP_LOG, (1, request), |r| r.groups[0].error_code).expect("the group");
-            let mut partitions = response.groups[0].topics[0].partitions.iter();
-            partitions.any(|p| p.partition_index == self.key.partition as i32 && p.start_offset == offset)
+            self.start_offset(scene) == Some(offset)
         });
     }
 }

@@ -11,7 +11,7 @@ use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
 use millrace_net::kafka::messages::share_fetch::PartitionData;
 use millrace_records::Record;
 
-use super::{COMMITTED, DELIVERY_LIMIT, GROUPS, LETTERED, producers::is_aborted};
+use super::{DEFAULTS, DELIVERY_LIMITS, GROUPS, producers::is_aborted};
 use crate::{
     cluster::Cluster,
     logs::{self, Log},
@@ -155,9 +155,11 @@ impl Ledger {
                     _ if fate.lock.is_some_and(is_locked) => Some("while a worker has its lock"),
                     _ if fate.backoff.is_some_and(is_locked) => Some("within its backoff"),
                     Some(record) if now < record.timestamp + self.wait_ms => Some("before its delay"),
-                    _ if !(1..=DELIVERY_LIMIT).contains(&run.delivery_count) => Some("beyond the delivery limit"),
+                    _ if !(1..=DELIVERY_LIMITS[request.group]).contains(&run.delivery_count) => {
+                        Some("beyond the delivery limit")
+                    }
                     None if request.key != TABLE => Some("as a marker or without its bytes"),
-                    Some(record) if request.group == COMMITTED && is_aborted(record) => Some("although it is aborted"),
+                    Some(record) if request.group == DEFAULTS && is_aborted(record) => Some("although it is aborted"),
                     _ => None,
                 };
                 if let Some(wrong) = wrong {
@@ -243,8 +245,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Notes a record of the dead-letter topic. A new leader may write it again.
-    pub(super) fn dead_letter(&mut self, letter: &Record) -> Result<(), String> {
+    /// Notes a record of a dead-letter topic of `group`. A new leader may write it again.
+    pub(super) fn dead_letter(&mut self, group: usize, letter: &Record) -> Result<(), String> {
         let header = |name: &str| {
             let (_, value) = (letter.headers.iter()).find(|(key, _)| *key == format!("__dlq.errors.{name}"))?;
             String::from_utf8(value.as_ref()?.to_vec()).ok()
@@ -261,12 +263,12 @@ impl Ledger {
                 .position(|group| header("group").as_deref() == Some(group))?;
             Some((group, key, Offset(header("offset")?.parse().ok()?)))
         };
-        let origin = origin().filter(|(group, ..)| *group == LETTERED);
+        let origin = origin().filter(|(named, ..)| *named == group);
         let fate = origin.and_then(|origin| self.fates.get_mut(&origin));
         let fate = fate.ok_or_else(|| format!("a dead letter is of no record that was delivered: {letter:?}"))?;
         fate.dead_letters += 1;
         fate.has_letter_without_copy |= letter.value.is_none();
-        let is_due = fate.rejects > 0 || fate.delivery_count == DELIVERY_LIMIT;
+        let is_due = fate.rejects > 0 || fate.delivery_count == DELIVERY_LIMITS[group];
         // The letter of a record that is gone has only headers.
         let is_copy = letter.value.is_none() || letter.value == fate.value;
         if !is_due || !is_copy || fate.decided == Some(Verdict::Accept) {
@@ -299,20 +301,17 @@ impl Ledger {
         }
         for (&offset, record) in &kept {
             for (group, name) in GROUPS.iter().enumerate() {
-                if group == COMMITTED && is_aborted(record) {
+                if group == DEFAULTS && is_aborted(record) {
                     self.tally.add("aborted records skipped", 1);
                     continue;
                 }
                 let fate = self.fates.entry((group, key, offset)).or_default();
-                let is_given_up = match group {
-                    LETTERED => fate.dead_letters > 0,
-                    _ => fate.rejects > 0 || fate.delivery_count == DELIVERY_LIMIT,
-                };
+                let is_given_up = fate.dead_letters > 0;
                 let wrong = match fate.decided {
                     _ if fate.value != record.value => "was not delivered",
                     _ if fate.has_letter_without_copy => "has a dead letter without its value",
                     Some(Verdict::Reject) if !is_given_up => "was rejected, and has no dead letter",
-                    _ if fate.accepts == 0 && !is_given_up => "was neither accepted nor given up",
+                    _ if fate.accepts == 0 && !is_given_up => "was not accepted, and has no dead letter",
                     _ => continue,
                 };
                 return Err(format!("record {offset} of {key} in {name} {wrong}: {fate:?}"));

@@ -9,7 +9,7 @@
 //! 1. No record is delivered after a confirmed acknowledgement, or more often than the limit.
 //! 2. No record is delivered while a worker has its lock, and that worker's acknowledgement is not
 //!    refused. A new leader drops the locks.
-//! 3. No marker is delivered, and no aborted record to the group that reads committed ones.
+//! 3. No marker is delivered, and no aborted record to the group with the default settings.
 //! 4. With waits, no record is delivered before its delay, nor by the same leader within its backoff.
 //!
 //! And in the end: the start offsets reach the log ends, and stay there through a crash of all
@@ -33,7 +33,7 @@ use std::{
 use millrace_broker::coordinator::groups::partition_of;
 use millrace_cluster::{
     metadata::{ConfigResource, MetadataRecord},
-    share::partition::Holder,
+    share::{dead_letters::own_topic, partition::Holder},
 };
 use millrace_engine::PartitionKey;
 use millrace_net::kafka::messages::alter_share_group_offsets::*;
@@ -44,7 +44,7 @@ use crate::{
     cluster::Member,
     coordinator_faults::{CoordinatorFaults, OFFSETS, SHARE_STATE, internal_topics, strike},
     logs,
-    node::{self, PARTITIONS, TABLE, TOPIC_NAME, key},
+    node::{self, PARTITIONS, TABLE, TABLE_NAME, TOPIC, TOPIC_NAME, key},
     plan::Plan,
     stage::Stage,
     tally::Tally,
@@ -52,13 +52,13 @@ use crate::{
     workload::Workload,
 };
 
-/// The first group has dead letters. The second has none, and reads only committed records.
-const GROUPS: [&str; 2] = ["lettered", "committed"];
+/// The first group names a dead-letter topic, and gets aborted records too. The second has no settings.
+const GROUPS: [&str; 2] = ["lettered", "defaults"];
 const LETTERED: usize = 0;
-const COMMITTED: usize = 1;
+const DEFAULTS: usize = 1;
 /// Workers of each group, each a series of processes.
 const WORKERS: [usize; 2] = [5, 3];
-const DELIVERY_LIMIT: i16 = 4;
+const DELIVERY_LIMITS: [i16; 2] = [4, 5];
 const LETTERS: PartitionKey = PartitionKey {
     topic: Uuid::from_u128(12),
     partition: 0,
@@ -85,9 +85,7 @@ fn coordinator(wire: &Wire, group: usize) -> To {
 
 /// The topic for dead letters, and the settings of the groups.
 pub(crate) fn letters_and_settings() -> Vec<MetadataRecord> {
-    let of_group =
-        |group: usize, name, value: &str| node::setting(ConfigResource::Group(GROUPS[group].into()), name, value);
-    let of_both = |name, value: &str| [LETTERED, COMMITTED].map(|group| of_group(group, name, value)).to_vec();
+    let of_group = |name, value: &str| node::setting(ConfigResource::Group(GROUPS[LETTERED].into()), name, value);
     [
         node::topic(
             LETTERS.topic,
@@ -95,12 +93,11 @@ pub(crate) fn letters_and_settings() -> Vec<MetadataRecord> {
             1,
             &[("errors.deadletterqueue.group.enable", "true")],
         ),
-        of_both("share.auto.offset.reset", "earliest"),
-        of_both("share.delivery.count.limit", &DELIVERY_LIMIT.to_string()),
         vec![
-            of_group(LETTERED, "errors.deadletterqueue.topic.name", LETTERS_NAME),
-            of_group(LETTERED, "errors.deadletterqueue.copy.record.enable", "true"),
-            of_group(COMMITTED, "share.isolation.level", "read_committed"),
+            of_group("share.delivery.count.limit", &DELIVERY_LIMITS[LETTERED].to_string()),
+            of_group("errors.deadletterqueue.topic.name", LETTERS_NAME),
+            of_group("errors.deadletterqueue.copy.record.enable", "true"),
+            of_group("share.isolation.level", "read_uncommitted"),
         ],
     ]
     .concat()
@@ -263,8 +260,19 @@ fn check_nothing_returns(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), S
 }
 
 async fn check_logs(shared: Rc<Shared>) {
-    let letters = logs::read(&shared.wire, LETTERS).await;
-    shared.check(|ledger, _| (letters.records.iter()).try_for_each(|(_, letter)| ledger.dead_letter(letter)));
+    let image = shared.wire.cluster.image();
+    let own = [own_topic(TOPIC_NAME, TOPIC), own_topic(TABLE_NAME, TABLE.topic)];
+    let own = own
+        .iter()
+        .filter_map(|name| Some((DEFAULTS, image.topic(name)?.key(0))));
+    for (group, key) in own.chain([(LETTERED, LETTERS)]) {
+        let letters = logs::read(&shared.wire, key).await.records;
+        shared.check(|ledger, _| {
+            letters
+                .iter()
+                .try_for_each(|(_, letter)| ledger.dead_letter(group, letter))
+        });
+    }
     for key in consumed() {
         let log = logs::read(&shared.wire, key).await;
         shared.check(|ledger, _| ledger.check_end(key, &log));

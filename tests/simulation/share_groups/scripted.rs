@@ -44,9 +44,9 @@ fn state_log(partition: u32) -> PartitionKey {
     }
 }
 
-fn begin_at_earliest() -> Vec<MetadataRecord> {
+fn begin_at(place: &str) -> Vec<MetadataRecord> {
     let group = ConfigResource::Group(GROUP.into());
-    vec![node::setting(group, "share.auto.offset.reset", "earliest")]
+    vec![node::setting(group, "share.auto.offset.reset", place)]
 }
 
 /// Three healthy brokers. A node that is cut off from the quorum's leader gets no metadata, and can
@@ -60,7 +60,9 @@ struct Script {
 
 impl Script {
     fn new(state_partitions: u32) -> Self {
-        let mut stage = Stage::new(Plan::one_shard().with(internal_topics(1, state_partitions)));
+        // A group that begins at the end skips records if it does so at the wrong time.
+        let founding = [internal_topics(1, state_partitions), begin_at("latest")];
+        let mut stage = Stage::new(Plan::one_shard().with(founding.concat()));
         stage.heal().expect("the brokers start");
         let member = stage.world.cluster.serving(0).expect("it is up");
         let leader = member.coordinator().controller.quorum.with(|quorum| quorum.leader());
@@ -219,7 +221,7 @@ async fn delete_offsets(member: Member) -> bool {
 fn a_deposed_coordinator_does_not_delete_the_state_that_its_successor_has_made() {
     let mut script = Script::new(1);
     let (stale, third) = (script.stale, script.third);
-    script.apply(begin_at_earliest());
+    script.apply(begin_at("earliest"));
     script.set_leader(GROUP_LOG, Some(stale));
     script.set_leader(state_log(0), Some(third));
     script.set_leader(key(0), Some(third));
@@ -278,7 +280,7 @@ fn a_new_group_begins_by_its_latest_setting_although_the_leader_lags() {
     script.produce(stale);
 
     script.set_cut(script.quorum_leader, true);
-    script.apply(begin_at_earliest());
+    script.apply(begin_at("earliest"));
     assert_eq!(script.fetch(stale, 80), None);
     script.stage.heal().expect("the node catches up");
     let leader = script.partition(key(0)).leader.expect("all are in sync");

@@ -137,7 +137,7 @@ impl SharePartition {
             }
             Verdict::Reject => {
                 counts.rejected += run.len() as u64;
-                give_up(run, Cause::Rejected, limits);
+                run.set(State::Archiving(Cause::Rejected));
             }
             Verdict::Renew => {
                 counts.renewed += run.len() as u64;
@@ -246,12 +246,5 @@ fn unlock(run: &mut Run, retry: State, limits: &Limits, counts: &mut Counts) {
         return run.set(retry);
     }
     counts.exhausted += run.len() as u64;
-    give_up(run, Cause::DeliveryLimit, limits);
-}
-
-fn give_up(run: &mut Run, cause: Cause, limits: &Limits) {
-    run.set(match limits.has_dead_letters {
-        true => State::Archiving(cause),
-        false => State::Archived,
-    });
+    run.set(State::Archiving(Cause::DeliveryLimit));
 }

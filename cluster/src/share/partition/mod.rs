@@ -10,6 +10,7 @@
 //! - All records below the start offset are finished, and the record at it is not.
 //! - A finished record stays finished. A locked record has one holder, and each delivery counts
 //!   once.
+//! - A record that is given up is finished only once its dead letter is stored.
 //! - A change is never rolled back, because a failed write may have been stored. The whole state is
 //!   written again, and no new record is acquired until that succeeds.
 //! - A new group's start offset is committed before its first record is delivered.
@@ -38,7 +39,7 @@ use self::{
     writes::Writes,
 };
 use super::{
-    dead_letters::{Cause, Undelivered},
+    dead_letters::{self, Cause, Undelivered},
     state::{BATCHES_MAX, DeliveryState, LARGE_BATCHES_MAX, StateBatch},
 };
 
@@ -68,8 +69,6 @@ pub struct Limits {
     pub runs_max: usize,
     /// Whether locks may be renewed.
     pub may_renew: bool,
-    /// Whether records that are given up go to a dead-letter topic.
-    pub has_dead_letters: bool,
 }
 
 /// Numbers of records, for metrics.
@@ -215,26 +214,30 @@ impl SharePartition {
     /// The first records for which a dead letter is due, at most `records_max`. Send them once the
     /// present [`version`](Self::version) is committed, and then [`archive`](Self::archive) them.
     #[must_use]
-    pub fn dead_letters(&self, mut records_max: usize) -> Vec<Undelivered> {
-        let mut due = Vec::new();
-        if self.runs.tally().archiving == 0 {
-            return due;
+    pub fn dead_letters(&self, records_max: usize) -> Vec<Undelivered> {
+        if self.letters_due() == 0 {
+            return Vec::new();
         }
-        for run in self.runs.search(|page| page.tally.archiving > 0) {
-            if let (State::Archiving(cause), taken @ 1..) = (run.state, run.len().min(records_max)) {
-                records_max -= taken;
-                due.push(Undelivered {
-                    first_offset: run.first.0,
-                    last_offset: run.first.0 + taken as i64 - 1,
-                    delivery_count: run.delivery_count,
-                    cause,
-                });
-            }
-        }
-        due
+        let runs = self.runs.search(|page| page.tally.archiving > 0);
+        let due = runs.filter_map(|run| match run.state {
+            State::Archiving(cause) => Some(Undelivered {
+                first_offset: run.first.0,
+                last_offset: run.end.0 - 1,
+                delivery_count: run.delivery_count,
+                cause,
+            }),
+            _ => None,
+        });
+        dead_letters::first_of(due, records_max)
     }
 
-    /// Finishes records that [`dead_letters`](Self::dead_letters) has returned.
+    /// The number of records that wait for their dead letters.
+    #[must_use]
+    pub fn letters_due(&self) -> usize {
+        self.runs.tally().archiving
+    }
+
+    /// Finishes records that [`dead_letters`](Self::dead_letters) has returned, and whose letters are stored.
     pub fn archive(&mut self, sent: &[Undelivered]) {
         let offsets = |sent: &Undelivered| (Offset(sent.first_offset)..Offset(sent.last_offset + 1), ());
         let sent: Vec<_> = sent.iter().map(offsets).collect();

@@ -21,7 +21,6 @@ const LIMITS: Limits = Limits {
     locks_max: 1_000,
     runs_max: RUNS_MAX,
     may_renew: true,
-    has_dead_letters: false,
 };
 const A: Holder = Holder(1);
 const B: Holder = Holder(2);
@@ -114,7 +113,7 @@ fn whole_batches_are_acquired_unless_the_limit_is_exact() {
 
 #[test]
 fn each_verdict_has_its_effect_and_one_write_has_them_all() -> Outcome {
-    use DeliveryState::{Acknowledged, Archived, Available};
+    use DeliveryState::{Acknowledged, Archived, Archiving, Available};
     let mut queue = Queue::new(LIMITS, &[0, 7]);
     queue.fetch(A, 7);
     assert_eq!(queue.state.take_write(), None, "locks are not stored");
@@ -123,7 +122,12 @@ fn each_verdict_has_its_effect_and_one_write_has_them_all() -> Outcome {
     queue.say(A, &[(4..5, Accept), (5..6, Renew)])?;
     let write = queue.state.take_write().expect("changes");
     assert_eq!(write.start_offset, Offset(1));
-    let expected = [(1..2, Available), (2..4, Archived), (4..5, Acknowledged)];
+    let expected = [
+        (1..2, Available),
+        (2..3, Archiving),
+        (3..4, Archived),
+        (4..5, Acknowledged),
+    ];
     assert_eq!(write.batches, expected.map(|(range, state)| stored(range, state, 1)));
 
     queue.state.expire(100);
@@ -165,7 +169,6 @@ fn refused_acknowledgements_change_nothing() -> Outcome {
 fn deliveries_shrink_near_the_limit_so_that_only_the_bad_record_is_given_up() -> Outcome {
     let limits = Limits {
         deliveries_max: 10,
-        has_dead_letters: true,
         ..LIMITS
     };
     let mut queue = Queue::new(limits, &[0, 512]);
@@ -220,6 +223,7 @@ fn finished_records_behind_a_slow_one_do_not_use_up_the_runs() -> Outcome {
         assert_eq!(queue.fetch(B, 500), [(first..first + 500, 1)]);
         let verdicts = Vec::from_iter((first..first + 500).map(|n| (n..n + 1, [Accept, Reject][n as usize % 2])));
         queue.say(B, &verdicts)?;
+        queue.state.archive(&queue.state.dead_letters(500));
         let write = queue.state.take_write().expect("changes");
         queue.state.written(write.version);
     }

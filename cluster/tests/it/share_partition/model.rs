@@ -95,7 +95,6 @@ impl World {
             deliveries_max: 2 + (seed % 5) as i16,
             locks_max: 5 + (seed % 7) as usize * 5,
             runs_max: 12 + (seed % 11) as usize * 8,
-            has_dead_letters: seed.is_multiple_of(2),
             ..LIMITS
         };
         let mut waits = Waits::default();
@@ -130,21 +129,12 @@ impl World {
         offset >= self.log_start && self.batches.iter().any(|batch| batch.contains(&offset))
     }
 
-    fn given_up(&self) -> Fate {
-        if self.limits.has_dead_letters {
-            Fate::Letter
-        } else {
-            Fate::Done
-        }
-    }
-
     fn unlock(&mut self, is_meant: impl Fn(usize, Fate) -> bool) {
-        let given_up = self.given_up();
         for (offset, (fate, count)) in self.model.iter_mut().enumerate() {
             if is_meant(offset, *fate) {
                 let wait_ms = (self.waits.backoff_ms << (*count - 1)).min(self.waits.backoff_max_ms);
                 *fate = match wait_ms {
-                    _ if *count >= self.limits.deliveries_max => given_up,
+                    _ if *count >= self.limits.deliveries_max => Fate::Letter,
                     0 => Fate::Free,
                     _ => Fate::Waits((self.now_ms + wait_ms) / 20 * 20 + 20),
                 };
@@ -263,7 +253,7 @@ impl World {
                 match one.verdict {
                     _ if !is_held(&self.model[offset]) => {}
                     Verdict::Accept | Verdict::Gap => self.model[offset].0 = Fate::Done,
-                    Verdict::Reject => self.model[offset].0 = self.given_up(),
+                    Verdict::Reject => self.model[offset].0 = Fate::Letter,
                     Verdict::Release => self.unlock(|at, _| at == offset),
                     Verdict::Renew => self.model[offset].0 = Fate::Held(holder, self.now_ms + self.limits.lock_ms),
                 }

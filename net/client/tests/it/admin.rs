@@ -15,7 +15,7 @@ fn a_setting_of_a_group_is_changed_and_restored() {
     const RESET: &str = "share.auto.offset.reset";
     let cluster = Cluster::shared();
     let (admin, group) = (cluster.admin(), unique("group"));
-    for (value, shown) in [(Some("earliest"), "earliest"), (None, "latest")] {
+    for (value, shown) in [(Some("latest"), "latest"), (None, "earliest")] {
         admin.set_group_settings(&group, &[(RESET, value)]).expect("changed");
         eventually("the change shows", || {
             let setting = &admin.group_settings(&group).expect("settings")[RESET];

@@ -25,7 +25,10 @@ use crate::{
         held_names,
         services::NodePlatform,
     },
-    shard::{context::Shared, topics::InternalTopic},
+    shard::{
+        context::Shared,
+        topics::{InternalTopic, is_written_by_brokers, new_letters_topic},
+    },
 };
 
 /// Name of this module in the log and in `logging.level`.
@@ -103,14 +106,21 @@ impl Creation {
     }
 }
 
-/// Creates a coordinator's topic unless it exists.
+/// Creates a topic that only brokers write to, unless it exists.
 ///
 /// # Errors
-/// [`Failure`]: the metadata cannot be changed, or no coordinator has a topic of this name.
+/// [`Failure`]: the metadata cannot be changed, or brokers have no topic of this name.
 pub async fn internal_topic(service: &Rc<Service<impl NodePlatform>>, name: &str) -> Result<(), Failure> {
-    let internal = InternalTopic::find(name).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    if !is_written_by_brokers(name) {
+        return Err(ResponseError::UnknownTopicOrPartition.into());
+    }
     if service.context.view().image.topic(name).is_none() {
-        create_internal(&service.node, internal.new_topic(&service.context.settings())).await?;
+        let settings = service.context.settings();
+        let topic = match InternalTopic::find(name) {
+            Some(internal) => internal.new_topic(&settings),
+            None => new_letters_topic(name, &settings),
+        };
+        create_internal(&service.node, topic).await?;
     }
     Ok(())
 }
@@ -120,7 +130,7 @@ pub async fn internal_topic(service: &Rc<Service<impl NodePlatform>>, name: &str
 pub async fn automatically(service: &Rc<Service<impl NodePlatform>>, mut names: Vec<String>) -> Vec<(String, Failure)> {
     names.sort_unstable();
     names.dedup();
-    let (internal, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|n| InternalTopic::find(n).is_some());
+    let (internal, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| is_written_by_brokers(name));
     let mut refused = Vec::new();
     for name in internal {
         if let Err(failure) = internal_topic(service, &name).await {

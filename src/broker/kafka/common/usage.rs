@@ -196,6 +196,11 @@ pub fn of_shard(service: &Service<impl NodePlatform>) -> Vec<LimitUsage> {
         ),
         LimitUsage::new("share_partition_bytes", shares, MORE_MEMORY).allowing_for_failover(&view.image),
     ];
+    rows.extend(node.shares.overdue_letter_usage().map(|usage| {
+        let advice = "a share group cannot store its dead letters. That node's log, the console and `millrace group \
+                      describe` name the cause";
+        LimitUsage::new("overdue_dead_letters", usage, advice).warning_at(0)
+    }));
     if node.is_coordinator() {
         rows.extend(of_first_shard(service, &view.image));
         rows.extend(of_disk(service));

@@ -19,7 +19,7 @@ use crate::{
         service::{Service, endpoints},
     },
     node::services::NodePlatform,
-    shard::topics::is_internal,
+    shard::topics::is_written_by_brokers,
 };
 
 /// Most partitions in one response (Kafka's `max.request.partition.size.limit`).
@@ -72,7 +72,7 @@ pub fn handle(
             break;
         }
         topic.topic_id = image.id;
-        topic.is_internal = is_internal(&name);
+        topic.is_internal = is_written_by_brokers(&name);
         topic.partitions = image
             .partitions
             .iter()

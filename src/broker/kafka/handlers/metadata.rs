@@ -49,7 +49,7 @@ use crate::{
         },
     },
     node::{Node, controller::CaughtUp, services::NodePlatform},
-    shard::{topics::is_internal, view::View},
+    shard::{topics::is_written_by_brokers, view::View},
 };
 
 /// Longest wait of a first response.
@@ -317,7 +317,7 @@ fn describe(
         .collect();
     let mut topic = MetadataResponseTopic {
         name: Some(ByteString::from(image.name.clone())),
-        is_internal: is_internal(&image.name),
+        is_internal: is_written_by_brokers(&image.name),
         partitions,
         ..Default::default()
     };

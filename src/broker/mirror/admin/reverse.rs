@@ -34,7 +34,7 @@ use crate::{
         shared::{reports, state::Mirrors},
     },
     node::services::NodePlatform,
-    shard::topics::is_internal,
+    shard::topics::is_written_by_brokers,
 };
 
 /// The source's id in a copy whose original is gone. No topic has this id, so the copy is kept as it is.
@@ -215,7 +215,7 @@ fn left_behind((before, image): (&Image, &Image), name: &str, selection: &Select
         .filter(|topic| topic.source_id == DELETED);
     let writable = image.topics().filter(|topic| {
         image.mirrored().mirror_of(&topic.id).is_none()
-            && !is_internal(&topic.name)
+            && !is_written_by_brokers(&topic.name)
             && (selection.has_topic(&topic.name) || before.mirrored().mirror_of(&topic.id) == Some(name))
     });
     let note = |text: &str, topics: Vec<String>| {

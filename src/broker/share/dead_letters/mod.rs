@@ -2,7 +2,7 @@
 //! the receiving partition, on any node, appends them: `receiver.rs`. `source.rs` reads the records
 //! that a group copies into its letters.
 //!
-//! Letters are written at least once. The broker writes them for no user: the right to the topics is
+//! Letters are written in order and at least once, and none is left out. The broker writes them for no user: the right to the topics is
 //! checked when a group's settings name one.
 
 mod progress;
@@ -13,15 +13,14 @@ use std::{cell::OnceCell, rc::Rc, time::Duration};
 
 use millrace_cluster::{
     controller::topics::NewTopic,
-    group::settings::DeadLetterSettings,
-    metadata::record::decode,
+    metadata::{SAFE_DEFAULTS_LEVEL, record::decode},
     share::dead_letters::{self, ACCEPTS, Appended, DeadLetterError, Letters, Undelivered},
 };
-use millrace_engine::{LeaderEpoch, PartitionKey, host::Host, sync::Budget};
+use millrace_engine::{LeaderEpoch, PartitionKey, sync::Budget};
 
 pub use self::receiver::Validator;
 use self::{
-    progress::{Offsets, Progress, Taken},
+    progress::{Progress, Taken},
     source::{Outage, Source},
 };
 use super::store::{TopicCreator, retry};
@@ -33,11 +32,11 @@ use crate::{
         calls::{self, CallError, Channel, PAYLOAD_MAX},
         services::{LinuxQuic, Platform},
     },
+    shard::topics::new_letters_topic,
 };
 
-/// Time after which a topic that accepts no records, or a source record that cannot be read, is
-/// given up on.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Time after which a topic that accepts no records is reported as an obstacle. A failover takes less.
+const PATIENCE: Duration = Duration::from_secs(5);
 /// Pause before a record that could not be read is tried again.
 const SOURCE_PAUSE: Duration = Duration::from_millis(100);
 /// Bytes of the batches that a shard builds and sends at once.
@@ -51,7 +50,6 @@ pub struct DeadLetters<P: Platform = LinuxQuic> {
     sending: Rc<Budget>,
     /// Held while records are read and decompressed, which bounds their memory.
     reading: Rc<Budget>,
-    dropped: LogRateLimiter,
     without_copy: LogRateLimiter,
 }
 
@@ -70,15 +68,17 @@ struct Destination {
     /// Most bytes of a batch.
     bytes_max: usize,
     needs_keys: bool,
+    /// Whether letters have the content of their records.
+    copies: bool,
 }
 
 /// The outcome of sending the dead letters of some records.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Sent {
-    /// Letters that are committed.
-    pub written: u64,
-    /// Letters that were given up on. The cause is logged.
-    pub dropped: u64,
+    /// The number of letters, from the first on, that are committed.
+    pub written: usize,
+    /// Why the others are still due.
+    pub obstacle: Option<DeadLetterError>,
 }
 
 fn unavailable(reason: impl ToString) -> DeadLetterError {
@@ -91,6 +91,22 @@ fn refused(reason: impl ToString) -> DeadLetterError {
     DeadLetterError::Refused { reason }
 }
 
+/// The request that creates a topic that a group names.
+fn named_topic(name: &str) -> NewTopic {
+    let configs = [
+        (ACCEPTS, "true"),
+        ("message.timestamp.type", "CreateTime"),
+        ("retention.ms", "-1"),
+    ];
+    NewTopic {
+        name: name.into(),
+        partitions: -1,
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: configs.map(|(name, value)| (name.into(), Some(value.into()))).into(),
+    }
+}
+
 impl<P: Platform> DeadLetters<P> {
     /// Takes the letters for this shard's partitions from now on.
     #[must_use]
@@ -101,7 +117,6 @@ impl<P: Platform> DeadLetters<P> {
             validator: OnceCell::new(),
             sending: Budget::new(SENDING_BYTES),
             reading: Budget::new(1),
-            dropped: LogRateLimiter::default(),
             without_copy: LogRateLimiter::default(),
         });
         let weak = Rc::downgrade(&this);
@@ -111,13 +126,20 @@ impl<P: Platform> DeadLetters<P> {
         this
     }
 
-    /// Writes a letter for each offset of `runs` to the group's dead-letter topic, and waits until
-    /// they are committed. This shard must lead `source`.
-    ///
-    /// # Errors
-    /// Only [`DeadLetterError::NotLeader`]. Some letters may have been written.
-    pub async fn send(&self, group: &str, source: PartitionKey, runs: &[Undelivered]) -> Result<Sent, DeadLetterError> {
-        let view = self.replication.context.view();
+    /// Writes a letter for each offset of `runs` to the group's dead-letter topic, and waits until they are committed
+    /// or meet an obstacle. This shard must lead `source`.
+    pub async fn send(&self, group: &str, source: PartitionKey, runs: &[Undelivered]) -> Sent {
+        let mut progress = Progress::new(runs);
+        let obstacle = self.send_all(group, source, &mut progress).await.err();
+        Sent {
+            written: progress.written,
+            obstacle,
+        }
+    }
+
+    async fn send_all(&self, group: &str, source: PartitionKey, progress: &mut Progress<'_>) -> Appended {
+        let context = &self.replication.context;
+        let view = context.view();
         let partition = view.image.partition(&source.topic, source.partition);
         let sender = Sender {
             group,
@@ -126,39 +148,19 @@ impl<P: Platform> DeadLetters<P> {
             read_failed_at: OnceCell::new(),
         };
         drop(view);
-        let (context, mut progress) = (&self.replication.context, Progress::new(runs));
         while progress.due.first().is_some() {
             let is_passing = |error: &_| matches!(error, DeadLetterError::Unavailable { .. });
-            let sent = retry(&self.replication, PATIENCE, is_passing, async || {
-                self.send_batch(&sender, &progress).await
-            })
-            .await;
-            if context.is_stopping() || !context.has_lease() && sent.as_ref().is_err_and(is_passing) {
-                // The attempts were cut short, or no quorum could elect the topic's leader. The letters stay due.
-                return Err(DeadLetterError::NotLeader);
-            }
-            match sent {
+            let attempt = async || self.send_batch(&sender, &*progress).await;
+            match retry(&self.replication, PATIENCE, is_passing, attempt).await {
+                Ok((taken, None)) if taken.count > 0 => progress.accepted(&taken),
+                _ if context.is_stopping() => return Err(DeadLetterError::NotLeader),
                 // The wait is here, so that the letters before the record are not written again.
-                Ok((taken, None)) if taken.is_empty() => context.sleep(SOURCE_PAUSE).await,
-                Ok((taken, None)) => progress.accepted(&taken),
-                Ok((taken, Some(refusal))) => progress.refused(&taken, refusal, context.host.uptime()),
-                Err(DeadLetterError::NotLeader) => return Err(DeadLetterError::NotLeader),
-                Err(error) => progress.give_up(error),
+                Ok((_, None)) => context.sleep(SOURCE_PAUSE).await,
+                Ok((taken, Some(_))) if taken.count > 1 => progress.letters_max = taken.count / 2,
+                Ok((_, Some(obstacle))) | Err(obstacle) => return Err(obstacle),
             }
         }
-        let (written, dropped) = (progress.written, progress.dropped);
-        if let Some(error) = progress.cause
-            && let Some(before) = self.dropped.note()
-        {
-            tracing::error!(
-                group = ?group, partition = %source, records = dropped.count, first_offset = dropped.first,
-                last_offset = dropped.last, before, "records are archived without dead letters: {error}"
-            );
-        }
-        Ok(Sent {
-            written,
-            dropped: dropped.count,
-        })
+        Ok(())
     }
 
     /// Makes one attempt with the first letters, and returns them with the topic's refusal, if any. The
@@ -170,22 +172,19 @@ impl<P: Platform> DeadLetters<P> {
         progress: &Progress<'a>,
     ) -> Result<(Taken<'a>, Option<DeadLetterError>), DeadLetterError> {
         let context = &self.replication.context;
-        // A leader that is cut off must not take its own outage for one of the topic, and give up.
+        // A leader that is cut off must not report its own outage as one of the topic.
         let leads = (self.replication.slot(&sender.key)).is_some_and(|slot| {
             slot.check_leads(sender.epoch).is_ok() && slot.check_not_deposed(&self.replication).is_ok()
         });
         let source = (context.view().image.topic_by_id(&sender.key.topic)).map(|topic| topic.name.clone());
         let source = source.filter(|_| leads).ok_or(DeadLetterError::NotLeader)?;
-        let settings = context.group_settings(sender.group);
-        let settings = settings.share.dead_letters.as_ref().ok_or(DeadLetterError::NoTopic)?;
-        dead_letters::check_name(&settings.topic, &settings.topic_prefix, &source)?;
-        let to = self.destination(settings, sender.key.partition).await?;
+        let to = self.destination(sender, &source).await?;
 
         let mut memory = self.sending.acquire(PAYLOAD_MAX as u64).await;
         let origin = (&*source, sender.key.partition);
         let mut letters = Letters::new(sender.group, origin, context.wall_ms(), to.bytes_max);
-        let taken = (self.fill(&mut letters, sender, progress, settings.copy_record, to.needs_keys)).await?;
-        if taken.letters.count == 0 {
+        let taken = self.fill(&mut letters, sender, progress, &to).await?;
+        if taken.count == 0 {
             return Ok((taken, None));
         }
         let batch = letters.finish();
@@ -201,34 +200,48 @@ impl<P: Platform> DeadLetters<P> {
         }
     }
 
-    /// Where the letters of a partition with this index go.
-    async fn destination(&self, settings: &DeadLetterSettings, index: u32) -> Result<Destination, DeadLetterError> {
+    /// Finds or creates the topic for the letters of the topic `source`.
+    async fn destination(&self, sender: &Sender<'_>, source: &str) -> Result<Destination, DeadLetterError> {
         let context = &self.replication.context;
-        if settings.auto_create_topic && context.view().image.topic(&settings.topic).is_none() {
-            let set = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
-            let created = self.creator.create(NewTopic {
-                name: settings.topic.clone(),
-                partitions: -1,
-                replication_factor: -1,
-                assignments: Vec::new(),
-                configs: vec![set(ACCEPTS, "true"), set("message.timestamp.type", "CreateTime")],
-            });
-            created
-                .await
-                .map_err(|error| unavailable(format_args!("cannot create {}: {error}", settings.topic)))?;
+        let settings = context.group_settings(sender.group);
+        // A letter in its own source would be delivered to the group, and could cause another.
+        let named = (settings.share.dead_letters.as_ref()).filter(|named| named.topic != source);
+        let (wanted, may_create, copies) = match named {
+            Some(named) => {
+                dead_letters::check_name(&named.topic, &named.topic_prefix, source)?;
+                (named_topic(&named.topic), named.auto_create_topic, named.copy_record)
+            }
+            None => {
+                let name = dead_letters::own_topic(source, sender.key.topic);
+                // Below that level some nodes may not know who may read the copies, or when they are deleted.
+                let copies = context.view().image.feature_level >= SAFE_DEFAULTS_LEVEL
+                    && dead_letters::read_as(&name) == dead_letters::read_as(source);
+                (new_letters_topic(&name, &context.settings()), true, copies)
+            }
+        };
+        let name = wanted.name.clone();
+        if may_create && context.view().image.topic(&name).is_none() {
+            let created = self.creator.create(wanted).await;
+            created.map_err(|error| unavailable(format_args!("cannot create {name}: {error}")))?;
         }
         let view = context.view();
-        let topic = view
-            .image
-            .topic(&settings.topic)
-            .ok_or_else(|| DeadLetterError::Missing {
-                topic: settings.topic.clone(),
-            })?;
+        if view.image.topic_by_id(&sender.key.topic).is_none() {
+            // The topic that was just created may serve the next source of this name.
+            return Err(DeadLetterError::NotLeader);
+        }
+        let Some(topic) = view.image.topic(&name) else {
+            return Err(if may_create {
+                unavailable(format_args!("{name} is being created"))
+            } else {
+                DeadLetterError::Missing { topic: name }
+            });
+        };
         let topic_settings = self.accepting(topic)?;
         Ok(Destination {
-            key: topic.key(index % topic.partitions.len() as u32),
+            key: topic.key(sender.key.partition % topic.partitions.len() as u32),
             bytes_max: topic_settings.max_message_bytes.as_usize().min(PAYLOAD_MAX),
             needs_keys: topic_settings.cleanup_policy.contains(&CleanupPolicy::Compact),
+            copies,
         })
     }
 
@@ -238,10 +251,9 @@ impl<P: Platform> DeadLetters<P> {
         letters: &mut Letters,
         sender: &Sender<'_>,
         progress: &Progress<'a>,
-        copies: bool,
-        needs_keys: bool,
+        to: &Destination,
     ) -> Result<Taken<'a>, DeadLetterError> {
-        let mut source = match copies {
+        let mut source = match to.copies {
             true => Some((
                 self.reading.acquire(1).await,
                 Source::new(&self.replication, sender.key, sender.epoch, &sender.read_failed_at),
@@ -250,12 +262,11 @@ impl<P: Platform> DeadLetters<P> {
         };
         let mut unread = None;
         let mut taken = Taken {
-            letters: Offsets::default(),
-            keyless: Offsets::default(),
+            count: 0,
             rest: progress.due,
         };
         while let Some((offset, run)) = taken.rest.first()
-            && taken.letters.count < progress.letters_max
+            && taken.count < progress.letters_max
         {
             let content = match &mut source {
                 Some((_, source)) => match source.content(offset).await {
@@ -268,14 +279,14 @@ impl<P: Platform> DeadLetters<P> {
             let copied = content.map_err(|reason| unread = Some(reason)).unwrap_or_default();
             let content = (copied.key.as_deref(), copied.value.as_deref());
             letters.set_copied_headers(copied.headers);
-            if needs_keys && (copied.key.is_none() || !letters.copies(offset, run, content)) {
-                // There may be thousands, and finding each by a refusal would take too long.
-                taken.keyless.add(offset);
-            } else if letters.push(offset, run, content) {
-                taken.letters.add(offset);
-            } else {
+            let lacks_key = to.needs_keys && (copied.key.is_none() || !letters.copies(offset, run, content));
+            if lacks_key && taken.count == 0 {
+                return Err(refused("a compacted topic takes no records without a key"));
+            }
+            if lacks_key || !letters.push(offset, run, content) {
                 break;
             }
+            taken.count += 1;
             taken.rest.advance();
         }
         let too_large = || "it is above the max.message.bytes of the dead-letter topic, or 1 MiB".to_owned();

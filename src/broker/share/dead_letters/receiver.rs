@@ -7,7 +7,7 @@ use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
     controller::leadership,
     metadata::{TopicImage, record::encode},
-    share::dead_letters::{Appended, DeadLetterError},
+    share::dead_letters::{Appended, DeadLetterError, is_own_topic},
 };
 use millrace_engine::{
     PartitionKey,
@@ -61,7 +61,7 @@ impl<P: Platform> DeadLetters<P> {
     /// The settings of a topic, if it takes dead letters.
     pub(super) fn accepting(&self, topic: &TopicImage) -> Result<Rc<TopicSettings>, DeadLetterError> {
         let settings = self.replication.context.topic_settings(topic);
-        match settings.errors_deadletterqueue_group_enable && !is_internal(&topic.name) {
+        match is_own_topic(&topic.name) || settings.errors_deadletterqueue_group_enable && !is_internal(&topic.name) {
             true => Ok(settings),
             false => Err(DeadLetterError::NotAccepted {
                 topic: topic.name.clone(),

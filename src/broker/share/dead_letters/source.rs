@@ -11,7 +11,6 @@ use millrace_engine::{
 use millrace_net::kafka::compression;
 use millrace_records::fetched;
 
-use super::PATIENCE;
 use crate::{
     error::BrokerError,
     replication::{
@@ -32,6 +31,8 @@ pub(super) struct Copied {
 /// The copied parts of a record, or why the record cannot be read.
 type Content = Result<Copied, String>;
 
+/// Time after which a record that cannot be read gets a letter without a copy.
+const PATIENCE: Duration = Duration::from_secs(30);
 /// Most headers of a record that is copied. They take 64 bytes each in memory.
 const HEADERS_MAX: usize = 10_000;
 

@@ -69,7 +69,7 @@ pub(super) struct FailureContext<'a> {
     /// Offsets that the log has deleted before they were finished.
     pub(super) expired: u64,
     pub(super) log_start: Offset,
-    pub(super) has_dead_letters: bool,
+    pub(super) names_letter_topic: bool,
 }
 
 #[derive(Default)]
@@ -81,7 +81,7 @@ pub(super) struct FailedJobs {
     /// The same for [`Counts::rejected`].
     attributed_rejected: Cell<u64>,
     expired_total: Cell<u64>,
-    /// Rejected jobs of groups without a dead-letter topic.
+    /// Rejected jobs of groups that name no dead-letter topic, so that probably nobody reads their letters.
     discarded_total: Cell<u64>,
     counts: RefCell<BTreeMap<(Arc<str>, PartitionKey), Failures>>,
     given_up_warnings: LogRateLimiter,
@@ -113,7 +113,7 @@ impl FailedJobs {
         if given_up == 0 && rejected == 0 && change.expired == 0 {
             return;
         }
-        let discarded = if change.has_dead_letters { 0 } else { rejected };
+        let discarded = if change.names_letter_topic { 0 } else { rejected };
         self.discarded_total.update(|total| total + discarded);
         self.expired_total.update(|total| total.saturating_add(change.expired));
         self.warn(change, given_up, discarded);
@@ -143,7 +143,7 @@ impl FailedJobs {
             tracing::warn!(
                 ?group, partition = %key, records = given_up, before,
                 "a share group gives up records at share.delivery.count.limit: check its workers, and set \
-                 share.retry.backoff.ms if they need time to recover"
+                 share.retry.backoff.ms if they need time to recover. `millrace group resend` sends the records again"
             );
         }
         if discarded > 0
@@ -151,8 +151,8 @@ impl FailedJobs {
         {
             tracing::warn!(
                 ?group, partition = %key, records = discarded, before,
-                "workers reject records, and their share group has no dead-letter topic: have them release the \
-                 records that deserve a retry, and set errors.deadletterqueue.topic.name to keep the others"
+                "workers reject records: have them release those that deserve a retry. `millrace group resend` sends \
+                 the records again"
             );
         }
         if *expired > 0
@@ -214,7 +214,7 @@ mod tests {
                 },
                 expired: 0,
                 log_start: Offset(0),
-                has_dead_letters: false,
+                names_letter_topic: false,
             };
             given_up.attribute(&change, || partition.into());
             assert!(given_up.counts.borrow().len() <= 35);

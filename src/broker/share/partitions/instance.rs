@@ -17,7 +17,10 @@ use std::{
 
 use millrace_cluster::{
     group::settings::IsolationLevel,
-    share::partition::{Limits, SharePartition, Version, Waits},
+    share::{
+        dead_letters::DeadLetterError,
+        partition::{Limits, SharePartition, Version, Waits},
+    },
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
@@ -56,6 +59,9 @@ pub(super) struct Instance<P: Platform> {
     ended: Cell<Option<End>>,
     pub(super) isolation: Cell<Isolation>,
     pub(super) waits: Cell<Waits>,
+    names_letter_topic: Cell<bool>,
+    /// Why the last attempt to store dead letters has failed.
+    pub(super) letters_obstacle: RefCell<Option<DeadLetterError>>,
     /// The wait list of each queued fetch, by the fetch's number.
     queue: RefCell<BTreeMap<u64, Rc<WaitList>>>,
     /// Of the workers that have found nothing to acquire.
@@ -110,6 +116,8 @@ impl<P: Platform> Instance<P> {
             ended: Cell::new(None),
             isolation: Cell::new(Isolation::Committed),
             waits: Cell::default(),
+            names_letter_topic: Cell::new(false),
+            letters_obstacle: RefCell::default(),
             queue: RefCell::default(),
             marks: Marks::default(),
             is_calling: Cell::new(false),
@@ -151,6 +159,7 @@ impl<P: Platform> Instance<P> {
         let settings = self.replication.context.all_group_settings(&self.group);
         let share = &settings.released.share;
         self.waits.set(settings.waits);
+        self.names_letter_topic.set(share.dead_letters.is_some());
         self.isolation.set(match share.isolation_level {
             IsolationLevel::ReadUncommitted => Isolation::Uncommitted,
             IsolationLevel::ReadCommitted => Isolation::Committed,
@@ -165,7 +174,6 @@ impl<P: Platform> Instance<P> {
                 .borrow()
                 .runs_max(share.partition_max_record_locks, allows_large_states),
             may_renew: share.renew_acknowledge_enable,
-            has_dead_letters: share.dead_letters.is_some(),
         }
     }
 
@@ -196,8 +204,7 @@ impl<P: Platform> Instance<P> {
         let mut borrowed = self.state.borrow_mut();
         let state = borrowed.as_mut()?;
         let expiry_before = state.next_expiry_ms();
-        let limits = self.refresh_limits();
-        state.set_limits(limits);
+        state.set_limits(self.refresh_limits());
         state.set_waits(self.waits.get());
         let result = change(state);
         let log_start = self.slot.log_start();
@@ -207,7 +214,7 @@ impl<P: Platform> Instance<P> {
             key: self.slot.key,
             expired: state.take_deleted(),
             log_start,
-            has_dead_letters: limits.has_dead_letters,
+            names_letter_topic: self.names_letter_topic.get(),
         };
         let has_backoff = self.waits.get().backoff_ms > 0;
         (self.room.borrow_mut()).resize(state.memory_bytes() as u64, state.in_backoff(), has_backoff);
@@ -246,6 +253,12 @@ impl<P: Platform> Instance<P> {
     /// Whether its state is loaded, and can be stored.
     pub(super) fn is_ready(&self) -> bool {
         self.with_state(SharePartition::is_stalled) == Some(false)
+    }
+
+    /// The number of records whose dead letters have met an obstacle.
+    pub(super) fn overdue_letters(&self) -> u64 {
+        let due = self.with_state(SharePartition::letters_due);
+        due.filter(|_| self.letters_obstacle.borrow().is_some()).unwrap_or(0) as u64
     }
 
     pub(super) fn queue_len(&self) -> usize {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use millrace_engine::sync::Usage;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -60,7 +61,7 @@ pub struct Jobs {
 pub struct JobTotals {
     /// Offsets that were deleted before a group had finished them, since the start.
     pub expired: u64,
-    /// Records that were rejected in a group without a dead-letter topic, since the start.
+    /// Records that were rejected in a group that names no dead-letter topic, since the start.
     pub discarded: u64,
     /// Share partitions whose waiting records have nearly or wholly used up their room.
     pub crowded_partitions: u64,
@@ -94,7 +95,7 @@ pub struct TopicJobs {
     pub jobs: Jobs,
     pub has_given_up_recently: bool,
     pub waits_exceed_retention: bool,
-    /// Workers have rejected records, and the group has no dead-letter topic.
+    /// Workers have rejected records, and the group names no dead-letter topic.
     #[serde(default)]
     pub has_discarded_recently: bool,
     #[serde(default)]
@@ -105,6 +106,16 @@ pub struct TopicJobs {
     /// They have used it up, so that partition delivers no new records.
     #[serde(default)]
     pub is_stopped: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue_letters: Option<OverdueLetters>,
+}
+
+/// Failed jobs whose dead letters cannot be stored.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OverdueLetters {
+    pub count: u64,
+    /// The obstacle of one partition.
+    pub cause: String,
 }
 
 impl TopicJobs {
@@ -130,6 +141,22 @@ impl TopicJobs {
         self.has_expired_recently |= other.has_expired_recently;
         self.is_crowded |= other.is_crowded;
         self.is_stopped |= other.is_stopped;
+        match (&mut self.overdue_letters, &other.overdue_letters) {
+            (Some(sum), Some(more)) => sum.count = sum.count.saturating_add(more.count),
+            (sum @ None, more) => sum.clone_from(more),
+            (Some(_), None) => {}
+        }
+    }
+
+    /// A sentence for an operator, if dead letters cannot be stored.
+    #[must_use]
+    pub fn letters_problem(&self) -> Option<String> {
+        let Self { group, topic, .. } = self;
+        let OverdueLetters { count, cause } = self.overdue_letters.as_ref()?;
+        Some(format!(
+            "share group {group} cannot store the dead letters of {count} of the jobs in {topic}, and will get no \
+             new jobs if more fail: {cause}"
+        ))
     }
 
     /// Sentences for an operator.
@@ -137,15 +164,16 @@ impl TopicJobs {
         let Self { group, topic, .. } = self;
         let given_up = self.has_given_up_recently.then(|| {
             format!(
-                "share group {group} has given up {} of the jobs in {topic}: check its workers",
+                "share group {group} has given up {} of the jobs in {topic}: check its workers, and then run \
+                 `millrace group resend`",
                 self.jobs.given_up
             )
         });
         let expiring = self.waits_exceed_retention.then(|| expiry_warning(group, topic));
         let discarded = self.has_discarded_recently.then(|| {
             format!(
-                "the workers of share group {group} have rejected {} of the jobs in {topic}, and it has no dead-letter \
-                 topic: have them release the jobs that deserve a retry",
+                "the workers of share group {group} have rejected {} of the jobs in {topic}: have them release the \
+                 jobs that deserve a retry. `millrace group resend` sends the rejected ones again",
                 self.jobs.rejected
             )
         });
@@ -159,7 +187,9 @@ impl TopicJobs {
         let crowded = self
             .is_crowded
             .then(|| crowding_warning(group, &format!("a partition of {topic}"), self.is_stopped));
-        [crowded, given_up, discarded, expired, expiring].into_iter().flatten()
+        [self.letters_problem(), crowded, given_up, discarded, expired, expiring]
+            .into_iter()
+            .flatten()
     }
 }
 
@@ -193,6 +223,19 @@ impl<P: Platform> SharePartitions<P> {
         }
     }
 
+    /// The most records of one share partition whose dead letters cannot be stored, and the number that stops it.
+    pub(crate) fn overdue_letter_usage(&self) -> Option<Usage> {
+        let by_group = self.by_group.borrow();
+        let instances = by_group.values().flat_map(BTreeMap::values);
+        let worst = instances.max_by_key(|instance| instance.overdue_letters())?;
+        let settings = self.replication.context.group_settings(&worst.group);
+        let usage = Usage {
+            used: worst.overdue_letters(),
+            limit: settings.share.partition_max_record_locks as u64,
+        };
+        (usage.used > 0).then_some(usage)
+    }
+
     /// The topics of this shard in which a group has anything to report.
     #[doc(hidden)]
     pub fn jobs(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<TopicJobs> {
@@ -204,6 +247,10 @@ impl<P: Platform> SharePartitions<P> {
         for instance in groups.flat_map(|(_, instances)| instances.values()) {
             let report = TopicJobs {
                 waits_exceed_retention: self.waits_exceed_retention(instance),
+                overdue_letters: (instance.letters_obstacle.borrow().as_ref()).map(|obstacle| OverdueLetters {
+                    count: instance.overdue_letters(),
+                    cause: obstacle.to_string(),
+                }),
                 ..waiting(instance)
             };
             if report != TopicJobs::default() {
@@ -215,7 +262,7 @@ impl<P: Platform> SharePartitions<P> {
             if !is_wanted(group) {
                 return;
             }
-            let has_dead_letters = context.group_settings(group).share.dead_letters.is_some();
+            let names_letter_topic = context.group_settings(group).share.dead_letters.is_some();
             let report = TopicJobs {
                 jobs: Jobs {
                     given_up: failures.given_up.records,
@@ -224,7 +271,7 @@ impl<P: Platform> SharePartitions<P> {
                     ..Jobs::default()
                 },
                 has_given_up_recently: failures.given_up.has_grown_within(RECENT_MS, now_ms),
-                has_discarded_recently: !has_dead_letters && failures.rejected.has_grown_within(RECENT_MS, now_ms),
+                has_discarded_recently: !names_letter_topic && failures.rejected.has_grown_within(RECENT_MS, now_ms),
                 has_expired_recently: failures.expired.has_grown_within(RECENT_MS, now_ms),
                 ..TopicJobs::default()
             };

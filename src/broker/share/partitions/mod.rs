@@ -108,8 +108,6 @@ pub struct Totals {
     pub records: Counts,
     /// Records whose dead letters were written.
     pub dead_letters: u64,
-    /// Records that were archived although writing their dead letters had failed.
-    pub dead_letters_dropped: u64,
     /// Writes to the share coordinator.
     pub writes: u64,
     /// Writes that failed, and were retried.
@@ -149,6 +147,7 @@ pub struct SharePartitions<P: Platform = LinuxQuic> {
     no_state: LogRateLimiter,
     no_room: LogRateLimiter,
     expiring_jobs: LogRateLimiter,
+    overdue_letters: LogRateLimiter,
 }
 
 impl<P: Platform> SharePartitions<P> {
@@ -177,6 +176,7 @@ impl<P: Platform> SharePartitions<P> {
             no_state: LogRateLimiter::default(),
             no_room: LogRateLimiter::default(),
             expiring_jobs: LogRateLimiter::default(),
+            overdue_letters: LogRateLimiter::default(),
         });
         let weak = Rc::downgrade(&shares);
         store.on_reset(move |group, key| {

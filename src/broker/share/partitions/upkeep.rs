@@ -5,6 +5,7 @@ use std::{future::poll_fn, rc::Rc, task::Poll, time::Duration};
 
 use futures_lite::future;
 use millrace_cluster::share::{
+    dead_letters::{self, DeadLetterError},
     partition::{SharePartition, Write},
     state::{StateError, Update},
 };
@@ -16,7 +17,7 @@ use super::{
     jobs::warn_of_crowding,
     start, truncation,
 };
-use crate::replication::services::Platform;
+use crate::replication::{calls, services::Platform};
 
 /// Pause after a failed read or write. The store has already retried unless it was refused.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -33,6 +34,8 @@ const CALL_PATIENCE: Duration = Duration::from_millis(5);
 const IDLE_MS: i64 = 60_000;
 /// Records whose dead letters are sent together.
 const DEAD_LETTERS_MAX: usize = 10_000;
+/// Pause after dead letters have met an obstacle. A change of the metadata ends it.
+const OBSTACLE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run<P: Platform>(shares: Rc<SharePartitions<P>>, instance: Rc<Instance<P>>) {
     let serve = async {
@@ -254,8 +257,8 @@ async fn ask_for_room<P: Platform>(shares: &SharePartitions<P>, instance: &Insta
     }
 }
 
-/// Sends dead letters, and archives their records even if the letters could not be written.
-/// Otherwise a record could stay for ever.
+/// Sends dead letters, and archives the records whose letters are stored. The others keep their places among the
+/// locks, so a lasting obstacle stops the partition.
 async fn send_dead_letters<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> End {
     loop {
         let due = |state: &SharePartition| (state.dead_letters(DEAD_LETTERS_MAX), state.version());
@@ -269,14 +272,23 @@ async fn send_dead_letters<P: Platform>(shares: &SharePartitions<P>, instance: &
         if let Err(end) = instance.check_alive() {
             return end;
         }
-        let Ok(sent) = sent else {
+        shares.totals.borrow_mut().dead_letters += sent.written as u64;
+        instance.change(|state| state.archive(&dead_letters::first_of(due, sent.written)));
+        match sent.obstacle {
+            None => drop(instance.letters_obstacle.take()),
             // The lease has lapsed, or the partition is about to leave this shard.
-            shares.replication.context.sleep(RETRY_PAUSE).await;
-            continue;
-        };
-        shares.totals.borrow_mut().dead_letters += sent.written;
-        shares.totals.borrow_mut().dead_letters_dropped += sent.dropped;
-        instance.change(|state| state.archive(&due));
+            Some(DeadLetterError::NotLeader) => shares.replication.context.sleep(RETRY_PAUSE).await,
+            Some(obstacle) => {
+                if let Some(before) = shares.overdue_letters.note() {
+                    tracing::error!(
+                        group = ?instance.group, partition = %instance.slot.key, before,
+                        "failed jobs wait for their dead letters, and will stop their partition: {obstacle}"
+                    );
+                }
+                instance.letters_obstacle.replace(Some(obstacle));
+                calls::pause(&shares.replication, OBSTACLE_PAUSE).await;
+            }
+        }
     }
 }
 

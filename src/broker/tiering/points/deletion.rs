@@ -16,6 +16,7 @@ use millrace_cluster::{
         rows::{self, True},
         tier::Role,
     },
+    share::dead_letters,
 };
 use millrace_engine::host::Host;
 use uuid::Uuid;
@@ -60,6 +61,7 @@ pub(crate) async fn wait(context: &Context<impl Host>, topics: &BTreeSet<Uuid>, 
 /// The records of a deletion that waits for no point. An earlier point may still have a part of the topic.
 pub(crate) fn at_once(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> {
     let mut records = topics::delete(topic.id);
+    records.extend(of_letters(image, topic));
     if image.feature_level >= UPKEEP_LEVEL
         && image
             .catalogs()
@@ -70,6 +72,13 @@ pub(crate) fn at_once(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> 
         records.push(rows::DELETED_TOPIC.at(topic.id).set(describe(image, topic, point)));
     }
     records
+}
+
+/// The records that delete a topic's own dead-letter topic. Its copies must not outlast their originals, or the
+/// readers of the next topic of that name would get them.
+fn of_letters(image: &Image, source: &TopicImage) -> Vec<MetadataRecord> {
+    let letters = image.topic(&dead_letters::own_topic(&source.name, source.id));
+    letters.map_or_else(Vec::new, |letters| at_once(image, letters))
 }
 
 pub(in crate::tiering) fn describe(image: &Image, topic: &TopicImage, point: PointId) -> DeletedTopic {
@@ -136,6 +145,12 @@ pub(super) fn finish(
     for (id, topic) in completed.iter().filter(|(id, _)| image.closed_topics().contains(id)) {
         if let Some(topic) = topic.as_ref().filter(|_| is_kept) {
             records.extend(topics::delete(*id));
+            records.extend(
+                image
+                    .topic_by_id(id)
+                    .into_iter()
+                    .flat_map(|source| of_letters(image, source)),
+            );
             records.push(rows::DELETED_TOPIC.at(*id).set(topic));
         } else {
             records.push(rows::CLOSED.of(*id).remove());

@@ -7,6 +7,17 @@ use crate::{admin_command, command_line::brokers::ask_all};
 
 /// Sums up the brokers' reports, and prints their warnings. `None` for Apache Kafka and for older versions.
 pub(super) fn ask(cluster: &Cluster, group: &str) -> Result<Option<Jobs>, ClientError> {
+    let Some(topics) = by_topic(cluster, group)? else {
+        return Ok(None);
+    };
+    for problem in topics.iter().flat_map(TopicJobs::problems) {
+        tell(escaped(&problem));
+    }
+    Ok(Some(Jobs::sum(&topics)))
+}
+
+/// The brokers' reports. `None` as for [`ask`].
+pub(super) fn by_topic(cluster: &Cluster, group: &str) -> Result<Option<Vec<TopicJobs>>, ClientError> {
     let answers = ask_all(cluster, |broker, connection| {
         match admin_command::send::<Vec<TopicJobs>>(connection, Some(broker), &JobsQuery::of(group))? {
             Err(failure) if failure.is_unknown() => Ok(None),
@@ -19,9 +30,7 @@ pub(super) fn ask(cluster: &Cluster, group: &str) -> Result<Option<Jobs>, Client
     for reason in &answers.silent {
         tell(format_args!("the counts of jobs may be too low: {reason}"));
     }
-    let topics = TopicJobs::merge(answers.by_broker.into_values().flatten().flatten());
-    for problem in topics.iter().flat_map(TopicJobs::problems) {
-        tell(escaped(&problem));
-    }
-    Ok(Some(Jobs::sum(&topics)))
+    Ok(Some(TopicJobs::merge(
+        answers.by_broker.into_values().flatten().flatten(),
+    )))
 }

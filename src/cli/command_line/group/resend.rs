@@ -1,12 +1,16 @@
 //! `millrace group resend`: writes the jobs of a share group's dead letters again.
 //!
-//! Another share group's start offsets in the dead-letter topic record how far that has come. Unlike the offsets of a
+//! Another share group's start offsets in the dead-letter topics record how far that has come. Unlike the offsets of a
 //! consumer group they do not expire, so a run after a quiet month repeats nothing.
 
-use std::{collections::BTreeMap, io};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+};
 
 use bytestring::ByteString;
 use clap::Args;
+use millrace_broker::share::partitions::jobs::TopicJobs;
 use millrace_cli_records::resend::{Resender, Resent};
 use millrace_client::{
     consumer::TopicPartition,
@@ -17,9 +21,10 @@ use millrace_client::{
         terminal::{self, escaped},
     },
 };
+use millrace_cluster::share::dead_letters;
 use serde::Serialize;
 
-use super::{ByPartition, modern, queue_settings};
+use super::{ByPartition, jobs, modern, queue_settings};
 use crate::{
     command_line::{At, partitions::select},
     output::{Output, show},
@@ -58,7 +63,10 @@ pub struct Resend {
 #[derive(Serialize)]
 struct Report {
     group: String,
-    dead_letter_topic: String,
+    /// The one that the group names.
+    dead_letter_topic: Option<String>,
+    /// All that were read.
+    dead_letter_topics: Vec<String>,
     dry_run: bool,
     #[serde(flatten)]
     counts: Resent,
@@ -73,7 +81,11 @@ impl Report {
             ..
         } = self.counts;
         let verb = if self.dry_run { "would send" } else { "sent" };
-        let mut text = format!("{verb} {resent} of the jobs in {} again\n", self.dead_letter_topic);
+        if self.dead_letter_topics.is_empty() {
+            return format!("group {} has no dead letters\n", escaped(&self.group));
+        }
+        let topics = self.dead_letter_topics.join(", ");
+        let mut text = format!("{verb} {resent} of the jobs in {topics} again\n");
         if duplicates > 0 || others > 0 {
             text += &format!("skipped: {duplicates} repeated, {others} not of this group\n");
         }
@@ -86,24 +98,68 @@ impl Resend {
         let target = self.at.target()?;
         let cluster = &mut Cluster::connect(&target)?;
         let group = ByteString::from(self.group.as_str());
-        let letters = self.dead_letter_topic(&target, cluster)?;
+        let named = self.named_topic(&target, cluster)?;
+        let mut letter_topics = Vec::from_iter(named.clone());
         let mut topics = BTreeMap::new();
-        for topic in modern::start_positions(cluster, &group)?.keys() {
-            let count = i32::try_from(cluster.topic(topic)?.partitions.len()).unwrap_or(i32::MAX);
-            topics.insert(topic.to_string(), count);
+        for name in modern::start_positions(cluster, &group)?.keys() {
+            let topic = cluster.topic(name)?;
+            topics.insert(
+                name.to_string(),
+                i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            );
+            // It may have letters from before the group named a topic.
+            let own = dead_letters::own_topic(name, topic.topic_id);
+            match cluster.topic(&own.as_str().into()) {
+                Ok(_) => letter_topics.push(own),
+                Err(ClientError::UnknownTopic(_)) => {}
+                // An older broker does not give the readers of a topic the right to its letters.
+                Err(error) if named.is_some() => tell(format_args!("millrace: skipping {own}: {error}")),
+                Err(error) => return Err(error),
+            }
         }
         if let Some(to) = &self.to {
             cluster.topic(&to.as_str().into())?;
         }
-        let progress = ByteString::from(format!("{group}{PROGRESS_SUFFIX}"));
-        let done = modern::start_positions(cluster, &progress)?
-            .remove(&letters)
-            .unwrap_or_default();
-        let partitions = select(cluster, &letters, &[])?;
-        let starts = offsets::resolve(cluster, &letters, &partitions, Place::Beginning)?;
-        // Jobs that fail again get letters beyond these ends, so the command does not chase them.
-        let ends = offsets::resolve(cluster, &letters, &partitions, Place::End)?;
         let mut resender = Resender::new(&target, &group, topics, self.to.clone(), self.dry_run)?;
+        // Jobs that fail again get letters beyond these ends, so the command does not chase them.
+        let mut all_ends = Vec::new();
+        for letters in letter_topics.iter().map(|name| ByteString::from(name.as_str())) {
+            let partitions = select(cluster, &letters, &[])?;
+            let ends = offsets::resolve(cluster, &letters, &partitions, Place::End)?;
+            all_ends.push((letters, ends));
+        }
+        for (letters, ends) in &all_ends {
+            self.send_from(cluster, &mut resender, letters, ends)?;
+        }
+        let reports = jobs::by_topic(cluster, &group)?.unwrap_or_default();
+        let report = Report {
+            group: self.group.clone(),
+            dead_letter_topic: named,
+            dead_letter_topics: letter_topics,
+            dry_run: self.dry_run,
+            counts: resender.counts(),
+        };
+        self.conclude(&report, reports.iter().find_map(TopicJobs::letters_problem))
+    }
+
+    fn progress_group(&self) -> ByteString {
+        format!("{}{PROGRESS_SUFFIX}", self.group).into()
+    }
+
+    /// Sends the jobs of one topic's letters, up to the end of each partition.
+    fn send_from(
+        &self,
+        cluster: &mut Cluster,
+        resender: &mut Resender,
+        letters: &ByteString,
+        ends: &BTreeMap<i32, i64>,
+    ) -> Result<(), ClientError> {
+        let progress = self.progress_group();
+        let done = modern::start_positions(cluster, &progress)?
+            .remove(letters)
+            .unwrap_or_default();
+        let partitions = BTreeSet::from_iter(ends.keys().copied());
+        let starts = offsets::resolve(cluster, letters, &partitions, Place::Beginning)?;
         for index in partitions {
             let position = done.get(&index).copied().unwrap_or_default();
             ClientError::check_about(&format!("group {progress}"), position.error_code, None)?;
@@ -134,10 +190,10 @@ impl Resend {
                 store(next)?;
             }
         }
-        self.report(&letters, &progress, resender.counts())
+        Ok(())
     }
 
-    fn dead_letter_topic(&self, target: &Target, cluster: &mut Cluster) -> Result<ByteString, ClientError> {
+    fn named_topic(&self, target: &Target, cluster: &mut Cluster) -> Result<Option<String>, ClientError> {
         if modern::find_shared(cluster, &self.group.as_str().into())?.is_none() {
             let group = escaped(&self.group);
             return Err(ClientError::Refused(format!(
@@ -145,35 +201,30 @@ impl Resend {
             )));
         }
         let topic = queue_settings::dead_letter_topic(target, &self.group)?;
-        let refusal = match topic {
-            Some(topic) if Some(&topic) != self.to.as_ref() => return Ok(topic.into()),
-            Some(_) => "--to names its dead-letter topic: name a topic that workers read",
-            None => "it has no dead letters: set its errors.deadletterqueue.topic.name to keep the jobs that fail",
-        };
-        Err(ClientError::Refused(format!(
-            "group {}: {refusal}",
-            escaped(&self.group)
-        )))
+        if topic.is_some() && topic == self.to {
+            return Err(ClientError::Refused(format!(
+                "group {}: --to names its dead-letter topic: name a topic that workers read",
+                escaped(&self.group)
+            )));
+        }
+        Ok(topic)
     }
 
-    fn report(&self, letters: &str, progress: &str, counts: Resent) -> Result<String, ClientError> {
-        let report = Report {
-            group: self.group.clone(),
-            dead_letter_topic: letters.to_owned(),
-            dry_run: self.dry_run,
-            counts,
+    /// `letters_problem` says why some failed jobs have no letter yet.
+    fn conclude(&self, report: &Report, letters_problem: Option<String>) -> Result<String, ClientError> {
+        let text = show(self.output, report, Report::to_text);
+        let refusal = match (report.counts.failed, letters_problem) {
+            (0, None) => return Ok(text),
+            (0, Some(problem)) => escaped(&problem).into_owned(),
+            (failed, _) => format!(
+                "{failed} of the jobs cannot be sent. Their letters stay in {}, and once a run has passed them, \
+                 `millrace group seek {} --topic TOPIC --to OFFSET` goes back",
+                report.dead_letter_topics.join(", "),
+                escaped(&self.progress_group())
+            ),
         };
-        let text = show(self.output, &report, Report::to_text);
-        if counts.failed == 0 {
-            return Ok(text);
-        }
         // The error matters more than a failure to print.
         _ = terminal::write(io::stdout(), &text);
-        Err(ClientError::Refused(format!(
-            "{} of the jobs cannot be sent. Their letters stay in {letters}, and once a run has passed them, `millrace \
-             group seek {} --topic {letters} --to OFFSET` goes back",
-            counts.failed,
-            escaped(progress)
-        )))
+        Err(ClientError::Refused(refusal))
     }
 }

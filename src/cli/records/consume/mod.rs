@@ -43,7 +43,7 @@ use self::{
     plan::{Partitions, Places, Plan},
     printer::{Form, Printer},
     reading::Reading,
-    working::{Working, start_at_beginning},
+    working::{Working, start_new_group},
 };
 use super::{client_errors::explained, signals::stop_on_signals, text::Format};
 
@@ -103,8 +103,7 @@ struct Options {
     /// Where to begin: beginning, end, an offset, a time such as 2026-01-31T12:00:00Z, or a
     /// duration before now such as 15m, 1h or 7d. A partition without that offset begins at the
     /// nearest one that it has. With --group it counts where nothing is committed. With --share,
-    /// beginning sets share.auto.offset.reset of a new group that lacks it, and end leaves the
-    /// group's settings alone.
+    /// it is beginning or end, and counts for a new group that has no share.auto.offset.reset.
     #[arg(long, value_name = "PLACE", default_value = "beginning", value_parser = place, allow_hyphen_values = true)]
     from: Place,
     /// Begin with the last N records of each partition. Only records that are printed count, not
@@ -338,8 +337,7 @@ impl Options {
         let mut consumer =
             ShareConsumer::new(config, ShareConfig::new(group).stall_timeout(PATIENCE)).map_err(explained)?;
         match self.from {
-            Place::Beginning => start_at_beginning(cluster, config, group)?,
-            Place::End => {}
+            Place::Beginning | Place::End => start_new_group(cluster, config, group, self.from)?,
             Place::Offset(_) | Place::Time(_) => {
                 return Err(ClientError::Refused(
                     "with --share, --from is beginning or end: move the group with `millrace group seek`".to_owned(),

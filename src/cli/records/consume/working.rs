@@ -14,7 +14,7 @@ use bytestring::ByteString;
 use millrace_client::{
     Admin, Config, Error, ResponseError, ShareConsumer,
     consumer::ConsumeError,
-    requests::{ClientError, Cluster, tell},
+    requests::{ClientError, Cluster, offsets::Place, tell},
     share::{Lease, ShareBatch},
 };
 use millrace_net::kafka::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
@@ -31,8 +31,14 @@ const RECORDS_MAX: u64 = 500;
 const IDLE: Duration = Duration::from_secs(1);
 const RESET: &str = "share.auto.offset.reset";
 
-/// Makes a group start at the beginning, unless it exists or has a start of its own.
-pub(super) fn start_at_beginning(cluster: &mut Cluster, config: &Config, group: &str) -> Result<(), ClientError> {
+/// Makes a group start at the beginning or at the end, unless it exists or has a start of its own. Kafka's default is
+/// the end, and Millrace's the beginning.
+pub(super) fn start_new_group(
+    cluster: &mut Cluster,
+    config: &Config,
+    group: &str,
+    from: Place,
+) -> Result<(), ClientError> {
     let id = ByteString::from(group);
     let request = ShareGroupDescribeRequest {
         group_ids: vec![id.clone()],
@@ -43,17 +49,22 @@ pub(super) fn start_at_beginning(cluster: &mut Cluster, config: &Config, group: 
     if code(&cluster.ask_coordinator(&id, 1, &request, code)?) != ResponseError::GroupIdNotFound.code() {
         return Ok(());
     }
+    let wanted = if from == Place::End { "latest" } else { "earliest" };
     let changed = Admin::new(config).and_then(|admin| match admin.group_settings(group)?.get(RESET) {
-        Some(setting) if !setting.is_default => Ok(()),
-        _ => admin.set_group_settings(group, &[(RESET, Some("earliest"))]),
+        Some(setting) if !setting.is_default || setting.value.as_deref() == Some(wanted) => Ok(()),
+        _ => admin.set_group_settings(group, &[(RESET, Some(wanted))]),
     });
-    changed.map_err(|error| match error.code() {
-        Some(ResponseError::GroupAuthorizationFailed) => ClientError::Refused(format!(
-            "group {group} is new, and this user may not make it start at the beginning: add --from end to start \
-             where its setting {RESET} says"
-        )),
-        _ => explained(error),
-    })
+    match changed {
+        Err(error) if error.code() == Some(ResponseError::GroupAuthorizationFailed) => {
+            let denial = format!("group {group} is new, and this user may not check or change its {RESET}");
+            if from == Place::End {
+                return Err(ClientError::Refused(format!("{denial}: leave out --from end")));
+            }
+            tell(format_args!("millrace: {denial}, so it starts where that setting says"));
+            Ok(())
+        }
+        other => other.map_err(explained),
+    }
 }
 
 pub(super) struct Working {

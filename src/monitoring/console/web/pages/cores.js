@@ -6,7 +6,7 @@ import { h } from '../ui/dom.js'
 import { byteRate, bytes, count, duration, latency, number, percent, rate, sentence } from '../ui/format.js'
 import { collect, historyChart, latencyChart, throughputChart } from '../ui/history.js'
 import { table } from '../ui/table.js'
-import { alarming, charts, empty, heading, hint, name, notice, section, tabs } from '../ui/widgets.js'
+import { charts, empty, heading, hint, name, notice, section, tabs } from '../ui/widgets.js'
 
 /** @import { Page } from '../console.js' */
 /** @import { Value } from '../ui/format.js' */
@@ -68,7 +68,7 @@ const WARM = 0.02
 
 const SHARE_EVENTS = {
   delivered: 'delivered', accepted: 'accepted', released: 'released', rejected: 'rejected', renewed: 'renewed',
-  expired: 'lock expired', dead_letters: 'dead letter written', dead_letters_dropped: 'dead letter dropped',
+  expired: 'lock expired', dead_letters: 'dead letter written',
 }
 
 /** @type {Column<Api>[]} */
@@ -169,7 +169,7 @@ function shareTotals({ node, shares }, time) {
     { title: 'Rate', kind: 'number', cell: ([event]) => rate(perSecond(event)) },
     {
       title: 'Since the start', kind: 'number',
-      cell: ([event]) => (event === 'dead_letters_dropped' ? alarming : number)(shares[event]),
+      cell: ([event]) => number(shares[event]),
     },
   ]
   return section('Share groups',
