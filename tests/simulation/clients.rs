@@ -51,6 +51,8 @@ pub(crate) fn plain(partition: u32) -> PartitionKey {
 pub(crate) struct Known {
     /// Values by offset, of records that were acknowledged or read.
     pub(crate) values: BTreeMap<Offset, u64>,
+    /// Records that were acknowledged with `acks=1`. Several may have had one offset.
+    pub(crate) acked_alone: Vec<(Offset, u64)>,
     /// The highest log start offset that a client has asked for.
     pub(crate) deleted_below: Offset,
     /// The highest log start offset that a broker has confirmed.
@@ -133,10 +135,13 @@ impl Clients {
             .into_iter()
             .chain((other != key && self.wire.one_in(3)).then_some(other));
         let batches: Vec<_> = keys.map(|key| (key, self.batch())).collect();
-        let request = requests::produce(
+        let mut request = requests::produce(
             batches.iter().map(|(key, (_, bytes))| (*key, bytes.clone())),
             TIMEOUT_MS,
         );
+        if self.wire.cluster.plan.has_acks_one && self.wire.one_in(4) {
+            request.acks = 1;
+        }
         let Some(response) = self.wire.exchange(node, PRODUCE, &request).await else {
             return;
         };
@@ -146,7 +151,11 @@ impl Clients {
             };
             for (delta, value) in (0..).zip(values) {
                 self.acknowledged.update(|count| count + 1);
-                self.note(key, base + delta, value);
+                if request.acks == 1 {
+                    self.known(key).acked_alone.push((base + delta, value));
+                } else {
+                    self.note(key, base + delta, value);
+                }
             }
         }
     }

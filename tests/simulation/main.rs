@@ -15,8 +15,9 @@
 //! 4. Leader epochs never go back, and none has two leaders.
 //!
 //! And in the end (`world/checks.rs`): all damage is repaired, and all replicas are in sync and hold
-//! the same records, every known one that was not deleted among them. No offset of a deleted topic is
-//! left, and no healthy broker is fenced.
+//! the same records, every known one that was not deleted among them. Each record that was
+//! acknowledged with acks=1 is there too, or is set aside. No offset of a deleted topic is left, and
+//! no healthy broker is fenced.
 //!
 //! `exactly_once` has histories with transactions and compaction, `real_clients` with the state
 //! machines of `millrace-client`, and `consumer_groups` and `share_groups` with those groups. A mixed
@@ -163,7 +164,7 @@ fn run_seeds<T: Send>(from: u64, seeds: u64, run: fn(u64) -> Result<T, String>) 
 }
 
 fn plain(seed: u64) -> Result<Outcome, String> {
-    histories::run(histories::busy(seed), Mistake::None)
+    histories::run(histories::busy(seed).with_acks_one(), Mistake::None)
 }
 
 /// One of the workloads beside the plain clients, with all faults, and the settings that the seed chooses.
@@ -177,6 +178,7 @@ fn mixed_and_tiered(seed: u64) -> Result<Tally, String> {
 }
 
 fn run_workload(plan: Plan, workload: u64) -> Result<Tally, String> {
+    let plan = plan.with_acks_one();
     let tally = Rc::clone(&plan.tally);
     match workload {
         0 => histories::run(plan, Mistake::None).map(drop),

@@ -50,6 +50,8 @@ pub(crate) struct Plan {
     /// The clients of `clients.rs` and `groups.rs` each begin a request once in so many ms. They do not run
     /// if it is 0.
     pub(crate) plain_interval_ms: u64,
+    /// The plain clients send some records with `acks=1`.
+    pub(crate) has_acks_one: bool,
     /// ACLs deny the intruder the plain topic.
     pub(crate) has_acls: bool,
     /// No fault may take what was written and not flushed.
@@ -135,6 +137,7 @@ impl Plan {
                 sessions: 1 << 20,
             },
             plain_interval_ms: 0,
+            has_acks_one: false,
             has_acls: false,
             keeps_unflushed: false,
             bad_disk: None,
@@ -285,6 +288,12 @@ impl Plan {
             PARTITIONS,
             &[("segment.bytes", "40960")],
         ))
+    }
+
+    /// Adds records with `acks=1`, unless a fault may take what one node has acknowledged, or moves it to a store.
+    pub(crate) fn with_acks_one(mut self) -> Self {
+        self.has_acks_one = self.damaged_nodes().next().is_none() && !self.keeps_unflushed && !self.has_store;
+        self
     }
 
     /// The plain topic has `durability=memory`.

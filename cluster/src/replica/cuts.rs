@@ -1,7 +1,8 @@
 //! Decides what a replica must do before it drops records. `src/broker/replication/cuts.rs` carries that out.
 //!
-//! Invariant: a record is dropped only with proof that it was never committed, that its deletion was, or that the
-//! leader has had it. Any other is set aside first, unless the topic's settings accept a loss of records.
+//! Invariant: a record is dropped only with proof that it was neither committed nor acknowledged with `acks=1`, that
+//! its deletion was committed, or that the leader has had it. Any other is set aside first, unless the topic's
+//! settings accept a loss of records.
 
 use std::ops::Range;
 
@@ -26,6 +27,8 @@ pub enum Cut<'a> {
     Refill(&'a Catalog),
     /// The log is emptied although the store's copy is damaged from this offset on.
     Release(Offset),
+    /// A reassignment deletes the log, and it may have missed an election.
+    Remove,
 }
 
 /// What a replica knows. It is exhaustive so that no caller can leave a part out.
@@ -37,6 +40,8 @@ pub struct Evidence<'a> {
     pub committed_end: Offset,
     /// The last leader epoch in which the log was found to be a prefix of the leader's.
     pub checked_in: LeaderEpoch,
+    /// The partition's present leader epoch.
+    pub leader_epoch: LeaderEpoch,
     pub facts: Facts,
     /// The records whose deletion was committed.
     pub purged: EpochEnds,
@@ -61,6 +66,9 @@ pub enum Action {
         offsets: Range<Offset>,
         is_committed: bool,
     },
+    /// These records may be missing from the leader's log, and were not committed if so. Set them aside from the first
+    /// batch that was acknowledged with `acks=1`, if there is one.
+    SetAsideIfAcked(Range<Offset>),
     /// Keep the log until the replica has left the ISR.
     Refuse,
 }
@@ -90,20 +98,30 @@ pub fn decide(cut: Cut<'_>, log: &Evidence<'_>) -> Action {
         }
         Cut::Rebuild if log.is_unchecked() => confirmed_end.max(start),
         Cut::Refill(catalog) if log.differs_from(catalog) => start,
-        Cut::Rebuild | Cut::Refill(_) => end,
+        Cut::Rebuild | Cut::Refill(_) | Cut::Remove => end,
         Cut::Release(from) => {
             is_committed = true;
             from
         }
     };
     let offsets = from..end;
-    if offsets.is_empty() || log.may_lose && !is_committed {
+    let unreplicated = log.unreplicated_from(cut, confirmed_end).max(start)..end;
+    if offsets.is_empty() && !unreplicated.is_empty() && !log.may_lose {
+        Action::SetAsideIfAcked(unreplicated)
+    } else if offsets.is_empty() || log.may_lose && !is_committed {
         Action::Drop
     } else if log.may_lose {
         Action::Lose(offsets)
     } else {
         Action::SetAside { offsets, is_committed }
     }
+}
+
+/// Whether a replica that a reassignment removes in `removed_in` may have missed an election. It last led, or agreed
+/// with its leader, in `known`. The removal itself begins one epoch.
+#[must_use]
+pub fn has_missed_election(known: LeaderEpoch, removed_in: LeaderEpoch) -> bool {
+    known.next() < removed_in
 }
 
 /// The offset below which a log has the records that these ends describe.
@@ -117,6 +135,23 @@ pub fn shared_end(ends: &[(i32, i64)], epochs: &EpochCache, log_end: Offset) -> 
 }
 
 impl Evidence<'_> {
+    /// The offset from which a leader with all committed records may never have had those that a cut drops.
+    fn unreplicated_from(&self, cut: Cut<'_>, confirmed_end: Offset) -> Offset {
+        let committed_end = self.committed_end.max(confirmed_end);
+        let is_compared = self.epochs.latest().max(Some(self.checked_in)) >= Some(self.leader_epoch);
+        match cut {
+            Cut::Restart { at, leader_start }
+                if !is_compared && !self.is_uploaded() && !self.has_expired(leader_start) =>
+            {
+                committed_end.min(at)
+            }
+            Cut::Truncate(at) | Cut::Restart { at, .. } => at,
+            Cut::Rebuild if !is_compared => committed_end,
+            Cut::Remove => committed_end,
+            Cut::Rebuild | Cut::Refill(_) | Cut::Release(_) => self.offsets.end,
+        }
+    }
+
     /// Whether the log may have records that a leader without proof lacks.
     fn is_unchecked(&self) -> bool {
         self.facts.doubted() > self.epochs.latest().max(Some(self.checked_in))

@@ -30,6 +30,9 @@ pub const HEADER_LEN: usize = 128;
 pub const BATCH_ALIGN: u64 = 8;
 /// `"MRB1"`, little-endian.
 const MAGIC: u32 = 0x3142_524d;
+/// The bit for [`BatchHeader::is_acked_alone`], in the first byte of a Kafka batch's details. Builds that do not know
+/// it ignore that byte, so it needs no feature.
+const ACKED_ALONE: u8 = 1;
 
 /// Kind of a journal record. Segments hold batches only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,7 +128,7 @@ struct Raw {
     kind: u8,
     format: u8,
     version: u8,
-    /// See [`PayloadFormat::encode`]; zero for formats that have none.
+    /// See [`PayloadFormat::encode`] and [`ACKED_ALONE`]; zero otherwise.
     format_details: [u8; 9],
     written_below: i64,
 }
@@ -177,6 +180,9 @@ pub struct BatchHeader {
     /// Large batches below this offset were in their segments when this one was appended. Replay need
     /// not look for them.
     pub written_below: Offset,
+    /// Its leader acknowledges it without waiting for followers (`acks=1`). So it may have been acknowledged although it
+    /// was never committed. Only batches of the format [`PayloadFormat::KafkaV2`] store this.
+    pub is_acked_alone: bool,
 }
 
 /// Why bytes are not a batch header.
@@ -218,6 +224,7 @@ impl BatchHeader {
             segment_base: Offset(0),
             segment_position: 0,
             written_below: Offset(0),
+            is_acked_alone: false,
         }
     }
 
@@ -321,6 +328,7 @@ impl BatchHeader {
             segment_base: Offset(0),
             segment_position: 0,
             written_below: Offset(0),
+            is_acked_alone: false,
         }
     }
 
@@ -359,7 +367,10 @@ impl BatchHeader {
 
     /// Writes the 128 bytes, checksum included.
     pub fn encode(&self, out: &mut [u8; HEADER_LEN]) {
-        let (format, format_details) = self.format.encode();
+        let (format, mut format_details) = self.format.encode();
+        if self.is_acked_alone && self.format == PayloadFormat::KafkaV2 {
+            format_details[0] |= ACKED_ALONE;
+        }
         let raw = Raw {
             magic: MAGIC,
             header_crc: 0,
@@ -417,6 +428,7 @@ impl BatchHeader {
         if raw.magic != MAGIC || raw.version != 1 {
             return Err(HeaderError::Damaged);
         }
+        let format = PayloadFormat::decode(raw.format, raw.format_details).ok_or(HeaderError::Damaged)?;
         Ok(Self {
             kind: match raw.kind {
                 1 => RecordKind::Batch,
@@ -427,7 +439,7 @@ impl BatchHeader {
                 6 => RecordKind::PendingExtent,
                 _ => return Err(HeaderError::Damaged),
             },
-            format: PayloadFormat::decode(raw.format, raw.format_details).ok_or(HeaderError::Damaged)?,
+            format,
             key: PartitionKey {
                 topic: Uuid::from_bytes(raw.topic),
                 partition: raw.partition.to_native(),
@@ -447,6 +459,7 @@ impl BatchHeader {
             segment_base: Offset(raw.segment_base.to_native()),
             segment_position: raw.segment_position.to_native(),
             written_below: Offset(raw.written_below.to_native()),
+            is_acked_alone: format == PayloadFormat::KafkaV2 && raw.format_details[0] & ACKED_ALONE != 0,
         })
     }
 }

@@ -36,6 +36,7 @@
 //! - A broker can start on a full disk. Recovery reclaims the space of journal files that have no
 //!   live records.
 
+pub mod acked_alone;
 pub mod checkpoint;
 pub mod high_watermark_checkpoint;
 mod leftovers;

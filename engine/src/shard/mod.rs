@@ -37,7 +37,10 @@ pub use self::{
         time_lookup::{FoundTime, RecordTimes},
     },
     state::{Counters, Shard},
-    writing::{append::Appended, mirrored::FetchedBatch},
+    writing::{
+        append::{Appended, Sender},
+        mirrored::FetchedBatch,
+    },
 };
 pub use crate::config::ShardConfig;
 use crate::{

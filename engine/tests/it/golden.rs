@@ -57,6 +57,7 @@ fn batch_header_1() {
         segment_base: Offset(1_000_000),
         segment_position: 8192,
         written_below: Offset(0),
+        is_acked_alone: false,
     };
     let mut bytes = [0; 128];
     header.encode(&mut bytes);
@@ -97,6 +98,21 @@ fn batch_header_kinds_1() {
     for (header, bytes) in headers.into_iter().zip(stored.as_chunks().0) {
         assert_eq!(BatchHeader::decode(bytes), Ok(header));
     }
+}
+
+#[test]
+fn batch_header_acked_alone_1() {
+    let header = BatchHeader {
+        is_acked_alone: true,
+        ..header(1)
+    };
+    let mut bytes = [0; 128];
+    header.encode(&mut bytes);
+    let stored = golden("batch-header-acked-alone-1", &bytes);
+    assert_eq!(
+        BatchHeader::decode(stored.first_chunk().expect("128 bytes")),
+        Ok(header)
+    );
 }
 
 #[test]
@@ -215,6 +231,7 @@ fn header(n: i64) -> BatchHeader {
         segment_base: Offset(0),
         segment_position: 0,
         written_below: Offset(0),
+        is_acked_alone: false,
     }
 }
 

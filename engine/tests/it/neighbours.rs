@@ -13,7 +13,7 @@ use millrace_engine::{
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState, tagged_producer_id},
     segment::cache::CHUNK,
-    shard::{Appended, Shard, ShardConfig},
+    shard::{Appended, Sender, Shard, ShardConfig},
     sync::concurrently,
 };
 use uuid::Uuid;
@@ -72,7 +72,11 @@ async fn produce(
     held: &Cell<usize>,
 ) -> Result<Appended, AppendError> {
     let permit = shard.admit_to(&key, bytes.len(), || held.set(held.get() + 1)).await;
-    shard.append_for(user, key, LeaderEpoch(1), kafka_batch::split(bytes)?, permit)
+    let sender = Sender {
+        user,
+        ..Sender::default()
+    };
+    shard.append_for(sender, key, LeaderEpoch(1), kafka_batch::split(bytes)?, permit)
 }
 
 async fn send(shard: &Shard<SimHost>, key: PartitionKey, user: Option<&str>, bytes: Bytes) -> Appended {

@@ -362,7 +362,8 @@ impl ControllerDriver {
     }
 }
 
-/// Why the next view must not be installed: it would delete records of which this node may have the last copy.
+/// Why the next view must not be installed: it would delete records of which this node may have the last copy. A
+/// leaving replica first sets aside its uncommitted records with `acks=1`.
 async fn last_copy<P: NodePlatform>(
     node: &Rc<Node<P>>,
     (before, next): (&View, &Arc<View>),
@@ -374,8 +375,9 @@ async fn last_copy<P: NodePlatform>(
             "the metadata lacks the topic {name:?}, and has no record of its deletion"
         ));
     }
-    let is_leaving =
-        |key: &PartitionKey| !next.placement.contains_key(key) && next.image.facts(key).doubted().is_some();
+    let is_leaving = |key: &PartitionKey| {
+        !next.placement.contains_key(key) && next.image.partition(&key.topic, key.partition).is_some()
+    };
     let leaving: Vec<PartitionKey> = match changed.since(before.image.version) {
         Some(keys) => keys.iter().copied().filter(is_leaving).collect(),
         None => before.placement.keys().copied().filter(is_leaving).collect(),
@@ -385,11 +387,15 @@ async fn last_copy<P: NodePlatform>(
         .filter_map(|key| Some((key, before.placement.get(&key)?.index())))
     {
         let next = Arc::clone(next);
-        let look = move |n: Rc<Node<P>>| async move { cuts::may_be_last_copy(&n.replication, key, &next.image) };
-        if let Ok(true) = node.router.call(node, shard, look).await {
-            return Some(format!(
-                "partition {key} has moved away before this replica was compared with a leader that has no proof"
-            ));
+        let prepare = move |n: Rc<Node<P>>| async move {
+            if cuts::may_be_last_copy(&n.replication, key, &next.image) {
+                return Some("this replica was not compared with a leader that has no proof".to_owned());
+            }
+            let prepared = Box::pin(cuts::before_removal(&n.replication, key, &next.image)).await;
+            prepared.err().map(|kept| kept.to_string())
+        };
+        if let Ok(Some(reason)) = node.router.call(node, shard, prepare).await {
+            return Some(format!("partition {key} has moved away, and {reason}"));
         }
     }
     None

@@ -27,7 +27,7 @@ use crate::shard::{recovered, topics::is_internal};
 
 /// Why records must stay in the log for now.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Kept {
+pub(crate) enum Kept {
     #[error(
         "offsets {first} to {last} may have been acknowledged, and cannot be set aside: {source}. This replica keeps \
          them and stays out of the ISR. To give them up, set unclean.leader.election.enable=true until it is in sync"
@@ -95,8 +95,29 @@ pub(crate) fn may_be_last_copy<P: Platform>(replication: &Replication<P>, key: P
         && slot.partition.with_state(|log| recovered::may_be_last_copy(next, log))
 }
 
+/// Prepares that a reassignment in `next` deletes a replica that has not been compared since an election.
+///
+/// # Errors
+/// [`Kept`]: the log must stay as it is.
+pub(crate) async fn before_removal<P: Platform>(
+    replication: &Replication<P>,
+    key: PartitionKey,
+    next: &Image,
+) -> Result<(), Kept> {
+    let (Some(slot), Some(partition)) = (replication.slot(&key), next.partition(&key.topic, key.partition)) else {
+        return Ok(());
+    };
+    let known = slot.checked_in.get().max(slot.partition.status().latest_epoch);
+    if slot.has_followers() || cuts::has_missed_election(known, partition.leader_epoch) {
+        let leader = partition.leader.unwrap_or(replication.context.shared.node_id);
+        prepare(replication, &slot, leader, Cut::Remove).await?;
+    }
+    Ok(())
+}
+
 /// Prepares that a failed log is emptied. A failed log is not compared with its leader's, so an
-/// [unchecked](is_unchecked) one is set aside, as far as no leader has confirmed it.
+/// [unchecked](is_unchecked) one is set aside, as far as no leader has confirmed it. After any other election, so are
+/// its uncommitted records with `acks=1`.
 ///
 /// # Errors
 /// [`Kept`]: the log must stay as it is.
@@ -106,8 +127,13 @@ pub(super) async fn before_rebuild<P: Platform>(
     leader: NodeId,
 ) -> Result<(), Kept> {
     let epoch = slot.replica().epoch();
-    if is_unchecked(replication, slot) {
+    let is_unchecked = is_unchecked(replication, slot);
+    if is_unchecked || slot.prepared_rebuild_in.get() < epoch {
         prepare(replication, slot, leader, Cut::Rebuild).await?;
+        slot.prepared_rebuild_in.set(epoch);
+    }
+    // The election of this epoch may still get a mark.
+    if is_unchecked {
         slot.checked_in.set(epoch);
     }
     Ok(())
@@ -163,6 +189,7 @@ fn decide<P: Platform>(replication: &Replication<P>, slot: &Slot, cut: Cut<'_>) 
             epochs: &log.epochs,
             committed_end: log.known_committed_end().max(checkpoint),
             checked_in: slot.checked_in.get(),
+            leader_epoch: slot.replica().epoch(),
             facts: view.image.facts(&slot.key),
             purged: history::purged(&view.image, slot.key),
             confirmed: history::confirmed(&view.image, slot.key).unwrap_or_default(),
@@ -197,9 +224,29 @@ async fn prepare<P: Platform>(
             Ok(())
         }
         Action::SetAside { offsets, is_committed } => {
-            set_aside(replication, slot, &topic, leader, offsets, is_committed).await
+            let reason = match is_committed {
+                true => "the leader cannot prove that it has these records, some of which were committed",
+                false => {
+                    "the leader cannot prove that it has these records, which may or may not have been acknowledged"
+                }
+            };
+            set_aside(replication, slot, &topic, leader, offsets, reason).await
+        }
+        Action::SetAsideIfAcked(offsets) => {
+            let found = setting_aside::first_acked_alone(&replication.context, slot, offsets.clone()).await;
+            let Some(first) = found.map_err(not_set_aside(&offsets))? else {
+                return Ok(());
+            };
+            let reason = "an earlier leader may have acknowledged these records with acks=1 before it replicated them";
+            set_aside(replication, slot, &topic, leader, first..offsets.end, reason).await
         }
     }
+}
+
+fn not_set_aside(offsets: &Range<Offset>) -> impl FnOnce(SetAsideError) -> Kept + use<> {
+    let first = offsets.start;
+    let last = offsets.end - 1;
+    move |source| Kept::NotSetAside { first, last, source }
 }
 
 async fn set_aside<P: Platform>(
@@ -208,20 +255,15 @@ async fn set_aside<P: Platform>(
     topic: &str,
     leader: NodeId,
     offsets: Range<Offset>,
-    is_committed: bool,
+    reason: &str,
 ) -> Result<(), Kept> {
     let first = offsets.start;
     let last = offsets.end - 1;
-    let copied = setting_aside::copy(replication, slot, topic, offsets).await;
-    if let Some(entry) = copied.map_err(|source| Kept::NotSetAside { first, last, source })? {
-        let what = match is_committed {
-            true => "some of which were committed",
-            false => "which may or may not have been acknowledged",
-        };
+    let copied = setting_aside::copy(replication, slot, topic, offsets.clone()).await;
+    if let Some(entry) = copied.map_err(not_set_aside(&offsets))? {
         tracing::error!(
             partition = %slot.key, %leader, file = %entry.path().display(),
-            "offsets {first} to {last} are set aside: the leader cannot prove that it has these records, {what}. \
-             `millrace set-aside` shows and dismisses them"
+            "offsets {first} to {last} are set aside: {reason}. `millrace set-aside` shows and dismisses them"
         );
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Keeps a planned change of leader from losing records with `acks=1`.
+//! Keeps a planned change of leader from leaving records with `acks=1` behind, which would have to be set aside.
 //!
 //! A leader acknowledges such a record before its followers have it, and learns of its successor only afterwards. So it
 //! is told first that a change is *expected*. It then acknowledges records only once they are committed, and waits
@@ -38,42 +38,40 @@ impl Handover {
         }
     }
 
-    /// Notes an append with `acks=1` or `acks=0`. Returns whether its acknowledgement must wait until it is committed.
-    pub(super) fn note_unconfirmed(&self, end: Offset, host: &impl Host) -> bool {
-        let is_expected = self.is_being_removed.get()
-            || self
-                .expected_until
-                .get()
-                .is_some_and(|until| host.turn_uptime() < until);
-        if !is_expected {
-            self.unconfirmed_end.update(|before| before.max(end));
-        }
-        is_expected
+    /// Notes an append with `acks=1` or `acks=0` that does not wait until it is committed.
+    pub(super) fn note_unconfirmed(&self, end: Offset) {
+        self.unconfirmed_end.update(|before| before.max(end));
     }
 }
 
-/// Waits until the records below `end` are committed. Nothing is committed while too few replicas are in sync, so it
-/// does not wait then.
+/// Whether an append with `acks=1` must wait until it is committed. Nothing is committed while too few replicas are in
+/// sync, so it does not wait then.
+pub(super) fn is_awaited(context: &Context<impl Host>, slot: &Slot) -> bool {
+    let is_due = |until| context.host.turn_uptime() < until;
+    let is_expected = slot.handover.is_being_removed.get() || slot.handover.expected_until.get().is_some_and(is_due);
+    let in_sync = || slot.replica().leader().map_or(1, |leader| leader.isr().len());
+    is_expected && min_insync(context, slot).is_ok_and(|min_insync| in_sync() >= min_insync)
+}
+
+fn min_insync(context: &Context<impl Host>, slot: &Slot) -> Result<usize, BrokerError> {
+    let image = &context.view().image;
+    let (topic, partition) = image
+        .find(&slot.key.topic, slot.key.partition)
+        .ok_or(BrokerError::NotLeader)?;
+    Ok(leadership::min_insync(image, topic, partition))
+}
+
+/// Waits until the records below `end` are committed.
 ///
 /// # Errors
-/// The leadership is over, or the log has failed.
+/// The leadership is over, the log has failed, or too few replicas are in sync.
 pub(super) async fn wait_committed(
     context: &Context<impl Host>,
     slot: &Slot,
     epoch: LeaderEpoch,
     end: Offset,
 ) -> Result<(), BrokerError> {
-    let min_insync = {
-        let image = &context.view().image;
-        let (topic, partition) = image
-            .find(&slot.key.topic, slot.key.partition)
-            .ok_or(BrokerError::NotLeader)?;
-        leadership::min_insync(image, topic, partition)
-    };
-    match slot.wait_acknowledged(epoch, end, min_insync).await {
-        Err(BrokerError::NotEnoughReplicasAfterAppend { .. }) => Ok(()),
-        result => result,
-    }
+    slot.wait_acknowledged(epoch, end, min_insync(context, slot)?).await
 }
 
 /// Has these replicas expect a change of leader, and waits until a successor would have all that they have acknowledged.
@@ -94,7 +92,7 @@ pub(crate) async fn prepare<P: Platform>(replication: &Replication<P>, slots: &[
             if slot.is_elected() {
                 _ = slot.wait_end_known(epoch).await;
             }
-            // A replica that does not lead, or whose log has failed, has nothing to pass on.
+            // A replica that does not lead, whose log has failed, or that lacks followers can pass nothing on.
             _ = wait_committed(context, slot, epoch, end).await;
             true
         };

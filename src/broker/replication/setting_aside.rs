@@ -12,7 +12,7 @@ use std::{
 
 use millrace_engine::{
     LeaderEpoch, Offset, ReadError, StorageError,
-    format::layout::BLOCK,
+    format::{batch::Batch, layout::BLOCK},
     host::{Host, HostFile, OpenMode},
     late_writes,
 };
@@ -31,7 +31,7 @@ const TURN_PAUSE: Duration = Duration::from_millis(10);
 
 /// Why records were not set aside.
 #[derive(Debug, Error)]
-pub(super) enum SetAsideError {
+pub(crate) enum SetAsideError {
     #[error(
         "they need more than the {room} bytes that set.aside.max.bytes and the free disk space leave. Delete entries \
          of the folder set-aside, free disk space, or restart with a higher limit"
@@ -133,7 +133,7 @@ async fn write(
     // Direct writes take whole blocks, so `rest` keeps the bytes after `position`.
     let (mut next, mut position, mut rest) = (offsets.start, 0, Vec::new());
     while next < offsets.end {
-        next = read_into(context, slot, next, &mut rest).await?;
+        next = read(context, slot, next, |batch| batch.write_served(&mut rest)).await?;
         let len = position + rest.len() as u64;
         if len > room {
             slot.set_aside_bytes_min.set(len);
@@ -151,17 +151,32 @@ async fn write(
     Ok(len)
 }
 
-/// Appends batches from offset `from` on to `out`, and returns the next offset. Damaged offsets are
+/// The offset of the first readable batch at `offsets` that was acknowledged with `acks=1`.
+pub(super) async fn first_acked_alone(
+    context: &Context<impl Host>,
+    slot: &Slot,
+    offsets: Range<Offset>,
+) -> Result<Option<Offset>, SetAsideError> {
+    let mut next = offsets.start;
+    let mut first = None;
+    while first.is_none() && next < offsets.end {
+        let note = |batch: &Batch| first = first.or(batch.header.is_acked_alone.then_some(batch.header.base_offset));
+        next = read(context, slot, next, note).await?;
+    }
+    Ok(first.map(|first| first.max(offsets.start)))
+}
+
+/// Visits some batches from offset `from` on, and returns the next offset. Damaged offsets are
 /// skipped: this replica has no copy of them to save.
-async fn read_into(
+async fn read(
     context: &Context<impl Host>,
     slot: &Slot,
     from: Offset,
-    out: &mut Vec<u8>,
+    visit: impl FnMut(&Batch),
 ) -> Result<Offset, ReadError> {
     match context.engine.batches_from(slot.key, from, CHUNK_BYTES).await {
         Ok(batches) => {
-            batches.iter().for_each(|batch| batch.write_served(out));
+            batches.iter().for_each(visit);
             let last = batches.last().ok_or(ReadError::UnknownPartition(slot.key))?;
             Ok(last.header.last_offset + 1)
         }

@@ -70,6 +70,8 @@ pub struct Slot {
     /// The last leader epoch in which this process led, found the log to be a prefix of the leader's, or set
     /// aside the rest.
     pub(super) checked_in: Cell<LeaderEpoch>,
+    /// The last leader epoch in which the failed log has set aside what it had to.
+    pub(super) prepared_rebuild_in: Cell<LeaderEpoch>,
     /// Bytes that the last attempt to set records aside had reached when it ran out of room.
     pub(super) set_aside_bytes_min: Cell<u64>,
     /// Node → the shard that has the follower there, or that is being asked for it.
@@ -110,6 +112,7 @@ impl Slot {
             waits_since: Cell::new(None),
             is_wait_logged: Cell::new(false),
             checked_in: Cell::new(LeaderEpoch::NONE),
+            prepared_rebuild_in: Cell::new(LeaderEpoch::NONE),
             set_aside_bytes_min: Cell::new(0),
             shards: RefCell::default(),
             last_request: LastRequest::default(),

@@ -282,7 +282,8 @@ impl<P: NodePlatform> FirstShard<P> {
 
         let storage = setup.storage(0, start);
         let mut by_shard: Vec<_> = (0..setup.shared.shards).map(|_| HashMap::new()).collect();
-        for log in context.keep_assigned(&storage, &view, logs, metadata.as_ref()).await? {
+        let assigned = context.keep_assigned(&storage, &view, logs, metadata.as_ref(), &high_watermarks);
+        for log in assigned.await? {
             by_shard[view.placement[&log.key].index()].insert(log.key, log);
         }
         let own_logs = by_shard.remove(0);

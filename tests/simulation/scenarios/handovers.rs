@@ -25,6 +25,7 @@ fn check(plan: Plan, change: impl FnOnce(&mut Scene)) {
     recover(scene);
     assert!(producer.acknowledged() > 100, "{}", producer.acknowledged());
     producer.assert_nothing_is_lost(scene);
+    assert!(!scene.is_set_aside(b""), "a planned change raises no alarm");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Scripts of one feature under one fault. They send Kafka requests to whole brokers, in virtual time.
 
+mod acks_one;
 mod clocks;
 mod core_moves;
 mod core_pins;

@@ -76,7 +76,7 @@ impl HastyProducer {
             let acknowledged = Rc::clone(&acknowledged);
             scene.wire.host.spawn(async move {
                 wire.sleep(delay_ms).await;
-                let value = Bytes::from(wire.now().to_string());
+                let value = Bytes::from(format!("<{}>", wire.now()));
                 let record = NewRecord {
                     key: None,
                     value: Some(value.clone()),
@@ -97,14 +97,19 @@ impl HastyProducer {
         self.acknowledged.borrow().len()
     }
 
-    #[track_caller]
-    pub(super) fn assert_nothing_is_lost(&self, scene: &mut Scene) {
+    /// The values that were acknowledged, and that the partition lacks.
+    pub(super) fn missing(&self, scene: &mut Scene) -> Vec<Bytes> {
         let records = scene.read(self.key).records.into_iter();
         let stored = BTreeMap::from_iter(records.filter_map(|(offset, record)| Some((offset, record.value?))));
         let acknowledged = self.acknowledged.borrow();
         let lost = acknowledged
             .iter()
             .filter(|(offset, value)| stored.get(offset) != Some(value));
-        assert_eq!(Vec::from_iter(lost), []);
+        lost.map(|(_, value)| value.clone()).collect()
+    }
+
+    #[track_caller]
+    pub(super) fn assert_nothing_is_lost(&self, scene: &mut Scene) {
+        assert_eq!(self.missing(scene), [""; 0]);
     }
 }

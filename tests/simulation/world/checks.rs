@@ -1,6 +1,6 @@
 //! The checks at the end of a history: everything makes progress again, and no record is lost.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
+use std::{cell::RefCell, collections::BTreeMap, path::Path, rc::Rc};
 
 use millrace_cluster::{
     controller::slow_disks,
@@ -11,10 +11,11 @@ use millrace_engine::{Offset, PartitionKey, ReadError, host::Host};
 use super::{RECOVERY_MS, World};
 use crate::{
     admin::SCRATCH,
-    clients::{plain, records},
+    clients::{FILLING, plain, records},
     cluster::Member,
     groups::GROUPS,
     node::{self, PARTITIONS, SESSION_MS},
+    plan::DATA,
     tiering::read_replica,
 };
 
@@ -198,8 +199,28 @@ impl World {
                     return Err(format!("the replica of {key} on node {node} differs from the first"));
                 }
             }
+            let is_missing =
+                |(offset, value): &&(Offset, u64)| *offset >= known.deleted_below && logs[0].get(offset) != Some(value);
+            for (offset, value) in known.acked_alone.iter().filter(is_missing) {
+                if !self.is_set_aside(&[value.to_le_bytes(), [FILLING; 8]].concat()) {
+                    return Err(format!(
+                        "record {value} was acknowledged at offset {offset} of {key}, and is neither there nor set aside"
+                    ));
+                }
+                self.cluster.count("records with acks=1 set aside");
+            }
         }
         Ok(())
+    }
+
+    /// Whether some node has these bytes in its folder `set-aside`.
+    pub(crate) fn is_set_aside(&self, bytes: &[u8]) -> bool {
+        let folder = Path::new(DATA).join("set-aside");
+        self.cluster.nodes().map(|node| self.host(node)).any(|host| {
+            let is_entry = |path: &Path| path.starts_with(&folder) && path.extension().is_some_and(|end| end != "new");
+            let mut entries = host.files().into_iter().filter(|path| is_entry(path));
+            entries.any(|path| memchr::memmem::find(&host.contents(&path), bytes).is_some())
+        })
     }
 
     /// The records of all replicas at one moment. A request that was still on its way makes it read again.

@@ -36,6 +36,15 @@ pub struct Appended {
     pub duplicate: bool,
 }
 
+/// What is known of the client that has sent batches.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Sender<'a> {
+    /// Its idempotent producers count against this user's share of those that the shard remembers.
+    pub user: Option<&'a str>,
+    /// As [`BatchHeader::is_acked_alone`].
+    pub is_acked_alone: bool,
+}
+
 /// Where appended batches come from.
 #[derive(Clone, Copy)]
 pub(super) enum Source<'a> {
@@ -58,24 +67,27 @@ impl<H: Host> Shard<H> {
         batches: Vec<(BatchInfo, Bytes)>,
         permit: Permit,
     ) -> Result<Appended, AppendError> {
-        self.append_for(None, key, epoch, batches, permit)
+        self.append_for(Sender::default(), key, epoch, batches, permit)
     }
 
-    /// As [`append`](Self::append), for a user: its idempotent producers count against its own share
-    /// of those that the shard remembers. The caller must have verified with the coordinator that a
+    /// As [`append`](Self::append), for a client. The caller must have verified with the coordinator that a
     /// transactional batch belongs to an ongoing transaction.
     ///
     /// # Errors
     /// [`AppendError`]; nothing is appended then.
     pub fn append_for(
         &self,
-        user: Option<&str>,
+        sender: Sender<'_>,
         key: PartitionKey,
         epoch: LeaderEpoch,
         batches: Vec<(BatchInfo, Bytes)>,
         permit: Permit,
     ) -> Result<Appended, AppendError> {
-        self.append_batches(user, key, kafka_batches(key, epoch, batches)?, permit)
+        let mut batches = kafka_batches(key, epoch, batches)?;
+        for batch in &mut batches {
+            batch.header.is_acked_alone = sender.is_acked_alone;
+        }
+        self.append_batches(sender.user, key, batches, permit)
     }
 
     /// Appends a record of the metadata log. It waits neither for room in the queue of appends nor
@@ -111,6 +123,7 @@ impl<H: Host> Shard<H> {
             segment_base: Offset(0),
             segment_position: 0,
             written_below: Offset(0),
+            is_acked_alone: false,
         };
         self.append_batches(None, key, vec![Batch { header, payload }], permit)
     }

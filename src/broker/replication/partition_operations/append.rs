@@ -14,7 +14,7 @@ use millrace_engine::{
     AppendError, LeaderEpoch, Offset, PartitionKey,
     host::Host,
     kafka_batch::{BatchInfo, Marker, Outcome},
-    shard::{self, FetchedBatch},
+    shard::{self, FetchedBatch, Sender},
     sync::concurrently,
 };
 
@@ -121,6 +121,10 @@ pub trait Client {
     #[doc(hidden)]
     fn patience(&self) -> Option<Duration> {
         None
+    }
+    /// Whether it waits for the leader alone (`acks=1`).
+    fn has_acks_one(&self) -> bool {
+        false
     }
 }
 
@@ -316,28 +320,39 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
         };
         let permit = futures_lite::future::or(admitted, handed_over).await?;
         let guard = replication.context.write_guard(&key.topic);
-        let appended = as_leader(replication, self.target, self.check, |slot, now| match content {
-            // The guard is newer than the request's metadata. The retry gets the error that explains it.
-            _ if guard.is_some_and(|guard| content.is_stopped_by(guard, slot)) => Err(BrokerError::NotLeader),
-            Content::Mirrored(..) | Content::MirrorAbort(_) if guard.is_none() => Err(BrokerError::NotLeader),
-            // The producer retries until the topic is gone. Markers still end its transactions.
-            Content::Batches(..) | Content::Mirrored(..) if replication.context.is_closed(&key.topic) => {
-                Err(BrokerError::NotLeader)
-            }
-            Content::Mirrored(offsets, batches) => Ok(engine.append_mirrored(key, epoch, offsets, batches, permit)?),
-            Content::Marker(marker) | Content::MirrorAbort(marker) => {
-                Ok(engine.append_marker(key, epoch, marker, permit)?)
-            }
-            Content::Batches(batches, Origin::Coordinator) => Ok(engine.append_own(key, epoch, batches, permit)?),
-            Content::Batches(batches, origin) => {
-                slot.check_not_reused(&batches)?;
-                slot.check_sequence(now, &batches)?;
-                if origin == Origin::StrictClient {
-                    slot.check_first_sequence(&batches)?;
+        let appended = as_leader(
+            replication,
+            self.target,
+            self.check,
+            |slot, now, precedes_handover| match content {
+                // The guard is newer than the request's metadata. The retry gets the error that explains it.
+                _ if guard.is_some_and(|guard| content.is_stopped_by(guard, slot)) => Err(BrokerError::NotLeader),
+                Content::Mirrored(..) | Content::MirrorAbort(_) if guard.is_none() => Err(BrokerError::NotLeader),
+                // The producer retries until the topic is gone. Markers still end its transactions.
+                Content::Batches(..) | Content::Mirrored(..) if replication.context.is_closed(&key.topic) => {
+                    Err(BrokerError::NotLeader)
                 }
-                Ok(engine.append_for(client.user(), key, epoch, batches, permit)?)
-            }
-        })?;
+                Content::Mirrored(offsets, batches) => {
+                    Ok(engine.append_mirrored(key, epoch, offsets, batches, permit)?)
+                }
+                Content::Marker(marker) | Content::MirrorAbort(marker) => {
+                    Ok(engine.append_marker(key, epoch, marker, permit)?)
+                }
+                Content::Batches(batches, Origin::Coordinator) => Ok(engine.append_own(key, epoch, batches, permit)?),
+                Content::Batches(batches, origin) => {
+                    slot.check_not_reused(&batches)?;
+                    slot.check_sequence(now, &batches)?;
+                    if origin == Origin::StrictClient {
+                        slot.check_first_sequence(&batches)?;
+                    }
+                    let sender = Sender {
+                        user: client.user(),
+                        is_acked_alone: client.has_acks_one() && !precedes_handover,
+                    };
+                    Ok(engine.append_for(sender, key, epoch, batches, permit)?)
+                }
+            },
+        )?;
         if let Some(reservation) = reservation.filter(|_| !appended.duplicate) {
             reservation.fill(appended.end_offset);
         }
@@ -345,13 +360,13 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
     }
 }
 
-/// Calls `write` with the slot and the time, if this node leads with enough replicas in sync and
-/// `check` allows it.
+/// Calls `write` with the slot, the time and [`Appended::precedes_handover`], if this node leads with enough replicas in
+/// sync and `check` allows it.
 fn as_leader<P: Platform>(
     replication: &Replication<P>,
     Target { key, epoch, min_insync }: Target,
     check: impl FnOnce() -> Result<(), BrokerError>,
-    write: impl FnOnce(&Slot, i64) -> Result<shard::Appended, BrokerError>,
+    write: impl FnOnce(&Slot, i64, bool) -> Result<shard::Appended, BrokerError>,
 ) -> Result<Appended, BrokerError> {
     let slot = replication.slot(&key).ok_or(BrokerError::NotLeader)?;
     slot.check_leads(epoch)?;
@@ -363,7 +378,8 @@ fn as_leader<P: Platform>(
     }
     check()?;
     slot.check_in_sync(now, min_insync)?;
-    let done = write(&slot, now).inspect_err(|error| {
+    let precedes_handover = min_insync == 0 && handover::is_awaited(&replication.context, &slot);
+    let done = write(&slot, now, precedes_handover).inspect_err(|error| {
         // These causes can pass before the producer's next batch. A guarded or closed topic can open again.
         if let BrokerError::NotLeader
         | BrokerError::Append(
@@ -379,12 +395,12 @@ fn as_leader<P: Platform>(
         slot.check_not_deposed(replication)?;
     }
     let done = done?;
+    if min_insync == 0 && !precedes_handover {
+        slot.handover.note_unconfirmed(done.end_offset);
+    }
     Ok(Appended {
         has_followers: slot.has_followers(),
-        precedes_handover: min_insync == 0
-            && slot
-                .handover
-                .note_unconfirmed(done.end_offset, &replication.context.host),
+        precedes_handover,
         log_start: slot.log_start(),
         slot,
         epoch,

@@ -269,6 +269,10 @@ impl Client for Progress {
         }
     }
 
+    fn has_acks_one(&self) -> bool {
+        self.wait == Wait::Durable
+    }
+
     fn hold_back(&self) -> impl Sized {
         struct Held<'a>(&'a Unappended);
         impl Drop for Held<'_> {
