@@ -202,6 +202,15 @@ pub enum AppendError {
         /// What it is the limit of: "partition" or "core".
         scope: &'static str,
     },
+    /// The batch's producer is new, and all that could be forgotten for it may still retry a batch.
+    #[error(
+        "this {scope} has too many idempotent producers that have written in the last minutes: try again later, reuse \
+         producers, or give the broker more memory and the topic more partitions"
+    )]
+    TooManyProducers {
+        /// What has reached its limit: "partition" or "core".
+        scope: &'static str,
+    },
     /// A later coordinator has written a marker for this producer.
     #[error("the marker of producer {producer_id} has coordinator epoch {got}, which is fenced by {current}")]
     CoordinatorFenced {

@@ -17,10 +17,16 @@ def produce_request(topic, batches):
     body = struct.pack(">hhii", -1, 1, 30_000, 1) + text(topic) + struct.pack(">i", len(batches))
     return request(0, 7, body + b"".join(struct.pack(">ii", n, len(b)) + b for n, b in enumerate(batches)))
 
+NOT_ENOUGH_REPLICAS = 19
+
+
+def first_result(connection, topic):
+    """The error and the offset of the first partition in the next Produce response."""
+    return struct.unpack_from(">hq", answer(connection), 4 + 4 + len(text(topic)) + 4 + 4)
+
 
 def first_offset(connection, topic):
-    """Of the first partition in the next Produce response."""
-    error, offset = struct.unpack_from(">hq", answer(connection), 4 + 4 + len(text(topic)) + 4 + 4)
+    error, offset = first_result(connection, topic)
     assert error == 0
     return offset
 
@@ -64,10 +70,15 @@ def test_a_retry_is_recognised_after_another_user_has_made_many_producers(make_b
         retried = produce_request("t", [plain_batch(producer=(0, 0, 0))])
         few.sendall(retried)
         assert first_offset(few, "t") == 0
+        results = []
         for producer in range(1, producers):
             many.sendall(produce_request("t", [plain_batch(producer=(producer, 0, 0))] * partitions))
-            assert first_offset(many, "t") == producer
+            results.append(first_result(many, "t"))
+        admitted = results.index((NOT_ENOUGH_REPLICAS, -1))
+        assert admitted > 600 and results[:admitted] == [(0, producer) for producer in range(1, admitted + 1)]
         few.sendall(retried)
         assert first_offset(few, "t") == 0, "the batch is written twice"
         many.sendall(produce_request("t", [plain_batch(producer=(1, 0, 0))]))
-        assert first_offset(many, "t") == producers, "the limit was reached"
+        assert first_offset(many, "t") == 1, "the batch is written twice"
+        few.sendall(produce_request("t", [plain_batch(producer=(producers, 0, 0))]))
+        assert first_offset(few, "t") == admitted + 1, "another user's new producer is admitted"

@@ -29,9 +29,13 @@ pub const IN_FLIGHT: usize = 5;
 /// before them, whose retries may still come.
 pub const WINDOW: usize = 2 * IN_FLIGHT;
 
-/// Most producers that a partition remembers. Above this limit, an idle producer of the user with
-/// the most producers is forgotten, as if it had expired.
+/// Producers that a partition remembers. From this limit on, an idle producer of the user with the most producers
+/// makes room for a new one. If there is none, a leader refuses the new producers of a user who has half of all.
 pub const PRODUCERS_MAX: usize = 100_000;
+/// From this number on, a leader refuses those of all users.
+const ADMITTED_MAX: usize = PRODUCERS_MAX + PRODUCERS_MAX / 16;
+/// A follower or a replay can refuse nothing, and so forgets any producer here. No leader admits that many.
+const NOTED_MAX: usize = PRODUCERS_MAX + PRODUCERS_MAX / 8;
 /// Producers examined for the one that has been idle longest.
 const LOOKS: usize = 32;
 
@@ -245,8 +249,8 @@ impl ProducerStates {
         if let Some(place) = self.places.get(&header.producer_id) {
             return place.index;
         }
-        if self.len() >= PRODUCERS_MAX {
-            self.forget_idlest(i64::MAX, self.len() >= PRODUCERS_MAX + PRODUCERS_MAX / 16);
+        if self.len() >= NOTED_MAX {
+            self.forget_idlest(i64::MAX, true);
         }
         let entry = ProducerEntry {
             epoch: header.producer_epoch,
@@ -355,6 +359,13 @@ impl ProducerStates {
         self.leave(ProducerOwner::of(id, None));
         self.owners.enter(ProducerOwner::of(id, user), id, last_offset);
         user
+    }
+
+    /// Whether a leader may take a new producer of `user`. It may forget one that last wrote before `before_ms` for that.
+    pub(crate) fn make_room(&mut self, user: Option<User>, before_ms: i64) -> bool {
+        let has_half = 2 * self.len_of(user) >= self.len();
+        let max = if has_half { PRODUCERS_MAX } else { ADMITTED_MAX };
+        self.len() < max || self.forget_idlest(before_ms, false)
     }
 
     /// As [`forget_idlest_of`](Self::forget_idlest_of) the user with most producers here.
@@ -788,11 +799,12 @@ mod tests {
     }
 
     #[test]
-    fn a_full_partition_forgets_producers_of_the_user_with_most() {
+    fn a_full_partition_forgets_only_idle_producers_of_the_user_with_most() {
         let (few, many) = (User::named("User:few"), User::named("User:many"));
         let mut states = ProducerStates::default();
         // 0 is from before a restart, 1 is the only one of its user.
         for producer_id in 0..PRODUCERS_MAX as i64 + 10 {
+            assert!(states.make_room(Some(many), 1));
             states.note(
                 &BatchHeader {
                     producer_id,
@@ -806,6 +818,9 @@ mod tests {
         }
         assert_eq!(states.len(), PRODUCERS_MAX);
         assert!(states.knows(0) && states.knows(1) && !states.knows(11) && states.knows(12));
+        assert!(!states.make_room(Some(many), 0), "all have just written");
+        assert!(states.make_room(Some(few), 0));
+        assert_eq!(states.len(), PRODUCERS_MAX);
         assert_eq!(states.claim(1, || many), None, "it has a user");
         assert!(untagged_queue_len(&mut states) <= 2);
     }
@@ -814,7 +829,7 @@ mod tests {
     fn a_full_partition_tells_users_apart_without_claims() {
         let id_of = |number| tagged_producer_id(number, if number == 1 { "User:few" } else { "User:many" });
         let mut followed = ProducerStates::default();
-        for number in 0..PRODUCERS_MAX as i64 + 10 {
+        for number in 0..NOTED_MAX as i64 + 10 {
             let header = BatchHeader {
                 producer_id: id_of(number),
                 ..header(0, 0, 1, number)

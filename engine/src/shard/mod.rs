@@ -120,7 +120,7 @@ impl<H: Host> Shard<H> {
             index_cache: IndexCache::new(index_bytes),
             direct_until: Cell::default(),
             is_completing_index: Cell::new(false),
-            producers: RefCell::new(ProducerShares::new(config.producers_max)),
+            producers: RefCell::new(ProducerShares::new(config.producers_max, host.uptime())),
             flush_timer: FlushTimer::default(),
             offline_cause: RefCell::default(),
             went_offline: WaitList::default(),

@@ -182,8 +182,17 @@ fn a_follower_lets_tiny_segments_grow_instead_of_waiting() {
     }
 }
 
+/// A first batch without a timestamp, so that a follower takes it for a recent one.
 fn by(producer: i64) -> Bytes {
-    batch(1, &[0], (producer, 0, 0))
+    batch(1, &[-1], (producer, 0, 0))
+}
+
+/// Whether a new producer's batch is appended, and not refused for the limit.
+async fn is_admitted(shard: &Shard<SimHost>, key: PartitionKey, user: &str, producer: i64) -> bool {
+    match produce(shard, key, Some(user), by(producer), &Cell::new(0)).await {
+        Err(AppendError::TooManyProducers { .. }) => false,
+        appended => !appended.expect("appended").duplicate,
+    }
 }
 
 fn knows(shard: &Shard<SimHost>, key: PartitionKey, producer: i64) -> bool {
@@ -195,23 +204,30 @@ fn remembered(shard: &Shard<SimHost>) -> usize {
 }
 
 #[test]
-fn a_user_with_many_producers_pushes_out_only_its_own() {
+fn a_user_with_many_producers_is_refused_more_and_loses_only_idle_ones() {
     run(1 << 20, async |host, shard| {
         let (shared, own) = (topic(1), topic(2));
         shard.add_partition(LogState::new(shared), LogConfig::default());
         shard.add_partition(LogState::new(own), LogConfig::default());
+        let mut admitted = Vec::new();
         for round in 0..5 {
             for key in [shared, own] {
                 send(shard, key, Some("User:few"), by(round)).await;
             }
-            for producer in 0..100 {
-                send(shard, shared, Some("User:many"), by(1_000 * (round + 1) + producer)).await;
+            for producer in (1_000 * (round + 1)..).take(100) {
+                if is_admitted(shard, shared, "User:many", producer).await {
+                    admitted.push(producer);
+                }
             }
-            assert!(remembered(shard) <= 2 * PRODUCERS_MAX + 5, "{}", remembered(shard));
+        }
+        assert_eq!(admitted.len(), 2 * PRODUCERS_MAX - 1);
+        for producer in admitted {
+            assert!(send(shard, shared, Some("User:many"), by(producer)).await.duplicate);
         }
         host.advance(Duration::from_secs(900));
         shard.apply_retention().await;
         assert_eq!(remembered(shard), 10, "those of the other user expire early");
+        assert!(is_admitted(shard, shared, "User:many", 9_000).await);
         for (producer, key) in (0..5).flat_map(|producer| [(producer, shared), (producer, own)]) {
             assert!(send(shard, key, Some("User:few"), by(producer)).await.duplicate);
         }
@@ -224,22 +240,22 @@ fn a_follower_shares_by_topic_and_as_the_next_leader_by_user() {
         let (flooded, quiet) = (topic(1), topic(2));
         shard.add_partition(LogState::new(flooded), LogConfig::default());
         shard.add_partition(LogState::new(quiet), LogConfig::default());
-        for producer in 100..400 {
-            follow(shard, flooded, by(producer)).await;
-        }
         for producer in 0..5 {
             follow(shard, quiet, by(producer)).await;
+        }
+        for producer in 100..400 {
+            follow(shard, flooded, by(producer)).await;
         }
         follow(shard, flooded, by(5)).await;
         // It leads from here on.
         send(shard, flooded, Some("User:few"), batch(1, &[0], (5, 0, 1))).await;
         for producer in 400..700 {
             for key in [flooded, quiet] {
-                send(shard, key, Some("User:many"), by(producer)).await;
+                assert!(!is_admitted(shard, key, "User:many", producer).await);
             }
         }
         assert!((0..5).all(|producer| knows(shard, quiet, producer)) && knows(shard, flooded, 5));
-        assert!(remembered(shard) <= 3 * PRODUCERS_MAX, "{}", remembered(shard));
+        assert!(remembered(shard) <= 4 * PRODUCERS_MAX, "{}", remembered(shard));
     });
 }
 
@@ -258,9 +274,9 @@ fn a_retry_is_known_after_a_failover_beside_a_user_with_many_producers() {
         }
         // The shard leads from here on.
         for number in 400..700 {
-            send(shard, shared, Some("User:many"), of_many(number)).await;
+            assert!(!is_admitted(shard, shared, "User:many", tagged_producer_id(number, "User:many")).await);
         }
-        assert!(remembered(shard) <= 3 * PRODUCERS_MAX, "{}", remembered(shard));
+        assert!(remembered(shard) <= 4 * PRODUCERS_MAX, "{}", remembered(shard));
         for producer in few {
             assert!(send(shard, shared, Some("User:few"), by(producer)).await.duplicate);
         }
@@ -276,9 +292,29 @@ fn many_users_with_few_producers_stay_within_a_limit() {
             send(shard, topic(1), Some("User:many"), by(producer)).await;
         }
         for producer in 0..500 {
-            send(shard, topic(2), Some(&format!("User:{producer}")), by(producer)).await;
+            let has_room = remembered(shard) <= 3 * PRODUCERS_MAX;
+            let user = format!("User:{producer}");
+            assert_eq!(is_admitted(shard, topic(2), &user, producer).await, has_room);
         }
-        assert_eq!(remembered(shard), 3 * PRODUCERS_MAX);
+        assert_eq!(remembered(shard), 3 * PRODUCERS_MAX + 1);
+    });
+}
+
+#[test]
+fn a_follower_remembers_all_that_a_leader_admits_but_not_a_long_history() {
+    run(1 << 20, async |_, shard| {
+        let (copied, led) = (topic(1), topic(2));
+        shard.add_partition(LogState::new(copied), LogConfig::default());
+        shard.add_partition(LogState::new(led), LogConfig::default());
+        for producer in 0..500 {
+            follow(shard, copied, batch(1, &[0], (producer, 0, 0))).await;
+        }
+        assert!(is_admitted(shard, led, "User:new", 1).await);
+        let recent = (1_000..).take(3 * PRODUCERS_MAX + 1);
+        for producer in recent.clone() {
+            follow(shard, copied, by(producer)).await;
+        }
+        assert!(recent.into_iter().all(|producer| knows(shard, copied, producer)));
     });
 }
 

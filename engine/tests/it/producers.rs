@@ -157,3 +157,38 @@ fn a_shard_forgets_idle_producers() {
     })
     .expect("ends");
 }
+
+#[test]
+fn a_retry_is_known_after_a_stop_that_is_longer_than_the_expiration() {
+    let host = SimHost::new();
+    let h = host.clone();
+    host.run(async move {
+        let day = Duration::from_hours(24);
+        let start = async || {
+            let recovered = recovery::recover(&h, &config(0, 0), 1).await.expect("sound");
+            let config = ShardConfig {
+                producer_expiration_ms: 86_400_000,
+                ..config(0, recovered.incarnation)
+            };
+            let shard = Shard::open(h.clone(), config).await.expect("opens");
+            let commits = shard.clone();
+            h.spawn(async move { commits.run_commits().await });
+            let log = recovered.partitions.into_iter().next();
+            shard.add_partition(log.unwrap_or_else(|| LogState::new(key(0))), LOG);
+            shard
+        };
+        let shard = start().await;
+        for producer in [1, 2] {
+            send(&shard, 0, producer, 0).await.expect("appended");
+        }
+        shard.flush_all().await.expect("flushed");
+        h.advance(2 * day);
+        let shard = start().await;
+        shard.apply_retention().await;
+        assert!(send(&shard, 0, 1, 0).await.expect("answered").duplicate);
+        h.advance(2 * day);
+        shard.apply_retention().await;
+        assert!(!send(&shard, 0, 2, 0).await.expect("appended").duplicate);
+    })
+    .expect("ends");
+}

@@ -278,6 +278,8 @@ fn append_code(e: &AppendError) -> ResponseError {
         AppendError::ProducerFenced { .. } => ResponseError::InvalidProducerEpoch,
         AppendError::TransactionOpen { .. } => ResponseError::InvalidTxnState,
         AppendError::TooManyTransactions { .. } => ResponseError::PolicyViolation,
+        // Every producer retries it.
+        AppendError::TooManyProducers { .. } => ResponseError::NotEnoughReplicas,
         AppendError::CoordinatorFenced { .. } => ResponseError::TransactionCoordinatorFenced,
     }
 }
@@ -528,6 +530,8 @@ mod tests {
         check(open, ResponseError::InvalidTxnState);
         let too_many = AppendError::TooManyTransactions { max: 1, scope: "core" };
         check(too_many, ResponseError::PolicyViolation);
+        let too_many = AppendError::TooManyProducers { scope: "core" };
+        check(too_many, ResponseError::NotEnoughReplicas);
         let fenced = AppendError::CoordinatorFenced {
             producer_id: 1,
             current: 2,

@@ -5,26 +5,38 @@
 //! stored: on a follower and after a restart it counts for its topic, until it next writes to this
 //! node as the leader. Which producer a partition of that topic then forgets depends on the tags in
 //! their ids (`log/producer_owners.rs`).
+//!
+//! Invariant: a leader forgets no producer that may still retry a batch. It refuses new producers instead. A follower
+//! cannot refuse, and forgets such a producer only beyond the numbers that a leader admits.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use uuid::Uuid;
 
 use crate::{
+    error::AppendError,
+    format::batch::Batch,
     host::Host,
-    log::{ProducerStates, User},
+    log::{ProducerStates, User, producer_state::PRODUCERS_MAX},
     pool::{Allowance, Pool},
     shard::{Shard, partition::Partition},
     types::Offset,
 };
 
-/// Time within which a producer may send a batch again, ms. If a producer that has written since is
-/// forgotten, its retry is written twice. So that happens only while the shard remembers more than
-/// twice as many producers as it should.
+/// Time within which a producer may send a batch again, ms. It is twice librdkafka's `delivery.timeout.ms`, and five
+/// times Java's.
 const RETRIED_MS: i64 = 600_000;
-/// Beyond this multiple of its limit, a shard also forgets producers of owners that have few. Many
-/// such owners together could otherwise take any amount of memory.
+/// Beyond this multiple of its limit, a shard refuses new producers of the largest owners.
+const LARGE_ADMITTED_UP_TO: u64 = 2;
+/// Beyond this multiple, all owners count as large. Many small ones together could otherwise take any amount of memory.
 const SPARED_UP_TO: u64 = 3;
+/// Beyond this multiple, followers forget producers that may still retry.
+const FOLLOWED_UP_TO: u64 = 4;
+/// Shortest time between two warnings of refused producers.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// The user or topic against whose share a producer counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,11 +60,15 @@ pub(in crate::shard) struct ProducerShares {
     held_max: Allowance,
     by_owner: BTreeMap<Owner, usize>,
     by_count: BTreeSet<(usize, Owner)>,
+    /// The [`Host::uptime`] at which the shard was opened.
+    opened: Duration,
+    /// That of the last warning of refused producers.
+    warned: Option<Duration>,
 }
 
 impl ProducerShares {
     /// A shard without producers, which may remember `max` and borrows nothing.
-    pub(in crate::shard) fn new(max: usize) -> Self {
+    pub(in crate::shard) fn new(max: usize, opened: Duration) -> Self {
         Self {
             all: 0,
             all_max: Allowance::fixed(max as u64),
@@ -60,6 +76,8 @@ impl ProducerShares {
             held_max: Allowance::fixed(max as u64),
             by_owner: BTreeMap::new(),
             by_count: BTreeSet::new(),
+            opened,
+            warned: None,
         }
     }
 
@@ -130,25 +148,78 @@ impl<H: Host> Shard<H> {
         (shares.all_max, shares.held_max) = (of_node(producers), of_node(open_transactions));
     }
 
-    /// Counts the producers of a partition after `writer` may have added one. Beyond the shard's
-    /// limit, the partition then forgets a producer of the owner that has most on the shard.
+    /// A producer that last wrote before this time sends no batch again.
+    fn retried_since_ms(&self) -> i64 {
+        self.settled_ms() - self.0.config.producer_expiration_ms.min(RETRIED_MS)
+    }
+
+    /// Fails if a client's batches have a new producer, and only one that may still retry could make room for it.
+    pub(in crate::shard) fn admit_producer(
+        &self,
+        partition: &Partition,
+        user: Option<&str>,
+        batches: &[Batch],
+    ) -> Result<(), AppendError> {
+        let producers = &mut partition.state.borrow_mut().producers;
+        let mut shares = self.0.producers.borrow_mut();
+        let is_crowded = shares.exceeds(LARGE_ADMITTED_UP_TO);
+        let is_new = |batch: &Batch| batch.header.producer_id >= 0 && !producers.knows(batch.header.producer_id);
+        if !is_crowded && producers.len() < PRODUCERS_MAX || !batches.iter().any(is_new) {
+            return Ok(());
+        }
+        let writer = user.map(User::named);
+        let scope = if is_crowded && shares.is_too_large(Owner::of(writer, partition)) {
+            "core"
+        } else if producers.make_room(writer, self.retried_since_ms()) {
+            return Ok(());
+        } else {
+            "partition"
+        };
+        let error = AppendError::TooManyProducers { scope };
+        let now = self.0.host.uptime();
+        if shares.warned.is_none_or(|warned| now - warned >= WARNING_PAUSE) {
+            shares.warned = Some(now);
+            tracing::warn!(partition = %partition.key, user, "a new producer is refused: {error}");
+        }
+        Err(error)
+    }
+
+    /// Counts the producers of a partition after `writer` may have added one. Beyond its own limit or the shard's, the
+    /// partition then forgets an idle producer of the owner that has most.
     pub(in crate::shard) fn limit_producers(&self, partition: &Partition, writer: Option<User>) {
+        self.limit_after(partition, writer, None);
+    }
+
+    /// As [`limit_producers`](Self::limit_producers), after a batch from the leader with this timestamp.
+    pub(in crate::shard) fn limit_followed_producers(&self, partition: &Partition, timestamp_ms: i64) {
+        self.limit_after(partition, None, Some(timestamp_ms));
+    }
+
+    fn limit_after(&self, partition: &Partition, writer: Option<User>, followed_ms: Option<i64>) {
         let producers = &mut partition.state.borrow_mut().producers;
         let mut shares = self.0.producers.borrow_mut();
         let before = shares.all;
         shares.count(partition, producers);
-        if shares.all <= before || !shares.exceeds(1) {
+        if shares.all <= before || !shares.exceeds(1) && producers.len() <= PRODUCERS_MAX {
             return;
+        }
+        let retried_since_ms = self.retried_since_ms();
+        // To a follower that catches up, all producers seem to have just written. They must not keep new ones out.
+        let is_history = followed_ms.is_some_and(|ms| (0..retried_since_ms).contains(&ms));
+        let is_overrun = followed_ms.is_some() && shares.exceeds(FOLLOWED_UP_TO);
+        if producers.len() > PRODUCERS_MAX {
+            producers.forget_idlest(retried_since_ms, is_history);
         }
         // Not the producer that has just written.
         let others = producers.users().filter(|(user, count)| *user != writer || *count > 1);
         let owners = others.map(|(user, _)| (user, Owner::of(user, partition)));
         if let Some((user, owner)) = owners.max_by_key(|(_, owner)| shares.of(*owner))
             && shares.is_too_large(owner)
-            && producers.forget_idlest_of(user, self.0.host.now_ms() - RETRIED_MS, shares.exceeds(2))
         {
-            shares.count(partition, producers);
+            let must_forget = is_overrun || is_history && shares.exceeds(LARGE_ADMITTED_UP_TO);
+            producers.forget_idlest_of(user, retried_since_ms, must_forget);
         }
+        shares.count(partition, producers);
     }
 
     /// Forgets the sequence numbers of a partition's batches below `offset`. A restart or a truncation may
@@ -165,11 +236,16 @@ impl<H: Host> Shard<H> {
     /// the largest owners expire as soon as no retry is to be expected.
     pub(in crate::shard) fn expire_producers(&self, partition: &Partition, now_ms: i64) -> bool {
         let producers = &mut partition.state.borrow_mut().producers;
-        let (mut shares, config) = (self.0.producers.borrow_mut(), &self.0.config);
+        let mut shares = self.0.producers.borrow_mut();
+        let expiration_ms = self.0.config.producer_expiration_ms;
+        let retried_ms = expiration_ms.min(RETRIED_MS);
+        // However long the broker was down, a producer may have waited for it with a retry.
+        let is_young = self.0.host.uptime() - shares.opened < Duration::from_millis(retried_ms.unsigned_abs());
         let known = producers.len();
         producers.expire_by_user(|user| match shares.is_too_large(Owner::of(user, partition)) {
-            true => now_ms - config.producer_expiration_ms.min(RETRIED_MS),
-            false => now_ms - config.producer_expiration_ms,
+            true => now_ms - retried_ms,
+            false if is_young => i64::MIN,
+            false => now_ms - expiration_ms,
         });
         shares.count(partition, producers);
         producers.len() < known

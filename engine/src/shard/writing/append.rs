@@ -140,6 +140,7 @@ impl<H: Host> Shard<H> {
         if let Some(duplicate) = check_sequences(&partition, &batches)? {
             return Ok(duplicate);
         }
+        self.admit_producer(&partition, user, &batches)?;
         self.append_checked(&partition, user, batches, permit)
     }
 
@@ -225,7 +226,10 @@ impl<H: Host> Shard<H> {
             let have_changed = writer.is_some() || (state.producers.len(), state.producers.held()) != producers;
             drop(state);
             if have_changed {
-                self.limit_producers(partition, writer);
+                match source {
+                    Source::Producer(_) => self.limit_producers(partition, writer),
+                    Source::Leader => self.limit_followed_producers(partition, batch.header.max_timestamp),
+                }
             }
             let segment_end = match last {
                 Some((base, end)) if base != batch.header.segment_base => {

@@ -152,11 +152,13 @@ fn producers_with_open_transactions_are_limited_and_never_forgotten() {
         }
         assert_refused!(log.write((4, 0, 0)), TooManyTransactions { max: 4, .. });
         for id in 10..40 {
+            host.advance(Duration::from_secs(2));
             log.append(plain((id, 0, 0), 1)).await.expect("idempotent");
         }
         assert_eq!(log.partition.producer_epoch(10), None, "others make room");
         log.end(marker(0, 0, Commit)).await.expect("ends one");
         for id in 40..60 {
+            host.advance(Duration::from_secs(2));
             log.append(plain((id, 0, 0), 1)).await.expect("idempotent");
         }
         assert_eq!(log.partition.producer_epoch(0), None, "it is idle now");

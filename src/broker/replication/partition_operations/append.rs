@@ -383,7 +383,10 @@ fn as_leader<P: Platform>(
         // These causes can pass before the producer's next batch. A guarded or closed topic can open again.
         if let BrokerError::NotLeader
         | BrokerError::Append(
-            AppendError::DiskFull { .. } | AppendError::Storage(_) | AppendError::TooManyTransactions { .. },
+            AppendError::DiskFull { .. }
+            | AppendError::Storage(_)
+            | AppendError::TooManyTransactions { .. }
+            | AppendError::TooManyProducers { .. },
         ) = error
         {
             slot.refused(now);
