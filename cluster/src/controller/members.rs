@@ -2,8 +2,8 @@
 
 use uuid::Uuid;
 
-use super::{ControllerError, failed_replicas};
-use crate::metadata::{Image, Member, MetadataRecord, NodeId, NodeState};
+use super::{ControllerError, failed_replicas, safe_defaults};
+use crate::metadata::{Image, Member, MetadataRecord, NodeId, NodeState, SAFE_DEFAULTS_LEVEL};
 
 /// Setting of a broker whose place another data folder may take, once: the operator's word that the
 /// one it had is out of use.
@@ -164,7 +164,8 @@ pub fn set_voter(
 /// What all brokers may say and write from now on.
 ///
 /// # Errors
-/// [`ControllerError`] if a member's build does not know the level, or it would go down.
+/// [`ControllerError`] if a member's build does not know the level, if it would go down, or if the
+/// [defaults](safe_defaults) that come with it would make a topic unwritable.
 pub fn raise_level(image: &Image, level: u16) -> Result<Vec<MetadataRecord>, ControllerError> {
     if level == image.feature_level {
         return Ok(Vec::new());
@@ -188,7 +189,19 @@ pub fn raise_level(image: &Image, level: u16) -> Result<Vec<MetadataRecord>, Con
     if !older.is_empty() {
         return refused(older.join("; "));
     }
-    Ok(vec![MetadataRecord::FeatureLevel { level }])
+    let mut records = vec![MetadataRecord::FeatureLevel { level }];
+    if image.feature_level < SAFE_DEFAULTS_LEVEL && level >= SAFE_DEFAULTS_LEVEL {
+        match safe_defaults::after_upgrade(image) {
+            Ok(defaults) => records.extend(defaults),
+            Err(topic) => {
+                return refused(format!(
+                    "level {SAFE_DEFAULTS_LEVEL} makes 2 the default of min.insync.replicas, and a partition of {topic} has \
+                     fewer replicas in sync: start its brokers, or set min.insync.replicas for that topic"
+                ));
+            }
+        }
+    }
+    Ok(records)
 }
 
 #[cfg(test)]
