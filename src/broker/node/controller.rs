@@ -53,6 +53,9 @@ pub const DRAINING: &str = NodeState::Draining.setting();
 /// Shortest time between two questions for the commit index.
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
 
+/// Attempts to catch up for a client's change. Each waits half a second or more, and together they outlast an election.
+const CATCH_UPS_MAX: usize = 6;
+
 /// Whether a node has all metadata that was committed before it was asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CaughtUp {
@@ -194,6 +197,34 @@ impl ControllerDriver {
         self.change_as(node, Urgency::Cluster, &decide).await
     }
 
+    /// A client's change. The quorum confirms a decision by committing its records. One without records, such as "there
+    /// is no such topic", counts only once this node is known to have had the latest metadata.
+    async fn change_on_latest<P: NodePlatform, T>(
+        &self,
+        node: &Rc<Node<P>>,
+        decide: Decide<'_, T>,
+    ) -> Result<T, MetadataError> {
+        let unconfirmed_version = Cell::new(None);
+        let noting = |image: &Image| {
+            let (records, answer) = decide(image);
+            unconfirmed_version.set(records.is_empty().then_some(image.version));
+            (records, answer)
+        };
+        let answer = self.change_as(node, Urgency::Client, &noting).await?;
+        let Some(version) = unconfirmed_version.get() else {
+            return Ok(answer);
+        };
+        for _ in 0..CATCH_UPS_MAX {
+            match self.catch_up(node).await {
+                CaughtUp::Yes if self.quorum.with(|q| q.image().version) == version => return Ok(answer),
+                CaughtUp::Yes => return self.change_as(node, Urgency::Client, decide).await,
+                CaughtUp::NotInTime => {}
+                CaughtUp::NoQuorum => break,
+            }
+        }
+        Err(MetadataError::NoQuorum)
+    }
+
     async fn change_as<P: NodePlatform, T>(
         &self,
         node: &Rc<Node<P>>,
@@ -238,7 +269,7 @@ impl ControllerDriver {
                     false => (Vec::new(), ControlFlow::Continue(ending)),
                 }
             };
-            let ending = match self.change_as(node, Urgency::Client, &checked).await? {
+            let ending = match self.change_on_latest(node, &checked).await? {
                 ControlFlow::Break(result) => return Ok(result?),
                 ControlFlow::Continue(ending) => ending,
             };
@@ -516,7 +547,7 @@ where
                 }
                 (records, part)
             };
-            match n.coordinator().controller.change_as(&n, Urgency::Client, &part).await {
+            match n.coordinator().controller.change_on_latest(&n, &part).await {
                 Ok(part) => results.extend(part),
                 Err(error) => {
                     let error = E::from(error.into());
