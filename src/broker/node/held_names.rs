@@ -1,5 +1,6 @@
 //! Has the active brokers confirm their metadata, so that the names of deleted topics are released
 //! (`cluster::controller::held_names`). The quorum's leader does so by itself, and any node that needs such a name.
+//! A change that takes a right away is confirmed in the same way.
 
 use std::{rc::Rc, time::Duration};
 
@@ -7,7 +8,7 @@ use bytes::{Buf, Bytes};
 use futures_lite::future;
 use millrace_cluster::{
     controller::held_names,
-    metadata::{HELD_NAMES_LEVEL, Image, NodeId},
+    metadata::{HELD_NAMES_LEVEL, Image, NodeId, NodeState},
 };
 use millrace_engine::sync::concurrently;
 
@@ -16,6 +17,8 @@ use crate::replication::{calls::Channel, node_calls::call_node};
 
 /// Longest wait for the confirmations. It outlasts the default session timeout, after which a silent broker is fenced.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Longest wait of a client's request for the confirmations.
+const CLIENT_PATIENCE: Duration = Duration::from_secs(3);
 /// Longest wait of a broker for the metadata that it is asked to confirm.
 const INSTALL_PATIENCE: Duration = Duration::from_secs(1);
 /// Pause before brokers are asked again.
@@ -103,6 +106,35 @@ pub(crate) async fn confirm<P: NodePlatform>(node: &Node<P>) -> Result<Image, Un
         }
         context.sleep(RETRY).await;
     }
+}
+
+/// The brokers that may be running without this shard's metadata: fenced ones that are not known to have stopped, and
+/// others that do not confirm it in time. Call it on the first shard.
+pub(crate) async fn unconfirmed<P: NodePlatform>(node: &Node<P>) -> Vec<NodeId> {
+    let context = &node.context;
+    let image = context.view().image.clone();
+    let until = context.now() + CLIENT_PATIENCE;
+    let image = &image;
+    let ask = |broker: NodeId| async move {
+        let confirming = async {
+            // Older builds would take the call for one of another channel.
+            while image.feature_level >= HELD_NAMES_LEVEL && !confirms(node, broker, image.version).await {
+                context.sleep(RETRY).await;
+            }
+            true
+        };
+        let late = async {
+            context.sleep_until(until).await;
+            false
+        };
+        let has_confirmed = image.is_active(broker) && future::or(confirming, late).await;
+        (!has_confirmed).then_some(broker)
+    };
+    let brokers = image.brokers().map(|broker| broker.registration.node);
+    let silent = concurrently(NODES_AT_ONCE, brokers.map(ask)).await;
+    let latest = context.view();
+    let may_run = |broker: &NodeId| !NodeState::Stopped.holds(&latest.image, *broker);
+    silent.into_iter().flatten().filter(may_run).collect()
 }
 
 /// Releases the names that only wait for confirmations. False if that has failed.

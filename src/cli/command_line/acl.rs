@@ -2,6 +2,7 @@
 
 use bytestring::ByteString;
 use clap::Subcommand;
+use millrace_broker::kafka::common::revocations::UNAPPLIED;
 use millrace_client::requests::{ClientError, Cluster, tell};
 use millrace_cluster::access::acl::{ANY, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use millrace_net::kafka::messages::{
@@ -234,11 +235,21 @@ fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<V
         ClientError::check(result.error_code, result.error_message.as_ref())?;
     }
     warn_of_slips(about, operations);
+    check_applied(answer.results.iter().map(|result| &result.error_message))?;
     let made = creations.iter().map(|c| {
         let resource = (c.resource_type, c.resource_name.as_str(), c.resource_pattern_type);
         Entry::new(resource, &c.principal, &c.host, c.operation, c.permission_type)
     });
     Ok(made.collect())
+}
+
+/// Fails if some node may still grant a right that a change has taken away. The messages of the change's successful
+/// results then name that node.
+pub(super) fn check_applied<'a>(messages: impl Iterator<Item = &'a Option<ByteString>>) -> Result<(), ClientError> {
+    match messages.flatten().find(|message| message.starts_with(UNAPPLIED)) {
+        Some(message) => Err(ClientError::Refused(message.to_string())),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a name or prefix that no topic can have. Only `add` checks it, so that such an entry can
@@ -360,6 +371,7 @@ fn delete(about: &About, operations: &[Operation], at: &At) -> Result<Vec<Entry>
         };
         deleted.extend(result.matching_acls.iter().map(entry));
     }
+    check_applied(answer.filter_results.iter().map(|result| &result.error_message))?;
     match deleted.is_empty() {
         true => Err(ClientError::Refused(
             "there is no such ACL: `millrace acl list` shows all".into(),

@@ -22,7 +22,7 @@ use millrace_net::text::{FILE_BYTES_MAX, first_line, read_file};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{At, arguments::user_name, names::warn_of_user};
+use super::{At, acl::check_applied, arguments::user_name, names::warn_of_user};
 use crate::output::{Output, report, show, table};
 
 /// `millrace user …`
@@ -212,14 +212,15 @@ pub(super) fn upsertion(
 }
 
 pub(super) fn alter(cluster: &mut Cluster, request: &AlterUserScramCredentialsRequest) -> Result<(), ClientError> {
-    for result in cluster.any().call(0, request)?.results {
+    let results = cluster.any().call(0, request)?.results;
+    for result in &results {
         ClientError::check_about(
             &format!("user {}", result.user),
             result.error_code,
             result.error_message.as_ref(),
         )?;
     }
-    Ok(())
+    check_applied(results.iter().map(|result| &result.error_message))
 }
 
 /// The credentials of all users, or of the one with this name if there is one.

@@ -19,6 +19,7 @@ pub mod operations;
 pub mod quota_entities;
 pub mod raft_voters;
 pub mod repeats;
+pub mod revocations;
 #[doc(hidden)]
 pub mod set_aside;
 pub mod share_offsets;

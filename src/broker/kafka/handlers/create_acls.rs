@@ -14,7 +14,10 @@ use millrace_net::kafka::messages::{
 
 use crate::{
     kafka::{
-        common::acls::{check_authorizer, one},
+        common::{
+            acls::{check_authorizer, one},
+            revocations,
+        },
         errors::Failure,
         service::Service,
     },
@@ -26,14 +29,21 @@ pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: CreateAcl
     let is_on = check_authorizer(service);
     let read = |asked: &AclCreation| is_on.clone().and_then(|()| read(asked));
     let asked: Vec<Result<Acl, Failure>> = request.creations.iter().map(read).collect();
-    let create = |_: &_, image: &Image, acl: &Result<Acl, Failure>| {
+    // The first entry about an open resource closes it to everybody else.
+    let closes = service.clients.authorizer.allows_without_acl;
+    let create = move |_: &_, image: &Image, acl: &Result<Acl, Failure>| {
         let acl = acl.as_ref().map_err(Failure::clone)?;
-        Ok::<_, Failure>((access::create_acl(image, acl)?, ()))
+        Ok::<_, Failure>((
+            access::create_acl(image, acl)?,
+            closes || acl.permission == Permission::Deny,
+        ))
     };
     let created = propose_each(&service.node, asked, false, create).await;
+    let revokes = created.iter().flatten().any(|revokes| *revokes);
+    let message = revocations::message(service, revokes).await;
     let results = created.into_iter().map(|created| match created {
-        Ok(()) => AclCreationResult {
-            error_message: None,
+        Ok(_) => AclCreationResult {
+            error_message: message.clone(),
             ..Default::default()
         },
         Err(failure) => AclCreationResult {

@@ -15,7 +15,10 @@ use millrace_net::kafka::messages::{
 
 use crate::{
     kafka::{
-        common::acls::{Given, check_authorizer},
+        common::{
+            acls::{Given, check_authorizer},
+            revocations,
+        },
         errors::Failure,
         service::Service,
     },
@@ -32,9 +35,11 @@ pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: DeleteAcl
         Ok::<_, Failure>(access::delete_acls(image, filter))
     };
     let deleted = propose_each(&service.node, asked, false, delete).await;
+    let revokes = deleted.iter().flatten().any(|acls| !acls.is_empty());
+    let message = revocations::message(service, revokes).await;
     let results = deleted.into_iter().map(|deleted| match deleted {
         Ok(acls) => DeleteAclsFilterResult {
-            error_message: None,
+            error_message: message.clone(),
             matching_acls: acls.iter().map(told).collect(),
             ..Default::default()
         },

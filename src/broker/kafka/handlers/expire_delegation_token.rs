@@ -1,5 +1,7 @@
 //! ExpireDelegationToken, versions 1 and 2 (KIP-48): sets the time at which a token expires. A period that is
 //! not positive removes the token, which also closes the connections that have logged in with it.
+//!
+//! The response has no message, so REQUEST_TIMED_OUT says that some node has not applied the change. The log names it.
 
 use std::rc::Rc;
 
@@ -7,7 +9,7 @@ use millrace_net::kafka::messages::{ExpireDelegationTokenRequest, ExpireDelegati
 
 use crate::{
     kafka::{
-        common::delegation,
+        common::{delegation, revocations},
         service::{Peer, Service},
     },
     node::services::NodePlatform,
@@ -21,7 +23,11 @@ pub(crate) async fn handle(
 ) -> ExpireDelegationTokenResponse {
     let period_ms = request.expiry_time_period_ms;
     let mut response = ExpireDelegationTokenResponse::default();
-    match delegation::set_expiry(service, peer, request.hmac, period_ms).await {
+    let expiring = async {
+        let expires_ms = delegation::set_expiry(service, peer, request.hmac, period_ms).await?;
+        revocations::confirm(service).await.map(|()| expires_ms)
+    };
+    match expiring.await {
         Ok(expires_ms) => response.expiry_timestamp_ms = expires_ms,
         Err(failure) => response.error_code = delegation::refusal_code(service, peer, &failure),
     }
