@@ -67,9 +67,10 @@ def test_a_node_without_the_quorum_denies_no_topic(make_cluster):
         resources = [{"ResourceType": 2, "ResourceName": "none", "ConfigurationKeys": None}]
         deleted = client.ask_any(APIS["DeleteTopics"], 5, TopicNames=["none"], TimeoutMs=10_000).Responses[0]
         described = client.ask_any(APIS["DescribeConfigs"], 4, Resources=resources).Results[0]
-        return [ERRORS[result.ErrorCode] for result in (deleted, described)]
+        found = client.ask_any(APIS["Metadata"], 12, Topics=[{"Name": "none"}], AllowAutoTopicCreation=False).Topics[0]
+        return [ERRORS[result.ErrorCode] for result in (deleted, described, found)]
 
-    assert errors() == ["UNKNOWN_TOPIC_OR_PARTITION"] * 2
+    assert errors() == ["UNKNOWN_TOPIC_OR_PARTITION"] * 3
     for node in (2, 3):
         cluster.node(node).signal(signal.SIGSTOP)
-    assert errors() == ["NOT_CONTROLLER"] * 2
+    assert errors() == ["NOT_CONTROLLER", "NOT_CONTROLLER", "LEADER_NOT_AVAILABLE"]

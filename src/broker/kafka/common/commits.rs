@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use millrace_cluster::group::{coordinator::Caller, offsets::Committed};
+use millrace_net::kafka::errors::ResponseError;
 use millrace_net::kafka::messages::{
     OffsetCommitRequest, Request, TxnOffsetCommitRequest,
     offset_commit::{OffsetCommitRequestTopic, OffsetCommitResponsePartition, OffsetCommitResponseTopic},
@@ -11,12 +12,8 @@ use millrace_net::kafka::messages::{
 };
 use uuid::Uuid;
 
-use super::topics::view_for;
-use crate::{
-    coordinator::groups::RequestedOffset,
-    kafka::{errors::Failure, service::Service},
-    node::services::NodePlatform,
-};
+use super::topics::look_up;
+use crate::{coordinator::groups::RequestedOffset, kafka::service::Service, node::services::NodePlatform};
 
 /// A request that commits offsets.
 pub(in crate::kafka) trait Commit: Request<Response: Default> {
@@ -106,16 +103,16 @@ pub(in crate::kafka) async fn accept<Q: Commit>(
     version: i16,
     request: &Q,
 ) -> (Vec<i16>, Vec<(String, i32, Committed)>) {
-    let view = view_for(service, request.topics().iter().map(Q::name)).await;
+    let lookup = look_up(service, request.topics().iter().map(Q::name)).await;
     let (groups, now) = (&service.node.coordinator().groups, service.context.wall_ms());
     let (mut codes, mut offsets) = (Vec::new(), Vec::new());
     for requested in request.topics().iter().flat_map(|topic| Q::offsets(topic, version)) {
-        match groups.accept(&view.image, &requested, now) {
+        match groups.accept(&lookup.view.image, &requested, now) {
             Ok(offset) => {
                 offsets.push(offset);
                 codes.push(0);
             }
-            Err(error) => codes.push(Failure::from(error).code()),
+            Err(error) => codes.push(lookup.code(&error.into(), ResponseError::CoordinatorNotAvailable)),
         }
     }
     (codes, offsets)

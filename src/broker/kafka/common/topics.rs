@@ -3,6 +3,7 @@
 use std::{rc::Rc, sync::Arc};
 
 use millrace_cluster::metadata::TopicImage;
+use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
 
 use crate::{
@@ -12,13 +13,34 @@ use crate::{
     shard::view::View,
 };
 
-/// The metadata with which to serve a request. If it lacks a topic of the request, this node first
-/// catches up with the quorum, because another node may have just created the topic. After a pause
-/// of the process, it also waits for the lease's renewal.
-pub async fn view_for<'a>(
+/// The metadata with which to serve a request.
+pub(in crate::kafka) struct Lookup {
+    pub view: Arc<View>,
+    /// An error if a topic of the request is missing, and this node cannot tell whether it exists.
+    pub certainty: Result<(), Failure>,
+}
+
+impl Lookup {
+    /// The error code for `failure`, which is `doubt` instead of an uncertain "unknown topic".
+    pub(in crate::kafka) fn code(&self, failure: &Failure, doubt: ResponseError) -> i16 {
+        let is_unknown = matches!(
+            failure.error,
+            ResponseError::UnknownTopicOrPartition | ResponseError::UnknownTopicId
+        );
+        if is_unknown && self.certainty.is_err() {
+            doubt.code()
+        } else {
+            failure.code()
+        }
+    }
+}
+
+/// If the metadata lacks a topic of a request, this node first catches up with the quorum, because another node may
+/// have just created the topic. After a pause of the process, it also waits for the lease's renewal.
+pub(in crate::kafka) async fn look_up<'a>(
     service: &Rc<Service<impl NodePlatform>>,
     mut topics: impl Iterator<Item = (&'a str, Uuid)>,
-) -> Arc<View> {
+) -> Lookup {
     service.context.wait_for_lease().await;
     let view = service.context.view();
     let is_known = |(name, id): (&str, Uuid)| match id.is_nil() {
@@ -26,10 +48,35 @@ pub async fn view_for<'a>(
         false => view.image.topic_by_id(&id).is_some(),
     };
     if topics.all(is_known) {
-        return view;
+        return Lookup {
+            view,
+            certainty: Ok(()),
+        };
     }
-    catch_up(service).await;
-    service.context.view()
+    let certainty = require_latest(service).await.map_err(Failure::from);
+    let view = service.context.view();
+    Lookup { view, certainty }
+}
+
+/// As [`look_up`], for requests whose clients ask for metadata after "unknown topic", and do not believe it yet.
+pub async fn view_for<'a>(
+    service: &Rc<Service<impl NodePlatform>>,
+    topics: impl Iterator<Item = (&'a str, Uuid)>,
+) -> Arc<View> {
+    look_up(service, topics).await.view
+}
+
+/// As [`look_up`], for a coordinator's request that fails as a whole.
+///
+/// # Errors
+/// COORDINATOR_NOT_AVAILABLE: a topic is missing, and may exist.
+pub(in crate::kafka) async fn certain_view_for<'a>(
+    service: &Rc<Service<impl NodePlatform>>,
+    topics: impl Iterator<Item = (&'a str, Uuid)>,
+) -> Result<Arc<View>, Failure> {
+    let Lookup { view, certainty } = look_up(service, topics).await;
+    certainty.map_err(|failure| Failure::new(ResponseError::CoordinatorNotAvailable, failure.message))?;
+    Ok(view)
 }
 
 /// Waits until this node has all metadata that was committed before the call.

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use crate::{
     kafka::{
-        common::{repeats, share_offsets, topics::view_for},
+        common::{repeats, share_offsets, topics::certain_view_for},
         errors::Failure,
         service::Service,
     },
@@ -67,7 +67,7 @@ async fn alter(
         |t| &mut t.partitions,
         |t, p| (t.topic_name.clone(), p.partition_index),
     );
-    let view = view_for(service, request.topics.iter().map(|t| (&*t.topic_name, Uuid::nil()))).await;
+    let view = certain_view_for(service, request.topics.iter().map(|t| (&*t.topic_name, Uuid::nil()))).await?;
     let named = request
         .topics
         .iter()

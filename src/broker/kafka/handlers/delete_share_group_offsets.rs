@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::{
     kafka::{
-        common::{repeats, share_offsets, topics::view_for},
+        common::{repeats, share_offsets, topics::certain_view_for},
         errors::Failure,
         service::Service,
     },
@@ -45,7 +45,7 @@ async fn delete(
         return Ok(Vec::new());
     }
     repeats::leave_out(&mut request.topics, |topic| topic.topic_name.clone());
-    let view = view_for(service, request.topics.iter().map(|t| (&*t.topic_name, Uuid::nil()))).await;
+    let view = certain_view_for(service, request.topics.iter().map(|t| (&*t.topic_name, Uuid::nil()))).await?;
     let existing = request
         .topics
         .iter()

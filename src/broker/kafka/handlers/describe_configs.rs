@@ -13,6 +13,7 @@ use millrace_net::kafka::{
         },
     },
 };
+use uuid::Uuid;
 
 use crate::{
     config::registry::Scope,
@@ -23,6 +24,7 @@ use crate::{
                 SOURCE_DYNAMIC_DEFAULT,
             },
             repeats,
+            topics::{Lookup, look_up},
         },
         errors::Failure,
         service::Service,
@@ -38,6 +40,8 @@ pub async fn handle(
 ) -> DescribeConfigsResponse {
     let mut resources: Vec<_> = request.resources.iter().collect();
     repeats::leave_out(&mut resources, |r| (r.resource_type, &r.resource_name));
+    let topics = resources.iter().filter(|r| r.resource_type == configs::TOPIC);
+    let lookup = look_up(service, topics.map(|r| (r.resource_name.as_str(), Uuid::nil()))).await;
     let room = service.settings_room();
     let elements = resources.len() * SETTINGS_OF_ONE;
     let describe = |resource: &DescribeConfigsResource| {
@@ -49,7 +53,7 @@ pub async fn handle(
         // As in Kafka, an empty list asks for all, too.
         let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
         let keys: Option<HashSet<&str>> = keys.map(|keys| keys.iter().map(|k| k.as_str()).collect());
-        let entries = entries(service, resource).and_then(|entries| {
+        let entries = entries(service, &lookup, resource).and_then(|entries| {
             if !room.try_use_more(entries.len() as u64) {
                 return Err(Failure::new(
                     ResponseError::PolicyViolation,
@@ -83,6 +87,7 @@ pub async fn handle(
 
 fn entries(
     service: &Service<impl NodePlatform>,
+    lookup: &Lookup,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<Effective>, Failure> {
     let context = &service.context;
@@ -93,7 +98,10 @@ fn entries(
     let view = context.view();
     match &named {
         ConfigResource::Topic(name) => {
-            view.image.topic(name).ok_or_else(Failure::unknown_partition)?;
+            if view.image.topic(name).is_none() {
+                lookup.certainty.clone()?;
+                return Err(Failure::unknown_partition());
+            }
             Ok(configs::topic_entries_on(
                 &context.shared.static_settings,
                 &view.image,

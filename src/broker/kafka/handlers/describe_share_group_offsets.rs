@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use crate::{
     kafka::{
-        common::{repeats, share_offsets, topics::view_for},
+        common::{repeats, share_offsets, topics::certain_view_for},
         errors::Failure,
         service::Service,
     },
@@ -35,8 +35,6 @@ pub async fn handle(
 ) -> DescribeShareGroupOffsetsResponse {
     repeats::leave_out(&mut request.groups, |group| group.group_id.clone());
     share_offsets::learn_level(service).await;
-    let named = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
-    view_for(service, named.map(|topic| (&*topic.topic_name, Uuid::nil()))).await;
     let mut groups = Vec::with_capacity(request.groups.len());
     for wanted in request.groups {
         let mut group = DescribeShareGroupOffsetsResponseGroup::default();
@@ -88,7 +86,10 @@ async fn describe(
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Failure> {
     share_offsets::check(&service.context.view(), group)?;
     let (view, wanted) = match named {
-        Some(named) => (service.context.view(), named),
+        Some(named) => {
+            let topics = named.iter().map(|topic| (&*topic.topic_name, Uuid::nil()));
+            (certain_view_for(service, topics).await?, named)
+        }
         None => initialized(service, group).await?,
     };
     let keys_of = |topic: &'_ Wanted| -> Vec<Option<PartitionKey>> {

@@ -58,7 +58,13 @@ pub fn handle(
             ..Default::default()
         };
         let Some(image) = view.image.topic(&name) else {
-            topic.error_code = ResponseError::UnknownTopicOrPartition.code();
+            // A node without a lease may have been cut off while the topic was created.
+            let error = if service.context.has_lease() {
+                ResponseError::UnknownTopicOrPartition
+            } else {
+                ResponseError::LeaderNotAvailable
+            };
+            topic.error_code = error.code();
             response.topics.push(topic);
             // The cursor was for this topic.
             first = 0;

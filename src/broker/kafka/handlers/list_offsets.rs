@@ -18,7 +18,7 @@ use crate::{
     kafka::{
         common::{
             repeats::{Named, Repeats},
-            topics::{find, view_for},
+            topics::{find, look_up},
         },
         errors::{Failure, of_partition},
         fetch::times::Unpacked,
@@ -36,7 +36,8 @@ pub async fn handle(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let named = request.topics.iter().map(|t| (t.name.as_str(), Uuid::nil()));
-    let view = view_for(service, named).await;
+    let lookup = look_up(service, named).await;
+    let view = Arc::clone(&lookup.view);
     let isolation = Isolation::of_level(request.isolation_level);
     let mut work = Vec::new();
     let mut places = Vec::new();
@@ -61,7 +62,7 @@ pub async fn handle(
                         places.push((topics.len(), partitions.len()));
                         work.push(item);
                     }
-                    Err(failure) => answer.error_code = failure.code(),
+                    Err(failure) => answer.error_code = lookup.code(&failure, ResponseError::LeaderNotAvailable),
                 },
             }
             partitions.push(answer);

@@ -40,7 +40,7 @@ use crate::{
             create,
             operations::{self, OF_CLUSTERS, OF_TOPICS},
             repeats,
-            topics::{catch_up, view_for},
+            topics::{catch_up, look_up},
         },
         errors::Failure,
         service::{
@@ -80,9 +80,11 @@ pub async fn handle(
         .map(|t| (t.name.as_ref().map_or("", |n| n.as_str()), t.topic_id));
     let until = service.context.now() + PATIENCE;
     let may_wait = peer.is_first_contact && hear_all(service, until).await;
-    let mut view = match peer.is_first_contact {
-        true => context.view(),
-        false => view_for(service, named).await,
+    let (mut view, is_latest) = if peer.is_first_contact {
+        (context.view(), may_wait)
+    } else {
+        let lookup = look_up(service, named).await;
+        (lookup.view, lookup.certainty.is_ok())
     };
     let mut refused = HashMap::new();
     if may_create && !all {
@@ -125,6 +127,20 @@ pub async fn handle(
         let one = |topic| one(&view, &endpoints, &down, topic, version, may_create, &refused);
         service.long_responses.build(elements, wanted, one).await
     };
+    if !is_latest {
+        // Another node may have created these. Clients ask again after either code.
+        let unknown = [ResponseError::UnknownTopicOrPartition, ResponseError::UnknownTopicId].map(|error| error.code());
+        let is_denied = |topic: &MetadataResponseTopic| {
+            let is_refused = topic
+                .name
+                .as_ref()
+                .is_some_and(|name| refused.contains_key(name.as_str()));
+            unknown.contains(&topic.error_code) && !is_refused
+        };
+        for topic in topics.iter_mut().filter(|topic| is_denied(topic)) {
+            topic.error_code = ResponseError::LeaderNotAvailable.code();
+        }
+    }
     for topic in topics.iter_mut().filter(|_| version >= 8) {
         topic.topic_authorized_operations = operations::told(of_topics, OF_TOPICS);
     }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 use millrace_broker::{
     kafka::{linux_calls::catch_up, service::Service},
+    node::controller::CaughtUp,
     replication::calls::{self, Channel},
     shard::view::View,
 };
@@ -118,13 +119,16 @@ impl<'a> Selection<'a> {
         viewer.require(Operation::Read, ResourceType::Topic, name)?;
         let mut view = Arc::clone(&viewer.view);
         if view.image.topic(name).is_none() {
-            // Another node may have just created the topic. Without a quorum, the local metadata
-            // must suffice.
+            // Another node may have just created the topic.
             let latest = |service: Rc<Service>| async move {
-                catch_up(&service).await;
-                service.context.view()
+                (catch_up(&service).await == CaughtUp::Yes).then(|| service.context.view())
             };
-            view = (console.on_shard_within(0, READ_PATIENCE, latest).await).unwrap_or(view);
+            let latest = console.on_shard_within(0, READ_PATIENCE, latest).await?;
+            view = latest.ok_or_else(|| {
+                Failure::unavailable(format!(
+                    "this node cannot tell whether there is a topic {name}: the metadata quorum does not respond"
+                ))
+            })?;
         }
         let topic = view.image.topic(name).cloned();
         let topic = topic.ok_or_else(|| Failure::not_found(format!("there is no topic {name}")))?;
