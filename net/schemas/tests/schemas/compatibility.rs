@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::registry::{Registry, body, proto, record};
+use crate::registry::{Registry, body, proto, record, with};
 
 /// Checks that `new` may follow `old`, or else that the refusal has `reason`.
 #[track_caller]
@@ -42,6 +42,32 @@ fn avro_follows_schema_resolution() {
     );
     check(record(list("int")), record(list("long")), None);
     check(record(list("long")), record(list("int")), Some("head"));
+}
+
+#[test]
+fn avro_keeps_a_logical_type_that_both_sides_have() {
+    let of = |kind: Value| record(json!([{ "name": "total", "type": kind }]));
+    let logical = |kind: &str, name: &str| json!({ "type": kind, "logicalType": name });
+    let decimal = |precision: u32| with(logical("bytes", "decimal"), "precision", json!(precision));
+    let scaled = |scale: u32| with(decimal(12), "scale", json!(scale));
+    let fixed = |scale| {
+        with(
+            with(with(scaled(scale), "type", json!("fixed")), "name", json!("Sum")),
+            "size",
+            json!(8),
+        )
+    };
+    let millis = || logical("long", "timestamp-millis");
+    let micros = logical("long", "timestamp-micros");
+    check(of(scaled(2)), of(scaled(4)), Some("scale 4"));
+    check(of(decimal(12)), of(decimal(10)), Some("precision 10"));
+    check(of(fixed(2)), of(fixed(4)), Some("Sum"));
+    check(of(millis()), of(json!(["null", micros])), Some("timestamp-micros"));
+    check(of(logical("int", "date")), of(millis()), Some("`date`"));
+    check(of(decimal(12)), of(scaled(0)), None);
+    check(of(millis()), of(json!(["null", millis()])), None);
+    check(of(json!("long")), of(millis()), None);
+    check(of(millis()), of(json!("long")), None);
 }
 
 #[test]

@@ -1,14 +1,22 @@
 //! Whether one schema can read the data of another, by "Schema Resolution" of Avro's specification.
-//! Logical types and namespaces do not count, as in Avro's Java library.
+//! Namespaces do not count, as in Avro's Java library. Unlike there, logical types must match if both sides have one:
+//! otherwise the same bytes would be read as another amount or time.
 
-use std::collections::{HashSet, VecDeque};
+use std::{
+    collections::{HashSet, VecDeque},
+    fmt::{self, Display},
+};
 
 use indexmap::IndexMap;
 
 use super::types::{Body, Field, Schema, Type};
-use crate::formats::{
-    error::FormatError,
-    work::{Breaks, Budget},
+use crate::{
+    formats::{
+        error::FormatError,
+        json::{Json, Members},
+        work::{Breaks, Budget},
+    },
+    limits::NAME_BYTES_MAX,
 };
 
 pub(crate) fn compare(reader: &Schema, writer: &Schema, budget: &mut Budget) -> Result<Breaks, FormatError> {
@@ -69,6 +77,14 @@ impl<'a> Comparison<'a> {
                     self.waiting.push_back(pair);
                 }
             }
+            (
+                Some(Type::Primitive { properties: read, .. }),
+                Type::Primitive {
+                    properties: written, ..
+                },
+            ) => {
+                self.compare_logical_types(read, written, place)?;
+            }
             (Some(_), _) => {}
             (None, _) => {
                 self.budget.spend(20)?;
@@ -82,6 +98,18 @@ impl<'a> Comparison<'a> {
                     "{place} is written as {written}, but read as {read}; {remedy}"
                 ));
             }
+        }
+        Ok(())
+    }
+
+    fn compare_logical_types(&mut self, read: &Members, written: &Members, place: &str) -> Result<(), FormatError> {
+        if let (Some(read), Some(written)) = (LogicalType::of(read), LogicalType::of(written))
+            && read != written
+        {
+            self.budget.spend(20)?;
+            self.breaks.add(format_args!(
+                "{place} is written as {written}, but read as {read}; keep the logical type, or add a new field"
+            ));
         }
         Ok(())
     }
@@ -114,9 +142,9 @@ impl<'a> Comparison<'a> {
 
     fn compare_definitions(&mut self, pair: Pair) -> Result<(), FormatError> {
         let name = self.reader.name(pair.reader);
-        let read = &self.reader.definitions[pair.reader].body;
-        let written = &self.writer.definitions[pair.writer].body;
-        match (read, written) {
+        let read = &self.reader.definitions[pair.reader];
+        let written = &self.writer.definitions[pair.writer];
+        match (&read.body, &written.body) {
             (Body::Record { fields: read, .. }, Body::Record { fields: written, .. }) => {
                 self.compare_fields(read, written, &name.to_string())?;
             }
@@ -132,6 +160,10 @@ impl<'a> Comparison<'a> {
                 self.breaks.add(format_args!(
                     "the fixed type `{name}` is written with {written} bytes, but read with {read}; keep the size"
                 ));
+            }
+            (Body::Fixed { .. }, Body::Fixed { .. }) => {
+                let place = format!("the fixed type `{name}`");
+                self.compare_logical_types(&read.properties, &written.properties, &place)?;
             }
             _ => {}
         }
@@ -159,6 +191,39 @@ impl<'a> Comparison<'a> {
             }
         }
         Ok(())
+    }
+}
+
+/// What the bytes of a primitive or fixed type mean.
+#[derive(PartialEq, Eq)]
+enum LogicalType<'a> {
+    /// By the specification, two decimals match only if both numbers do.
+    Decimal {
+        precision: u64,
+        scale: u64,
+    },
+    Other(&'a str),
+}
+
+impl<'a> LogicalType<'a> {
+    /// An invalid logical type is ignored, as the specification demands.
+    fn of(properties: &'a Members) -> Option<Self> {
+        match properties.get("logicalType")?.as_str()? {
+            "decimal" => Some(Self::Decimal {
+                precision: properties.get("precision")?.as_number()?,
+                scale: properties.get("scale").map_or(Some(0), Json::as_number)?,
+            }),
+            name => (name.len() <= NAME_BYTES_MAX).then_some(Self::Other(name)),
+        }
+    }
+}
+
+impl Display for LogicalType<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Decimal { precision, scale } => write!(f, "a decimal with precision {precision} and scale {scale}"),
+            Self::Other(name) => write!(f, "`{name}`"),
+        }
     }
 }
 
