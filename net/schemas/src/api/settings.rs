@@ -5,7 +5,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
 
 use super::{access::Operation, error::Refusal, request::Request, response::Decision, route::SettingRoute};
-use crate::store::{Config, Key, Mode, Record, Subject, weight_of};
+use crate::store::{Config, Key, Mode, Record, Subject};
 
 /// Bytes of a request that changes settings.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -69,7 +69,7 @@ fn set_config(request: &Request<'_>, subject: &Subject) -> Result<Decision, Refu
     if own == Some(&config) {
         return Ok(Decision::json(&given));
     }
-    request.need_room(subject, weight_of(&config))?;
+    request.need_room(subject, config.weight())?;
     Ok(Decision::json(&given).after(vec![Record::of_config(subject, &config)]))
 }
 

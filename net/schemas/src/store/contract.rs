@@ -6,6 +6,19 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use md5::{Digest, Md5};
 use serde::{Deserialize, Deserializer, Serialize};
 
+/// The first node of a set of strings, as it is allocated. It has room for 11, however few there are.
+const SET_BYTES: usize = 320;
+/// The same for a map from strings to strings or sets.
+const MAP_BYTES: usize = 640;
+
+fn set_bytes(set: &BTreeSet<String>) -> usize {
+    if set.is_empty() { 0 } else { SET_BYTES }
+}
+
+fn map_bytes<V>(map: &BTreeMap<String, V>) -> usize {
+    if map.is_empty() { 0 } else { MAP_BYTES }
+}
+
 /// Clients send `null` for an empty collection.
 pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(value: D) -> Result<T, D::Error> {
     Option::deserialize(value).map(Option::unwrap_or_default)
@@ -46,6 +59,12 @@ impl Layered for Metadata {
 }
 
 impl Metadata {
+    /// Bytes that its collections take beside their strings.
+    pub(super) fn collection_bytes(&self) -> usize {
+        let sets: usize = self.tags.values().chain([&self.sensitive]).map(set_bytes).sum();
+        sets + map_bytes(&self.tags) + map_bytes(&self.properties)
+    }
+
     pub(super) fn hash_into(&self, digest: &mut Md5) {
         let tags = self
             .tags
@@ -85,6 +104,15 @@ fn cover_rules(lower: &mut Vec<Rule>, upper: &[Rule]) {
 }
 
 impl RuleSet {
+    /// Bytes that its collections take beside their strings.
+    pub(super) fn collection_bytes(&self) -> usize {
+        let lists = [&self.migration_rules, &self.domain_rules, &self.encoding_rules];
+        let of_rule = |rule: &Rule| set_bytes(&rule.tags) + map_bytes(&rule.params);
+        // A list that has grown by doubling may be half empty.
+        let places: usize = lists.iter().map(|rules| 2 * rules.len() * size_of::<Rule>()).sum();
+        places + lists.into_iter().flatten().map(of_rule).sum::<usize>()
+    }
+
     pub(super) fn hash_into(&self, digest: &mut Md5) {
         let rules = self.migration_rules.iter().chain(&self.domain_rules);
         rules

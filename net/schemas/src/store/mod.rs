@@ -25,7 +25,7 @@ pub use self::records::{HIGHEST_ID_HEADER, Record, SkippedRecord};
 pub(crate) use self::{
     contract::{Layered, Metadata, RuleSet, or_default},
     records::Key,
-    schema::{Reference, Schema, Version, weight_of},
+    schema::{Reference, Schema, Version},
     settings::{Config, Mode},
     subject::{Context, Subject, VersionName},
 };
@@ -213,7 +213,7 @@ impl Store {
     }
 
     fn set_config(&mut self, subject: Subject, value: Option<&[u8]>) -> Result<(), SkippedRecord> {
-        let weight = |config: &Config| SETTING_BYTES + subject.name.len() + weight_of(config);
+        let weight = |config: &Config| SETTING_BYTES + subject.name.len() + config.weight();
         self.stored_bytes -= self.configs.remove(&subject).as_ref().map_or(0, weight);
         if let Some(config) = value.map(records::read_value).transpose()? {
             self.stored_bytes += weight(&config);

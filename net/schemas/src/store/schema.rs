@@ -64,7 +64,7 @@ impl Schema {
         self.metadata == other.metadata && self.rule_set == other.rule_set
     }
 
-    /// Estimated bytes of memory.
+    /// Estimated bytes of its strings, by which a schema and a list of schemas are limited.
     pub(crate) fn weight(&self) -> usize {
         let references = self.references.iter().map(weight_of).sum::<usize>();
         let metadata = self.metadata.as_ref().map_or(0, weight_of);
@@ -73,8 +73,8 @@ impl Schema {
     }
 }
 
-/// Estimates the memory of a value from its JSON, in which each string has two quotes.
-pub(crate) fn weight_of(value: &impl Serialize) -> usize {
+/// Estimates the memory of a value's strings from its JSON, in which each has two quotes.
+pub(super) fn weight_of(value: &impl Serialize) -> usize {
     let json = serde_json::to_vec(value).expect("all keys are strings");
     json.len() + json.iter().filter(|byte| **byte == b'"').count() * ELEMENT_BYTES / 2
 }
@@ -104,6 +104,12 @@ impl Version {
 
     /// Estimated bytes of memory, with the entries of the store's indexes.
     pub(crate) fn weight(&self, subject: &Subject) -> usize {
-        4 * ELEMENT_BYTES + subject.name.len() + subject.context.name().len() + self.schema.weight()
+        let schema = &self.schema;
+        let names = subject.name.len() + subject.context.name().len();
+        let metadata = schema.metadata.as_deref().map_or(0, Metadata::collection_bytes);
+        let rule_set = schema.rule_set.as_deref().map_or(0, RuleSet::collection_bytes);
+        // The allocator rounds a length up, by an eighth on average.
+        let rounding = schema.text.len() / 8;
+        6 * ELEMENT_BYTES + names + schema.weight() + metadata + rule_set + rounding
     }
 }

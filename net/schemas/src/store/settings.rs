@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::contract::{Metadata, RuleSet};
+use super::{
+    contract::{Metadata, RuleSet},
+    schema::weight_of,
+};
 
 /// Which earlier versions a new one must read, or be read by.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -76,6 +79,14 @@ pub(crate) struct Config {
 }
 
 impl Config {
+    /// Estimated bytes of memory.
+    pub(crate) fn weight(&self) -> usize {
+        let metadata = self.default_metadata.iter().chain(&self.override_metadata);
+        let rule_sets = self.default_rule_set.iter().chain(&self.override_rule_set);
+        let collections = (metadata.map(Metadata::collection_bytes)).chain(rule_sets.map(RuleSet::collection_bytes));
+        weight_of(self) + collections.sum::<usize>()
+    }
+
     pub(crate) fn or(self, inherited: Self) -> Self {
         Self {
             level: self.level.or(inherited.level),

@@ -55,6 +55,22 @@ fn an_invalid_schema_is_refused_with_its_cause() {
 }
 
 #[test]
+fn the_estimate_of_memory_counts_a_tree_for_each_list_of_tags() {
+    const FIELDS: usize = 1_000;
+    // A node of a set has room for 11 strings, and its entry in the map has a key and the set's root.
+    const FIELD_BYTES_MIN: usize = (11 + 2) * size_of::<String>();
+    let tags = serde_json::Map::from_iter((0..FIELDS).map(|field| (field.to_string(), json!(["PII"]))));
+    let metadata = json!({ "tags": tags });
+    let mut registry = Registry::default();
+    registry.register("s", &with(numbered(1), "metadata", metadata.clone()));
+    let of_schema = registry.store.stored_bytes();
+    assert!(of_schema > FIELDS * FIELD_BYTES_MIN, "{of_schema}");
+    registry.send("PUT /config/t", &json!({ "defaultMetadata": metadata }));
+    let of_config = registry.store.stored_bytes() - of_schema;
+    assert!(of_config > FIELDS * FIELD_BYTES_MIN, "{of_config}");
+}
+
+#[test]
 fn deep_and_huge_schemas_are_refused() {
     on_large_stack(|| {
         let mut registry = Registry::default();
