@@ -1,5 +1,6 @@
 """Compaction as clients see it, on one node and on three."""
 
+import pathlib
 import time
 
 import pytest
@@ -35,6 +36,34 @@ def test_the_latest_record_of_each_key_is_kept_in_every_codec(broker):
         written[codec] = write(broker, codec, [(b"once", b"1"), *versions(503)], **{"compression.type": codec})
     for codec, records in written.items():
         wait_for(broker, codec, latest(records))
+
+
+def write_one_large_batch(broker, codec, mib):
+    """Every tenth record is replaced within the batch, and the last is a tombstone."""
+    create(broker, codec, COMPACT)
+    records = [(b"key-%d" % (n % 10 and n), b"%08d" % n * 1_250) for n in range(mib * 100)] + [(b"gone", None)]
+    sizes = dict.fromkeys(("batch.size", "message.max.bytes"), 100 << 20)
+    conf = {"compression.type": codec, "batch.num.messages": len(records), "linger.ms": 30_000, **sizes}
+    return write(broker, codec, records, **conf)
+
+
+def test_a_batch_that_is_too_large_to_keep_decompressed_is_cleaned_in_every_codec(broker):
+    written = {codec: write_one_large_batch(broker, codec, 6) for codec in ("gzip", "snappy", "lz4", "zstd")}
+    for codec, records in written.items():
+        wait_for(broker, codec, latest(records))
+
+
+def test_the_cleaner_does_not_hold_all_that_a_batch_decompresses_to(make_broker):
+    broker = make_broker(settings={**PROMPT, "cores": 1, "memory": "64MiB"})
+    cleaned(broker, "first")
+    before_mib = broker.rss_mib()
+    kept = latest(write_one_large_batch(broker, "zstd", 80))
+    # librdkafka's own frame does not state its length, so it guesses, and would give up at its default limit.
+    wait_for(broker, "zstd", kept, **{"receive.message.max.bytes": 1 << 30})
+    status = pathlib.Path(f"/proc/{broker.pid}/status").read_text()
+    peak_mib = int(status.partition("VmHWM:")[2].split()[0]) / 1024
+    assert peak_mib - before_mib < 64
+    assert read(broker, "zstd") == kept
 
 
 def test_policy_and_settings_change_while_the_broker_runs(make_broker):

@@ -25,14 +25,10 @@ use std::{collections::HashMap, sync::Arc};
 use bytes::Bytes;
 
 use crate::{
-    compaction::{Codecs, key_map::KeyMap},
+    compaction::{Codecs, key_map::KeyMap, open_batch::OpenBatch},
     error::BatchError,
     format::batch::{Batch, BatchHeader, PayloadFormat},
-    kafka_batch::{
-        self, BATCH_HEADER_LEN, BatchInfo, Outcome,
-        rewrite::{self, Rewriter},
-        stored,
-    },
+    kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo, Outcome, rewrite},
     log::{
         Aborted, ProducerEntry,
         cleaning::{Horizon, Progress, Waiting},
@@ -40,9 +36,6 @@ use crate::{
     types::{Offset, ProducerEpoch, ProducerId},
 };
 
-/// Bytes by which a batch may grow when it is rewritten: the producer may have compressed it much
-/// better than we do, and each consumer must hold it whole.
-const GROWTH_MAX: usize = 8 << 20;
 /// A longer `delete.retention.ms` sets no horizon. Timestamps are stored as distances from it, which
 /// Go's clients hold as nanoseconds in 64 bits.
 const RETENTION_MAX_MS: i64 = 100 * 365 * 24 * 3_600_000;
@@ -179,15 +172,20 @@ impl Filter {
     }
 
     fn map_records(&mut self, batch: &Batch) -> Result<Option<Offset>, BatchError> {
-        let (info, plain) = self.open(batch)?;
-        for record in stored::records(&plain, &info) {
-            let record = record?;
+        let mut full_at = None;
+        let mapped = OpenBatch::new(batch, &self.codecs)?.for_each(|record| {
             let offset = batch.header.base_offset + i64::from(record.offset_delta);
-            if offset >= self.map_from && record.key.is_some_and(|key| !self.keys.insert(key, offset)) {
-                return Ok(Some(offset));
+            let is_due = full_at.is_none() && offset >= self.map_from;
+            if is_due && record.key.is_some_and(|key| !self.keys.insert(key, offset)) {
+                full_at = Some(offset);
             }
+            Ok(())
+        });
+        if full_at.is_some() {
+            Ok(full_at)
+        } else {
+            mapped.map(|()| None)
         }
-        Ok(None)
     }
 
     /// The map has all records below `mapped_to`, and the pass takes the segments below `until`. Returns
@@ -261,15 +259,15 @@ impl Filter {
 
     fn filter_marker(&mut self, batch: &Batch) -> Result<Option<Batch>, BatchError> {
         let header = &batch.header;
-        let (info, plain) = self.open(batch)?;
-        let (horizon, may_go) = (self.horizon_of(header, &info), !self.must_stay(header));
+        let open = OpenBatch::new(batch, &self.codecs)?;
+        let (horizon, may_go) = (self.horizon_of(header, &open.info), !self.must_stay(header));
         if may_go && self.has_expired(header, horizon) {
             return Ok(Some(gap(header)));
         }
         let waits = header.last_offset < self.mapped_to;
         let new_horizon = self.new_horizon().filter(|_| waits && horizon.is_none());
         self.wait_for(header, horizon.or(new_horizon).filter(|_| may_go));
-        let stamp = |_| self.rewrite(batch, &info, &plain, &[true], new_horizon);
+        let stamp = |_| rewritten(header, &open, &open.info, &[true], new_horizon);
         let stamped = new_horizon.map(stamp).transpose()?;
         if Aborted::by(header).is_none() {
             return Ok(stamped);
@@ -285,17 +283,16 @@ impl Filter {
 
     fn filter_records(&mut self, batch: &Batch) -> Result<Option<Batch>, BatchError> {
         let header = &batch.header;
-        let (info, plain) = self.open(batch)?;
-        let horizon = self.horizon_of(header, &info);
+        let open = OpenBatch::new(batch, &self.codecs)?;
+        let horizon = self.horizon_of(header, &open.info);
         let is_held = self.unopened_from().is_some_and(|from| from <= header.last_offset);
         let drops_tombstones = !is_held && self.has_expired(header, horizon);
         let (mut stays, mut has_tombstone) = (Vec::new(), false);
-        for record in stored::records(&plain, &info) {
-            let record = record?;
+        open.for_each(|record| {
             let Some(key) = record.key else {
                 self.tally.keyless_records += 1;
                 stays.push(true);
-                continue;
+                return Ok(());
             };
             let offset = header.base_offset + i64::from(record.offset_delta);
             let is_replaced = self.keys.get(key).is_some_and(|last| last > offset);
@@ -304,7 +301,8 @@ impl Filter {
             // An expired tombstone that ends the log does not wait, or a pass would always be due.
             has_tombstone |= is_tombstone && !is_obsolete;
             stays.push(!is_obsolete || offset + 1 == self.rules.high_watermark);
-        }
+            Ok(())
+        })?;
         if !stays.contains(&true) {
             return self.remove_all(batch);
         }
@@ -312,8 +310,8 @@ impl Filter {
         let new_horizon = self.new_horizon().filter(|_| waits && horizon.is_none());
         let mut changed = None;
         if new_horizon.is_some() || stays.contains(&false) {
-            let info = rewrite::without_transaction(info);
-            changed = Some(self.rewrite(batch, &info, &plain, &stays, new_horizon)?);
+            let info = rewrite::without_transaction(open.info);
+            changed = Some(rewritten(header, &open, &info, &stays, new_horizon)?);
         }
         self.wait_for(header, horizon.or(new_horizon).filter(|_| waits && !is_held));
         Ok(changed)
@@ -371,42 +369,18 @@ impl Filter {
         let first = self.tally.unopened_from.get_or_insert(header.base_offset);
         *first = header.base_offset.min(*first);
     }
+}
 
-    /// A batch's own header, and its uncompressed records.
-    fn open(&self, batch: &Batch) -> Result<(BatchInfo, Bytes), BatchError> {
-        let info = kafka_batch::header(&batch.payload)?;
-        let packed = batch.payload.slice(BATCH_HEADER_LEN..);
-        match info.compression() {
-            0 => Ok((info, packed)),
-            codec => Ok((info, self.codecs.decompress(codec, &packed)?)),
-        }
-    }
-
-    /// The batch with those of its uncompressed records that stay.
-    fn rewrite(
-        &self,
-        batch: &Batch,
-        info: &BatchInfo,
-        plain: &[u8],
-        stays: &[bool],
-        horizon: Option<i64>,
-    ) -> Result<Batch, BatchError> {
-        let mut rewriter = Rewriter::new(info, horizon, plain.len());
-        for (record, _) in stored::records(plain, info).zip(stays).filter(|(_, stays)| **stays) {
-            rewriter.push(&record?);
-        }
-        let (info, records) = rewriter.finish();
-        let packed = match info.compression() {
-            0 => records.into(),
-            codec => self.codecs.compress(codec, &records)?,
-        };
-        if info.compression() != 0 && packed.len() > batch.payload.len() + GROWTH_MAX {
-            return Err(BatchError::Invalid {
-                reason: "a batch grows too much when it is compressed again",
-            });
-        }
-        in_place_of(&batch.header, &info, &packed)
-    }
+/// The batch with the header `info`, and with those of its records that stay.
+fn rewritten(
+    original: &BatchHeader,
+    open: &OpenBatch,
+    info: &BatchInfo,
+    stays: &[bool],
+    horizon: Option<i64>,
+) -> Result<Batch, BatchError> {
+    let (info, packed) = open.rewrite(info, stays, horizon)?;
+    in_place_of(original, &info, &packed)
 }
 
 fn has_records(header: &BatchHeader) -> bool {

@@ -11,6 +11,7 @@
 
 pub(crate) mod filter;
 mod key_map;
+mod open_batch;
 pub(crate) mod output;
 pub(crate) mod plan;
 
@@ -26,19 +27,43 @@ use crate::{
 };
 
 /// Kafka's compression codecs, by their numbers; never asked for 0. They run on helper threads. A
-/// batch for which either call fails stays as it is, and so do all later tombstones.
+/// batch for which a call fails stays as it is, and so do all later tombstones.
 pub trait Codecs: Send + Sync {
-    /// The records of a compressed batch.
+    /// Gives `take` the records of a compressed batch, in pieces of any size.
     ///
     /// # Errors
-    /// They are malformed, or larger than the implementation's limit.
-    fn decompress(&self, codec: i16, packed: &[u8]) -> Result<Bytes, BatchError>;
+    /// They are malformed, or larger than the implementation's limit. The first error of `take`.
+    fn decompress(&self, codec: i16, packed: &[u8], take: &mut TakePiece<'_>) -> Result<(), BatchError>;
 
     /// Compresses records.
     ///
     /// # Errors
     /// The codec is unknown, or fails.
     fn compress(&self, codec: i16, plain: &[u8]) -> Result<Bytes, BatchError>;
+
+    /// Begins to compress exactly `plain_bytes` of records, which are too many to hold at once.
+    ///
+    /// # Errors
+    /// The codec is unknown, or fails.
+    fn packer(&self, codec: i16, plain_bytes: usize) -> Result<Box<dyn Packer>, BatchError>;
+}
+
+/// Receives the next decompressed bytes of a batch.
+pub type TakePiece<'a> = dyn FnMut(&[u8]) -> Result<(), BatchError> + 'a;
+
+/// Compresses one batch in pieces.
+pub trait Packer {
+    /// Takes the next bytes. Returns the length of what has come out so far.
+    ///
+    /// # Errors
+    /// The codec fails.
+    fn push(&mut self, plain: &[u8]) -> Result<usize, BatchError>;
+
+    /// The compressed records.
+    ///
+    /// # Errors
+    /// The codec fails.
+    fn finish(self: Box<Self>) -> Result<Bytes, BatchError>;
 }
 
 /// A topic's settings for compaction.

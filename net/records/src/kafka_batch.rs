@@ -289,7 +289,7 @@ fn number(buf: &mut &[u8], width: u32) -> Result<i64, BatchError> {
 }
 
 #[inline]
-fn varint(buf: &mut &[u8]) -> Result<i64, BatchError> {
+pub(crate) fn varint(buf: &mut &[u8]) -> Result<i64, BatchError> {
     number(buf, 32)
 }
 

@@ -71,6 +71,13 @@ impl Rewriter {
 
     /// Adds the next record of the original that stays. Its offset and timestamp do not change.
     pub fn push(&mut self, record: &StoredRecord<'_>) {
+        self.push_head(record);
+        self.records.extend_from_slice(record.fields);
+    }
+
+    /// As [`push`](Self::push), without the copy of the record's [`fields`](StoredRecord::fields). The caller puts them
+    /// behind what it [takes](Self::take_pending) next.
+    pub fn push_head(&mut self, record: &StoredRecord<'_>) {
         let deltas = [
             record.timestamp.wrapping_sub(self.info.base_timestamp),
             i64::from(record.offset_delta),
@@ -82,12 +89,22 @@ impl Rewriter {
         deltas
             .into_iter()
             .for_each(|delta| put_varint(&mut self.records, delta));
-        self.records.extend_from_slice(record.fields);
         self.info.record_count += 1;
         self.info.max_timestamp = self.info.max_timestamp.max(record.timestamp);
     }
 
-    /// The header and the uncompressed records, for [`assemble`].
+    /// The length of what [`take_pending`](Self::take_pending) would return.
+    #[must_use]
+    pub fn pending_bytes(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Takes the uncompressed bytes so far, for a batch that is compressed in pieces.
+    pub fn take_pending(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.records)
+    }
+
+    /// The header and the uncompressed records that were not taken, for [`assemble`].
     #[must_use]
     pub fn finish(self) -> (BatchInfo, Vec<u8>) {
         (self.info, self.records)

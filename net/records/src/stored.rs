@@ -100,6 +100,81 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
+/// As [`records`], for bytes that come in pieces of any size. It keeps only the record that a piece has cut off.
+#[derive(Debug)]
+pub struct RecordsInPieces {
+    info: BatchInfo,
+    left: i32,
+    previous_delta: i32,
+    cut_off: Vec<u8>,
+}
+
+impl RecordsInPieces {
+    /// Begins before the first record of a batch with this header.
+    #[must_use]
+    pub fn new(info: &BatchInfo) -> Self {
+        Self {
+            info: *info,
+            left: info.record_count.max(0),
+            previous_delta: -1,
+            cut_off: Vec::new(),
+        }
+    }
+
+    /// Shows the records that end in this piece.
+    ///
+    /// # Errors
+    /// [`BatchError::Invalid`] at the first malformed record, or the first error of `visit`.
+    pub fn push(
+        &mut self,
+        piece: &[u8],
+        mut visit: impl FnMut(StoredRecord<'_>) -> Result<(), BatchError>,
+    ) -> Result<(), BatchError> {
+        let is_continued = !self.cut_off.is_empty();
+        if is_continued {
+            self.cut_off.extend_from_slice(piece);
+        }
+        let mut records = Records {
+            rest: if is_continued { &self.cut_off } else { piece },
+            info: self.info,
+            left: self.left,
+            previous_delta: self.previous_delta,
+        };
+        while !is_cut_off(records.rest) {
+            visit(records.read()?)?;
+        }
+        self.left = records.left;
+        self.previous_delta = records.previous_delta;
+        let rest_len = records.rest.len();
+        if is_continued {
+            self.cut_off.drain(..self.cut_off.len() - rest_len);
+        } else {
+            self.cut_off.extend_from_slice(&piece[piece.len() - rest_len..]);
+        }
+        Ok(())
+    }
+
+    /// Ends the batch after its last piece.
+    ///
+    /// # Errors
+    /// [`BatchError::Invalid`] if a record is missing or cut short.
+    pub fn finish(self) -> Result<(), BatchError> {
+        let is_whole = self.left == 0 && self.cut_off.is_empty();
+        is_whole.then_some(()).ok_or(invalid("the last record is cut short"))
+    }
+}
+
+/// Whether more bytes are needed to read the next record, or to find it malformed.
+fn is_cut_off(mut bytes: &[u8]) -> bool {
+    /// A length has 32 bits, 7 in each byte.
+    const LENGTH_BYTES_MAX: usize = 5;
+    let is_short = bytes.len() < LENGTH_BYTES_MAX;
+    match kafka_batch::varint(&mut bytes) {
+        Ok(len) => usize::try_from(len).is_ok_and(|len| len > bytes.len()),
+        Err(_) => is_short,
+    }
+}
+
 /// Checks that a record's offset is after the previous one and within its batch.
 #[inline]
 pub(crate) fn next_offset_delta(delta: i64, previous: i32, last: i32) -> Result<i32, BatchError> {
@@ -139,7 +214,7 @@ mod tests {
         writer::{NO_PRODUCER, NewRecord, build},
     };
 
-    /// The offsets and timestamps that both readers find in a batch of five records of which these
+    /// The offsets and timestamps that all readers find in a batch of five records of which these
     /// are left.
     fn read(kept: &[usize]) -> Result<Vec<(i32, i64)>, BatchError> {
         let record = |timestamp| NewRecord {
@@ -162,6 +237,17 @@ mod tests {
         let (mut walk, mut walked) = (RecordWalk::stored(&info), Vec::new());
         let pushed = walk.push(&bytes, &mut |offset, time| walked.push((offset, time)));
         assert_eq!(pushed.and_then(|()| walk.finish()).map(|_| walked), found);
+        for piece_bytes in 1..=bytes.len() {
+            let mut in_pieces = RecordsInPieces::new(&info);
+            let mut seen = Vec::new();
+            let pushed = bytes.chunks(piece_bytes).try_for_each(|piece| {
+                in_pieces.push(piece, |record| {
+                    seen.push((record.offset_delta, record.timestamp));
+                    Ok(())
+                })
+            });
+            assert_eq!(pushed.and_then(|()| in_pieces.finish()).map(|()| seen), found);
+        }
         found
     }
 

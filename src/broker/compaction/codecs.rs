@@ -1,8 +1,11 @@
 //! The codecs of `millrace-net`, for the engine's cleaner.
 
 use bytes::Bytes;
-use millrace_engine::{BatchError, compaction::Codecs};
-use millrace_net::kafka::compression::{self, CompressionError, LZ4, Level};
+use millrace_engine::{
+    BatchError,
+    compaction::{Codecs, Packer, TakePiece},
+};
+use millrace_net::kafka::compression::{self, CompressionError, LZ4, Level, Unpacker};
 
 use crate::config::TopicSettings;
 
@@ -20,18 +23,47 @@ fn failed(error: CompressionError) -> BatchError {
     }
 }
 
-impl Codecs for TopicCodecs {
-    fn decompress(&self, codec: i16, packed: &[u8]) -> Result<Bytes, BatchError> {
-        compression::decompress(codec, packed, self.decompressed_bytes_max).map_err(failed)
-    }
-
-    fn compress(&self, codec: i16, plain: &[u8]) -> Result<Bytes, BatchError> {
-        let level = match codec {
+impl TopicCodecs {
+    fn level(&self, codec: i16) -> Level {
+        match codec {
             1 => Level(self.topic.compression_gzip_level),
             LZ4 => Level(self.topic.compression_lz4_level),
             4 => Level(self.topic.compression_zstd_level),
             _ => Level::DEFAULT,
-        };
-        compression::compress(codec, level, plain).map_err(failed)
+        }
+    }
+}
+
+impl Codecs for TopicCodecs {
+    fn decompress(&self, codec: i16, packed: &[u8], take: &mut TakePiece<'_>) -> Result<(), BatchError> {
+        let mut unpacker = Unpacker::default();
+        let mut pieces = unpacker
+            .begin(codec, packed, self.decompressed_bytes_max)
+            .map_err(failed)?;
+        while let Some(piece) = pieces.next_piece().map_err(failed)? {
+            take(piece)?;
+        }
+        Ok(())
+    }
+
+    fn compress(&self, codec: i16, plain: &[u8]) -> Result<Bytes, BatchError> {
+        compression::compress(codec, self.level(codec), plain).map_err(failed)
+    }
+
+    fn packer(&self, codec: i16, plain_bytes: usize) -> Result<Box<dyn Packer>, BatchError> {
+        let packer = compression::Packer::new(codec, self.level(codec), plain_bytes).map_err(failed)?;
+        Ok(Box::new(TopicPacker(packer)))
+    }
+}
+
+struct TopicPacker(compression::Packer);
+
+impl Packer for TopicPacker {
+    fn push(&mut self, plain: &[u8]) -> Result<usize, BatchError> {
+        self.0.push(plain).map_err(failed)
+    }
+
+    fn finish(self: Box<Self>) -> Result<Bytes, BatchError> {
+        self.0.finish().map_err(failed)
     }
 }

@@ -20,7 +20,7 @@ use std::{rc::Rc, sync::Arc};
 use bytes::Bytes;
 use millrace_engine::{
     BatchError, LeaderEpoch, Offset,
-    compaction::{CleanError, Codecs, CompactionConfig, Pass, PassReport},
+    compaction::{CleanError, Codecs, CompactionConfig, Packer, Pass, PassReport, TakePiece},
     disk::sim::SimHost,
     kafka_batch::{self, BATCH_HEADER_LEN, BatchWriter, Marker, Outcome},
     log::{LogConfig, LogState},
@@ -53,11 +53,12 @@ fn reversed(bytes: &[u8]) -> Bytes {
 }
 
 impl Codecs for Reversing {
-    fn decompress(&self, codec: i16, packed: &[u8]) -> Result<Bytes, BatchError> {
-        let reason = "over the limit".to_owned();
-        (codec != 2 || self.opens_all)
-            .then(|| reversed(packed))
-            .ok_or(BatchError::Decompress { reason })
+    fn decompress(&self, codec: i16, packed: &[u8], take: &mut TakePiece<'_>) -> Result<(), BatchError> {
+        if codec == 2 && !self.opens_all {
+            let reason = "over the limit".to_owned();
+            return Err(BatchError::Decompress { reason });
+        }
+        reversed(packed).chunks(1_000).try_for_each(take)
     }
 
     fn compress(&self, codec: i16, plain: &[u8]) -> Result<Bytes, BatchError> {
@@ -66,6 +67,10 @@ impl Codecs for Reversing {
         } else {
             reversed(plain)
         })
+    }
+
+    fn packer(&self, _: i16, _: usize) -> Result<Box<dyn Packer>, BatchError> {
+        unreachable!("no batch here is that large")
     }
 }
 

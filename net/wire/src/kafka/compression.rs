@@ -4,7 +4,7 @@
 // The code that the codecs share is partly unused without some of them.
 #![cfg_attr(
     not(all(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")),
-    allow(unused, clippy::never_loop)
+    allow(unused, clippy::never_loop, clippy::match_single_binding)
 )]
 
 use std::{
@@ -447,44 +447,136 @@ const ULTRA_MAX: usize = 8 << 20;
 /// # Errors
 /// [`CompressionError::Codec`].
 pub fn compress(codec: i16, level: Level, plain: &[u8]) -> Result<Bytes, CompressionError> {
-    let fail = |e: io::Error| CompressionError::codec(codec, e);
     match codec {
         0 => Ok(Bytes::copy_from_slice(plain)),
-        #[cfg(feature = "gzip")]
-        1 => {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level.of_gzip());
-            encoder.write_all(plain).map_err(fail)?;
-            encoder.finish().map(Bytes::from).map_err(fail)
-        }
-        #[cfg(feature = "snappy")]
-        2 => compress_snappy(plain).map_err(|e| CompressionError::codec(codec, e)),
-        #[cfg(feature = "lz4")]
-        3 => {
-            let mut encoder = lz4::EncoderBuilder::new()
-                .level(level.of_lz4())
-                // Kafka's clients read no others.
-                .block_mode(lz4::BlockMode::Independent)
-                .build(Vec::new())
-                .map_err(fail)?;
-            encoder.write_all(plain).map_err(fail)?;
-            let (out, finished) = encoder.finish();
-            finished.map_err(fail)?;
-            Ok(out.into())
-        }
         #[cfg(feature = "zstd")]
         4 => zstd::bulk::compress(plain, level.of_zstd(plain.len()))
             .map(Bytes::from)
-            .map_err(fail),
-        _ => Err(CompressionError::missing(codec)),
+            .map_err(|e| CompressionError::codec(codec, e)),
+        _ => {
+            let mut packer = Packer::new(codec, level, plain.len())?;
+            packer.push(plain)?;
+            packer.finish()
+        }
     }
 }
 
-/// In the framing of snappy-java, which Kafka's clients read.
+/// The highest level of zstd for a batch in pieces. The tables of higher ones take tens of MiB and more.
+const ZSTD_PIECES_LEVEL_MAX: i32 = 9;
+
+/// Packs one batch, whose records come in pieces.
+pub struct Packer {
+    codec: i16,
+    sink: Sink,
+}
+
+enum Sink {
+    #[cfg(feature = "gzip")]
+    Gzip(flate2::write::GzEncoder<Vec<u8>>),
+    /// In the framing of snappy-java, which Kafka's clients read.
+    #[cfg(feature = "snappy")]
+    Snappy(Vec<u8>),
+    #[cfg(feature = "lz4")]
+    Lz4(lz4::Encoder<Vec<u8>>),
+    #[cfg(feature = "zstd")]
+    Zstd(zstd::stream::write::Encoder<'static, Vec<u8>>),
+}
+
+impl Sink {
+    /// `None` for a codec that this build lacks.
+    fn new(codec: i16, level: Level, plain_bytes: usize) -> Option<io::Result<Self>> {
+        match codec {
+            #[cfg(feature = "gzip")]
+            1 => Some(Ok(Self::Gzip(flate2::write::GzEncoder::new(
+                Vec::new(),
+                level.of_gzip(),
+            )))),
+            // The framing's version, and the lowest version that can read it.
+            #[cfg(feature = "snappy")]
+            2 => Some(Ok(Self::Snappy([SNAPPY_JAVA, &[0, 0, 0, 1, 0, 0, 0, 1]].concat()))),
+            #[cfg(feature = "lz4")]
+            3 => Some(
+                lz4::EncoderBuilder::new()
+                    .level(level.of_lz4())
+                    // Kafka's clients read no others.
+                    .block_mode(lz4::BlockMode::Independent)
+                    .build(Vec::new())
+                    .map(Self::Lz4),
+            ),
+            #[cfg(feature = "zstd")]
+            4 => {
+                let encoder = zstd::stream::write::Encoder::new(Vec::new(), level.0.min(ZSTD_PIECES_LEVEL_MAX));
+                // Without a stated length librdkafka guesses, and may give up at a third of what it could read.
+                Some(encoder.and_then(|mut encoder| {
+                    encoder.set_pledged_src_size(Some(plain_bytes as u64))?;
+                    Ok(Self::Zstd(encoder))
+                }))
+            }
+            _ => None,
+        }
+    }
+
+    fn push(&mut self, plain: &[u8]) -> io::Result<usize> {
+        match *self {
+            #[cfg(feature = "gzip")]
+            Self::Gzip(ref mut encoder) => encoder.write_all(plain).map(|()| encoder.get_ref().len()),
+            #[cfg(feature = "snappy")]
+            Self::Snappy(ref mut out) => pack_snappy(plain, out).map(|()| out.len()).map_err(io::Error::other),
+            #[cfg(feature = "lz4")]
+            Self::Lz4(ref mut encoder) => encoder.write_all(plain).map(|()| encoder.writer().len()),
+            #[cfg(feature = "zstd")]
+            Self::Zstd(ref mut encoder) => encoder.write_all(plain).map(|()| encoder.get_ref().len()),
+        }
+    }
+
+    fn finish(self) -> io::Result<Vec<u8>> {
+        match self {
+            #[cfg(feature = "gzip")]
+            Self::Gzip(encoder) => encoder.finish(),
+            #[cfg(feature = "snappy")]
+            Self::Snappy(out) => Ok(out),
+            #[cfg(feature = "lz4")]
+            Self::Lz4(encoder) => {
+                let (out, finished) = encoder.finish();
+                finished.map(|()| out)
+            }
+            #[cfg(feature = "zstd")]
+            Self::Zstd(encoder) => encoder.finish(),
+        }
+    }
+}
+
+impl Packer {
+    /// Begins to pack exactly `plain_bytes` with Kafka's codec number, which is not 0.
+    ///
+    /// # Errors
+    /// [`CompressionError::Codec`].
+    pub fn new(codec: i16, level: Level, plain_bytes: usize) -> Result<Self, CompressionError> {
+        let sink = Sink::new(codec, level, plain_bytes).ok_or_else(|| CompressionError::missing(codec))?;
+        let packer = sink.map(|sink| Self { codec, sink });
+        packer.map_err(|e| CompressionError::codec(codec, e))
+    }
+
+    /// Takes the next bytes. Returns the length of what has come out so far.
+    ///
+    /// # Errors
+    /// [`CompressionError::Codec`].
+    pub fn push(&mut self, plain: &[u8]) -> Result<usize, CompressionError> {
+        (self.sink.push(plain)).map_err(|e| CompressionError::codec(self.codec, e))
+    }
+
+    /// The packed records.
+    ///
+    /// # Errors
+    /// [`CompressionError::Codec`].
+    pub fn finish(self) -> Result<Bytes, CompressionError> {
+        let packed = self.sink.finish().map(Bytes::from);
+        packed.map_err(|e| CompressionError::codec(self.codec, e))
+    }
+}
+
 #[cfg(feature = "snappy")]
-fn compress_snappy(plain: &[u8]) -> Result<Bytes, snap::Error> {
-    let mut out = SNAPPY_JAVA.to_vec();
-    // Its version, and the lowest version that can read it.
-    out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
+fn pack_snappy(plain: &[u8], out: &mut Vec<u8>) -> Result<(), snap::Error> {
     let mut encoder = snap::raw::Encoder::new();
     for block in plain.chunks(SNAPPY_BLOCK) {
         let packed = encoder.compress_vec(block)?;
@@ -492,7 +584,7 @@ fn compress_snappy(plain: &[u8]) -> Result<Bytes, snap::Error> {
         out.extend_from_slice(&len.to_be_bytes());
         out.extend_from_slice(&packed);
     }
-    Ok(out.into())
+    Ok(())
 }
 
 #[cfg(all(test, feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"))]
