@@ -14,7 +14,7 @@ from frames import answer, connect, request
 from monitoring import samples
 from raw_requests import waiting_fetch
 from timing import wait
-from transaction_requests import Client
+from transaction_requests import OK, Client, batch
 
 MIB = 1 << 20
 PR_SET_THP_DISABLE = 41
@@ -92,6 +92,23 @@ def test_a_backlog_passes_through_the_pool_which_shrinks_afterwards(make_broker,
     pool.client.delete(topic)
     wait("the pool is small again", lambda: pool.mib() <= 12)
     assert status_mib(pool.broker, "AnonHugePages") <= 12
+
+
+def test_the_chunks_that_a_quiet_topic_holds_are_counted_and_limited(make_broker):
+    pool = Pool(make_broker)
+    quiet = pool.client.create(partitions=1)
+    small, large = batch(["x" * 600]), batch(["x" * 12_000])
+    # Each quiet batch lies in a chunk of its own. Together they would hold 40 MiB, and recent batches have 24.
+    for _ in range(4):
+        busy = pool.client.create(partitions=1)
+        for _ in range(40):
+            assert {pool.client.produce(busy, 0, large) for _ in range(21)} == {OK}
+            assert pool.client.produce(quiet, 0, small) == OK
+        pool.client.delete(busy)
+    used = samples(pool.port).items()
+    counted = sum(value for key, value in used if key[0] == "millrace_memory_used_bytes" and ("of", "recent_batches") in key)
+    assert 20 <= counted / MIB <= 24
+    assert pool.mib("used_bytes") <= 26
 
 
 def open_waiting_connections(stack, broker, count):

@@ -74,6 +74,10 @@ impl<T> PagedDeque<T> {
         self.pages.back()?.back()
     }
 
+    pub(crate) fn back_mut(&mut self) -> Option<&mut T> {
+        self.pages.back_mut()?.back_mut()
+    }
+
     /// Removes the last value.
     pub fn pop_back(&mut self) -> Option<T> {
         let last = self.pages.back_mut()?;

@@ -22,6 +22,8 @@ mod memory_journal;
 mod model;
 mod neighbours;
 mod producers;
+#[cfg(feature = "runtime")]
+mod recent_memory;
 mod replica_removal;
 mod runs;
 mod salvage;

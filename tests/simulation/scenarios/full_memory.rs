@@ -1,4 +1,7 @@
-//! Group members and transactional ids fill their memory, and time makes room again.
+//! Group members and transactional ids fill their memory, and time makes room again. [`recent_batches`] fills that of
+//! records.
+
+mod recent_batches;
 
 use millrace_net::kafka::errors::ResponseError::{CoordinatorNotAvailable, ProducerFenced, TransactionalIdNotFound};
 

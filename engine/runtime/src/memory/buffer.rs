@@ -12,8 +12,9 @@ use super::{
     pool::{self, CHUNK_BYTES, PoolBlocks},
 };
 
-/// The longest payload that shares a chunk with others. The unused end of a chunk is shorter than this.
-const PACKED_BYTES_MAX: usize = CHUNK_BYTES / 16;
+/// The longest payload that shares a chunk with others. The unused end of a chunk is shorter than this. Longer ones are
+/// copied before they go to their shard, and must not hold a chunk that another shard counts.
+const PACKED_BYTES_MAX: usize = 12 << 10;
 /// The longest payload that stays on the heap. Each payload in a pool has a handle of its own, whose allocation and
 /// cache misses cost more than small pages do (kernel-notes.md#allocations).
 const TINY_BYTES_MAX: usize = 512;
@@ -96,8 +97,8 @@ impl AsRef<[u8]> for AlignedBuffer {
     }
 }
 
-/// Copies a batch into this thread's pool, unless the batch is tiny. One of up to 16 KiB keeps a chunk of 256 KiB in use,
-/// so it must not outlive the batches before and after it for long.
+/// Copies a batch into this thread's pool, unless the batch is tiny. One of up to 12 KiB keeps a chunk of 256 KiB in use,
+/// so its holder must count the batches before and after it too.
 #[must_use]
 pub fn copy_to_pool(payload: &[u8]) -> Bytes {
     match payload.len() {

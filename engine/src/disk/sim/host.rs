@@ -28,6 +28,12 @@ impl Host for SimHost {
         SimBuf(vec![UNFILLED; len])
     }
 
+    /// As on Linux, so that batches share their chunks. They come from the pool if the test's thread has one.
+    #[cfg(feature = "runtime")]
+    fn copy_payload(&self, payload: &[u8]) -> bytes::Bytes {
+        millrace_runtime::memory::copy_to_pool(payload)
+    }
+
     async fn spawn_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         work()
     }

@@ -16,6 +16,8 @@ mod executor;
 mod file;
 mod host;
 mod memory;
+#[cfg(feature = "runtime")]
+mod pool;
 mod rng;
 
 use std::{
@@ -29,6 +31,8 @@ use std::{
     time::Duration,
 };
 
+#[cfg(feature = "runtime")]
+pub use self::pool::SimPool;
 use self::{
     caps::Caps,
     contents::{Inode, Submitted},

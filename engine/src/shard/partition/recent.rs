@@ -3,7 +3,11 @@
 
 use crate::{
     collections::paged::PagedDeque,
-    format::batch::{Batch, BatchHeader},
+    format::{
+        batch::{Batch, BatchHeader},
+        layout::BLOCK,
+    },
+    host::COPIED_PAYLOAD_BYTES_MAX,
     log::{SegmentMeta, Truncation},
     types::Offset,
 };
@@ -29,9 +33,9 @@ impl RecentBatch {
 pub(crate) struct RecentBatches(PagedDeque<RecentBatch>);
 
 /// What became of the wish to free a batch's memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Eviction {
-    /// So many bytes are free.
-    Freed(usize),
+    Freed,
     /// It is not in its segment yet.
     Unwritten,
     /// It had been freed before.
@@ -39,9 +43,12 @@ pub(crate) enum Eviction {
 }
 
 impl RecentBatches {
-    /// Memory that a batch takes here.
+    /// Memory that a batch takes here. A large one has whole blocks.
     pub(crate) fn size_of(batch: &Batch) -> usize {
-        batch.payload.len() + OVERHEAD
+        match batch.payload.len() {
+            len @ ..=COPIED_PAYLOAD_BYTES_MAX => len + OVERHEAD,
+            len => len.next_multiple_of(BLOCK as usize) + OVERHEAD,
+        }
     }
 
     /// Number of batches.
@@ -126,14 +133,11 @@ impl RecentBatches {
         unwritten
     }
 
-    /// Drops what a truncation removes; returns the bytes freed.
-    pub(crate) fn truncate(&mut self, truncation: &Truncation) -> usize {
-        let mut freed = 0;
-        while let Some(last) = self.0.back().filter(|e| truncation.removes(e.header().base_offset)) {
-            freed += Self::size_of(&last.batch);
+    /// Drops what a truncation removes.
+    pub(crate) fn truncate(&mut self, truncation: &Truncation) {
+        while (self.0.back()).is_some_and(|last| truncation.removes(last.header().base_offset)) {
             self.0.pop_back();
         }
-        freed
     }
 
     /// Frees the first batch if it begins at `offset` and is in its segment.
@@ -141,7 +145,10 @@ impl RecentBatches {
         match self.0.front() {
             Some(first) if first.header().base_offset != offset => Eviction::Gone,
             Some(first) if !first.is_written => Eviction::Unwritten,
-            Some(_) => self.pop_first().map_or(Eviction::Gone, Eviction::Freed),
+            Some(_) => {
+                self.0.pop_front();
+                Eviction::Freed
+            }
             None => Eviction::Gone,
         }
     }

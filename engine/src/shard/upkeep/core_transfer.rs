@@ -163,16 +163,15 @@ impl<H: Host> Shard<H> {
     /// Removes a partition from memory; its files stay.
     pub(super) fn detach(&self, key: &PartitionKey) -> Option<Rc<Partition>> {
         let partition = self.0.partitions.borrow_mut().remove(key)?;
+        let mut recent = self.0.recent.take_all(&partition);
         partition.set_removed();
         self.forget_files(*key);
         (self.0.producers.borrow_mut()).count(&partition, &ProducerStates::default());
-        let mut recent = partition.recent.take();
-        self.0.recent.removed(recent.len());
         let shard = self.clone();
         self.0.host.spawn_background(async move {
             let mut freed = 0;
             while let Some(bytes) = recent.pop_first() {
-                shard.0.recent.freed(bytes);
+                shard.0.recent.note_dropped(0, bytes);
                 freed += bytes;
                 if freed >= FREED_AT_ONCE {
                     freed = 0;

@@ -387,8 +387,7 @@ impl<H: Host> Shard<H> {
     pub(super) fn apply_truncation(&self, partition: &Rc<Partition>, truncation: &Truncation) -> Vec<SegmentMeta> {
         let removed = partition.state.borrow_mut().truncate(truncation, self.timestamp_ms());
         (self.0.producers.borrow_mut()).count(partition, &partition.state.borrow().producers);
-        let freed = partition.recent.borrow_mut().truncate(truncation);
-        self.0.recent.freed(freed);
+        partition.recent.borrow_mut().truncate(truncation);
         partition.unpersisted.borrow_mut().truncate(truncation);
         partition.direct_writes.borrow_mut().truncated(truncation.log_end());
         partition.truncate_staged(truncation.log_end());

@@ -1,0 +1,113 @@
+//! Batches that are dropped out of turn leave their chunks to those of a quiet partition.
+
+use std::time::Duration;
+
+use millrace_engine::{
+    Offset,
+    disk::sim::{SimHost, SimPool},
+    host::Host,
+    log::{LogConfig, LogState},
+    recovery,
+    shard::{Shard, ShardConfig},
+};
+
+use crate::common::{LOG, append, config, key};
+
+const RECENT_BYTES: u64 = 2 << 20;
+/// The oldest chunk is held in part, the newest is filled in part, and each has an unused end.
+const SLACK_BYTES: u64 = 3 * (256 << 10);
+const QUIET: u32 = 0;
+const LARGE: LogConfig = LogConfig {
+    segment_bytes: 64 << 20,
+    ..LOG
+};
+
+async fn open(host: &SimHost, recent_bytes: u64) -> Shard<SimHost> {
+    let recovered = recovery::recover(host, &config(0, 0), 1).await.expect("a new folder");
+    let config = ShardConfig {
+        journal_slot_bytes: 512 << 10,
+        direct_bytes_min: 64 << 10,
+        recent_bytes: recent_bytes as usize,
+        ..config(0, recovered.incarnation)
+    };
+    let shard = Shard::open(host.clone(), config).await.expect("opens");
+    let committer = shard.clone();
+    host.spawn(async move { committer.run_commits().await });
+    shard.add_partition(LogState::new(key(QUIET)), LARGE);
+    shard
+}
+
+/// Fills about a chunk with batches of a partition.
+async fn fill_chunk(shard: &Shard<SimHost>, partition: u32) {
+    for _ in 0..25 {
+        append(shard, partition, &[7; 10_000]).await.expect("healthy");
+    }
+}
+
+fn counted_bytes(shard: &Shard<SimHost>) -> u64 {
+    let [_, recent, _] = shard.memory();
+    recent.used
+}
+
+/// Writes three times the limit to busy partitions, which lose their batches by `drop_batches`.
+fn check(drop_batches: impl AsyncFn(&Shard<SimHost>, u32)) {
+    let pool = SimPool::start();
+    let host = SimHost::new();
+    host.run(async {
+        let shard = open(&host, RECENT_BYTES).await;
+        for busy in 1..=24 {
+            shard.add_partition(LogState::new(key(busy)), LARGE);
+            fill_chunk(&shard, busy).await;
+            append(&shard, QUIET, &[1; 600]).await.expect("healthy");
+            drop_batches(&shard, busy).await;
+            host.sleep(Duration::from_millis(20)).await;
+            let held = pool.held_bytes();
+            let counted = counted_bytes(&shard);
+            assert!(
+                held <= counted + SLACK_BYTES,
+                "{held} bytes are held, {counted} counted"
+            );
+            assert!(counted <= RECENT_BYTES, "{counted} bytes");
+        }
+        assert!(pool.held_bytes() > RECENT_BYTES / 2, "the quiet batches hold chunks");
+    })
+    .expect("ends");
+}
+
+#[test]
+fn chunks_of_deleted_topics_count_while_they_are_held() {
+    check(async |shard, busy| shard.remove_partition(&key(busy), false));
+}
+
+#[test]
+fn chunks_of_replicas_that_moved_away_count_while_they_are_held() {
+    check(async |shard, busy| shard.remove_partition(&key(busy), true));
+}
+
+#[test]
+fn chunks_of_truncated_batches_count_while_they_are_held() {
+    check(async |shard, busy| {
+        let partition = shard.partition(&key(busy)).expect("added");
+        shard.restart_at(&partition, Offset(100)).await.expect("healthy");
+    });
+}
+
+#[test]
+fn chunks_that_no_batch_holds_stop_counting() {
+    let host = SimHost::new();
+    host.run(async {
+        let shard = open(&host, 64 << 20).await;
+        shard.add_partition(LogState::new(key(1)), LARGE);
+        append(&shard, QUIET, &[1; 600]).await.expect("healthy");
+        for _ in 0..16 {
+            fill_chunk(&shard, 1).await;
+        }
+        assert!(counted_bytes(&shard) > 4_000_000);
+        shard.remove_partition(&key(1), false);
+        host.sleep(Duration::from_millis(50)).await;
+        assert!(counted_bytes(&shard) < 1_100_000, "{}", counted_bytes(&shard));
+        shard.remove_partition(&key(QUIET), false);
+        assert_eq!(counted_bytes(&shard), 0);
+    })
+    .expect("ends");
+}
