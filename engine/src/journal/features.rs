@@ -45,22 +45,28 @@ impl<H: Host, C> Journal<H, C> {
         if features == self.stored.get() {
             return Ok(());
         }
-        let first = Rc::clone(&self.files.borrow()[&0]);
+        self.write_header(0, features).await?;
+        self.stored.set(features);
+        Ok(())
+    }
+
+    /// Rewrites a file's header. The caller holds `flush_turn`.
+    pub(super) async fn write_header(&self, slot: u32, features: Features) -> Result<(), StorageError> {
+        let file = Rc::clone(&self.files.borrow()[&slot]);
         let header = FileHeader {
             kind: FileKind::Journal,
-            id: first.id,
+            id: file.id.get(),
             number: self.config.shard.0,
-            base: 0,
+            base: i64::from(slot),
         };
         let mut buf = self.host.buffer(BLOCK as usize);
         header.encode_as(Format { version: 1, features }, &mut buf);
-        if let Err(error) = first.file.write_durable_at(buf, 0).await {
-            let path = slot_path(&self.config.dir, self.config.shard, 0);
+        if let Err(error) = file.file.write_durable_at(buf, 0).await {
+            let path = slot_path(&self.config.dir, self.config.shard, slot);
             let error = io_error("write the header of", path, error);
             self.failure.replace(Some(error.to_string()));
             return Err(error);
         }
-        self.stored.set(features);
         Ok(())
     }
 }

@@ -9,8 +9,10 @@
 //!
 //! [`format`](mod@format) describes a group on disk, [`replay`] reads groups back after a crash, and
 //! [`pending_extents`] looks whether the segments have what the journal only has headers of.
+//! `erasure` overwrites the records that no replay needs.
 
 mod backlog;
+mod erasure;
 mod features;
 pub mod format;
 pub mod pending_extents;
@@ -37,7 +39,7 @@ use crate::{
         layout::{BLOCK, Features, FileHeader, FileKind},
     },
     host::{Host, HostFile, OpenMode},
-    journal::{backlog::Backlog, format::GroupHeader, ring::Ring},
+    journal::{backlog::Backlog, erasure::Content, format::GroupHeader, ring::Ring},
     late_writes,
     sync::{Budget, Permit, WaitList},
     types::ShardId,
@@ -94,6 +96,8 @@ pub struct Group<C> {
     bytes: u64,
     /// At least one entry asks for a flush.
     must_flush: bool,
+    /// It begins another file, so that the last one can be erased. It may have no entries then.
+    leaves_file: bool,
 }
 
 impl<C> Group<C> {
@@ -125,7 +129,8 @@ pub enum WriteMode {
 struct JournalFile<F> {
     file: F,
     /// As in its header.
-    id: Uuid,
+    id: Cell<Uuid>,
+    content: Cell<Content>,
 }
 
 /// The journal of one shard.
@@ -155,6 +160,8 @@ pub struct Journal<H: Host, C> {
     allocated: Cell<Position>,
     /// A group waits for a free file.
     is_full: Cell<bool>,
+    /// The next group is to begin another file.
+    leaves_file: Cell<bool>,
     /// File written to last, if it holds unflushed groups.
     unflushed_slot: Cell<Option<u32>>,
     /// End of the last group that was not durable with its write.
@@ -242,6 +249,7 @@ impl<H: Host, C> Journal<H, C> {
             written_changed: WaitList::default(),
             allocated: Cell::new(Position::START),
             is_full: Cell::new(false),
+            leaves_file: Cell::new(false),
             unflushed_slot: Cell::new(None),
             unflushed_end: Cell::new(Position::START),
             flush_turn: Budget::new(1),
@@ -302,7 +310,11 @@ impl<H: Host, C> Journal<H, C> {
             Err(error) if error.is_disk_full() => {}
             counted => counted?,
         }
-        let file = JournalFile { file, id: header.id };
+        let file = JournalFile {
+            file,
+            id: Cell::new(header.id),
+            content: Cell::new(if is_made { Content::Due } else { Content::Blank }),
+        };
         self.files.borrow_mut().insert(slot, Rc::new(file));
         self.ring.borrow_mut().add_slot(slot);
         self.ring_changed.wake_all();

@@ -1,7 +1,7 @@
 //! The ring of journal files: where the next group is written, and which files are free. Does no
 //! I/O.
 //!
-//! Invariants: a file (slot) is either free or live; `live` is ordered by sequence number and its
+//! Invariants: a file (slot) is free, live, or lent to be erased; `live` is ordered by sequence number and its
 //! last file is the one being written; the head only moves forward.
 
 use std::collections::VecDeque;
@@ -37,7 +37,7 @@ pub struct Placement {
 struct Live {
     seq: u64,
     slot: u32,
-    /// Behind its last group, once another file is written; before that [`u64::MAX`].
+    /// Behind its last group, once the file is full and another is written; before that [`u64::MAX`].
     end: u64,
 }
 
@@ -91,7 +91,64 @@ impl Ring {
     #[must_use]
     pub fn has_room_for_appends(&self, len: u64) -> bool {
         let fits = !self.live.is_empty() && self.head.offset + len <= self.slot_bytes;
-        fits || self.free.len() as u64 > self.reserved()
+        fits || self.has_spare_file()
+    }
+
+    /// Whether a file is free beside the reserved ones.
+    pub(super) fn has_spare_file(&self) -> bool {
+        self.free.len() as u64 > self.reserved()
+    }
+
+    /// The file that is being written.
+    pub(super) fn current_slot(&self) -> Option<u32> {
+        self.live.back().map(|file| file.slot)
+    }
+
+    /// Whether a checkpoint could free a file.
+    pub(super) fn has_finished_file(&self) -> bool {
+        self.live.len() > 1
+    }
+
+    /// Where replay would begin.
+    pub(super) fn tail(&self) -> Position {
+        self.tail
+    }
+
+    /// Takes the oldest free file that `is_wanted` out of the ring, unless the ring has none to spare.
+    pub(super) fn lend(&mut self, is_wanted: impl Fn(u32) -> bool) -> Option<u32> {
+        let index = self.free.iter().position(|slot| is_wanted(*slot))?;
+        self.has_spare_file().then(|| self.free.remove(index))?
+    }
+
+    /// Takes a [lent](Self::lend) file back. It is the next to be written.
+    pub(super) fn take_back(&mut self, slot: u32) {
+        self.free.push_front(slot);
+    }
+
+    /// Has the next group begin another file, if one is spare.
+    ///
+    /// The end of the old file is not noted, so that no checkpoint names the new one before its first group is
+    /// written. Recovery expects that only after a full file.
+    pub(super) fn leave_file(&mut self) {
+        if self.has_spare_file() {
+            self.begin_file();
+        }
+    }
+
+    /// Moves the head to the next free file.
+    fn begin_file(&mut self) {
+        let slot = self.free.pop_front().expect("the caller has seen a free file");
+        // The first block is the file's header.
+        self.head = Position {
+            seq: self.head.seq + 1,
+            offset: BLOCK,
+        };
+        self.live.push_back(Live {
+            seq: self.head.seq,
+            slot,
+            end: u64::MAX,
+        });
+        self.tail = self.tail.max(Position { seq: 1, offset: BLOCK });
     }
 
     /// Allocates `len` bytes. `None` while no file is free: until [`release`](Self::release) or
@@ -104,21 +161,13 @@ impl Ring {
         );
         let fits = !self.live.is_empty() && self.head.offset + len <= self.slot_bytes;
         if !fits {
-            let slot = self.free.pop_front()?;
+            if self.free.is_empty() {
+                return None;
+            }
             if let Some(last) = self.live.back_mut() {
                 last.end = self.head.offset;
             }
-            // The first block is the file's header.
-            self.head = Position {
-                seq: self.head.seq + 1,
-                offset: BLOCK,
-            };
-            self.live.push_back(Live {
-                seq: self.head.seq,
-                slot,
-                end: u64::MAX,
-            });
-            self.tail = self.tail.max(Position { seq: 1, offset: BLOCK });
+            self.begin_file();
         }
         let slot = self.live.back().expect("a slot was just ensured").slot;
         let position = self.head;

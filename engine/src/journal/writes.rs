@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::{
     Group, Journal, JournalFile, Priority, WriteMode, Written,
+    erasure::Content,
     format::{self, GroupHeader},
     io_error,
     ring::{Placement, Position},
@@ -52,7 +53,8 @@ impl<H: Host, C> Journal<H, C> {
         } else {
             0
         };
-        (queued > gathered).then_some(last)
+        let leaves_file = self.leaves_file.get() && last == Priority::Append;
+        (queued > gathered || leaves_file).then_some(last)
     }
 
     /// Takes the group that is [due](Self::due).
@@ -61,7 +63,8 @@ impl<H: Host, C> Journal<H, C> {
         let mut queues = self.queues.borrow_mut();
         let mut body = 0;
         let mut entries = Vec::with_capacity(queues.iter().map(VecDeque::len).sum::<usize>().min(256));
-        let mut must_flush = false;
+        let leaves_file = self.leaves_file.take();
+        let mut must_flush = leaves_file;
         while let Some(queue) = queues[..=last].iter_mut().find(|queue| !queue.is_empty())
             && let Some(entry) = queue.pop_front_if(|entry| {
                 entries.is_empty() || body + entry.batch.header.journal_len() <= self.config.group_bytes_max
@@ -80,6 +83,7 @@ impl<H: Host, C> Journal<H, C> {
             entries,
             bytes: GroupHeader::group_len(body),
             must_flush,
+            leaves_file,
         }
     }
 
@@ -109,6 +113,9 @@ impl<H: Host, C> Journal<H, C> {
     /// # Errors
     /// A failed write or flush: the journal must not be used any more.
     pub async fn write(&self, group: &Group<C>) -> Result<Written, StorageError> {
+        if group.leaves_file {
+            self.ring.borrow_mut().leave_file();
+        }
         let allocated = self.ring.borrow_mut().allocate(group.bytes);
         let Placement { slot, position } = match allocated {
             Some(placement) => placement,
@@ -142,7 +149,10 @@ impl<H: Host, C> Journal<H, C> {
             self.flush_slot(old, self.written.get()).await?;
         }
         self.check_sound()?;
-        let JournalFile { file, id } = &*Rc::clone(&self.files.borrow()[&slot]);
+        let JournalFile { file, id, content } = &*Rc::clone(&self.files.borrow()[&slot]);
+        if !group.entries.is_empty() {
+            content.update(Content::with_records);
+        }
         let mut buf = self.host.buffer(group.bytes as usize);
         let (mut at, mut body_crc) = (format::HEADER_LEN, 0);
         for entry in &group.entries {
@@ -172,7 +182,7 @@ impl<H: Host, C> Journal<H, C> {
             "a group never states that it is flushed itself"
         );
         GroupHeader {
-            file: *id,
+            file: id.get(),
             incarnation: self.config.incarnation,
             shard: self.config.shard,
             position,

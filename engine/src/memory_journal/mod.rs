@@ -15,6 +15,7 @@ pub(crate) mod replay;
 use std::{
     cell::{Cell, RefCell},
     io,
+    ops::Range,
     path::{Path, PathBuf},
 };
 
@@ -26,6 +27,9 @@ use crate::{
     format::{batch::Batch, layout::BLOCK},
     host::MemoryFile,
 };
+
+/// Bytes that are zeroed with one call.
+const ERASED_AT_ONCE: u64 = 64 << 10;
 
 /// Where a shard keeps its memory journal.
 #[derive(Clone, Debug)]
@@ -60,6 +64,10 @@ pub(crate) struct MemoryJournal {
     open: RefCell<Option<Open>>,
     head: Cell<EntryPosition>,
     tail: Cell<EntryPosition>,
+    /// Bytes of the ring that the last complete lap has used.
+    lap_bytes: Cell<u64>,
+    /// The entries with lower numbers are overwritten.
+    erased: Cell<u64>,
     /// A write has failed, or the file was removed: it takes no more entries.
     is_broken: Cell<bool>,
 }
@@ -129,6 +137,9 @@ impl MemoryJournal {
         if start + len - self.tail.get().position > open.capacity {
             return None;
         }
+        if start == next_lap {
+            self.lap_bytes.set(open.capacity - (next_lap - head.position));
+        }
         let front = format::entry_front(open.identity.id, head.number, truncations, &batch.header);
         if (open
             .file
@@ -152,6 +163,40 @@ impl MemoryJournal {
         if position.number > self.tail.get().number {
             self.tail.set(position);
             self.store_state(false, remove);
+        }
+    }
+
+    /// Overwrites all of the ring with zeros, apart from the entries that are not released.
+    pub(crate) fn erase_released(&self) {
+        let released = self.tail.get().number;
+        let open = self.open.borrow();
+        let Some(open) = open.as_ref().filter(|_| self.erased.replace(released) != released) else {
+            return;
+        };
+        let zeros = vec![0; ERASED_AT_ONCE as usize];
+        for Range { start, end } in self.unused(open.capacity) {
+            for at in (start..end).step_by(zeros.len()) {
+                let len = (end - at).min(ERASED_AT_ONCE) as usize;
+                if open.file.write_at([&zeros[..len], &[]], BLOCK + at).is_err() {
+                    // A broken file is removed.
+                    self.is_broken.set(true);
+                    return;
+                }
+            }
+        }
+    }
+
+    /// The parts of the ring without an entry that counts.
+    fn unused(&self, capacity: u64) -> [Range<u64>; 2] {
+        if self.is_empty() {
+            return [0..capacity, 0..0];
+        }
+        let tail = self.tail.get().position;
+        let head = self.head.get().position;
+        let lap_start = (head - 1) / capacity * capacity;
+        match tail.checked_sub(lap_start) {
+            Some(first) => [0..first, head - lap_start..capacity],
+            None => [head - lap_start..tail % capacity, self.lap_bytes.get()..capacity],
         }
     }
 

@@ -228,8 +228,12 @@ impl<H: Host> Salvage<H> {
                 Ok(replay) => groups.retain(|(of, position), _| *of != shard || *position < replay.end),
                 Err(error) => self.note(error)?,
             }
-            let before = groups.extract_if((shard, Position::START)..(shard, from), |_, _| true);
-            covered.extend(before.flat_map(|(_, records)| records));
+            let before = Vec::from_iter(groups.extract_if((shard, Position::START)..(shard, from), |_, _| true));
+            // An erased file may have had a truncation of the batches in earlier files.
+            let is_there = |seq: &u64| before.binary_search_by_key(seq, |((_, at), _)| at.seq).is_ok();
+            let first_seq = (0..from.seq).rev().take_while(is_there).last().unwrap_or(from.seq);
+            let unbroken = before.into_iter().filter(|((_, at), _)| at.seq >= first_seq);
+            covered.extend(unbroken.flat_map(|(_, records)| records));
             for Batch { header, .. } in &mut covered {
                 if header.kind == RecordKind::PendingExtent {
                     header.kind = RecordKind::Extent;

@@ -11,7 +11,7 @@ use std::{
 };
 
 use crate::common::{
-    LOG, Plain, append, append_one, append_some, config,
+    LOG, Plain, after_cut, append, append_one, append_some, config,
     history::{Model, payload, verify, verify_after_cut},
     key, open_shards, recover, seeds,
 };
@@ -21,11 +21,26 @@ use millrace_engine::{
     host::{Host, HostFile, OpenMode},
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},
-    recovery::{self, Recovered},
+    recovery::{
+        self, Recovered,
+        mismatch::{self, Mismatch},
+    },
     shard::{Shard, ShardConfig},
 };
 
 async fn workload(host: SimHost, model: Rc<RefCell<Model>>, seed: u64, operations: u64, logs: &[LogConfig]) {
+    workload_beside(|_| {}, host, model, seed, operations, logs).await;
+}
+
+/// `start` starts other tasks on the shard.
+async fn workload_beside(
+    start: impl FnOnce(&Shard<SimHost>),
+    host: SimHost,
+    model: Rc<RefCell<Model>>,
+    seed: u64,
+    operations: u64,
+    logs: &[LogConfig],
+) {
     let partitions = logs.len() as u32;
     let mut rng = SimRng::new(seed);
     // Errors come from the power cut: operations that do not wait report it as EIO.
@@ -45,6 +60,7 @@ async fn workload(host: SimHost, model: Rc<RefCell<Model>>, seed: u64, operation
     for (p, log) in (0..).zip(logs) {
         shard.add_partition(LogState::new(key(p)), *log);
     }
+    start(&shard);
     for tag in 0..operations {
         let p = rng.below(u64::from(partitions)) as u32;
         let partition = shard.partition(&key(p)).expect("added above");
@@ -120,6 +136,73 @@ fn a_cut_at_every_operation_leaves_a_prefix_with_all_that_was_acknowledged() {
         for cut in 0..=operations(seed, &[LOG; 5]) {
             let (host, model) = cut_run(seed, cut, &[LOG; 5]);
             verify_after_cut(&host, &model.borrow(), seed, cut);
+        }
+    }
+}
+
+/// A run in which one round of erasure follows the other, and what its client knows.
+fn erasing_run(seed: u64, cut: u64, logs: &[LogConfig]) -> (SimHost, Rc<RefCell<Model>>) {
+    let host = SimHost::new();
+    let model = Rc::new(RefCell::new(Model::default()));
+    let start = |shard: &Shard<SimHost>| {
+        let shard = shard.clone();
+        host.spawn(async move { shard.run_erasure(Duration::from_millis(100), 1).await });
+        // Otherwise the clock stands nearly still while the disk works.
+        let clock = host.clone();
+        host.spawn(async move {
+            loop {
+                clock.yield_now().await;
+                clock.advance(Duration::from_millis(20));
+            }
+        });
+    };
+    host.inject(Fault::CutAfter(cut));
+    host.run(workload_beside(start, host.clone(), Rc::clone(&model), seed, 80, logs));
+    (host, model)
+}
+
+/// Number of operations of an [`erasing_run`] without a cut.
+fn erasing_operations(seed: u64, logs: &[LogConfig]) -> u64 {
+    let first = PathBuf::from("/data/journal/0000-0000.journal");
+    let (early, _) = erasing_run(seed, 30, logs);
+    let (whole, _) = erasing_run(seed, u64::MAX / 2, logs);
+    let id = |host: &SimHost| host.contents(&first)[16..32].to_vec();
+    assert_ne!(id(&early), id(&whole), "seed {seed}: no file was erased");
+    check_all_was_filled(&whole);
+    println!("seed {seed}: {} operations to cut at", whole.operations());
+    whole.operations()
+}
+
+#[test]
+fn a_cut_at_every_operation_of_an_erasure_loses_nothing_and_looks_like_no_damage_or_snapshot() {
+    for seed in seeds(2) {
+        for cut in 0..=erasing_operations(seed, &[LOG; 3]) {
+            let (host, model) = erasing_run(seed, cut, &[LOG; 3]);
+            verify_after_cut(&host, &model.borrow(), seed, cut);
+            if model.borrow().acked_end.is_empty() {
+                continue;
+            }
+            let (disk, _) = after_cut(&host, seed, cut);
+            let config = config(0, 0);
+            let found = disk.run(mismatch::find(&disk, &config.dir, &config.journal_dir(), false));
+            // Retention may have removed the segment of a large batch.
+            let is_sound = matches!(found, Some(Ok(None | Some(Mismatch::LackingBatches(_)))));
+            assert!(is_sound, "seed {seed} cut {cut}: {found:?}");
+        }
+    }
+}
+
+#[test]
+fn unflushed_records_survive_a_kill_at_every_operation_of_an_erasure() {
+    for seed in seeds(2) {
+        for cut in 0..=erasing_operations(seed, &relaxed_logs()) {
+            let (host, model) = erasing_run(seed, cut, &relaxed_logs());
+            let context = format!("seed {seed} cut {cut}");
+            let after = host.after_kill();
+            let recovered = recover(&after, 1, &context);
+            after
+                .run(verify(after.clone(), recovered, &model.borrow(), 1, &context))
+                .unwrap_or_else(|| panic!("{context}: stuck"));
         }
     }
 }

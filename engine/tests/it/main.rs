@@ -10,6 +10,7 @@ mod compaction;
 mod core_transfer;
 mod crash;
 mod disk_faults;
+mod erasure;
 mod file_reaper;
 mod forged_records;
 mod golden;

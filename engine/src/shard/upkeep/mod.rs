@@ -5,9 +5,11 @@
 //! - The cleaner and repair both [`rewrite`] segments, and [`swap`] the new files in.
 //! - [`replica_removal`] takes a partition off the node, and [`core_transfer`] moves one to another
 //!   shard.
+//! - [`erasure`] takes old records out of the journals.
 
 mod cleaner;
 mod core_transfer;
+mod erasure;
 mod repair;
 mod replica_removal;
 mod retention;
