@@ -11,8 +11,9 @@
 //!
 //! A single broker has no other clock to ask, and compares its own with a stored [`TrustedTime`].
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, ops::Range};
 
+use millrace_engine::log::ClockSteps;
 use prost::Message as _;
 
 use crate::metadata::NodeId;
@@ -129,37 +130,16 @@ impl Clocks {
     }
 }
 
-/// When a single broker believes a step of its wall clock.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct StepLimits {
-    /// A step up to this size is believed at once, ms.
-    pub skew_max_ms: i64,
-    /// A larger one is believed once the broker has run for as long as the step, or for this time, ms.
-    pub hold_ms: i64,
-}
-
-impl StepLimits {
-    /// Neither limit may be negative.
-    #[must_use]
-    pub fn new(skew_max_ms: i64, hold_ms: i64) -> Self {
-        Self { skew_max_ms, hold_ms }
-    }
-}
-
-/// The time that a single broker can vouch for: the last wall time that it has believed, and its running time since.
-/// It outlasts a restart as text, so the time for which the broker was stopped is a step like any other.
+/// The last wall time that a single broker has seen, and the steps by which its clock got there. It outlasts a restart
+/// as the names of empty files, so the time for which the broker was stopped is a step like any other.
 ///
-/// Invariant: each step has a wait of its own. One that comes during the wait for another is not believed with it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+/// Invariant: no step ends after that time.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustedTime {
     /// In ms since 1970.
     pub time_ms: i64,
-    /// The step that is believed next; negative for a step back, and 0 if there is none.
-    step_ms: i64,
-    /// Running time since that step.
-    waited_ms: i64,
+    /// They add nothing to any age.
+    pub steps: ClockSteps,
 }
 
 impl TrustedTime {
@@ -168,65 +148,70 @@ impl TrustedTime {
     pub fn new(wall_ms: i64) -> Self {
         Self {
             time_ms: wall_ms,
-            step_ms: 0,
-            waited_ms: 0,
+            steps: ClockSteps::default(),
         }
     }
 
-    /// Reads what [`Display`](fmt::Display) has written.
+    /// Reads what [`time_name`](Self::time_name) and [`step_names`](Self::step_names) have written, also if a crash has
+    /// left old names beside new ones. `None` if there are no such names.
     #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        let number = |text: &str| text.parse::<i64>().ok().filter(|ms| ms.unsigned_abs() < STORED_MAX_MS);
-        let mut numbers = text.splitn(3, '_').map(number);
-        Some(Self {
-            time_ms: numbers.next()??,
-            step_ms: numbers.next()??,
-            waited_ms: numbers.next()?.filter(|ms| *ms >= 0)?,
-        })
-    }
-
-    /// The broker has run for another `elapsed_ms`, and its clock shows `wall_ms`.
-    pub fn handle_time(&mut self, elapsed_ms: i64, wall_ms: i64, limits: StepLimits) {
-        self.time_ms += elapsed_ms;
-        self.waited_ms += elapsed_ms;
-        self.compare(wall_ms, limits);
-        while self.wait_ms(limits) == Some(0) {
-            *self = Self::new(self.time_ms + self.step_ms);
-            self.compare(wall_ms, limits);
+    pub fn parse(names: &[String]) -> Option<Self> {
+        let mut steps = ClockSteps::default();
+        for step in names.iter().filter_map(|name| Self::step_in(name)) {
+            steps.add(step);
         }
-        assert!(self.step_ms != 0 || self.time_ms == wall_ms, "{self:?} at {wall_ms}");
+        let times = names.iter().filter_map(|name| Self::time_in(name));
+        let time_ms = times.chain(steps.all().last().map(|step| step.end)).max()?;
+        Some(Self { time_ms, steps })
     }
 
-    fn compare(&mut self, wall_ms: i64, limits: StepLimits) {
-        let lead_ms = wall_ms - self.time_ms;
-        if lead_ms.abs() <= limits.skew_max_ms {
-            *self = Self::new(wall_ms);
-        } else if lead_ms.signum() != self.step_ms.signum() {
-            self.step_ms = lead_ms;
-            self.waited_ms = 0;
-        } else if lead_ms.abs() < self.step_ms.abs() {
-            self.step_ms = lead_ms;
+    /// The name that stores the time. Older builds have the state of a step in the last two numbers.
+    #[must_use]
+    pub fn time_name(&self) -> String {
+        format!("{}_0_0", self.time_ms)
+    }
+
+    /// The names that store the steps.
+    pub fn step_names(&self) -> impl Iterator<Item = String> {
+        (self.steps.all().iter()).map(|step| format!("step_{}_{}", step.start, step.end))
+    }
+
+    /// The time, if this is the name of one.
+    #[must_use]
+    pub fn time_in(name: &str) -> Option<i64> {
+        stored_numbers::<3>(name).map(|[time_ms, _, _]| time_ms)
+    }
+
+    /// The step, if this is the name of one.
+    #[must_use]
+    pub fn step_in(name: &str) -> Option<Range<i64>> {
+        stored_numbers::<2>(name.strip_prefix("step_")?).map(|[start, end]| start..end)
+    }
+
+    /// The broker has run for another `elapsed_ms`, and its clock shows `wall_ms`. Returns the time that the clock
+    /// should show, if it differs by more than `skew_max_ms`.
+    pub fn handle_time(&mut self, elapsed_ms: i64, wall_ms: i64, skew_max_ms: i64) -> Option<i64> {
+        let expected_ms = self.time_ms + elapsed_ms;
+        let lead_ms = wall_ms - expected_ms;
+        self.time_ms = wall_ms;
+        if lead_ms > skew_max_ms {
+            self.steps.add(expected_ms..wall_ms);
+        } else if lead_ms < -skew_max_ms || self.has_future_step() {
+            self.steps.take_back(-lead_ms);
         }
+        assert!(!self.has_future_step(), "{self:?}");
+        (lead_ms.abs() > skew_max_ms).then_some(expected_ms)
     }
 
-    /// Running time until the next step is believed; `None` if the wall clock is believed.
-    #[must_use]
-    pub fn wait_ms(&self, limits: StepLimits) -> Option<i64> {
-        let whole_ms = self.step_ms.abs().min(limits.hold_ms);
-        (self.step_ms != 0).then_some((whole_ms - self.waited_ms).max(0))
-    }
-
-    /// The latest time by which anything may be deleted; `None` unless the wall clock is ahead of it.
-    #[must_use]
-    pub fn expiry_limit_ms(&self) -> Option<i64> {
-        (self.step_ms > 0).then_some(self.time_ms)
+    fn has_future_step(&self) -> bool {
+        self.steps.all().last().is_some_and(|step| step.end > self.time_ms)
     }
 }
 
-impl fmt::Display for TrustedTime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}_{}_{}", self.time_ms, self.step_ms, self.waited_ms)
-    }
+fn stored_numbers<const COUNT: usize>(text: &str) -> Option<[i64; COUNT]> {
+    let number = |text: &str| text.parse::<i64>().ok().filter(|ms| ms.unsigned_abs() < STORED_MAX_MS);
+    let numbers: Vec<i64> = text.split('_').map(number).collect::<Option<_>>()?;
+    numbers.try_into().ok()
 }
 
 #[cfg(test)]
@@ -290,56 +275,6 @@ mod tests {
                 voter.handle_message(learner, &stamp, now);
             }
             assert_eq!(voter.skew_ms(LEADER, &VOTERS[..1], now), expected, "{of_learners:?}");
-        }
-    }
-
-    /// Takes steps of running time and wall time from the time 1,000 on, with a restart before each.
-    #[track_caller]
-    fn check_expiry_limit(hold_ms: i64, steps: &[(i64, i64)], expected: Option<i64>) {
-        let mut trusted = TrustedTime::new(1_000);
-        for (elapsed_ms, wall_ms) in steps {
-            trusted = TrustedTime::parse(&trusted.to_string()).expect("it is read as it was written");
-            trusted.handle_time(*elapsed_ms, *wall_ms, StepLimits::new(10, hold_ms));
-        }
-        assert_eq!(trusted.expiry_limit_ms(), expected);
-    }
-
-    #[test]
-    fn a_step_is_believed_after_its_own_length_or_the_hold() {
-        check_expiry_limit(100, &[(5, 1_015)], None);
-        check_expiry_limit(100, &[(0, 1_050), (49, 1_099)], Some(1_049));
-        check_expiry_limit(100, &[(0, 1_050), (50, 1_100)], None);
-        check_expiry_limit(100, &[(0, 9_000), (60, 9_060), (39, 9_099)], Some(1_099));
-        check_expiry_limit(100, &[(0, 9_000), (60, 9_060), (40, 9_100)], None);
-        check_expiry_limit(0, &[(0, 9_000)], None);
-    }
-
-    #[test]
-    fn a_clock_that_is_set_right_is_believed_as_if_it_had_never_been_wrong() {
-        check_expiry_limit(100, &[(0, 9_000), (20, 1_025)], None);
-        check_expiry_limit(100, &[(0, 9_000), (20, 1_070), (29, 1_099)], Some(1_049));
-        check_expiry_limit(100, &[(0, 9_000), (20, 1_070), (30, 1_100)], None);
-        check_expiry_limit(100, &[(0, 0), (20, 1_025)], None);
-    }
-
-    #[test]
-    fn each_step_has_a_wait_of_its_own() {
-        check_expiry_limit(100, &[(0, 2_000), (99, 9_000), (1, 9_001), (99, 9_100)], Some(2_199));
-        check_expiry_limit(100, &[(0, 2_000), (99, 9_000), (1, 9_001), (100, 9_101)], None);
-        check_expiry_limit(100, &[(0, 0), (99, 9_000), (99, 9_099)], Some(1_198));
-        check_expiry_limit(100, &[(0, 0), (100, 100), (0, 1_100)], Some(100));
-    }
-
-    #[test]
-    fn a_trusted_time_keeps_its_text() {
-        let expected = TrustedTime {
-            time_ms: 1_700_000_000_000,
-            step_ms: -5,
-            waited_ms: 3,
-        };
-        assert_eq!(TrustedTime::parse("1700000000000_-5_3"), Some(expected));
-        for other in ["", "1_2", "1_2_3_4", "1_2_-3", "9223372036854775807_0_0"] {
-            assert_eq!(TrustedTime::parse(other), None, "{other}");
         }
     }
 

@@ -317,16 +317,18 @@ def test_a_copy_has_no_retention_of_its_own_until_it_is_promoted(make_site):
     main = make_site({"log.retention.check.interval.ms": HOUR_MS})
     standby = make_site({"log.retention.check.interval.ms": 100})
     for site, topic in [(main, "orders"), (standby, "witness")]:
-        site.run("topic", "create", topic, "--partitions", 1, "--config", "retention.ms=1h")
-    long_ago = int(time.time() * 1000) - 2 * HOUR_MS
-    assert main.write("orders", "old", timestamp_ms=long_ago) == OK
+        site.run("topic", "create", topic, "--partitions", 1, "--config", "retention.ms=1")
+    main.run("topic", "create", "backfill", "--partitions", 1, "--config", "retention.ms=1h")
+    for topic in ("orders", "backfill"):
+        assert main.write(topic, "old", timestamp_ms=int(time.time() * 1000) - 2 * HOUR_MS) == OK
     standby.follow(main)
-    standby.wait_for(main, "orders")
-    assert standby.write("witness", "old", timestamp_ms=long_ago) == OK
+    standby.wait_for(main, "orders", "backfill")
+    assert standby.write("witness", "old") == OK
     wait("retention runs", lambda: standby.start_of("witness") == 1)
     assert standby.read("orders").values == ["old"]
     standby.mirror("promote", "dr")
     wait("the source's retention applies", lambda: standby.start_of("orders") == 1)
+    assert standby.read("backfill").values == ["old"], "a copied record is as old as the copy"
 
 
 def test_share_groups_go_on_at_their_start_offsets(main, standby):

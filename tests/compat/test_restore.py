@@ -44,6 +44,7 @@ def test_a_lost_broker_comes_back_as_a_cluster_and_that_as_a_broker(make_site, m
     written = compacted.write(old.served, "state", [*compacted.versions(100), (b"key-3", None)])
     compacted.wait_for(old.served, "state", compacted.latest(written))
     old.filled(name="plain")
+    old.run("config", "set", "topic", "plain", "remote.storage.backup=false")
     old.run("config", "set", "broker", "default", "log.segment.bytes=7777777")
     old.run("config", "set", "group", "workers", "share.record.lock.duration.ms=20000")
     old.run("quota", "set", "--user", "alice", "--produce", "1MiB")

@@ -1,6 +1,7 @@
 """Restore points: `millrace backup`, what `cluster restore` takes from them, and `millrace topic restore`."""
 
 import signal
+from time import sleep
 
 import compacted
 import logins
@@ -10,13 +11,14 @@ from faults import start_cluster
 from group_requests import APIS
 from kafka_tools import needs_java
 from restoring import COMPACT, SMALL, Site, ends, has_all, has_note, visible_values
-from tiering import LATEST, REMOTE_ONLY, TIERED, Store, Topic
+from tiering import EARLIEST, LATEST, REMOTE_ONLY, TIERED, Store, Topic
 from transaction_requests import ABORT, COMMIT, OK, Writer, wait
 
 # Only `backup now` and a topic's own settings cause uploads.
 ON_REQUEST = {"remote.storage.upload.interval.ms": 3_600_000}
 KEPT = {"remote.storage.backup.retention.ms": 3_600_000}
 BACKED_UP = {"remote.storage.backup": "true"}
+PRIVATE = {"remote.storage.backup": "false"}
 
 
 @pytest.fixture
@@ -237,7 +239,7 @@ def test_an_altered_object_ends_the_restore_and_it_goes_on_once_the_object_is_ba
 def test_points_are_listed_and_verified(make_site, make_broker, store):
     site = make_site(ON_REQUEST | KEPT)
     Topic.create(site.served, TIERED, name="orders").add(10)
-    site.create(name="plain")
+    Topic.create(site.served, PRIVATE, name="plain")
     assert site.shown("backup", "now")["left_out"] == ["plain"]
     time = take_point(site)
     assert [time, "yes"] in [line.split() for line in site.run("backup", "list")[0].splitlines()]
@@ -338,7 +340,7 @@ def test_refusals_of_a_topics_restore_name_the_cause_and_change_nothing(make_sit
     early = take_point(site)
     orders = site.tiered("orders", config=REMOTE_ONLY | {"retention.ms": 86_400_000})
     orders.wait_released()
-    site.create(name="plain")
+    Topic.create(site.served, PRIVATE, name="plain")
     time = take_point(site)
 
     def refusal(name, *options):
@@ -408,8 +410,8 @@ def test_a_deleted_topic_is_listed_told_from_its_successors_and_restored_with_it
 
 def test_a_dry_run_has_the_start_offset_and_counts_the_offsets_that_have_expired(make_site):
     site = make_site(KEPT | ON_REQUEST | {"log.retention.check.interval.ms": 3_600_000})
-    topic = Topic.create(site.served, {"retention.ms": 86_400_000}, name="orders")
-    topic.add(10, timestamp_ms=1_000)
+    topic = Topic.create(site.served, PRIVATE | {"retention.bytes": 1}, name="orders")
+    topic.add(10)
     # A running backup would keep the deleted records while a point is being taken.
     assert topic.delete_records(3) == 3
     topic.configure(BACKED_UP)
@@ -418,6 +420,20 @@ def test_a_dry_run_has_the_start_offset_and_counts_the_offsets_that_have_expired
     site.delete("orders")
     shown = site.run("topic", "restore", "orders", "--dry-run")[0]
     assert has_all(shown, "has 12 offsets", "start offset is 3 in partition 0", "At least 7 offsets are beyond"), shown
+
+
+@pytest.mark.parametrize("config", [REMOTE_ONLY, BACKED_UP])
+def test_the_retention_of_a_restored_topic_counts_from_its_restore(make_site, config):
+    site = make_site(KEPT | ON_REQUEST | {"log.retention.check.interval.ms": 100})
+    topic = Topic.create(site.served, config | {"retention.ms": 4_000}, name="orders")
+    topic.add(10, timestamp_ms=1_000)
+    site.delete("orders")
+    sleep(4)
+    site.run("topic", "restore", "orders")
+    restored = Topic(site.served, "orders")
+    sleep(0.5)
+    assert restored.read() == topic.values[0]
+    restored.wait_for(EARLIEST, 10)
 
 
 def test_a_deletion_that_is_held_up_ends_later_or_without_the_backup(make_site):
@@ -487,18 +503,19 @@ def test_more_offsets_are_restored_than_a_report_lists(make_site):
     assert [len(site.shown("group", "describe", group)["partitions"]) for group in groups] == [600] * 35
 
 
-def test_topics_without_a_backup_are_named_and_one_setting_backs_up_all(make_site):
-    site = make_site(KEPT)
+def test_every_topic_is_backed_up_and_those_that_opt_out_are_named(make_site):
+    site = make_site(KEPT | {"log.remote.storage.backup": "auto"})
     plain = Topic.create(site.served, {"retention.ms": -1}, name="plain")
     plain.add(10)
-    Topic.create(site.served, {"remote.storage.backup": "false"}, name="private")
+    Topic.create(site.served, PRIVATE, name="private")
     take_point(site)
-    assert "have no backup: plain, private." in site.run("backup", "verify")[0]
-    site.run("config", "set", "broker", "default", "log.remote.storage.backup=true")
+    assert "have no backup: private." in site.run("backup", "verify")[0]
+    site.run("config", "set", "broker", "default", "log.remote.storage.backup=false")
     take_point(site)
-    assert site.shown("backup", "verify")["without_backup"] == ["private"]
+    assert site.shown("backup", "verify")["without_backup"] == ["plain", "private"]
+    site.run("config", "unset", "broker", "default", "log.remote.storage.backup")
     with pytest.raises(RuntimeError, match="same on all nodes"):
-        make_site({"log.remote.storage.backup": "true"})
+        make_site({"log.remote.storage.backup": "false"})
     site.delete("plain")
     site.run("topic", "restore", "plain")
     assert Topic(site.served, "plain").read() == plain.values[0]

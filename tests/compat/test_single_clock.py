@@ -12,7 +12,7 @@ MONTH_S = 30 * 86_400
 
 
 @needs_faketime
-def test_records_of_both_tiers_stay_until_the_operator_ends_the_hold(make_broker, tmp_path):
+def test_records_of_both_tiers_age_only_while_the_broker_runs(make_broker, tmp_path):
     broker = make_broker(settings=Store(tmp_path / "store").settings({"log.retention.check.interval.ms": 1_000}))
     plain = Topic.create(broker, WEEK)
     tiered = Topic.create(broker, WEEK | {"remote.storage.enable": "true"})
@@ -32,8 +32,9 @@ def test_records_of_both_tiers_stay_until_the_operator_ends_the_hold(make_broker
         # Retention runs twice meanwhile.
         time.sleep(2.5)
         assert [topic.offset(EARLIEST) for topic in topics] == [0, 0]
-    assert broker.log_text().count("far ahead of the last known time") == 2
+    assert broker.log_text().count("far ahead of the last known time") == 1
 
-    broker.settings["broker.clock.step.hold.ms"] = 0
-    for topic in restart():
+    # The broker has run for 5 s since.
+    for topic in topics:
+        topic.configure({"retention.ms": 4_000})
         topic.wait_for(EARLIEST, 10)

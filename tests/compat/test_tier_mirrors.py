@@ -91,11 +91,23 @@ def test_keep_holds_recent_records_that_are_only_in_the_store(start):
         source.add(timestamp_ms=int((time.time() - age_s) * 1000))
         move_to_store(source, copy)
     assert source.delete_records(30) == 30
-    copy.wait_for(EARLIEST, 10)
-    # The mirror has seen the new start once more when this batch arrives.
+    # The mirror has seen the new start when these batches arrive.
+    for _ in range(2):
+        source.add()
+        move_to_store(source, copy)
+    assert copy.read() == source.values[0], "a copied record is as old as the copy"
+
+
+def test_keep_ends(start):
+    source = Topic.create(start("source"), KEPT)
+    copy = mirror(source, start("target"), "--keep", "1s")
+    copy.configure(REMOTE_ONLY)
     source.add()
     move_to_store(source, copy)
-    assert copy.read() == source.values[0][10:]
+    assert source.delete_records(10) == 10
+    time.sleep(1)
+    source.add()
+    copy.wait_for(EARLIEST, 10)
 
 
 def test_a_tiered_source_is_copied_and_verified_and_then_becomes_the_copy(start):

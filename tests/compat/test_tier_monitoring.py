@@ -77,7 +77,7 @@ def tiering(served, name="orders"):
 def test_all_tools_show_both_tiers(start):
     broker = start()
     topic = split_topic(broker)
-    run(broker, "topic", "create", "plain")
+    run(broker, "topic", "create", "plain", "--config", "remote.storage.backup=false")
     uploaded = len(topic.batches(0, 5))
 
     found = tiering(broker)
@@ -89,7 +89,7 @@ def test_all_tools_show_both_tiers(start):
     text = rows(run(broker, "topic", "describe", "orders"))
     assert text[1][-2:] == ["5", "30"] and text[-2] == ["0", "20", str(local), str(uploaded), "0", "0"]
     assert "tiering" not in shown(broker, "topic", "describe", "plain")
-    assert "remote" not in run(broker, "topic", "describe", "plain")
+    assert "remote bytes" not in run(broker, "topic", "describe", "plain")
 
     of_topic = {"local_bytes": local + second["local_bytes"], "remote_bytes": uploaded, "objects": 3, "pending_bytes": 0}
     assert {name: metric(broker, f"tiering_{name}", topic="orders") for name in of_topic} == of_topic
@@ -334,7 +334,7 @@ def test_alerts_fire_for_faults_that_last(tmp_path):
 def test_the_pages_show_both_tiers_and_a_failing_store(start, store):
     broker = start()
     topic = split_topic(broker)
-    run(broker, "topic", "create", "plain")
+    run(broker, "topic", "create", "plain", "--config", "remote.storage.backup=false")
     with console_tab(broker.admin_port) as tab, unmounted(store):
         topic.add()
         page = tab.open("#/")

@@ -302,16 +302,25 @@ def test_records_from_the_future_leave_the_disk(broker):
     topic.wait_released()
 
 
-def test_retention_by_time_reaches_the_store(broker, store):
-    topic = Topic.create(broker, TIERED)
+def test_retention_by_time_reaches_the_store_and_counts_from_the_append(broker, store):
+    topic = Topic.create(broker, TIERED | {"retention.ms": 3_600_000})
     topic.add_objects(3, timestamp_ms=now_ms() - 7_200_000)
     expired = store.objects(topic)
-    topic.add_objects(MANY_OBJECTS - 3, timestamp_ms=now_ms() - 1_800_000)
+    topic.add_objects(MANY_OBJECTS - 3)
     topic.release()
-    topic.configure({"retention.ms": 3_600_000})
+    assert topic.offset(EARLIEST) == 0
+    topic.add_objects(1, timestamp_ms=now_ms() + 1_800_000)
+    topic.configure({"retention.ms": 1})
     wait("the objects are deleted", lambda: not any(path.exists() for path in expired))
-    assert topic.offset(EARLIEST) == 30 and topic.read() == topic.values[0][30:]
-    topic.configure({"retention.ms": 60_000})
+    topic.wait_for(EARLIEST, 10 * MANY_OBJECTS)
+    assert topic.read() == topic.values[0][10 * MANY_OBJECTS:]
+
+
+def test_retention_by_time_empties_the_store(broker, store):
+    topic = Topic.create(broker, TIERED)
+    topic.add_objects(MANY_OBJECTS)
+    topic.release()
+    topic.configure({"retention.ms": 1})
     store.wait_until_gone(topic)
     assert topic.offset(EARLIEST) == topic.offset(LATEST) == 10 * MANY_OBJECTS
 

@@ -82,7 +82,7 @@ def test_a_rehearsal_stays_readable_while_the_original_replaces_its_page(start, 
     assert restored.read() == restored_values
 
 
-def test_the_setting_and_the_names_of_streams_choose_the_topics_that_a_restore_fills(start, store):
+def test_a_restore_fills_every_topic_that_has_not_opted_out(start, store):
     old = start()
     configs = {
         "secrets": {"cleanup.policy": "compact", "remote.storage.backup": "false"},
@@ -95,7 +95,7 @@ def test_the_setting_and_the_names_of_streams_choose_the_topics_that_a_restore_f
     for topic in topics.values():
         topic.add()
     # A restore begins inside a batch, at the start, and at the end.
-    starts = {"chosen": 4, "app-counts-repartition": 0, "app-purged-repartition": 10}
+    starts = {"plain": 0, "chosen": 4, "app-counts-repartition": 0, "app-purged-repartition": 10}
     for name, offset in starts.items():
         def backup(name=name):
             return shown(old, "topic", "describe", name).get("backup", {"partitions": []})["partitions"]

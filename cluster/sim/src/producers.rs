@@ -135,6 +135,7 @@ impl Numbered {
             segment_base: Offset(0),
             segment_position: 0,
             written_below: Offset(0),
+            appended_ms: 0,
             is_acked_alone: false,
         }
     }

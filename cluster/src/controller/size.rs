@@ -145,9 +145,9 @@ pub fn check_room_for_rows(image: &Image) -> Result<(), ControllerError> {
     }
     Err(ControllerError::PolicyViolation {
         reason: format!(
-            "No further topic can be tiered, mirrored, or compacted with a backup, because the state of topics takes \
-             {} bytes of the metadata, and the limit is {ROWS_BYTES_MAX}: first delete unused mirrors, or tiered or \
-             compacted topics.",
+            "No further topic can be tiered, mirrored or backed up, because the state of topics takes {} bytes of the \
+             metadata, and the limit is {ROWS_BYTES_MAX}: delete unused mirrors or topics, or give topics \
+             remote.storage.backup=false.",
             image.row_bytes()
         ),
     })

@@ -132,8 +132,12 @@ pub struct Missing {
     pub skipped: BTreeMap<u32, Holes>,
     /// The source was known to have these at a failover.
     pub unreached: BTreeMap<u32, Holes>,
-    /// The source's partition was seen without any offset, or is newer than the mirror, so its copy is due all offsets.
+    /// The source's partition was seen without any offset, or was added later, so its copy is due all offsets.
     pub found_empty: BTreeSet<u32>,
+    /// The source's log starts when the mirror chose the topic. The copy is due the offsets from there on, and from 0 in
+    /// any further partition. From feature level 25 on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub starts: Option<Vec<i64>>,
 }
 
 /// So many offsets between `from` and `until`, which is exclusive.

@@ -260,7 +260,7 @@ impl Codec for Catalog {
                 bytes: bytes.try_into().ok()?,
                 index_bytes: index.try_into().ok()?,
                 max_timestamp: newest,
-                uploaded_ms: uploaded,
+                appended_ms: uploaded,
             })
         };
         Some(Self {
@@ -319,7 +319,7 @@ impl fmt::Display for Catalog {
             write!(f, "{} {} {} ", id.era, id.generation, id.random.cast_signed())?;
             write!(f, "{} {} {} {} ", part.listed, part.base, part.end, part.position)?;
             write!(f, "{} {} ", part.bytes, part.index_bytes)?;
-            writeln!(f, "{} {}", part.max_timestamp, part.uploaded_ms)?;
+            writeln!(f, "{} {}", part.max_timestamp, part.appended_ms)?;
         }
         Ok(())
     }

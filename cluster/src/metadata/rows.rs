@@ -138,6 +138,12 @@ kinds! {
     /// Each partition's leader epoch when its topic became a copy, and the higher of its log end and its switch offset.
     /// It is written from feature level 17 on.
     pub REVERSED_ENDS: <Uuid, (), Vec<(i32, i64)>> = "mirrored/", "reversed.ends";
+    /// The log starts of a topic that `mirror create` has chosen, by its `NAME/ID` at the source, until it has a copy.
+    /// From feature level 25 on.
+    pub SOURCE_STARTS: <String, String, Vec<i64>> = "mirrors/starts/", "";
+    /// A group that a mirror follows, with the names of the settings that it has copied, separated by spaces. A group
+    /// without any has the row if it is a share group. From feature level 25 on.
+    pub MIRRORED_GROUP: <String, String, String> = "mirrors/groups/", "";
     /// A topic that has left a mirror in a stage, by its name. It may have been deleted since. From level 17 on.
     pub MOVED: <String, String, Moved> = "mirrors/moved/", "";
 
@@ -174,6 +180,8 @@ kinds! {
     pub LOANS: <(), PartitionKey, Vec<Loan>> = "tiering/loans", "";
     /// The topic and the restore point that a topic was restored from.
     pub TOPIC_ORIGIN: <Uuid, (), TopicOrigin> = "tiering/topics/", "origin";
+    /// When a topic was restored, ms since 1970. None of its records is older. From feature level 25 on.
+    pub RESTORED_MS: <Uuid, (), i64> = "tiering/topics/", "restored.ms";
     /// Present from a topic's deletion until a restore point has all its records. From feature level 19 on.
     pub CLOSED: <Uuid, (), True> = "tiering/topics/", "closed";
     /// A deleted topic that a kept point has. The row goes with its restore point.

@@ -84,8 +84,9 @@ pub struct Part {
     pub index_bytes: u32,
     /// Largest timestamp of a record, ms; negative if no record has one.
     pub max_timestamp: i64,
-    /// Time of the upload, ms since 1970; the latest one for a page.
-    pub uploaded_ms: i64,
+    /// A time by which its records were appended, ms since 1970. It is that of the upload in a backup, and
+    /// where no earlier one is known.
+    pub appended_ms: i64,
 }
 
 impl Part {
@@ -112,7 +113,7 @@ impl Part {
             bytes: last.position + last.bytes - first.position,
             index_bytes,
             max_timestamp: largest(|object| object.max_timestamp),
-            uploaded_ms: largest(|object| object.uploaded_ms),
+            appended_ms: largest(|object| object.appended_ms),
         }
     }
 }

@@ -23,7 +23,7 @@ const GOLDEN: &str = "tier 7 105 110 130\n2@100 4@120\n\
 fn upload(catalog: &mut Catalog, base: i64, epoch: i32) {
     let mut part = Part::default();
     (part.id, part.base, part.end) = (ObjectId::new(1, 3, u64::MAX), Offset(base), Offset(base + 10));
-    (part.bytes, part.index_bytes, part.max_timestamp, part.uploaded_ms) = (1000, 50, base + 10, 9);
+    (part.bytes, part.index_bytes, part.max_timestamp, part.appended_ms) = (1000, 50, base + 10, 9);
     let (epoch, start) = (LeaderEpoch(epoch), Offset(base));
     catalog.append(part, &[EpochStart { epoch, start }]);
 }

@@ -23,4 +23,5 @@ mod replica;
 mod rows;
 mod share_partition;
 mod share_state;
+mod single_clock;
 mod transaction;

@@ -122,6 +122,22 @@ fn rows_keep_the_text_of_the_releases() {
             r#"mirrored/ID right/[[2,4,3,2],"o\"","User:ann","*"] true"#,
         ),
         (rows::SOURCE_ID.of(ID).set(ID), "mirrored/ID source.id ID"),
+        (rows::RESTORED_MS.of(ID).set(7), "tiering/topics/ID restored.ms 7"),
+        (
+            rows::SOURCE_STARTS.of("dr").at("orders/7").set(vec![5, 0]),
+            "mirrors/starts/dr orders/7 [5,0]",
+        ),
+        (
+            rows::MIRRORED_GROUP.of("dr").at("workers").set(text("a.b c.d")),
+            "mirrors/groups/dr workers a.b c.d",
+        ),
+        (
+            rows::MISSING.of(ID).set(Missing {
+                starts: Some(vec![5]),
+                ..Missing::default()
+            }),
+            r#"mirrored/ID missing {"deleted":{},"skipped":{},"unreached":{},"found_empty":[],"starts":[5]}"#,
+        ),
         (rows::CURRENT_MS.of(ID).set(-5), "mirrored/ID current.ms -5"),
         (
             rows::SWITCH_OFFSETS.of(ID).set(vec![5, 0]),

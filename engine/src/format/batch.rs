@@ -75,10 +75,13 @@ pub enum PayloadFormat {
 
 impl PayloadFormat {
     /// The format's number, and the details that the header stores with it.
-    fn encode(self) -> (u8, [u8; 9]) {
+    fn encode(self, appended_ms: i64) -> (u8, [u8; 9]) {
         let mut details = [0; 9];
         match self {
-            Self::KafkaV2 => (1, details),
+            Self::KafkaV2 => {
+                details[1..].copy_from_slice(&appended_ms.to_le_bytes());
+                (1, details)
+            }
             Self::Metadata => (2, details),
             Self::Gap => (4, details),
             Self::Marker { outcome, first_offset } => {
@@ -180,6 +183,9 @@ pub struct BatchHeader {
     /// Large batches below this offset were in their segments when this one was appended. Replay need
     /// not look for them.
     pub written_below: Offset,
+    /// When the leader appended it, ms since 1970; 0 if that is unknown. Only [`PayloadFormat::KafkaV2`] stores it. It
+    /// travels with the batch, so records are equally old on all replicas, whenever those were copied.
+    pub appended_ms: i64,
     /// Its leader acknowledges it without waiting for followers (`acks=1`). So it may have been acknowledged although it
     /// was never committed. Only batches of the format [`PayloadFormat::KafkaV2`] store this.
     pub is_acked_alone: bool,
@@ -224,6 +230,7 @@ impl BatchHeader {
             segment_base: Offset(0),
             segment_position: 0,
             written_below: Offset(0),
+            appended_ms: 0,
             is_acked_alone: false,
         }
     }
@@ -328,6 +335,7 @@ impl BatchHeader {
             segment_base: Offset(0),
             segment_position: 0,
             written_below: Offset(0),
+            appended_ms: 0,
             is_acked_alone: false,
         }
     }
@@ -367,7 +375,7 @@ impl BatchHeader {
 
     /// Writes the 128 bytes, checksum included.
     pub fn encode(&self, out: &mut [u8; HEADER_LEN]) {
-        let (format, mut format_details) = self.format.encode();
+        let (format, mut format_details) = self.format.encode(self.appended_ms);
         if self.is_acked_alone && self.format == PayloadFormat::KafkaV2 {
             format_details[0] |= ACKED_ALONE;
         }
@@ -429,6 +437,7 @@ impl BatchHeader {
             return Err(HeaderError::Damaged);
         }
         let format = PayloadFormat::decode(raw.format, raw.format_details).ok_or(HeaderError::Damaged)?;
+        let [_, time @ ..] = raw.format_details;
         Ok(Self {
             kind: match raw.kind {
                 1 => RecordKind::Batch,
@@ -459,6 +468,10 @@ impl BatchHeader {
             segment_base: Offset(raw.segment_base.to_native()),
             segment_position: raw.segment_position.to_native(),
             written_below: Offset(raw.written_below.to_native()),
+            appended_ms: match format {
+                PayloadFormat::KafkaV2 => i64::from_le_bytes(time),
+                _ => 0,
+            },
             is_acked_alone: format == PayloadFormat::KafkaV2 && raw.format_details[0] & ACKED_ALONE != 0,
         })
     }

@@ -81,8 +81,11 @@ impl Features {
     /// Pending extents that share a block.
     #[doc(hidden)]
     pub const RUNS: Self = Self(8);
+    /// The time of each segment's last append.
+    pub const APPEND_TIMES: Self = Self(16);
     /// All that this build knows.
-    const KNOWN: Self = Self(Self::TRANSACTIONS.0 | Self::COMPACTION.0 | Self::MEMORY_JOURNAL.0 | Self::RUNS.0);
+    const KNOWN: Self =
+        Self(Self::TRANSACTIONS.0 | Self::COMPACTION.0 | Self::MEMORY_JOURNAL.0 | Self::RUNS.0 | Self::APPEND_TIMES.0);
 
     /// Whether all of `other` are among these.
     #[must_use]

@@ -91,6 +91,12 @@ impl Cleaning {
         self.position_of(base).map_or(0, |at| self.generations[at].1)
     }
 
+    /// The highest generation of a segment. It rises whenever one is rewritten.
+    #[must_use]
+    pub fn latest_generation(&self) -> u32 {
+        (self.generations.iter().map(|(_, generation)| *generation).max()).unwrap_or(0)
+    }
+
     pub(crate) fn generations(&self) -> &[(Offset, u32)] {
         &self.generations
     }

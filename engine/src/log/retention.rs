@@ -99,12 +99,14 @@ pub fn new_log_start(state: &LogState, config: &LogConfig, now_ms: i64) -> Optio
     (log_start > state.log_start()).then_some(log_start)
 }
 
-/// When a segment's age begins, ms: its largest timestamp or, if none of its records has one, a
-/// time by which the last of them was appended. `None` while that is unknown.
-pub(crate) fn newest(state: &LogState, index: usize) -> Option<i64> {
+/// When a segment's age begins, ms: the later of its largest timestamp and its last append at the leader. If its
+/// batches have neither, it is a time by which this replica had them all. `None` while that is unknown.
+#[must_use]
+pub fn newest(state: &LogState, index: usize) -> Option<i64> {
     let segments = state.segments();
     let stated = Some(segments[index].max_timestamp).filter(|time| *time >= 0);
-    stated.or_else(|| match segments.get(index + 1) {
+    let appended = Some(segments[index].appended_ms).filter(|time| *time > 0);
+    stated.max(appended).or_else(|| match segments.get(index + 1) {
         Some(next) => Some(next.created_ms),
         None => state.last_append_ms(),
     })
@@ -145,6 +147,7 @@ mod tests {
                     max_timestamp,
                     max_timestamp_offset: Offset(base),
                     created_ms: 0,
+                    appended_ms: 0,
                 })
                 .collect(),
         )

@@ -15,10 +15,9 @@ use crate::{
         batch::{BatchHeader, PayloadFormat, RecordKind},
         layout::BLOCK,
     },
-    log::{Cleaning, EpochCache, ProducerStates, Transactions, cleaning::Swap},
+    log::{Cleaning, EpochCache, ProducerStates, SegmentMeta, Transactions, cleaning::Swap},
     types::{Offset, PartitionKey, align_up},
 };
-use rkyv::{Archive, Deserialize, Serialize};
 
 /// Settings of a topic that concern its log, by Kafka's names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,47 +48,6 @@ impl Default for LogConfig {
             flush_messages: 1,
             flush_ms: i64::MAX,
             is_internal: false,
-        }
-    }
-}
-
-/// A segment as the log knows it. The layout is part of checkpoint format 1.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SegmentMeta {
-    /// Offset of its first batch. Names the file.
-    pub base: Offset,
-    /// Byte after its last batch, where the next one begins in the active segment.
-    pub end: u64,
-    /// Largest timestamp in it, ms; negative while no record in it has one.
-    pub max_timestamp: i64,
-    /// Last offset of the batch that has it.
-    pub max_timestamp_offset: Offset,
-    /// When its first batch was appended, ms by the broker's clock.
-    pub created_ms: i64,
-}
-
-impl SegmentMeta {
-    /// The same segment up to a position.
-    #[must_use]
-    pub fn until(self, end: u64) -> Self {
-        Self { end, ..self }
-    }
-
-    /// The same segment without batches.
-    pub(crate) fn emptied(self) -> Self {
-        Self {
-            end: BLOCK,
-            max_timestamp: i64::MIN,
-            max_timestamp_offset: self.base,
-            ..self
-        }
-    }
-
-    /// Extends the segment by its next batch.
-    pub(crate) fn note(&mut self, header: &BatchHeader) {
-        self.end = header.segment_end();
-        if header.max_timestamp > self.max_timestamp {
-            (self.max_timestamp, self.max_timestamp_offset) = (header.max_timestamp, header.last_offset);
         }
     }
 }
@@ -176,6 +134,7 @@ impl Truncation {
                     max_timestamp: header.max_timestamp,
                     max_timestamp_offset: header.last_offset,
                     created_ms: header.base_timestamp,
+                    appended_ms: 0,
                 }),
             }),
             RecordKind::Batch | RecordKind::Extent | RecordKind::PendingExtent | RecordKind::LogStart => None,
@@ -315,6 +274,13 @@ impl LogState {
         self.last_append_ms.get_or_insert(now_ms);
     }
 
+    /// Gives the segments, oldest first, the [`SegmentMeta::appended_ms`] of a checkpoint.
+    pub(crate) fn restore_append_times(&mut self, times_ms: &[i64]) {
+        for (segment, time_ms) in self.segments.iter_mut().zip(times_ms) {
+            segment.appended_ms = *time_ms;
+        }
+    }
+
     /// Whether nothing was ever appended.
     #[must_use]
     pub fn is_new(&self) -> bool {
@@ -370,13 +336,7 @@ impl LogState {
                     || self.transactions.fills_segment(s.base))
         });
         if is_due {
-            self.segments.push(SegmentMeta {
-                base: header.base_offset,
-                end: BLOCK,
-                max_timestamp: i64::MIN,
-                max_timestamp_offset: header.base_offset,
-                created_ms: now_ms,
-            });
+            self.segments.push(SegmentMeta::new(header.base_offset, now_ms));
         }
         let segment = self.segments.last_mut().expect("a segment was just ensured");
         header.segment_base = segment.base;
@@ -396,11 +356,8 @@ impl LogState {
         assert_eq!(header.base_offset, self.log_end, "{}: offsets are contiguous", self.key);
         if self.segments.last().is_none_or(|s| s.base != header.segment_base) {
             self.segments.push(SegmentMeta {
-                base: header.segment_base,
-                end: BLOCK,
-                max_timestamp: i64::MIN,
                 max_timestamp_offset: header.base_offset,
-                created_ms: now_ms,
+                ..SegmentMeta::new(header.segment_base, now_ms)
             });
         }
         let segment = self.segments.last_mut().expect("a segment was just ensured");
@@ -424,13 +381,7 @@ impl LogState {
     /// Closes the last segment: the next append begins a new one.
     pub fn roll(&mut self, now_ms: i64) {
         if self.segments.last().is_some_and(|s| s.base < self.log_end) {
-            self.segments.push(SegmentMeta {
-                base: self.log_end,
-                end: BLOCK,
-                max_timestamp: i64::MIN,
-                max_timestamp_offset: self.log_end,
-                created_ms: now_ms,
-            });
+            self.segments.push(SegmentMeta::new(self.log_end, now_ms));
         }
     }
 
@@ -472,7 +423,9 @@ impl LogState {
                 if let (Some(mine), Some(last)) = (self.segments.last_mut(), last)
                     && mine.base == last.base
                 {
-                    *mine = *last;
+                    // The journal's record of a truncation lacks this time.
+                    let appended_ms = mine.appended_ms;
+                    *mine = SegmentMeta { appended_ms, ..*last };
                 }
                 self.epochs.trim_end(*to);
                 self.cleaning.truncate(*to);

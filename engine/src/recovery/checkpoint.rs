@@ -112,7 +112,10 @@ impl Captured {
             Extension::Transactions(Box::new((transactions, last_markers)))
         });
         let cleaning = (self.cleaning.is_used()).then(|| Extension::Cleaning(Box::new(self.cleaning.clone())));
-        transactions.into_iter().chain(cleaning).collect()
+        let times = self.segments.iter().map(|segment| segment.appended_ms);
+        let has_times = times.clone().any(|time_ms| time_ms != 0);
+        let times = has_times.then(|| Extension::AppendTimes(Box::new(AppendTimes(times.collect()))));
+        transactions.into_iter().chain(cleaning).chain(times).collect()
     }
 }
 
@@ -122,7 +125,12 @@ impl Captured {
 enum Extension {
     Transactions(Box<(StoredTransactions, Vec<(ProducerId, LastMarker)>)>),
     Cleaning(Box<Cleaning>),
+    AppendTimes(Box<AppendTimes>),
 }
+
+/// The [`SegmentMeta::appended_ms`] of each segment.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+struct AppendTimes(Vec<i64>);
 
 const _: () = assert!(size_of::<ArchivedExtension>() == 8);
 
@@ -131,6 +139,7 @@ impl Extension {
         match self {
             Self::Transactions(_) => Features::TRANSACTIONS,
             Self::Cleaning(_) => Features::COMPACTION,
+            Self::AppendTimes(_) => Features::APPEND_TIMES,
         }
     }
 
@@ -143,6 +152,8 @@ impl Extension {
             Self::Cleaning(cleaning) => {
                 (!cleaning.is_sound(partition.log_end)).then_some("generations are out of order")
             }
+            Self::AppendTimes(times) => (times.0.len() != partition.segments.len())
+                .then_some("the numbers of segments and of their times differ"),
         }
     }
 
@@ -161,6 +172,7 @@ impl Extension {
                 log.producers.note_unseen(cleaned_end);
                 log.cleaning = *cleaning;
             }
+            Self::AppendTimes(times) => log.restore_append_times(&times.0),
         }
     }
 }

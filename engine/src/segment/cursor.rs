@@ -328,6 +328,7 @@ mod tests {
                 max_timestamp: 0,
                 max_timestamp_offset: BASE,
                 created_ms: 0,
+                appended_ms: 0,
             };
             file.resize(align_up(meta.end, BLOCK) as usize, 0);
             Self {

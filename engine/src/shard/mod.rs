@@ -21,7 +21,6 @@ use std::{
     cell::{Cell, RefCell},
     collections::hash_map::Entry,
     rc::Rc,
-    sync::Arc,
     time::Duration,
 };
 
@@ -108,7 +107,8 @@ impl<H: Host> Shard<H> {
             disk_space: DiskSpace::new(&config, &host),
             expiry_clock: Cell::new(ExpiryClock::new(host.now_ms(), host.uptime())),
             clock_stepped: Cell::new(false),
-            expiry_limit_ms: RefCell::new(Arc::new(i64::MAX.into())),
+            clock_steps: RefCell::default(),
+            notes_append_times: Cell::new(false),
             files: FileCache::new(host.clone(), config.logs_dir(), config.open_files).on(Rc::clone(&disk)),
             disk,
             reaper,
@@ -363,7 +363,7 @@ impl<H: Host> Shard<H> {
             inner.check_disk_space();
             inner.write_back.want_for_large(inner.is_journal_apart());
             // Notices when the clock steps, however seldom retention runs.
-            self.expiry_ms();
+            self.settled_ms();
             // The next start gives each partition to the shard whose checkpoint names it: there has
             // to be one soon.
             if round == 0

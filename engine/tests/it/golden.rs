@@ -57,6 +57,7 @@ fn batch_header_1() {
         segment_base: Offset(1_000_000),
         segment_position: 8192,
         written_below: Offset(0),
+        appended_ms: 0,
         is_acked_alone: false,
     };
     let mut bytes = [0; 128];
@@ -231,6 +232,7 @@ fn header(n: i64) -> BatchHeader {
         segment_base: Offset(0),
         segment_position: 0,
         written_below: Offset(0),
+        appended_ms: 0,
         is_acked_alone: false,
     }
 }
@@ -316,6 +318,47 @@ fn checkpoint_1() {
     assert_eq!(
         log.producers.check(&header(7)).ok(),
         state.producers.check(&header(7)).ok()
+    );
+}
+
+#[test]
+fn append_times_1() {
+    const TIME_MS: i64 = 1_800_000_000_000;
+    let mut header = BatchHeader {
+        appended_ms: TIME_MS,
+        ..header(0)
+    };
+    let mut state = LogState::new(KEY);
+    header.producer_id = -1;
+    state.assign(&mut header, &LogConfig::default(), TIME_MS + 5, false);
+    state.roll(TIME_MS + 9);
+    let mut bytes = [0; 128];
+    header.encode(&mut bytes);
+    let stored = golden("batch-header-append-time-1", &bytes);
+    assert_eq!(
+        BatchHeader::decode(stored.first_chunk().expect("128 bytes")),
+        Ok(header)
+    );
+
+    let dir = Path::new("/data/checkpoint");
+    let name = checkpoint::Name::Base { incarnation: 6 };
+    let path = dir.join(name.file());
+    let host = SimHost::new();
+    let captured = vec![Arc::new(checkpoint::Captured::of(&state))];
+    let written = host.run(checkpoint::store(&host, dir, name, Position::START, 0, captured));
+    written.expect("nothing cuts the run").expect("a disk without faults");
+    let host = on_a_new_disk(&path, &golden("checkpoint-append-times-2", &host.contents(&path)));
+    let found = (host.run(checkpoint::load(&host, dir)).expect("ends")).expect("it is read");
+    let log = found
+        .base
+        .partitions
+        .into_iter()
+        .next()
+        .expect("the partition")
+        .restore();
+    assert_eq!(
+        Vec::from_iter(log.segments().iter().map(|s| s.appended_ms)),
+        [TIME_MS, 0]
     );
 }
 

@@ -270,15 +270,3 @@ words! {
         Majority = "majority",
     }
 }
-
-words! {
-    /// Whether a topic that is not tiered is backed up to the object store.
-    pub(crate) enum Backup {
-        /// If a restored application needs its records.
-        Auto = "auto",
-        /// Always.
-        Always = "true",
-        /// Never.
-        Never = "false",
-    }
-}

@@ -547,11 +547,6 @@ define_broker_settings! {
             /// start, and stops after 10 s. It warns from a tenth of this on. Retention can delete records
             /// this much too early. Give all nodes the same value.
             broker_clock_skew_max_ms: i64 = "broker.clock.skew.max.ms", Long(1_000, MAX), "900000";
-            /// If the clock of a single broker is ahead of its last known time by more than
-            /// `broker.clock.skew.max.ms`, as after a long stop, nothing expires by the new time until the
-            /// broker has run for as long as that step, or for this time. With 0 it believes its clock at
-            /// the start.
-            broker_clock_step_hold_ms: i64 = "broker.clock.step.hold.ms", Long(0, MAX), "86400000";
             /// Lets a node of a cluster start after 10 s although no other nodes confirm its clock. Use it once,
             /// if the only voter has lost all other nodes. A wrong clock can then delete records.
             broker_clock_unconfirmed_start_enable: bool = "broker.clock.unconfirmed.start.enable", Bool, "false";

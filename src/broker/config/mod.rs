@@ -78,7 +78,8 @@ pub use sources::Sources;
 pub(crate) use static_settings::ImageUse;
 pub use static_settings::StaticSettings;
 #[doc(hidden)]
-pub use tiering::{BACKUP, backs_up};
+pub use tiering::BACKUP;
+pub(crate) use tiering::backs_up;
 pub(crate) use tiering::{TopicTiering, is_tiered};
 pub(crate) use tiering_rules::{check_mirrored, check_topic};
 pub use topic_entries::TopicSettings;

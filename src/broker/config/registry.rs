@@ -5,7 +5,7 @@ use super::{
     cpu_list,
     entries::BROKER,
     group_entries::{GROUP, check_text},
-    object_store,
+    object_store, tiering,
     topic_entries::TOPIC,
     value::Kind,
 };
@@ -57,6 +57,8 @@ impl Entry {
         let checked = match name {
             // The only word that Kafka takes in any case.
             "group.consumer.migration.policy" => self.kind.check(name, &value.to_ascii_lowercase())?,
+            // Earlier releases have stored this word.
+            tiering::BACKUP | tiering::DEFAULT_BACKUP if value.trim() == "auto" => "true".into(),
             "cores" => (self.kind.check(name, value)).map_err(|error| cpu_list::suggest(error, value))?,
             cpu_list::SHARD_CPUS => cpu_list::check(value)?,
             "schema.registry.url" => check_registry_url(value.trim())?,

@@ -194,7 +194,7 @@ impl Sources {
     /// dangerous to ignore.
     pub fn finish(mut self) -> Result<StaticSettings, ConfigError> {
         // A leader without the value would delete the backups of its partitions.
-        if let Some(given) = self.ours.get(DEFAULT_BACKUP).filter(|given| given.value != "auto") {
+        if let Some(given) = self.ours.get(DEFAULT_BACKUP).filter(|given| given.value != "true") {
             return Err(ConfigError::Invalid {
                 origin: given.origin.clone(),
                 reason: format!(

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millrace_cluster::metadata::{ConfigResource, Image, POINTS_LEVEL};
+use millrace_cluster::metadata::{ConfigResource, Image, POINTS_LEVEL, SAFE_DEFAULTS_LEVEL};
 
-use super::{choices::Backup, dynamic::AllTopicSettings, value::Value};
+use super::dynamic::AllTopicSettings;
 
 /// The topic setting that turns tiered storage on.
 pub(super) const ENABLE: &str = "remote.storage.enable";
@@ -49,22 +49,16 @@ fn is_in_transit(topic: &str) -> bool {
     topic.ends_with("-repartition") || is_subscription("registration") || is_subscription("response")
 }
 
-impl Backup {
-    /// Whether this value backs up a topic that is neither tiered nor internal.
-    pub(crate) fn covers(self, topic: &str, is_compacted: bool, feature_level: u16) -> bool {
-        match self {
-            Self::Auto => is_compacted || feature_level >= POINTS_LEVEL && is_in_transit(topic),
-            Self::Always => true,
-            Self::Never => false,
-        }
+/// Whether a topic that is neither tiered nor internal is backed up, in a cluster with a store.
+pub(crate) fn backs_up(image: &Image, topic: &str, is_compacted: bool) -> bool {
+    let own = image.config(&ConfigResource::Topic(topic.into()), BACKUP);
+    match own.or(image.config(&ConfigResource::Broker(None), DEFAULT_BACKUP)) {
+        Some("true") => true,
+        Some("false") => false,
+        _ if image.feature_level >= SAFE_DEFAULTS_LEVEL => true,
+        // A leader of an older build would delete the backup of any other topic.
+        _ => is_compacted || image.feature_level >= POINTS_LEVEL && is_in_transit(topic),
     }
-}
-
-/// Whether a value of [`BACKUP`] backs up a topic that is neither tiered nor internal, in a cluster with a store.
-#[doc(hidden)]
-#[must_use]
-pub fn backs_up(value: &str, topic: &str, is_compacted: bool, feature_level: u16) -> bool {
-    Backup::read(value, None).is_some_and(|backup| backup.covers(topic, is_compacted, feature_level))
 }
 
 impl AllTopicSettings {
@@ -99,13 +93,43 @@ impl AllTopicSettings {
 
 #[cfg(test)]
 mod tests {
-    use millrace_cluster::metadata::NodeId;
+    use millrace_cluster::metadata::{MetadataRecord, NodeId};
 
     use super::*;
     use crate::config::Sources;
 
+    fn image(level: u16, own: Option<&str>, default: Option<&str>) -> Image {
+        let config = |resource, name: &str, value: Option<&str>| MetadataRecord::Config {
+            resource,
+            name: name.into(),
+            value: value.map(Into::into),
+        };
+        let mut image = Image::default().apply(&[
+            config(ConfigResource::Topic("t".into()), BACKUP, own),
+            config(ConfigResource::Broker(None), DEFAULT_BACKUP, default),
+        ]);
+        image.feature_level = level;
+        image
+    }
+
     #[test]
-    fn auto_backs_up_compacted_topics_and_from_its_level_the_records_in_transit_of_streams() {
+    fn only_false_keeps_a_topic_out_of_the_store() {
+        for (own, default, expected) in [
+            (None, None, true),
+            (None, Some("auto"), true),
+            (None, Some("false"), false),
+            (Some("auto"), Some("false"), true),
+            (Some("true"), Some("false"), true),
+            (Some("false"), None, false),
+        ] {
+            let image = image(SAFE_DEFAULTS_LEVEL, own, default);
+            assert_eq!(backs_up(&image, "t", false), expected, "{own:?}, {default:?}");
+        }
+    }
+
+    #[test]
+    fn beside_older_builds_the_default_covers_compacted_topics_and_the_records_in_transit_of_streams() {
+        let [before, after] = [POINTS_LEVEL - 1, POINTS_LEVEL].map(|level| image(level, None, None));
         for (topic, is_in_transit) in [
             ("app-counts-repartition", true),
             ("app-join-subscription-registration-topic", true),
@@ -116,10 +140,8 @@ mod tests {
             ("orders-topic", false),
             ("repartition", false),
         ] {
-            assert_eq!(backs_up("auto", topic, false, POINTS_LEVEL), is_in_transit, "{topic}");
-            assert!(!backs_up("auto", topic, false, POINTS_LEVEL - 1));
-            assert!(backs_up("auto", topic, true, POINTS_LEVEL - 1));
-            assert!(backs_up("true", topic, false, POINTS_LEVEL) && !backs_up("false", topic, true, POINTS_LEVEL));
+            assert_eq!(backs_up(&after, topic, false), is_in_transit, "{topic}");
+            assert!(!backs_up(&before, topic, false) && backs_up(&before, topic, true));
         }
     }
 

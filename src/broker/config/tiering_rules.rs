@@ -39,6 +39,11 @@ fn changes(records: &[MetadataRecord]) -> impl Iterator<Item = (&str, Option<&st
     })
 }
 
+fn settings_in(records: &[MetadataRecord]) -> Vec<MetadataRecord> {
+    let is_setting = |record: &&MetadataRecord| matches!(record, MetadataRecord::Config { .. });
+    records.iter().filter(is_setting).cloned().collect()
+}
+
 fn compacts(policy: &str) -> bool {
     elements(policy).any(|policy| policy == "compact")
 }
@@ -63,8 +68,7 @@ pub(crate) fn check_topic(
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
     let has_store = || given.added(|_| None).remote_storage_url.is_some();
-    let default_backup = given.in_force(DEFAULT_BACKUP, |name| given.in_cluster(image, node, name));
-    check_backup(image, topic, is_internal, records, default_backup, has_store)?;
+    check_backup(image, topic, is_internal, records, has_store)?;
     let was_tiered = is_tiered(image, topic);
     let is_enabled = changes(records).any(|change| change == (ENABLE, Some("true")));
     // A new default may have broken a rule. That must not block other changes, such as the throttles of a move.
@@ -115,22 +119,10 @@ fn check_backup(
     topic: &str,
     is_internal: bool,
     records: &[MetadataRecord],
-    default: &str,
     has_store: impl Fn() -> bool,
 ) -> Result<(), ControllerError> {
     let resource = ConfigResource::Topic(topic.into());
-    let is_backed_up = |records: &[MetadataRecord]| {
-        let [backup, policy] = [BACKUP, POLICY].map(|name| {
-            let changed = changes(records).filter(|(changed, _)| *changed == name).last();
-            changed.map_or(image.config(&resource, name), |(_, value)| value)
-        });
-        backs_up(
-            backup.unwrap_or(default),
-            topic,
-            policy.is_some_and(compacts),
-            image.feature_level,
-        )
-    };
+    let is_backed_up = |image: &Image| backs_up(image, topic, image.config(&resource, POLICY).is_some_and(compacts));
     let is_demanded = changes(records).any(|change| change == (BACKUP, Some("true")));
     if is_demanded && is_internal {
         return refuse(format!("The internal topic {topic} cannot have {BACKUP}=true"));
@@ -141,8 +133,8 @@ fn check_backup(
         ));
     }
     // A backup has a catalog, too.
-    let was_backed_up = image.topic(topic).is_some() && is_backed_up(&[]);
-    match is_backed_up(records) && !was_backed_up && !is_internal && has_store() {
+    let was_backed_up = image.topic(topic).is_some() && is_backed_up(image);
+    match !was_backed_up && !is_internal && has_store() && is_backed_up(&image.apply(&settings_in(records))) {
         true => size::check_room_for_rows(image),
         false => Ok(()),
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{
-    choices::{Backup, CleanupPolicy, CommitQuorum, CompressionType, Durability, TimestampType},
+    choices::{CleanupPolicy, CommitQuorum, CompressionType, Durability, TimestampType},
     entries::{INT, MAX},
     registry::{Entry, Scope, define_topic_settings, optional, settings_struct},
     value::{ByteSize, Decimal, Kind::*},
@@ -21,8 +21,8 @@ define_topic_settings! {
             /// records.
             cleanup_policy: Vec<CleanupPolicy> =
                 "cleanup.policy", ListOf(CleanupPolicy::WORDS), "delete", default in "log.cleanup.policy";
-            /// Segments are deleted when their latest record is older than this; -1 disables the
-            /// limit.
+            /// Segments are deleted when both their newest timestamp and their last append are older than this; -1
+            /// disables the limit.
             retention: Option<Duration> =
                 "retention.ms", Long(-1, MAX), "604800000", default in "log.retention.ms";
             /// The oldest segments are deleted when the partition is larger than this; -1 disables
@@ -150,11 +150,10 @@ define_topic_settings! {
             /// `local.retention.bytes` to the brokers' disks. Not for compacted or internal topics. Needs
             /// feature level 12.
             remote_storage_enable: bool = "remote.storage.enable", Bool, "false";
-            /// Whether a topic that is not tiered is backed up to the object store, for a restore. `auto` backs
-            /// up compacted topics, and the repartition and subscription topics of Kafka Streams. `false` also
-            /// deletes an existing backup. Needs feature level 16.
-            remote_storage_backup: Backup =
-                "remote.storage.backup", OneOf(Backup::WORDS), "auto", default in "log.remote.storage.backup";
+            /// Whether a topic that is not tiered is backed up to the object store, for a restore. `false` also
+            /// deletes an existing backup. Needs feature level 16. Below level 25 the default covers only compacted
+            /// topics, and the repartition and subscription topics of Kafka Streams.
+            remote_storage_backup: bool = "remote.storage.backup", Bool, "true", default in "log.remote.storage.backup";
             /// Uploaded segments are deleted from the brokers' disks when their latest record is older than
             /// this. -2 uses `retention.ms`, which is also the maximum; -1 disables the limit.
             local_retention_ms: i64 =

@@ -1,15 +1,12 @@
 //! Keeps a broker whose wall clock differs from the quorum's (`cluster::clocks`) out of the cluster. It refuses
 //! to start, or stops. A start waits while no majority is known, because the other clock may be the wrong one.
 //!
-//! A single broker compares its clock with a stored time instead. It serves whatever it finds, but after a large step
-//! it deletes by the old time for a while.
+//! A single broker compares its clock with a stored time instead. It serves whatever it finds, but a large step
+//! forward adds nothing to any age.
 
-use std::{io, path::Path, rc::Rc, sync::atomic::Ordering, time::Duration};
+use std::{collections::BTreeSet, io, path::Path, rc::Rc, time::Duration};
 
-use millrace_cluster::{
-    clocks::{StepLimits, TrustedTime},
-    metadata::PROOF_LEVEL,
-};
+use millrace_cluster::{clocks::TrustedTime, metadata::PROOF_LEVEL};
 use millrace_engine::{
     host::{Host, OpenMode},
     late_writes,
@@ -30,13 +27,11 @@ const JUMP_PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_secs(1);
 /// A skew is logged from this part of the limit on.
 const WARNING_DIVISOR: u64 = 10;
-/// The folder of a single broker's [`TrustedTime`]. That is the name of an empty file, because a rename needs no free
+/// The folder of a single broker's [`TrustedTime`]. That is in the names of empty files, because a rename needs no free
 /// space, and leaves the old time or the new one after a power cut.
 const TRUSTED_DIR: &str = "clock";
 /// Time between two updates of the stored time. A stop can appear longer than it is by at most this pause.
 const STORE_PAUSE: Duration = Duration::from_mins(1);
-/// Time between two warnings of the same step.
-const REMINDER_PAUSE: Duration = Duration::from_hours(1);
 
 const REMEDY: &str =
     "A wrong clock would delete records on all replicas. Set it right, or raise broker.clock.skew.max.ms";
@@ -182,7 +177,7 @@ pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
     }
 }
 
-/// Limits the time by which a single broker deletes, from now on. Call it before any partition is opened.
+/// Has a single broker count ages only while it runs, from now on. Call it before any partition is opened.
 pub(crate) fn watch_alone<P: NodePlatform>(node: &Rc<Node<P>>) {
     if !is_alone(node) {
         return;
@@ -200,29 +195,28 @@ fn is_alone<P: NodePlatform>(node: &Node<P>) -> bool {
 /// Drives the [`TrustedTime`] of a single broker.
 struct StepWatch {
     trusted: TrustedTime,
-    limits: StepLimits,
     /// The monotonic time of the last update, ms.
     updated_ms: i64,
-    /// The uptime of the last warning, while a step is not believed.
-    warned: Option<Duration>,
 }
 
 impl StepWatch {
-    /// A data folder without a stored time believes the clock.
     fn load(context: &Context<impl Host>) -> Self {
         let dir = context.shared.data_dir.join(TRUSTED_DIR);
         let names = context.host.list(&dir).unwrap_or_else(|error| {
-            tracing::warn!(folder = %dir.display(), %error, "the stored time cannot be read: the clock is believed");
+            tracing::warn!(folder = %dir.display(), %error, "the stored time cannot be read: ages count from now");
             Vec::new()
         });
-        let stored = names.iter().filter_map(|name| TrustedTime::parse(name));
-        let latest = stored.max_by_key(|trusted| trusted.time_ms);
-        let settings = context.added_settings();
+        let trusted = TrustedTime::parse(&names).unwrap_or_else(|| {
+            let mut trusted = TrustedTime::new(context.host.now_ms());
+            // Nothing tells for how long the broker has run since it stored its records.
+            if context.start > 1 {
+                trusted.steps.add(0..trusted.time_ms);
+            }
+            trusted
+        });
         Self {
-            trusted: latest.unwrap_or_else(|| TrustedTime::new(context.host.now_ms())),
-            limits: StepLimits::new(settings.broker_clock_skew_max_ms, settings.broker_clock_step_hold_ms),
+            trusted,
             updated_ms: context.monotonic_ms(),
-            warned: None,
         }
     }
 
@@ -241,13 +235,13 @@ impl StepWatch {
             let has_changed = self.update(context);
             if has_changed || context.host.uptime() >= store_at {
                 store_at = context.host.uptime() + STORE_PAUSE;
-                let stored = store(&context.host, &dir, self.trusted).await;
+                let stored = store(&context.host, &dir, &self.trusted).await;
                 if let Err(error) = &stored
                     && !has_failed
                 {
                     tracing::warn!(
                         folder = %dir.display(), %error,
-                        "the time cannot be stored: the next start may doubt a right clock, or believe a wrong one"
+                        "the time cannot be stored: after the next start, records stay longer than their retention"
                     );
                 }
                 has_failed = stored.is_err();
@@ -256,63 +250,63 @@ impl StepWatch {
         }
     }
 
-    /// Reads the clocks. Returns whether the doubt has begun or ended.
+    /// Reads the clocks. Returns whether the wall clock has stepped.
     fn update(&mut self, context: &Context<impl Host>) -> bool {
         let now_ms = context.monotonic_ms();
         let elapsed_ms = now_ms - std::mem::replace(&mut self.updated_ms, now_ms);
-        self.trusted.handle_time(elapsed_ms, context.host.now_ms(), self.limits);
-        let was_doubted = self.warned.is_some();
+        let wall_ms = context.host.now_ms();
+        let skew_max_ms = context.added_settings().broker_clock_skew_max_ms;
+        let expected_ms = self.trusted.handle_time(elapsed_ms, wall_ms, skew_max_ms);
         self.publish(context);
-        was_doubted != self.warned.is_some()
-    }
-
-    /// Tells the shards and the log.
-    fn publish(&mut self, context: &Context<impl Host>) {
-        let limit_ms = self.trusted.expiry_limit_ms();
-        (context.pools.expiry_limit_ms).store(limit_ms.unwrap_or(i64::MAX), Ordering::Relaxed);
-        let Some(wait_ms) = self.trusted.wait_ms(self.limits) else {
-            if self.warned.take().is_some() {
-                tracing::info!("the clock of this host is believed again: records and offsets expire by it");
-            }
-            return;
+        let Some(expected_ms) = expected_ms else {
+            return false;
         };
-        let now = context.host.uptime();
-        if self.warned.is_some_and(|warned| now - warned < REMINDER_PAUSE) {
-            return;
-        }
-        self.warned = Some(now);
-        let clock = time_text(context.host.now_ms());
-        let last_known = time_text(self.trusted.time_ms);
-        if limit_ms.is_some() {
+        let clock = time_text(wall_ms);
+        let last_known = time_text(expected_ms);
+        if wall_ms > expected_ms {
             tracing::warn!(
-                %clock, %last_known, hold_s = wait_ms / 1_000,
+                %clock, %last_known,
                 "the clock of this host is far ahead of the last known time: the broker was stopped for that long, or \
-                 the clock is wrong. Nothing expires by the new time during the hold, so the disk may fill. If the \
-                 clock is wrong, set it right. If it is right, wait, or start once with broker.clock.step.hold.ms=0"
+                 the clock is wrong. That time does not count for retention. If the clock is wrong, set it right"
             );
         } else {
             tracing::warn!(
                 %clock, %last_known,
-                "the clock of this host is far behind the last known time. If it is wrong, set it right: records and \
-                 offsets that get their time from it will expire early"
+                "the clock of this host is far behind the last known time. If it is wrong, set it right"
             );
         }
+        true
+    }
+
+    /// Tells the shards.
+    fn publish(&self, context: &Context<impl Host>) {
+        context.pools.clock_steps.set(&self.trusted.steps);
     }
 }
 
-/// Leaves one file in `dir` that has the name of a time, and that is `trusted`.
-async fn store(host: &impl Host, dir: &Path, trusted: TrustedTime) -> io::Result<()> {
-    let path = dir.join(trusted.to_string());
-    let mut names = host.list(dir)?;
-    names.retain(|name| TrustedTime::parse(name).is_some());
-    if names.is_empty() {
+/// Leaves the files in `dir` that stand for `trusted`. The time moves on only once the steps before it are stored.
+async fn store(host: &impl Host, dir: &Path, trusted: &TrustedTime) -> io::Result<()> {
+    let names = BTreeSet::from_iter(host.list(dir)?);
+    let steps = BTreeSet::from_iter(trusted.step_names());
+    let time = trusted.time_name();
+    let old_times = Vec::from_iter(names.iter().filter(|name| TrustedTime::time_in(name).is_some()));
+    let missing = Vec::from_iter(steps.difference(&names).chain(old_times.is_empty().then_some(&time)));
+    if !missing.is_empty() {
         host.create_dir(dir).await?;
-        late_writes::open(host, &path, OpenMode::Create).await?;
-        host.sync_dir(dir).await?;
-        return host.sync_dir(dir.parent().expect("it is in the data folder")).await;
+        for name in missing {
+            late_writes::open(host, &dir.join(name), OpenMode::Create).await?;
+            host.sync_dir(dir).await?;
+        }
+        host.sync_dir(dir.parent().expect("it is in the data folder")).await?;
     }
-    for old in names.iter().map(|name| dir.join(name)).filter(|old| *old != path) {
-        host.replace(&old, &path).await?;
+    for old in old_times.into_iter().filter(|old| **old != time) {
+        host.replace(&dir.join(old), &dir.join(&time)).await?;
+    }
+    for undone in names
+        .difference(&steps)
+        .filter(|name| TrustedTime::step_in(name).is_some())
+    {
+        host.remove_file(&dir.join(undone)).await?;
     }
     Ok(())
 }

@@ -154,7 +154,7 @@ impl<H: Host> Context<H> {
         }
         let (pools, disk_health) = common_of(&shared);
         engine.share_producer_limits(&pools.producers, &pools.open_transactions);
-        engine.share_expiry_limit(&pools.expiry_limit_ms);
+        engine.share_clock_steps(&pools.clock_steps);
         let reserved = RefCell::new(Rc::new(Reserved::none(shared.shards)));
         Rc::new(Self {
             shard,

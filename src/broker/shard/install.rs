@@ -4,7 +4,7 @@
 use std::{collections::HashMap, rc::Rc, sync::Arc};
 
 use millrace_cluster::metadata::{
-    COMPACTION_LEVEL, Delta, Image, PartitionImage, RECOVERY_LEVEL, RUNS_LEVEL, TopicImage,
+    COMPACTION_LEVEL, Delta, Image, PartitionImage, RECOVERY_LEVEL, RUNS_LEVEL, SAFE_DEFAULTS_LEVEL, TopicImage,
 };
 use millrace_engine::{
     PartitionKey,
@@ -59,6 +59,9 @@ impl<H: Host> Context<H> {
         self.update_reserved(&view, changed);
         if view.image.feature_level >= RUNS_LEVEL {
             self.engine.set_runs(Runs::UnderPressure);
+        }
+        if view.image.feature_level >= SAFE_DEFAULTS_LEVEL {
+            self.engine.note_append_times();
         }
         for listener in self.view_listeners.borrow().iter() {
             listener(&old, &view);

@@ -6,7 +6,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicI64},
 };
 
-use millrace_engine::{pacer::SharedRate, pool::Pool};
+use millrace_engine::{log::SharedClockSteps, pacer::SharedRate, pool::Pool};
 
 /// One pool or rate for each limit of the node. Clones share them.
 #[derive(Clone, Debug)]
@@ -42,8 +42,8 @@ pub(crate) struct Pools {
     pub(crate) is_setting_aside: Arc<AtomicBool>,
     /// When a shard or a follower was last busy, as `Context::monotonic_ms`.
     pub(crate) busy_ms: Arc<AtomicI64>,
-    /// Nothing expires by a later time than this, ms since 1970. It is `i64::MAX` while the clock is believed.
-    pub(crate) expiry_limit_ms: Arc<AtomicI64>,
+    /// The times that add nothing to an age. Only a single broker has any.
+    pub(crate) clock_steps: Arc<SharedClockSteps>,
 }
 
 impl Pools {
@@ -71,7 +71,7 @@ impl Pools {
             upload_rate: SharedRate::default(),
             download_rate: SharedRate::default(),
             busy_ms: Arc::default(),
-            expiry_limit_ms: Arc::new(AtomicI64::new(i64::MAX)),
+            clock_steps: Arc::default(),
             is_setting_aside: Arc::default(),
         }
     }

@@ -23,7 +23,7 @@ use super::{
     topics::{InternalTopic, REGISTRY_SETTINGS, is_internal},
 };
 use crate::config::{
-    AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, TopicTiering,
+    AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, TopicTiering, backs_up,
 };
 
 /// What a shard keeps of a topic that is in use.
@@ -159,10 +159,9 @@ impl<H: Host> Context<H> {
 
     /// Whether `remote.storage.backup` asks for a backup of a topic. A tiered topic needs none.
     pub(crate) fn wants_backup(&self, topic: &TopicImage) -> bool {
-        let (added, level) = (self.all_topic_settings(topic).added, self.view().image.feature_level);
         !is_internal(&topic.name)
-            && !added.remote_storage_enable
-            && (added.remote_storage_backup).covers(&topic.name, self.is_compact(topic), level)
+            && !self.all_topic_settings(topic).added.remote_storage_enable
+            && backs_up(&self.view().image, &topic.name, self.is_compact(topic))
     }
 
     /// A topic's settings for its uploads. Those of a deleted topic are not delayed.

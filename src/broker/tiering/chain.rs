@@ -111,7 +111,7 @@ pub(super) fn choose(
     for object in objects.iter_mut().rev() {
         position -= object.bytes;
         // The time of each upload was only in the page. The latest one never lets records expire too soon.
-        object.uploaded_ms = page.uploaded_ms;
+        object.appended_ms = page.appended_ms;
         object.position = if object.base == page.base {
             page.position
         } else {

@@ -7,6 +7,7 @@
 //! [`commands`] list and [`check`] what can be restored. [`state`] is what a shard has of all this.
 //!
 //! A leader's [`scrub`] reads old objects back. It replaces lost [`pages`], whose objects a [`chain`] finds again.
+//! [`erasure`] says when a backup is rewritten without the records that its log has removed.
 //!
 //! Invariants:
 //! - No append waits for the store.
@@ -21,6 +22,7 @@ mod check;
 mod claim;
 pub mod commands;
 mod commits;
+mod erasure;
 mod error;
 mod garbage;
 mod history;
@@ -45,6 +47,7 @@ use millrace_engine::host::Host;
 
 pub(crate) use self::commits::{delete_records, wait_for_upload};
 pub(crate) use self::points::deletion;
+pub(crate) use self::retention::newest_ms;
 pub use self::state::{PartitionStats, Stats, Tiering};
 use crate::node::services::NodePlatform;
 

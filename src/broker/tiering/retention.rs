@@ -3,7 +3,10 @@
 
 use std::cell::Cell;
 
-use millrace_cluster::metadata::tier::{Catalog, Part};
+use millrace_cluster::metadata::{
+    rows,
+    tier::{Catalog, Part},
+};
 use millrace_engine::{
     Offset,
     log::{LogState, retention},
@@ -36,18 +39,16 @@ struct Limits {
     takes_pages: bool,
 }
 
-/// As for a segment: the largest timestamp, if there is one.
-pub(super) fn newest_ms(object: &Part) -> i64 {
-    if object.max_timestamp >= 0 {
-        object.max_timestamp
-    } else {
-        object.uploaded_ms
-    }
+/// When an object's age begins. As for a segment, that is the later of its largest timestamp and its last append.
+pub(crate) fn newest_ms(object: &Part) -> i64 {
+    object.max_timestamp.max(object.appended_ms)
 }
 
-/// A time in the future, from a producer or from a broker's wrong clock, must not keep uploaded records on the disks.
+/// The store keeps these records, so the earlier time counts. One in the future, from a producer or from a broker's
+/// wrong clock, must not keep them on the disks.
 fn local_ms(object: &Part, wall_ms: i64) -> i64 {
-    match newest_ms(object).min(object.uploaded_ms) {
+    let stated_ms = Some(object.max_timestamp).filter(|ms| *ms >= 0);
+    match stated_ms.map_or(object.appended_ms, |ms| ms.min(object.appended_ms)) {
         ms if ms.saturating_sub(wall_ms) > FUTURE_MS => i64::MIN,
         ms => ms,
     }
@@ -101,18 +102,22 @@ impl<P: NodePlatform> Led<P> {
     /// Applies `retention.ms` and `retention.bytes`, to the objects first.
     pub(super) async fn expire(&self, wanted: &Wanted) -> Result<(), TierError> {
         let (catalog, total) = (self.catalog(), &wanted.total);
+        let context = &self.tiering.context;
+        let now_ms = context.engine.expiry_time_ms(total.retention_ms);
         let start = if catalog.has_records() {
+            // Restored records are as old as their restore, at most.
+            let restored_ms = context.view().image.row(&rows::RESTORED_MS.of(self.slot.key.topic));
+            let has_passed = |ms: &i64| restored_ms.is_none_or(|restored_ms| now_ms.saturating_sub(restored_ms) > *ms);
             let limits = Limits {
-                ms: Some(total.retention_ms).filter(|ms| *ms >= 0),
+                ms: Some(total.retention_ms).filter(|ms| *ms >= 0 && has_passed(ms)),
                 bytes: total.retention_bytes.try_into().ok(),
-                now_ms: self.tiering.context.engine.expiry_ms(),
+                now_ms,
                 time_of: |object, _| newest_ms(object),
                 takes_pages: true,
             };
             let from = (catalog.start, &self.progress.next_to_expire[0]);
             (self.beyond(&catalog, from, limits, DELETED_AT_ONCE).await?.last()).map(|last| last.end)
         } else {
-            let now_ms = self.tiering.context.engine.expiry_ms();
             // The catalog of an empty log must reach its end, or restore points would wait for it.
             let empty_at = |log: &LogState| Some(log.log_end()).filter(|end| *end == log.log_start());
             (self.slot.partition).with_state(|log| retention::new_log_start(log, total, now_ms).or(empty_at(log)))

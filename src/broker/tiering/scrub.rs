@@ -237,7 +237,7 @@ impl<P: NodePlatform> Led<P> {
             scrub.next_end.set(object.end);
             return Ok(());
         }
-        let age_ms = tiering.context.wall_ms().abs_diff(object.uploaded_ms);
+        let age_ms = tiering.context.wall_ms().abs_diff(object.appended_ms);
         if age_ms >= (self.interval_ms() / MARGIN_DIVISOR).unsigned_abs() {
             let page = Some(part).filter(|part| part.is_page() && scrub.checked_page.get() != Some(part.id));
             for part in page.into_iter().chain([&object]) {

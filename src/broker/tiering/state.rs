@@ -85,6 +85,10 @@ pub(super) struct Progress {
     pub(super) due_since: Cell<Option<Duration>>,
     /// The next objects to expire in the store and on the disks. They save a download of their pages.
     pub(super) next_to_expire: [Cell<Option<Part>>; 2],
+    /// The log's latest generation when this leader last began a whole backup.
+    pub(super) backed_up_generation: Cell<Option<u32>>,
+    /// A backup's first object. It saves a download of its page.
+    pub(super) first_object: Cell<Option<Part>>,
     /// A backup of the metadata names the objects below this offset.
     backed_up_end: Cell<Offset>,
     /// A version of the metadata that no checked backup has yet, and the end of the objects in that version.

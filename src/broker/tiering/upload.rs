@@ -13,6 +13,7 @@ use millrace_engine::{
 };
 
 use super::{
+    erasure::Erasure,
     error::TierError,
     state::bytes_from,
     upkeep::{Led, Wanted},
@@ -70,6 +71,13 @@ fn lagged_end(log: &LogState, settings: &TopicTiering, now_ms: i64) -> Offset {
     end
 }
 
+/// A time by which these offsets were appended. `None` if a segment of theirs lacks it.
+fn appended_by(log: &LogState, offsets: Range<Offset>) -> Option<i64> {
+    let segments = &log.segments()[log.segment_index(offsets.start)?..=log.segment_index(offsets.end - 1)?];
+    let times = segments.iter().map(|segment| segment.appended_ms);
+    times.clone().max().filter(|_| times.clone().all(|time_ms| time_ms > 0))
+}
+
 /// The end of the last segment that the cleaner has written.
 fn rewritten_end(log: &LogState) -> Offset {
     let last = (log.segments().windows(2)).rfind(|pair| log.cleaning.generation_of(pair[0].base) > 0);
@@ -110,6 +118,16 @@ impl<P: NodePlatform> Led<P> {
         let is_awaited = (self.slot.owed.get()).is_some_and(|(owed, _)| owed > catalog.next_offset());
         let is_bloated = catalog.bytes() > 2 * partition.size_bytes() + 2 * self.tiering.object_bytes;
         let is_void = is_inherited || is_bloated && !is_awaited || self.progress.scrub.problem().is_some();
+        let erasure = match is_void || is_awaited {
+            true => Erasure::Nothing,
+            false => self.due_erasure(&catalog).await?,
+        };
+        if let Erasure::FirstObject(first) = erasure {
+            self.progress.first_object.take();
+            self.check_store().await?;
+            return self.replace_object(&first, catalog.start, now_ms).await;
+        }
+        let is_void = is_void || erasure == Erasure::All;
         if self.due(&catalog, Offset::MAX, (None, None)).is_none() && !is_void {
             return Ok(());
         }
@@ -120,6 +138,7 @@ impl<P: NodePlatform> Led<P> {
             true => Catalog::clone(&catalog),
             false => catalog.emptied(Role::Backup),
         };
+        let generation = (!next.has_records()).then(|| self.latest_generation());
         next.delete_below(self.backup_start(&next));
         let (mut until, is_all) = (partition.last_stable_offset().max(end), true);
         while next.next_offset() < until {
@@ -132,7 +151,12 @@ impl<P: NodePlatform> Led<P> {
         if catalog.transactional_end.max(next.transactional_end) > Offset(0) {
             next.transactional_end = next.transactional_end.max(cleaned_end.min(next.end));
         }
-        self.commit_upload(next, Due { until, is_all }, now_ms).await
+        if generation.is_some() {
+            self.progress.first_object.take();
+        }
+        self.commit_upload(next, Due { until, is_all }, now_ms).await?;
+        self.progress.backed_up_generation.update(|known| generation.or(known));
+        Ok(())
     }
 
     /// The offset below which a backup is to drop its records. It keeps deleted ones until a cut has them.
@@ -157,7 +181,7 @@ impl<P: NodePlatform> Led<P> {
         if progress.current_ms.get().is_none() {
             progress
                 .current_ms
-                .set(catalog.parts.last().map(|last| last.uploaded_ms));
+                .set(catalog.parts.last().map(|last| last.appended_ms));
         }
         // A cut comes once an interval. An upload just before it would double the number of objects.
         let owed = self.slot.owed.get().map(|(end, _)| end);
@@ -275,18 +299,23 @@ impl<P: NodePlatform> Led<P> {
 
     /// Uploads the records of a missing or altered object again, and commits that.
     pub(super) async fn repair(&self, lost: &Part) -> Result<(), TierError> {
+        self.replace_object(lost, lost.base, lost.appended_ms).await
+    }
+
+    /// Replaces an object by one that begins at `base` and lacks the deleted records, and commits that.
+    async fn replace_object(&self, old: &Part, base: Offset, appended_ms: i64) -> Result<(), TierError> {
         let mut next = Catalog::clone(&self.catalog());
-        let offsets = lost.base.max(next.start)..lost.end;
+        let offsets = old.base.max(next.start)..old.end;
         // A client may have deleted the records since the object was verified.
         if offsets.is_empty() {
             return Ok(());
         }
-        let at = next.parts.partition_point(|part| part.end < lost.end);
+        let at = next.parts.partition_point(|part| part.end < old.end);
         let part = *next.parts.get(at).ok_or(TierError::Superseded)?;
         let mut objects = self.tiering.remote.objects_of(self.slot.key, &part).await?;
-        let object = (objects.iter_mut().find(|object| object.id == lost.id)).ok_or(TierError::Superseded)?;
-        let mut built = self.build(&next, lost.base, offsets, true).await?;
-        (built.part.position, built.part.uploaded_ms) = (lost.position, lost.uploaded_ms);
+        let object = (objects.iter_mut().find(|object| object.id == old.id)).ok_or(TierError::Superseded)?;
+        let mut built = self.build(&next, base, offsets, true).await?;
+        (built.part.position, built.part.appended_ms) = (old.position, appended_ms);
         *object = built.part;
         self.put(built.part.id, built.content, built.memory).await.await?;
         next.parts[at] = match part.is_page() {
@@ -364,7 +393,15 @@ impl<P: NodePlatform> Led<P> {
             return Err(TierError::Superseded);
         }
         let index = format::encode_index(key, part.id, chunks);
-        (part.index_bytes, part.uploaded_ms) = (index.len() as u32, tiering.context.wall_ms());
+        part.index_bytes = index.len() as u32;
+        // A late upload must not make records younger. A backup has no retention of its own.
+        let appended_ms = self
+            .slot
+            .partition
+            .with_state(|log| appended_by(log, offsets.start..part.end));
+        part.appended_ms = appended_ms
+            .filter(|_| next.role == Role::Tier)
+            .unwrap_or(tiering.context.wall_ms());
         content.push(index);
         // Even a small object takes a request, and the budget bounds their number.
         memory.resize(part.bytes.max(256 << 10));

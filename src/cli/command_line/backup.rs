@@ -234,8 +234,8 @@ fn verify_text(verified: &Verified, is_quick: bool, is_sound: bool) -> String {
         is_sound.then(|| "Nothing is missing.".to_owned())
     } else {
         Some(format!(
-            "These topics have no backup: {}. `millrace config set broker default log.remote.storage.backup=true` \
-             backs up all topics.",
+            "These topics have no backup: {}. Each has remote.storage.backup=false or stopped uploads, unless the \
+             cluster waits for `millrace cluster upgrade`.",
             verified.without_backup.join(", ")
         ))
     };

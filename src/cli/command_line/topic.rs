@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytestring::ByteString;
 use clap::Subcommand;
 use millrace_broker::{
-    config::{BACKUP, StaticSettings, backs_up},
+    config::{BACKUP, StaticSettings},
     shard::durability::Level,
 };
 use millrace_client::requests::{
@@ -18,7 +18,7 @@ use millrace_client::requests::{
     offsets::{self, EARLIEST, LATEST, Place},
     terminal::escaped,
 };
-use millrace_cluster::{controller::configs::DURABILITY, metadata::POINTS_LEVEL};
+use millrace_cluster::controller::configs::DURABILITY;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -455,9 +455,8 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     };
     // Kafka has no durability, and would not understand the question.
     let tiering = (durability.is_some() && value("remote.storage.enable") == Some("true")).then(&mut uploads);
-    let is_compacted = value("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
     // Only the leaders know whether the cluster has a store, and the feature level.
-    let may_have_backup = value(BACKUP).is_some_and(|backup| backs_up(backup, name, is_compacted, POINTS_LEVEL));
+    let may_have_backup = value(BACKUP).is_some_and(|backup| backup != "false");
     let backup = (tiering.is_none() && may_have_backup)
         .then(uploads)
         .filter(Tiering::has_uploads);

@@ -36,7 +36,7 @@ pub struct TopicRestore {
     /// Give the topic another name.
     #[arg(long = "as", value_name = "NEW", value_parser = argument)]
     new_name: Option<String>,
-    /// Set retention.ms and retention.bytes to -1. Otherwise records that are too old by now expire at once.
+    /// Set retention.ms and retention.bytes to -1. Otherwise the retention applies, counted from the restore.
     #[arg(long)]
     no_retention: bool,
     /// Give groups the offsets that they had at the point, unless they have others by now. Stop their consumers first.
@@ -169,8 +169,8 @@ impl TopicRestore {
             format!("Repeat the command with --with-offsets to restore the offsets of these groups: {list}.")
         });
         let expiry =
-            "Records beyond the topic's retention expire at once. To keep them, restore it with --no-retention, \
-                      under a name that is free."
+            "The topic's retention applies. To keep its records for longer, restore it with --no-retention, under a \
+             name that is free."
                 .to_owned();
         let expiry = (!found.exists && !self.no_retention).then_some(expiry);
         for note in found.notes.iter().chain(&groups).chain(&expiry) {

@@ -84,8 +84,9 @@ fn records_that_the_source_has_deleted_are_counted_once_across_a_loss_of_power()
     }
 }
 
-/// The source gets a topic and a partition while the link is cut, and deletes their first records.
-fn miss_first_records() -> Result<(), String> {
+/// The source gets a topic and a partition while the link is cut, and deletes their first records. The copy's
+/// machines lose power meanwhile.
+fn miss_first_records(since_ms: Option<i64>) -> Result<(), String> {
     const ADDED: Named = (TOPIC_NAME, PARTITIONS);
     const NEW: Named = ("new", 0);
     let offsets_topic = || node::topic(Uuid::from_u128(9), OFFSETS_TOPIC, 2, &[]);
@@ -95,6 +96,7 @@ fn miss_first_records() -> Result<(), String> {
     advance(&mut sites, TRIMMED, 2, 5)?;
     let mut create = sites::create(&[]);
     create["spec"]["is_all"] = true.into();
+    create["spec"]["since_ms"] = json!(since_ms);
     sites.run(create)?;
     await_end(&mut sites, TRIMMED, 5)?;
     sites.step_for(6_000)?;
@@ -110,6 +112,9 @@ fn miss_first_records() -> Result<(), String> {
     sites.step_for(100)?;
     advance(&mut sites, NEW, 3, 5)?;
     advance(&mut sites, ADDED, 4, 5)?;
+    (0..NODES).for_each(|node| sites.copy.world.cut_power(node));
+    sites.step_for(200)?;
+    sites.copy.world.heal();
     sites.set_cut(false);
     await_end(&mut sites, NEW, 5)?;
     await_end(&mut sites, ADDED, 5)?;
@@ -126,5 +131,7 @@ fn miss_first_records() -> Result<(), String> {
 
 #[test]
 fn a_topic_or_partition_that_is_newer_than_the_mirror_counts_from_offset_0() {
-    miss_first_records().unwrap_or_else(|found| panic!("{found}"));
+    for since_ms in [None, Some(0)] {
+        miss_first_records(since_ms).unwrap_or_else(|found| panic!("since {since_ms:?}: {found}"));
+    }
 }

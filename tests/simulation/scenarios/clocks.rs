@@ -1,15 +1,20 @@
 //! Hosts have wrong clocks. Their brokers must neither delete records nor end sessions by them.
 
+use std::time::Duration;
+
 use millrace_broker::shard::topics::OFFSETS_TOPIC;
 use millrace_cluster::{controller::members, group::modern::Heartbeat, metadata::NodeId};
-use millrace_engine::{Offset, PartitionKey};
+use millrace_engine::{
+    Offset, PartitionKey,
+    kafka_batch::{self, NewRecord},
+};
 use millrace_net::kafka::errors::ResponseError::{self, UnknownMemberId};
 
 use super::{
     Scene,
     load::Load,
     member::Member,
-    steps::{first_partition, leader, poll, topic_on},
+    steps::{first_partition, leader, poll, reassign, recover, topic_on},
     writer::{self, GROUP_LOG},
 };
 use crate::{
@@ -17,7 +22,7 @@ use crate::{
     heartbeats,
     node::{GROUP_SESSION_MS, TOPIC_NAME, key},
     plan::Plan,
-    requests::{self, OFFSET_COMMIT, OFFSET_FETCH},
+    requests::{self, OFFSET_COMMIT, OFFSET_FETCH, PRODUCE},
     wire::To,
 };
 
@@ -152,11 +157,12 @@ const WEEK: PartitionKey = first_partition(uuid::Uuid::from_u128(1_000));
 /// Covers one check of retention and one of offsets.
 const EXPIRY_MS: i64 = 62_000;
 
-/// A single broker with a record and a committed offset, which both stay for a week. It loses power, and starts with
-/// a clock that is a month ahead.
-fn single_broker_a_month_later(hold_ms: i64) -> Scene {
-    let plan = Plan::new(1).with_nodes(1).set("broker.clock.step.hold.ms", hold_ms);
-    let plan = plan.with(topic_on(WEEK, "week", &[0], &[("retention.ms", "604800000")]));
+/// A single broker with a record and a committed offset, which both stay for so many minutes. It loses power, and
+/// starts with a clock that is a month ahead.
+fn single_broker_a_month_later(minutes: i64) -> Scene {
+    let plan = Plan::new(1).with_nodes(1).set("offsets.retention.minutes", minutes);
+    let retention_ms = (minutes * 60_000).to_string();
+    let plan = plan.with(topic_on(WEEK, "week", &[0], &[("retention.ms", &retention_ms)]));
     let mut scene = Scene::new(plan.with(topic_on(GROUP_LOG, OFFSETS_TOPIC, &[0], &[])));
     assert_eq!(scene.produce(0, WEEK, "kept"), Ok(Offset(0)));
     poll(&mut scene, "the offset is committed", |scene| {
@@ -183,35 +189,67 @@ fn is_kept(scene: &mut Scene) -> [bool; 2] {
 
 #[test]
 fn a_single_broker_that_starts_with_a_wrong_date_deletes_nothing() {
-    let scene = &mut single_broker_a_month_later(86_400_000);
+    let scene = &mut single_broker_a_month_later(7 * 24 * 60);
     scene.wait(EXPIRY_MS);
     assert_eq!(is_kept(scene), [true; 2]);
     assert_eq!(scene.logged(0, "far ahead of the last known time").len(), 1);
 
     scene.host(0).set_wall_clock_error(0);
     scene.wait(EXPIRY_MS);
-    assert_eq!(scene.logged(0, "is believed again").len(), 1);
+    assert_eq!(scene.logged(0, "far behind the last known time").len(), 1);
     assert_eq!(is_kept(scene), [true; 2]);
 }
 
 #[test]
-fn a_single_broker_that_was_off_for_a_month_deletes_after_a_hold_that_outlasts_a_restart() {
-    let scene = &mut single_broker_a_month_later(150_000);
+fn a_single_broker_that_was_off_for_a_month_deletes_once_it_has_run_for_the_retention() {
+    let scene = &mut single_broker_a_month_later(3);
     scene.wait(EXPIRY_MS);
     scene.kill(0);
     start_alone(scene);
     scene.wait(EXPIRY_MS);
     assert_eq!(is_kept(scene), [true; 2]);
-    scene.wait(EXPIRY_MS);
+    scene.wait(2 * EXPIRY_MS);
     assert_eq!(is_kept(scene), [false; 2]);
+    // The stop does not lengthen the retention of later records.
+    assert_eq!(scene.produce(0, WEEK, "later"), Ok(Offset(1)));
+    scene.wait(3 * 60_000 + EXPIRY_MS);
+    assert!(scene.read(WEEK).records.is_empty());
 }
 
 #[test]
-fn a_single_broker_without_a_hold_believes_its_clock() {
-    let scene = &mut single_broker_a_month_later(0);
-    scene.wait(EXPIRY_MS);
-    assert_eq!(is_kept(scene), [false; 2]);
-    assert_eq!(scene.logged(0, "the last known time"), [""; 0]);
+fn old_records_stay_for_the_retention_from_their_first_append_on_every_replica() {
+    const RETENTION_MS: i64 = 60_000;
+    let key = first_partition(uuid::Uuid::from_u128(1_000));
+    let topic = topic_on(key, "backfill", &[0, 1], &[("retention.ms", "60000")]);
+    let mut plan = Plan::one_shard().with(topic);
+    plan.storage.retention_check = Duration::from_secs(1);
+    let scene = &mut Scene::new(plan);
+    let appended = scene.now;
+    let record = NewRecord {
+        key: None,
+        value: Some("old".into()),
+        timestamp: scene.wire.now() - MONTH_MS,
+    };
+    let request = requests::produce([(key, kafka_batch::build(&[record], (-1, -1, -1)))], 1_000);
+    assert_eq!(
+        requests::produced(&scene.request(0, PRODUCE, request), key),
+        Ok(Offset(0))
+    );
+
+    // Neither a new copy nor its restart makes the record younger.
+    scene.wait(RETENTION_MS / 2);
+    reassign(scene, key, &[2]);
+    scene.until("the copy leads", |world| world.cluster.leader_of(key) == Some(2));
+    for _ in 0..2 {
+        scene.kill(2);
+        recover(scene);
+    }
+    assert!(scene.now < appended + RETENTION_MS - 1_000);
+    let left_ms = appended + RETENTION_MS - scene.now;
+    scene.wait(left_ms - 1_000);
+    assert_eq!(scene.read(key).records.len(), 1);
+    scene.wait(4_000);
+    assert!(scene.read(key).records.is_empty());
 }
 
 /// Sends a heartbeat of the only member of a consumer group, which joins in epoch 0. Returns its epoch.

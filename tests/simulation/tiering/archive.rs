@@ -52,7 +52,9 @@ impl Archive {
 
     /// A cluster with the empty topic, which has not taken a step yet.
     pub(super) fn stage(shards: usize, partitions: u32) -> Stage {
-        let mut topic = node::topic(ID, NAME, 0, &[("min.insync.replicas", "1")]);
+        // Its tests count the uploads and downloads of the tier.
+        let configs = [("min.insync.replicas", "1"), ("remote.storage.backup", "false")];
+        let mut topic = node::topic(ID, NAME, 0, &configs);
         topic.extend((0..partitions).map(|partition| MetadataRecord::Partition {
             topic: ID.into_bytes(),
             partition,

@@ -67,6 +67,8 @@ pub(super) struct Clients {
     pub(super) known: RefCell<BTreeMap<Offset, (u64, i64)>>,
     /// Unclean elections may take the records that are not uploaded.
     pub(super) is_fragile: Cell<bool>,
+    /// Records that are written once have old timestamps.
+    pub(super) is_backfilled: Cell<bool>,
 }
 
 impl Clients {
@@ -76,6 +78,7 @@ impl Clients {
             key,
             known: RefCell::default(),
             is_fragile: Cell::new(false),
+            is_backfilled: Cell::new(false),
         })
     }
 
@@ -141,7 +144,12 @@ impl Clients {
     /// Writes a record once, with a value that no other has.
     pub(super) async fn write(&self) -> Option<Offset> {
         let value = self.wire.below(1 << 60);
-        let (time, batch) = (self.wire.now(), [record(&self.wire, value)]);
+        let time = self.wire.now();
+        let mut batch = [record(&self.wire, value)];
+        // Retention must count from `time` all the same.
+        if self.is_backfilled.get() {
+            batch[0].timestamp -= 86_400_000;
+        }
         let offset = send(&self.wire, self.key, &kafka_batch::build(&batch, (-1, -1, -1)))
             .await?
             .ok()?;

@@ -118,6 +118,7 @@ impl History {
         let clients = BTreeMap::from(clients);
         let of = |key| Rc::clone(&clients[&key]);
         of(FRAGILE).is_fragile.set(true);
+        of(AGING).is_backfilled.set(!wire.one_in(4));
         for key in [KEPT, TRIMMED] {
             wire.spawn(of(key).write_once_each());
             wire.spawn(of(key).search());

@@ -747,7 +747,7 @@ fn records_that_were_uploaded_with_a_time_in_the_future_leave_the_disks() {
         script.wait_for_upload()?;
         set_clocks(&script, 0);
         let now_ms = script.stage.wire.now();
-        assert!(script.catalog().parts.iter().all(|part| part.uploaded_ms > now_ms));
+        assert!(script.catalog().parts.iter().all(|part| part.appended_ms > now_ms));
         script.check()
     });
 }

@@ -174,7 +174,8 @@ fn check_change(cluster: &Cluster, key: PartitionKey, before: &Entry, (catalog, 
     if catalog.start > cluster.deletable(key) {
         return Err(format!("the records below {} are deleted for no reason", catalog.start));
     }
-    let is_needed = |old: &&Rc<Object>| old.offsets.end > catalog.start;
+    // A topic that becomes tiered drops its backup, whose records are on the disks.
+    let is_needed = |old: &&Rc<Object>| before.0.role != Role::Backup && old.offsets.end > catalog.start;
     let is_changed = |old: &&Rc<Object>| !is_among(old, named) && !is_spread_over(old, named);
     if let Some(old) = before.1.iter().filter(is_needed).find(is_changed) {
         return Err(format!("the uploaded records {:?} are cut or changed", old.offsets));

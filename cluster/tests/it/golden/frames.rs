@@ -107,6 +107,7 @@ fn batch(base_offset: i64, payload: &'static [u8]) -> (BatchHeader, Bytes) {
         segment_base: Offset(100),
         segment_position: 8192,
         written_below: Offset(990),
+        appended_ms: 0,
         is_acked_alone: false,
     };
     (header, Bytes::from_static(payload))

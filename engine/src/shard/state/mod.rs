@@ -3,6 +3,7 @@
 
 mod append_line;
 mod cleaner_turn;
+mod clock;
 mod completion;
 mod damage_marks;
 mod disk_space;
@@ -20,10 +21,7 @@ mod write_back_schedule;
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicI64, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -41,7 +39,7 @@ use crate::{
     host::Host,
     journal::Journal,
     latencies::Latencies,
-    log::retention::ExpiryClock,
+    log::{SharedClockSteps, retention::ExpiryClock},
     segment::{FileCache, Pace, cache::ReadCache, index_cache::IndexCache},
     shard::partition::Partition,
     sync::{Budget, WaitList},
@@ -104,8 +102,10 @@ pub(super) struct Inner<H: Host> {
     pub expiry_clock: Cell<ExpiryClock>,
     /// The wall clock was set forward, and does not count yet.
     pub clock_stepped: Cell<bool>,
-    /// Nothing expires by a later time than this, ms since 1970.
-    pub expiry_limit_ms: RefCell<Arc<AtomicI64>>,
+    /// The times that add nothing to an age. The shards of a node share them.
+    pub clock_steps: RefCell<Arc<SharedClockSteps>>,
+    /// Producers' batches get the time of their append.
+    pub notes_append_times: Cell<bool>,
     pub files: FileCache<H>,
     pub reaper: FileReaper<H>,
     pub cleaner: CleanerTurn,

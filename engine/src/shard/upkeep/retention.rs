@@ -1,12 +1,6 @@
 //! Removal of old records: by retention, and by DeleteRecords.
 
-use std::{
-    rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicI64, Ordering},
-    },
-};
+use std::rc::Rc;
 
 use crate::{
     error::StorageError,
@@ -72,49 +66,11 @@ impl<H: Host> Shard<H> {
         .await
     }
 
-    /// The wall clock for timestamps, ms since 1970. It ignores a step back for up to an hour
-    /// ([`ExpiryClock`](retention::ExpiryClock)).
-    #[must_use]
-    pub fn timestamp_ms(&self) -> i64 {
-        let host = &self.0.host;
-        self.0.expiry_clock.get().timestamp_ms(host.now_ms(), || host.uptime())
-    }
-
-    /// Keeps [`expiry_ms`](Self::expiry_ms) from passing `limit_ms`, which the caller may change at any time.
-    #[doc(hidden)]
-    pub fn share_expiry_limit(&self, limit_ms: &Arc<AtomicI64>) {
-        self.0.expiry_limit_ms.replace(Arc::clone(limit_ms));
-    }
-
-    /// The time that records and producers expire by ([`ExpiryClock`](retention::ExpiryClock)). It is earlier while
-    /// the broker doubts its clock.
-    pub fn expiry_ms(&self) -> i64 {
-        let limit_ms = self.0.expiry_limit_ms.borrow().load(Ordering::Relaxed);
-        self.settled_ms().min(limit_ms)
-    }
-
-    /// The wall clock without its steps forward of the last hour, for ages by which nothing is lost.
-    #[doc(hidden)]
-    pub fn settled_ms(&self) -> i64 {
-        let (wall_ms, mut clock) = (self.0.host.now_ms(), self.0.expiry_clock.get());
-        let now = clock.now_ms(wall_ms, self.0.host.uptime());
-        self.0.expiry_clock.set(clock);
-        let has_stepped = now != wall_ms;
-        if !self.0.clock_stepped.replace(has_stepped) && has_stepped {
-            tracing::warn!(
-                target: LOG_TARGET,
-                shard = %self.0.config.shard,
-                seconds = (wall_ms - now) / 1_000,
-                "the clock was set forward: if it is wrong, set it right within an hour, or records expire by it"
-            );
-        }
-        now
-    }
-
     /// Removes old segments of every partition by its retention settings, unless it
     /// [follows](Partition::set_following), and forgets idle producers.
     pub async fn apply_retention(&self) {
-        let (now, wall_ms) = (self.expiry_ms(), self.timestamp_ms());
+        let producers_now = self.expiry_time_ms(self.0.config.producer_expiration_ms);
+        let wall_ms = self.timestamp_ms();
         for (n, partition) in self.partitions().into_iter().enumerate() {
             if n % TURN == TURN - 1 {
                 self.0.host.yield_now().await;
@@ -122,7 +78,7 @@ impl<H: Host> Shard<H> {
             if partition.check_writable().is_err() {
                 continue;
             }
-            if self.expire_producers(&partition, now) {
+            if self.expire_producers(&partition, producers_now) {
                 // Its next pass takes them out of checkpoints, too.
                 self.0.write_back.add(&partition);
             }
@@ -133,7 +89,9 @@ impl<H: Host> Shard<H> {
             }
             self.warn_of_future_records(&partition, wall_ms);
             while !partition.is_following() {
-                let log_start = retention::new_log_start(&partition.state.borrow(), &partition.config(), now);
+                let config = partition.config();
+                let now = self.expiry_time_ms(config.retention_ms);
+                let log_start = retention::new_log_start(&partition.state.borrow(), &config, now);
                 let Some(log_start) = log_start else { break };
                 match self.delete_records(&partition, log_start).await {
                     Ok(log_start) => {

@@ -123,6 +123,7 @@ impl<H: Host> Shard<H> {
             segment_base: Offset(0),
             segment_position: 0,
             written_below: Offset(0),
+            appended_ms: 0,
             is_acked_alone: false,
         };
         self.append_batches(None, key, vec![Batch { header, payload }], permit)
@@ -201,7 +202,11 @@ impl<H: Host> Shard<H> {
         let permit = Rc::new(permit);
         let base_offset = partition.state.borrow().log_end();
         let (mut payload_bytes, mut stored_bytes) = (0, 0);
+        let notes_time = inner.notes_append_times.get() && matches!(source, Source::Producer(_));
         for mut batch in batches {
+            if notes_time && batch.header.format == PayloadFormat::KafkaV2 {
+                batch.header.appended_ms = now;
+            }
             payload_bytes += batch.payload.len();
             stored_bytes += batch.header.stored_len();
             let route = self.route(partition, &batch.header);

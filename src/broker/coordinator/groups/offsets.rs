@@ -278,7 +278,8 @@ impl<P: Platform> GroupsDriver<P> {
 
 async fn expire<P: Platform>(context: &Context<P::Host>, groups: &Instance<Coordinator, P>) {
     // Commits have the wall clock's time, which may have been set back since the start.
-    let now = context.monotonic_ms().min(context.engine.expiry_ms());
+    let retention_ms = i64::try_from(context.settings().offsets_retention.as_millis()).unwrap_or(i64::MAX);
+    let now = context.monotonic_ms().min(context.engine.expiry_time_ms(retention_ms));
     for some in groups.look(Coordinator::ids).chunks(EXPIRED_AT_ONCE) {
         let expiring = groups.look(|state| state.expiring(some, now));
         let expire = |state: &mut Coordinator| state.expire_offsets(|_| true, &expiring, now);

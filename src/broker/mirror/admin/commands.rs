@@ -251,7 +251,7 @@ async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topi
     for changes in steward::site(mirrors, &view.image, name).parting() {
         MirrorError::all(&steward::change_acls(mirrors, (name, &paused), &view.image, changes).await)?;
     }
-    switch::forget_moved(mirrors, (name, &paused)).await?;
+    switch::forget_progress(mirrors, (name, &paused)).await?;
     mirrors.replace(name, Some(&paused), None).await?;
     thawed.map_err(|error| MirrorError::refused(format!("the mirror is deleted, but {error}")))
 }
@@ -262,6 +262,6 @@ async fn remove<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) 
     freeze::release(mirrors, (name, link), &Copied::all(&view.image, name)).await?;
     let owned = acls::owned(&view.image, name).into_iter().map(Change::Disown).collect();
     MirrorError::all(&steward::change_acls(mirrors, (name, link), &view.image, owned).await)?;
-    switch::forget_moved(mirrors, (name, link)).await?;
+    switch::forget_progress(mirrors, (name, link)).await?;
     mirrors.replace(name, Some(link), None).await
 }

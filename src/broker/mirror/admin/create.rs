@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_client::ResponseError;
 use millrace_cluster::{
     controller::topics::Defaults,
-    metadata::{Image, MetadataRecord, STAGES_LEVEL, rows},
+    metadata::{Image, MetadataRecord, SAFE_DEFAULTS_LEVEL, STAGES_LEVEL, rows},
 };
 use millrace_engine::host::Host;
 use millrace_net::kafka::messages::DescribeClientQuotasRequest;
@@ -13,10 +13,10 @@ use millrace_net::kafka::messages::DescribeClientQuotasRequest;
 use super::lockouts;
 use crate::{
     mirror::{
-        client::source::Source,
+        client::source::{self, Source, Wanted},
         metadata::{
             acls::Listed,
-            descriptions, groups, steward,
+            descriptions, group_settings, groups, steward,
             topics::{Original, Survey},
         },
         model::{
@@ -29,6 +29,7 @@ use crate::{
         },
         shared::{
             calls::{self, Kind, Results},
+            missing,
             state::Mirrors,
         },
     },
@@ -87,6 +88,7 @@ pub(in crate::mirror) async fn create<P: NodePlatform>(
     let leave_low_ids =
         |_: &_, image: &Image| Ok::<Vec<MetadataRecord>, MirrorError>(producer_ids::leave_low_ids(image));
     controller::propose_on(&mirrors.node, false, leave_low_ids).await?;
+    store_starts(mirrors, name, &source, &plan).await?;
     let link = match &before {
         Some(link) => Link {
             spec,
@@ -105,6 +107,39 @@ pub(in crate::mirror) async fn create<P: NodePlatform>(
     plan.notes
         .extend(abridged(errors.iter().map(ToString::to_string).collect()));
     Ok(plan)
+}
+
+/// Stores where the logs of the chosen topics without a copy start. Their copies list all that they lack from there on.
+async fn store_starts<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    name: &str,
+    source: &Source,
+    plan: &Plan,
+) -> Result<(), MirrorError> {
+    let view = mirrors.context.view();
+    let names = plan.topics.iter().filter(|topic| view.image.topic(topic).is_none());
+    let names = Vec::from_iter(names.map(String::as_str));
+    if names.is_empty() || view.image.feature_level < SAFE_DEFAULTS_LEVEL {
+        return Ok(());
+    }
+    let mut topics = source.metadata(Some(&plan.cluster_id), Some(names)).await?.topics;
+    let counts = Vec::from_iter(topics.iter().map(|topic| topic.partitions.len()));
+    // A partition that is offline counts from 0, which hides no gap.
+    (topics.iter_mut()).for_each(|topic| topic.partitions.retain(|partition| partition.leader_id >= 0));
+    let found = source.offsets_of(topics.iter(), Wanted::LogStart).await?;
+    let mut records = Vec::new();
+    for (topic, count) in topics.iter().zip(counts) {
+        let topic_name = source::name_of(topic);
+        let start_of = |index| found.get(&(topic_name.to_owned(), index)).copied().unwrap_or(0);
+        let starts = Vec::from_iter((0..).take(count).map(start_of));
+        let row = rows::SOURCE_STARTS
+            .of(name)
+            .at(missing::starts_key(topic_name, topic.topic_id));
+        records.extend(starts.iter().any(|start| *start > 0).then(|| row.set(starts)));
+    }
+    let decide = |_: &Defaults, _: &Image, record: &MetadataRecord| Ok((vec![record.clone()], ()));
+    let results: Results<()> = controller::propose_each(&mirrors.node, records, false, decide).await;
+    results.into_iter().collect()
 }
 
 async fn plan<P: NodePlatform>(
@@ -166,6 +201,18 @@ async fn plan<P: NodePlatform>(
     let (readers, unread) = groups::readers_among(source, &listed, &topics).await;
     (plan.groups, plan.bundles) = (readers.len(), stages::bundles(&topics, &readers));
     errors.extend(unread);
+    let typed = listed
+        .iter()
+        .map(|(_, group)| group)
+        .filter(|group| group_settings::apply_to(group));
+    let typed = Vec::from_iter(
+        typed
+            .map(|group| &*group.group_id)
+            .filter(|id| readers.contains_key(*id)),
+    );
+    let described = group_settings::read(source, &typed).await;
+    plan.notes.extend(described.notes);
+    errors.extend(described.errors);
     for claim in claims(mirrors, name, &readers).await {
         // A mirror that exists must stay changeable.
         match claim {

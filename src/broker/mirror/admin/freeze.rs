@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::{
     readiness::{check_closed, ends_of},
-    switch::{forget_moved, wait_for},
+    switch::{forget_progress, wait_for},
 };
 use crate::{
     mirror::{
@@ -84,7 +84,7 @@ pub(super) async fn freeze<P: NodePlatform>(
         let mut others = Copied::all(&view.image, name);
         others.retain(|topic| !wanted.contains(topic.name()) && !stays(topic.name()));
         release(mirrors, (name, link), &others).await?;
-        forget_moved(mirrors, (name, link)).await?;
+        forget_progress(mirrors, (name, link)).await?;
     }
     mirrors.replace(name, before.as_deref(), Some(&frozen)).await?;
     let mirror = name.to_owned();

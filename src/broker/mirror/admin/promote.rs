@@ -236,7 +236,7 @@ async fn finish<P: NodePlatform>(
         };
         by_name.extend(topic.keys().zip(reports).map(named));
     }
-    let round = groups::copy(mirrors, (name, sealed), source, &by_name, &BTreeSet::new()).await?;
+    let round = groups::copy(mirrors, (name, sealed), source, &by_name, &mut groups::Known::default()).await?;
     MirrorError::all(&round.errors)?;
     let stale = stale_offsets::remove(mirrors, (name, sealed), source, (part, &round.readers)).await?;
     let moving = rights::settle(mirrors, (name, sealed), Some(source), part).await?;

@@ -80,12 +80,15 @@ pub(super) async fn store_switch_offsets<P: NodePlatform>(
     MirrorError::all(&stored.await)
 }
 
-/// Removes what a mirror knows of its stages, before the mirror is removed or gets another role.
-pub(super) async fn forget_moved<P: NodePlatform>(
+/// Removes what a mirror knows of its stages, its groups and the topics that it has yet to copy, before the mirror is removed or gets another role.
+pub(super) async fn forget_progress<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
 ) -> Result<(), MirrorError> {
-    let removals = mirrors.context.view().image.removals(&rows::MOVED.of(name));
+    let view = mirrors.context.view();
+    let mut removals = view.image.removals(&rows::MOVED.of(name));
+    removals.extend(view.image.removals(&rows::MIRRORED_GROUP.of(name)));
+    removals.extend(view.image.removals(&rows::SOURCE_STARTS.of(name)));
     MirrorError::all(
         &mirrors
             .change_each(name, link, removals, |_, _, removal| Ok(vec![removal.clone()]))

@@ -18,6 +18,7 @@ use millrace_net::kafka::messages::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::group_settings;
 use crate::{
     coordinator::groups::{RequestedOffset, partition_of},
     mirror::{
@@ -250,22 +251,28 @@ async fn assigned(source: &Source, (broker, group): &(i32, ListedGroup)) -> Opti
 /// The outcome of one round.
 #[derive(Default)]
 pub(in crate::mirror) struct Round {
-    /// The offsets that the groups here have from the source.
-    pub copied: BTreeSet<GroupOffset>,
     /// The groups of the source that have offsets in these copies.
     pub readers: Readers,
     pub notes: BTreeSet<String>,
     pub errors: Vec<MirrorError>,
 }
 
-/// Commits the source's offsets here, at most up to `ends`, except those that are `copied` already.
-/// Runs on the first shard.
+/// What earlier rounds have found.
+#[derive(Default)]
+pub(in crate::mirror) struct Known {
+    /// The offsets that the groups here have from the source.
+    copied: BTreeSet<GroupOffset>,
+    /// The source does not list the groups that have settings. It would log each further refusal.
+    hides_configured: bool,
+}
+
+/// Gives the groups the source's settings, and commits its offsets here, at most up to `ends`. Runs on the first shard.
 pub(in crate::mirror) async fn copy<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     source: &Source,
     ends: &Ends,
-    copied: &BTreeSet<GroupOffset>,
+    known: &mut Known,
 ) -> Result<Round, MirrorError> {
     let groups = list(source, &link.cluster_id, &Selection::of(&link.spec)?).await?;
     let is_last = matches!(link.phase, Phase::Sealed { .. });
@@ -279,7 +286,25 @@ pub(in crate::mirror) async fn copy<P: NodePlatform>(
         }
     };
     let found = concurrently(AT_ONCE, groups.iter().map(look)).await;
-    let (mut round, mut new) = (Round::default(), Vec::new());
+    let (mut round, mut new, mut copied) = (Round::default(), Vec::new(), BTreeSet::new());
+    let has_offsets = groups
+        .iter()
+        .zip(&found)
+        .filter(|(_, (offsets, _))| offsets.as_ref().is_ok_and(|all| !all.is_empty()));
+    let readers = Vec::from_iter(has_offsets.map(|((_, group), _)| group));
+    let configured = match known.hides_configured {
+        true => None,
+        false => group_settings::configured(source).await?,
+    };
+    known.hides_configured = configured.is_none();
+    let with_settings = group_settings::Found {
+        listed: &groups,
+        readers: &readers,
+        configured: configured.as_ref(),
+    };
+    let described = group_settings::follow(mirrors, (name, link), source, with_settings).await?;
+    round.notes.extend(described.notes);
+    round.errors.extend(described.errors);
     for ((_, group), (offsets, assigned)) in groups.iter().zip(found) {
         let offsets = offsets.inspect_err(|error| round.errors.push(error.clone()));
         for (named, offset, metadata) in offsets.unwrap_or_default() {
@@ -302,8 +327,8 @@ pub(in crate::mirror) async fn copy<P: NodePlatform>(
                     offset.group
                 ));
             }
-            match copied.contains(&offset) {
-                true => _ = round.copied.insert(offset),
+            match known.copied.contains(&offset) {
+                true => _ = copied.insert(offset),
                 false => new.push(offset),
             }
         }
@@ -329,7 +354,7 @@ pub(in crate::mirror) async fn copy<P: NodePlatform>(
     for ((_, offset), outcome) in new.into_iter().zip(outcomes) {
         let group = &offset.group;
         match outcome {
-            Ok(Outcome::Committed) => _ = round.copied.insert(offset),
+            Ok(Outcome::Committed) => _ = copied.insert(offset),
             Ok(Outcome::Moved) => {
                 _ = round
                     .notes
@@ -341,6 +366,7 @@ pub(in crate::mirror) async fn copy<P: NodePlatform>(
             Err(error) => round.errors.push(error.about(format!("group {group}"))),
         }
     }
+    known.copied = copied;
     Ok(round)
 }
 

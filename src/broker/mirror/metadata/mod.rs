@@ -1,8 +1,8 @@
 //! The copying of ACLs, topics, group offsets and rkyv descriptions.
 //!
-//! On the quorum's leader the [`steward`] copies [`acls`], [`topics`], the offsets of [`groups`]
-//! and the [`descriptions`] of rkyv types. The [`acl_plan`] compares [`acl_patterns`], and changes
-//! no [`moved_rights`]. A promotion deletes [`stale_offsets`].
+//! On the quorum's leader the [`steward`] copies [`acls`], [`topics`], the offsets of [`groups`], the
+//! [`group_settings`] and the [`descriptions`] of rkyv types, and deletes [`stale_offsets`]. The
+//! [`acl_plan`] compares [`acl_patterns`], and changes no [`moved_rights`].
 
 #[cfg(test)]
 mod acl_histories;
@@ -10,6 +10,7 @@ mod acl_patterns;
 pub(super) mod acl_plan;
 pub(super) mod acls;
 pub(super) mod descriptions;
+pub(super) mod group_settings;
 pub(super) mod groups;
 pub(super) mod moved_rights;
 pub(super) mod stale_offsets;

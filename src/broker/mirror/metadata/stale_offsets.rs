@@ -1,4 +1,4 @@
-//! Takes the deletion of groups and offsets at the source along in a promotion.
+//! Takes the deletion of groups and offsets at the source along, in the steward's rounds and in a promotion.
 //!
 //! Invariant: only offsets that were copied from this source are deleted, and only after the source's coordinator has
 //! told that it has none. Any other offset may be the only one, so the promotion just names it.
@@ -9,8 +9,8 @@ use std::{
 };
 
 use millrace_cluster::{
-    group::{classic::Group, coordinator::Coordinator},
-    metadata::{Image, STAGES_LEVEL},
+    group::{GroupError, classic::Group, coordinator::Coordinator},
+    metadata::{Image, STAGES_LEVEL, rows},
 };
 use millrace_engine::sync::concurrently;
 use millrace_net::kafka::messages::{FindCoordinatorRequest, list_groups::ListedGroup};
@@ -48,7 +48,7 @@ type Page = (BTreeMap<String, Held>, bool);
 #[derive(Default, Serialize, Deserialize)]
 pub(in crate::mirror) struct Held {
     copied: BTreeSet<String>,
-    /// The offsets are older than a reversal, or are a share group's, whose origin is not stored.
+    /// The offsets are older than a reversal, or are those of a share group that the mirror has not seen.
     other: BTreeSet<String>,
 }
 
@@ -67,7 +67,11 @@ impl Held {
             }
         }
         let shared = group.modern().into_iter().flat_map(|share| share.initialized_topics());
-        (held.other).extend(shared.filter_map(|(_, name, _)| Some(copy(name)?.name.clone())));
+        let shared = shared.filter_map(|(_, name, _)| Some(copy(name)?.name.clone()));
+        match image.has_row(&rows::MIRRORED_GROUP.of(mirror).at(&group.id)) {
+            true => held.copied.extend(shared),
+            false => held.other.extend(shared),
+        }
         held
     }
 
@@ -78,6 +82,40 @@ impl Held {
 
     fn is_empty(&self) -> bool {
         self.copied.is_empty() && self.other.is_empty()
+    }
+}
+
+/// Follows deletions while the mirror copies.
+#[derive(Default)]
+pub(super) struct Deletions {
+    /// The topics of the last round, and their readers.
+    last: (BTreeSet<String>, Readers),
+    /// What was last compared with the groups here.
+    compared: (BTreeSet<String>, Readers),
+}
+
+impl Deletions {
+    /// Deletes what two rounds have not found. The deletion of a topic deletes its offsets at the source, but must not
+    /// touch its copy: the second round has seen the topic after the first one has missed the offsets.
+    pub(super) async fn follow<P: NodePlatform>(
+        &mut self,
+        mirrors: &Mirrors<P>,
+        mirror: (&str, &Link),
+        source: &Source,
+        topics: BTreeSet<String>,
+        readers: Readers,
+    ) -> Result<(), MirrorError> {
+        let (mut topics, mut readers) = std::mem::replace(&mut self.last, (topics, readers));
+        topics.retain(|topic| self.last.0.contains(topic));
+        for (group, read) in &self.last.1 {
+            readers.entry(group.clone()).or_default().extend(read.iter().cloned());
+        }
+        let both = (topics, readers);
+        if both != self.compared && !both.0.is_empty() {
+            remove(mirrors, mirror, source, (Some(&both.0), &both.1)).await?;
+            self.compared = both;
+        }
+        Ok(())
     }
 }
 
@@ -131,18 +169,33 @@ pub(in crate::mirror) async fn remove<P: NodePlatform>(
         due.extend((!held.copied.is_empty()).then_some((coordinator, (group, held.copied))));
     }
     let outcomes: Results<bool> = calls::scatter(mirrors, subject, Kind::Forget, &due).await;
+    let mut deleted = Vec::new();
     for ((_, (group, topics)), is_deleted) in due.iter().zip(outcomes) {
-        match is_deleted.map_err(|error| error.about(format!("group {group}")))? {
-            true => tracing::info!(
-                target: LOG_TARGET,
-                mirror = name,
-                group,
-                ?topics,
-                "offsets that the source has deleted are deleted"
-            ),
-            false => notes.push(kept(group, topics)),
+        if !is_deleted.map_err(|error| error.about(format!("group {group}")))? {
+            notes.push(kept(group, topics));
+            continue;
         }
+        tracing::info!(
+            target: LOG_TARGET,
+            mirror = name,
+            group,
+            ?topics,
+            "offsets that the source has deleted are deleted"
+        );
+        deleted.push(group);
     }
+    // Such a row only marks a share group.
+    let is_mark = |group: &String| {
+        view.image
+            .row(&rows::MIRRORED_GROUP.of(name).at(group))
+            .is_some_and(|it| it.is_empty())
+    };
+    let marks = deleted
+        .into_iter()
+        .filter(|group| !readers.contains_key(*group) && is_mark(group));
+    let removals = Vec::from_iter(marks.map(|group| rows::MIRRORED_GROUP.of(name).at(group).remove()));
+    let removed = mirrors.change_each(name, link, removals, |_, _, removal| Ok(vec![removal.clone()]));
+    MirrorError::all(&removed.await)?;
     Ok(abridged(notes))
 }
 
@@ -217,6 +270,9 @@ pub(in crate::mirror) async fn forget<P: NodePlatform>(
 ) -> Results<bool> {
     let (_turn, groups) = (mirrors.committing.acquire(1).await, &mirrors.node.coordinator().groups);
     let one = async |(id, topics): &(String, BTreeSet<String>)| {
+        if let Some(is_deleted) = forget_share_group(mirrors, &subject, id, topics).await? {
+            return Ok(is_deleted);
+        }
         let delete = |state: &mut Coordinator| {
             let view = mirrors.context.view();
             let group = match state.group(id) {
@@ -242,6 +298,41 @@ pub(in crate::mirror) async fn forget<P: NodePlatform>(
         })
     };
     concurrently(AT_ONCE, items.iter().map(one)).await
+}
+
+/// As [`forget`]. `None` unless the group has start offsets.
+async fn forget_share_group<P: NodePlatform>(
+    mirrors: &Mirrors<P>,
+    subject: &Subject,
+    id: &str,
+    topics: &BTreeSet<String>,
+) -> Result<Option<bool>, MirrorError> {
+    let (groups, replication) = (&mirrors.node.coordinator().groups, &mirrors.node.replication);
+    let look = |group: Option<&Group>| {
+        let all = Vec::from_iter(group?.modern()?.initialized_topics());
+        let stale = all.iter().filter(|(_, name, _)| topics.contains(*name));
+        let stale = Vec::from_iter(stale.map(|(id, ..)| *id));
+        (!all.is_empty()).then_some((stale.len() == all.len(), stale))
+    };
+    let Some((is_all, stale)) = groups.read(replication, id, look).await.map_err(MirrorError::not_yet)? else {
+        return Ok(None);
+    };
+    if mirrors.phase(&subject.name) != subject.phase {
+        let name = subject.name.clone();
+        return Err(MirrorError::Overtaken { name });
+    }
+    let outcomes = match is_all {
+        true => groups.delete(replication, id).await.map(|()| Vec::new()),
+        false => groups.delete_share_offsets(replication, id, stale).await,
+    };
+    match outcomes {
+        Err(GroupError::NonEmptyGroup) => Ok(Some(false)),
+        outcomes => {
+            let mut each = outcomes.map_err(MirrorError::not_yet)?.into_iter();
+            each.try_for_each(|outcome| outcome.map_err(MirrorError::not_yet))?;
+            Ok(Some(true))
+        }
+    }
 }
 
 #[cfg(test)]

@@ -17,8 +17,9 @@ use super::{
     acl_plan::{Found, Plan, Site},
     acls::{Change, Listed},
     descriptions,
-    groups::{self, Ends, GroupOffset},
+    groups::{self, Ends, Known},
     moved_rights,
+    stale_offsets::Deletions,
     topics::{Original, Survey},
 };
 use crate::{
@@ -52,15 +53,15 @@ const CURRENT_PAUSE: (Duration, Duration) = (PAUSE, Duration::from_mins(10));
 /// Runs on the first shard until the mirror is deleted.
 pub(in crate::mirror) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mirror: &Mirror) {
     let (context, name) = (&mirrors.context, &mirror.name);
-    let (mut copied, mut renewed) = (BTreeSet::new(), context.now());
+    let (mut groups, mut renewed) = (Groups::default(), context.now());
     let mut watcher = Watcher::default();
     while let Some(link) = mirrors.link_of(mirror) {
         let leads = mirrors.node.coordinator().controller.quorum.is_leader();
         if !leads || link.phase != Phase::Copying || context.now() >= renewed + RENEWAL {
-            (copied, renewed) = (BTreeSet::new(), context.now());
+            (groups, renewed) = (Groups::default(), context.now());
         }
         let mut errors = match link.phase {
-            Phase::Copying if leads => (round(mirrors, name, &link, &mut copied).await).unwrap_or_else(|e| vec![e]),
+            Phase::Copying if leads => (round(mirrors, name, &link, &mut groups).await).unwrap_or_else(|e| vec![e]),
             Phase::Promoted if leads => watcher.look(mirrors, mirror, &link).await,
             _ => Vec::new(),
         };
@@ -78,6 +79,13 @@ pub(in crate::mirror) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mi
         }
         context.sleep(PAUSE).await;
     }
+}
+
+/// What the steward remembers of groups between its rounds.
+#[derive(Default)]
+struct Groups {
+    known: Known,
+    deletions: Deletions,
 }
 
 /// Looks at the source of a promoted mirror. One that has been shut down is no problem, and is looked for less often.
@@ -126,7 +134,7 @@ async fn round<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     name: &str,
     link: &Link,
-    copied: &mut BTreeSet<GroupOffset>,
+    groups: &mut Groups,
 ) -> Result<Vec<MirrorError>, MirrorError> {
     let source = mirrors.source(name).await?;
     let mut followed = follow(mirrors, (name, link), &source, None).await?;
@@ -151,9 +159,23 @@ async fn round<P: NodePlatform>(
             }
         }
     }
-    match groups::copy(mirrors, (name, link), &source, &ends, copied).await {
+    match groups::copy(mirrors, (name, link), &source, &ends, &mut groups.known).await {
         Ok(round) => {
-            *copied = round.copied;
+            let is_whole = |(topic, _): &&OfTopic<Report>| {
+                (topic.keys()).all(|key| ends.contains_key(&(topic.name().into(), key.partition as i32)))
+            };
+            let topics = reports
+                .iter()
+                .filter(is_whole)
+                .map(|(topic, _)| topic.name().to_owned());
+            if round.errors.is_empty() {
+                let deleted =
+                    (groups.deletions).follow(mirrors, (name, link), &source, topics.collect(), round.readers);
+                // The next round tries again.
+                followed
+                    .errors
+                    .extend(deleted.await.err().filter(|error| !error.is_passing()));
+            }
             followed.errors.extend(round.errors);
         }
         Err(error) => followed.errors.push(error),
@@ -334,11 +356,6 @@ pub(in crate::mirror) async fn follow<P: NodePlatform>(
     let selection = selection.without_descriptions(&view.image);
     let followed = Copied::of_part(&view.image, name, part);
     let mut survey = Survey::take(source, (name, Some(&link.cluster_id)), &selection, &followed).await?;
-    if part.is_none()
-        && let Some(mirror) = mirrors.running.borrow().get(name)
-    {
-        survey.mark_new(&link.spec, &mut mirror.first_survey.borrow_mut());
-    }
     let originals: BTreeSet<String> = survey.topics.iter().map(|topic| topic.name.clone()).collect();
     let mut notes = Vec::new();
     let mut errors = match plan_acls(mirrors, (name, &link.spec), source, &survey).await {

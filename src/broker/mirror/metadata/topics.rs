@@ -27,9 +27,9 @@ use crate::{
             error::MirrorError,
             keep,
             selection::Selection,
-            stored::{Copied, Link, Spec},
+            stored::{Copied, Link},
         },
-        shared::{missing, state::FirstSurvey},
+        shared::missing,
     },
     node::controller::awaited_founders,
     shard::{context::Context, topics::is_internal},
@@ -77,8 +77,6 @@ pub(in crate::mirror) struct Original {
     pub id: Uuid,
     pub partitions: usize,
     replicas: usize,
-    /// The source has got it while the mirror existed, so its copy is due all offsets.
-    is_new: bool,
     /// `None` for a setting that has this cluster's default.
     settings: BTreeMap<String, Option<String>>,
 }
@@ -90,8 +88,6 @@ pub(in crate::mirror) struct Survey {
     pub topics: Vec<Original>,
     /// Why topics that are chosen cannot be copied.
     pub errors: Vec<MirrorError>,
-    /// All names in the source's response, also those that are not chosen or have an error.
-    listed: BTreeSet<String>,
     /// Each setting that is not copied, as `name=value`, with a topic that has it and their number.
     left_out: BTreeMap<String, (String, usize)>,
 }
@@ -148,7 +144,6 @@ impl Survey {
         names.extend(found.iter().filter(|entry| chosen(*entry)).map(|(name, _)| *name));
         let mut survey = Self {
             cluster_id: metadata.cluster_id.as_deref().unwrap_or_default().into(),
-            listed: found.keys().map(|name| (*name).to_owned()).collect(),
             ..Self::default()
         };
         let mut usable = Vec::new();
@@ -202,7 +197,6 @@ impl Survey {
                     .map(|p| p.replica_nodes.len())
                     .min()
                     .unwrap_or(1),
-                is_new: false,
                 settings,
             });
         }
@@ -239,22 +233,6 @@ impl Survey {
     pub(in crate::mirror) fn keep<H: Host>(&mut self, context: &Context<H>, link: &Link) {
         for topic in &mut self.topics {
             keep::adjust(context, link, (&topic.name, &mut topic.settings));
-        }
-    }
-
-    /// Marks the topics that the source lacked at the first survey for this `spec`, which `first` remembers.
-    pub(in crate::mirror) fn mark_new(&mut self, spec: &Spec, first: &mut Option<FirstSurvey>) {
-        // A topic also appears when the mirror's user gets the right to see it, and `--since` must apply to that.
-        if spec.since_ms.is_some() {
-            return;
-        }
-        first.take_if(|first| first.spec != *spec);
-        let first = first.get_or_insert_with(|| FirstSurvey {
-            spec: spec.clone(),
-            topics: std::mem::take(&mut self.listed),
-        });
-        for topic in &mut self.topics {
-            topic.is_new = !first.topics.contains(&topic.name);
         }
     }
 
@@ -299,9 +277,6 @@ impl Original {
         };
         let mut records = topics::create(image, defaults, &Alterable, &topic, id)?;
         records.extend(Copied::join(image, &id, mirror, self.id, now_ms));
-        if self.is_new {
-            records.extend(missing::due_all(image, id, 0..self.partitions));
-        }
         Ok(records)
     }
 
@@ -335,7 +310,9 @@ impl Original {
         let about = |error: MirrorError| error.about(format!("topic {name}"));
         let Some(copy) = image.topic(name) else {
             size::check_room_for_rows(image).map_err(|e| about(e.into()))?;
-            return self.create((defaults, image), mirror, new).map_err(about);
+            let creation = self.create((defaults, image), mirror, new).map_err(about)?;
+            let counting = missing::count_from_starts(image, mirror, missing::starts_key(name, self.id), new.0);
+            return Ok([creation, counting].concat());
         };
         if !source::may_be_same(Copied::of(image, copy).source_id, self.id) {
             return Err(MirrorError::Overtaken { name: mirror.into() });
@@ -380,7 +357,6 @@ mod tests {
             id: Uuid::from_u128(7),
             partitions: 1,
             replicas: 3,
-            is_new: false,
             settings: BTreeMap::new(),
         };
         let broker = Place {

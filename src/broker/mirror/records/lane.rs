@@ -9,7 +9,9 @@ use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use futures_lite::future;
 use millrace_client::{ResponseError, Route};
 use millrace_cluster::{controller::leadership, metadata::rows};
-use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, pacer::Pacer, sync::concurrently};
+use millrace_engine::{
+    LeaderEpoch, Offset, PartitionKey, host::Host, log::retention, pacer::Pacer, sync::concurrently,
+};
 use millrace_net::kafka::messages::{
     FetchRequest,
     fetch::{FetchPartition, PartitionData},
@@ -527,20 +529,23 @@ impl<P: NodePlatform> Lane<P> {
         let (view, mut findings, mut topics) = (self.mirrors.context.view(), Vec::new(), BTreeMap::new());
         for asked in unplaced {
             let (key, named) = (asked.key, named(asked));
-            let (found_empty, reversed, is_compact) = topics.entry(key.topic).or_insert_with(|| {
+            let (known, reversed, is_compact) = topics.entry(key.topic).or_insert_with(|| {
                 let (image, topic) = (&view.image, view.image.topic_by_id(&key.topic));
                 (
-                    missing::of(image, key.topic).found_empty,
+                    missing::of(image, key.topic),
                     image
                         .row(&rows::SWITCH_OFFSETS.of(key.topic))
                         .map_or(0, |ends| ends.len()),
                     topic.is_some_and(|topic| self.mirrors.context.is_compact(topic)),
                 )
             });
-            let is_due_all = found_empty.contains(&key.partition) || (key.partition as usize) < *reversed;
+            let due = match (key.partition as usize) < *reversed {
+                true => missing::Due::All,
+                false => missing::Due::of(known, key.partition),
+            };
             // An old record of a compacted topic may be the current value of its key.
             let since = recent.get(&named).copied().filter(|_| !*is_compact);
-            let (from, finding) = missing::place(asked.position.end.0, is_due_all, starts[&named]..ends[&named], since);
+            let (from, finding) = missing::place(asked.position.end.0, due, starts[&named]..ends[&named], since);
             if let Some(Finding::Deleted(offsets)) = &finding {
                 tracing::warn!(
                     target: LOG_TARGET,
@@ -654,15 +659,22 @@ impl<P: NodePlatform> Lane<P> {
     ) -> Result<(), MirrorError> {
         let mut start = source_start.min(slot.partition.status().high_watermark);
         if let Some(keep_ms) = link.spec.keep_ms.filter(|_| start > slot.log_start()) {
-            let oldest_ms = self.mirrors.context.engine.expiry_ms().saturating_sub(keep_ms);
+            let oldest_ms = self
+                .mirrors
+                .context
+                .engine
+                .expiry_time_ms(keep_ms)
+                .saturating_sub(keep_ms);
             // A page counts as one part, so that copying never waits for the store.
             let uploaded = slot.catalog().and_then(|catalog| {
-                let kept = catalog.parts.iter().find(|part| part.max_timestamp >= oldest_ms);
+                let kept = catalog.parts.iter().find(|part| tiering::newest_ms(part) >= oldest_ms);
                 kept.map(|part| part.base)
             });
             let local = slot.partition.with_state(|log| {
-                let kept = log.segments().iter().find(|segment| segment.max_timestamp >= oldest_ms);
-                kept.map(|segment| segment.base)
+                let is_kept = |index: &usize| retention::newest(log, *index).is_none_or(|ms| ms >= oldest_ms);
+                (0..log.segments().len())
+                    .find(is_kept)
+                    .map(|index| log.segments()[index].base)
             });
             start = uploaded.into_iter().chain(local).fold(start, Offset::min);
         }

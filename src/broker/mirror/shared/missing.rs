@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use millrace_cluster::metadata::{
-    Image, MetadataRecord, STAGES_LEVEL,
+    Image, MetadataRecord, SAFE_DEFAULTS_LEVEL, STAGES_LEVEL,
     link::{Holes, Missing},
     rows,
 };
@@ -44,23 +44,72 @@ pub(in crate::mirror) fn due_all(image: &Image, topic: Uuid, partitions: Range<u
     (image.feature_level >= STAGES_LEVEL).then(|| rows::MISSING.of(topic).set(missing))
 }
 
+/// The key of a topic of the source in [`rows::SOURCE_STARTS`].
+pub(in crate::mirror) fn starts_key(name: &str, source_id: Uuid) -> String {
+    format!("{name}/{source_id}")
+}
+
+/// The records that make a new copy due the offsets from its original's [`rows::SOURCE_STARTS`] on, or else from 0.
+pub(in crate::mirror) fn count_from_starts(
+    image: &Image,
+    mirror: &str,
+    key: String,
+    copy: Uuid,
+) -> Vec<MetadataRecord> {
+    if image.feature_level < SAFE_DEFAULTS_LEVEL {
+        return Vec::new();
+    }
+    let stored = rows::SOURCE_STARTS.of(mirror).at(key);
+    let missing = Missing {
+        starts: Some(image.row(&stored).unwrap_or_default()),
+        ..Missing::default()
+    };
+    let used = image.has_row(&stored).then(|| stored.remove());
+    used.into_iter().chain([rows::MISSING.of(copy).set(missing)]).collect()
+}
+
+/// The offsets that an empty copy is due.
+#[derive(Clone, Copy)]
+pub(in crate::mirror) enum Due {
+    /// All, whatever their time.
+    All,
+    /// Those from this one on that are not too old.
+    From(i64),
+    /// Those that the source has now and that are not too old.
+    Present,
+}
+
+impl Due {
+    pub(in crate::mirror) fn of(missing: &Missing, partition: u32) -> Self {
+        match &missing.starts {
+            _ if missing.found_empty.contains(&partition) => Self::All,
+            Some(starts) => Self::From(starts.get(partition as usize).copied().unwrap_or(0)),
+            None => Self::Present,
+        }
+    }
+}
+
 /// Where a copy that ends at `end` goes on in the source's log, and what that means. `since` is the first offset that a
-/// new copy needs. An empty copy is new unless it `is_due_all`.
-pub(in crate::mirror) fn place(
-    end: i64,
-    is_due_all: bool,
-    source: Range<i64>,
-    since: Option<i64>,
-) -> (i64, Option<Finding>) {
-    if end > 0 || is_due_all {
+/// new copy needs.
+pub(in crate::mirror) fn place(end: i64, due: Due, source: Range<i64>, since: Option<i64>) -> (i64, Option<Finding>) {
+    if end > 0 || matches!(due, Due::All) {
         let deleted = (end < source.start).then_some(Finding::Deleted(end..source.start));
         return (source.start, deleted);
     }
     let from = since.map_or(source.start, |since| source.start.max(since));
-    match source.end {
-        0 => (from, Some(Finding::Empty)),
-        _ => (from, Some(Finding::Begins(source.start..from))),
-    }
+    let first = match due {
+        Due::From(first) => first.min(source.start),
+        _ => source.start,
+    };
+    let finding = if source.end == 0 {
+        Finding::Empty
+    } else if first < source.start && from == source.start {
+        // No record that is too old shows that the deleted ones were.
+        Finding::Deleted(first..from)
+    } else {
+        Finding::Begins(first..from)
+    };
+    (from, Some(finding))
 }
 
 fn add(missing: &mut Missing, partition: u32, finding: &Finding) {
@@ -157,13 +206,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_copy_that_has_begun_can_lose_offsets() {
-        assert_eq!(place(0, false, 5..9, None), (5, Some(Finding::Begins(5..5))));
-        assert_eq!(place(0, false, 5..9, Some(7)), (7, Some(Finding::Begins(5..7))));
-        assert_eq!(place(0, false, 0..0, Some(0)), (0, Some(Finding::Empty)));
-        assert_eq!(place(0, true, 5..9, Some(7)), (5, Some(Finding::Deleted(0..5))));
-        assert_eq!(place(3, false, 5..9, Some(7)), (5, Some(Finding::Deleted(3..5))));
-        assert_eq!(place(5, false, 5..9, None), (5, None));
+    fn a_copy_loses_only_offsets_that_it_is_due() {
+        assert_eq!(place(0, Due::Present, 5..9, None), (5, Some(Finding::Begins(5..5))));
+        assert_eq!(place(0, Due::Present, 5..9, Some(7)), (7, Some(Finding::Begins(5..7))));
+        assert_eq!(place(0, Due::Present, 0..0, Some(0)), (0, Some(Finding::Empty)));
+        assert_eq!(place(0, Due::All, 5..9, Some(7)), (5, Some(Finding::Deleted(0..5))));
+        assert_eq!(place(3, Due::Present, 5..9, Some(7)), (5, Some(Finding::Deleted(3..5))));
+        assert_eq!(place(5, Due::Present, 5..9, None), (5, None));
+        assert_eq!(place(0, Due::From(5), 5..9, None), (5, Some(Finding::Begins(5..5))));
+        assert_eq!(place(0, Due::From(2), 5..9, None), (5, Some(Finding::Deleted(2..5))));
+        assert_eq!(place(0, Due::From(0), 5..9, Some(5)), (5, Some(Finding::Deleted(0..5))));
+        assert_eq!(place(0, Due::From(2), 5..9, Some(7)), (7, Some(Finding::Begins(2..7))));
     }
 
     #[test]

@@ -25,7 +25,7 @@ use crate::{
         history::track::Track,
         model::{
             error::MirrorError,
-            stored::{self, Link, Phase, Spec},
+            stored::{self, Link, Phase},
         },
     },
     node::{Node, controller, services::NodePlatform},
@@ -59,12 +59,6 @@ pub(in crate::mirror) struct Progress {
     pub denied_at: Option<Instant>,
 }
 
-/// The topics that the source had when a shard first asked for those of a spec. Any other one is newer than the mirror.
-pub(in crate::mirror) struct FirstSurvey {
-    pub spec: Spec,
-    pub topics: BTreeSet<String>,
-}
-
 /// One mirror on one shard.
 #[derive(Default)]
 pub(in crate::mirror) struct Mirror {
@@ -75,7 +69,6 @@ pub(in crate::mirror) struct Mirror {
     pub lanes: RefCell<BTreeSet<i32>>,
     pub fetched_bytes: Cell<u64>,
     pub descriptions: RefCell<Progress>,
-    pub first_survey: RefCell<Option<FirstSurvey>>,
     /// What the steward could not copy in its last round, on the first shard of the quorum's leader.
     pub problems: RefCell<Vec<String>>,
     /// The node's connections and the time of their start, on the first shard.

@@ -54,7 +54,7 @@ pub enum TopicStep {
     /// `null`.
     Create {
         point: PointId,
-        /// The topic gets no retention, so that old records do not expire at once.
+        /// The topic gets no retention, so that its records stay.
         keeps_records: bool,
         skips_damage: bool,
     },

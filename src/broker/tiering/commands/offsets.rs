@@ -10,8 +10,8 @@ use crate::{
 /// Partitions whose start offset a report names.
 const STARTS_MAX: usize = 20;
 
-/// `settings` are those that the restored topic gets.
-pub(super) fn notes(point: &Image, topic: &TopicImage, settings: &TopicSettings, now_ms: i64) -> Vec<String> {
+/// `settings` are those that the restored topic gets. `now_ms` is `None` if the ages of its records begin anew.
+pub(super) fn notes(point: &Image, topic: &TopicImage, settings: &TopicSettings, now_ms: Option<i64>) -> Vec<String> {
     let mut starts = Vec::new();
     let mut expired = 0;
     for (_, index, _) in topic.enumerate() {
@@ -44,14 +44,15 @@ pub(super) fn notes(point: &Image, topic: &TopicImage, settings: &TopicSettings,
 }
 
 /// A page counts only if all its objects have expired.
-fn last_expired<'a>(parts: &[&'a Part], settings: &TopicSettings, now_ms: i64) -> Option<&'a Part> {
+fn last_expired<'a>(parts: &[&'a Part], settings: &TopicSettings, now_ms: Option<i64>) -> Option<&'a Part> {
     if !settings.cleanup_policy.contains(&CleanupPolicy::Delete) {
         return None;
     }
     let end_of = |part: &Part| part.position + part.bytes;
     let end = end_of(parts.last()?);
     let has_expired = |part: &&Part| {
-        let age_ms = u128::try_from(now_ms.saturating_sub(newest_ms(part))).unwrap_or(0);
+        let age_ms = now_ms.map_or(0, |now_ms| now_ms.saturating_sub(newest_ms(part)));
+        let age_ms = u128::try_from(age_ms).unwrap_or(0);
         settings.retention.is_some_and(|time| age_ms > time.as_millis())
             || settings
                 .retention_bytes

@@ -11,7 +11,7 @@ use millrace_cluster::{
         topics::{self, Defaults, NewTopic},
     },
     metadata::{
-        ConfigResource, Image, MetadataRecord, TopicImage,
+        ConfigResource, Image, MetadataRecord, SAFE_DEFAULTS_LEVEL, TopicImage,
         points::{Loan, PointId, StoredPoint},
         rows,
         tier::{Catalog, Role},
@@ -285,7 +285,8 @@ async fn describe<P: NodePlatform>(
     let settings = context
         .topic_defaults()
         .with_own(old.configs(&ConfigResource::Topic(topic.name.clone())));
-    notes.extend(offsets::notes(&old, topic, &settings, context.wall_ms()));
+    let aged_until_ms = (here.feature_level < SAFE_DEFAULTS_LEVEL).then(|| context.wall_ms());
+    notes.extend(offsets::notes(&old, topic, &settings, aged_until_ms));
     let groups = groups_of(&point, topic.id, &mut notes);
     match here.topic(&topic.name) {
         Some(now) if now.id == topic.id => {
@@ -344,7 +345,10 @@ async fn propose<P: NodePlatform>(
         }
         let (given, id) = (&node.context.shared.static_settings, node.context.host.random_id());
         let old = plan::keep_retention(&old, here, given, &mut Vec::new());
-        let records = create(&controller::defaults(node, here), (here, &old), &wanted, id)?;
+        let mut records = create(&controller::defaults(node, here), (here, &old), &wanted, id)?;
+        if here.feature_level >= SAFE_DEFAULTS_LEVEL {
+            records.push(rows::RESTORED_MS.of(id).set(node.context.wall_ms()));
+        }
         config::check_topic(
             given,
             node.context.shared.node_id,

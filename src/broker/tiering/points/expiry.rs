@@ -16,7 +16,7 @@ const UNTHINNED: usize = 100;
 const AGED_MAX: usize = 4;
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
-const DAY_MS: i64 = 24 * HOUR_MS;
+pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
 
 pub(in crate::tiering) type Listed = (PointId, StoredPoint);
 

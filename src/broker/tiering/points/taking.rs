@@ -253,10 +253,16 @@ async fn commit<P: NodePlatform>(
         }
         // Settings files may differ, so only the cluster's own value shortens the retention of a point.
         let set = (image.config(&ConfigResource::Broker(None), BACKUP_RETENTION)).and_then(|ms| ms.parse().ok());
-        let retention_of = |point: &StoredPoint| set.unwrap_or(point.retention_ms.max(retention_ms));
+        let now_ms = context.engine.expiry_time_ms(expiry::DAY_MS);
+        let retention_of = |point: &StoredPoint| {
+            let ms: u64 = set.unwrap_or(point.retention_ms.max(retention_ms));
+            // Points are thinned out by the stops of a single broker's last day, but expire by all within their retention.
+            let stopped_ms = now_ms - context.engine.expiry_time_ms(ms.cast_signed());
+            ms + stopped_ms.max(0).cast_unsigned()
+        };
         let added = rows::POINT.at(id).set(stored);
         let all = expiry::points(&image.apply(std::slice::from_ref(&added)));
-        let expired = expiry::expired(&all, &deletion::spared(image), context.engine.expiry_ms(), retention_of);
+        let expired = expiry::expired(&all, &deletion::spared(image), now_ms, retention_of);
         let mut records = vec![added];
         records.extend(deletion::finish(image, &deleted, stored.is_kept(), &expired));
         records.extend(expired.into_iter().map(|id| rows::POINT.at(id).remove()));

@@ -25,7 +25,7 @@ mod take_over;
 use millrace_cluster::{
     access::acl::Acls,
     controller::registry_topic,
-    metadata::{Image, POINTS_LEVEL, TIERING_LEVEL, restore::Extent, rows},
+    metadata::{Image, POINTS_LEVEL, SAFE_DEFAULTS_LEVEL, TIERING_LEVEL, restore::Extent, rows},
 };
 use millrace_engine::host::Host;
 use serde::Serialize;
@@ -140,6 +140,12 @@ async fn metadata<P: NodePlatform>(
     if let Some(record) = registry_topic::skip_ids(&old.image, tiering.context.wall_ms()) {
         old.image.extend(&[record]);
         source.notes.push(registry_topic::SKIPPED_NOTE.into());
+    }
+    if here.feature_level >= SAFE_DEFAULTS_LEVEL {
+        let now_ms = tiering.context.wall_ms();
+        let times = plan::topics(&old.image).map(|topic| rows::RESTORED_MS.of(topic.id).set(now_ms));
+        let times = Vec::from_iter(times);
+        old.image.extend(&times);
     }
     let access = access_of(&tiering.context.settings());
     if plan::lacks_authorizer(&old.newest, access) && !is_without_authorizer {

@@ -131,8 +131,8 @@ fn outcome_of(old: &Chosen, topic: &TopicImage, brokers: usize, range: Range<usi
         let parts = (catalog.parts.iter()).chain(tail.iter().flat_map(|tail| &tail.objects.parts));
         // Producers choose timestamps, so one may be missing or lie in the future.
         let newest_ms = parts.map(|part| match part.max_timestamp {
-            ..0 => part.uploaded_ms,
-            timestamp => timestamp.min(part.uploaded_ms),
+            ..0 => part.appended_ms,
+            timestamp => timestamp.min(part.appended_ms),
         });
         let cut_ms = old.point_ms.filter(|_| tail.is_some()).unwrap_or(i64::MAX);
         let uploaded = old.newest.catalogs().get(&key).filter(|now| now.has_records());
@@ -459,6 +459,8 @@ impl Step {
             }
             let origin = rows::TOPIC_ORIGIN.of(topic.id);
             steps.extend((old.row(&origin)).map(|known| Self::Before(Arc::clone(topic), 0, origin.set(known))));
+            let time = rows::RESTORED_MS.of(topic.id);
+            steps.extend((old.row(&time)).map(|ms| Self::Before(Arc::clone(topic), 0, time.set(ms))));
             let count = topic.partitions.len();
             steps.extend(further_rows(topic).map(|first| Self::Outcome(Arc::clone(topic), first)));
             for first in (0..count).step_by(PARTITIONS_AT_ONCE) {

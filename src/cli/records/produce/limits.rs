@@ -40,8 +40,6 @@ pub(super) struct Limits {
     future_ms: i64,
     /// False if the broker replaces the timestamps of records.
     keeps_timestamps: bool,
-    /// `None` if records are not deleted by age, or the setting cannot be read.
-    retention_ms: Option<i64>,
 }
 
 impl Limits {
@@ -64,7 +62,6 @@ impl Limits {
             true => number(name).unwrap_or(default),
             false => i64::MAX,
         };
-        let deletes = text("cleanup.policy").is_some_and(|policy| policy.contains("delete"));
         let compressed = number("max.message.bytes").unwrap_or(1_048_588);
         let plain = number("max.decompressed.message.bytes").unwrap_or(i64::MAX);
         Self {
@@ -73,20 +70,17 @@ impl Limits {
             past_ms: time_ms("message.timestamp.before.max.ms", i64::MAX),
             future_ms: time_ms("message.timestamp.after.max.ms", 3_600_000),
             keeps_timestamps,
-            retention_ms: number("retention.ms").filter(|ms| deletes && *ms >= 0),
         }
     }
 
-    /// What is probably wrong with a timestamp that is `age_ms` before now.
-    pub(super) fn timestamp_warning(&self, timestamp_ms: i64, age_ms: i64) -> Option<&'static str> {
+    /// What is probably wrong with a timestamp.
+    pub(super) fn timestamp_warning(&self, timestamp_ms: i64) -> Option<&'static str> {
         if !self.keeps_timestamps {
             None
         } else if SECONDS.contains(&timestamp_ms) {
-            Some("looks like seconds: in milliseconds it is a time in 1970, so retention may delete the record at once")
+            Some("looks like seconds: in milliseconds it is a time in 1970")
         } else if timestamp_ms >= MICROSECONDS_MIN {
             Some("looks like microseconds or nanoseconds: in milliseconds it is so late that the record never expires")
-        } else if self.retention_ms.is_some_and(|retention_ms| age_ms > retention_ms) {
-            Some("is older than the topic's retention.ms, so the record may be deleted at once")
         } else {
             None
         }

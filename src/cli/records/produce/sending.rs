@@ -215,7 +215,7 @@ impl<'a> Sending<'a> {
             self.writing.finish()?;
         }
         if !self.has_warned_of_timestamp
-            && let Some(warning) = limits.timestamp_warning(time_ms, shape.age_ms)
+            && let Some(warning) = limits.timestamp_warning(time_ms)
         {
             self.has_warned_of_timestamp = true;
             tell(format_args!(

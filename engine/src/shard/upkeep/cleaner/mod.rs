@@ -66,11 +66,17 @@ impl<H: Host> Shard<H> {
         self.0.cleaner.rate.replace(rate.clone());
     }
 
+    /// The time by which replaced records and tombstones are old enough to go.
+    fn cleaning_ms(&self, config: &CompactionConfig) -> i64 {
+        self.expiry_time_ms(config.min_lag_ms.max(config.delete_retention_ms))
+    }
+
     /// How much a partition needs a pass. Closes its active segment if the maximum lag asks for that. A
     /// partition that is offline, held or damaged is never due.
     #[must_use]
     pub fn cleaning_need(&self, partition: &Rc<Partition>, config: &CompactionConfig, removable_below: Offset) -> Need {
-        let (now_ms, may_change) = (self.expiry_ms(), partition.may_be_cleaned() && !partition.is_damaged());
+        let now_ms = self.cleaning_ms(config);
+        let may_change = partition.may_be_cleaned() && !partition.is_damaged();
         if may_change && partition.with_state(|state| plan::must_roll(state, config, now_ms)) {
             partition.state.borrow_mut().roll(self.timestamp_ms());
         }
@@ -91,7 +97,7 @@ impl<H: Host> Shard<H> {
         let _turn = self.0.cleaner.turn.acquire(1).await;
         let job = RewriteJob::new(self, partition, pass.bytes_per_second, pass.is_wanted);
         job.check()?;
-        let now_ms = self.expiry_ms();
+        let now_ms = self.cleaning_ms(&pass.config);
         let segments = partition.with_state(|state| plan::cleanable(state, &pass.config, now_ms));
         if !segments.is_empty() {
             job.clean(&pass, segments, now_ms).await?;
