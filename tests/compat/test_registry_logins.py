@@ -93,12 +93,13 @@ def test_a_certificate_names_the_client(make_broker, certificates):
 @pytest.mark.skipif(not JS, reason="needs node and npm")
 def test_a_listener_for_tokens_takes_no_password(make_broker, tmp_path):
     now, keys, stranger = int(time.time()), tmp_path / "keys.json", Registry()
-    cases = [{"alg": "RS256", "header": {"kid": "k"}, "claims": {"sub": "app", "aud": audience, "exp": now + seconds}}
+    cases = [{"alg": "RS256", "header": {"kid": "k"}, "claims": {"sub": "app", "iss": "provider", "aud": audience, "exp": now + seconds}}
              for audience, seconds in [("cluster", 3_600), ("cluster", -3_600), ("other", 3_600)]]
     made = json.loads(subprocess.check_output(["node", HERE / "js" / "tokens.mjs"], input=json.dumps(cases), text=True))
     keys.write_text(json.dumps({"keys": [{"kid": "k", **made[0]["key"]}]}))
     logins.start(make_broker, "SASL_PLAINTEXT", sasl_plain_without_tls="true", sasl_enabled_mechanisms="OAUTHBEARER",
                  sasl_oauthbearer_jwks_endpoint_url=f"file://{keys}", sasl_oauthbearer_expected_audience="cluster",
+                 sasl_oauthbearer_expected_issuer="provider",
                  authorizer_class_name=AUTHORIZER, super_users="User:app;User:admin", **stranger.settings)
     valid, *invalid = (case["token"] for case in made)
     assert stranger.of(valid).register("s", numbered(1)) == 1

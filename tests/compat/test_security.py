@@ -181,7 +181,8 @@ def test_a_connection_ends_with_its_token(make_broker, certificates, tmp_path):
     provider = Provider(tmp_path)
     (tmp_path / "jwks.json").write_text(provider.keys)
     broker = start(make_broker, "SASL_SSL", ssl_keystore_location=certificates / "broker.pem", sasl_enabled_mechanisms="OAUTHBEARER",
-                   sasl_oauthbearer_jwks_endpoint_url=f"file://{tmp_path}/jwks.json", sasl_oauthbearer_expected_audience="millrace")
+                   sasl_oauthbearer_jwks_endpoint_url=f"file://{tmp_path}/jwks.json", sasl_oauthbearer_expected_audience="millrace",
+                   sasl_oauthbearer_expected_issuer="https://issuer")
     context = ssl.create_default_context(cafile=certificates / "ca.pem")
     with context.wrap_socket(connect(broker), server_hostname="localhost") as connection:
         connection.sendall(request(17, 1, text("OAUTHBEARER")))
@@ -218,6 +219,7 @@ def test_keys_are_fetched_from_the_provider_and_again_when_it_has_new_ones(make_
     threading.Thread(target=server.serve_forever, daemon=True).start()
     broker = start(make_broker, "SASL_SSL", {"SSL_CERT_FILE": str(certificates / "ca.pem")}, sasl_enabled_mechanisms="OAUTHBEARER",
                    ssl_keystore_location=certificates / "broker.pem", sasl_oauthbearer_expected_audience="millrace",
+                   sasl_oauthbearer_expected_issuer="https://issuer",
                    sasl_oauthbearer_jwks_endpoint_url=f"https://127.0.0.1:{server.server_port}/keys")
     assert authenticates(with_token(broker, certificates, provider.token()))
     assert asked == ["/keys"]

@@ -12,6 +12,7 @@ import pytest
 from frames import answer, connect, request, text
 from kafka_judge import users_in_kafka
 from kafka_tools import needs_java
+from pki import refusal
 from timing import wait
 
 
@@ -19,6 +20,7 @@ URL = "sasl.oauthbearer.jwks.endpoint.url"
 AUDIENCE, ISSUER = "sasl.oauthbearer.expected.audience", "sasl.oauthbearer.expected.issuer"
 ANY_AUDIENCE, ANY_ISSUER = "sasl.oauthbearer.allow.unverified.audience", "sasl.oauthbearer.allow.unverified.issuer"
 EXPECTED = {AUDIENCE: "cluster", ISSUER: "provider"}
+USUAL = {"security.protocol": "SASL_PLAINTEXT", "sasl.plain.without.tls": "true", "sasl.enabled.mechanisms": "OAUTHBEARER"}
 NOW = int(time.time())
 DAY = 86_400
 
@@ -101,9 +103,7 @@ def provider(tmp_path_factory):
 
 @pytest.fixture
 def start(make_broker, provider):
-    usual = {"security.protocol": "SASL_PLAINTEXT", "sasl.plain.without.tls": "true",
-             "sasl.enabled.mechanisms": "OAUTHBEARER", URL: f"file://{provider[0]}"}
-    return lambda settings: make_broker(settings={**usual, **settings})
+    return lambda settings: make_broker(settings={**USUAL, URL: f"file://{provider[0]}", **settings})
 
 
 def logs_in_as_app(broker, token):
@@ -123,7 +123,6 @@ def test_keys_and_tokens_are_judged(start, provider):
     log = broker.log_text()
     for key, reason in [("key for encryption", 'its use is "enc"'), ("short key", "it has 1024 bits"), ("Ed448", 'its crv is "Ed448"')]:
         assert f'the key "{key}" is not used, because {reason}' in log
-    assert "set sasl.oauthbearer" not in log
 
 
 @needs_java
@@ -134,21 +133,22 @@ def test_kafka_judges_them_in_the_same_way(provider, tmp_path):
     assert {name: user for name, user in users.items() if user} == dict.fromkeys([*TAKEN, *TAKEN_ONLY_BY_KAFKA], "app")
 
 
-@pytest.mark.parametrize("settings, taken, warning", [
-    ({ISSUER: "provider"}, {"no audience"}, f"are refused: set {AUDIENCE} to"),
-    ({ISSUER: "provider", ANY_AUDIENCE: "true"}, {"RS256", "other audience", "no audience"}, "any application are accepted"),
-    ({AUDIENCE: "cluster"}, {"RS256", "other issuer"}, f"are accepted: set {ISSUER}, or {ANY_ISSUER}=true"),
-    ({AUDIENCE: "cluster", ANY_ISSUER: "true"}, {"RS256", "other issuer"}, None),
-    ({**EXPECTED, ANY_AUDIENCE: "true", ANY_ISSUER: "true"}, {"RS256"}, None),
+@pytest.mark.parametrize("settings, missing", [({}, {ISSUER, AUDIENCE}), ({ISSUER: "provider"}, {AUDIENCE}),
+                                               ({ANY_AUDIENCE: "true"}, {ISSUER})])
+def test_a_broker_without_audience_or_issuer_does_not_start(provider, tmp_path, settings, missing):
+    said = refusal(tmp_path, {**USUAL, URL: f"file://{provider[0]}", **settings})
+    assert {name for name in EXPECTED if f"set {name} to" in said} == missing
+
+
+@pytest.mark.parametrize("settings, taken", [
+    ({ISSUER: "provider", ANY_AUDIENCE: "true"}, {"RS256", "other audience", "no audience"}),
+    ({AUDIENCE: "cluster", ANY_ISSUER: "true"}, {"RS256", "other issuer"}),
+    ({**EXPECTED, ANY_AUDIENCE: "true", ANY_ISSUER: "true"}, {"RS256"}),
 ])
-def test_a_broker_without_audience_or_issuer_says_what_to_set(start, provider, settings, taken, warning):
+def test_a_check_is_waived_only_while_nothing_is_expected(start, provider, settings, taken):
     broker = start(settings)
     tried = ["RS256", "other audience", "no audience", "other issuer"]
     assert {name for name in tried if logs_in_as_app(broker, provider[1][name])} == taken
-    if warning:
-        wait("the log says it", lambda: warning in broker.log_text())
-    else:
-        assert "set sasl.oauthbearer" not in broker.log_text()
 
 
 @pytest.mark.parametrize("prefix", ["file:", "file://localhost"])

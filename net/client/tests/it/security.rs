@@ -53,6 +53,8 @@ fn each_mechanism_works_over_tls_and_rejections_are_final() {
                 "sasl.oauthbearer.jwks.endpoint.url",
                 &format!("file://{}", path("keys.json")),
             ),
+            ("sasl.oauthbearer.allow.unverified.issuer", "true"),
+            ("sasl.oauthbearer.allow.unverified.audience", "true"),
             ("connections.max.reauth.ms.overrides", "OAUTHBEARER:2000"),
         ],
     );

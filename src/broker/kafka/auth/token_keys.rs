@@ -8,9 +8,6 @@ use millrace_net::{reloaded::Reloaded, text};
 use super::provider_keys::{ProviderKeys, log_left_out};
 use crate::config::BrokerSettings;
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::kafka::token_keys";
-
 /// Checks tokens.
 #[derive(Debug)]
 pub struct TokenKeys {
@@ -44,22 +41,29 @@ fn path_of(url: &str) -> Option<&str> {
     Some(at_localhost.or(rest.strip_prefix("//")).unwrap_or(rest))
 }
 
-/// Warnings about the settings that full validation of tokens still needs. Kafka does not start
-/// without them.
-fn missing_settings(settings: &BrokerSettings) -> impl Iterator<Item = &'static str> {
-    let audience = match settings.sasl_oauthbearer_allow_unverified_audience {
-        false => {
-            "tokens that name an audience (aud) are refused: set sasl.oauthbearer.expected.audience to the one that \
-             means this cluster, or sasl.oauthbearer.allow.unverified.audience=true to accept tokens of any application"
-        }
-        true => "tokens of any application are accepted: set sasl.oauthbearer.expected.audience to prevent that",
-    };
-    let issuer = "tokens of any issuer (iss) that has the provider's keys are accepted: set \
-                  sasl.oauthbearer.expected.issuer, or sasl.oauthbearer.allow.unverified.issuer=true if that is intended";
-    let lacks_audience = settings.sasl_oauthbearer_expected_audience.is_empty();
-    let lacks_issuer =
-        settings.sasl_oauthbearer_expected_issuer.is_none() && !settings.sasl_oauthbearer_allow_unverified_issuer;
-    (lacks_audience.then_some(audience).into_iter()).chain(lacks_issuer.then_some(issuer))
+/// Fails, as Kafka does, unless the settings name the issuer and the audience, or waive their checks. A large provider
+/// signs the tokens of all its tenants with the same keys.
+fn check_expectations(settings: &BrokerSettings) -> Result<(), String> {
+    let mut missing = Vec::new();
+    if settings.sasl_oauthbearer_expected_issuer.is_none() && !settings.sasl_oauthbearer_allow_unverified_issuer {
+        missing.push(
+            "set sasl.oauthbearer.expected.issuer to the provider's `iss`, or \
+             sasl.oauthbearer.allow.unverified.issuer=true to accept any issuer that has its keys",
+        );
+    }
+    if settings.sasl_oauthbearer_expected_audience.is_empty() && !settings.sasl_oauthbearer_allow_unverified_audience {
+        missing.push(
+            "set sasl.oauthbearer.expected.audience to the `aud` that means this cluster, or \
+             sasl.oauthbearer.allow.unverified.audience=true to accept tokens of any application",
+        );
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "OAUTHBEARER would accept foreign tokens: {}",
+        missing.join("; ")
+    ))
 }
 
 impl TokenKeys {
@@ -81,9 +85,7 @@ impl TokenKeys {
                         sasl.oauthbearer.jwks.endpoint.url to the https:// address of its JWKS, or to file:///PATH"
                 .into());
         };
-        for missing in missing_settings(settings) {
-            tracing::warn!(target: LOG_TARGET, "OAUTHBEARER: {missing}");
-        }
+        check_expectations(settings)?;
         Ok(Self {
             source,
             takes_any_audience: settings.sasl_oauthbearer_allow_unverified_audience
