@@ -2,7 +2,6 @@
 
 import pathlib
 import subprocess
-import time
 
 import pytest
 from conftest import BINARY, clean_environment
@@ -42,13 +41,13 @@ def test_a_revoked_node_reaches_nobody_and_comes_back_with_another_certificate(m
     others = [cluster.node(1), cluster.node(2)]
     loaded = "loaded the certificates for other nodes again"
     cluster.wait("the others read the new list", lambda: all(loaded in node.log_text() for node in others))
-    # Each shard takes it at its next look.
-    time.sleep(6)
+    cluster.wait("its open connections end", lambda: all(3 not in p.isrs for p in cluster.partitions("t").values()))
+    assert all("no longer trusted" in node.log_text() for node in others)
     third = cluster.node(3)
     third.kill()
     third.launch(*certified(ca, 3))
     cluster.wait("it is refused", lambda: "invalid peer certificate: Revoked" in third.log_text())
-    cluster.wait("it is fenced", lambda: all(3 not in p.isrs for p in cluster.partitions("t").values()))
+    assert all(3 not in p.isrs for p in cluster.partitions("t").values())
     third.kill()
 
     (ca / "node-3.pem").rename(ca / "revoked.pem")

@@ -154,9 +154,39 @@ fn transport(peer: SocketAddr, idle: Duration) -> TransportConfig {
 /// One shard's port. Lives on the executor that made it.
 pub struct Endpoint {
     quinn: quinn::Endpoint,
-    credentials: RefCell<Credentials>,
+    trust: Rc<Trust>,
     handshakes: Rc<Handshakes>,
     budget: Option<Rc<Budget>>,
+}
+
+/// An endpoint's credentials and connections.
+///
+/// Invariant: these credentials have accepted the peer of each open connection.
+struct Trust {
+    credentials: RefCell<Credentials>,
+    connections: RefCell<Vec<Weak<WatchedConnection>>>,
+}
+
+impl Trust {
+    /// Adds a connection whose handshake has used the credentials `used`, which may have been replaced meanwhile.
+    fn add(&self, connection: &Connection, used: &Credentials) {
+        let credentials = self.credentials.borrow();
+        if !credentials.is_same(used) {
+            connection.close_unless_trusted(&credentials);
+        }
+        let mut connections = self.connections.borrow_mut();
+        if connections.len() == connections.capacity() {
+            connections.retain(|connection| connection.strong_count() > 0);
+        }
+        connections.push(Arc::downgrade(&connection.0));
+    }
+
+    fn replace(&self, credentials: &Credentials) {
+        self.credentials.replace(credentials.clone());
+        for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
+            Connection(connection).close_unless_trusted(credentials);
+        }
+    }
 }
 
 /// The unread bytes that the accepted connections of an endpoint may hold together.
@@ -240,7 +270,10 @@ impl Endpoint {
             quinn::Endpoint::new(config, Some(server), socket, Arc::new(runtime)).map_err(|e| failed(e.to_string()))?;
         Ok(Self {
             quinn: endpoint,
-            credentials: RefCell::new(credentials.clone()),
+            trust: Rc::new(Trust {
+                credentials: RefCell::new(credentials.clone()),
+                connections: RefCell::default(),
+            }),
             handshakes: Rc::default(),
             budget: budget.map(Rc::new),
         })
@@ -252,10 +285,10 @@ impl Endpoint {
         self.quinn.local_addr().is_ok_and(|address| address.is_ipv6())
     }
 
-    /// Uses other credentials for new connections. Those that are open stay.
+    /// Uses other credentials, and closes the connections of peers whose certificates they refuse.
     pub fn set_credentials(&self, credentials: &Credentials) {
         self.quinn.set_server_config(Some(listening(credentials)));
-        self.credentials.replace(credentials.clone());
+        self.trust.replace(credentials);
     }
 
     /// Connects to a node; its certificate must be made out to it.
@@ -290,14 +323,17 @@ impl Endpoint {
         expectation: Expectation,
     ) -> Result<Connection, LinkError> {
         let failed = |reason: String| LinkError::Connect { address, reason };
-        let mut client = self.credentials.borrow().client.clone();
+        let credentials = self.trust.credentials.borrow().clone();
+        let mut client = credentials.client.clone();
         client.transport_config(Arc::new(transport));
         let connecting = self
             .quinn
             .connect_with(client, address, &tls::node_name(node))
             .map_err(|e| failed(e.to_string()))?;
         let connection = connecting.await.map_err(|e| failed(handshake_failure(&e)))?;
-        Ok(Connection::watched(connection, expectation))
+        let connection = Connection::watched(connection, expectation);
+        self.trust.add(&connection, &credentials);
+        Ok(connection)
     }
 
     /// The next handshake; `None` once the endpoint is closed. It goes on while it is awaited: to
@@ -314,7 +350,7 @@ impl Endpoint {
             } else {
                 return Some(Handshake {
                     incoming,
-                    server: listening(&self.credentials.borrow()),
+                    trust: Rc::clone(&self.trust),
                     budget: self.budget.clone(),
                     _counted: Counted::new(&self.handshakes, address),
                 });
@@ -372,7 +408,7 @@ impl Drop for Counted {
 /// Somebody who wants a connection.
 pub struct Handshake {
     incoming: quinn::Incoming,
-    server: ServerConfig,
+    trust: Rc<Trust>,
     budget: Option<Rc<Budget>>,
     _counted: Counted,
 }
@@ -383,15 +419,17 @@ impl Handshake {
     /// # Errors
     /// [`LinkError::GaveUp`] if the other did, [`LinkError::Connect`] if a certificate does not
     /// hold, or what came is no handshake.
-    pub async fn finish(mut self) -> Result<Connection, LinkError> {
+    pub async fn finish(self) -> Result<Connection, LinkError> {
         let address = self.incoming.remote_address();
         // The side that connects sends the keep-alives.
         let mut transport = transport(address, LASTING_IDLE);
         if self.budget.is_some() {
             transport.receive_window(CONNECTION_WINDOW_MIN.into());
         }
-        self.server.transport_config(Arc::new(transport));
-        let done = match self.incoming.accept_with(Arc::new(self.server)) {
+        let credentials = self.trust.credentials.borrow().clone();
+        let mut server = listening(&credentials);
+        server.transport_config(Arc::new(transport));
+        let done = match self.incoming.accept_with(Arc::new(server)) {
             Ok(connecting) => connecting.await,
             Err(error) => Err(error),
         };
@@ -410,6 +448,7 @@ impl Handshake {
             }
         })?;
         let connection = Connection::watched(connection, Expectation::KeepAlives);
+        self.trust.add(&connection, &credentials);
         if let Some(budget) = self.budget {
             millrace_runtime::spawn(budget.share_with(Arc::downgrade(&connection.0))).detach();
         }
@@ -479,9 +518,21 @@ impl Connection {
     /// Whether the peer's certificate is made out to a node.
     #[must_use]
     pub fn is_node(&self, node: i32) -> bool {
+        tls::names_node(&self.chain(), node)
+    }
+
+    /// The peer's certificates, its own first.
+    fn chain(&self) -> Vec<CertificateDer<'static>> {
         let identity = self.0.quinn.peer_identity();
         let chain = identity.and_then(|i| i.downcast::<Vec<CertificateDer<'static>>>().ok());
-        chain.is_some_and(|chain| tls::names_node(&chain, node))
+        chain.map(|chain| *chain).unwrap_or_default()
+    }
+
+    fn close_unless_trusted(&self, credentials: &Credentials) {
+        if let Err(error) = credentials.verify(&self.chain()) {
+            tracing::warn!(peer = %self.address(), %error, "closed the connection of a node that is no longer trusted");
+            self.close(&error.to_string());
+        }
     }
 
     /// The peer's address.

@@ -8,8 +8,8 @@ use quinn::{
     rustls::{
         self, ClientConfig, RootCertStore, ServerConfig,
         client::{WebPkiServerVerifier, verify_server_name},
-        pki_types::{CertificateDer, CertificateRevocationListDer, ServerName},
-        server::{ParsedCertificate, WebPkiClientVerifier},
+        pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime},
+        server::{ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
         sign::{CertifiedKey, SingleCertAndKey},
     },
 };
@@ -44,6 +44,7 @@ pub enum TlsError {
 pub struct Credentials {
     pub(super) server: quinn::ServerConfig,
     pub(super) client: quinn::ClientConfig,
+    verifier: Arc<dyn ClientCertVerifier>,
 }
 
 struct Certificates {
@@ -102,10 +103,24 @@ impl Credentials {
                 reason: "P-521 is not supported between nodes: use `millrace cluster issue`".into(),
             });
         }
+        let verifier = certificates.verifier()?;
         Ok(Self {
-            server: certificates.server()?,
+            server: certificates.server(Arc::clone(&verifier))?,
             client: certificates.client()?,
+            verifier,
         })
+    }
+
+    /// Checks the chain of a connected peer as a handshake would now. A node shows the same one in both directions.
+    pub(super) fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
+        let (leaf, issuers) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        self.verifier.verify_client_cert(leaf, issuers, UnixTime::now())?;
+        Ok(())
+    }
+
+    /// Whether both are from the same call of [`Self::from_pem`].
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.verifier, &other.verifier)
     }
 }
 
@@ -118,14 +133,18 @@ impl Certificates {
         Ok(Arc::new(roots))
     }
 
-    fn server(&self) -> Result<quinn::ServerConfig, TlsError> {
+    fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(self.roots()?, Arc::clone(&provider))
+        WebPkiClientVerifier::builder_with_provider(self.roots()?, provider)
             .with_crls(self.revoked.iter().cloned())
             .only_check_end_entity_revocation()
             .allow_unknown_revocation_status()
             .build()
-            .map_err(|e| TlsError::Verifier(e.to_string()))?;
+            .map_err(|e| TlsError::Verifier(e.to_string()))
+    }
+
+    fn server(&self, verifier: Arc<dyn ClientCertVerifier>) -> Result<quinn::ServerConfig, TlsError> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)

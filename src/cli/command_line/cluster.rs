@@ -292,9 +292,9 @@ impl Cluster {
             } => {
                 let listed = Ca::load(&dir)?.revoke(&dir, &certificate)?;
                 let text = format!(
-                    "{0}/ca.crl lists {listed} revoked certificates. Copy it to every node, which takes it within \
-                     seconds. If cluster.tls.crl is not set yet, set it and restart the nodes one by one. \
-                     Connections that are open stay: stop the revoked node\n",
+                    "{0}/ca.crl lists {listed} revoked certificates. Copy it to every node, which closes their \
+                     connections within seconds. If cluster.tls.crl is not set yet, set it and restart the nodes one \
+                     by one\n",
                     dir.display()
                 );
                 let facts = json!({ "file": dir.join("ca.crl").to_string_lossy(), "revoked": listed });
