@@ -13,6 +13,7 @@ class Image:
         self.root = root
         self.processes = []
         self.workdir = None
+        self.binary = BINARY
         self.defaults = self.write(
             "usr/share/millrace/defaults.properties",
             f"data.dir={root}/var/lib/millrace\nlisteners=PLAINTEXT://0.0.0.0:9092\nadvertised.listeners=PLAINTEXT://localhost:9092\n"
@@ -35,7 +36,7 @@ class Image:
         environment = prefixed(own | variables) | others
         self.log = self.root / f"{len(self.processes)}.log"
         with self.log.open("w") as log:
-            process = subprocess.Popen([BINARY, "serve"], cwd=self.workdir, env=environment, stdout=subprocess.PIPE, stderr=log, text=True)
+            process = subprocess.Popen([self.binary, "serve"], cwd=self.workdir, env=environment, stdout=subprocess.PIPE, stderr=log, text=True)
         self.processes.append(process)
         return self.processes[-1]
 

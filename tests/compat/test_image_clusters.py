@@ -8,6 +8,8 @@ import signal
 import subprocess
 
 import pytest
+from conftest import BINARY
+from frozen_folders import PREVIOUS, needs_previous
 from image_root import image_fixture, millrace  # noqa: F401
 from kafka_images import voter
 from kafka_tools import LIB, needs_java
@@ -107,7 +109,7 @@ def write(number, replicas, *options):
 
 @pytest.mark.parametrize("is_real", [False, pytest.param(True, marks=[needs_java, pytest.mark.soak(only=True)])])
 def test_brokers_that_share_a_zookeeper_form_one_cluster_and_restart_without_it(nodes, tmp_path, is_real):
-    variables = {"AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer", "ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}
+    variables = {"AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer", "SUPER_USERS": "User:ANONYMOUS"}
     # The ids 0 and 1 could each be a file's only broker.
     for number in (2, 1, 0):
         nodes.launch(number, with_zookeeper(number, **variables))
@@ -409,6 +411,37 @@ def test_nodes_with_logins_know_each_other_by_the_brokers_password(nodes, image)
     check_secret(nodes, variables, variables(2, "a"))
     login = image.write("client.properties", "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=ann\nsasl.password=a\n")
     write(2, 2, "--command-config", login)
+
+
+@needs_previous
+def test_nodes_keep_the_ca_of_their_password_through_an_upgrade_and_admit_an_empty_node(nodes, image):
+    def start(binary, *numbers):
+        image.binary = binary
+        for number in numbers:
+            nodes.launch(number, of_voters(number, "SASL_PLAINTEXT", INTER_BROKER_PASSWORD="hidden"))
+        nodes.wait_ready(*numbers)
+
+    start(PREVIOUS, 1, 2)
+    # The first node twice: it must remember its CA.
+    for number in (1, 1, 2):
+        nodes.stop(number)
+        start(BINARY, number)
+    voters = [f"{HOSTS[number]}:9093" for number in (1, 2, 3)]
+    nodes.launch(3, voter(3, f"{HOSTS[3]}:9092", voters) | {
+        "LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"})
+    nodes.wait_ready(3)
+    assert nodes.founders() == 1
+
+
+def test_acls_that_can_close_the_cluster_to_clients_admit_no_anonymous_node(nodes, image):
+    acls = {"AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer", "ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}
+    assert "need certificates" in image.refusal(of_voters(1) | acls)
+    with stand_in(ZOOKEEPER):
+        nodes.launch(1, with_zookeeper(1))
+        nodes.wait_ready(1)
+        nodes.stop(1)
+        # A member of a cluster must not go on alone instead.
+        assert "need certificates" in image.refusal(with_zookeeper(1) | acls | {"LOG_DIRS": image.root / "data/1"})
 
 
 def test_nodes_with_tls_know_each_other_by_their_common_key_store(nodes, image):

@@ -3,6 +3,7 @@
 import hashlib
 import subprocess
 
+import pytest
 from image_root import image_fixture  # noqa: F401
 from kafka_images import voter
 from timing import wait
@@ -14,9 +15,9 @@ def openssl(*arguments, **options):
     return subprocess.run(["openssl", *arguments], capture_output=True, check=True, **options).stdout
 
 
-def key_of_ca(image, variables):
+def key_of_ca(image, variables, **others):
     folder = image.root / f"data/{len(image.processes)}"
-    image.launch(NODE | {"LOG_DIRS": folder} | variables)
+    image.launch(NODE | {"LOG_DIRS": folder} | variables, **others)
     wait("the node has its certificate", (folder / "node-tls/node.key").exists)
     key = openssl("x509", "-in", folder / "node-tls/ca.pem", "-pubkey", "-noout")
     image.processes[-1].kill()
@@ -37,7 +38,10 @@ def test_the_ca_of_a_key_store_depends_on_its_decrypted_key_alone(image):
     assert with_store("a", "first") == with_store("a", "second") != with_store("b", "first")
 
 
-def test_a_guess_of_the_password_costs_210000_rounds_in_every_version(image):
-    seed = hashlib.pbkdf2_hmac("sha512", b"hidden", b"Millrace CA of a shared secret", 210_000)[:32]
+@pytest.mark.parametrize(("others", "cluster"), [({"CLUSTER_ID": "one"}, "one"), ({"KAFKA_KRAFT_CLUSTER_ID": "other"}, "other"),
+                                                 ({}, "1@127.0.0.1:9093")])
+def test_a_guess_of_the_password_costs_210000_rounds_for_each_cluster_in_every_version(image, others, cluster):
+    seed = hashlib.pbkdf2_hmac("sha512", b"hidden", f"Millrace CA of one cluster's password {cluster}".encode(), 210_000)[:32]
     expected = openssl("pkey", "-inform", "DER", "-pubout", input=bytes.fromhex("302e020100300506032b657004220420") + seed)
-    assert key_of_ca(image, {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"}) == expected
+    variables = {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"}
+    assert key_of_ca(image, variables, **others) == expected

@@ -65,7 +65,11 @@ pub(crate) enum Standing {
 #[derive(Clone, Debug)]
 pub(crate) enum SharedSecret {
     /// The brokers log in to each other with it.
-    Password(Secret),
+    Password {
+        password: Secret,
+        /// What all nodes of this cluster know, and what sets it apart from others.
+        cluster: String,
+    },
     /// The brokers show its key to each other.
     KeyStore(KeyStore),
 }

@@ -1,12 +1,16 @@
 //! Certificates for nodes that share a secret. Each node derives the same CA from it, and issues its own certificate
 //! at every start. The CA's key is never stored.
+//!
+//! A password gives two CAs: the cluster's own, and a common one that follows from the password alone. Nodes of 0.5 know
+//! only the common one, so a node that has shown a certificate of it keeps doing so, and all nodes trust both. Other
+//! nodes show nothing of the common CA, so no table of common passwords fits what a new cluster sends.
 
 use std::{fs, path::Path};
 
 use millrace_cluster::{access::scram::ScramMechanism, metadata::NodeId};
 use millrace_net::certificates::KeyStore;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose};
-use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate};
+use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, pem::parse_x509_pem};
 
 use super::error::ServeError;
 use crate::{
@@ -24,6 +28,9 @@ use crate::{
 const FOLDER: &str = "node-tls";
 /// The CA's name, which also goes into its key. Nodes of all versions must agree on both.
 const NAME: &str = "Millrace CA of a shared secret";
+/// The name of a cluster's own CA, which goes into its key together with the cluster.
+const OWN_NAME: &str = "Millrace CA of one cluster's password";
+const CA_FILE: &str = "ca.pem";
 /// Rounds of PBKDF2 with SHA-512, which slow down the guessing of a password.
 const PASSWORD_ROUNDS: u32 = 210_000;
 /// PKCS#8 for the 32 bytes of an Ed25519 key that follow (RFC 8410, section 7).
@@ -39,10 +46,19 @@ pub(super) fn issue(
     node: NodeId,
     undo: &mut Undo,
 ) -> Result<BrokerSettings, ServeError> {
-    let (seed, shared) = match secret {
-        SharedSecret::Password(password) => {
-            let seed = ScramMechanism::Sha512.salted_password(password.expose(), NAME.as_bytes(), PASSWORD_ROUNDS);
-            (seed, "password for other brokers")
+    let folder = settings.data_dir.join(FOLDER);
+    // The first one issues this node's certificate.
+    let (cas, shared) = match secret {
+        SharedSecret::Password { password, cluster } => {
+            let derive = |name, salt: &str| {
+                let seed = ScramMechanism::Sha512.salted_password(password.expose(), salt.as_bytes(), PASSWORD_ROUNDS);
+                authority(name, &seed)
+            };
+            let mut cas = vec![derive(OWN_NAME, &format!("{OWN_NAME} {cluster}"))?, derive(NAME, NAME)?];
+            if has_used_common_ca(&folder.join(CA_FILE)) {
+                cas.reverse();
+            }
+            (cas, "password for other brokers")
         }
         SharedSecret::KeyStore(store) => {
             check_shared(store, members, node)?;
@@ -52,16 +68,15 @@ pub(super) fn issue(
                 .private_key()
                 .map_err(|error| failed(store.certificates.name(), error))?;
             let seed = ScramMechanism::Sha512.salted_password(NAME, key.secret_der(), 1);
-            (seed, "key store")
+            (vec![authority(NAME, &seed)?], "key store")
         }
     };
     tracing::warn!(
         "the nodes authenticate each other by their {shared}, so all of them need the same one, and must change it \
          together. See \"Three nodes\" in docs/containers.md"
     );
-    let ca = authority(&seed[..32]).map_err(|error| CredentialsError::Make(error.to_string()))?;
-    let (certificate, key) = ca.issue(node, DAYS)?;
-    let folder = settings.data_dir.join(FOLDER);
+    let (certificate, key) = cas[0].issue(node, DAYS)?;
+    let trusted: String = cas.iter().map(|ca| ca.certificate.as_str()).collect();
     undo.also_remove([folder.clone()]);
     fs::create_dir_all(&folder).map_err(|error| failed(&folder, error))?;
     let write = |name: &str, text: &str| {
@@ -69,21 +84,33 @@ pub(super) fn issue(
         replace(&path, text).map(|()| Some(path))
     };
     Ok(BrokerSettings {
-        cluster_tls_ca: write("ca.pem", &ca.certificate)?,
+        cluster_tls_ca: write(CA_FILE, &trusted)?,
         cluster_tls_cert: write("node.pem", &certificate)?,
         cluster_tls_key: write("node.key", &key)?,
         ..settings.clone()
     })
 }
 
-fn authority(seed: &[u8]) -> Result<Ca, rcgen::Error> {
-    let key = KeyPair::try_from([KEY_HEAD, seed].concat())?;
+/// Whether the CAs of the last start begin with the common one.
+fn has_used_common_ca(path: &Path) -> bool {
+    let text = fs::read(path).unwrap_or_default();
+    let Ok((_, first)) = parse_x509_pem(&text) else {
+        return false;
+    };
+    let is_common = |ca: X509Certificate<'_>| ca.subject().iter_common_name().any(|name| name.as_str() == Ok(NAME));
+    first.parse_x509().is_ok_and(is_common)
+}
+
+/// The CA whose key is the first 32 bytes of `seed`.
+fn authority(name: &str, seed: &[u8]) -> Result<Ca, CredentialsError> {
+    let failed = |error: rcgen::Error| CredentialsError::Make(error.to_string());
+    let key = KeyPair::try_from([KEY_HEAD, &seed[..32]].concat()).map_err(failed)?;
     let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, NAME);
+    params.distinguished_name.push(DnType::CommonName, name);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     Ok(Ca {
-        certificate: params.self_signed(&key)?.pem(),
+        certificate: params.self_signed(&key).map_err(failed)?.pem(),
         key: key.serialize_pem(),
     })
 }

@@ -45,6 +45,8 @@ const BITNAMI_MOUNTED: &str = "bitnami/kafka/config";
 /// Bitnami's image copies the mounted files into this folder.
 const BITNAMI_OWN: &str = "opt/bitnami/kafka/config";
 const MOUNTED_NAMES: [&str; 3] = ["server.properties", "kraft/server.properties", "kafka.properties"];
+/// The variables in which the images of Kafka take the id of a cluster.
+const CLUSTER_IDS: [&str; 3] = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 const PROTOCOL: &str = "security.protocol";
 
 /// The sources of a broker's settings, in the image or outside it.
@@ -68,6 +70,8 @@ struct Image {
     bitnami_file: Option<PathBuf>,
     /// A variable that only Bitnami's image has. That image advertises the host's name by default.
     of_bitnami: Option<Given>,
+    /// The value of one of [`CLUSTER_IDS`].
+    cluster_id: Option<String>,
     tasks: ImageTasks,
 }
 
@@ -87,7 +91,9 @@ impl Surroundings {
             sources.load_environment(environment.into_iter())?;
             return Ok(Self { sources, image: None });
         };
+        let cluster_ids = CLUSTER_IDS.iter().filter_map(|name| environment.get(*name));
         let mut image = Image {
+            cluster_id: cluster_ids.map(|id| id.trim().to_owned()).find(|id| !id.is_empty()),
             root,
             replaces_kafka: false,
             unused: Vec::new(),
@@ -135,6 +141,11 @@ impl Surroundings {
         stores::follow(&mut image, &mut sources)?;
         let password = logins::follow(&mut image, &mut sources)?;
         let cluster = nodes::derive(&mut image, &mut sources, &host)?;
+        if password.is_some() && cluster.is_some() {
+            image
+                .unused
+                .retain(|name| !CLUSTER_IDS.iter().any(|id| name.ends_with(id)));
+        }
         let protocol = image.explicit(&sources, PROTOCOL);
         let mut settings = sources.finish()?.in_image(ImageUse::ForKafka, image.take_unused());
         settings.image_tasks = image.tasks;
@@ -147,7 +158,7 @@ impl Surroundings {
         }
         volumes::check_no_data_is_left(&image.root, &settings)?;
         if let Some(cluster) = cluster {
-            trust::choose(&cluster, password, &mut settings)?;
+            trust::choose(&cluster, password, image.cluster_id, &mut settings)?;
         }
         Ok(settings)
     }
