@@ -19,7 +19,7 @@ pub(crate) struct Part {
     public_path: &'static str,
 }
 
-const PARTS: [Part; 4] = [
+const PARTS: [Part; 5] = [
     Part {
         crate_name: "millrace_broker",
         public_path: "millrace",
@@ -27,6 +27,10 @@ const PARTS: [Part; 4] = [
     Part {
         crate_name: "millrace_cli",
         public_path: "millrace::cli",
+    },
+    Part {
+        crate_name: "millrace_http",
+        public_path: "millrace::http",
     },
     Part {
         crate_name: "millrace_monitoring",

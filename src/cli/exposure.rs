@@ -102,7 +102,8 @@ fn of_metrics(settings: &BrokerSettings) -> Option<Finding> {
         AdminProtocol::SaslSsl => false,
     };
     let (level, who) = match (is_reachable(address), is_open) {
-        (false, _) => (Level::Good, "programs on this host"),
+        (false, true) => (Level::Good, "programs on this host"),
+        (false, false) => (Level::Good, "users, or clients with a certificate, on this host"),
         (true, false) => (Level::Good, "users, or clients with a certificate"),
         (true, true) => (
             Level::Warning,

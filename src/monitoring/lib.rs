@@ -18,7 +18,6 @@ mod mirror_metrics;
 mod monitor;
 mod page;
 mod process;
-mod protection;
 mod registry_metrics;
 mod report;
 mod scrubber_metrics;
@@ -29,38 +28,30 @@ mod tiering_metrics;
 mod transaction_metrics;
 
 use std::{
-    convert::Infallible,
     io,
-    net::{IpAddr, SocketAddr, TcpListener},
     rc::Rc,
-    sync::atomic::Ordering,
+    sync::{Arc, atomic::Ordering},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{
-    Method, Request, Response, StatusCode,
+    Method, Response, StatusCode,
     body::Incoming,
-    header::{ALLOW, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderValue, WWW_AUTHENTICATE, X_FRAME_OPTIONS},
-    server::conn::http1,
-    service::service_fn,
+    header::{ALLOW, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, X_FRAME_OPTIONS},
+    http::request::Parts,
 };
-use hyper_util::rt::{TokioIo, TokioTimer};
 pub use millrace_broker::server::MonitoringError;
 use millrace_broker::{
-    address,
-    config::{BrokerSettings, StaticSettings},
+    config::{AdminProtocol, BrokerSettings, StaticSettings},
     host::priority,
-    kafka::{
-        limits::connection_counts::{ConnectionCounts, LimitsByAddress, RefusalReason},
-        listen::ListenError,
-        service::Service,
-    },
-    log_rate_limiter::LogRateLimiter,
+    kafka::{auth::authorizer::Access, service::Service},
 };
-use millrace_engine::sync::{Budget, concurrently};
+use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
+use millrace_engine::sync::concurrently;
+use millrace_http::{FirstShard, Limits, Port, Refusal, Routes, Sender};
 use rustix::thread::sched_setaffinity;
 
 pub use self::console::browse;
@@ -71,30 +62,21 @@ use self::{
     console::{Console, Visitor},
     group_report::Counted,
     metrics::{Reports, TopicTotals},
-    monitor::{PATIENCE, Unavailable},
-    protection::{Protection, Refused},
+    monitor::PATIENCE,
     stalls::Stalls,
 };
 
 /// The thread shares a core with those that wait for the disk, and a page takes it tens of
 /// milliseconds. At this nice value it still has a third of a busy core for health checks.
 const NICE: i32 = 3;
-/// Time for a connection from its start to its end.
-const CONNECTION: Duration = Duration::from_secs(30);
-/// Age at which a connection is closed after its next response. So a request starts at most
-/// [`HEADERS`] later, and has the rest of [`CONNECTION`] for itself.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Time for the headers of a request, from the start of the connection or the last response on.
-const HEADERS: Duration = Duration::from_secs(5);
-/// Connections at once; further ones wait to be accepted.
-const CONNECTIONS_MAX: usize = 64;
-/// Connections from one address; further ones are closed, so that it leaves some to others.
-const CONNECTIONS_MAX_PER_ADDRESS: usize = 16;
+/// The paths that ignore the ACLs of single topics and groups.
+const METRICS: [&str; 3] = ["/metrics", "/metrics/partitions", "/delays"];
 
 /// A socket for HTTP that is not served yet.
 pub struct Bound {
-    listener: TcpListener,
-    protection: Protection,
+    port: Port,
+    /// `admin.security.protocol` does not open the metrics to clients without a login, so ACLs apply to those too.
+    follows_clients: bool,
 }
 
 /// Binds the address of `admin.listen`. Several brokers of one host have the same default: those
@@ -103,31 +85,8 @@ pub struct Bound {
 /// # Errors
 /// [`MonitoringError`].
 pub fn bind(given: &StaticSettings, settings: &BrokerSettings) -> Result<Option<Bound>, MonitoringError> {
-    let Some(address) = settings.admin_listen.as_deref() else {
-        return Ok(None);
-    };
-    address::split(address).map_err(|e| ListenError::new(address, e))?;
-    let bound = TcpListener::bind(address).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        Ok((listener.local_addr()?, listener))
-    });
-    match bound {
-        Ok((address, listener)) => {
-            let protection = Protection::load(&given.of_admin(), address)?;
-            Ok(Some(Bound { listener, protection }))
-        }
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse && !given.is_set("admin.listen") => {
-            tracing::info!(
-                address,
-                "no metrics: another process uses their address; choose one with --admin-listen"
-            );
-            Ok(None)
-        }
-        Err(error) => {
-            let what_to_do = "choose another with --admin-listen HOST:PORT";
-            Err(ListenError::new(address, format!("{error}; {what_to_do}")).into())
-        }
-    }
+    let follows_clients = settings.admin_security_protocol == AdminProtocol::AsClients;
+    Ok(Port::of_admin(given)?.map(|port| Bound { port, follows_clients }))
 }
 
 impl Bound {
@@ -148,9 +107,8 @@ pub fn start(bound: Option<Bound>, monitor: Monitor, cores: &[usize]) -> io::Res
     let allowed = millrace_runtime::set_of(cores);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     process::starts();
-    if let Some(Bound { listener, protection }) = &bound {
-        let (scheme, address) = (protection.scheme(), listener.local_addr()?);
-        tracing::info!("serving the console at {scheme}://{address}, and metrics at /metrics");
+    if let Some(bound) = &bound {
+        tracing::info!("serving the console at {}, and metrics at /metrics", bound.port.url());
     }
     thread::Builder::new().name("monitoring".into()).spawn(move || {
         // Without it the thread is where the scheduler puts it, maybe on a shard's core.
@@ -161,8 +119,18 @@ pub fn start(bound: Option<Bound>, monitor: Monitor, cores: &[usize]) -> io::Res
         tokio::task::LocalSet::new().block_on(&runtime, async {
             let console = console::start(monitor.clone());
             let stalls = Stalls::start(monitor.clone());
-            if let Some(Bound { listener, protection }) = bound {
-                run(listener, Rc::new(Server::new(monitor, protection, console, stalls))).await;
+            if let Some(Bound { port, follows_clients }) = bound {
+                let clients = Arc::clone(&monitor.clients);
+                let shard = FirstShard::new(monitor.services.clone(), Arc::clone(&monitor.shared), clients);
+                let pages = Pages {
+                    monitor,
+                    shard: shard.clone(),
+                    follows_clients,
+                    totals: std::cell::RefCell::default(),
+                    console,
+                    stalls,
+                };
+                port.serve(shard, pages).await;
             }
             std::future::pending::<()>().await;
         });
@@ -170,121 +138,92 @@ pub fn start(bound: Option<Bound>, monitor: Monitor, cores: &[usize]) -> io::Res
     Ok(())
 }
 
-async fn run(listener: TcpListener, server: Rc<Server>) {
-    let listener = match tokio::net::TcpListener::from_std(listener) {
-        Ok(listener) => listener,
-        Err(error) => return tracing::error!(%error, "metrics are not served"),
-    };
-    let connections = Budget::new(CONNECTIONS_MAX as u64);
-    loop {
-        let permit = connections.acquire(1).await;
-        let Ok((stream, from)) = listener.accept().await else {
-            // Often the process is out of open files for a moment.
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            continue;
-        };
-        let server = Rc::clone(&server);
-        tokio::task::spawn_local(async move {
-            let Ok(_admitted) = server.connections.admit(from.ip()) else {
-                return server.note_refused(from.ip());
-            };
-            let opened = Instant::now();
-            let connection = async {
-                let at = stream.local_addr()?.ip().to_canonical();
-                let stream = server.protection.accept(stream).await?;
-                let answer = service_fn(|request| {
-                    let server = Rc::clone(&server);
-                    async move {
-                        let mut response = server.answer(&request, from, at).await;
-                        if opened.elapsed() >= KEEP_ALIVE {
-                            close_after(&mut response);
-                        }
-                        Ok::<_, Infallible>(response)
-                    }
-                });
-                let mut http = http1::Builder::new();
-                // A password is checked to the end even if its sender hangs up. The connection counts
-                // until then, so that one address cannot have any number of them checked at once.
-                http.timer(TokioTimer::new())
-                    .header_read_timeout(HEADERS)
-                    .half_close(true);
-                _ = http.serve_connection(TokioIo::new(stream), answer).await;
-                io::Result::Ok(())
-            };
-            // Whoever breaks off knows it.
-            if let Ok(Err(error)) = tokio::time::timeout(CONNECTION, connection).await {
-                tracing::debug!(%from, %error, "no TLS handshake for metrics");
-            }
-            drop(permit);
-        });
-    }
-}
-
-struct Server {
+/// The routes of `admin.listen`.
+struct Pages {
     monitor: Monitor,
-    protection: Protection,
-    /// Open connections by address.
-    connections: ConnectionCounts,
-    /// Limits log lines about connections that were closed because of their number.
-    refusals: LogRateLimiter,
+    shard: FirstShard,
+    /// As in [`Bound`].
+    follows_clients: bool,
     totals: std::cell::RefCell<TopicTotals>,
     console: Rc<Console>,
     stalls: Rc<Stalls>,
 }
 
-impl Server {
-    fn new(monitor: Monitor, protection: Protection, console: Rc<Console>, stalls: Rc<Stalls>) -> Self {
-        let by_address = LimitsByAddress::parse(CONNECTIONS_MAX_PER_ADDRESS, &[]);
-        Self {
-            monitor,
-            protection,
-            connections: ConnectionCounts::new(CONNECTIONS_MAX, by_address.expect("there are no exceptions")),
-            refusals: LogRateLimiter::default(),
-            totals: std::cell::RefCell::default(),
-            console,
-            stalls,
+impl Routes for Pages {
+    // A later request starts at most 10 s after its connection, and has the other 20 s for itself.
+    const LIMITS: Limits = Limits {
+        connections_max: 64,
+        connections_max_per_address: 16,
+        is_for_clients: false,
+        // The console's cursors make long URLs.
+        head_bytes_max: 400 << 10,
+        idle_time: Duration::from_secs(5),
+        keep_alive_time: Duration::from_secs(5),
+        connection_time: Duration::from_secs(30),
+    };
+
+    /// Who restarts brokers has no password, and little patience: health checks wait for no scrape.
+    async fn check_health(&self, path: &str) -> Option<Response<Full<Bytes>>> {
+        match path {
+            "/livez" => Some(health(self.obstacles(false).await)),
+            "/readyz" => Some(health(self.obstacles(true).await)),
+            _ => None,
         }
     }
 
-    /// Notes that a new connection is closed because its address has too many.
-    fn note_refused(&self, address: IpAddr) {
-        self.monitor.clients.connections.note_refused(RefusalReason::Limit);
-        if let Some(before) = self.refusals.note() {
-            tracing::warn!(
-                before,
-                "closed a new connection to admin.listen: {CONNECTIONS_MAX_PER_ADDRESS} are open from {address}"
-            );
-        }
-    }
-
-    /// Answers a request that came from `from` to this host's address `at`.
-    async fn answer(&self, request: &Request<Incoming>, from: SocketAddr, at: IpAddr) -> Response<Full<Bytes>> {
-        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+    async fn respond(&self, head: &Parts, _: &mut Incoming, sender: Sender) -> Response<Full<Bytes>> {
+        if !matches!(head.method, Method::GET | Method::HEAD) {
             let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered\n".to_owned());
             refused
                 .headers_mut()
                 .insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return refused;
         }
-        let path = request.uri().path();
-        // Who restarts brokers has no password, and little patience: health checks wait for no
-        // scrape.
-        if matches!(path, "/livez" | "/readyz") {
-            return health(self.obstacles(path == "/readyz").await);
-        }
-        let reader = match self.protection.reader(&self.monitor, request, from).await {
-            Ok(reader) => reader,
-            Err(Refused::Unavailable(reason)) => return unavailable(reason),
-            Err(Refused::NotAllowed) => {
-                let reason = "a user's password is needed, and the right to describe the cluster\n";
-                let mut refused = text(StatusCode::UNAUTHORIZED, reason.to_owned());
-                let headers = refused.headers_mut();
-                headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"millrace\""));
-                // As after a failed log-in by SASL.
-                close_after(&mut refused);
-                return refused;
+        let has_login = sender.access.password().is_some();
+        if has_login || (self.follows_clients && METRICS.contains(&head.uri.path())) {
+            match self.describes_cluster(&sender.access) {
+                Ok(true) => {}
+                Ok(false) => {
+                    // With this status a browser asks for another user.
+                    let status = if has_login {
+                        StatusCode::UNAUTHORIZED
+                    } else {
+                        StatusCode::FORBIDDEN
+                    };
+                    let user = sender.access.principal();
+                    return text(status, format!("an ACL must allow {user} to describe the cluster\n"));
+                }
+                Err(refusal) => return self.refuse(&refusal),
             }
-        };
+        }
+        self.route(head, sender).await
+    }
+
+    fn refuse(&self, refusal: &Refusal) -> Response<Full<Bytes>> {
+        text(refusal.status(), format!("{refusal}\n"))
+    }
+}
+
+impl Pages {
+    fn describes_cluster(&self, access: &Access) -> Result<bool, Refusal> {
+        let rules = &self.monitor.clients.authorizer;
+        if !rules.is_on {
+            return Ok(true);
+        }
+        let view = self.shard.view().ok_or(Refusal::Starting)?;
+        let may = access.judge(
+            rules,
+            view.image.acls(),
+            Operation::Describe,
+            ResourceType::Cluster,
+            CLUSTER,
+        );
+        access.note(Operation::Describe, ResourceType::Cluster.name(), CLUSTER, may);
+        Ok(may)
+    }
+
+    async fn route(&self, head: &Parts, sender: Sender) -> Response<Full<Bytes>> {
+        let path = head.uri.path();
         if let Some((kind, content)) = console::files::find(path) {
             return page_file(kind, content);
         }
@@ -316,17 +255,15 @@ impl Server {
                 let _turn = self.console.scraping.acquire(1).await;
                 text(StatusCode::OK, delays(&self.monitor.reports().await))
             }
-            _ if path.starts_with("/console/") && reader.is_none() && !is_named_by_address(request) => {
-                let reason = "without a password the console is only at the broker's IP address, or at localhost\n";
-                text(StatusCode::FORBIDDEN, reason.to_owned())
-            }
             _ if path.starts_with("/console/") => {
+                // A certificate alone may be less than a listener asks for, so its owner is anonymous here.
+                let user = sender.access.password().map(|password| password.user().to_owned());
                 let visitor = Visitor {
-                    is_locked_out: reader.is_none() && !self.monitor.clients.serve_strangers_at(at),
-                    user: reader,
-                    host: from.ip(),
+                    is_locked_out: user.is_none() && !self.monitor.clients.serve_strangers_at(sender.at),
+                    user,
+                    host: sender.host,
                 };
-                let query = request.uri().query().unwrap_or_default();
+                let query = head.uri.query().unwrap_or_default();
                 match console::get(&self.console, visitor, path, query).await {
                     Ok(written) => json(written),
                     Err(failure) => text(failure.status, format!("{}\n", failure.message)),
@@ -376,32 +313,12 @@ impl Server {
     }
 }
 
-/// Whether the URL has an IP address, or localhost. A stranger's web site could give its own name the
-/// address of a broker, and then read answers in the browsers of its visitors.
-fn is_named_by_address(request: &Request<Incoming>) -> bool {
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    host.is_some_and(|host| {
-        let is_address = host.parse::<SocketAddr>().is_ok() || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        is_address || host.split(':').next() == Some("localhost")
-    })
-}
-
-/// Makes a response the last of its connection.
-fn close_after(response: &mut Response<Full<Bytes>>) {
-    let close = HeaderValue::from_static("close");
-    response.headers_mut().insert(hyper::header::CONNECTION, close);
-}
-
 fn text(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
     let kind = HeaderValue::from_static("text/plain; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, kind);
     response
-}
-
-fn unavailable(reason: Unavailable) -> Response<Full<Bytes>> {
-    text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n"))
 }
 
 /// A file of the console. Its page loads nothing from elsewhere.

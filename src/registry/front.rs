@@ -15,11 +15,11 @@ use crate::{
 };
 
 pub(crate) struct Front {
-    pub(crate) shards: Shards,
+    shards: Shards,
     keeper: Handle<Shards>,
 }
 
-pub(crate) fn starting() -> Response {
+fn starting() -> Response {
     Response::error(503, "the broker is starting, or waits for other nodes; try again")
 }
 
@@ -30,7 +30,7 @@ impl Front {
 
     /// The future must run to its end, or a change is not audited.
     pub(crate) async fn serve(&self, method: &str, target: &str, body: Vec<u8>, caller: Caller) -> Response {
-        let Some(view) = self.shards.view() else {
+        let Some(view) = self.shards.first.view() else {
             return starting();
         };
         let call = match Call::parse(method, target, body) {
@@ -40,14 +40,14 @@ impl Front {
         let client = match caller {
             Caller::Client(client) => client,
             Caller::ReaderOf(topic) => {
-                let only_topic = self.shards.clients.authorizer.is_on.then_some(topic);
+                let only_topic = self.shards.first.clients.authorizer.is_on.then_some(topic);
                 return self.keeper.call(call, Reader { only_topic }).await;
             }
         };
         let operation = call.operation();
         let rights = Rights {
             client: client.copy(),
-            clients: Arc::clone(&self.shards.clients),
+            clients: Arc::clone(&self.shards.first.clients),
             view,
         };
         let response = self.keeper.call(call, rights).await;

@@ -1,7 +1,7 @@
 //! The built-in schema registry of a node. `millrace_schemas` makes its decisions, and this crate drives them on two
 //! threads beside the shards.
 //!
-//! The first thread has the `http` server with its `logins`, and the mailbox of the shards. Its `front` serves lookups
+//! The first thread serves the `http` routes, and has the mailbox of the shards. Its `front` serves lookups
 //! of known ids, and queues all else for the [`keeper`]. The keeper, on the second thread, follows the [`topic`]
 //! through the first shard, and makes the changes. So a long comparison or a missing leader delays no lookup.
 
@@ -9,19 +9,15 @@ mod batches;
 mod front;
 mod http;
 pub mod keeper;
-mod logins;
 mod rights;
 mod shards;
 pub mod topic;
 
-use std::{io, net::TcpListener, rc::Rc, sync::Arc, thread};
+use std::{io, rc::Rc, sync::Arc, thread};
 
 use millrace_broker::{
-    address,
-    config::{SecurityProtocol, StaticSettings},
+    config::StaticSettings,
     kafka::{
-        auth::security::Security,
-        listen::ListenError,
         schemas::mailbox::Mailbox,
         service::{Clients, Service},
     },
@@ -29,9 +25,10 @@ use millrace_broker::{
     server::MonitoringError,
     shard::context::Shared,
 };
+use millrace_http::Port;
 use rustix::thread::sched_setaffinity;
 
-use self::{front::Front, keeper::Keeper, logins::Logins, shards::Shards};
+use self::{front::Front, http::Api, keeper::Keeper, shards::Shards};
 
 /// Questions of the shards that wait for the first thread.
 const QUESTIONS_MAX: usize = 4096;
@@ -39,49 +36,14 @@ const QUESTIONS_MAX: usize = 4096;
 const STACK_BYTES: usize = 16 << 20;
 
 /// The socket of `registry.listen`, which is not served yet.
-pub struct BoundRegistry {
-    listener: TcpListener,
-    security: Security,
-}
+pub struct BoundRegistry(Port);
 
 /// Binds the address of `registry.listen`, if there is one.
 ///
 /// # Errors
 /// The address cannot be bound, or cannot be protected as the settings ask.
 pub fn bind(given: &StaticSettings) -> Result<Option<BoundRegistry>, MonitoringError> {
-    let Some(address) = given.added(|_| None).registry_listen else {
-        return Ok(None);
-    };
-    let refused = |reason: String| ListenError::new(&address, reason);
-    address::split(&address).map_err(|error| refused(error.to_string()))?;
-    let bound = TcpListener::bind(&address).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        Ok((listener.local_addr()?, listener))
-    });
-    let (local, listener) = bound.map_err(|error| refused(format!("{error}; choose another registry.listen")))?;
-    let is_loopback = local.ip().to_canonical().is_loopback();
-    let mut settings = given.of_registry();
-    settings.sasl_plain_without_tls |= is_loopback;
-    match settings.security_protocol {
-        SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl if settings.sasl_enabled_mechanisms.is_empty() => {
-            let reason = "the schema registry takes passwords and tokens, but no Kerberos tickets: add SCRAM-SHA-256 \
-                          or OAUTHBEARER to sasl.enabled.mechanisms, or set registry.security.protocol=SSL with \
-                          ssl.client.auth=required";
-            return Err(refused(reason.into()).into());
-        }
-        SecurityProtocol::SaslPlaintext if !settings.sasl_plain_without_tls => {
-            let reason = "the users of the schema registry would send their passwords without TLS: set \
-                          registry.security.protocol=SASL_SSL, or sasl.plain.without.tls=true if the network is trusted";
-            return Err(refused(reason.into()).into());
-        }
-        SecurityProtocol::Plaintext if !is_loopback => tracing::warn!(
-            address,
-            "the schema registry serves whoever reaches this address as User:ANONYMOUS: see docs/registry.md"
-        ),
-        _ => {}
-    }
-    let security = Security::load(&settings)?;
-    Ok(Some(BoundRegistry { listener, security }))
+    Ok(Port::of_registry(given)?.map(BoundRegistry))
 }
 
 impl BoundRegistry {
@@ -96,9 +58,8 @@ impl BoundRegistry {
         clients: Arc<Clients>,
         cores: &[usize],
     ) -> io::Result<()> {
-        let Self { listener, security } = self;
-        let scheme = if security.tls.is_some() { "https" } else { "http" };
-        tracing::info!("serving the schema registry at {scheme}://{}", listener.local_addr()?);
+        let Self(port) = self;
+        tracing::info!("serving the schema registry at {}", port.url());
         let shards = Shards::new(services, shared, clients);
         let (keeper, handle) = Keeper::new(shards.clone());
         let (questions, asked) = flume::bounded(QUESTIONS_MAX);
@@ -112,9 +73,9 @@ impl BoundRegistry {
         spawn("registry", cores, async move || {
             let front = Rc::new(Front::new(shards.clone(), handle));
             tokio::task::spawn_local(Rc::clone(&front).answer(asked));
-            let logins = Logins::new(shards.clone(), security);
+            let first = shards.first.clone();
             tokio::task::spawn_local(async move { shards.connect(mailbox).await });
-            http::serve(listener, logins, front).await;
+            port.serve(first, Api::new(front)).await;
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     rc::Rc,
-    sync::{Arc, Mutex, atomic::Ordering},
+    sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
 
@@ -15,50 +15,34 @@ use millrace_broker::{
     },
     registry_topic::client::{Found, Position, TopicError},
     router::Router,
-    shard::{context::Shared, view::View},
+    shard::context::Shared,
 };
+use millrace_http::FirstShard;
 
 use crate::topic::Broker;
 
 /// Time between two looks whether the broker is ready.
 const READY_PAUSE: Duration = Duration::from_millis(10);
-/// Longest wait for a shard. Its work for the registry has shorter timeouts.
-const PATIENCE: Duration = Duration::from_secs(15);
 const SILENT: &str = "the broker is stopping, or does not respond";
 
 #[derive(Clone)]
 pub(crate) struct Shards {
     services: Router<Service>,
-    shared: Arc<Shared>,
-    pub(crate) clients: Arc<Clients>,
-    /// The first shard's metadata, which has the users and ACLs.
-    view: Arc<Mutex<Option<Arc<View>>>>,
+    pub(crate) first: FirstShard,
     started: Instant,
 }
 
 impl Shards {
     pub(crate) fn new(services: Router<Service>, shared: Arc<Shared>, clients: Arc<Clients>) -> Self {
         Self {
+            first: FirstShard::new(services.clone(), shared, clients),
             services,
-            shared,
-            clients,
-            view: Arc::default(),
             started: Instant::now(),
         }
     }
 
-    /// Gives each shard the mailbox, and has the first one publish its metadata.
+    /// Gives each shard the mailbox. A call fails only if the broker stops.
     pub(crate) async fn connect(&self, mailbox: Mailbox) {
-        let published = Arc::clone(&self.view);
-        let publish = move |view: Arc<View>| *published.lock().expect("a panic ends the process") = Some(view);
-        let follow = move |service: Rc<Service>| async move {
-            publish(service.context.view());
-            service
-                .context
-                .on_new_view(move |_, view| publish(Arc::new(view.clone())));
-        };
-        // A call fails only if the broker stops.
-        _ = self.services.call_elsewhere(0, follow).await;
         for shard in 0..self.services.shards() {
             let mailbox = mailbox.clone();
             let connect = move |service: Rc<Service>| async move { service.schemas.connect(mailbox) };
@@ -66,41 +50,18 @@ impl Shards {
         }
     }
 
-    fn is_ready(&self) -> bool {
-        self.shared.is_ready.load(Ordering::Acquire)
-    }
-
     pub(crate) async fn wait_ready(&self) {
-        while !self.is_ready() {
+        while !self.first.is_ready() {
             tokio::time::sleep(READY_PAUSE).await;
         }
-    }
-
-    /// `None` until the broker serves clients: its users and ACLs may be missing or old.
-    pub(crate) fn view(&self) -> Option<Arc<View>> {
-        let is_ready = self.is_ready();
-        self.view
-            .lock()
-            .expect("a panic ends the process")
-            .clone()
-            .filter(|_| is_ready)
-    }
-
-    /// Runs work on the first shard. `None` if that has no result in time.
-    pub(crate) async fn ask<T, F, W>(&self, work: W) -> Option<T>
-    where
-        T: Send + 'static,
-        F: Future<Output = T> + 'static,
-        W: FnOnce(Rc<Service>) -> F + Send + 'static,
-    {
-        let asked = tokio::time::timeout(PATIENCE, self.services.call_elsewhere(0, work));
-        asked.await.ok()?.ok()
     }
 }
 
 impl Broker for Shards {
     async fn read(&self, from: Position) -> Result<Found, TopicError> {
-        let read = self.ask(move |service| async move { linux_calls::read_registry_topic(&service, from).await });
+        let read = self
+            .first
+            .ask(move |service| async move { linux_calls::read_registry_topic(&service, from).await });
         read.await
             .unwrap_or_else(|| Err(TopicError::Lasting { reason: SILENT.into() }))
     }
@@ -109,7 +70,7 @@ impl Broker for Shards {
         let append = move |service: Rc<Service>| async move {
             linux_calls::append_to_registry_topic(&service, after, batch).await
         };
-        let appended = self.ask(append).await;
+        let appended = self.first.ask(append).await;
         appended.unwrap_or_else(|| Err(TopicError::Unconfirmed { reason: SILENT.into() }))
     }
 

@@ -83,7 +83,7 @@ def test_records_are_found_by_offset_and_time(console):
 
 def test_records_are_as_protected_as_from_clients(make_broker):
     port = free_port()
-    broker = start(make_broker, "SASL_PLAINTEXT", admin_listen=f"127.0.0.1:{port}")
+    broker = start(make_broker, "SASL_PLAINTEXT", admin_listen=f"127.0.0.1:{port}", admin_security_protocol="PLAINTEXT")
     producer = Producer(client(broker, **ADMIN))
     producer.produce("orders", "secret")
     assert producer.flush(20) == 0

@@ -277,7 +277,7 @@ def test_a_viewer_with_a_password_has_the_rights_of_that_user(make_broker, certi
 
 def test_a_stranger_sees_no_settings_where_clients_must_log_in(make_broker, tmp_path):
     (port,) = free_ports(1)
-    broker = start(make_broker, "SASL_PLAINTEXT", admin_listen=f"127.0.0.1:{port}")
+    broker = start(make_broker, "SASL_PLAINTEXT", admin_listen=f"127.0.0.1:{port}", admin_security_protocol="PLAINTEXT")
     run(broker, "topic", "create", "orders", *command_config(tmp_path, client(broker, **ADMIN)))
     found = json.loads(get(port, "/console/topic?name=orders")[1])
     assert (found["settings"], found["may_read"]) == (None, False) and "must log in" in found["settings_hidden"]

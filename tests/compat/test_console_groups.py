@@ -288,7 +288,7 @@ def test_users_are_shown_to_those_who_may_describe_the_cluster(make_broker, cert
     assert get_by_tls(certificates, port, "/console/group?id=none", "admin:admin:secret")[0] == 404
     # Clients need a password, and the console asks for none.
     port = free_port()
-    start(make_broker, "SASL_PLAINTEXT", admin_listen=f"127.0.0.1:{port}")
+    start(make_broker, "SASL_PLAINTEXT", admin_listen=f"127.0.0.1:{port}", admin_security_protocol="PLAINTEXT")
     for route in ["users", "acls", "transactions", "mirrors", "group?id=none"]:
         status, text = get(port, f"/console/{route}")
         assert status == 403 and "must log in" in text

@@ -343,7 +343,7 @@ def test_a_leader_whose_clients_log_in_serves_no_stranger_of_another_node(make_c
         node.console = port
         node.environment = {"MILLRACE_BOOTSTRAP_USER": "admin:secret-of-admin"}
         node.settings = {"admin.listen": f"127.0.0.1:{port}", "num.partitions": 2}
-    cluster.node(2).settings["security.protocol"] = "SASL_PLAINTEXT"
+    cluster.node(2).settings |= {"security.protocol": "SASL_PLAINTEXT", "admin.security.protocol": "PLAINTEXT"}
     cluster.start_all()
     Producer({"bootstrap.servers": f"127.0.0.1:{cluster.node(1).port}"}).list_topics("open", timeout=30)
 

@@ -227,7 +227,7 @@ def test_one_address_cannot_keep_out_others(monitored):
         other.sendall(b"GET /livez HTTP/1.0\r\n\r\n")
         assert b" 200 OK" in other.recv(1000)
         assert idle[-1].recv(1) == b"", "it is closed"
-    wait("the log says why", lambda: "16 are open from 127.0.0.1" in broker.log_text())
+    wait("the log says why", lambda: "and 16 from 127.0.0.1" in broker.log_text())
 
 
 def test_other_paths_and_methods_are_refused(monitored):

@@ -416,6 +416,23 @@ def test_nothing_is_pushed_after_the_token_has_expired(make_broker, period_ms):
     admin.close()
 
 
+def test_nothing_is_pushed_after_the_user_is_deleted(make_broker, tmp_path):
+    broker = start(make_broker, "SASL_PLAINTEXT", sasl_plain_without_tls="true")
+    as_admin = command_config(tmp_path, client(broker, **ADMIN))
+    run(broker, "user", "add", "alice", *as_admin, input="a\n")
+    admin = Client(broker.bootstrap, ADMIN.values())
+    admin.create(partitions=1, name="t")
+    with Subscriber(broker.port, ("alice", "a")) as reader:
+        assert reader.subscribe(reader.topic_id("t"), {0: 0}) == OK
+        reader.until(lambda: reader.pushes)
+        run(broker, "user", "delete", "alice", *as_admin)
+        assert admin.produce("t", 0, batch(["late"])) == OK
+        assert select.select([reader.socket], [], [], QUIET_S)[0] == []
+        reader.socket.sendall(request(GRANT_CREDIT, 0, bytes(6)))
+        assert is_closed(reader.socket)
+    admin.close()
+
+
 def test_nothing_is_pushed_after_the_login_expires(make_broker):
     broker = start(make_broker, "SASL_PLAINTEXT", connections_max_reauth_ms=3_000, sasl_plain_without_tls="true")
     login = ("admin", "admin:secret")

@@ -207,7 +207,7 @@ mod paths {
         topic_entries_on}; };
     const _: () = { use millrace::kafka::connection::{Entrance, Peer, dispatch, login, serve, slow_requests}; };
     const _: () = { use millrace::kafka::connection::dispatch::{handle, produce, unsupported_api_versions}; };
-    const _: () = { use millrace::kafka::connection::login::{Login, Step, is_password}; };
+    const _: () = { use millrace::kafka::connection::login::{Login, Step}; };
     const _: () = { use millrace::kafka::connection::slow_requests::{Stages, watch_pauses}; };
     const _: () = { use millrace::kafka::connection_counts::{Admitted, ConnectionCounts, ConnectionRefused,
         LimitsByAddress, RefusalReason}; };
@@ -309,7 +309,7 @@ mod paths {
     const _: () = { use millrace::kafka::limits::response_memory::{ConnectionUnread, UnreadResponses, take}; };
     const _: () = { use millrace::kafka::limits::unpacking_memory::{BorrowedUnpacker, UnpackingMemory}; };
     const _: () = { use millrace::kafka::listen::{Bound, ListenError, accept, bind_all, resolve}; };
-    const _: () = { use millrace::kafka::login::{Login, Step, is_password}; };
+    const _: () = { use millrace::kafka::login::{Login, Step}; };
     const _: () = { use millrace::kafka::long_responses::{LongResponses}; };
     const _: () = { use millrace::kafka::operations::{OF_CLUSTERS, OF_GROUPS, OF_TOPICS, told}; };
     const _: () = { use millrace::kafka::provider_keys::{ProviderKeys, tls_config}; };
@@ -531,7 +531,7 @@ mod paths {
         topic_entries, topic_entries_on}; };
     const _: () = { use millrace_broker::kafka::connection::{Entrance, Peer, dispatch, login, serve, slow_requests}; };
     const _: () = { use millrace_broker::kafka::connection::dispatch::{handle, produce, unsupported_api_versions}; };
-    const _: () = { use millrace_broker::kafka::connection::login::{Login, Step, is_password}; };
+    const _: () = { use millrace_broker::kafka::connection::login::{Login, Step}; };
     const _: () = { use millrace_broker::kafka::connection::slow_requests::{Stages, watch_pauses}; };
     const _: () = { use millrace_broker::kafka::connection_counts::{Admitted, ConnectionCounts, ConnectionRefused,
         LimitsByAddress, RefusalReason}; };
@@ -633,7 +633,7 @@ mod paths {
     const _: () = { use millrace_broker::kafka::limits::response_memory::{ConnectionUnread, UnreadResponses, take}; };
     const _: () = { use millrace_broker::kafka::limits::unpacking_memory::{BorrowedUnpacker, UnpackingMemory}; };
     const _: () = { use millrace_broker::kafka::listen::{Bound, ListenError, accept, bind_all, resolve}; };
-    const _: () = { use millrace_broker::kafka::login::{Login, Step, is_password}; };
+    const _: () = { use millrace_broker::kafka::login::{Login, Step}; };
     const _: () = { use millrace_broker::kafka::long_responses::{LongResponses}; };
     const _: () = { use millrace_broker::kafka::operations::{OF_CLUSTERS, OF_GROUPS, OF_TOPICS, told}; };
     const _: () = { use millrace_broker::kafka::provider_keys::{ProviderKeys, tls_config}; };

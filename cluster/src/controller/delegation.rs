@@ -181,6 +181,14 @@ pub fn create(
     Ok(records)
 }
 
+/// The records that remove the tokens which a user owns or has created. They go with each change that replaces or
+/// deletes a password of that user, because whoever knew the password may have those tokens.
+#[must_use]
+pub fn revoke_all_of(image: &Image, user: &str) -> Vec<MetadataRecord> {
+    let ids = image.tokens_of(user).into_iter();
+    ids.map(|id| DELEGATION_TOKEN.at(id).remove()).collect()
+}
+
 fn stored(id: &str, token: &DelegationToken) -> MetadataRecord {
     assert!(token.expires_ms <= token.ends_ms, "{token:?} outlasts its end");
     DELEGATION_TOKEN.at(id).set(token)

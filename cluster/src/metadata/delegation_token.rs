@@ -53,6 +53,21 @@ impl Image {
         ids.filter_map(|id| self.row(&DELEGATION_TOKEN.at(&*id)).map(|token| (id, token)))
     }
 
+    /// The ids of the stored tokens that a user owns or has created.
+    pub(crate) fn tokens_of(&self, user: &str) -> Vec<String> {
+        // To parse all tokens would stall the shard for tens of milliseconds.
+        let quoted = serde_json::to_string(user).expect("a text is JSON");
+        let is_of_user = |id: &String| {
+            let token = self.row(&DELEGATION_TOKEN.at(id.as_str()));
+            token.is_some_and(|token| token.owner == user || token.requester == user)
+        };
+        (self.configs(&DELEGATION_TOKEN.resource()))
+            .filter(|(_, text)| text.contains(&quoted))
+            .filter_map(|(entry, _)| DELEGATION_TOKEN.key(entry))
+            .filter(is_of_user)
+            .collect()
+    }
+
     /// The number of stored tokens, with expired ones that have not been removed.
     #[doc(hidden)]
     #[must_use]

@@ -201,8 +201,8 @@ define_broker_settings! {
             admin_listen: Option<String> = "admin.listen", Text, "127.0.0.1:9644";
             /// Protection of `admin.listen`. `SSL` uses HTTPS. `SASL_SSL` also requires a password
             /// (HTTP Basic) and, with ACLs, Describe on the cluster. Health checks need no
-            /// password. The default is PLAINTEXT on loopback addresses, and `security.protocol` on
-            /// others.
+            /// password. The default asks as much as the strictest listener for clients. On a
+            /// loopback address it uses HTTPS only if clients must show certificates.
             admin_security_protocol: AdminProtocol =
                 "admin.security.protocol", OneOf(AdminProtocol::WORDS), "";
         }
@@ -614,6 +614,11 @@ define_broker_settings! {
             /// its clients.
             registry_security_protocol: AdminProtocol =
                 "registry.security.protocol", OneOf(AdminProtocol::WORDS), "";
+            /// Further names under which `admin.listen` and `registry.listen` answer if they have
+            /// neither TLS nor logins, such as `registry.example.org` or `*.example.org`. They always
+            /// answer under IP addresses, `localhost`, the host's name, and the names in the
+            /// listeners and `peers`.
+            http_host_names: Vec<String> = "http.host.names", List, "";
             /// URL of another Confluent-compatible schema registry, with which the console shows and
             /// searches Avro, Protobuf and JSON Schema records. Several are separated by commas. If
             /// empty, the console uses the built-in registry. Give all nodes the same value.

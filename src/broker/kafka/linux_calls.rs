@@ -10,7 +10,7 @@ use millrace_cluster::metadata::NodeId;
 use millrace_engine::{Offset, PartitionKey, ReadError, log::Aborted, shard::Records};
 use serde_json::Value;
 
-use super::{common::topics, connection::login, service::Service};
+use super::{auth::password::UsedPassword, common::topics, connection::login, service::Service};
 use crate::{
     error::BrokerError,
     mirror::api::{Command, Refusal},
@@ -84,7 +84,11 @@ pub fn append_to_registry_topic(
     Box::pin(registry_topic::append(&service.node, after, batch))
 }
 
-/// As [`login::is_password`].
-pub fn is_password<'a>(service: &'a Rc<Service>, user: &'a str, password: &'a str) -> Boxed<'a, bool> {
-    Box::pin(login::is_password(service, user, password))
+/// As [`login::check_password`].
+pub fn check_password<'a>(
+    service: &'a Rc<Service>,
+    user: &'a str,
+    password: &'a str,
+) -> Boxed<'a, Option<UsedPassword>> {
+    Box::pin(login::check_password(service, user, password))
 }

@@ -1,16 +1,17 @@
 //! The metadata as a shard sees it, and the resolution of partitions to shards.
 
 use millrace_cluster::metadata::mirror::WriteGuard;
-use std::sync::Arc;
+use std::{cell::Ref, sync::Arc};
 
 use millrace_cluster::{
     controller::registry_topic,
     cores::Placement,
     metadata::{Image, NodeId, TopicImage},
 };
-use millrace_engine::{LeaderEpoch, PartitionKey};
+use millrace_engine::{LeaderEpoch, PartitionKey, host::Host};
 use uuid::Uuid;
 
+use super::context::Context;
 use crate::error::BrokerError;
 
 /// The cluster's metadata, and which shard of this node owns which partition.
@@ -22,6 +23,14 @@ pub struct View {
     pub image: Image,
     /// Partition → shard, for the replicas of this node.
     pub placement: Placement,
+}
+
+impl<H: Host> Context<H> {
+    /// The metadata of the [view](Self::view), without touching the count of its `Arc`, which all shards share. Drop it
+    /// before any `await`.
+    pub(crate) fn image(&self) -> Ref<'_, Image> {
+        Ref::map(self.view.borrow(), |view| &view.image)
+    }
 }
 
 /// A partition that this node has a replica of.

@@ -19,6 +19,7 @@ use millrace_engine::host::Host;
 use super::{
     audit::{self, Deed},
     delegation::UsedToken,
+    password::UsedPassword,
 };
 use crate::shard::context::Context;
 
@@ -116,14 +117,20 @@ impl Authorizer {
     }
 }
 
+/// What a client has logged in with, if the cluster can revoke it.
+#[derive(Clone, Debug)]
+enum Credential {
+    Password(UsedPassword),
+    Token(UsedToken),
+}
+
 /// What one client may do. A connection remembers decisions until an ACL changes.
 #[derive(Debug)]
 pub struct Access {
     principal: RefCell<Arc<str>>,
     /// A second principal of a client with a certificate.
     alias: RefCell<Option<Alias>>,
-    /// The delegation token that the client has logged in with.
-    token: RefCell<Option<UsedToken>>,
+    credential: RefCell<Option<Credential>>,
     host: String,
     remembered: RefCell<Remembered>,
 }
@@ -142,7 +149,7 @@ impl Access {
         Self {
             principal: RefCell::new(principal.into()),
             alias: RefCell::default(),
-            token: RefCell::default(),
+            credential: RefCell::default(),
             host: host.to_canonical().to_string(),
             remembered: RefCell::default(),
         }
@@ -168,7 +175,7 @@ impl Access {
         Self {
             principal: self.principal.clone(),
             alias: self.alias.clone(),
-            token: self.token.clone(),
+            credential: self.credential.clone(),
             host: self.host.clone(),
             remembered: RefCell::default(),
         }
@@ -206,7 +213,7 @@ impl Access {
     pub fn log_in(&self, principal: &str) {
         *self.principal.borrow_mut() = principal.into();
         self.alias.take();
-        self.token.take();
+        self.credential.take();
         self.remembered.take();
         audit::note(Deed {
             principal,
@@ -218,24 +225,42 @@ impl Access {
         });
     }
 
+    /// The client has logged in with the password of one of the cluster's users.
+    pub fn log_in_by_password(&self, principal: &str, password: UsedPassword) {
+        self.log_in(principal);
+        self.credential.replace(Some(Credential::Password(password)));
+    }
+
     /// The client has logged in with a delegation token. ACLs that deny the token's `alias` apply to it.
     pub(in crate::kafka) fn log_in_by_token(&self, principal: &str, token: UsedToken, alias: Option<String>) {
         self.log_in(principal);
         self.alias.replace(alias.map(|name| Alias { name, grants: false }));
         self.note_token(LOGIN, token.id(), None);
-        self.token.replace(Some(token));
+        self.credential.replace(Some(Credential::Token(token)));
     }
 
     pub(in crate::kafka) fn is_by_token(&self) -> bool {
-        self.token.borrow().is_some()
+        matches!(*self.credential.borrow(), Some(Credential::Token(_)))
     }
 
-    /// Whether the client has logged in with a delegation token that has since expired or been removed.
-    pub(in crate::kafka) fn has_lost_token(&self, context: &Context<impl Host>) -> bool {
-        self.token
-            .borrow_mut()
-            .as_mut()
-            .is_some_and(|token| !token.is_valid(context))
+    /// The password that the client has logged in with.
+    #[must_use]
+    pub fn password(&self) -> Option<UsedPassword> {
+        match &*self.credential.borrow() {
+            Some(Credential::Password(password)) => Some(password.clone()),
+            Some(Credential::Token(_)) | None => None,
+        }
+    }
+
+    /// Why the client's login no longer counts; `None` while it does. Until the metadata changes, this only compares
+    /// numbers.
+    pub(in crate::kafka) fn revocation(&self, context: &Context<impl Host>) -> Option<&'static str> {
+        match self.credential.borrow_mut().as_mut()? {
+            Credential::Password(password) => (!password.is_valid(&context.image()))
+                .then_some("the client's user was deleted, or its password was replaced"),
+            Credential::Token(token) => (!token.is_valid(&context.image(), context.wall_ms()))
+                .then_some("the client's delegation token has expired"),
+        }
     }
 
     /// The second principal of a client with a certificate.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_cluster::{
     access::scram::{ITERATIONS, ScramCredential, ScramMechanism, readable},
     controller::delegation::TokenSecret,
-    metadata::delegation_token::DelegationToken,
+    metadata::{Image, delegation_token::DelegationToken},
 };
 use millrace_engine::host::Host;
 
@@ -46,12 +46,10 @@ impl UsedToken {
     }
 
     /// Reads the token again only after a change of the metadata.
-    pub(super) fn is_valid(&mut self, context: &Context<impl Host>) -> bool {
-        let now_ms = context.wall_ms();
-        let view = context.view();
-        if view.image.version != self.checked_version {
-            self.checked_version = view.image.version;
-            self.expires_ms = (view.image.valid_token(&self.id, now_ms)).map_or(i64::MIN, |token| token.expires_ms);
+    pub(super) fn is_valid(&mut self, image: &Image, now_ms: i64) -> bool {
+        if image.version != self.checked_version {
+            self.checked_version = image.version;
+            self.expires_ms = (image.valid_token(&self.id, now_ms)).map_or(i64::MIN, |token| token.expires_ms);
         }
         now_ms < self.expires_ms
     }

@@ -1,6 +1,7 @@
 //! Authentication and authorization. [`security`] is how a listener authenticates clients, with
-//! [`token_keys`] and [`provider_keys`] for OAuth tokens, `kerberos` for tickets, and `delegation`
-//! for delegation tokens. [`authorizer`] evaluates the ACLs, and [`audit`] logs the decisions.
+//! [`password`] for the cluster's users, [`token_keys`] and [`provider_keys`] for OAuth tokens,
+//! `kerberos` for tickets, and `delegation` for delegation tokens. [`authorizer`] evaluates the ACLs,
+//! and [`audit`] logs the decisions.
 //!
 //! Invariant: passwords are never stored, logged or sent to other nodes.
 
@@ -10,6 +11,7 @@ pub mod authorizer;
 pub mod basic;
 pub(super) mod delegation;
 pub(crate) mod kerberos;
+pub mod password;
 pub mod provider_keys;
 pub mod security;
 pub mod token_keys;

@@ -31,12 +31,6 @@ pub enum SecurityError {
     /// The rules for names cannot be read.
     #[error("ssl.principal.mapping.rules: {0}")]
     MappingRules(String),
-    /// Metrics would be protected by passwords that anybody can read.
-    #[error(
-        "admin.listen is reachable from other hosts, and its users would send their passwords without TLS: set \
-         admin.security.protocol to SASL_SSL, or to PLAINTEXT if anybody may read metrics"
-    )]
-    ReadablePasswords,
     /// The exceptions to a limit cannot be read.
     #[error("max.connections.per.ip.overrides: {0}")]
     ConnectionsByIp(String),

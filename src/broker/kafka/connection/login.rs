@@ -1,5 +1,8 @@
 //! Log-in of a connection by SASL. Until it is done, the client may only ask for the versions
 //! served and log in. Afterwards it may log in again, as the same user (KIP-368).
+//!
+//! Invariant: no request is passed on once the shard knows that the client's password or delegation
+//! token is revoked.
 
 use std::{
     fmt::{self, Display, Formatter},
@@ -36,6 +39,7 @@ use crate::{
             authorizer::Access,
             delegation::{self, ValidToken},
             kerberos::{Kerberos, KerberosError},
+            password::UsedPassword,
             security::Security,
             token_keys::TokenKeys,
         },
@@ -59,7 +63,7 @@ enum State {
     /// The client has chosen a mechanism.
     Chosen(Mechanism),
     /// The client is to prove that it knows the password.
-    Proving(Exchange),
+    Proving(Exchange, UsedPassword),
     /// The client is to prove that it knows the password of a delegation token.
     ProvingToken(Exchange),
     /// The token was refused, and the client is to confirm that it knows that (RFC 7628, 3.2.3).
@@ -279,15 +283,15 @@ impl Login {
                     request.api
                 ),
             ),
-            _ if access.has_lost_token(&service.context) => {
-                Step::End(Reply::Nothing, "the client's delegation token has expired".into())
-            }
             _ if self.expires.is_some_and(|at| service.context.now() > at) => {
                 let reason =
                     "connections.max.reauth.ms or the token's time is over, and the client did not log in again";
                 Step::End(Reply::Nothing, reason.into())
             }
-            _ => Step::PassOn,
+            _ => match access.revocation(&service.context) {
+                Some(reason) => Step::End(Reply::Nothing, reason.into()),
+                None => Step::PassOn,
+            },
         }
     }
 
@@ -371,12 +375,15 @@ impl Login {
     ) -> Result<Bytes, Refused> {
         let mut lifetime = Some(self.max_reauth).filter(|max| !max.is_zero());
         let mut delegated = None;
+        let mut password = None;
         let (user, answer) = match std::mem::replace(&mut self.state, State::Begin) {
             State::Begin => return Err(Refused::new("SaslHandshake must come first")),
-            State::Chosen(Mechanism::Plain) => (
-                check_password(service, self.users.as_deref(), &token, self.turn(service).await?).await?,
-                Bytes::new(),
-            ),
+            State::Chosen(Mechanism::Plain) => {
+                let turn = self.turn(service).await?;
+                let (user, used) = check_plain(service, self.users.as_deref(), &token, turn).await?;
+                password = used;
+                (user, Bytes::new())
+            }
             State::Chosen(Mechanism::OauthBearer) => {
                 match self.check_token(service, &token, self.turn(service).await?).await {
                     Ok((user, left)) => {
@@ -411,8 +418,12 @@ impl Login {
                 };
                 return self.begin_scram(service, mechanism, &token).await;
             }
-            State::Proving(exchange) => {
+            State::Proving(exchange, used) => {
                 let (user, answer) = exchange.finish(&token)?;
+                if !used.is_in(&service.context.image()) {
+                    return Err(ScramError::Denied.into());
+                }
+                password = Some(used);
                 (user, answer.into())
             }
             State::ProvingToken(exchange) => {
@@ -428,9 +439,10 @@ impl Login {
             return Err(Refused::new("another user has logged in on this connection before"));
         }
         let principal = format!("User:{user}");
-        match delegated {
-            Some(valid) => access.log_in_by_token(&principal, valid.used, valid.token.alias),
-            None => access.log_in(&principal),
+        match (delegated, password) {
+            (Some(valid), _) => access.log_in_by_token(&principal, valid.used, valid.token.alias),
+            (None, Some(password)) => access.log_in_by_password(&principal, password),
+            (None, None) => access.log_in(&principal),
         }
         self.expires = lifetime.map(|left| service.context.now() + left);
         self.user = Some(user);
@@ -448,12 +460,16 @@ impl Login {
         let view = service.context.view();
         let Some(id) = scram::token_id(message) else {
             let own_users = &service.context.shared.static_settings.image_tasks.users;
-            let find = |user: &str| match own_users.credential(user, mechanism) {
-                Some(own) if view.image.credential(user, mechanism).is_none() => own.clone(),
-                _ => credential(&view.image, user, mechanism),
+            let mut used = None;
+            let find = |user: &str| {
+                used = Some(UsedPassword::of(&view.image, user, mechanism));
+                match own_users.credential(user, mechanism) {
+                    Some(own) if view.image.credential(user, mechanism).is_none() => own.clone(),
+                    _ => credential(&view.image, user, mechanism),
+                }
             };
             let (exchange, answer) = Exchange::begin(mechanism, message, &nonce, find)?;
-            self.state = State::Proving(exchange);
+            self.state = State::Proving(exchange, used.expect("an exchange begins with its user's credential"));
             return Ok(answer.into());
         };
         let secret = delegation::secret(&service.context).ok_or_else(|| Refused::new(DelegationError::Disabled))?;
@@ -534,13 +550,14 @@ fn credential(image: &Image, user: &str, mechanism: ScramMechanism) -> ScramCred
     })
 }
 
-/// Checks the name and the password in a message of PLAIN (RFC 4616). Returns the name.
-async fn check_password(
+/// Checks the name and the password in a message of PLAIN (RFC 4616). Returns the name, and the
+/// stored password unless the listener has its own users.
+async fn check_plain(
     service: &Rc<Service<impl NodePlatform>>,
     users: Option<&ListenerUsers>,
     token: &[u8],
     _turn: Permit,
-) -> Result<String, Refused> {
+) -> Result<(String, Option<UsedPassword>), Refused> {
     let malformed = || Refused::new("the PLAIN message is malformed");
     let text = std::str::from_utf8(token).map_err(|_| malformed())?;
     // A fourth part is malformed, and there may be millions.
@@ -554,34 +571,38 @@ async fn check_password(
     if !acts_for.is_empty() && acts_for != user {
         return Err(Refused::new("a user can only act as itself"));
     }
-    let is_right = match users {
-        Some(users) => users.accepts(user, password),
-        None => verify_password(service, user, password).await,
+    let used = match users {
+        Some(users) if users.accepts(user, password) => None,
+        Some(_) => return Err(ScramError::Denied.into()),
+        None => Some(
+            verify_password(service, user, password)
+                .await
+                .ok_or(ScramError::Denied)?,
+        ),
     };
-    if is_right {
-        Ok(user.to_owned())
-    } else {
-        Err(ScramError::Denied.into())
-    }
+    Ok((user.to_owned(), used))
 }
 
-/// Whether this is the password of a user.
-pub async fn is_password(service: &Rc<Service<impl NodePlatform>>, user: &str, password: &str) -> bool {
+/// Checks the password of one of the cluster's users. `None` if it is wrong.
+pub(crate) async fn check_password(
+    service: &Rc<Service<impl NodePlatform>>,
+    user: &str,
+    password: &str,
+) -> Option<UsedPassword> {
     let _turn = service.handshakes.acquire(1).await;
     verify_password(service, user, password).await
 }
 
 /// The hash takes milliseconds, so the caller must have a turn among the handshakes.
-async fn verify_password(service: &Service<impl NodePlatform>, user: &str, password: &str) -> bool {
+async fn verify_password(service: &Service<impl NodePlatform>, user: &str, password: &str) -> Option<UsedPassword> {
     let view = service.context.view();
     let is_known = |m: &ScramMechanism| view.image.credential(user, *m).is_some();
     let mechanism = ScramMechanism::ALL.into_iter().find(is_known);
     let mechanism = mechanism.unwrap_or(ScramMechanism::Sha256);
     let credential = credential(&view.image, user, mechanism);
+    let used = UsedPassword::of(&view.image, user, mechanism);
     let password = password.to_owned();
-    service
-        .context
-        .host
-        .spawn_blocking(move || credential.is_of(mechanism, &password))
-        .await
+    let hash = move || credential.is_of(mechanism, &password);
+    let is_right = service.context.host.spawn_blocking(hash).await;
+    (is_right && used.is_in(&service.context.image())).then_some(used)
 }

@@ -220,7 +220,7 @@ impl<P: NodePlatform> Pusher<P> {
     async fn wait_until_allowed(&self) {
         let (service, responses, quotas) = (&self.service, &*self.responses, &self.peer.quotas);
         let now = || service.context.now();
-        let is_allowed = || responses.pushes.is_allowed(now) && !self.peer.access.has_lost_token(&service.context);
+        let is_allowed = || responses.pushes.is_allowed(now) && !self.is_revoked();
         let is_open = || is_allowed() && responses.unsent.get() == 0 && !responses.closed.get();
         loop {
             if let Some(until) = responses.pushes.paused_until.get() {
@@ -234,6 +234,10 @@ impl<P: NodePlatform> Pusher<P> {
             }
             self.take_pause();
         }
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.peer.access.revocation(&self.service.context).is_some()
     }
 
     /// Applies a quota's throttling to the pushes only. The connection is still read meanwhile, so
@@ -262,7 +266,10 @@ impl<P: NodePlatform> Pusher<P> {
         };
         let reading = pin!(feed.read(service, due, permit.bytes() as usize, may_read));
         let push = quotas.timed(service, reading).await;
-        if !push.topics.is_empty() {
+        if self.is_revoked() {
+            // That has happened during the waits above. The feed is past these records, so it cannot go on.
+            self.responses.queue_push(Reply::Close);
+        } else if !push.topics.is_empty() {
             permit.resize(push.memory_bytes as u64);
             let used = i32::try_from(push.record_bytes).unwrap_or(i32::MAX);
             pushes.credit_bytes.set(pushes.credit_bytes.get().saturating_sub(used));

@@ -134,7 +134,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
                 && let Some(admitted) = self.admit(&received, &slot).await?
             {
                 received.stages.admit_at(context.host.turn_time());
-                self.start(received, admitted, slot).await;
+                self.start(received, admitted, slot).await?;
             }
         }
         Ok(())
@@ -286,7 +286,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
     }
 
     /// Hands a Produce request to a burst, or handles any other request to its end.
-    async fn start(&mut self, received: Received, admitted: Admitted, slot: Rc<ReplySlot>) {
+    async fn start(&mut self, received: Received, admitted: Admitted, slot: Rc<ReplySlot>) -> io::Result<()> {
         let Received {
             request,
             held,
@@ -331,10 +331,19 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
             let reply = self.peer.quotas.timed(service, handling).await;
             stages.finish_at(context.now(), service, api, self.peer.address);
             self.ticket.charge(&reply);
+            // A fetch waits, and may have got records that were written after the revocation. Other requests keep
+            // their responses: one of them may be the user's own change of its password.
+            if matches!(api, Api::Fetch | Api::ShareFetch)
+                && let Some(reason) = self.peer.access.revocation(context)
+            {
+                self.responses.fill(&slot, Reply::Nothing);
+                return Err(self.refuse_login(reason.into()));
+            }
             self.responses.fill(&slot, reply);
         }
         if matches!(api, Api::Produce | Api::Metadata) {
             self.first_metadata.get_or_insert_with(|| context.now());
         }
+        Ok(())
     }
 }

@@ -1,5 +1,7 @@
 //! AlterUserScramCredentials, version 0 (KIP-554): sets and removes users' passwords. Clients send
 //! them salted and hashed, never readable. Each user has one result.
+//!
+//! Unlike in Kafka, a password that is replaced or deleted takes the user's delegation tokens with it.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -10,7 +12,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_cluster::{
     access::scram::{ScramCredential, ScramMechanism},
-    controller::access,
+    controller::{access, delegation},
     metadata::{Image, MetadataRecord},
 };
 use millrace_net::kafka::{
@@ -107,10 +109,12 @@ fn decide(image: &Image, user: &str, changes: &[Change]) -> Result<Vec<MetadataR
         ));
     }
     let mut records = Vec::new();
+    let mut ends_password = false;
     for change in changes {
         let mechanism = ScramMechanism::ALL.into_iter().find(|m| m.code() == change.mechanism());
         let mechanism = mechanism
             .ok_or_else(|| Failure::new(ResponseError::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))?;
+        ends_password |= image.credential(user, mechanism).is_some();
         records.extend(match change {
             Change::Delete(_) => access::delete_credential(image, user, mechanism)?,
             Change::Set {
@@ -130,6 +134,9 @@ fn decide(image: &Image, user: &str, changes: &[Change]) -> Result<Vec<MetadataR
                 access::set_credential(image, user, mechanism, credential, random::bytes())?
             }
         });
+    }
+    if ends_password {
+        records.extend(delegation::revoke_all_of(image, user));
     }
     Ok(records)
 }

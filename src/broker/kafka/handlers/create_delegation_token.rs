@@ -9,7 +9,10 @@ use millrace_cluster::{
     metadata::delegation_token::DelegationToken,
 };
 use millrace_engine::host::Host;
-use millrace_net::kafka::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse},
+};
 
 use crate::{
     kafka::{
@@ -86,7 +89,13 @@ async fn create(
     let survey = read_all(service, move |_, image| TokenSurvey::of(image, &requester, now_ms)).await?;
     let secret = secret(&service.context).ok_or(DelegationError::Disabled)?;
     response.hmac = secret.hmac(&id).into();
+    let password = peer.access.password();
     propose_on(&service.node, false, move |_, image| {
+        // The token would outlive a revocation that has overtaken this request.
+        if password.as_ref().is_some_and(|password| !password.is_in(image)) {
+            let reason = "the client's password was replaced or deleted: log in again";
+            return Err(Failure::new(ResponseError::DelegationTokenRequestNotAllowed, reason));
+        }
         delegation::create(image, &id, &token, &survey).map_err(Failure::from)
     })
     .await?;

@@ -1,0 +1,175 @@
+//! Who has sent a request: by a password (RFC 7617) or a token (RFC 6750).
+//!
+//! Invariant: a remembered password counts only while its user has it.
+
+use std::{
+    cell::RefCell,
+    collections::HashMap,
+    hash::Hash,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use hyper::{HeaderMap, header::AUTHORIZATION};
+use millrace_broker::{
+    config::SaslMechanism,
+    kafka::{
+        auth::{authorizer::Access, basic, password::UsedPassword, security::Security, token_keys::TokenKeys},
+        limits::connection_counts::RefusalReason,
+        linux_calls,
+    },
+    random,
+};
+use millrace_cluster::access::token::TokenError;
+use siphasher::sip128::{Hasher128, SipHasher};
+
+use crate::{first_shard::FirstShard, refusal::Refusal};
+
+/// Users whose passwords are remembered. With more, all are forgotten.
+const REMEMBERED_MAX: usize = 10_000;
+
+/// A password that was right.
+struct Verified {
+    digest: u128,
+    password: UsedPassword,
+}
+
+pub(crate) struct Logins {
+    shard: FirstShard,
+    takes_passwords: bool,
+    token_keys: Option<Arc<TokenKeys>>,
+    /// By user. A check takes milliseconds, and each request has the password.
+    verified: RefCell<HashMap<String, Verified>>,
+    /// Has a random key.
+    hasher: SipHasher,
+}
+
+impl Logins {
+    /// `None` if clients do not log in.
+    pub(crate) fn of(security: &Security, shard: FirstShard) -> Option<Self> {
+        let key: [u8; 16] = *random::bytes().first_chunk().expect("there are enough random bytes");
+        let mechanisms = &security.mechanisms;
+        (!mechanisms.is_empty()).then(|| Self {
+            shard,
+            takes_passwords: mechanisms.iter().any(|it| *it != SaslMechanism::OauthBearer),
+            token_keys: security.token_keys.clone(),
+            verified: RefCell::default(),
+            hasher: SipHasher::new_with_key(&key),
+        })
+    }
+
+    /// Makes `client` the user that a request's headers prove. A wrong proof is a failed login, as by SASL.
+    pub(crate) async fn log_in(&self, headers: &HeaderMap, client: &Access) -> Result<(), Refusal> {
+        let checked = self.check(headers, client).await;
+        if let Err(refusal @ Refusal::WrongLogin { .. }) = &checked {
+            self.shard.clients.connections.note_refused(RefusalReason::Login);
+            client.note_refused_login(&refusal.to_string());
+            // Slows down whoever tries passwords, and nobody else.
+            tokio::time::sleep(self.failure_delay().await).await;
+        }
+        checked
+    }
+
+    /// Fails if a password has been replaced or deleted since a request logged in with it.
+    pub(crate) fn confirm(&self, password: &UsedPassword) -> Result<(), Refusal> {
+        let view = self.shard.view().ok_or(Refusal::Starting)?;
+        password.is_in(&view.image).then_some(()).ok_or_else(wrong_password)
+    }
+
+    /// The value of the header `WWW-Authenticate`.
+    pub(crate) fn challenge(&self) -> &'static str {
+        if self.takes_passwords {
+            "Basic realm=\"millrace\""
+        } else {
+            "Bearer"
+        }
+    }
+
+    async fn check(&self, headers: &HeaderMap, client: &Access) -> Result<(), Refusal> {
+        let offered = self.offered();
+        let header = headers.get(AUTHORIZATION).ok_or(Refusal::NoLogin { offered })?;
+        let header = header.to_str().unwrap_or_default();
+        let token = header
+            .split_once(' ')
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+        match (basic::credentials(header), token, &self.token_keys) {
+            (Some((user, password)), ..) if self.takes_passwords => {
+                let principal = format!("User:{user}");
+                client.log_in_by_password(&principal, self.check_password(user, password).await?);
+            }
+            (_, Some((_, token)), Some(keys)) => {
+                let user = check_token(keys, token.trim()).await?;
+                client.log_in(&format!("User:{user}"));
+            }
+            _ => {
+                let reason = format!("this port takes only {offered}");
+                return Err(Refusal::WrongLogin { reason });
+            }
+        }
+        Ok(())
+    }
+
+    fn offered(&self) -> &'static str {
+        match (self.takes_passwords, self.token_keys.is_some()) {
+            (true, true) => "a user's password (HTTP Basic) or a bearer token",
+            (true, false) => "a user's password (HTTP Basic)",
+            (false, _) => "a bearer token",
+        }
+    }
+
+    async fn failure_delay(&self) -> Duration {
+        let delay = self
+            .shard
+            .ask(async |service| service.context.settings().connection_failed_authentication_delay);
+        delay.await.unwrap_or_default()
+    }
+
+    async fn check_password(&self, user: String, given: String) -> Result<UsedPassword, Refusal> {
+        let view = self.shard.view().ok_or(Refusal::Starting)?;
+        let mut hasher = self.hasher;
+        given.hash(&mut hasher);
+        let digest = hasher.finish128().as_u128();
+        if let Some(known) = self.verified.borrow().get(&user)
+            && known.digest == digest
+            && known.password.is_in(&view.image)
+        {
+            return Ok(known.password.clone());
+        }
+        let name = user.clone();
+        let check = self
+            .shard
+            .ask(async move |service| linux_calls::check_password(&service, &name, &given).await);
+        let password = check.await.ok_or(Refusal::Busy)?.ok_or_else(wrong_password)?;
+        let mut verified = self.verified.borrow_mut();
+        if verified.len() >= REMEMBERED_MAX {
+            verified.clear();
+        }
+        let known = Verified {
+            digest,
+            password: password.clone(),
+        };
+        verified.insert(user, known);
+        Ok(password)
+    }
+}
+
+fn wrong_password() -> Refusal {
+    let reason = "the user or the password is wrong".into();
+    Refusal::WrongLogin { reason }
+}
+
+/// Returns the token's user.
+async fn check_token(keys: &TokenKeys, token: &str) -> Result<String, Refusal> {
+    let now_s = || {
+        SystemTime::UNIX_EPOCH
+            .elapsed()
+            .map_or(0, |time| time.as_secs().cast_signed())
+    };
+    let checked = match keys.check(token, now_s()) {
+        Err(TokenError::UnknownKey(_)) if keys.fetch_again().await => keys.check(token, now_s()),
+        checked => checked,
+    };
+    checked.map(|bearer| bearer.user).map_err(|error| Refusal::WrongLogin {
+        reason: error.to_string(),
+    })
+}
