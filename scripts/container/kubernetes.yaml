@@ -91,6 +91,19 @@ data:
       MILLRACE_ADVERTISED_LISTENERS=$MILLRACE_ADVERTISED_LISTENERS,OUTSIDE://$outside
     }
 
+    # Without TLS, metrics and the registry answer only under names that the broker knows.
+    set_host_names() {
+      # An older image refuses the setting.
+      millrace settings | grep -qF http.host.names || return 0
+      names=${MILLRACE_HTTP_HOST_NAMES:-}
+      for name in "$SERVICE" "$SERVICE-registry" "$POD_NAME.$SERVICE"; do
+        for domain in "" ".$POD_NAMESPACE" ".$POD_NAMESPACE.svc" ".$POD_NAMESPACE.svc.cluster.local"; do
+          names=${names:+$names,}$name$domain
+        done
+      done
+      export MILLRACE_HTTP_HOST_NAMES="$names"
+    }
+
     join_keystore() ( # FOLDER OF A SECRET, KEY STORE
       umask 077
       pem=$(cat "$1/tls.key" && echo && cat "$1/tls.crt") || exit
@@ -181,30 +194,39 @@ data:
       node=$((ordinal + 1))
       set_cluster
       set_listeners
-      [ "$PROTOCOL" = PLAINTEXT ] || set_certificates
+      if [ "$PROTOCOL" = PLAINTEXT ]; then set_host_names; else set_certificates; fi
       if [ "$PROTOCOL" = SASL_SSL ]; then start_with_logins; else start_without_logins; fi
       exec millrace serve "$@"
     }
 
-    client_settings() {
+    client_settings() { # USER
       echo "security.protocol=$PROTOCOL"
       [ "$PROTOCOL" = PLAINTEXT ] || echo "ssl.ca.location=$tls/ca.crt"
       [ "$PROTOCOL" = SASL_SSL ] || return 0
-      printf 'sasl.mechanism=SCRAM-SHA-256\nsasl.username=admin\nsasl.password='
-      sed 's/\\/&&/g' $users/admin
+      printf 'sasl.mechanism=SCRAM-SHA-256\nsasl.username=%s\nsasl.password=' "$1"
+      sed 's/\\/&&/g' "$users/$1"
+    }
+
+    run_as() { # USER, COMMAND…
+      login=$1
+      shift
+      millrace "$@" --bootstrap "$host:9092" --command-config /dev/fd/3 3<<END
+    $(client_settings "$login")
+    END
     }
 
     admin() {
-      millrace "$@" --bootstrap "$host:9092" --command-config /dev/fd/3 3<<END
-    $(client_settings)
-    END
+      run_as admin "$@"
     }
 
     add_users() {
       [ "$PROTOCOL" = SASL_SSL ] || return 0
       for file in "$users"/*; do
-        [ "$file" = $users/admin ] || admin user add "${file##*/}" --password-file "$file"
+        user=${file##*/}
+        # To set a password again would end its user's connections and delegation tokens.
+        [ "$user" = admin ] || run_as "$user" topic list >/dev/null 2>&1 || admin user add "$user" --password-file "$file"
       done
+      [ -z "${SCRAPER:-}" ] || admin acl add --user "$SCRAPER" --cluster --operation describe
     }
 
     finish_start() {
@@ -256,7 +278,7 @@ spec:
         app: millrace
       annotations:
         # Another script restarts the pods.
-        checksum/script: "977d69c110800b0b780d7ee83cad89d06c06845603df35368811c9fc5a06988d"
+        checksum/script: "919637d1f22c944a7b8429d409d5bbf4c73848ace3b2733b25d554cd9599a78a"
     spec:
       # It includes preStop. The stop then moves leaderships away and writes everything to segments.
       terminationGracePeriodSeconds: 240

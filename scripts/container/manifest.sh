@@ -20,4 +20,4 @@ cat <<'END'
 #
 #   kubectl create secret generic millrace-keys --from-file=store=CREDENTIALS-FILE
 END
-helm template millrace "$(dirname "$0")/chart" --set secrets.nodes=millrace-nodes,seccompProfile=millrace.json
+helm template millrace "$(dirname "$0")/chart" --set logins=false,secrets.nodes=millrace-nodes,seccompProfile=millrace.json

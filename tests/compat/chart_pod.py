@@ -8,7 +8,8 @@ import subprocess
 
 from chart import ZONE, command_of, helm, objects_in, variables_of
 
-TLS = {"secrets": {"tls": "tls"}}
+OPEN = {"logins": False}
+TLS = OPEN | {"secrets": {"tls": "tls"}}
 USERS = {"secrets": {"tls": "tls", "users": "users"}}
 OUTSIDE = USERS | {"outside": {"host": "kafka-{n}.example.org"}}
 TLS_FILES = ["millrace-tls/tls.crt", "millrace-tls/tls.key", "millrace-tls/ca.crt"]

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 import yaml
 from chart import CHART, MANIFEST, RELEASED_MANIFEST, container_of, environment_for, helm, objects_in, parent_chart
-from chart_pod import FILES, OUTSIDE, TLS, USERS, pod_of, render, settings_of, start_fifth_pod
+from chart_pod import FILES, OPEN, OUTSIDE, TLS, USERS, pod_of, render, settings_of, start_fifth_pod
 from conftest import BINARY, ROOT, VERSION
 from needs import need
 
@@ -15,6 +15,11 @@ from needs import need
 @pytest.fixture(scope="module")
 def default():
     return render({})
+
+
+@pytest.fixture(scope="module")
+def insecure():
+    return render(OPEN)
 
 
 @pytest.fixture(scope="module")
@@ -75,8 +80,8 @@ def test_a_pod_that_was_secured_by_hand_does_not_start_open(default, tmp_path, a
     assert started.returncode == 1 and "would override" in started.stderr
 
 
-def test_the_probes_follow_the_clients_to_tls(default, secure):
-    for objects, scheme in [(default, "HTTP"), (render(TLS), "HTTPS"), (secure, "HTTPS")]:
+def test_the_probes_follow_the_clients_to_tls(insecure, default, secure):
+    for objects, scheme in [(insecure, "HTTP"), (default, "HTTPS"), (render(TLS), "HTTPS"), (secure, "HTTPS")]:
         for probe in ("readinessProbe", "livenessProbe"):
             assert container_of(pod_of(objects))[probe]["httpGet"]["scheme"] == scheme
 
@@ -102,8 +107,8 @@ def test_pre_stop_leaves_a_minute_of_every_grace_period_for_the_stop(values, sec
     ({"zone": "east"}, {"broker.rack": "east"}),
     ({"address": "fd00::1"}, {"listeners": "PLAINTEXT://[::]:9092", "cluster.listen": "[::]:9192", "admin.listen": "[::]:9644"}),
 ])
-def test_a_pod_derives_its_settings_from_its_place(default, tmp_path, pod, expected):
-    assert expected.items() <= settings_of(start_fifth_pod(tmp_path, default, **pod)).items()
+def test_a_pod_derives_its_settings_from_its_place(insecure, tmp_path, pod, expected):
+    assert expected.items() <= settings_of(start_fifth_pod(tmp_path, insecure, **pod)).items()
 
 
 def test_values_become_settings_that_the_broker_knows(secure, tmp_path):
@@ -149,7 +154,10 @@ def test_no_cluster_is_founded_with_a_password_that_its_pods_cannot_use(secure, 
     ({"env": [{"name": "MILLRACE_CONFIG", "value": "/file"}]}, "remove it from env, and use settings"),
     ({"podLabels": {"app": "other"}}, "remove it from podLabels"),
     ({"renewCA": "issue"}, "first upgrade with renewCA=trust"),
-    ({"renewCA": "trust", "secrets": {"nodes": "own"}}, "renew the files in the Secret"),
+    (OPEN | {"renewCA": "trust", "secrets": {"nodes": "own"}}, "renew the files in the Secret"),
+    ({"secrets": {"nodes": "own"}}, "choose who may connect"),
+    (USERS | OPEN, "contradicts secrets.users"),
+    ({"outside": OUTSIDE["outside"]}, "set secrets.outside or secrets.tls"),
     ({"secrets": {"outside": "public"}}, "set outside.host"),
     ({"secrets": {"users": "users"}}, "set secrets.tls"),
     (OUTSIDE | TLS, "would let anyone"),

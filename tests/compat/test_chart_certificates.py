@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import http.client
 import os
 import signal
 import socket
@@ -9,7 +10,7 @@ import ssl
 import subprocess
 
 from chart import command_of, container_of, tls_files, variables_of
-from chart_pod import OUTSIDE, TLS, pod_of, render, script_in
+from chart_pod import OPEN, OUTSIDE, TLS, pod_of, render, script_in
 from conftest import BINARY, SMALL_JOURNAL_BYTES
 from containers import private_network
 from pki import Pki
@@ -26,16 +27,21 @@ def mount(folder, files):
 
 @contextlib.contextmanager
 def running_pod(folder, values):
+    """Yields a function that runs the pod's script. The pod has the Secrets that the chart makes."""
     objects = render(values | {"replicas": 1})
-    mount(folder / "millrace", {name: base64.b64decode(text).decode() for name, text in objects["Secret/kafka-nodes"]["data"].items()})
+    for place, secret in [("millrace", "nodes"), ("millrace-tls", "generated-tls"), ("millrace-users", "generated-users")]:
+        if found := objects.get(f"Secret/kafka-{secret}"):
+            mount(folder / place, {name: base64.b64decode(text).decode() for name, text in found["data"].items()})
     pod = pod_of(objects) | {"metadata": {"name": "kafka-0", "namespace": "shop", "labels": {}}}
     variables = variables_of(pod, "127.0.0.1") | {"PATH": f"{BINARY.parent}:{os.defpath}", "MILLRACE_PEERS": "1@127.0.0.1:9192"}
-    command = ["sh", "-c", script_in(folder, objects), *command_of(pod, variables),
+    # No name server knows the pod's name.
+    script = script_in(folder, objects).replace("host=$POD_NAME.$SERVICE.$POD_NAMESPACE.svc", "host=localhost")
+    command = ["sh", "-c", script, *command_of(pod, variables),
                f"--data-dir={folder}/volumes/millrace", "--cores=1", f"--set=journal.bytes={SMALL_JOURNAL_BYTES}"]
     with private_network(), subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, text=True, start_new_session=True) as broker:
         try:
             assert "ready" in broker.stdout.readline()
-            yield
+            yield lambda *words: subprocess.check_output(["sh", "-c", script, "pod.sh", *words], env=variables, text=True, timeout=60)
         finally:
             os.killpg(broker.pid, signal.SIGKILL)
 
@@ -88,3 +94,32 @@ def test_only_clients_outside_get_the_public_certificate(tmp_path):
         assert objection(9094, outside_host, public) is None
         renewed = issue_public("second")
         wait("it keeps the old certificate", lambda: objection(9094, outside_host, renewed) is None)
+
+
+def status(connection, path, headers=None):
+    connection.request("GET", path, headers=headers or {})
+    response = connection.getresponse()
+    response.read()
+    return response.status
+
+
+def test_a_new_release_has_logins_and_a_restart_ends_none_of_them(tmp_path):
+    with running_pod(tmp_path, {"schemaRegistry": True}) as script:
+        files = {"ca.crt": (tmp_path / "millrace-tls/ca.crt").read_text()}
+        for port, host in [(9092, HOST), (9644, "kafka.shop.svc"), (8081, "kafka-registry")]:
+            assert objection(port, host, files) is None
+        assert "user prometheus can log in" in script("finish-start")
+        assert "can log in" not in script("finish-start")
+        password = (tmp_path / "millrace-users/prometheus").read_text()
+        login = {"Authorization": "Basic " + base64.b64encode(f"prometheus:{password}".encode()).decode()}
+        with contextlib.closing(http.client.HTTPSConnection("localhost", 9644, context=ssl.create_default_context(cadata=files["ca.crt"]))) as admin:
+            assert [status(admin, "/readyz"), status(admin, "/metrics", login), status(admin, "/metrics")] == [200, 200, 401]
+            mount(tmp_path / "millrace-users", {"prometheus": "another"})
+            script("add-users")
+            assert status(admin, "/metrics", login) == 401
+
+
+def test_a_pod_without_tls_answers_under_the_names_of_its_services(tmp_path):
+    with running_pod(tmp_path, OPEN | {"schemaRegistry": True}), contextlib.closing(http.client.HTTPConnection("127.0.0.1", 8081)) as registry:
+        hosts = ["kafka-registry:8081", "kafka-registry.shop.svc.cluster.local", HOST, "page.example"]
+        assert [status(registry, "/schemas/types", {"Host": host}) for host in hosts] == [200, 200, 200, 403]

@@ -255,7 +255,7 @@ def test_volumes_grow_without_a_restart(namespace, kubelet, admin):
 
 
 def test_one_open_node_gets_tls_and_logins_and_grows_to_five(namespace, kubelet, admin, alice):
-    namespace.install({"replicas": 1})
+    namespace.install({"replicas": 1, "logins": False})
     kubelet.roll_out()
     admin("topic create orders")
     admin("produce orders", RECORDS)

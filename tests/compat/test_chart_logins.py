@@ -5,7 +5,7 @@ import signal
 import subprocess
 
 import pytest
-from chart_pod import USERS, render, start_fifth_pod
+from chart_pod import OPEN, USERS, render, start_fifth_pod
 from conftest import BINARY, SMALL_JOURNAL_BYTES, clean_environment, free_port
 from frozen_folders import PREVIOUS, needs_previous, replace_build
 
@@ -19,7 +19,7 @@ def secure():
 
 @pytest.fixture(scope="module")
 def insecure():
-    return render({})
+    return render(OPEN)
 
 
 def serve(volume, binary=BINARY, **variables):

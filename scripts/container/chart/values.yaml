@@ -31,6 +31,11 @@ journal:
 # Without one, the brokers run on epoll, which is slower.
 seccompProfile: ""
 
+# Whether clients must log in. If it is null, a new cluster has logins, and one that exists stays as it is.
+# Without secrets.users, the chart makes the password of `admin`, and a certificate if secrets.tls is empty.
+# With false, whoever reaches a pod may do anything.
+logins: null
+
 # Names of Secrets that you make.
 secrets:
   # For TLS between the nodes: ca.pem, node-N.pem and node-N.key. If it is empty, the chart makes them.
@@ -47,7 +52,7 @@ secrets:
 # The step of a renewal of the chart's CA and the nodes' certificates: `trust`, `issue`, then empty.
 renewCA: ""
 
-# A Service for each pod, for clients outside Kubernetes. It needs secrets.users.
+# A Service for each pod, for clients outside Kubernetes. It needs logins, and secrets.tls or secrets.outside.
 outside:
   # What those clients connect to. {n} is the number of the pod. Without a host there is no access.
   host: ""

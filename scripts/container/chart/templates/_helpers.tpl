@@ -3,8 +3,42 @@
 {{ .Values.fullnameOverride | default .Release.Name }}
 {{- end }}
 
+{{/* Not empty if a cluster of this name runs, or has left its volumes. */}}
+{{- define "millrace.exists" -}}
+{{- $name := include "millrace.name" . -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{ if or $running (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name)) }}yes{{ end }}
+{{- end }}
+
+{{/* Not empty if the chart has made the users' passwords before. */}}
+{{- define "millrace.hasGenerated" -}}
+{{ if lookup "v1" "Secret" .Release.Namespace (print (include "millrace.name" .) "-generated-users") }}yes{{ end }}
+{{- end }}
+
+{{/* Not empty if the users' passwords are the chart's. Without a choice, a cluster that exists stays as it is. */}}
+{{- define "millrace.generates" -}}
+{{- if .Values.secrets.users -}}
+{{- else if kindIs "bool" .Values.logins -}}
+{{ if .Values.logins }}yes{{ end }}
+{{- else if or (include "millrace.hasGenerated" .) (not (include "millrace.exists" .)) -}}
+yes
+{{- end -}}
+{{- end }}
+
+{{/* The value `secrets` as JSON, with the names of the generated ones. */}}
+{{- define "millrace.secrets" -}}
+{{- $name := include "millrace.name" . -}}
+{{- $secrets := deepCopy .Values.secrets -}}
+{{- if include "millrace.generates" . -}}
+  {{- $_ := set $secrets "users" (print $name "-generated-users") -}}
+  {{- $_ := set $secrets "tls" ($secrets.tls | default (print $name "-generated-tls")) -}}
+{{- end -}}
+{{ toJson $secrets }}
+{{- end }}
+
 {{- define "millrace.protocol" -}}
-{{ if .Values.secrets.users }}SASL_SSL{{ else if .Values.secrets.tls }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- $secrets := include "millrace.secrets" . | fromJson -}}
+{{ if $secrets.users }}SASL_SSL{{ else if $secrets.tls }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}
 
 {{/* At most three, so that more nodes change nothing in the pods that run. */}}
@@ -42,7 +76,7 @@ resources:
   {{- /* Otherwise a large number gets an exponent. */}}
   {{- $_ := set $settings $name (kindIs "string" $value | ternary $value (toJson $value)) }}
 {{- end }}
-{{- if .Values.secrets.users }}
+{{- if eq (include "millrace.protocol" .) "SASL_SSL" }}
   {{- $_ := set $settings "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer" }}
   {{- $_ := set $settings "super.users" (list "User:admin" (get $settings "super.users") | compact | join ";") }}
 {{- end }}

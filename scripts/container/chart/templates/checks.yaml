@@ -29,12 +29,28 @@
   {{- range (first .spec.template.spec.containers).env }}
     {{- if and (eq .name "PROTOCOL") (ne .value $protocol) }}
       {{- $cause := printf "clients use %s, and these values would change that to %s" .value $protocol }}
-      {{- fail (print $cause ": keep secrets.tls and secrets.users, or first delete the StatefulSet, whose volumes stay (docs/kubernetes.md)") }}
+      {{- fail (print $cause ": keep logins, secrets.tls and secrets.users, or first delete the StatefulSet, whose volumes stay (docs/kubernetes.md)") }}
     {{- end }}
   {{- end }}
 {{- end }}
 
+{{- $generates := include "millrace.generates" . }}
+{{- if and $generates (not (include "millrace.hasGenerated" .)) }}
+  {{- if include "millrace.exists" . }}
+    {{- fail "the cluster exists, and would not know a new password of admin: set secrets.tls and secrets.users (docs/kubernetes.md)" }}
+  {{- end }}
+  {{- /* Those who deploy the output of `helm template` must set secrets.nodes, and their cluster may well exist. */}}
+  {{- if and .Values.secrets.nodes (not .Values.logins) }}
+    {{- $remedy := "set secrets.tls and secrets.users, or logins=true for a generated password (not with `helm template`)" }}
+    {{- fail (printf "with secrets.nodes, choose who may connect: %s, or logins=false for anyone, which a cluster without users needs" $remedy) }}
+  {{- end }}
+{{- end }}
+
 {{- with .Values }}
+{{- $hasLogins := eq $protocol "SASL_SSL" }}
+{{- if and .secrets.users (eq (toString .logins) "false") }}
+  {{- fail "logins=false contradicts secrets.users: remove one of them" }}
+{{- end }}
 {{- $settings := .settings | default dict }}
 {{- if and .secrets.users (not .secrets.tls) }}
   {{- fail "logins need TLS: set secrets.tls beside secrets.users" }}
@@ -45,7 +61,7 @@
 {{- if and .secrets.users .prometheus.podMonitor (not .prometheus.loginSecret) }}
   {{- fail "with secrets.users, metrics need a password: set prometheus.loginSecret" }}
 {{- end }}
-{{- if and .secrets.users (not (get $settings "sasl.enabled.mechanisms" | default "SCRAM-SHA-256" | contains "SCRAM-SHA-256")) }}
+{{- if and $hasLogins (not (get $settings "sasl.enabled.mechanisms" | default "SCRAM-SHA-256" | contains "SCRAM-SHA-256")) }}
   {{- fail "the pods log in with SCRAM-SHA-256: add it to sasl.enabled.mechanisms" }}
 {{- end }}
 {{- if hasKey (.podLabels | default dict) "app" }}
@@ -56,8 +72,11 @@
   {{- fail "secrets.outside is only for clients outside Kubernetes: set outside.host, or use secrets.tls" }}
 {{- end }}
 {{- if .outside.host }}
-  {{- if not .secrets.users }}
+  {{- if not $hasLogins }}
     {{- fail "outside.host would let anyone read and delete all topics: set secrets.tls and secrets.users" }}
+  {{- end }}
+  {{- if not (or .secrets.tls .secrets.outside) }}
+    {{- fail "the chart's certificate does not name outside.host: set secrets.outside or secrets.tls" }}
   {{- end }}
   {{- if and (eq .outside.type "LoadBalancer") (gt (int .replicas) 1) (not (contains "{n}" .outside.host)) }}
     {{- fail "each pod's load balancer needs its own name: put {n} in outside.host, as in kafka-{n}.example.org" }}

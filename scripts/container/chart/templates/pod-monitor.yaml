@@ -1,4 +1,6 @@
 {{- $name := include "millrace.name" . }}
+{{- $secrets := include "millrace.secrets" . | fromJson }}
+{{- $login := .Values.prometheus.loginSecret | default (print $name "-generated-scraper") }}
 {{- if .Values.prometheus.podMonitor -}}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -20,17 +22,17 @@ spec:
         - {targetLabel: job, replacement: {{ $job }}}
         # A pod's address changes with each restart.
         - {targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
-      {{- with $.Values.secrets.tls }}
+      {{- with $secrets.tls }}
       scheme: https
       tlsConfig:
         serverName: {{ $name }}.{{ $.Release.Namespace }}.svc
         ca:
           secret: {name: {{ quote . }}, key: ca.crt}
       {{- end }}
-      {{- if $.Values.secrets.users }}
+      {{- if $secrets.users }}
       basicAuth:
-        username: {name: {{ quote $.Values.prometheus.loginSecret }}, key: username}
-        password: {name: {{ quote $.Values.prometheus.loginSecret }}, key: password}
+        username: {name: {{ quote $login }}, key: username}
+        password: {name: {{ quote $login }}, key: password}
       {{- end }}
     {{- end }}
 {{- end }}

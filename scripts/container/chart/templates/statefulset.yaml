@@ -1,5 +1,5 @@
 {{- $name := include "millrace.name" . }}
-{{- $secrets := .Values.secrets }}
+{{- $secrets := include "millrace.secrets" . | fromJson }}
 {{- /* `helm upgrade --reuse-values` does not add the defaults of a newer chart. */}}
 {{- $syncSeconds := .Values.syncTimeoutSeconds | default 90 | int }}
 {{- /* The admin port follows the clients to TLS. */}}
@@ -89,6 +89,9 @@ spec:
                 fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
             - {name: SERVICE, value: {{ $name }}}
             - {name: PROTOCOL, value: {{ include "millrace.protocol" . }}}
+            {{- if include "millrace.generates" . }}
+            - {name: SCRAPER, value: prometheus}
+            {{- end }}
             {{- if .Values.outside.host }}
             - {name: OUTSIDE_HOST, value: {{ quote .Values.outside.host }}}
             {{- if eq .Values.outside.type "NodePort" }}
