@@ -1032,8 +1032,7 @@ mod paths {
         PRODUCERS_MAX, ProducerEntry, ProducerEntryResolver, ProducerStates, SequenceCheck, User, WINDOW, WrittenBatch,
         WrittenBatchResolver}; };
     const _: () = { use millrace_engine::log::retention::{ExpiryClock, future_timestamp, new_log_start}; };
-    const _: () = { use millrace_engine::log::state::{ArchivedSegmentMeta, LogConfig, LogState, SegmentMeta,
-        SegmentMetaResolver, Truncation}; };
+    const _: () = { use millrace_engine::log::state::{LogConfig, LogState, Truncation}; };
     const _: () = { use millrace_engine::log::transactions::{ABORTS_PER_SEGMENT, Aborted, AbortedResolver,
         ArchivedAborted, ArchivedOpenTransaction, OPEN_TRANSACTIONS_MAX, OpenTransaction, OpenTransactionResolver,
         Transactions}; };

@@ -484,10 +484,10 @@ fn a_compacted_log_with_other_records_than_its_backup_does_not_replace_it() {
         script.set(10..20)?;
         script.stage.step_for(2_000)?;
         assert_eq!(script.catalog(), catalog);
-        for policy in ["delete", "compact"] {
+        for is_on in ["false", "true"] {
             script
                 .stage
-                .apply(0, settings("state", &[("cleanup.policy", policy)]))?;
+                .apply(0, settings("state", &[("remote.storage.backup", is_on)]))?;
             script.stage.step_for(1_000)?;
         }
         script.check_keys(0..20)
