@@ -8,9 +8,7 @@
 //!
 //! - A node acts as leader or coordinator only while it holds a lease. A lease lasts two thirds of
 //!   `broker.failover.timeout.ms` from the start of the Raft read index that renewed it.
-//! - A lease that has not expired is also renewed while so many voters refuse connections that the
-//!   other voters cannot form a majority, but only for `broker.lease.without.quorum.max.ms` after the
-//!   quorum's last renewal. Only the quorum renews an expired lease.
+//! - Only the quorum renews a lease. Voters whose addresses refuse connections may be running behind a firewall.
 //! - A partition needs no lease if no other replica could be elected, or while all others have promised to keep
 //!   its leader (`promises.rs`).
 
@@ -40,18 +38,6 @@ pub enum Lease {
     Lost,
 }
 
-/// The result of an attempt to renew a lease.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Renewal {
-    /// The quorum answered, and has not fenced the node without its knowledge.
-    Confirmed,
-    /// The other voters [cannot change the metadata](is_indispensable). That says nothing about what
-    /// they did while the node had no lease.
-    Indispensable,
-    /// Neither.
-    Failed,
-}
-
 impl Lease {
     /// Whether it holds. The clock is read only in a cluster.
     #[must_use]
@@ -63,25 +49,17 @@ impl Lease {
         }
     }
 
-    /// The lease after a renewal that began at `began` and ended at `now`.
+    /// The lease after a renewal that ended at `now`. `confirmed` is the start of the read index that the quorum has
+    /// answered, or `None` if the renewal has failed.
     #[must_use]
-    pub fn after(self, renewal: Renewal, began: Duration, now: Duration, length: Duration) -> Self {
-        let holds = self.holds(|| now);
-        match renewal {
-            Renewal::Confirmed => Self::Until(began + length),
-            Renewal::Indispensable if holds => Self::Until(began + length),
+    pub fn after(self, confirmed: Option<Duration>, now: Duration, length: Duration) -> Self {
+        match confirmed {
+            Some(began) => Self::Until(began + length),
             // Requests wait for a while instead of failing, because the quorum may be electing a leader.
-            Renewal::Failed if self.holds(|| now.saturating_sub(length / 2)) => self,
-            Renewal::Indispensable | Renewal::Failed => Self::Lost,
+            None if self.holds(|| now.saturating_sub(length / 2)) => self,
+            None => Self::Lost,
         }
     }
-}
-
-/// Whether the voters other than `me` and the `dead` ones are too few for a majority.
-#[must_use]
-pub fn is_indispensable(me: NodeId, voters: &[NodeId], dead: &[NodeId]) -> bool {
-    let others = voters.iter().filter(|node| **node != me && !dead.contains(node));
-    others.count() <= voters.len() / 2
 }
 
 /// Whether the controller could elect another replica in place of `leader`. Without one, the leader
@@ -99,37 +77,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_quorum_renews_a_lease_that_has_ended() {
+    fn only_the_quorum_renews_a_lease() {
         let s = Duration::from_secs;
-        let after = |lease: Lease, renewal, now| lease.after(renewal, s(9), s(now), s(2));
-        let (held, renewed) = (Lease::Until(s(10)), Lease::Until(s(11)));
-        for (lease, renewal, now, expected) in [
-            (held, Renewal::Confirmed, 9, renewed),
-            (Lease::Lost, Renewal::Confirmed, 9, renewed),
-            (held, Renewal::Indispensable, 9, renewed),
-            (held, Renewal::Indispensable, 10, Lease::Lost),
-            (Lease::Lost, Renewal::Indispensable, 9, Lease::Lost),
-            (held, Renewal::Failed, 9, held),
-            (held, Renewal::Failed, 10, held),
-            (held, Renewal::Failed, 11, Lease::Lost),
+        let held = Lease::Until(s(10));
+        let renewed = Lease::Until(s(11));
+        for (lease, confirmed, now, expected) in [
+            (held, Some(s(9)), 9, renewed),
+            (Lease::Lost, Some(s(9)), 9, renewed),
+            (held, None, 9, held),
+            (held, None, 10, held),
+            (held, None, 11, Lease::Lost),
         ] {
-            assert_eq!(after(lease, renewal, now), expected, "{lease:?} {renewal:?} at {now}");
+            assert_eq!(
+                lease.after(confirmed, s(now), s(2)),
+                expected,
+                "{lease:?} {confirmed:?} at {now}"
+            );
         }
         // The node was paused between its question and the answer.
-        assert!(!after(held, Renewal::Confirmed, 60).holds(|| s(60)));
-    }
-
-    #[test]
-    fn a_node_is_indispensable_if_the_others_are_no_majority() {
-        let check = |me, voters: &[i32], dead: &[i32]| {
-            let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-            is_indispensable(NodeId(me), &nodes(voters), &nodes(dead))
-        };
-        assert!(check(1, &[1], &[]) && check(1, &[1, 2], &[]));
-        assert!(!check(1, &[1, 2, 3], &[]) && check(1, &[1, 2, 3], &[3]));
-        assert!(!check(1, &[1, 2, 3, 4, 5], &[2]) && check(1, &[1, 2, 3, 4, 5], &[2, 3]));
-        // A learner.
-        assert!(!check(4, &[1, 2, 3], &[3]) && check(4, &[1, 2, 3], &[2, 3]));
-        assert!(!check(2, &[1], &[]));
+        assert!(!held.after(Some(s(9)), s(60), s(2)).holds(|| s(60)));
     }
 }

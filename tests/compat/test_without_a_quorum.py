@@ -1,5 +1,5 @@
-"""Two of three nodes are down: the third still serves reads, and refuses changes without waiting
-for a quorum."""
+"""Two of three nodes are down: the third still serves what no other node could take over, and refuses
+changes without waiting for a quorum."""
 
 import threading
 import time
@@ -15,15 +15,13 @@ RECORDS = 100
 @pytest.fixture
 def survivor(make_cluster):
     cluster = make_cluster()
-    cluster.create("t")
-    cluster.wait_in_sync("t")
+    cluster.create("t", replicas=1)
+    cluster.wait_in_sync("t", 1)
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
     for number in range(RECORDS):
         for partition in range(6):
             producer.produce("t", str(number), partition=partition)
     assert producer.flush(20) == 0
-    # The liveness connections must have existed for a second.
-    time.sleep(1.2)
     led = next(p for p, about in cluster.partitions("t").items() if about.leader == 1)
     cluster.node(2).kill()
     cluster.node(3).kill()
@@ -43,7 +41,7 @@ def seconds(act):
 
 
 @pytest.mark.alone
-def test_clients_are_told_what_the_living_node_knows_and_read_what_it_leads(survivor):
+def test_clients_are_told_what_the_living_node_knows_and_read_what_only_it_has(survivor):
     cluster, bootstrap, led = survivor
 
     def look(topic=None):

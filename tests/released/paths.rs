@@ -901,7 +901,7 @@ mod paths {
         is_repeated_offset, offset_key, offset_value, repeated_offset_value}; };
     const _: () = { use millrace_cluster::group::settings::{ConsumerSettings, DeadLetterSettings, GroupSettings,
         IsolationLevel, MigrationPolicy, OffsetReset, ShareSettings}; };
-    const _: () = { use millrace_cluster::lease::{Lease, Renewal, has_successor, is_indispensable, length}; };
+    const _: () = { use millrace_cluster::lease::{Lease, has_successor, length}; };
     const _: () = { use millrace_cluster::metadata::{ACCESS_LEVEL, Address, Broker, CLUSTER_WIDE_LEVEL,
         COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, ClientListener, ConfigResource, DURABILITY_LEVEL, Delta, Entries,
         FEATURE_LEVELS, Facts, Image, MAJORITY_LEVEL, MIRROR_LEVEL, Member, MetadataRecord, NodeId, PINS_LEVEL,

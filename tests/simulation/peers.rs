@@ -227,11 +227,6 @@ impl Surroundings<Simulated> for Peers {
         self.dialer.open((to, ShardId::FIRST), serve).await
     }
 
-    async fn is_refused(self: &Rc<Self>, peer: NodeId) -> bool {
-        self.dialer.host.sleep(HANDSHAKE).await;
-        matches!(self.dialer.life(peer), Life::NoProcess)
-    }
-
     /// A machine that loses power, or is cut off, closes nothing.
     async fn watch(node: Rc<Node<Simulated>>, peer: NodeId, link: Rc<QuorumLink>) {
         let mut is_connected = false;

@@ -12,11 +12,11 @@ use millrace_cluster::{
     controller::brokers,
     distance::Distance,
     health::{Resignation, Situation, can_resign},
-    lease::{self, Lease, Renewal},
-    metadata::{Image, NodeId},
+    lease::{self, Lease},
+    metadata::Image,
     raft::Quorum,
 };
-use millrace_engine::{host::Host, sync::concurrently};
+use millrace_engine::host::Host;
 
 use super::{
     controller::{ControllerDriver, Standing},
@@ -58,7 +58,6 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
         interval: short / RENEWALS,
         lease: Cell::new(Lease::Until(Duration::ZERO)),
         installed: Cell::new(node.context.host.time_since_boot()),
-        confirmed: Cell::new(Duration::ZERO),
         distance: RefCell::new(Distance::new(node.context.shared.node_id, short, long)),
         asked_shards_ms: Cell::new(None),
     };
@@ -78,8 +77,6 @@ struct Keeper<'a, P: NodePlatform> {
     lease: Cell<Lease>,
     /// When every shard last had all metadata.
     installed: Cell<Duration>,
-    /// When the quorum last renewed the lease.
-    confirmed: Cell<Duration>,
     distance: RefCell<Distance>,
     /// As in [`Situation`].
     asked_shards_ms: Cell<Option<i64>>,
@@ -103,15 +100,11 @@ impl<P: NodePlatform> Keeper<'_, P> {
         hand_out(self.node, self.lease.get()).await;
         while !self.node.context.is_stopping() {
             let (began, length, before) = (self.now(), self.next_length(), standing.get());
-            let renewed = self.renew(length).await;
+            let confirmed = self.renew(length).await;
             let counts = before == standing.get() && before != Standing::Resigning;
-            let (renewal, from) = renewed.filter(|_| counts).unwrap_or((Renewal::Failed, began));
-            if renewal == Renewal::Confirmed {
-                self.confirmed.set(from);
-            }
             // A long lease needs the mark in the metadata for the whole renewal.
             let (lease, length) = (self.lease.get(), length.min(self.next_length()));
-            let renewed = lease.after(renewal, from, self.now(), length);
+            let renewed = lease.after(confirmed.filter(|_| counts), self.now(), length);
             if renewed != lease {
                 report(lease, renewed);
                 self.lease.set(renewed);
@@ -125,23 +118,16 @@ impl<P: NodePlatform> Keeper<'_, P> {
         }
     }
 
-    /// A renewal and the time from which it counts; `None` if it has failed.
-    async fn renew(&self, length: Duration) -> Option<(Renewal, Duration)> {
+    /// The time from which a renewal counts; `None` if it has failed.
+    async fn renew(&self, length: Duration) -> Option<Duration> {
         let (context, host) = (&self.node.context, &self.node.context.host);
         if self.quorum.with(Quorum::is_alone) {
-            return Some((Renewal::Confirmed, self.now()));
+            return Some(self.now());
         }
-        let confirming = async {
-            match self.quorum.is_lost() {
-                true => Ok(None),
-                false => Ok(self.quorum.confirm(host).await),
-            }
-        };
-        let mut confirmed = match future::or(confirming, async { Err(self.become_indispensable().await) }).await {
-            Ok(Some(confirmed)) => confirmed,
-            Ok(None) => return Some((Renewal::Indispensable, self.probe().await?)),
-            Err(probed) => return Some((Renewal::Indispensable, probed)),
-        };
+        if self.quorum.is_lost() {
+            return None;
+        }
+        let mut confirmed = self.quorum.confirm(host).await?;
         let has_lapsed = !self.holds();
         if has_lapsed {
             // The quorum's leader may have proposed to fence this node before it heard from it again. It proposes
@@ -160,36 +146,13 @@ impl<P: NodePlatform> Keeper<'_, P> {
         };
         if future::or(installing, late).await {
             self.installed.set(confirmed.asked);
-            return Some((Renewal::Confirmed, confirmed.asked));
+            return Some(confirmed.asked);
         }
         // The shards may be installing a large change. A successor waits for this node's replicas until they leave
         // the ISR for their lag.
         let is_recent = confirmed.asked < self.installed.get() + context.settings().replica_lag_time_max / 2;
         let is_registered = self.quorum.with(|q| q.image().is_active(q.node()));
-        (!has_lapsed && is_recent && is_registered).then_some((Renewal::Confirmed, confirmed.asked))
-    }
-
-    /// The time before the other voters were probed, if the lease holds and this node is indispensable.
-    async fn probe(&self) -> Option<Duration> {
-        let probed = self.now();
-        // A firewall refuses connections too, and may hide voters that have started again.
-        let is_recent =
-            probed - self.confirmed.get() < self.node.context.added_settings().broker_lease_without_quorum_max;
-        (is_recent && self.holds() && is_indispensable(self.node).await).then_some(probed)
-    }
-
-    /// Ends once the quorum is late and a [`probe`](Self::probe) succeeds.
-    async fn become_indispensable(&self) -> Duration {
-        let context = &self.node.context;
-        // The lease must still hold when the other voters have been probed.
-        context.sleep(self.interval).await;
-        while self.holds() && !context.is_stopping() {
-            context.sleep(self.interval).await;
-            if let Some(probed) = self.probe().await {
-                return probed;
-            }
-        }
-        future::pending().await
+        (!has_lapsed && is_recent && is_registered).then_some(confirmed.asked)
     }
 
     /// Tells the quorum how long this node's leases are, or that it gets none.
@@ -276,17 +239,6 @@ fn report_distance(is_distant: bool) {
         ),
         false => tracing::info!(target: LOG_TARGET, "broker.failover.timeout.ms applies to this broker again"),
     }
-}
-
-/// Whether the other voters that may be running lack a majority without this node. A voter counts
-/// as dead if its liveness connection was closed and its address now refuses connections.
-async fn is_indispensable<P: NodePlatform>(node: &Rc<Node<P>>) -> bool {
-    let (voters, _) = node.coordinator().controller.quorum.with(Quorum::members);
-    let suspects: Vec<NodeId> = node.suspects.borrow().iter().copied().collect();
-    let probe = |peer| async move { node.peers.is_refused(peer).await.then_some(peer) };
-    let dead = concurrently(suspects.len(), suspects.iter().copied().map(probe)).await;
-    let dead: Vec<NodeId> = dead.into_iter().flatten().collect();
-    lease::is_indispensable(node.context.shared.node_id, &voters, &dead)
 }
 
 fn report(before: Lease, now: Lease) {

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     data_dir::registrations,
-    peers::{Members, Peers, QuorumMember, dial, introduce},
+    peers::{Members, Peers, QuorumMember, dial},
     replication::{
         Replication,
         services::{LinuxQuic, Stream},
@@ -50,13 +50,6 @@ impl Surroundings<LinuxQuic> for Peers {
         let stream = dial::open(self, to, ShardId::FIRST, StreamKind::Quorum).await?;
         stream.tx.set_priority(PRIORITY);
         Ok(stream)
-    }
-
-    async fn is_refused(self: &Rc<Self>, peer: NodeId) -> bool {
-        match dial::first_shard_addresses(self, peer).await {
-            Ok(addresses) => introduce::are_refused(self, &addresses).await,
-            Err(_) => false,
-        }
     }
 
     async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {

@@ -45,9 +45,6 @@ pub trait Surroundings<P: NodePlatform>: 'static {
     /// The node cannot be reached, or refuses this one.
     fn open_quorum_stream(self: &Rc<Self>, to: NodeId) -> impl Future<Output = Result<Stream<P>, LinkError>>;
 
-    /// Whether a connection to a node is refused, so that no process listens at its address.
-    fn is_refused(self: &Rc<Self>, peer: NodeId) -> impl Future<Output = bool>;
-
     /// Reports to [`suspicion`](super::suspicion) when a member's process dies or is found alive,
     /// until its link ends.
     fn watch(node: Rc<Node<P>>, peer: NodeId, link: Rc<QuorumLink>) -> impl Future<Output = ()>;

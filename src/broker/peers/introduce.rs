@@ -1,10 +1,7 @@
 //! Introduction: a node with a new data folder asks the nodes of `--peers` until one admits it to
 //! an existing cluster, or until all are there to found one. [`arrive`] decides.
 
-use std::{
-    cell::RefCell, collections::BTreeMap, env, io::ErrorKind, net::SocketAddr, rc::Rc, sync::atomic::Ordering,
-    time::Duration,
-};
+use std::{cell::RefCell, collections::BTreeMap, env, io::ErrorKind, rc::Rc, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use millrace_cluster::{
@@ -163,21 +160,16 @@ fn requires_logins(peers: &Peers) -> bool {
         .all(|(_, listener)| listener.security_protocol.is_sasl())
 }
 
-/// Whether connections to all addresses of this name are refused, which proves that the process there has ended
+/// Whether connections to all addresses of this name are refused, as after the process there has ended
 /// ([`liveness`](crate::node::liveness)): a paused process still accepts connections, and one that
-/// is cut off does not respond.
+/// is cut off does not respond. A firewall refuses them too, so nothing may be served or deleted for that reason.
 pub async fn is_refused(peers: &Peers, address: &str) -> bool {
     let Ok(addresses) = dial::resolve(peers, address, dial::Purpose::Probe).await else {
         return false;
     };
-    are_refused(peers, &addresses).await
-}
-
-/// As [`is_refused`], for the addresses that a name has.
-pub(crate) async fn are_refused(peers: &Peers, addresses: &[SocketAddr]) -> bool {
     let connecting = async {
         // A process may listen on only one of its host's addresses.
-        for &address in addresses {
+        for &address in &addresses {
             if !matches!(TcpStream::connect(address).await, Err(e) if e.kind() == ErrorKind::ConnectionRefused) {
                 return Some(false);
             }

@@ -221,37 +221,17 @@ fn a_leader_that_is_alone_in_sync_acknowledges_nothing_if_any_replica_may_be_ele
 }
 
 #[test]
-fn a_node_that_sees_the_others_die_goes_on_serving_reads() {
+fn refused_connections_renew_no_lease() {
+    // The others may have started again behind a firewall, and taken over.
     for seed in SEEDS {
         let scene = &mut led_by_node_0(seed);
         scene.kill(1);
         scene.kill(2);
-        scene.wait(2 * BEYOND_THE_LEASE_MS);
-        assert_eq!([committed(scene, 0), latest_offset(scene, 0, key(0))], [Ok(RECORDS); 2]);
-        assert_eq!(heartbeat(scene), Err(UnknownMemberId));
+        scene.wait(BEYOND_THE_LEASE_MS);
+        assert_eq!(committed(scene, 0), Err(NotCoordinator));
+        assert_eq!(latest_offset(scene, 0, key(0)), Err(NotLeaderOrFollower));
+        assert_eq!(latest_offset(scene, 0, SINGLE), Ok(RECORDS));
     }
-}
-
-#[test]
-fn a_node_that_sees_the_others_die_keeps_a_lease_that_is_longer_than_a_query() {
-    let plan = Plan::new(1).set("broker.session.timeout.ms", 3_000);
-    let scene = &mut Scene::new(plan.set("broker.failover.timeout.ms", 3_000));
-    scene.kill(1);
-    scene.kill(2);
-    scene.wait(6_000);
-    assert_eq!(latest_offset(scene, 0, key(0)), Ok(0));
-}
-
-#[test]
-fn refused_connections_renew_a_lease_only_for_a_limited_time() {
-    let scene = &mut Scene::new(Plan::new(1).set("broker.lease.without.quorum.max.ms", 3_000));
-    scene.wait(2_000);
-    scene.kill(1);
-    scene.kill(2);
-    scene.wait(2_500);
-    assert_eq!(latest_offset(scene, 0, key(0)), Ok(0));
-    scene.wait(500 + BEYOND_THE_LEASE_MS);
-    assert_eq!(latest_offset(scene, 0, key(0)), Err(NotLeaderOrFollower));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use millrace_net::kafka::errors::ResponseError::NotLeaderOrFollower;
 use super::{
     Day, Episode,
     calm::{REST_MS, create_topic, delete_topic, limit_bandwidth, pause_clients},
-    features::{FRAGILE, LEASE_WITHOUT_QUORUM_MS, STEADY, TRIMMED, TRIMMED_NAME},
+    features::{FRAGILE, STEADY, TRIMMED, TRIMMED_NAME},
 };
 use crate::{
     admin::SCRATCH,
@@ -123,14 +123,14 @@ fn assert_no_earlier_topic_is_served(scene: &mut Scene, node: usize, new: Partit
     }
 }
 
-/// Most voters die. A leader that lacks a follower's promise serves only for a limited time.
+/// Most voters die. A leader that lacks a follower's promise serves only until its lease ends.
 fn lose_quorum(day: &mut Day) {
     let voters = day.scene.cluster.plan.founders();
     let first = day.rng.below(voters as u64) as usize;
     let dead = Vec::from_iter((first..=first + voters / 2).map(|voter| voter % voters));
     let scene = &mut day.scene;
     dead.iter().for_each(|node| scene.kill(*node));
-    scene.wait(LEASE_WITHOUT_QUORUM_MS + BEYOND_THE_LEASE_MS);
+    scene.wait(BEYOND_THE_LEASE_MS);
     for key in [STEADY, TRIMMED] {
         let image = scene.cluster.image();
         let partition = image.partition(&key.topic, key.partition).expect("it exists");

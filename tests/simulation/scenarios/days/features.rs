@@ -32,8 +32,6 @@ pub(super) const TRIMMED: PartitionKey = first_partition(Uuid::from_u128(31));
 pub(super) const TRIMMED_NAME: &str = "trimmed";
 /// It has two replicas, needs only one, and allows unclean elections. A day with a bad disk lacks it.
 pub(super) const FRAGILE: PartitionKey = first_partition(Uuid::from_u128(32));
-/// `broker.lease.without.quorum.max.ms`. The default would add a minute to each loss of the quorum.
-pub(super) const LEASE_WITHOUT_QUORUM_MS: i64 = 3_000;
 
 /// The clients of the topic that every history has. Each kind knows all of its records.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -87,7 +85,7 @@ fn draw_cluster(seed: u64, rng: &mut SimRng) -> Plan {
     if plan.bad_disk.is_none() {
         plan.unset.push("log.scrubber.interval.ms");
     }
-    plan.set("broker.lease.without.quorum.max.ms", LEASE_WITHOUT_QUORUM_MS)
+    plan
 }
 
 /// Three nodes in a row. Half of the time they are the last ones, which often do not vote.
