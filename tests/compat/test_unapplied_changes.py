@@ -43,6 +43,7 @@ def test_a_command_that_takes_a_right_away_names_the_node_that_lacks_the_change(
     for user in ("alice", "bob", "eve"):
         site.run(f"acl add --user {user} --topic t --operation read")
     site.run("acl delete --user alice")
+    site.run("user add bob", input="first\n")
     assert admin.expire(tokens[0]) == OK
 
     site.cluster.node(3).signal(signal.SIGSTOP)
@@ -50,6 +51,9 @@ def test_a_command_that_takes_a_right_away_names_the_node_that_lacks_the_change(
     assert NAMES_NODE_3 in site.run("acl delete --user bob", code=1)
     assert "bob" not in site.run("acl list"), "the change is stored"
     assert NAMES_NODE_3 in site.run("acl add --user eve --topic t --operation read --deny", code=1)
+    assert NAMES_NODE_3 in site.run("user add bob", input="second\n", code=1)
+    assert NAMES_NODE_3 in site.run("user delete bob", code=1)
+    site.run("user add carol", input="new\n")
     assert admin.expire(tokens[1]) == "REQUEST_TIMED_OUT"
     assert NAMES_NODE_3 in site.cluster.node(1).log_text()
     site.run("acl add --user alice --topic t --operation read")

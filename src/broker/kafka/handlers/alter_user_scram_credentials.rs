@@ -24,7 +24,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    kafka::{errors::Failure, service::Service},
+    kafka::{common::revocations, errors::Failure, service::Service},
     node::{controller::propose_each, services::NodePlatform},
     random,
 };
@@ -77,23 +77,26 @@ pub async fn handle(
     }
     let names: Vec<ByteString> = users.iter().map(|(user, _)| user.clone()).collect();
     let changed = propose_each(&service.node, users, false, |_, image, (user, changes)| {
-        Ok::<_, Failure>((decide(image, user, changes)?, ()))
+        let had_password = ScramMechanism::ALL
+            .into_iter()
+            .any(|m| image.credential(user, m).is_some());
+        Ok::<_, Failure>((decide(image, user, changes)?, had_password))
     });
-    let results = names
-        .into_iter()
-        .zip(changed.await)
-        .map(|(user, changed)| match changed {
-            Ok(()) => AlterUserScramCredentialsResult {
-                user,
-                error_message: None,
-                ..Default::default()
-            },
-            Err(failure) => AlterUserScramCredentialsResult {
-                user,
-                error_code: failure.code(),
-                error_message: failure.text(),
-            },
-        });
+    let changed = changed.await;
+    let revokes = changed.iter().flatten().any(|had_password| *had_password);
+    let message = revocations::message(service, revokes).await;
+    let results = names.into_iter().zip(changed).map(|(user, changed)| match changed {
+        Ok(_) => AlterUserScramCredentialsResult {
+            user,
+            error_message: message.clone(),
+            ..Default::default()
+        },
+        Err(failure) => AlterUserScramCredentialsResult {
+            user,
+            error_code: failure.code(),
+            error_message: failure.text(),
+        },
+    });
     AlterUserScramCredentialsResponse {
         results: results.collect(),
         ..Default::default()
