@@ -214,6 +214,14 @@ def test_without_the_setting_there_is_no_registry(make_broker):
     assert millrace("consume", "orders", "--decode", "-b", broker.bootstrap) == (record["value"] + b"\n", "")
 
 
+def test_a_client_that_asks_for_the_registrys_topic_does_not_create_it(make_broker):
+    broker = with_registry(make_broker)
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "allow.auto.create.topics": True})
+    assert producer.list_topics("_schemas", timeout=30).topics["_schemas"].error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART
+    assert producer.list_topics("orders", timeout=30).topics["orders"].error is None
+    assert broker.registry.register("first", numbered(0)) == 1
+
+
 def test_the_topic_of_another_registry_is_served_and_left_unchanged_until_it_is_handed_over(make_broker):
     broker = with_registry(make_broker)
     registry = broker.registry

@@ -5,6 +5,7 @@ use std::{rc::Rc, sync::Arc};
 use millrace_cluster::{
     controller::{
         held_names::is_held,
+        registry_topic,
         topics::{self, Defaults, NewTopic},
     },
     metadata::{Image, MetadataRecord},
@@ -130,8 +131,17 @@ pub async fn internal_topic(service: &Rc<Service<impl NodePlatform>>, name: &str
 pub async fn automatically(service: &Rc<Service<impl NodePlatform>>, mut names: Vec<String>) -> Vec<(String, Failure)> {
     names.sort_unstable();
     names.dedup();
-    let (internal, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| is_written_by_brokers(name));
     let mut refused = Vec::new();
+    // The registry creates its topic with its first change. It would take an ordinary one for another registry's.
+    if service.context.added_settings().registry_listen.is_some()
+        && let Some(index) = names.iter().position(|name| name == registry_topic::TOPIC)
+    {
+        refused.push((
+            names.remove(index),
+            Failure::from(ResponseError::UnknownTopicOrPartition),
+        ));
+    }
+    let (internal, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| is_written_by_brokers(name));
     for name in internal {
         if let Err(failure) = internal_topic(service, &name).await {
             refused.push((name, failure));
