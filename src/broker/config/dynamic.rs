@@ -80,6 +80,10 @@ impl AllTopicSettings {
             settings.is_retention_set |= name == "retention.ms";
             settings.is_delete_retention_set |= name == "delete.retention.ms";
         }
+        // A dead letter may be all that is left of a job.
+        if settings.released.errors_deadletterqueue_group_enable && !settings.is_retention_set {
+            Rc::make_mut(&mut settings.released).retention = None;
+        }
         settings
     }
 
@@ -139,6 +143,20 @@ mod tests {
             let settings = given.topic_defaults(image, NodeId(node)).with_own(own);
             assert_eq!(settings.retention, Some(Duration::from_millis(ms)));
         }
+    }
+
+    #[test]
+    fn dead_letters_expire_only_by_a_retention_that_someone_has_set() {
+        let given = Sources::default().finish().expect("valid");
+        let defaults = given.all_topic_defaults(&Image::default(), NodeId(1));
+        let accepts = ("errors.deadletterqueue.group.enable", "true");
+        let retention = |own: &[(&str, &str)]| defaults.with_own(own.iter().copied()).released.retention;
+        assert!(retention(&[]).is_some());
+        assert_eq!(retention(&[accepts]), None);
+        assert_eq!(
+            retention(&[accepts, ("retention.ms", "5")]),
+            Some(Duration::from_millis(5))
+        );
     }
 
     #[test]
