@@ -8,7 +8,7 @@ from group_requests import settle
 from letters import Letters, reject_all
 from share_offsets import SETTINGS, Worker
 from share_requests import ACCEPT, RELEASE, Queue
-from transaction_requests import OK, unique, wait
+from transaction_requests import OK, batch, unique, wait
 
 
 @pytest.fixture(scope="module")
@@ -75,6 +75,7 @@ def test_letters_are_kept_until_they_are_trimmed_or_their_topic_is_deleted(broke
     reject_all(new_worker(client, topic), 2)
     settings = {entry["name"]: entry["value"] for entry in shown(broker, "config", "get", "topic", letters)}
     assert (settings["retention.ms"], settings["retention.bytes"]) == ("-1", "-1")
+    assert client.produce(letters, 0, batch(["no letter"])) == "INVALID_TOPIC_EXCEPTION"
     run(broker, "topic", "trim", letters, "--partition", 0, "--before", 1)
     assert run(broker, "consume", letters) == "job 1\n"
     client.delete(topic)

@@ -48,7 +48,7 @@ use crate::{
     router::Stopping,
     shard::{
         produce_gate::Passed,
-        topics::is_internal,
+        topics::is_written_by_brokers,
         view::{View, check_unguarded},
     },
 };
@@ -361,7 +361,7 @@ async fn prepare_one(
     asked: &Asked,
 ) -> Result<(usize, Append), Refused> {
     let resolved = view.resolve_leader(topic, partition)?;
-    if is_internal(&topic.name) {
+    if is_written_by_brokers(&topic.name) {
         return Err(Refused::from(Failure::new(
             ResponseError::InvalidTopicException,
             "only brokers write to this topic",
