@@ -389,7 +389,7 @@ def test_tiering_is_turned_on_for_a_topic_with_history_and_off_again(broker, sto
 
     off = {"remote.storage.enable": "false"}
     assert "remote.log.delete.on.disable" in topic.try_configure(off)
-    topic.configure(off | {"remote.log.delete.on.disable": "true"})
+    topic.configure(off | {"remote.log.delete.on.disable": "true", "remote.storage.backup": "false"})
     store.wait_until_gone(topic)
     assert [topic.offset(timestamp) for timestamp in (EARLIEST, LATEST_TIERED)] == [50, -1]
     assert topic.read() == topic.values[0][50:]
