@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::share::dead_letters;
-
+/// Precedes the name of a topic in that of its own dead-letter topic.
+pub(crate) const OWN_LETTERS_PREFIX: &str = "__dead_letters.";
 /// The name that stands for all resources, the host that stands for all hosts.
 pub const ANY: &str = "*";
 /// The principal that stands for all users.
@@ -339,10 +339,17 @@ impl Acls {
     }
 }
 
+/// The topic whose ACLs say who may read and describe `topic`. That is `topic` itself, unless it is the own
+/// dead-letter topic of one that it names.
+#[must_use]
+pub fn read_as(topic: &str) -> &str {
+    topic.trim_start_matches(OWN_LETTERS_PREFIX)
+}
+
 /// The name whose entries decide on an operation.
 fn judged_name(operation: Operation, resource: ResourceType, name: &str) -> &str {
     match (resource, operation) {
-        (ResourceType::Topic, Operation::Read | Operation::Describe) => dead_letters::read_as(name),
+        (ResourceType::Topic, Operation::Read | Operation::Describe) => read_as(name),
         _ => name,
     }
 }

@@ -13,14 +13,12 @@ use rkyv::{Archive, Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::controller::topics;
+use crate::{access::acl::OWN_LETTERS_PREFIX, controller::topics};
 
 /// The topic setting by which a topic accepts dead letters.
 pub const ACCEPTS: &str = "errors.deadletterqueue.group.enable";
 
-/// Precedes the name of a topic in that of its own dead-letter topic.
-const OWN_PREFIX: &str = "__dead_letters.";
-/// Precedes its id instead, if that name would be too long.
+/// Precedes a topic's id in the name of its own dead-letter topic, if the topic's name is too long for that.
 const OWN_ID_PREFIX: &str = "__dead_letters-";
 
 /// Bytes of a record without its key, value and headers, at most.
@@ -71,7 +69,7 @@ pub fn first_of(runs: impl IntoIterator<Item = Undelivered>, count: usize) -> Ve
 /// The name of a topic's own dead-letter topic.
 #[must_use]
 pub fn own_topic(source: &str, source_id: Uuid) -> String {
-    let name = format!("{OWN_PREFIX}{source}");
+    let name = format!("{OWN_LETTERS_PREFIX}{source}");
     match topics::check_name(&name) {
         Ok(()) => name,
         Err(_) => format!("{OWN_ID_PREFIX}{}", source_id.simple()),
@@ -81,14 +79,7 @@ pub fn own_topic(source: &str, source_id: Uuid) -> String {
 /// Whether this is the name of some topic's own dead-letter topic.
 #[must_use]
 pub fn is_own_topic(topic: &str) -> bool {
-    topic.starts_with(OWN_PREFIX) || topic.starts_with(OWN_ID_PREFIX)
-}
-
-/// The topic whose ACLs say who may read and describe `topic`. That is `topic` itself, unless it is the own
-/// dead-letter topic of one that it names.
-#[must_use]
-pub fn read_as(topic: &str) -> &str {
-    topic.trim_start_matches(OWN_PREFIX)
+    topic.starts_with(OWN_LETTERS_PREFIX) || topic.starts_with(OWN_ID_PREFIX)
 }
 
 /// Why dead letters were not written. It is sent between nodes, so new variants go last.

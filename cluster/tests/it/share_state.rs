@@ -1,8 +1,9 @@
 //! The share coordinator on a log of its encoded records, and batches of dead letters.
 
 use bytes::Bytes;
+use millrace_cluster::access::acl::read_as;
 use millrace_cluster::share::{
-    dead_letters::{Cause, DeadLetterError, Letters, Undelivered, check_name, is_own_topic, own_topic, read_as},
+    dead_letters::{Cause, DeadLetterError, Letters, Undelivered, check_name, is_own_topic, own_topic},
     state::{
         BATCHES_MAX, Coordinator,
         DeliveryState::{self, Acknowledged, Archived, Archiving, Available},

@@ -12,6 +12,7 @@ mod source;
 use std::{cell::OnceCell, rc::Rc, time::Duration};
 
 use millrace_cluster::{
+    access::acl,
     controller::topics::NewTopic,
     metadata::{SAFE_DEFAULTS_LEVEL, record::decode},
     share::dead_letters::{self, ACCEPTS, Appended, DeadLetterError, Letters, Undelivered},
@@ -215,7 +216,7 @@ impl<P: Platform> DeadLetters<P> {
                 let name = dead_letters::own_topic(source, sender.key.topic);
                 // Below that level some nodes may not know who may read the copies, or when they are deleted.
                 let copies = context.view().image.feature_level >= SAFE_DEFAULTS_LEVEL
-                    && dead_letters::read_as(&name) == dead_letters::read_as(source);
+                    && acl::read_as(&name) == acl::read_as(source);
                 (new_letters_topic(&name, &context.settings()), true, copies)
             }
         };
