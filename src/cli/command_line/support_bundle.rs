@@ -130,7 +130,8 @@ impl SupportBundle {
         let missing = match bundle.missing.is_empty() {
             true => String::new(),
             false => format!(
-                "Missing, because nothing answered: {}. Name the broker with --bootstrap and --admin\n",
+                "Missing, for the reasons in the file: {}. Name the broker with --bootstrap and --admin. If it needs a \
+                 login, give --command-config and --admin http://USER:PASSWORD@HOST:PORT\n",
                 bundle.missing.join(", ")
             ),
         };
