@@ -2,16 +2,10 @@
 groups:
   - name: millrace
     rules:
-      # A coordinator knows the lag of partitions that it has a replica of. For the others, sums of
-      # the leaders' high watermarks and of the committed offsets tell. Each may lack partitions, so
-      # the larger one counts. Needs the job for /metrics/partitions.
+      # Each leader reports a group's lag in its own partitions. The coordinator's total stands in on
+      # a single broker, and for groups without lag. Needs the job for /metrics/partitions.
       - record: group:millrace_lag:max
-        expr: >-
-          max by (group) (
-          millrace_group_total_lag
-          or sum by (group) (clamp_min(
-          sum by (topic) (millrace_topic_led_high_watermarks)
-          - on (topic) group_right () max by (group, topic) (millrace_group_topic_committed_offsets), 0)))
+        expr: max by (group) (millrace_group_total_lag or sum by (group) (millrace_group_led_lag))
       - alert: MillraceGroupFallsBehind
         expr: group:millrace_lag:max > 100000 and delta(group:millrace_lag:max[15m]) > 0
         for: 15m

@@ -1,15 +1,12 @@
 //! Metrics of consumer groups: a total for each one that lags, and single offsets as far as there is
 //! room.
 //!
-//! A coordinator knows where a partition ends only if it has a replica. For other partitions the lag
-//! is the difference of two sums, that of a group's offsets here and that of the high watermarks on
-//! the leaders; `scripts/observability/alerts.yml` has the rule.
-
-use std::collections::BTreeMap;
+//! A coordinator knows where a partition ends only if it has a replica. So each leader also asks for the
+//! groups' lag in its own partitions, and `scripts/observability/alerts.yml` adds those up.
 
 use super::{
-    group_report::{Commit, GroupReport, Groups},
-    metrics::{Reports, one, partitions},
+    group_report::{Commit, GroupReport, Groups, LedLags},
+    metrics::one,
     page::{Labels, Page},
     report::CoordinatorReport,
 };
@@ -18,11 +15,7 @@ use super::{
 const CAUGHT_UP_MAX: usize = 10_000;
 
 /// Adds the metrics. `groups` is `None` if the first shard has not reported them in time.
-pub(super) fn add(page: &mut Page, reports: &Reports, known: &CoordinatorReport, groups: Option<&Groups>) {
-    // Without one of the shards the sums would be too low.
-    if reports.iter().all(Option::is_some) && known.view.image.brokers().count() > 1 {
-        led_high_watermarks(page, reports, known);
-    }
+pub(super) fn add(page: &mut Page, known: &CoordinatorReport, groups: Option<&Groups>) {
     let left_out = match groups {
         Some(groups) => {
             commits(page, groups);
@@ -56,17 +49,6 @@ fn totals(page: &mut Page, all: &[GroupReport]) -> usize {
         "Partitions that a group's total lacks, because they have no replica on this broker.",
         None,
         in_part.map(|group| (labels(group), group.offsets_without_lag as f64)),
-    );
-    let sums = shown.iter().flat_map(|group| {
-        let sample =
-            |(topic, sum): &(String, i64)| ([labels(group), vec![("topic", topic.clone())]].concat(), *sum as f64);
-        group.sums.iter().map(sample)
-    });
-    page.gauges(
-        "millrace_group_topic_committed_offsets",
-        "Sum of a group's offsets in a topic, if all partitions have a commit and the group's total is incomplete.",
-        None,
-        sums,
     );
     streams_groups(page, &shown);
     all.len() - shown.len()
@@ -126,23 +108,12 @@ fn commits(page: &mut Page, groups: &Groups) {
     );
 }
 
-fn led_high_watermarks(page: &mut Page, reports: &Reports, known: &CoordinatorReport) {
-    // A partition that changes its core may be in the reports of both.
-    let mut topics: BTreeMap<&str, BTreeMap<u32, i64>> = BTreeMap::new();
-    for report in partitions(reports) {
-        if let Some(topic) = known.view.image.topic_by_id(&report.key.topic)
-            && let Some(partition) = topic.partitions.get(report.key.partition as usize)
-            && partition.leader == Some(known.view.me)
-        {
-            let ends = topics.entry(&topic.name).or_default();
-            ends.insert(report.key.partition, report.status.high_watermark.0);
-        }
-    }
-    let sum = |ends: BTreeMap<u32, i64>| ends.into_values().map(|end| end as f64).sum();
+/// Adds the groups' lag in the partitions that this broker leads.
+pub(super) fn add_led_lags(page: &mut Page, lags: &LedLags) {
     page.gauges(
-        "millrace_topic_led_high_watermarks",
-        "Sum of the high watermarks of a topic's partitions that this broker leads.",
+        "millrace_group_led_lag",
+        "A group's lag in the partitions that this broker leads, unless it is 0. The sum over all brokers is complete.",
         None,
-        (topics.into_iter()).map(|(topic, ends)| (vec![("topic", topic.to_owned())], sum(ends))),
+        (lags.iter()).map(|(group, lag)| (vec![("group", group.to_string())], *lag as f64)),
     );
 }

@@ -11,11 +11,12 @@ use std::{
     time::Duration,
 };
 
-use millrace_broker::kafka::service::Service;
+use millrace_broker::{kafka::service::Service, replication::positions};
 use millrace_cluster::{
     group::{
         classic::Group,
-        modern::{GroupKind, TaskCounts, decode_assignment},
+        modern::{GroupKind, TaskCounts},
+        positions::Log,
     },
     metadata::{Image, TopicImage},
     share::state::{StateError, Summary},
@@ -36,6 +37,12 @@ pub(super) const SHARED_MAX: usize = 10_000;
 const SHARED_AT_ONCE: usize = 16;
 /// Timeout for all these calls, so that a missing share coordinator does not hide the other groups.
 const SHARED_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Timeout for the coordinators' responses about the partitions that this broker leads.
+const LED_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The lag of each group that has some in the partitions that this broker leads, by its [shortened] id.
+pub(super) type LedLags = Vec<(Arc<str>, i64)>;
 
 /// From the log start to the high watermark, of the partitions with a replica on this broker.
 pub(super) type Ends = PartitionMap<Range<Offset>>;
@@ -80,9 +87,6 @@ pub(super) struct GroupReport {
     pub lag: i64,
     /// Offsets of other partitions, and share states that are not known: `lag` lacks them.
     pub offsets_without_lag: usize,
-    /// If there are any: for each topic of which it has committed every partition, the sum of the
-    /// offsets.
-    pub sums: Vec<(String, i64)>,
     /// Only a streams group has tasks.
     pub tasks: Option<TaskCounts>,
     /// Why a streams group assigns no tasks.
@@ -214,6 +218,25 @@ fn shared_partitions(group: &Group, image: &Image) -> impl Iterator<Item = Parti
     topics.flat_map(|(topic, _, count)| (0..count as u32).map(move |partition| PartitionKey { topic, partition }))
 }
 
+/// Asks the coordinators of all nodes about the partitions that this broker leads.
+pub(super) async fn led_lags(service: Rc<Service>, ends: Ends) -> LedLags {
+    let view = service.context.view();
+    let led = move || {
+        let led_log = |(key, offsets): (PartitionKey, Range<Offset>)| {
+            let leader = view.image.partition(&key.topic, key.partition)?.leader;
+            (leader == Some(view.me)).then(|| Log {
+                key: key.into(),
+                start: offsets.start,
+                end: offsets.end,
+            })
+        };
+        Vec::from_iter(ends.into_iter().filter_map(led_log))
+    };
+    let logs = millrace_runtime::spawn_blocking(led).await;
+    let lags = positions::lags(&service.replication, &logs, LED_PATIENCE).await;
+    lags.into_iter().map(|(id, lag)| (shortened(&id), lag)).collect()
+}
+
 /// Visits every group, a few at a time.
 pub(super) async fn of_node(service: Rc<Service>, ends: Ends, counted: Counted) -> Groups {
     let (groups, view) = (&service.node.coordinator().groups, service.context.view());
@@ -274,7 +297,6 @@ fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, cou
         uncommitted: 0,
         lag: 0,
         offsets_without_lag: shares.missing(group, image, counted),
-        sums: Vec::new(),
         tasks: group.streams().map(|streams| streams.task_counts()),
         not_ready: (group.streams().and_then(|streams| streams.not_ready())).map(|status| match status.code() {
             1 => "missing_sources",
@@ -284,24 +306,19 @@ fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, cou
     };
     let offsets: Vec<_> = shares.positions(group, image).collect();
     report.offsets = offsets.len();
-    let mut assigned = assigned_topics(group, image);
+    let mut assigned = group.assigned_topics(image);
     for of_topic in offsets.chunk_by(|one, other| one.topic == other.topic) {
         // A deleted topic has no lag.
         let Some(topic) = image.topic(of_topic[0].topic).filter(|topic| counted.has(&topic.id)) else {
             continue;
         };
-        let mut sum = 0_i64;
         for position in of_topic {
             match position.lag(ends, topic) {
                 Some(lag) => report.lag = report.lag.saturating_add(lag),
                 None => report.offsets_without_lag += 1,
             }
-            sum = sum.saturating_add(position.done());
         }
-        let is_assigned = assigned.remove(&topic.id);
-        if of_topic.len() == topic.partitions.len() {
-            report.sums.push((topic.name.clone(), sum));
-        } else if is_assigned {
+        if assigned.remove(&topic.id) && of_topic.len() < topic.partitions.len() {
             report.add_uncommitted(topic, of_topic, ends);
         }
     }
@@ -312,28 +329,7 @@ fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, cou
     {
         report.add_uncommitted(topic, &[], ends);
     }
-    if report.offsets_without_lag == 0 {
-        report.sums = Vec::new();
-    }
     report
-}
-
-/// The topics of which members have partitions; none for a share group, which does not commit.
-fn assigned_topics(group: &Group, image: &Image) -> HashSet<Uuid> {
-    let mut topics = HashSet::new();
-    if group.kind() == GroupKind::Share {
-        return topics;
-    }
-    if let Some(modern) = group.modern() {
-        topics.extend(modern.members().flat_map(|member| member.topic_ids()));
-    } else if let Some(streams) = group.streams() {
-        topics.extend(streams.assigned_topics().filter_map(|name| Some(image.topic(name)?.id)));
-    } else if group.protocol_type.as_deref() == Some("consumer") {
-        for member in group.members.iter() {
-            topics.extend(decode_assignment(&member.assignment, image).unwrap_or_default().keys());
-        }
-    }
-    topics
 }
 
 /// The id of a group, for metrics and the console: clients choose ids of up to 32,767 bytes, and they

@@ -60,7 +60,6 @@ pub use self::console::formats;
 pub use self::monitor::Monitor;
 use self::{
     console::{Console, Visitor},
-    group_report::Counted,
     metrics::{Reports, TopicTotals},
     monitor::PATIENCE,
     stalls::Stalls,
@@ -245,11 +244,7 @@ impl Pages {
             }
             "/metrics/partitions" => {
                 let _turn = self.console.scraping.acquire(1).await;
-                let reports = self.monitor.reports().await;
-                metrics_text(metrics::partitions_page(
-                    &reports,
-                    self.monitor.groups(&reports, Counted::ALL).await.as_ref(),
-                ))
+                metrics_text(self.monitor.partitions_page().await)
             }
             "/delays" => {
                 let _turn = self.console.scraping.acquire(1).await;

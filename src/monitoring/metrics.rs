@@ -526,7 +526,7 @@ pub(super) fn partitions_page(reports: &Reports, groups: Option<&Groups>) -> Pag
         follower_lags,
     );
     tiering_metrics::add_partitions(&mut page, reports, &view.image);
-    group_metrics::add(&mut page, reports, coordinator, groups);
+    group_metrics::add(&mut page, coordinator, groups);
     page
 }
 

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures_lite::future::zip;
 use millrace_broker::{
     kafka::service::{Clients, Service},
     router::{Router, Stopping},
@@ -15,8 +16,10 @@ use millrace_engine::sync::concurrently;
 use thiserror::Error;
 
 use super::{
-    group_report::{self, Counted, Groups},
+    group_metrics,
+    group_report::{self, Counted, Ends, Groups, LedLags},
     metrics::{self, Reports},
+    page::Page,
     report,
 };
 
@@ -85,10 +88,32 @@ impl Monitor {
     /// Has the first shard compare committed offsets with the ends that the shards have reported.
     pub(super) async fn groups(&self, reports: &Reports, counted: Counted) -> Option<Groups> {
         metrics::coordinator(reports)?;
-        let ends = metrics::partitions(reports).map(|p| (p.key, p.log_start..p.status.high_watermark));
-        let ends = ends.collect();
+        let ends = ends(reports);
         let work = move |node| group_report::of_node(node, ends, counted);
         let reported = self.services.call_elsewhere(0, work);
         tokio::time::timeout(GROUPS_PATIENCE, reported).await.ok()?.ok()
     }
+
+    /// Has the first shard ask all coordinators about the partitions that this broker leads.
+    async fn led_lags(&self, reports: &Reports) -> Option<LedLags> {
+        // The totals of a single broker's coordinator are complete.
+        metrics::coordinator(reports).filter(|known| known.view.image.brokers().count() > 1)?;
+        let ends = ends(reports);
+        let reported = (self.services).call_elsewhere(0, move |node| group_report::led_lags(node, ends));
+        tokio::time::timeout(GROUPS_PATIENCE, reported).await.ok()?.ok()
+    }
+
+    /// The metrics of partitions and groups.
+    pub(super) async fn partitions_page(&self) -> Page {
+        let reports = self.reports().await;
+        let (groups, lags) = zip(self.groups(&reports, Counted::ALL), self.led_lags(&reports)).await;
+        let mut page = metrics::partitions_page(&reports, groups.as_ref());
+        group_metrics::add_led_lags(&mut page, &lags.unwrap_or_default());
+        page
+    }
+}
+
+fn ends(reports: &Reports) -> Ends {
+    let partitions = metrics::partitions(reports);
+    (partitions.map(|p| (p.key, p.log_start..p.status.high_watermark))).collect()
 }

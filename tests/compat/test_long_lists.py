@@ -9,6 +9,7 @@ from browser import CHROMIUM, console_tab, needs_chromium
 from cluster import Cluster
 from commands import run
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
+from confluent_kafka.admin import NewPartitions
 from conftest import ROOT, free_port
 from frames import answer, connect, request, text
 from monitoring import get, records, samples
@@ -91,7 +92,8 @@ def test_the_page_says_how_many_replicas_and_headers_it_leaves_out(monitored):
 
 @pytest.fixture
 def spread():
-    """The samples of each node, of a group that is 3 + 4 + 5 records behind in partitions on three nodes."""
+    """The samples of each node, of a group that is 3 + 4 + 5 records behind in partitions on three nodes.
+    It has no offset in a fourth partition."""
     cluster, ports = Cluster(start=False), []
     try:
         for node in cluster.nodes:
@@ -101,6 +103,7 @@ def spread():
         cluster.create("t", 3, 1, **{"min.insync.replicas": "1"})
         fill(cluster.bootstrap, 3, 10)
         admin = cluster.admin()
+        admin.create_partitions([NewPartitions("t", 4)])["t"].result(60)
         offsets = ConsumerGroupTopicPartitions("g", [TopicPartition("t", number, 7 - number) for number in range(3)])
         admin.alter_consumer_group_offsets([offsets])["g"].result(60)
         yield [samples(port, "/metrics/partitions") for port in ports]
@@ -112,8 +115,7 @@ def test_the_total_includes_partitions_of_other_nodes(spread, tmp_path):
     coordinator, = (found for found in spread if by_group(found, "millrace_group_total_lag"))
     assert by_group(coordinator, "millrace_group_total_lag")["g"] in (3, 4, 5)
     assert by_group(coordinator, "millrace_group_offsets_without_lag") == {"g": 2}
-    ends = sum(found["millrace_topic_led_high_watermarks", ("topic", "t")] for found in spread)
-    assert ends - by_group(coordinator, "millrace_group_topic_committed_offsets")["g"] == 12
+    assert sorted(by_group(found, "millrace_group_led_lag")["g"] for found in spread) == [3, 4, 5]
     series = [{"series": name + "{" + "".join(f'{label}="{value}",' for label, value in labels) + f'instance="{node}"}}', "values": f"{sample}+0x2"}
               for node, found in enumerate(spread) for (name, *labels), sample in found.items()]
     expected = [{"labels": 'group:millrace_lag:max{group="g"}', "value": 12}]

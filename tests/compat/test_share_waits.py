@@ -149,6 +149,7 @@ def test_the_console_shows_the_jobs_of_another_node_to_those_who_may_describe_th
     for delivery in (1, 2):
         assert worker.take() == [(0, 0, delivery)]
         assert worker.acknowledge((0, 0, RELEASE)) == OK
+    millrace("config", "set", "topic", queue.topic, "retention.ms=7d", "-b", f"127.0.0.1:{worker.port}")
     millrace("config", "set", "group", queue.group, "share.delivery.delay.ms=8d", "-b", f"127.0.0.1:{worker.port}")
     wait("the leader has the delay", lambda: "may expire before" in describe(queue)[1])
     queue.add(5)

@@ -9,6 +9,7 @@
 //! [`deletions`] of records and [`unproven`] elections are decided here too.
 
 pub mod access;
+pub mod added_partitions;
 #[doc(hidden)]
 pub mod balancer;
 pub mod brokers;

@@ -10,7 +10,9 @@ use super::{
     placement::Place,
     size,
 };
-use crate::metadata::{ConfigResource, Facts, Image, MetadataRecord, NodeId, PartitionImage};
+use crate::metadata::{
+    ConfigResource, Facts, Image, MetadataRecord, NodeId, PartitionImage, SAFE_DEFAULTS_LEVEL, rows,
+};
 
 /// A topic to be created.
 #[derive(Clone, Debug)]
@@ -267,6 +269,13 @@ pub fn create(
     size::check_configs(image, &records)?;
     held_names::check(image, &topic.name)?;
     Ok(records)
+}
+
+/// The record that lets coordinators refuse the offsets of a former topic with the name of a new one. Copies and
+/// restored topics have none: their consumers bring offsets with the leader epochs of another log.
+#[must_use]
+pub fn note_first_epoch(image: &Image, id: Uuid) -> Option<MetadataRecord> {
+    (image.feature_level >= SAFE_DEFAULTS_LEVEL).then(|| rows::FIRST_EPOCH.of(id).set(first_epoch(image)))
 }
 
 /// Deletes a topic.

@@ -33,6 +33,18 @@ pub(super) const COMMITTED_BYTES: usize = 2 * size_of::<(i32, Committed)>();
 const TOPIC_BYTES: usize = 2 * size_of::<(String, BTreeMap<i32, Committed>)>() + 200;
 
 impl Committed {
+    /// The offset 0, which no client has committed.
+    #[must_use]
+    pub fn at_start(topic_id: Uuid, commit_ms: i64) -> Self {
+        Self {
+            offset: Offset(0),
+            leader_epoch: LeaderEpoch::NONE,
+            metadata: String::new(),
+            commit_ms,
+            topic_id: Some(topic_id),
+        }
+    }
+
     /// Its memory, bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {

@@ -101,6 +101,12 @@ kinds! {
     /// A delegation token, by its id. From feature level 23 on.
     pub DELEGATION_TOKEN: <(), String, DelegationToken> = "cluster/tokens", "";
 
+    /// The first leader epoch of a topic that a client has created. From feature level 25 on.
+    pub FIRST_EPOCH: <Uuid, (), LeaderEpoch> = "groups/topics/", "first.epoch";
+    /// While groups may lack offsets in a topic's added partitions: for each partition of `__consumer_offsets`, the
+    /// first of those (`controller/added_partitions.rs`). From feature level 25 on.
+    pub ADDED: <(), Uuid, Vec<u32>> = "groups/added", "";
+
     /// The slots of a topic that has cores to itself (`cores/pins.rs`).
     pub(crate) PIN: <Uuid, (), Vec<u32>> = "cores/pins/", "slots";
     /// The core to which an operator has moved a node's replica.

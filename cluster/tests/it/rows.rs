@@ -89,6 +89,11 @@ fn rows_keep_the_text_of_the_releases() {
             r#"cluster/request.time {"user":{"Is":"a"},"client_id":"Default","ip":null} 5000"#,
         ),
         (rows::CROWDED.at(NodeId(4)).set(True), "cluster/crowded 4 true"),
+        (
+            rows::FIRST_EPOCH.of(ID).set(LeaderEpoch(7)),
+            "groups/topics/ID first.epoch 7",
+        ),
+        (rows::ADDED.at(ID).set(vec![1, 3]), "groups/added ID [1,3]"),
         (rows::CLOSED.of(ID).set(True), "tiering/topics/ID closed true"),
         (
             rows::DELETED_TOPIC.at(ID).set(DeletedTopic {

@@ -72,7 +72,7 @@ pub fn new_log_start(state: &LogState, config: &LogConfig, now_ms: i64) -> Optio
     let end_of = |i: usize| segments.get(i + 1).map_or(state.log_end(), |next| next.base);
     let mut keep_from = 0;
     if config.retention_ms >= 0 {
-        while keep_from < segments.len() {
+        while keep_from < segments.len() && end_of(keep_from) <= config.expires_below {
             let segment = &segments[keep_from];
             let is_empty = segment.base >= end_of(keep_from);
             let newest = newest(state, keep_from);

@@ -30,6 +30,8 @@ pub struct LogConfig {
     pub retention_ms: i64,
     /// The oldest segments are removed while the log is larger than this; -1 for never.
     pub retention_bytes: i64,
+    /// Only segments that end at or below this offset are removed for their age.
+    pub expires_below: Offset,
     /// A flush is due after so many records; 1 for one before every acknowledgement.
     pub flush_messages: i64,
     /// A flush is due so long after an unflushed append.
@@ -45,6 +47,7 @@ impl Default for LogConfig {
             segment_ms: 7 * 24 * 3_600_000,
             retention_ms: 7 * 24 * 3_600_000,
             retention_bytes: -1,
+            expires_below: Offset::MAX,
             flush_messages: 1,
             flush_ms: i64::MAX,
             is_internal: false,

@@ -327,8 +327,9 @@ define_broker_settings! {
             /// Maximum size of the metadata of an offset commit. Larger ones are rejected with
             /// OFFSET_METADATA_TOO_LARGE.
             offset_metadata_max_bytes: ByteSize = "offset.metadata.max.bytes", Int(0, INT), "4096";
-            /// Committed offsets are deleted when their group has been empty for this long.
-            offsets_retention: Duration = "offsets.retention.minutes", Int(1, INT), "10080";
+            /// Committed offsets are deleted when their group has been empty for this long. With -1 they stay
+            /// until the group or the topic is deleted. Kafka's default is 10080.
+            offsets_retention: Option<Duration> = "offsets.retention.minutes", IntOr(-1, 1, INT), "-1";
             /// Number of partitions of `__consumer_offsets`. It cannot change once the topic
             /// exists.
             offsets_topic_num_partitions: i32 = "offsets.topic.num.partitions", Int(1, 10_000), "50";

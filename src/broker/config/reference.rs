@@ -272,7 +272,7 @@ mod tests {
     fn defaults_are_explained_where_numbers_are_hard_to_read() {
         for (name, expected) in [
             ("log.retention.ms", Some("7 days")),
-            ("offsets.retention.minutes", Some("7 days")),
+            ("offsets.retention.minutes", None),
             ("producer.id.expiration.ms", Some("1 day")),
             ("controller.quorum.election.timeout.ms", None),
             ("core.imbalance.check.interval.seconds", None),

@@ -22,7 +22,8 @@ define_topic_settings! {
             cleanup_policy: Vec<CleanupPolicy> =
                 "cleanup.policy", ListOf(CleanupPolicy::WORDS), "delete", default in "log.cleanup.policy";
             /// Segments are deleted when both their newest timestamp and their last append are older than this; -1
-            /// disables the limit.
+            /// disables the limit. Unless this or its default is set, they also stay until share groups have finished
+            /// them.
             retention: Option<Duration> =
                 "retention.ms", Long(-1, MAX), "604800000", default in "log.retention.ms";
             /// The oldest segments are deleted when the partition is larger than this; -1 disables
@@ -44,7 +45,8 @@ define_topic_settings! {
                 "max.compaction.lag.ms", Long(1, MAX), "9223372036854775807",
                 default in "log.cleaner.max.compaction.lag.ms";
             /// Minimum time that tombstones and transaction markers are kept after their first
-            /// cleaning. They also stay until every replica has cleaned its log past them.
+            /// cleaning. They also stay until every replica has cleaned its log past them and,
+            /// unless this or its default is set, until every group has passed them.
             delete_retention: Duration =
                 "delete.retention.ms", Long(0, MAX), "86400000", default in "log.cleaner.delete.retention.ms";
         }

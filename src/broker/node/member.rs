@@ -16,7 +16,7 @@ use millrace_cluster::{
 use millrace_engine::host::Host;
 
 use super::{
-    balance,
+    added_partitions, balance,
     brokers::{self, Cause, RegisterError},
     clock, condition,
     controller::ControllerDriver,
@@ -157,6 +157,7 @@ pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registratio
     usage::serve(node);
     condition::serve(node);
     positions::serve(node);
+    spawn(node, |n| async move { added_partitions::run(&n).await });
     if node.peers.members().is_cluster() {
         spawn(node, |n| async move { clock::watch(&n).await });
         spawn(node, |n| async move { upkeep::run(&n).await });

@@ -15,6 +15,7 @@
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 
+mod added_partitions;
 pub mod admission;
 pub mod balance;
 pub mod brokers;

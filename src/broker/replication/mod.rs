@@ -19,6 +19,7 @@ pub mod calls;
 mod channel;
 mod comparing;
 pub(crate) mod cuts;
+pub(crate) mod default_retention;
 mod deletions;
 mod due_partitions;
 pub mod following;

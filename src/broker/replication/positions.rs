@@ -30,7 +30,7 @@ use crate::shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 
 /// The groups that a question is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Groups {
+pub(crate) enum Groups {
     /// Groups of every type.
     All,
     /// Share groups only.
@@ -49,8 +49,7 @@ impl Groups {
 
 /// Why it is not known where all groups stand.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "the messages describe them")]
-pub enum UnknownPositions {
+pub(crate) enum UnknownPositions {
     #[error("this broker is cut off from the metadata quorum")]
     NoLease,
     #[error("the cluster is being restored")]
@@ -68,7 +67,7 @@ pub enum UnknownPositions {
 ///
 /// # Errors
 /// Some coordinator has not answered, or this broker's metadata may not name them all.
-pub async fn lowest<P: Platform>(
+pub(crate) async fn lowest<P: Platform>(
     replication: &Rc<Replication<P>>,
     groups: Groups,
     keys: &[PartitionKey],

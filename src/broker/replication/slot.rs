@@ -55,6 +55,8 @@ pub struct Slot {
     pub(super) removal: RefCell<Option<Rc<Removal>>>,
     /// An object that could not be read back, until the leader's scrub takes it on.
     pub(crate) damaged_object: Cell<Option<Part>>,
+    /// The offset that share groups had reached under a leader epoch, until the retention of the tier takes it.
+    pub(crate) finished_below: Cell<Option<(LeaderEpoch, Offset)>>,
     /// Held by whoever changes the log of a follower or makes it the leader's log.
     pub(super) turn: Rc<Budget>,
     /// The turn, while the partition is transferred to another core.
@@ -105,6 +107,7 @@ impl Slot {
             read_back: RefCell::default(),
             removal: RefCell::default(),
             damaged_object: Cell::new(None),
+            finished_below: Cell::new(None),
             turn: Budget::new(1),
             transfer: RefCell::default(),
             failed: Cell::new(false),

@@ -41,7 +41,7 @@ use crate::{
         slow_disk,
     },
     registry_topic,
-    replication::{Replication, high_watermark_checkpoints},
+    replication::{Replication, default_retention, high_watermark_checkpoints},
     router::{self, Job, Router},
     scrubber,
     shard::{
@@ -304,6 +304,7 @@ impl<P: NodePlatform> FirstShard<P> {
         }
 
         compaction::start(&service.replication);
+        default_retention::start(&service.replication);
         scrubber::start(node);
         member::coordinate(node, registration, &view);
         member::balance_cores(node);
@@ -337,6 +338,7 @@ impl<P: NodePlatform> OtherShard<P> {
         transport.listen(&service.node.peers)?;
         install(&service, handover.view, handover.logs).await;
         compaction::start(&service.replication);
+        default_retention::start(&service.replication);
         scrubber::start(&service.node);
         slow_disk::start(&service.node);
         mirror::start(service.mirrors());

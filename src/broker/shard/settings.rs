@@ -15,7 +15,7 @@ use millrace_cluster::{
     metadata::{ConfigResource, Entries, Image, TopicImage, tier::Role},
     share::partition::Waits,
 };
-use millrace_engine::{PartitionKey, host::Host, log::LogConfig};
+use millrace_engine::{Offset, PartitionKey, host::Host, log::LogConfig};
 
 use super::{
     context::Context,
@@ -211,6 +211,12 @@ impl<H: Host> Context<H> {
                 .retention_bytes
                 .filter(|_| has_retention)
                 .map_or(-1, |size| size.0 as i64),
+            // `replication/default_retention.rs` goes as far as share groups have finished.
+            expires_below: if has_retention && !self.all_topic_settings(topic).is_retention_set {
+                Offset(0)
+            } else {
+                Offset::MAX
+            },
             flush_messages: if is_internal {
                 1
             } else {

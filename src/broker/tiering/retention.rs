@@ -9,7 +9,7 @@ use millrace_cluster::metadata::{
 };
 use millrace_engine::{
     Offset,
-    log::{LogState, retention},
+    log::{LogConfig, LogState, retention},
     sync::concurrently,
 };
 
@@ -30,6 +30,8 @@ const RELEASED_AT_ONCE: usize = 16;
 /// Limits of the age and the size of a tier. `None` is no limit.
 struct Limits {
     ms: Option<i64>,
+    /// Only objects that end at or below this offset are beyond `ms`.
+    expires_below: Offset,
     bytes: Option<u64>,
     /// The time up to which an object's age counts.
     now_ms: i64,
@@ -68,7 +70,10 @@ impl<P: NodePlatform> Led<P> {
         let pending = self.slot.partition.with_state(|log| bytes_from(log, catalog.end));
         let is_beyond = |object: &Part| {
             let later = catalog.bytes_from(object).saturating_sub(object.bytes) + pending;
-            (limits.ms).is_some_and(|ms| limits.now_ms.saturating_sub((limits.time_of)(object, wall_ms)) > ms)
+            let age_ms = limits.now_ms.saturating_sub((limits.time_of)(object, wall_ms));
+            limits
+                .ms
+                .is_some_and(|ms| age_ms > ms && object.end <= limits.expires_below)
                 || limits.bytes.is_some_and(|bytes| later >= bytes)
         };
         let stays = |object: Part| (object.base..object.end).contains(&offset) && !is_beyond(&object);
@@ -101,7 +106,12 @@ impl<P: NodePlatform> Led<P> {
 
     /// Applies `retention.ms` and `retention.bytes`, to the objects first.
     pub(super) async fn expire(&self, wanted: &Wanted) -> Result<(), TierError> {
-        let (catalog, total) = (self.catalog(), &wanted.total);
+        let catalog = self.catalog();
+        let finished = (self.slot.finished_below.take()).filter(|(epoch, _)| *epoch == self.progress.epoch);
+        let total = &LogConfig {
+            expires_below: (wanted.total.expires_below).max(finished.map_or(Offset(0), |(_, offset)| offset)),
+            ..wanted.total
+        };
         let context = &self.tiering.context;
         let now_ms = context.engine.expiry_time_ms(total.retention_ms);
         let start = if catalog.has_records() {
@@ -110,6 +120,7 @@ impl<P: NodePlatform> Led<P> {
             let has_passed = |ms: &i64| restored_ms.is_none_or(|restored_ms| now_ms.saturating_sub(restored_ms) > *ms);
             let limits = Limits {
                 ms: Some(total.retention_ms).filter(|ms| *ms >= 0 && has_passed(ms)),
+                expires_below: total.expires_below,
                 bytes: total.retention_bytes.try_into().ok(),
                 now_ms,
                 time_of: |object, _| newest_ms(object),
@@ -165,6 +176,7 @@ impl<P: NodePlatform> Led<P> {
         let (catalog, tiering, key) = (self.catalog(), &self.tiering, self.slot.key);
         let limits = Limits {
             ms: (settings.local_retention).map(|time| time.as_millis().try_into().unwrap_or(i64::MAX)),
+            expires_below: Offset::MAX,
             bytes: settings.local_retention_bytes,
             // The store keeps these records, so a doubted clock need not fill the disks.
             now_ms: tiering.context.engine.settled_ms(),

@@ -5,6 +5,7 @@
 //! given); then sleep until [`next_deadline`](Coordinator::next_deadline). Time is ms since 1970
 //! and comes from the caller.
 
+mod added_partitions;
 mod members;
 mod memory;
 mod modern;
@@ -54,7 +55,7 @@ pub struct GroupConfig {
     pub memory_max: GroupMemory,
     /// `offset.metadata.max.bytes`
     pub metadata_max_bytes: usize,
-    /// `offsets.retention.minutes`, in ms
+    /// `offsets.retention.minutes`, in ms; `i64::MAX` if offsets do not expire.
     pub offsets_retention_ms: i64,
 }
 

@@ -290,9 +290,14 @@ fn synced(member: &ModernMember, image: &Image) -> Synced {
         .as_ref()
         .and_then(|classic| classic.protocols.iter().next());
     let subscription = preferred.map_or(&[][..], |(_, subscription)| subscription);
+    // A classic leader may have assigned any name. Only for its subscription has the member shown the right to learn
+    // whether a topic exists.
+    let is_subscribed = |name: &String| member.profile.topics.binary_search(name).is_ok();
+    let mut assignment = member.assignment();
+    assignment.retain(|id, _| image.topic_by_id(id).is_some_and(|topic| is_subscribed(&topic.name)));
     Synced {
         protocol_type: Some(GroupType::Consumer.name().to_owned()),
         protocol: preferred.map(|(name, _)| name.clone()),
-        assignment: embedded::encode_assignment(&member.assignment(), subscription, image),
+        assignment: embedded::encode_assignment(&assignment, subscription, image),
     }
 }

@@ -18,6 +18,41 @@ const NOW_MS: i64 = 1_800_000_000_000;
 const SINCE_MS: i64 = 1_700_000_000_000;
 
 #[test]
+fn positions_25() {
+    use millrace_cluster::{
+        group::positions::{Answer, Log, Question},
+        metadata::record,
+    };
+    let key = millrace_engine::PartitionKey {
+        topic: Uuid::from_bytes(*b"id of this topic"),
+        partition: 7,
+    };
+    let question = Question {
+        logs: vec![Log {
+            key: key.into(),
+            start: Offset(3),
+            end: Offset(90),
+        }],
+        counts_consumers: true,
+        wants_lags: false,
+    };
+    let answer = Answer {
+        group_coordinators: vec![1, 4],
+        share_coordinators: vec![2],
+        lowest: vec![Offset(40), Offset::MAX],
+        lags: vec![("billing of orders".into(), 50)],
+    };
+    let answers = [("answer", Some(answer)), ("none", None)];
+    super::check(
+        "positions-question-25",
+        &[("question", question)],
+        record::encode,
+        record::decode,
+    );
+    super::check("positions-answer-25", &answers, record::encode, record::decode);
+}
+
+#[test]
 fn committed_offset_1() {
     let committed = |topic_id| Committed {
         offset: Offset(1_000_001),

@@ -44,6 +44,7 @@ pub(crate) fn config(shard: u32, incarnation: u64) -> ShardConfig {
 
 pub(crate) const LOG: LogConfig = LogConfig {
     is_internal: false,
+    expires_below: Offset::MAX,
     segment_bytes: 40 << 10,
     segment_ms: i64::MAX,
     retention_ms: -1,

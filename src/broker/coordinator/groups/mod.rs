@@ -7,6 +7,7 @@
 //! those of transactions, `share_offsets.rs` those of share groups, and `added_partitions.rs`
 //! the first ones of new partitions. `positions.rs` tells partitions where the groups stand.
 
+mod added_partitions;
 mod jobs;
 mod machine;
 mod members;
@@ -32,6 +33,7 @@ use millrace_cluster::{
 use millrace_engine::{host::Host, sync::Budget};
 use uuid::Uuid;
 
+pub(crate) use self::added_partitions::unstored_starts;
 use self::{jobs::Jobs, machine::Response};
 pub use self::{offsets::RequestedOffset, transactions::TransactionalCommit};
 use super::runtime::{Instance, Runtime, memory_of_shard};
@@ -92,8 +94,13 @@ fn config(settings: &BrokerSettings, memory_max: GroupMemory) -> GroupConfig {
             ..memory_max
         },
         metadata_max_bytes: settings.offset_metadata_max_bytes.as_usize(),
-        offsets_retention_ms: settings.offsets_retention.as_millis() as i64,
+        offsets_retention_ms: offsets_retention_ms(settings),
     }
+}
+
+/// `i64::MAX` if offsets do not expire.
+fn offsets_retention_ms(settings: &BrokerSettings) -> i64 {
+    (settings.offsets_retention).map_or(i64::MAX, |time| time.as_millis().try_into().unwrap_or(i64::MAX))
 }
 
 /// Java's `String.hashCode`, by which Kafka assigns groups to partitions.

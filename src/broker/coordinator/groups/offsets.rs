@@ -9,12 +9,12 @@ use millrace_cluster::{
         offsets::{Committed, TopicIds},
         records,
     },
-    metadata::Image,
+    metadata::{Image, TopicImage, rows},
 };
 use millrace_engine::{LeaderEpoch, Offset, host::Host, kafka_batch::NewRecord, sync::concurrently};
 use uuid::Uuid;
 
-use super::{Groups, GroupsDriver, Metadata, NO_USER};
+use super::{Groups, GroupsDriver, Metadata, NO_USER, offsets_retention_ms};
 use crate::{
     coordinator::runtime::Instance,
     error::BrokerError,
@@ -102,6 +102,11 @@ fn existing(view: &View, name: &str, committed: Option<Uuid>) -> Option<Uuid> {
     topic.map(|topic| topic.id)
 }
 
+/// Whether a record with this leader epoch is older than a topic. Some clients, such as sarama, send 0 for no epoch.
+fn is_of_former_topic(image: &Image, topic: &TopicImage, epoch: LeaderEpoch) -> bool {
+    epoch.0 > 0 && (image.row(&rows::FIRST_EPOCH.of(topic.id))).is_some_and(|first| epoch < first)
+}
+
 /// Those of these topics that were deleted. `before` is the metadata from before their offsets were
 /// read from the log.
 pub(super) async fn deleted_among<H: Host>(
@@ -141,7 +146,8 @@ impl<P: Platform> GroupsDriver<P> {
     /// commit needs.
     ///
     /// # Errors
-    /// The topic or partition is not in `image`, or [`GroupError::MetadataTooLarge`].
+    /// The topic or partition is not in `image`; [`BrokerError::FencedLeaderEpoch`] for the offset of
+    /// a deleted topic of the same name; or [`GroupError::MetadataTooLarge`].
     pub fn accept(
         &self,
         image: &Image,
@@ -154,6 +160,9 @@ impl<P: Platform> GroupsDriver<P> {
         };
         if !usize::try_from(requested.partition).is_ok_and(|index| index < topic.partitions.len()) {
             return Err(BrokerError::UnknownPartition);
+        }
+        if is_of_former_topic(image, topic, LeaderEpoch(requested.leader_epoch)) {
+            return Err(BrokerError::FencedLeaderEpoch);
         }
         let metadata = requested.metadata.unwrap_or_default();
         self.empty.check_metadata(metadata)?;
@@ -278,7 +287,7 @@ impl<P: Platform> GroupsDriver<P> {
 
 async fn expire<P: Platform>(context: &Context<P::Host>, groups: &Instance<Coordinator, P>) {
     // Commits have the wall clock's time, which may have been set back since the start.
-    let retention_ms = i64::try_from(context.settings().offsets_retention.as_millis()).unwrap_or(i64::MAX);
+    let retention_ms = offsets_retention_ms(&context.settings());
     let now = context.monotonic_ms().min(context.engine.expiry_time_ms(retention_ms));
     for some in groups.look(Coordinator::ids).chunks(EXPIRED_AT_ONCE) {
         let expiring = groups.look(|state| state.expiring(some, now));

@@ -101,8 +101,9 @@ impl Creation {
         if self.times != Named::Once {
             return Err(Failure::new(ResponseError::InvalidRequest, "Duplicate topic name."));
         }
-        let records = topics::create(image, defaults, &Alterable, &self.topic, self.id)?;
+        let mut records = topics::create(image, defaults, &Alterable, &self.topic, self.id)?;
         check_topic(shared, image, &self.topic.name, &records)?;
+        records.extend(topics::note_first_epoch(image, self.id));
         Ok(records)
     }
 }

@@ -220,7 +220,7 @@ fn of_first_shard(service: &Service<impl NodePlatform>, image: &Image) -> [Limit
         LimitUsage::new(
             "committed_offset_bytes",
             usage(taken.offsets, max.offsets),
-            "delete unused groups, lower offsets.retention.minutes, or raise `memory`",
+            "delete unused groups, set or lower offsets.retention.minutes, or raise `memory`",
         ),
         LimitUsage::new(
             "connections",

@@ -5,7 +5,10 @@ use std::rc::Rc;
 
 use bytestring::ByteString;
 use millrace_cluster::{
-    controller::topics::{self, Defaults},
+    controller::{
+        added_partitions,
+        topics::{self, Defaults},
+    },
     metadata::Image,
 };
 use millrace_net::kafka::{
@@ -24,7 +27,7 @@ use crate::{
         service::{Peer, Service, endpoints::nodes_of, quotas::TOO_MANY_CHANGES},
     },
     node::{controller::propose_each, services::NodePlatform},
-    shard::topics::is_internal,
+    shard::topics::{OFFSETS_TOPIC, is_internal},
 };
 
 /// Handles a request.
@@ -58,13 +61,17 @@ pub async fn handle(
             each.collect::<Vec<_>>()
         };
         let assignments = topic.assignments.as_ref().map(replicas);
-        let records = topics::grow(image, defaults, &topic.name, topic.count, assignments.as_deref())?;
+        let mut records = topics::grow(image, defaults, &topic.name, topic.count, assignments.as_deref())?;
         if is_internal(&topic.name) {
             let reason =
                 "The number of partitions of an internal topic cannot change: coordinators find records by it.";
             return Err(Failure::new(ResponseError::InvalidPartitions, reason));
         }
-        (image.topic(&topic.name)).map_or(Ok(()), |topic| check_unguarded(image, topic))?;
+        if let Some(topic) = image.topic(&topic.name) {
+            check_unguarded(image, topic)?;
+            let coordinators = image.topic(OFFSETS_TOPIC).map_or(0, |offsets| offsets.partitions.len());
+            records.extend(added_partitions::note(image, topic, coordinators));
+        }
         Ok((records, ()))
     };
     let grown = propose_each(&service.node, asked, request.validate_only, grow).await;

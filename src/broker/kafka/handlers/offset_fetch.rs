@@ -4,11 +4,16 @@
 //!
 //! With `require_stable` (version 7, KIP-447) a partition that has an offset in an open transaction
 //! gets UNSTABLE_OFFSET_COMMIT. The request first waits a moment for that transaction's marker.
+//!
+//! Unlike in Kafka, a group that reads a topic has the offset 0 in partitions that are added to it.
 
 use std::{rc::Rc, time::Duration};
 
 use bytestring::ByteString;
-use millrace_cluster::group::{GroupError, classic::Group, offsets::Committed};
+use millrace_cluster::{
+    group::{GroupError, classic::Group, offsets::Committed},
+    metadata::Image,
+};
 use millrace_engine::host::Host;
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -22,6 +27,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
+    coordinator::groups::unstored_starts,
     kafka::{common::topics::view_for, errors::Failure, service::Service},
     node::services::NodePlatform,
     router::Stopping,
@@ -195,11 +201,18 @@ async fn fetch(
         .router
         .call(service, 0, move |service| async move {
             let (groups, replication) = (&service.node.coordinator().groups, &service.replication);
+            if let Some(topics) = &wanted {
+                groups.learn_partitions(&service.context, topics).await?;
+            }
             let look = |group: Option<&Group>| {
                 match group.map(|group| group.check_fetch(member_id.as_deref(), member_epoch)) {
                     // A share group has no committed offsets.
                     None | Some(Ok(()) | Err(GroupError::GroupNotFound)) => {
-                        Ok(find(group, &wanted, marker_wait.is_some()))
+                        let mut found = find(group, &wanted, marker_wait.is_some());
+                        if let Some(group) = group {
+                            add_starts(&mut found, &service.context.view().image, group);
+                        }
+                        Ok(found)
                     }
                     Some(Err(error)) => Err(error),
                 }
@@ -243,6 +256,19 @@ fn find(group: Option<&Group>, wanted: &Wanted, requires_stable: bool) -> Found 
         }
     }
     all
+}
+
+/// Adds the offsets of added partitions that the coordinator has yet to store.
+fn add_starts(found: &mut Found, image: &Image, group: &Group) {
+    for (name, partitions) in found {
+        let Some(topic) = image.topic(name) else { continue };
+        let added = unstored_starts(image, group, topic);
+        for (partition, stored) in partitions {
+            if matches!(stored, Stored::Nothing) && added.contains(&partition.cast_unsigned()) {
+                *stored = Stored::Committed(Committed::at_start(topic.id, 0));
+            }
+        }
+    }
 }
 
 fn old_topics(found: Found, code: i16) -> Vec<OffsetFetchResponseTopic> {

@@ -39,7 +39,7 @@ const COMPARED: &[(&str, Exceeds)] = &[
     ("group.max.session.timeout.ms", is_higher),
     ("group.min.session.timeout.ms", |theirs, ours| is_higher(ours, theirs)),
     ("offset.metadata.max.bytes", is_higher),
-    ("offsets.retention.minutes", is_higher),
+    ("offsets.retention.minutes", is_longer),
     (MECHANISMS, |theirs, ours| has_more(theirs, ours, ',')),
     ("sasl.kerberos.principal.to.local.rules", is_other_list),
     ("ssl.principal.mapping.rules", |theirs, ours| theirs != ours),
@@ -55,6 +55,11 @@ fn is_higher(theirs: &str, ours: &str) -> bool {
     theirs
         .parse::<i64>()
         .is_ok_and(|theirs| ours.parse().is_ok_and(|ours| theirs > ours))
+}
+
+/// -1 is no limit.
+fn is_longer(theirs: &str, ours: &str) -> bool {
+    ours != "-1" && (theirs == "-1" || is_higher(theirs, ours))
 }
 
 fn is_other_list(theirs: &str, ours: &str) -> bool {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use millrace_engine::sync::Usage;
+use millrace_engine::{Offset, sync::Usage};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -294,8 +294,10 @@ impl<P: Platform> SharePartitions<P> {
         let total_ms = settings.waits.total_ms(settings.released.share.delivery_count_limit);
         let view = context.view();
         let topic = view.image.topic_by_id(&instance.slot.key.topic);
-        total_ms > 0
-            && topic.is_some_and(|topic| (0..=total_ms).contains(&context.untiered_log_config(topic).retention_ms))
+        let config = topic.map(|topic| context.untiered_log_config(topic));
+        // A retention that nobody has set waits for the jobs.
+        let chosen = config.filter(|config| config.expires_below == Offset::MAX);
+        total_ms > 0 && chosen.is_some_and(|config| (0..=total_ms).contains(&config.retention_ms))
     }
 
     pub(super) fn warn_of_expiring_jobs(&self, instance: &Instance<P>) {
