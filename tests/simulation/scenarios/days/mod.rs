@@ -3,17 +3,19 @@
 //!
 //! The first episodes have no fault (`calm.rs`). No broker may be fenced in them, no ISR may change, and no write may
 //! be refused. The later ones have faults (`faults.rs`). All the while the workloads and the plain clients make their
-//! own checks, and a topic is deleted and created again.
+//! own checks, and a topic is deleted and created again. At the end nine days pass, and groups that were away all the
+//! time must have missed nothing.
 //!
 //! A new feature joins as a [`Workload`] in `features.rs`, and a new kind of fault as an episode.
 
+mod absentees;
 mod calm;
 mod faults;
 mod features;
 
 use millrace_engine::disk::sim::SimRng;
 
-use self::{calm::SteadyProducer, features::Features};
+use self::{absentees::Absentees, calm::SteadyProducer, features::Features};
 use super::Scene;
 use crate::{
     histories,
@@ -36,6 +38,7 @@ struct Day {
     scene: Scene,
     rng: SimRng,
     workloads: Vec<Box<dyn Workload>>,
+    absentees: Absentees,
 }
 
 impl Day {
@@ -48,10 +51,17 @@ impl Day {
         scene.until("the brokers start", |world| world.cluster.is_healthy());
         scene.stage.apply(0, features.metadata.clone())?;
         scene.until("the topics are created", |world| world.cluster.is_healthy());
+        let absentees = Absentees::start(&mut scene);
+        Absentees::keep_adding_partitions(&scene);
         let workloads = features.start_workloads(&mut scene.stage)?;
         scene.runs_plain_clients = true;
         scene.wait(1_000);
-        Ok(Self { scene, rng, workloads })
+        Ok(Self {
+            scene,
+            rng,
+            workloads,
+            absentees,
+        })
     }
 
     fn any_node(&mut self) -> usize {
@@ -107,7 +117,8 @@ impl Day {
             workload.check_end(stage)?;
         }
         stage.world.check_plain_clients()?;
-        Ok(stage.wire.cluster.plan.tally.take())
+        self.absentees.check_return(&mut self.scene);
+        Ok(self.scene.cluster.plan.tally.take())
     }
 }
 
