@@ -15,7 +15,7 @@ def of_restore_points():
             topic.add()
             topic.client.close()
             millrace("group", "seek", "g", "--topic", "t", "--to", "end", *server)
-            millrace("topic", "create", "left-out", "--partitions", 1, *server)
+            millrace("topic", "create", "left-out", "--partitions", 1, "--config", "remote.storage.backup=false", *server)
             lines = set().union(*(printed(f"backup {command}", *server) for command in ("now", "list", "verify")))
             return lines | printed("topic restore", "t", "--as", "again", *server)
 
