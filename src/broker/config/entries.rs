@@ -513,10 +513,6 @@ define_broker_settings! {
             /// `broker.session.timeout.ms` applies, which is also the upper bound, and the default if
             /// only that is set. Give all nodes the same value.
             broker_failover_timeout: Duration = "broker.failover.timeout.ms", Int(100, 600_000), "900";
-            /// While most voters' processes have died, a broker keeps its lease and serves reads for this long. Their
-            /// hosts refuse connections then, but so does a firewall, behind which they may have started again and
-            /// elected other leaders.
-            broker_lease_without_quorum_max: Duration = "broker.lease.without.quorum.max.ms", Long(0, MAX), "60000";
             /// A follower that is behind the other replicas by this time, and by three times their
             /// recent latency, is removed from the ISR. A majority of the replicas and
             /// `min.insync.replicas` always stay.
