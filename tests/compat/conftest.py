@@ -155,6 +155,7 @@ def pytest_runtest_setup(item):
 
 @pytest.fixture
 def disk_path():
+    """A test names it before the fixtures of brokers that write there, so that those stop first."""
     with tempfile.TemporaryDirectory(dir=DISK, prefix="millrace-test-") as folder:
         yield pathlib.Path(folder)
 

@@ -29,7 +29,7 @@ HOSTS = {
 
 
 @pytest.mark.parametrize("host", HOSTS)
-def test_kills_lose_and_repeat_no_record(make_broker, disk_path, host):
+def test_kills_lose_and_repeat_no_record(disk_path, make_broker, host):
     settings = {"memory": "128MiB", "runtime": "ring" if host == "ring" else "auto"}
     broker = make_broker(settings=settings, data_dir=str(disk_path / "data"), preexec_fn=HOSTS[host])
     topic = Client(broker.bootstrap).create(partitions=2)

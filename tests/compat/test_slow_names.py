@@ -59,7 +59,7 @@ def build(library, source):
     return library
 
 
-def test_a_cluster_forms_and_replicates_with_slow_lookups(make_cluster, disk_path):
+def test_a_cluster_forms_and_replicates_with_slow_lookups(disk_path, make_cluster):
     library = build(disk_path / "slow.so", SLOW_LOOKUPS)
     cluster = make_cluster(cores=2, start=False)
     for node in cluster.nodes:
@@ -72,7 +72,7 @@ def test_a_cluster_forms_and_replicates_with_slow_lookups(make_cluster, disk_pat
     assert all("delaying a lookup" in node.log_text() for node in cluster.nodes)
 
 
-def test_nodes_try_all_addresses_of_a_name_and_keep_them_while_lookups_fail(make_cluster, disk_path):
+def test_nodes_try_all_addresses_of_a_name_and_keep_them_while_lookups_fail(disk_path, make_cluster):
     library = build(disk_path / "unreliable.so", UNRELIABLE_LOOKUPS)
     cluster = make_cluster(cores=2, start=False)
     for node in cluster.nodes:
@@ -92,7 +92,7 @@ def test_nodes_try_all_addresses_of_a_name_and_keep_them_while_lookups_fail(make
     assert "failing a lookup" in cluster.node(1).log_text()
 
 
-def test_a_name_that_moves_to_an_empty_node_costs_no_acknowledged_record(make_cluster, disk_path):
+def test_a_name_that_moves_to_an_empty_node_costs_no_acknowledged_record(disk_path, make_cluster):
     """The closed port of the newcomer passes for that of the old process, which is only paused."""
     moved = disk_path / "moved"
     environment = {"LD_PRELOAD": str(build(disk_path / "moving.so", MOVING_NAME)), "MOVED_IF": str(moved)}
