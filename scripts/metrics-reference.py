@@ -146,6 +146,7 @@ def reported(binary: str, names: set[str]) -> dict[str, Metric]:
         run("produce", "copied")
         # One of these partitions has no replica on the group's coordinator.
         run("topic", "create", "spread", "--partitions", "2", "--replicas", "1")
+        run("produce", "spread")
         run("group", "seek", "readers", "--topic", "spread", "--to", "beginning")
         run("topic", "create", "mirrored", "--config", "remote.storage.enable=true", at=source)
         run("mirror", "create", "standby", "--from", source, "--topic", "mirrored")

@@ -129,12 +129,14 @@ def test_records_are_kept_for_as_long_as_retention_says_whatever_headers_state(m
         "max-unknown": batch([record(0), record(1, 5)], 1, times=(now, -1)),
         "max-zero": batch([record(0), record(1, 5)], 1, times=(now, 0)),
         "max-zero-plain": batch([record(0), record(1, 5)], times=(now, 0)),
+        "backfill": batch([record(0)], 3, times=(now - 30 * DAY_MS, now - 30 * DAY_MS)),
     }
     gone = {
-        "old": batch([record(0)], 3, times=(now - 30 * DAY_MS, now)),
-        "told-too-late": batch([record(0)], times=(now - 30 * DAY_MS, now)),
+        "told-too-late-lz4": batch([record(0)], 3, times=(now - 30 * DAY_MS, now + 1_800_000)),
+        "told-too-late": batch([record(0)], times=(now - 30 * DAY_MS, now + 1_800_000)),
     }
-    create_topics(broker, *kept, *gone)
+    create_topics(broker, *kept)
+    create_topics(broker, *gone, **{"retention.ms": "1000"})
     with connect(broker) as connection:
         for topic, sent in {**kept, **gone}.items():
             assert produce(connection, topic.encode(), (0, sent)) == [0], topic
@@ -150,7 +152,7 @@ def test_records_are_kept_for_as_long_as_retention_says_whatever_headers_state(m
         return watching.get_watermark_offsets(TopicPartition(topic, 0), timeout=10)[0]
 
     while {start(topic) for topic in gone} != {1}:
-        assert time.monotonic() - begun < 20, "what is older than a week goes"
+        assert time.monotonic() - begun < 20, "what is older than its retention goes"
         time.sleep(0.2)
     time.sleep(1.5)
     assert {topic: start(topic) for topic in kept} == dict.fromkeys(kept, 0)

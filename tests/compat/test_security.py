@@ -302,7 +302,7 @@ def test_the_log_says_who_mixes_up_protocols(make_broker, certificates):
 def test_refused_connections_are_counted(make_broker, certificates):
     port = free_port()
     broker = start(make_broker, "SASL_SSL", ssl_keystore_location=certificates / "broker.pem",
-                   max_connections_per_ip=3, admin_listen=f"127.0.0.1:{port}")
+                   max_connections_per_ip=3, admin_listen=f"127.0.0.1:{port}", admin_security_protocol="PLAINTEXT")
 
     def refused():
         return {labels[0][1]: value for (name, *labels), value in samples(port).items() if name == "millrace_refused_connections_total"}
