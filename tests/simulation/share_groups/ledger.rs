@@ -106,6 +106,8 @@ pub(super) struct Ledger {
     pub(super) is_drained: bool,
     /// The delay and the first backoff.
     pub(super) wait_ms: i64,
+    /// The cluster began below the feature level from which a group without settings gets copies in its letters.
+    pub(super) predates_default_copies: bool,
     pub(super) tally: Tally,
 }
 
@@ -267,7 +269,8 @@ impl Ledger {
         let fate = origin.and_then(|origin| self.fates.get_mut(&origin));
         let fate = fate.ok_or_else(|| format!("a dead letter is of no record that was delivered: {letter:?}"))?;
         fate.dead_letters += 1;
-        fate.has_letter_without_copy |= letter.value.is_none();
+        let is_copy_due = group != DEFAULTS || !self.predates_default_copies;
+        fate.has_letter_without_copy |= is_copy_due && letter.value.is_none();
         let is_due = fate.rejects > 0 || fate.delivery_count == DELIVERY_LIMITS[group];
         // The letter of a record that is gone has only headers.
         let is_copy = letter.value.is_none() || letter.value == fate.value;

@@ -32,7 +32,7 @@ use std::{
 
 use millrace_broker::coordinator::groups::partition_of;
 use millrace_cluster::{
-    metadata::{ConfigResource, MetadataRecord},
+    metadata::{ConfigResource, MetadataRecord, SAFE_DEFAULTS_LEVEL},
     share::{dead_letters::own_topic, partition::Holder},
 };
 use millrace_engine::PartitionKey;
@@ -180,7 +180,8 @@ impl ShareGroups {
         Self::start_with(wire, Ledger::default())
     }
 
-    fn start_with(wire: &Rc<Wire>, ledger: Ledger) -> Self {
+    fn start_with(wire: &Rc<Wire>, mut ledger: Ledger) -> Self {
+        ledger.predates_default_copies = wire.cluster.image().feature_level < SAFE_DEFAULTS_LEVEL;
         let shared = Rc::new(Shared {
             wire: Rc::clone(wire),
             ledger: RefCell::new(ledger),
