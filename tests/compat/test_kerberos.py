@@ -101,13 +101,14 @@ def test_the_java_client_logs_in_again_and_again(make_broker, realm, tmp_path):
                                         "listener.name.sasl_plaintext.gssapi.connections.max.reauth.ms": 1_500})
     file = tmp_path / "client"
     file.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.kerberos.service.name=kafka\nsasl.jaas.config={realm.jaas('alice')}\n")
+    # The tool sends at once the records that became due during its first login, which takes seconds on a busy host.
     printed = java.run_alone(
         f"-Djava.security.krb5.conf={realm.environment['KRB5_CONFIG']}", java.TOOLS + "ProducerPerformance",
-        "--bootstrap-server", broker.bootstrap, "--topic", "t", "--num-records", "20", "--throughput", "5",
+        "--bootstrap-server", broker.bootstrap, "--topic", "t", "--num-records", "50", "--throughput", "5",
         "--record-size", "10", "--command-config", file, "--print-metrics",
     )
     metrics = {line.split(":")[1]: line.split()[-1] for line in printed.splitlines() if line.startswith("producer-metrics:")}
-    assert float(metrics["record-send-total"]) == 20 and float(metrics["record-error-total"]) == 0
+    assert float(metrics["record-send-total"]) == 50 and float(metrics["record-error-total"]) == 0
     assert float(metrics["successful-reauthentication-total"]) > 0
 
 

@@ -171,6 +171,10 @@ def test_dashboard_and_alerts_use_metrics_that_exist(monitored_cluster, make_bro
     # Every node coordinates one of these groups, and lacks a replica of some partition.
     admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{cluster.node(1).port}"})
     admin.create_topics([NewTopic("spread", 3, 1)])["spread"].result(20)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    for partition in range(3):
+        producer.produce("spread", b"unread", partition=partition)
+    assert producer.flush(30) == 0
     for group in "abcdef":
         offsets = ConsumerGroupTopicPartitions(group, [TopicPartition("spread", n, 0) for n in range(3)])
         admin.alter_consumer_group_offsets([offsets])[group].result(30)
