@@ -83,7 +83,9 @@ def check_previous_build_refuses(cluster, node):
     logged = len(node.log_text())
     node.binary = PREVIOUS
     assert node.launch().process.wait(30) == 1
-    assert f"the cluster is at feature level {NEWEST_LEVEL}" in node.log_text()[logged:], node.log_text()[logged:]
+    # It reads its checkpoint, which has the times of appends now, before the metadata with the level.
+    refusal = "feature bits 0x10 are unknown to this build; use the release that wrote it"
+    assert refusal in node.log_text()[logged:], node.log_text()[logged:]
     node.binary = BINARY
     node.launch().wait_ready()
     cluster.wait_in_sync("load")
