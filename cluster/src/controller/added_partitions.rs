@@ -10,8 +10,8 @@ use uuid::Uuid;
 
 use crate::metadata::{Image, MetadataRecord, SAFE_DEFAULTS_LEVEL, TopicImage, rows::ADDED};
 
-/// The record for the change that grows `topic`, while `__consumer_offsets` has so many partitions. The row of an
-/// earlier change covers later partitions too.
+/// The record for the change that grows `topic`, where `coordinators` is the number of partitions of
+/// `__consumer_offsets`. The row of an earlier change covers later partitions too.
 #[must_use]
 pub fn note(image: &Image, topic: &TopicImage, coordinators: usize) -> Option<MetadataRecord> {
     let row = ADDED.at(topic.id);

@@ -1,7 +1,7 @@
 //! The records of a batch that the cleaner reads and rewrites.
 //!
 //! A batch of a few kilobytes may decompress to `decompress.max.bytes`. So only a small one is kept decompressed. A
-//! large one is decompressed anew for each look at it, one record at a time, and is compressed again in pieces.
+//! large one is decompressed again for each look at it, one record at a time, and is compressed again in pieces.
 
 use std::sync::Arc;
 

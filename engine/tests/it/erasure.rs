@@ -35,7 +35,7 @@ fn holders(host: &SimHost) -> Vec<PathBuf> {
     found
 }
 
-/// Writes the secret so many times to a new partition, which is then deleted.
+/// Writes the secret `count` times to a new partition, which is then deleted.
 async fn write_and_delete(shard: &Shard<SimHost>, partition: u32, count: usize) {
     shard.add_partition(LogState::new(key(partition)), LOG);
     for _ in 0..count {

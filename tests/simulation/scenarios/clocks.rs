@@ -157,7 +157,7 @@ const WEEK: PartitionKey = first_partition(uuid::Uuid::from_u128(1_000));
 /// Covers one check of retention and one of offsets.
 const EXPIRY_MS: i64 = 62_000;
 
-/// A single broker with a record and a committed offset, which both stay for so many minutes. It loses power, and
+/// A single broker with a record and a committed offset, which both stay for `minutes`. It loses power, and
 /// starts with a clock that is a month ahead.
 fn single_broker_a_month_later(minutes: i64) -> Scene {
     let plan = Plan::new(1).with_nodes(1).set("offsets.retention.minutes", minutes);

@@ -26,7 +26,7 @@ use crate::{
 /// The most that other batches hold of a series of dropped ones. Each end of the series may lie in a
 /// chunk of the pool and in one of the heap, of 256 KiB each. The chunks in between are free.
 const GAP_BYTES_MAX: usize = 2 * 2 * (256 << 10);
-/// A large batch stays in its request, which is at most so many times as long.
+/// A large batch stays in its request, whose length is at most this multiple of the batch's.
 const REQUEST_FACTOR: usize = 4;
 
 /// A batch's place in the order of the appends.

@@ -80,7 +80,8 @@ pub(super) async fn store_switch_offsets<P: NodePlatform>(
     MirrorError::all(&stored.await)
 }
 
-/// Removes what a mirror knows of its stages, its groups and the topics that it has yet to copy, before the mirror is removed or gets another role.
+/// Removes what a mirror knows of its stages, its groups and the topics that it has yet to copy, before the mirror
+/// is removed or gets another role.
 pub(super) async fn forget_progress<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),

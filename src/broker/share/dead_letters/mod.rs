@@ -2,8 +2,8 @@
 //! the receiving partition, on any node, appends them: `receiver.rs`. `source.rs` reads the records
 //! that a group copies into its letters.
 //!
-//! Letters are written in order and at least once, and none is left out. The broker writes them for no user: the right to the topics is
-//! checked when a group's settings name one.
+//! Letters are written in order and at least once, and none is left out. The broker writes them for no user: the right
+//! to the topics is checked when a group's settings name one.
 
 mod progress;
 mod receiver;

@@ -10,7 +10,7 @@ use crate::{
 /// Partitions whose start offset a report names.
 const STARTS_MAX: usize = 20;
 
-/// `settings` are those that the restored topic gets. `now_ms` is `None` if the ages of its records begin anew.
+/// `settings` are those that the restored topic gets. `now_ms` is `None` if its records age from the restore.
 pub(super) fn notes(point: &Image, topic: &TopicImage, settings: &TopicSettings, now_ms: Option<i64>) -> Vec<String> {
     let mut starts = Vec::new();
     let mut expired = 0;
