@@ -55,7 +55,7 @@ def test_a_command_that_takes_a_right_away_names_the_node_that_lacks_the_change(
     assert NAMES_NODE_3 in site.run("user delete bob", code=1)
     site.run("user add carol", input="new\n")
     assert admin.expire(tokens[1]) == "REQUEST_TIMED_OUT"
-    assert NAMES_NODE_3 in site.cluster.node(1).log_text()
+    wait("the log names the node", lambda: NAMES_NODE_3 in site.cluster.node(1).log_text())
     site.run("acl add --user alice --topic t --operation read")
 
     site.cluster.node(3).kill()
