@@ -13,7 +13,6 @@ from frozen_folders import RELEASE
 from pki import millrace
 
 CHART = ROOT / "scripts/container/chart"
-MANIFEST = ROOT / "scripts/container/kubernetes.yaml"
 RELEASED_MANIFEST = ROOT / "tests/compat/frozen/0.3.0-kubernetes.yaml"
 ZONE = "topology.kubernetes.io/zone"
 
@@ -59,6 +58,14 @@ def tls_files(folder, *hosts):
 def helm(*arguments, values, kubeconfig=None, chart=CHART):
     return subprocess.run(["helm", *arguments, chart, "--values", "-"], input=json.dumps(values),
                           env=environment_for(kubeconfig), check=False, capture_output=True, text=True, timeout=120)
+
+
+def successor_of_manifest():
+    """What docs/upgrading.md has the users of the released manifest apply."""
+    [values] = re.findall(r"`helm template millrace scripts/container/chart --set (\S+)`", (ROOT / "docs/upgrading.md").read_text())
+    rendered = helm("template", "--set", values, "millrace", values={})
+    assert rendered.returncode == 0, rendered.stderr
+    return rendered.stdout
 
 
 def objects_in(text):

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 import yaml
-from chart import CHART, MANIFEST, RELEASED_MANIFEST, container_of, environment_for, helm, objects_in, parent_chart
+from chart import CHART, RELEASED_MANIFEST, container_of, helm, objects_in, parent_chart, successor_of_manifest
 from chart_pod import FILES, OPEN, OUTSIDE, TLS, USERS, pod_of, render, settings_of, start_fifth_pod
 from conftest import BINARY, ROOT, VERSION
 from needs import need
@@ -33,15 +33,11 @@ def secure():
     })
 
 
-def test_the_manifest_is_current():
+def test_the_chart_keeps_what_a_cluster_of_the_released_manifest_depends_on():
     need("helm")
-    printed = subprocess.check_output([ROOT / "scripts/container/manifest.sh"], env=environment_for(), text=True)
-    assert printed == MANIFEST.read_text(), "run scripts/container/manifest.sh > scripts/container/kubernetes.yaml"
 
-
-def test_the_manifest_keeps_what_a_running_cluster_depends_on():
     def fixed_parts(manifest):
-        objects = objects_in(manifest.read_text())
+        objects = objects_in(manifest)
         objects.pop("ConfigMap/millrace-script", None)
         spec = objects.pop("StatefulSet/millrace")["spec"]
         immutable = [spec[field] for field in ("serviceName", "selector", "podManagementPolicy", "volumeClaimTemplates")]
@@ -49,7 +45,7 @@ def test_the_manifest_keeps_what_a_running_cluster_depends_on():
         secrets = {volume["name"]: volume["secret"] for volume in pod["volumes"] if "secret" in volume}
         return objects, immutable, secrets, pod["securityContext"]
 
-    assert fixed_parts(MANIFEST) == fixed_parts(RELEASED_MANIFEST)
+    assert fixed_parts(successor_of_manifest()) == fixed_parts(RELEASED_MANIFEST.read_text())
 
 
 def test_the_chart_has_the_version_of_the_broker():

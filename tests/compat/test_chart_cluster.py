@@ -14,7 +14,7 @@ import time
 import urllib.error
 
 import pytest
-from chart import CHART, MANIFEST, RELEASED_MANIFEST, parent_chart, released_chart, tls_files
+from chart import CHART, RELEASED_MANIFEST, parent_chart, released_chart, successor_of_manifest, tls_files
 from confluent_kafka import Producer
 from control_plane import ZONES, Namespace, control_plane
 from kubelet import Kubelet
@@ -358,7 +358,7 @@ def test_a_new_installation_does_not_open_the_volumes_of_the_last_release(namesp
     assert 'this cluster has the user "admin"' in kubelet.refusal_of("millrace-0")
 
 
-def test_the_manifest_applies_over_the_released_one(namespace, kubelet, admin, tmp_path):
+def test_the_output_of_helm_template_applies_over_the_released_manifest(namespace, kubelet, admin, tmp_path):
     millrace("cluster", "init-ca", cwd=tmp_path).check_returncode()
     for node in (1, 2, 3):
         millrace("cluster", "issue", "--node-id", node, cwd=tmp_path).check_returncode()
@@ -366,7 +366,8 @@ def test_the_manifest_applies_over_the_released_one(namespace, kubelet, admin, t
     namespace.kubectl("apply", "--filename", RELEASED_MANIFEST)
     kubelet.roll_out()
     kubelet.podman("exec", "millrace-0", "sh", "-c", "millrace topic create orders && echo kept | millrace produce orders")
-    namespace.kubectl("apply", "--filename", MANIFEST)
+    (tmp_path / "rendered.yaml").write_text(successor_of_manifest())
+    namespace.kubectl("apply", "--filename", tmp_path / "rendered.yaml")
     kubelet.roll_out()
     assert admin("consume orders") == "kept"
 

@@ -16,8 +16,8 @@ needs_dpkg = pytest.mark.skipif(not shutil.which("dpkg-deb"), reason="dpkg-deb i
 
 def test_the_container_files_name_settings_that_exist():
     image = (ROOT / "scripts/container/Containerfile").read_text()
-    pods = (ROOT / "scripts/container/kubernetes.yaml").read_text()
-    variables = dict(re.findall(r"^(?:ENV|   ) (MILLRACE_\w+)=(\S+)", image, re.M))
+    pods = (ROOT / "scripts/container/chart/templates/statefulset.yaml").read_text()
+    variables = dict(re.findall(r"^(?:ENV|   ) (MILLRACE_\w+)=(\S+)", image, re.MULTILINE))
     config = pathlib.Path(variables["MILLRACE_CONFIG"])
     mounted = re.findall(r"mountPath: ([^,}\s]+)", pods)
     assert mounted and not any(config.is_relative_to(path) for path in mounted), "a volume would hide it"
