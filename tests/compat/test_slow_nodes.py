@@ -105,6 +105,9 @@ def test_a_paused_broker_whose_port_still_accepts_is_not_fenced_for_a_closed_con
         cluster.wait("a connection is ended", lambda: sum(end_connections(n, paused.cluster_port) for n in others))
         time.sleep(2)
     assert not any("fencing" in node.log_text() for node in others)
+    # Only a connection that the broker has answered can prove its death.
+    paused.signal(signal.SIGCONT)
+    time.sleep(2)
     paused.kill()
     cluster.wait("its death is still noticed", lambda: any("fencing" in node.log_text() for node in others))
 

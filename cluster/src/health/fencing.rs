@@ -22,7 +22,7 @@ use crate::{lease, metadata::NodeId};
 pub struct Contact {
     /// The real time since the broker's last message, if it owes one.
     pub silence: Duration,
-    /// The broker's host has closed its liveness connection, and refuses a new one.
+    /// The broker's own kernel has closed its liveness connection, and refuses a new one.
     pub has_died: bool,
     /// The broker's leases follow from `broker.session.timeout.ms`.
     pub has_long_lease: bool,

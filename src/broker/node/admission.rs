@@ -2,12 +2,12 @@
 
 use millrace_cluster::{
     controller::members::{self, Joining},
-    metadata::Image,
+    metadata::{Image, NodeState},
     peer::{Hello, Introduction},
 };
 
 use super::{services::NodePlatform, state::Node};
-use crate::peers::introduce::is_refused;
+use crate::peers::introduce::{is_new_at, is_refused};
 
 /// Name of this module in the log and in `logging.level`.
 const LOG_TARGET: &str = "millrace::coordinator::admission";
@@ -15,15 +15,23 @@ const LOG_TARGET: &str = "millrace::coordinator::admission";
 /// Makes the node that sends `hello` a member of the metadata quorum, unless there is a reason
 /// against it.
 pub async fn admit(node: &Node, hello: &Hello) -> Introduction {
-    admit_on(node, hello, async |address| is_refused(&node.peers, address).await).await
+    admit_on(node, hello, async |address| is_gone(node, hello, address).await).await
 }
 
-/// As [`admit`], on any platform. `is_refused` says whether no process listens at an address.
+/// Whether the process that had the id of a new node has ended at `address`. A refused connection alone does not
+/// show that, because a firewall refuses them too.
+async fn is_gone(node: &Node, hello: &Hello, address: &str) -> bool {
+    let has_ended = node.suspects.borrow().contains(&hello.node)
+        || NodeState::Stopped.holds(&node.coordinator().controller.quorum.image(), hello.node);
+    is_refused(&node.peers, address).await && (has_ended || is_new_at(&node.peers, hello, address).await)
+}
+
+/// As [`admit`], on any platform. `is_gone` says whether the process at an address has ended.
 #[doc(hidden)]
 pub async fn admit_on(
     node: &Node<impl NodePlatform>,
     hello: &Hello,
-    is_refused: impl AsyncFnOnce(&str) -> bool,
+    is_gone: impl AsyncFnOnce(&str) -> bool,
 ) -> Introduction {
     let not_now = |reason: String| Introduction::NotNow { reason };
     let coordinator = node.coordinator();
@@ -39,7 +47,7 @@ pub async fn admit_on(
     };
     let image = quorum.image();
     if let Some(address) = members::may_live(&image, &joining) {
-        joining.old_is_gone = is_refused(address).await;
+        joining.old_is_gone = is_gone(address).await;
     }
     let generation = image.member(hello.node).map(|member| member.generation);
     // A new data folder belongs to no cluster.

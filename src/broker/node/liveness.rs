@@ -1,18 +1,24 @@
 //! Liveness connections: an idle TCP connection to each other member. The kernel closes it when the
-//! member's process dies, long before a timeout would tell. It is only a hint: a member that still
-//! sends messages or accepts connections is alive, and without such a connection the timeout decides.
+//! member's process dies, long before a timeout would tell.
+//!
+//! A dead member is fenced while its lease would still last, so only that kernel's word counts: an orderly end of a
+//! connection that reaches the member's own socket. A firewall resets connections instead. A proxy does end them in
+//! order, but connects from a port of its own, so each connection begins with a question for the port that the member
+//! sees. Without this proof the timeout decides.
 
 use std::{
-    io::ErrorKind,
-    net::{IpAddr, SocketAddr, TcpListener},
+    io::{ErrorKind, Read, Write},
+    net::{SocketAddr, TcpListener},
+    os::fd::AsFd,
     rc::Rc,
     time::Duration,
 };
 
-use futures_lite::AsyncReadExt;
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::host::Host;
 use millrace_runtime::net::{TcpStream, set_keepalive};
+use rustix::event::{PollFd, PollFlags, poll};
 
 use super::{quorum::QuorumLink, state::Node, suspicion};
 use crate::{
@@ -37,6 +43,8 @@ const HELD_MAX_PER_ADDRESS: usize = 64;
 /// Pauses before each check whether a port refuses connections, ms. The kernel closes all sockets of
 /// a killed process within their sum, also on a busy machine.
 const EXIT_PAUSES_MS: [u64; 4] = [0, 5, 20, 75];
+/// Asks for the port from which a connection comes. The answer has two bytes, the high one first.
+const QUESTION: u8 = b'?';
 
 /// Binds the port for liveness connections, unless it is in use. With SO_REUSEPORT it could share
 /// another broker's port for clients, and hold half of their connections without a response.
@@ -57,27 +65,63 @@ pub(super) fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 /// # Errors
 /// There can be no thread.
 pub fn hold(socket: TcpListener) -> std::io::Result<()> {
-    socket.set_nonblocking(false)?;
+    socket.set_nonblocking(true)?;
     std::thread::Builder::new().name("liveness".into()).spawn(move || {
         cpus::leave_shard();
-        let mut held: Vec<(IpAddr, std::net::TcpStream)> = Vec::new();
+        let mut held = Vec::new();
         loop {
-            let Ok((stream, from)) = socket.accept() else {
+            if serve(&socket, &mut held).is_err_and(|error| error.kind() != ErrorKind::Interrupted) {
                 std::thread::sleep(RETRY);
-                continue;
-            };
-            // Nodes send nothing on these connections; who sends something is closed.
-            held.retain(|(_, s)| s.peek(&mut [0; 1]).is_err_and(|e| e.kind() == ErrorKind::WouldBlock));
-            let of_address = held.iter().filter(|(address, _)| *address == from.ip()).count();
-            let has_place = held.len() < HELD_MAX && of_address < HELD_MAX_PER_ADDRESS;
-            // A host that lost power closes nothing; the kernel has to find out.
-            let is_watched = has_place && set_keepalive(&stream, KEEPALIVE).is_ok();
-            if is_watched && stream.set_nonblocking(true).is_ok() {
-                held.push((from.ip(), stream));
             }
         }
     })?;
     Ok(())
+}
+
+/// Waits for a question, the end of a connection, or a new one.
+fn serve(socket: &TcpListener, held: &mut Vec<Held>) -> std::io::Result<()> {
+    let sockets = held.iter().map(|one| one.stream.as_fd()).chain([socket.as_fd()]);
+    let mut polled = Vec::from_iter(sockets.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)));
+    poll(&mut polled, None)?;
+    let mut has_news = Vec::from_iter(polled.iter().map(|one| !one.revents().is_empty())).into_iter();
+    held.retain_mut(|one| has_news.next() == Some(false) || one.answer());
+    let (stream, from) = match socket.accept() {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+        accepted => accepted?,
+    };
+    let of_address = held.iter().filter(|one| one.from.ip() == from.ip()).count();
+    let has_place = held.len() < HELD_MAX && of_address < HELD_MAX_PER_ADDRESS;
+    // A host that lost power closes nothing; the kernel has to find out.
+    let is_watched = has_place && set_keepalive(&stream, KEEPALIVE).is_ok();
+    if is_watched && stream.set_nonblocking(true).is_ok() {
+        held.push(Held {
+            stream,
+            from,
+            has_answered: false,
+        });
+    }
+    Ok(())
+}
+
+/// An accepted connection. After its answer, this side closes it only if the other side sends more, or ends it.
+struct Held {
+    stream: std::net::TcpStream,
+    from: SocketAddr,
+    has_answered: bool,
+}
+
+impl Held {
+    /// Answers the first question. Returns whether the connection stays.
+    fn answer(&mut self) -> bool {
+        let mut byte = [0];
+        match self.stream.read(&mut byte) {
+            Ok(1) if byte == [QUESTION] && !self.has_answered => {
+                self.has_answered = true;
+                self.stream.write_all(&self.from.port().to_be_bytes()).is_ok()
+            }
+            read => read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock),
+        }
+    }
 }
 
 /// Watches the member at the other end of a link until the link ends.
@@ -95,17 +139,13 @@ pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
         if let Ok(addresses) = dial::first_shard_addresses(&node.peers, peer).await
             && let Ok((mut stream, address)) = dial::first_success(&node.context.host, &addresses, connect).await
         {
-            let opened = node.context.host.uptime();
             suspicion::trust(&node, peer).await;
-            let ended = stream.read(&mut [0; 1]).await;
+            let ended = wait_for_end(&mut stream, peer).await;
             if ended.as_ref().is_err_and(|error| error.kind() == ErrorKind::TimedOut) {
                 // Its host or the network has failed. A new connection tells when it is back.
                 continue;
             }
-            // The kernel resets a connection that a dead process had not accepted yet, and closes others in order.
-            // A firewall resets one too, but only in response to a keepalive.
-            let is_from_its_host = ended.is_ok() || node.context.host.uptime() - opened < KEEPALIVE / 2;
-            if is_from_its_host && has_died(&node, address).await && !node.context.is_stopping() {
+            if matches!(ended, Ok(true)) && has_died(&node, address).await && !node.context.is_stopping() {
                 suspicion::suspect(&node, peer).await;
             }
         }
@@ -115,7 +155,23 @@ pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
     }
 }
 
-/// Whether a member's port refuses connections. A proxy also closes those of a process that lives and holds a lease.
+/// Returns whether the member's own kernel has ended the connection in order.
+async fn wait_for_end(stream: &mut TcpStream, peer: NodeId) -> std::io::Result<bool> {
+    let own = std::net::TcpStream::from(stream.as_fd().try_clone_to_owned()?).local_addr()?;
+    stream.write_all(&[QUESTION]).await?;
+    let mut seen_port = [0; 2];
+    stream.read_exact(&mut seen_port).await?;
+    let is_direct = u16::from_be_bytes(seen_port) == own.port();
+    if !is_direct {
+        tracing::info!(
+            %peer,
+            "a proxy or NAT changes the port of connections to this node: only broker.failover.timeout.ms shows its death"
+        );
+    }
+    Ok(stream.read(&mut [0]).await? == 0 && is_direct)
+}
+
+/// Whether a member's port refuses connections. A process that lives closes one that this side has ended.
 async fn has_died(node: &Node, address: SocketAddr) -> bool {
     for ms in EXIT_PAUSES_MS {
         node.context.host.sleep(Duration::from_millis(ms)).await;
@@ -148,6 +204,18 @@ mod tests {
             let fields: Vec<&str> = line.split_whitespace().collect();
             fields[1].ends_with(&format!(":{port:04X}")) && fields[3] == "01" && fields[5].starts_with("02:")
         })
+    }
+
+    #[test]
+    fn a_held_connection_is_told_its_port_once() -> std::io::Result<()> {
+        let socket = TcpListener::bind("127.0.0.1:0")?;
+        let mut peer = std::net::TcpStream::connect(socket.local_addr()?)?;
+        hold(socket)?;
+        peer.write_all(b"??")?;
+        let mut answer = Vec::new();
+        peer.read_to_end(&mut answer)?;
+        assert_eq!(answer, peer.local_addr()?.port().to_be_bytes());
+        Ok(())
     }
 
     #[test]

@@ -29,7 +29,7 @@ const NEXT_ADDRESS: Duration = Duration::from_millis(250);
 pub(super) enum Purpose {
     /// An outdated address does no harm, because the handshake shows which node has answered.
     Dial,
-    /// A refusal at the address proves that a node has died, so only a new lookup counts.
+    /// What is found at the address is part of a proof that a node has died, so only a new lookup counts.
     Probe,
 }
 
@@ -56,21 +56,56 @@ impl Connector for Rc<Peers> {
 pub async fn open(peers: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKind) -> Result<Stream, LinkError> {
     let dialed = address(peers, to, shard)?;
     let reached = Cell::new(false);
-    let opening = async {
-        let addresses = resolve(peers, &dialed, Purpose::Dial).await?;
-        let patience = async {
-            peers.context.host.sleep(PATIENCE).await;
-            Err(no_response(to, &dialed, &addresses))
-        };
-        futures_lite::future::or(open_now(peers, to, shard, kind, &addresses, &reached), patience).await
-    };
-    let opened = opening.await;
+    let hello = hello(peers, to, shard, kind);
+    let opened = open_at(peers, &hello, &dialed, Purpose::Dial, &reached).await;
     // A node that refuses is at this address.
     if !reached.get() && shard == ShardId::FIRST {
         let registered = registered(peers, to);
         peers.contacts.borrow_mut().failed(to, &dialed, registered.as_deref());
     }
     opened
+}
+
+/// Opens a stream for an introduction to whatever runs as node `to` at an address. It names no data folder, so a member
+/// that runs there cannot take it for a request to join again.
+pub(super) async fn probe(peers: &Rc<Peers>, to: NodeId, address: &str) -> Result<Stream, LinkError> {
+    let hello = Hello {
+        directory: [0; 16],
+        ..hello(peers, to, ShardId::FIRST, StreamKind::Introduce)
+    };
+    open_at(peers, &hello, address, Purpose::Probe, &Cell::new(false)).await
+}
+
+fn hello(peers: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKind) -> Hello {
+    let context = &peers.context;
+    Hello {
+        versions: VERSIONS,
+        kind,
+        cluster_id: peers.cluster_id(),
+        node: context.shared.node_id,
+        directory: context.shared.directory_id.into_bytes(),
+        start: context
+            .start
+            .min(context.shared.registered_start.load(Ordering::Relaxed)),
+        address: peers.members.own_address(context.shared.node_id),
+        to_node: to,
+        to_shard: shard,
+    }
+}
+
+async fn open_at(
+    peers: &Rc<Peers>,
+    hello: &Hello,
+    dialed: &str,
+    purpose: Purpose,
+    reached: &Cell<bool>,
+) -> Result<Stream, LinkError> {
+    let addresses = resolve(peers, dialed, purpose).await?;
+    let patience = async {
+        peers.context.host.sleep(PATIENCE).await;
+        Err(no_response(hello.to_node, dialed, &addresses))
+    };
+    futures_lite::future::or(open_now(peers, hello, &addresses, reached), patience).await
 }
 
 /// The error for a node that has not responded in time, with the likely causes.
@@ -118,39 +153,25 @@ pub(crate) async fn first_success<T, E>(
 
 async fn open_now(
     peers: &Rc<Peers>,
-    to: NodeId,
-    shard: ShardId,
-    kind: StreamKind,
+    hello: &Hello,
     addresses: &[SocketAddr],
     reached: &Cell<bool>,
 ) -> Result<Stream, LinkError> {
+    let to = hello.to_node;
     let context = &peers.context;
     let endpoint = peers
         .endpoint
         .borrow()
         .clone()
         .ok_or_else(|| LinkError::Lost("this node has no endpoint".into()))?;
-    let connect = async |address| match is_lasting(kind) {
+    let connect = async |address| match is_lasting(hello.kind) {
         true => endpoint.connect_lasting(address, to.0).await,
         false => endpoint.connect(address, to.0).await,
     };
     let connection = first_success(&context.host, addresses, connect).await?;
     reached.set(true);
     let (mut tx, mut rx) = connection.open(FRAME_MAX).await?;
-    let hello = Hello {
-        versions: VERSIONS,
-        kind,
-        cluster_id: peers.cluster_id(),
-        node: context.shared.node_id,
-        directory: context.shared.directory_id.into_bytes(),
-        start: context
-            .start
-            .min(context.shared.registered_start.load(Ordering::Relaxed)),
-        address: peers.members.own_address(context.shared.node_id),
-        to_node: to,
-        to_shard: shard,
-    };
-    tx.send([vec![record::encode(&hello).into()]]).await?;
+    tx.send([vec![record::encode(hello).into()]]).await?;
     let garbage = || LinkError::Garbage("no answer to the first frame".into());
     let frame = rx.next().await?.ok_or_else(garbage)?;
     match record::decode::<HelloAnswer>(&frame).map_err(|_| garbage())? {

@@ -13,6 +13,7 @@ use millrace_net::quic::{FrameReceiver, LinkError};
 use millrace_runtime::net::TcpStream;
 
 use super::{Peers, dial};
+use crate::replication::services::Stream;
 
 /// Pause before a node is asked again.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -134,8 +135,23 @@ pub async fn find_cluster(peers: &Rc<Peers>) -> Option<Arrival> {
 }
 
 pub(super) async fn ask(peers: &Rc<Peers>, peer: NodeId) -> Result<Introduction, LinkError> {
+    let opening = dial::open(peers, peer, ShardId::FIRST, StreamKind::Introduce);
+    ask_on(peers, peer, opening).await
+}
+
+/// Whether the new node that has sent `hello` answers at `address`. No other process has that port then.
+pub(crate) async fn is_new_at(peers: &Rc<Peers>, hello: &Hello, address: &str) -> bool {
+    let said = ask_on(peers, hello.node, dial::probe(peers, hello.node, address)).await;
+    matches!(said, Ok(Introduction::New { directory, .. }) if directory == hello.directory)
+}
+
+async fn ask_on(
+    peers: &Peers,
+    peer: NodeId,
+    opening: impl Future<Output = Result<Stream, LinkError>>,
+) -> Result<Introduction, LinkError> {
     let asked = async {
-        let mut stream = dial::open(peers, peer, ShardId::FIRST, StreamKind::Introduce).await?;
+        let mut stream = opening.await?;
         if stream.version >= LOGINS_VERSION {
             let logins = Bytes::from(vec![u8::from(requires_logins(peers))]);
             stream.tx.send([vec![logins]]).await?;
@@ -162,7 +178,7 @@ fn requires_logins(peers: &Peers) -> bool {
 
 /// Whether connections to all addresses of this name are refused, as after the process there has ended
 /// ([`liveness`](crate::node::liveness)): a paused process still accepts connections, and one that
-/// is cut off does not respond. A firewall refuses them too, so nothing may be served or deleted for that reason.
+/// is cut off does not respond. A firewall refuses them too, so this alone proves no death.
 pub async fn is_refused(peers: &Peers, address: &str) -> bool {
     let Ok(addresses) = dial::resolve(peers, address, dial::Purpose::Probe).await else {
         return false;
@@ -221,7 +237,8 @@ pub(super) async fn answer(peers: &Peers, hello: Hello, logins: Logins) -> Intro
     if let Some(quorum) = peers.quorum() {
         return quorum.admit(hello).await;
     }
-    if peers.arriving.get() {
+    // Another new node may found a cluster with this data folder in it.
+    if peers.arriving.get() && hello.cluster_id.is_empty() {
         peers.context.shared.undo_is_due.store(false, Ordering::Release);
     }
     match peers.arriving.get() {

@@ -56,8 +56,8 @@ pub(super) fn enter(voter: &str, entry: &Entry, twin: Twin) -> io::Result<Option
 }
 
 /// Silence proves nothing, since a paused controller is silent too. A whole node's TCP port
-/// ([`hold`](crate::node::liveness::hold)) closes a connection that has sent something when it accepts the next one,
-/// and holds that one. A controller that ends closes both.
+/// ([`hold`](crate::node::liveness::hold)) closes a connection that has sent a line, at the latest when it accepts the
+/// next one, and holds that one. A controller that ends closes both.
 fn check_whole_node(voter: &str, mut silent: Connection) -> io::Result<()> {
     silent.allow(connection::TIMEOUT);
     silent.write_all(b"\n")?;
