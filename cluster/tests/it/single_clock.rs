@@ -47,6 +47,24 @@ fn an_age_is_the_running_time_since_the_record() {
 }
 
 #[test]
+fn a_time_is_carried_over_the_steps_after_it() {
+    let mut steps = after(&[(0, 2_000), (30, 2_030), (0, 5_000)]).steps;
+    for (time_ms, now_ms, expected) in [
+        (990, 5_000, 4_960),
+        (2_010, 5_000, 4_980),
+        (5_000, 5_007, 5_000),
+        // A producer's clock has not made the steps.
+        (1_035, 5_007, 5_005),
+        (990, 2_030, 1_990),
+        (i64::MAX - 1, 5_000, i64::MAX - 1),
+    ] {
+        assert_eq!(steps.carry_forward(time_ms, now_ms), expected, "{time_ms} at {now_ms}");
+    }
+    steps.add(0..6_000);
+    assert_eq!(steps.carry_forward(990, 6_007), 6_000);
+}
+
+#[test]
 fn a_crash_between_two_files_makes_nothing_older() {
     let ahead = after(&[(0, 9_000)]);
     let step_alone = [names(&after(&[])), ahead.step_names().collect()].concat();

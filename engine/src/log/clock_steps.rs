@@ -16,6 +16,12 @@ impl SharedClockSteps {
         self.0.write().expect("a panic ends the process").clone_from(steps);
     }
 
+    /// A copy of them.
+    #[must_use]
+    pub fn get(&self) -> ClockSteps {
+        self.0.read().expect("a panic ends the process").clone()
+    }
+
     /// As [`ClockSteps::expiry_ms`].
     pub(crate) fn expiry_ms(&self, now_ms: i64, age_ms: i64) -> i64 {
         self.0
@@ -66,6 +72,20 @@ impl ClockSteps {
             by_ms -= length_ms;
             self.0.pop();
         }
+    }
+
+    /// What `time_ms` would be if the clock had always been as far ahead as it is at `now_ms`. A time within a step is
+    /// taken from a clock that has not made that step, so the result may be after `now_ms`.
+    #[must_use]
+    pub fn carry_forward(&self, time_ms: i64, now_ms: i64) -> i64 {
+        let later = self.0.iter().rev().take_while(|step| step.end > time_ms);
+        let length_ms = |step: &Range<i64>| match step.start {
+            // No clock has made this step. It stands for a past of which nothing is known.
+            0 => step.end.saturating_sub(time_ms),
+            start => step.end - start,
+        };
+        let made = later.filter(|step| step.end <= now_ms);
+        made.map(length_ms).fold(time_ms, i64::saturating_add)
     }
 
     /// `now_ms` less the steps during the last `age_ms` of running time. If a time is more than `age_ms` before the

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, convert::Infallible, rc::Rc};
 
 use millrace_cluster::transaction::{Coordinator, TransactionError, records};
-use millrace_engine::sync::WaitList;
+use millrace_engine::{log::ClockSteps, sync::WaitList};
 
 use crate::{
     coordinator::runtime::{Output, Record, StateMachine, Unavailable},
@@ -20,14 +20,17 @@ pub(super) struct Machine {
     waiting: BTreeMap<String, Rc<WaitList>>,
     /// Woken at every change.
     pub(super) changed: Rc<WaitList>,
+    /// The steps before the load. They add nothing to the age of a transaction or an id.
+    steps: ClockSteps,
 }
 
 impl Machine {
-    pub(super) fn new(state: Coordinator) -> Self {
+    pub(super) fn new(state: Coordinator, steps: ClockSteps) -> Self {
         Self {
             state,
             waiting: BTreeMap::new(),
             changed: Rc::default(),
+            steps,
         }
     }
 
@@ -70,7 +73,16 @@ impl StateMachine for Machine {
 
     fn load(&mut self, key: &[u8], value: Option<&[u8]>, now: i64) {
         match records::decode(key, value) {
-            Some((id, transaction)) => self.state.load(id, transaction, now),
+            Some((id, mut transaction)) => {
+                if let Some(transaction) = &mut transaction {
+                    let times = [&mut transaction.started_ms, &mut transaction.updated_ms];
+                    // An id without a transaction has the start -1.
+                    for time_ms in times.into_iter().filter(|time_ms| **time_ms >= 0) {
+                        *time_ms = self.steps.carry_forward(*time_ms, i64::MAX);
+                    }
+                }
+                self.state.load(id, transaction, now);
+            }
             None => tracing::error!(topic = Self::TOPIC, "skipped a record that cannot be decoded"),
         }
     }
@@ -124,11 +136,12 @@ mod tests {
 
     #[test]
     fn a_snapshot_keeps_the_time_of_the_last_eviction() {
-        let mut machine = Machine::new(Coordinator::new(TransactionConfig {
+        let config = TransactionConfig {
             timeout_max_ms: 1,
             expiration_ms: 1,
             memory_max_bytes: 1,
-        }));
+        };
+        let mut machine = Machine::new(Coordinator::new(config), ClockSteps::default());
         assert_eq!(machine.snapshot(&machine.entries()), []);
         let (key, value) = (records::key(records::EVICTIONS_ID), records::evictions_value(5));
         machine.load(&key, Some(&value), 9);

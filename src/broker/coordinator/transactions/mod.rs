@@ -148,7 +148,8 @@ impl<P: Platform> Transactions<P> {
 
     /// Loads the partitions that the shard has begun to lead, and drops those of others.
     fn follow(self: &Rc<Self>) {
-        let empty = || Machine::new(self.empty.sibling());
+        let steps = &self.replication.context.pools.clock_steps;
+        let empty = || Machine::new(self.empty.sibling(), steps.get());
         for ids in self.runtime.follow(&self.replication, empty) {
             let this = Rc::clone(self);
             self.replication.context.host.spawn(async move {

@@ -47,7 +47,12 @@ pub(super) async fn find<P: Platform>(
         OffsetReset::ByDuration { ms } => ms.max(delay_ms),
     };
     let _turn = shares.time_lookup.acquire(1).await;
-    let found = look_up(Lookup::Time(context.wall_ms().saturating_sub(age_max_ms).max(0))).await?;
+    let mut from_ms = context.wall_ms().saturating_sub(age_max_ms);
+    if delay_ms > 0 {
+        // A step of the clock makes no job due.
+        from_ms = from_ms.min(context.engine.expiry_time_ms(delay_ms) - delay_ms);
+    }
+    let found = look_up(Lookup::Time(from_ms.max(0))).await?;
     // All records may be older, and the record that is found may have arrived after the first fetch.
     Ok(if found < Offset(0) { latest } else { found.min(latest) })
 }
