@@ -1,5 +1,6 @@
 """A node that is cut off lacks changes of the metadata. Neither it nor the others hide that."""
 
+import contextlib
 import signal
 
 import pytest
@@ -78,3 +79,21 @@ def test_a_node_without_the_quorum_denies_no_topic(make_cluster):
     for node in (2, 3):
         cluster.node(node).signal(signal.SIGSTOP)
     assert errors() == ["NOT_CONTROLLER", "NOT_CONTROLLER", "LEADER_NOT_AVAILABLE"]
+
+
+def test_a_node_without_the_quorum_lists_no_old_rights(site):
+    with contextlib.closing(GroupClient(site.bootstrap, tuple(ADMIN.values()))) as admin:
+        any_acl = dict.fromkeys(("ResourceTypeFilter", "PatternTypeFilter", "Operation", "PermissionType"), 1)
+        lists = [
+            ("DescribeAcls", 3, any_acl), ("DescribeUserScramCredentials", 0, {}), ("DescribeClientQuotas", 1, {}),
+            ("ListConfigResources", 1, {}), ("ListPartitionReassignments", 0, {}),
+        ]
+
+        def errors():
+            return {ERRORS[admin.ask_any(APIS[api], version, **fields).ErrorCode] for api, version, fields in lists}
+
+        wait("it lists them", lambda: errors() == {OK})
+        for node in (2, 3):
+            site.cluster.node(node).signal(signal.SIGSTOP)
+        wait("its lease has ended", lambda: errors() == {"NOT_CONTROLLER"})
+    assert "quorum does not answer" in site.run("acl list", code=1)

@@ -99,6 +99,18 @@ pub(in crate::kafka) async fn require_latest(service: &Rc<Service<impl NodePlatf
     }
 }
 
+/// For a list that claims to be complete. With a lease, the metadata is at most as old as that lease.
+///
+/// # Errors
+/// [`MetadataError::NoQuorum`]: this node's metadata may be of any age.
+pub(in crate::kafka) async fn require_recent(service: &Rc<Service<impl NodePlatform>>) -> Result<(), MetadataError> {
+    service.context.wait_for_lease().await;
+    if service.context.has_lease() {
+        return Ok(());
+    }
+    require_latest(service).await
+}
+
 /// Finds a topic by its id, or by its name.
 ///
 /// # Errors

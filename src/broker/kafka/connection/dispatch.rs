@@ -7,7 +7,7 @@ use millrace_net::kafka::{
     apis::Api,
     codec::ClientRequest,
     envelope::{self, Decoded, EncodeError, Encoded},
-    messages::{ApiRequest, ApiVersionsRequest, Body, ProduceRequest},
+    messages::{self, ApiRequest, ApiVersionsRequest, Body, ProduceRequest},
 };
 
 use super::watches::Watches;
@@ -16,7 +16,8 @@ use crate::{
     commands::{self, released},
     kafka::{
         access,
-        common::configs,
+        common::{configs, topics},
+        errors::Failure,
         handlers::{self as h, produce::Prepared},
         limits::request_memory::RequestPermit,
         service::{Peer, Reply, Service, local},
@@ -104,6 +105,19 @@ async fn respond(
     is_librdkafka: bool,
 ) -> Reply {
     let (api, version, id) = (request.api, request.version, request.correlation_id);
+    // A list from the metadata, unless this node cannot know it.
+    macro_rules! recent {
+        ($Response:ident $(with $text:ident)?, $response:expr) => {
+            match topics::require_recent(service).await.map_err(Failure::from) {
+                Ok(()) => $response,
+                Err(failure) => messages::$Response {
+                    error_code: failure.code(),
+                    $($text: failure.text(),)?
+                    ..Default::default()
+                },
+            }
+        };
+    }
     macro_rules! answer {
         ($request:ident, $response:expr) => {
             Box::pin(async {
@@ -230,12 +244,16 @@ async fn respond(
         Body::DescribeTransactions(mut r) => answer!(r, h::describe_transactions::handle(service, r).await),
         Body::ListTransactions(mut r) => answer!(r, h::list_transactions::handle(service, peer, r).await),
         Body::OffsetForLeaderEpoch(mut r) => answer!(r, h::offset_for_leader_epoch::handle(service, r).await),
-        Body::DescribeAcls(mut r) => answer!(r, h::describe_acls::handle(service, &r)),
+        Body::DescribeAcls(mut r) => answer!(
+            r,
+            recent!(DescribeAclsResponse with error_message, h::describe_acls::handle(service, &r))
+        ),
         Body::CreateAcls(mut r) => answer!(r, h::create_acls::handle(service, r).await),
         Body::DeleteAcls(mut r) => answer!(r, h::delete_acls::handle(service, r).await),
-        Body::DescribeUserScramCredentials(mut r) => {
-            answer!(r, h::describe_user_scram_credentials::handle(service, r))
-        }
+        Body::DescribeUserScramCredentials(mut r) => answer!(
+            r,
+            recent!(DescribeUserScramCredentialsResponse with error_message, h::describe_user_scram_credentials::handle(service, r))
+        ),
         Body::AlterUserScramCredentials(mut r) => {
             answer!(r, h::alter_user_scram_credentials::handle(service, r).await)
         }
@@ -247,7 +265,10 @@ async fn respond(
         Body::DescribeDelegationToken(mut r) => {
             answer!(r, h::describe_delegation_token::handle(service, version, peer, r).await)
         }
-        Body::DescribeClientQuotas(mut r) => answer!(r, h::describe_client_quotas::handle(service, &r)),
+        Body::DescribeClientQuotas(mut r) => answer!(
+            r,
+            recent!(DescribeClientQuotasResponse with error_message, h::describe_client_quotas::handle(service, &r))
+        ),
         Body::AlterClientQuotas(mut r) => answer!(r, h::alter_client_quotas::handle(service, r).await),
         Body::SaslHandshake(_) | Body::SaslAuthenticate(_) => {
             unreachable!("the connection's log-in handles these")
@@ -302,15 +323,22 @@ async fn respond(
         Body::AlterPartitionReassignments(mut r) => {
             answer!(r, h::alter_partition_reassignments::handle(service, version, r).await)
         }
-        Body::ListPartitionReassignments(mut r) => {
-            answer!(r, h::list_partition_reassignments::handle(service, &r))
-        }
+        Body::ListPartitionReassignments(mut r) => answer!(
+            r,
+            recent!(ListPartitionReassignmentsResponse with error_message, h::list_partition_reassignments::handle(service, &r))
+        ),
         Body::UpdateFeatures(mut r) => answer!(r, h::update_features::handle(service, version, r).await),
         Body::UnregisterBroker(mut r) => answer!(r, h::unregister_broker::handle(service, r).await),
         Body::UnregisterController(mut r) => answer!(r, h::unregister_controller::handle(service, r).await),
         Body::AddRaftVoter(mut r) => answer!(r, h::add_raft_voter::handle(service, r).await),
         Body::RemoveRaftVoter(mut r) => answer!(r, h::remove_raft_voter::handle(service, r).await),
-        Body::ListConfigResources(mut r) => answer!(r, h::list_config_resources::handle(service, version, &r)),
+        Body::ListConfigResources(mut r) => answer!(
+            r,
+            recent!(
+                ListConfigResourcesResponse,
+                h::list_config_resources::handle(service, version, &r)
+            )
+        ),
         Body::DescribeTopicPartitions(mut r) => answer!(r, h::describe_topic_partitions::handle(service, &r)),
         _ => {
             tracing::error!(?api, "this build has no handler for the API; closing the connection");

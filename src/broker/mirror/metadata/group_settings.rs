@@ -56,6 +56,10 @@ pub(super) async fn configured(source: &Source) -> Result<Option<BTreeSet<String
         Err(MirrorError::Lacks { .. }) => return Ok(None),
         response => response?,
     };
+    // That broker lacks its quorum for now, which is no refusal of the user.
+    if response.error_code == ResponseError::NotController.code() {
+        MirrorError::check(response.error_code, || "its groups with settings".into())?;
+    }
     let names = response.config_resources.iter().map(|it| it.resource_name.to_string());
     Ok((response.error_code == 0).then(|| names.collect()))
 }
