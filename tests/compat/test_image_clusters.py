@@ -246,6 +246,16 @@ def test_a_new_broker_joins_the_members_when_zookeeper_has_lost_the_list(nodes):
         assert nodes.founders() == 1 and millrace("consume", "t", at(0)) == "kept\n"
 
 
+def test_both_sides_of_a_lost_list_tell_of_a_second_cluster(nodes):
+    with stand_in(ZOOKEEPER):
+        nodes.launch(1, with_zookeeper(1))
+        nodes.wait_ready(1)
+        nodes.wait_log(1, "lists no broker with data, so this broker founds an empty cluster")
+        nodes.stop(1)
+    nodes.launch(1, with_zookeeper(1))
+    nodes.wait_log(1, "Start no broker with an empty volume meanwhile")
+
+
 def test_of_two_clusters_with_one_id_the_one_that_runs_stays(nodes):
     with_logins = {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"}
     with stand_in(ZOOKEEPER) as zookeeper:
@@ -414,11 +424,14 @@ def test_nodes_with_logins_know_each_other_by_the_brokers_password(nodes, image)
 
 
 @needs_previous
-def test_nodes_keep_the_ca_of_their_password_through_an_upgrade_and_admit_an_empty_node(nodes, image):
+def test_nodes_trust_the_common_ca_of_their_password_only_until_the_upgrade_is_complete(nodes, image):
+    logins = {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden",
+              "CLIENT_USERS": "ann", "CLIENT_PASSWORDS": "a"}
+
     def start(binary, *numbers):
         image.binary = binary
         for number in numbers:
-            nodes.launch(number, of_voters(number, "SASL_PLAINTEXT", INTER_BROKER_PASSWORD="hidden"))
+            nodes.launch(number, of_voters(number) | logins)
         nodes.wait_ready(*numbers)
 
     start(PREVIOUS, 1, 2)
@@ -427,10 +440,23 @@ def test_nodes_keep_the_ca_of_their_password_through_an_upgrade_and_admit_an_emp
         nodes.stop(number)
         start(BINARY, number)
     voters = [f"{HOSTS[number]}:9093" for number in (1, 2, 3)]
-    nodes.launch(3, voter(3, f"{HOSTS[3]}:9092", voters) | {
-        "LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"})
+    nodes.launch(3, voter(3, f"{HOSTS[3]}:9092", voters) | logins)
     nodes.wait_ready(3)
     assert nodes.founders() == 1
+
+    def certificates(number):
+        """How many the node trusts, and how many it shows."""
+        return [(image.root / f"data/{number}/node-tls/{name}.pem").read_text().count("BEGIN") for name in ("ca", "node")]
+
+    assert [certificates(number) for number in (1, 2, 3)] == [[2, 2], [2, 2], [1, 1]]
+    login = image.write("client.properties", "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=ann\nsasl.password=a\n")
+    millrace("cluster", "upgrade", at(1), "--command-config", login)
+    for number in (1, 2):
+        nodes.wait_log(number, "loaded the certificates for other nodes again")
+    nodes.stop(2)
+    start(BINARY, 2)
+    wait("no node has the common CA", lambda: [certificates(number) for number in (1, 2, 3)] == [[1, 1]] * 3)
+    write(1, 3, "--command-config", login)
 
 
 def test_acls_that_can_close_the_cluster_to_clients_admit_no_anonymous_node(nodes, image):

@@ -90,6 +90,7 @@ impl Listing {
         let started = Instant::now();
         let mut first_listed: Option<Instant> = None;
         let mut told: Option<Instant> = None;
+        let mut is_missed = false;
         loop {
             if let Some(mark) = self.outdated_mark.take_if(|_| is_ready())
                 && let Err(error) = fs::write(&mark, &self.own.address)
@@ -106,6 +107,7 @@ impl Listing {
             let expects_list = match self.check(&mut client, twin) {
                 Ok(ListCheck::Listed) => {
                     first_listed.get_or_insert_with(Instant::now);
+                    is_missed = false;
                     true
                 }
                 Ok(ListCheck::Stranger(other)) if !is_settled => return self.refusal(&other),
@@ -121,10 +123,17 @@ impl Listing {
                 Ok(ListCheck::NoList) => false,
                 Err(error) => {
                     tracing::debug!(%error, "cannot reach {}", name(directory));
+                    let is_expected = first_listed.is_some() || self.own.state == State::Member;
+                    if is_expected && !std::mem::replace(&mut is_missed, true) {
+                        tracing::warn!(
+                            %error,
+                            "cannot reach {}. Start no broker with an empty volume meanwhile: if the list is lost, \
+                             that broker founds a second cluster",
+                            name(directory)
+                        );
+                    }
                     // The file of a lone broker often names a ZooKeeper that does not exist.
-                    first_listed.is_some()
-                        || self.own.state == State::Member
-                        || started.elapsed() < self.discovery.patience
+                    is_expected || started.elapsed() < self.discovery.patience
                 }
             };
             let has_moved = self.outdated_mark.is_some();

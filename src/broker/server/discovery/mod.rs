@@ -201,7 +201,15 @@ fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
                 let has_waited = first_answer.get_or_insert_with(Instant::now).elapsed() > ARRIVING;
                 match roster.step(&own, |member| connection::connect(&member.address).is_ok()) {
                     Step::Join(peers) => return Ok(peers),
-                    Step::Found => return Ok(Vec::new()),
+                    Step::Found => {
+                        tracing::warn!(
+                            "{} lists no broker with data, so this broker founds an empty cluster. If a cluster \
+                             exists, that list was lost: stop this broker, empty its volume and that of the list, and \
+                             start the brokers with data first",
+                            name(&discovery.directory)
+                        );
+                        return Ok(Vec::new());
+                    }
                     Step::Claim if has_waited && own.state == State::New => {
                         own.state = State::Founding;
                         continue;
