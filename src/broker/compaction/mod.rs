@@ -21,7 +21,7 @@ use crate::{
     shard::context::Context,
 };
 
-/// Starts a shard's cleaner and the erasure of its journals, which run until the broker stops. Call it once.
+/// Starts a shard's cleaner, which runs until the broker stops. Call it once.
 pub fn start<P: Platform>(replication: &Rc<Replication<P>>) {
     let context = &replication.context;
     context.engine.share_cleaner_rate(&context.pools.cleaner_rate);
@@ -35,13 +35,6 @@ pub fn start<P: Platform>(replication: &Rc<Replication<P>>) {
         .spawn_background(clean(Rc::clone(&replicas), Rc::clone(&views)));
     // A task of its own, because a pass can take hours.
     context.host.spawn_background(report(replicas, views));
-    context.host.spawn_background(erase_journals(Rc::clone(context)));
-}
-
-/// The journals still have what the cleaner, retention and deletions have removed from the segments.
-async fn erase_journals<H: Host>(context: Rc<Context<H>>) {
-    let time_max = context.added_settings().erasure_max;
-    context.engine.run_erasure(time_max, context.shared.shards).await;
 }
 
 async fn clean<P: Platform>(replicas: Rc<Replicas<P>>, views: Rc<WaitList>) {

@@ -304,6 +304,7 @@ impl<P: NodePlatform> FirstShard<P> {
         }
 
         compaction::start(&service.replication);
+        start_erasure(&service.context);
         default_retention::start(&service.replication);
         scrubber::start(node);
         member::coordinate(node, registration, &view);
@@ -338,6 +339,7 @@ impl<P: NodePlatform> OtherShard<P> {
         transport.listen(&service.node.peers)?;
         install(&service, handover.view, handover.logs).await;
         compaction::start(&service.replication);
+        start_erasure(&service.context);
         default_retention::start(&service.replication);
         scrubber::start(&service.node);
         slow_disk::start(&service.node);
@@ -419,6 +421,15 @@ async fn install(service: &Service<impl NodePlatform>, view: Arc<View>, logs: Ha
     context.install(view, &Delta::everything(), logs, replication).await;
     // Logs that are created from now on cannot have lost records.
     replication.set_logs_trusted(true);
+}
+
+/// The journals still have what the cleaner, retention and deletions have removed from the segments.
+fn start_erasure<H: Host>(context: &Rc<Context<H>>) {
+    let context = Rc::clone(context);
+    context.host.clone().spawn_background(async move {
+        let time_max = context.added_settings().erasure_max;
+        context.engine.run_erasure(time_max, context.shared.shards).await;
+    });
 }
 
 async fn wait_and_stop<P: NodePlatform>(
