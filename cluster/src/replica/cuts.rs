@@ -75,6 +75,33 @@ pub enum Action {
 
 #[must_use]
 pub fn decide(cut: Cut<'_>, log: &Evidence<'_>) -> Action {
+    let action = choose(cut, log);
+    assert!(is_allowed(cut, log, &action), "{action:?} at {cut:?} of {log:?}");
+    action
+}
+
+/// Checks the invariant for the records that the cut itself shows to be missing elsewhere.
+fn is_allowed(cut: Cut<'_>, log: &Evidence<'_>, action: &Action) -> bool {
+    let end = log.offsets.end;
+    let missing_from = match cut {
+        Cut::Truncate(at) | Cut::Restart { at, .. } | Cut::Release(at) => at,
+        Cut::Remove => log.committed_end.max(shared_end(&log.confirmed, log.epochs, end)),
+        Cut::Rebuild | Cut::Refill(_) => end,
+    };
+    let deleted_end = log.offsets.start.max(shared_end(&log.purged, log.epochs, end));
+    let missing = missing_from.max(deleted_end)..end;
+    let has_committed = missing.start < log.committed_end.min(end);
+    let has_all = |kept: &Range<Offset>| !kept.is_empty() && kept.start <= missing.start && kept.end == end;
+    match action {
+        Action::Drop => missing.is_empty() || log.may_lose,
+        Action::Lose(offsets) => log.may_lose && has_all(offsets),
+        Action::SetAside { offsets, .. } => has_all(offsets),
+        Action::SetAsideIfAcked(offsets) => has_all(offsets) && !has_committed,
+        Action::Refuse => log.is_in_sync,
+    }
+}
+
+fn choose(cut: Cut<'_>, log: &Evidence<'_>) -> Action {
     let end = log.offsets.end;
     let start = log.offsets.start.max(shared_end(&log.purged, log.epochs, end));
     let confirmed_end = shared_end(&log.confirmed, log.epochs, end);
