@@ -20,6 +20,7 @@ use rustls::{
     RootCertStore, ServerConfig, ServerConnection,
     crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer},
+    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::SingleCertAndKey,
 };
 
@@ -142,31 +143,39 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileError> 
     Source::File(path.to_owned()).take(Contents::key)
 }
 
-fn load(settings: &TlsSettings) -> Result<ServerConfig, TlsFileError> {
+/// What the files of a listener hold.
+struct Loaded {
+    config: Arc<ServerConfig>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
+}
+
+fn load(settings: &TlsSettings) -> Result<Loaded, TlsFileError> {
     let identity = settings.keystore.load()?;
     let provider = settings.policy.provider(Some(identity.key.algorithm()))?;
     let at_keystore = |e: rustls::Error| content(settings.keystore.certificates.name(), e);
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_protocol_versions(&Policy::versions(&provider));
     let builder = builder.map_err(at_keystore)?;
-    let builder = match (settings.client_auth, &settings.truststore) {
-        (ClientAuth::None, _) => builder.with_no_client_auth(),
+    let client_verifier = match (settings.client_auth, &settings.truststore) {
+        (ClientAuth::None, _) => WebPkiClientVerifier::no_client_auth(),
         (_, None) => return Err(TlsFileError::NoTruststore),
-        (auth, Some(store)) => {
-            builder.with_client_cert_verifier(store.load()?.of_clients(provider, auth == ClientAuth::Required))
-        }
+        (auth, Some(store)) => store.load()?.of_clients(provider, auth == ClientAuth::Required),
     };
+    let builder = builder.with_client_cert_verifier(Arc::clone(&client_verifier));
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
     // Clients resume their sessions on any core. Keys for tickets are not kept when certificates
     // change: a ticket stands for the certificate that its client has shown.
     config.ticketer = ring::Ticketer::new().map_err(at_keystore)?;
-    Ok(config)
+    Ok(Loaded {
+        config: Arc::new(config),
+        client_verifier,
+    })
 }
 
 /// The certificates of a listener. They are loaded again when their files change.
 pub struct TlsAcceptor {
     settings: TlsSettings,
-    config: Reloaded<ServerConfig>,
+    loaded: Reloaded<Loaded>,
 }
 
 impl std::fmt::Debug for TlsAcceptor {
@@ -198,14 +207,20 @@ impl TlsAcceptor {
         ];
         let paths = sources.into_iter().flatten().filter_map(Source::path);
         let paths = paths.map(Path::to_owned).collect();
-        let config = Reloaded::new("certificates for clients", paths, || load(&settings))?;
-        Ok(Self { settings, config })
+        let loaded = Reloaded::new("certificates for clients", paths, || load(&settings))?;
+        Ok(Self { settings, loaded })
     }
 
     /// What rustls needs for a new connection. It may read files, and is for threads that are no
     /// shards.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.config.current(|| load(&self.settings))
+        Arc::clone(&self.loaded.current(|| load(&self.settings)).config)
+    }
+
+    /// What a handshake would verify a client's certificate with: the same one until the files change. It may read
+    /// files, like [`Self::config`].
+    pub fn client_verifier(&self) -> Arc<dyn ClientCertVerifier> {
+        Arc::clone(&self.loaded.current(|| load(&self.settings)).client_verifier)
     }
 
     /// Gives bytes of the client to the handshake.
@@ -263,7 +278,14 @@ impl TlsSession {
     /// The certificate that the client has shown (DER).
     #[must_use]
     pub fn client_certificate(&self) -> Option<&[u8]> {
-        self.0.peer_certificates()?.first().map(AsRef::as_ref)
+        self.client_chain().first().map(AsRef::as_ref)
+    }
+
+    /// That certificate, and then the others that came with it. A resumed session has those of the first handshake,
+    /// which nobody has verified since.
+    #[must_use]
+    pub fn client_chain(&self) -> &[CertificateDer<'static>] {
+        self.0.peer_certificates().unwrap_or_default()
     }
 }
 

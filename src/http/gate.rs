@@ -1,6 +1,6 @@
 //! The checks that each connection and each request passes before a route sees it.
 
-use std::{io, net::IpAddr, sync::Arc};
+use std::{cell::RefCell, io, net::IpAddr, sync::Arc};
 
 use hyper::{
     Method,
@@ -9,6 +9,8 @@ use hyper::{
 };
 use millrace_broker::kafka::auth::{
     authorizer::{ANONYMOUS, Access},
+    certificate::UsedCertificate,
+    password::UsedPassword,
     security::Security,
 };
 use millrace_cluster::access::principal::MappingRules;
@@ -31,6 +33,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 pub(crate) struct Stranger {
     /// Who the client is without a login.
     access: Access,
+    certificate: Option<RefCell<UsedCertificate>>,
     has_tls: bool,
 }
 
@@ -57,6 +60,7 @@ impl Gate {
     pub(crate) async fn accept(&self, stream: TcpStream, host: IpAddr) -> io::Result<(Box<dyn Stream>, Stranger)> {
         let mut stranger = Stranger {
             access: Access::new(ANONYMOUS, host),
+            certificate: None,
             has_tls: false,
         };
         let Some(tls) = &self.tls else {
@@ -70,9 +74,10 @@ impl Gate {
         let stream = tokio_rustls::TlsAcceptor::from(tls.config()).accept(stream).await?;
         stranger.has_tls = true;
         let (_, session) = stream.get_ref();
-        if let Some([certificate, ..]) = session.peer_certificates() {
+        if let Some(chain @ [certificate, ..]) = session.peer_certificates() {
             let user = self.mapping.user(certificate).map_err(io::Error::other)?;
             stranger.access = Access::of_certificate(user, host);
+            stranger.certificate = UsedCertificate::of(chain).map(RefCell::new);
         }
         Ok((Box::new(stream), stranger))
     }
@@ -86,6 +91,7 @@ impl Gate {
         if head.headers.contains_key(ORIGIN) && head.method != Method::GET {
             return Err(Refusal::FromWebPage);
         }
+        self.check_certificate(stranger)?;
         let access = stranger.access.copy();
         // For a stranger's name a browser has no password, and accepts no certificate of the broker.
         match &self.logins {
@@ -94,6 +100,30 @@ impl Gate {
             None => {}
         }
         Ok(access)
+    }
+
+    /// Fails if the certificate or the password of a request that was admitted no longer counts.
+    pub(crate) fn confirm(&self, stranger: &Stranger, password: Option<&UsedPassword>) -> Result<(), Refusal> {
+        assert_eq!(
+            stranger.has_tls,
+            self.tls.is_some(),
+            "a request has not passed the gate"
+        );
+        self.check_certificate(stranger)?;
+        match (&self.logins, password) {
+            (Some(logins), Some(password)) => logins.confirm(password),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_certificate(&self, stranger: &Stranger) -> Result<(), Refusal> {
+        let (Some(tls), Some(certificate)) = (&self.tls, &stranger.certificate) else {
+            return Ok(());
+        };
+        let checked = certificate.borrow_mut().check(tls.client_verifier());
+        checked.map_err(|error| Refusal::WrongLogin {
+            reason: error.to_string(),
+        })
     }
 
     /// A request without the header is from no browser.

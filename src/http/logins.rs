@@ -140,6 +140,8 @@ impl Logins {
             .shard
             .ask(async move |service| linux_calls::check_password(&service, &name, &given).await);
         let password = check.await.ok_or(Refusal::Busy)?.ok_or_else(wrong_password)?;
+        // Otherwise it would count for as long as another user has its password.
+        assert_eq!(password.user(), user, "a password is remembered for its own user");
         let mut verified = self.verified.borrow_mut();
         if verified.len() >= REMEMBERED_MAX {
             verified.clear();

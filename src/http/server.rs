@@ -64,7 +64,8 @@ pub struct Limits {
     pub connection_time: Duration,
 }
 
-/// Who has sent a request that has passed the gate.
+/// Who has sent a request that has passed the gate. Routes cannot make one.
+#[non_exhaustive]
 pub struct Sender {
     /// The user of its login or its certificate, or else `User:ANONYMOUS`.
     pub access: Access,
@@ -239,9 +240,9 @@ impl<R: Routes> Server<R> {
         };
         let password = sender.access.password();
         let response = self.routes.respond(head, body, sender).await;
-        // A read may have waited for records that were written after the password's end.
-        if is_read && let (Some(logins), Some(password)) = (&self.gate.logins, &password) {
-            logins.confirm(password)?;
+        // A read may have waited for records that were written after the end of the password or the certificate.
+        if is_read {
+            self.gate.confirm(&connection.stranger, password.as_ref())?;
         }
         Ok(response)
     }

@@ -2,6 +2,7 @@
 
 import base64
 import concurrent.futures
+import contextlib
 import time
 
 import pytest
@@ -73,6 +74,14 @@ def test_a_waiting_fetch_gets_no_later_record(site, revoke):
         assert not waiting.done()
         assert site.admin.produce("t", 0, batch(["late"])) == OK
         assert isinstance(waiting.exception(30), ConnectionError)
+
+
+def test_a_fetch_waits_no_longer_than_its_login_lasts(site):
+    token = site.plain("alice").create_token(lifetime_ms=5_000)
+    job = log_in(site.broker.port, token.TokenId, token.Hmac)
+    # Whether it gets an empty response or none, it does not wait for records of the next ten minutes.
+    with contextlib.suppress(ConnectionError):
+        assert not site.fetch(job, 600_000).responses[0].partitions[0].records
 
 
 def test_tokens_end_with_the_password_of_their_owner_or_creator(site, revoke):

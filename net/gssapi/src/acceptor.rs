@@ -3,6 +3,7 @@
 use std::{
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use crate::{
@@ -26,6 +27,7 @@ pub struct Acceptance {
     client: Vec<u8>,
     /// The signed offer, while the client has still to confirm the broker's proof.
     offer: Option<Vec<u8>>,
+    lifetime: Duration,
 }
 
 impl Acceptor {
@@ -81,12 +83,14 @@ impl Acceptor {
             mut context,
             client,
             proof,
+            lifetime,
         } = accepted.map_err(|failure| self.explain(failure))?;
         let offer = context.wrap(&NO_LAYER)?;
         let mut acceptance = Acceptance {
             context,
             client,
             offer: None,
+            lifetime,
         };
         if proof.is_empty() {
             return Ok((acceptance, offer));
@@ -113,6 +117,13 @@ impl Acceptor {
 }
 
 impl Acceptance {
+    /// For how long after [`Acceptor::begin`] the library accepts the ticket: until its end, and then for the
+    /// `clockskew` of krb5.conf.
+    #[must_use]
+    pub fn lifetime(&self) -> Duration {
+        self.lifetime
+    }
+
     /// The response to `message` if that confirms the broker's proof, or `None` if it is the last
     /// one. This does not block.
     ///

@@ -11,6 +11,7 @@ use std::{
     ptr::{NonNull, null, null_mut},
     slice,
     sync::OnceLock,
+    time::Duration,
 };
 
 use crate::{
@@ -201,6 +202,7 @@ pub(crate) struct Accepted {
     pub(crate) client: Vec<u8>,
     /// Empty unless the client has asked the broker to prove who it is.
     pub(crate) proof: Vec<u8>,
+    pub(crate) lifetime: Duration,
 }
 
 impl Library {
@@ -344,6 +346,7 @@ impl Library {
     pub(crate) fn accept(&'static self, own: &Credentials, message: &[u8]) -> Result<Accepted, Failure> {
         let mut context = Context::null(self);
         let mut name = Owned::null(self.gss_release_name);
+        let mut lifetime_s = 0;
         // SAFETY: see the head of this file. Without a place for them, delegated tickets are dropped.
         let proof = self.call("gss_accept_sec_context", |minor, proof| unsafe {
             (self.gss_accept_sec_context)(
@@ -356,7 +359,7 @@ impl Library {
                 null_mut(),
                 proof,
                 null_mut(),
-                null_mut(),
+                &mut lifetime_s,
                 null_mut(),
             )
         })?;
@@ -364,7 +367,12 @@ impl Library {
         let client = self.call("gss_display_name", |minor, text| unsafe {
             (self.gss_display_name)(minor, name.handle, text, null_mut())
         })?;
-        Ok(Accepted { context, client, proof })
+        Ok(Accepted {
+            context,
+            client,
+            proof,
+            lifetime: Duration::from_secs(lifetime_s.into()),
+        })
     }
 
     /// Runs `work` with a `krb5_context`; `None` if krb5.conf is invalid.

@@ -131,6 +131,8 @@ pub struct Access {
     /// A second principal of a client with a certificate.
     alias: RefCell<Option<Alias>>,
     credential: RefCell<Option<Credential>>,
+    /// The connection's certificate is no longer valid. No login undoes that.
+    has_invalid_certificate: Cell<bool>,
     host: String,
     remembered: RefCell<Remembered>,
 }
@@ -150,6 +152,7 @@ impl Access {
             principal: RefCell::new(principal.into()),
             alias: RefCell::default(),
             credential: RefCell::default(),
+            has_invalid_certificate: Cell::new(false),
             host: host.to_canonical().to_string(),
             remembered: RefCell::default(),
         }
@@ -176,6 +179,7 @@ impl Access {
             principal: self.principal.clone(),
             alias: self.alias.clone(),
             credential: self.credential.clone(),
+            has_invalid_certificate: self.has_invalid_certificate.clone(),
             host: self.host.clone(),
             remembered: RefCell::default(),
         }
@@ -252,9 +256,16 @@ impl Access {
         }
     }
 
+    pub(in crate::kafka) fn revoke_certificate(&self) {
+        self.has_invalid_certificate.set(true);
+    }
+
     /// Why the client's login no longer counts; `None` while it does. Until the metadata changes, this only compares
     /// numbers.
     pub(in crate::kafka) fn revocation(&self, context: &Context<impl Host>) -> Option<&'static str> {
+        if self.has_invalid_certificate.get() {
+            return Some("the client's certificate has expired, or is no longer trusted");
+        }
         match self.credential.borrow_mut().as_mut()? {
             Credential::Password(password) => (!password.is_valid(&context.image()))
                 .then_some("the client's user was deleted, or its password was replaced"),

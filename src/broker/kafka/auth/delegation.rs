@@ -51,7 +51,9 @@ impl UsedToken {
             self.checked_version = image.version;
             self.expires_ms = (image.valid_token(&self.id, now_ms)).map_or(i64::MIN, |token| token.expires_ms);
         }
-        now_ms < self.expires_ms
+        let is_valid = now_ms < self.expires_ms;
+        debug_assert!(!is_valid || image.valid_token(&self.id, now_ms).is_some(), "{self:?}");
+        is_valid
     }
 }
 

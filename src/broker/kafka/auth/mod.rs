@@ -1,7 +1,7 @@
 //! Authentication and authorization. [`security`] is how a listener authenticates clients, with
 //! [`password`] for the cluster's users, [`token_keys`] and [`provider_keys`] for OAuth tokens,
-//! `kerberos` for tickets, and `delegation` for delegation tokens. [`authorizer`] evaluates the ACLs,
-//! and [`audit`] logs the decisions.
+//! `kerberos` for tickets, `delegation` for delegation tokens, and [`certificate`] for those of TLS.
+//! [`authorizer`] evaluates the ACLs, and [`audit`] logs the decisions.
 //!
 //! Invariant: passwords are never stored, logged or sent to other nodes.
 
@@ -9,6 +9,7 @@ pub mod audit;
 pub mod authorizer;
 #[doc(hidden)]
 pub mod basic;
+pub mod certificate;
 pub(super) mod delegation;
 pub(crate) mod kerberos;
 pub mod password;

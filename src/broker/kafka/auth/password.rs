@@ -41,6 +41,7 @@ impl UsedPassword {
     /// As [`Self::is_in`], and looks only after a change of the metadata.
     pub(super) fn is_valid(&mut self, image: &Image) -> bool {
         let is_valid = image.version == self.checked_version || self.is_in(image);
+        debug_assert_eq!(is_valid, self.is_in(image), "the password of {}", self.user);
         if is_valid {
             self.checked_version = image.version;
         }

@@ -1,8 +1,11 @@
 //! Log-in of a connection by SASL. Until it is done, the client may only ask for the versions
 //! served and log in. Afterwards it may log in again, as the same user (KIP-368).
 //!
-//! Invariant: no request is passed on once the shard knows that the client's password or delegation
-//! token is revoked.
+//! # Invariants
+//!
+//! - Before the log-in, no request but ApiVersions reaches a handler.
+//! - No other request is passed on once the client's token or ticket has expired, or the shard knows that its password,
+//!   delegation token or certificate is revoked.
 
 use std::{
     fmt::{self, Display, Formatter},
@@ -23,7 +26,7 @@ use millrace_cluster::{
     metadata::Image,
 };
 use millrace_engine::{host::Host, sync::Permit};
-use millrace_gssapi::Acceptance;
+use millrace_gssapi::{Acceptance, GssError};
 use millrace_net::kafka::{
     apis::Api,
     envelope::{self, Decoded},
@@ -69,7 +72,7 @@ enum State {
     /// The token was refused, and the client is to confirm that it knows that (RFC 7628, 3.2.3).
     TokenRefused(TokenError),
     /// The Kerberos ticket is valid, and the client is to prove that it has the ticket's key.
-    TicketShown(Acceptance),
+    TicketShown { acceptance: Acceptance, expires: Instant },
 }
 
 /// The log-in of one connection.
@@ -275,8 +278,7 @@ impl Login {
                 }
             }
             Body::ApiVersions(_) => Step::PassOn,
-            _ if !is_offered => Step::PassOn,
-            _ if self.user.is_none() => Step::End(
+            _ if self.is_awaited() => Step::End(
                 Reply::Nothing,
                 format!(
                     "a {:?} request came before the log-in: set the client's security.protocol and sasl.mechanism",
@@ -284,8 +286,8 @@ impl Login {
                 ),
             ),
             _ if self.expires.is_some_and(|at| service.context.now() > at) => {
-                let reason =
-                    "connections.max.reauth.ms or the token's time is over, and the client did not log in again";
+                let reason = "the client's token or ticket has expired, or connections.max.reauth.ms is over, and it \
+                              did not log in again";
                 Step::End(Reply::Nothing, reason.into())
             }
             _ => match access.revocation(&service.context) {
@@ -312,7 +314,7 @@ impl Login {
         token: Bytes,
         access: &Access,
     ) -> Result<BytesMut, String> {
-        let is_kerberos = matches!(self.state, State::TicketShown(_));
+        let is_kerberos = matches!(self.state, State::TicketShown { .. });
         let answer = self
             .authenticate(service, token, access)
             .await
@@ -400,16 +402,26 @@ impl Login {
             State::Chosen(Mechanism::Gssapi) => {
                 let begin = move |kerberos: &Kerberos| kerberos.begin(&token);
                 let (acceptance, answer) = self.ask_kerberos(service, begin).await?;
-                self.state = State::TicketShown(acceptance);
+                let expires = service.context.now() + acceptance.lifetime();
+                self.state = State::TicketShown { acceptance, expires };
                 return Ok(answer.into());
             }
-            State::TicketShown(mut acceptance) => {
+            State::TicketShown {
+                mut acceptance,
+                expires,
+            } => {
                 if let Some(offer) = acceptance.pending_offer(&token).map_err(KerberosError::from)? {
-                    self.state = State::TicketShown(acceptance);
+                    self.state = State::TicketShown { acceptance, expires };
                     return Ok(offer.into());
                 }
                 let finish = move |kerberos: &Kerberos| kerberos.finish(acceptance, &token);
-                (self.ask_kerberos(service, finish).await?, Bytes::new())
+                let user = self.ask_kerberos(service, finish).await?;
+                let left = expires.checked_duration_since(service.context.now());
+                let left = left.ok_or(KerberosError::Ticket(GssError::Expired))?;
+                // Where it is set, `connections.max.reauth.ms` alone counts, as in Kafka. The ticket gives at least a
+                // second, because 0 ms would mean for ever.
+                lifetime = lifetime.or(Some(left.max(Duration::from_secs(1))));
+                (user, Bytes::new())
             }
             State::Chosen(mechanism @ (Mechanism::ScramSha256 | Mechanism::ScramSha512)) => {
                 let mechanism = match mechanism {

@@ -45,6 +45,7 @@ pub use super::service::Peer;
 use super::{
     auth::{
         authorizer::{ANONYMOUS, Access},
+        certificate::UsedCertificate,
         security::Security,
     },
     limits::{connection_counts::RefusalReason, response_memory::ConnectionUnread},
@@ -174,15 +175,23 @@ async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, 
     let frame_limit = service.context.settings().socket_request_max_bytes.as_usize();
     let security = &service.clients.listeners[at.listener];
     let watch = service.clients.hangups.watch(stream.as_fd());
-    let session = encrypt(service, security, &mut stream, &watch.hangup).await;
-    let identified = session.and_then(|session| Ok((access_of(security, session.as_ref(), address)?, session)));
-    let (access, session) = identified.inspect_err(|error| {
+    let identify = async {
+        let session = encrypt(service, security, &mut stream, &watch.hangup).await?;
+        let peer = new_peer(access_of(security, session.as_ref(), address)?, address, at);
+        let chain = session.as_ref().map(TlsSession::client_chain);
+        if let Some(certificate) = chain.and_then(UsedCertificate::of) {
+            let watched = service.watch_certificate(&peer, certificate).await;
+            watched.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        }
+        Ok((peer, session))
+    };
+    let (peer, session) = identify.await.inspect_err(|error| {
         if !is_hang_up(error) {
             service.clients.connections.note_refused(RefusalReason::Tls);
         }
     })?;
     let (reader, writer) = listener::split(stream, session, frame_limit);
-    converse(service, reader, writer, new_peer(access, address, at), Some(watch)).await
+    converse(service, reader, writer, peer, Some(watch)).await
 }
 
 /// As [`serve`], for a connection without a socket or TLS. `hung_up` ends when the client has

@@ -288,7 +288,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
     /// Hands a Produce request to a burst, or handles any other request to its end.
     async fn start(&mut self, received: Received, admitted: Admitted, slot: Rc<ReplySlot>) -> io::Result<()> {
         let Received {
-            request,
+            mut request,
             held,
             mut stages,
             ..
@@ -296,6 +296,10 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
         let service = self.service;
         let context = &service.context;
         let api = request.api;
+        assert!(
+            api == Api::ApiVersions || !self.login.is_awaited(),
+            "{api:?} was passed on before the log-in"
+        );
         if let Body::Produce(body) = request.body {
             // Batches are checked one request at a time, so that their order is kept.
             let preparing = pin!(produce::prepare(
@@ -323,6 +327,12 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
         } else {
             self.peer.is_first_contact =
                 (self.first_metadata).is_none_or(|first| context.now() - first < FIRST_CONTACT);
+            if let Some(expires) = self.login.expires() {
+                limit_wait(
+                    &mut request.body,
+                    expires.saturating_duration_since(context.host.turn_time()),
+                );
+            }
             let is_librdkafka = self.workarounds.is_librdkafka();
             let handling = match api {
                 Api::Subscribe | Api::GrantCredit => pushes::handle(service, self.responses, request, held, self.peer),
@@ -346,4 +356,14 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
         }
         Ok(())
     }
+}
+
+/// Lets a fetch wait no longer than its client's login lasts, so that it gets no records that are written afterwards.
+fn limit_wait(request: &mut Body, left: Duration) {
+    let max_wait_ms = match request {
+        Body::Fetch(fetch) => &mut fetch.max_wait_ms,
+        Body::ShareFetch(fetch) => &mut fetch.max_wait_ms,
+        _ => return,
+    };
+    *max_wait_ms = i32::try_from(left.as_millis()).unwrap_or(i32::MAX).min(*max_wait_ms);
 }

@@ -3,11 +3,12 @@
 //!
 //! Its parts are [`endpoints`] (addresses that clients see), [`sessions`] (of fetches),
 //! [`share_sessions`], [`quotas`] (how fast clients may be), [`idle`] (closes connections without
-//! traffic) and [`api_stats`].
+//! traffic), `certificates` (ends connections with invalid ones) and [`api_stats`].
 
 #[doc(hidden)]
 pub mod admission;
 pub mod api_stats;
+mod certificates;
 pub mod endpoints;
 pub mod idle;
 pub(crate) mod lasting;
@@ -41,6 +42,7 @@ use millrace_engine::{
 use self::{
     admission::Admission,
     api_stats::ApiStats,
+    certificates::Certificates,
     endpoints::{Departures, Endpoints},
     idle::Connections,
     sessions::Sessions,
@@ -193,6 +195,7 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     /// The way to the built-in schema registry.
     #[doc(hidden)]
     pub schemas: Schemas,
+    certificates: Certificates,
     mirrors: OnceCell<Rc<Mirrors<P>>>,
     tiering: Rc<Tiering<P>>,
 }
@@ -259,6 +262,7 @@ impl<P: NodePlatform> Service<P> {
             refused_tokens: LogRateLimiter::default(),
             slow_requests: LogRateLimiter::default(),
             schemas: Schemas::default(),
+            certificates: Certificates::default(),
             mirrors: OnceCell::new(),
         });
         if shards > 1 {
