@@ -45,3 +45,14 @@ def test_a_guess_of_the_password_costs_210000_rounds_for_each_cluster_in_every_v
     expected = openssl("pkey", "-inform", "DER", "-pubout", input=bytes.fromhex("302e020100300506032b657004220420") + seed)
     variables = {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"}
     assert key_of_ca(image, variables, **others) == expected
+
+
+def test_a_node_that_cannot_read_which_cas_it_has_trusted_does_not_guess(image):
+    variables = NODE | {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"}
+    key_of_ca(image, variables)
+    trusted = image.root / "data/0/node-tls/ca.pem"
+    assert trusted.read_text().count("BEGIN") == 1
+    trusted.unlink()
+    trusted.symlink_to(trusted)
+    assert image.launch(variables | {"LOG_DIRS": image.root / "data/0"}).wait(60) == 1
+    assert f"{trusted}: Too many levels of symbolic links" in image.log.read_text()

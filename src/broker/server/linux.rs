@@ -20,7 +20,7 @@ use super::{
     LOG_TARGET,
     assemble::{Startup, Transport},
     error::ServeError,
-    first_topics, first_user, levels,
+    first_topics, first_user, levels, shared_ca,
     signals::notify_service_manager,
 };
 use crate::{
@@ -129,6 +129,7 @@ impl Startup<LinuxQuic> for LinuxStartup {
     async fn accept(&mut self, service: &Rc<Service>, replayed: u64) -> Result<(), ServeError> {
         let context = &service.context;
         levels::announce(context);
+        shared_ca::end_common_ca_when_upgraded(context);
         context.host.spawn(first_topics::create(Rc::clone(service)));
         let addresses: Vec<String> = self.bound.iter().map(|b| b.address.clone()).collect();
         std::mem::take(&mut self.local_sockets).accept(service).await?;
