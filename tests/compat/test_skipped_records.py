@@ -103,6 +103,17 @@ def test_a_classic_consumer_needs_describe_on_its_topics_whether_they_exist_or_n
     assert [join("hidden"), join("missing")] == ["TOPIC_AUTHORIZATION_FAILED"] * 2
     assert [join("open"), join("hidden", "connect")] == [OK, OK]
 
+    # Nor does the leader learn it by assigning a topic to itself, and then making the group a consumer group.
+    run(broker, "acl", "add", "--user", "alice", "--topic", "open-*", "--operation", "describe", *by_admin)
+    for topic in ("hidden", "missing"):
+        assert join(f"open-{topic}") == OK
+        group, joined = f"consumer-open-{topic}", alice.response
+        assignment = struct.pack(">hih", 0, 1, len(topic)) + topic.encode() + struct.pack(">iii", 1, 0, -1)
+        assert alice.to_group(group, "SyncGroup", 4, GroupId=group, GenerationId=joined.GenerationId, MemberId=joined.MemberId,
+                              Assignments=[{"MemberId": joined.MemberId, "Assignment": assignment}]) == OK
+        assert Member(alice, group, SubscribedTopicNames=["open"]).beat() == OK
+        assert alice.described(group) != "TOPIC_AUTHORIZATION_FAILED"
+
 
 @needs_faketime
 def test_only_a_retention_that_someone_has_set_deletes_what_a_group_has_not_read(make_cluster):

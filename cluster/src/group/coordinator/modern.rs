@@ -133,7 +133,8 @@ impl Coordinator {
                 protocol: classic.protocol.as_deref(),
                 members: &classic.members,
             };
-            let upgraded = modern.upgrade(classic, &heartbeat.settings, self.modern.environment.image(), now);
+            let image = self.modern.environment.image();
+            let upgraded = modern.upgrade(classic, may_describe, &heartbeat.settings, image, now);
             upgraded.map_err(|reason| HeartbeatError::NoUpgrade { reason })?;
         }
         self.create(id, modern, now, act)

@@ -4,10 +4,15 @@
 //! response at once and names no leader, and fetches the result with SyncGroup. Heartbeat asks it
 //! to join when it can advance.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
+
+use uuid::Uuid;
 
 use super::{
-    ChangeContext, Environment, GroupType, ModernGroup, ModernMember, Profile,
+    ChangeContext, Environment, GroupType, MayDescribe, ModernGroup, ModernMember, Profile,
     embedded::{self, Subscription},
     group::check_epoch,
     member::{Classic, Partition, Phase, assignment_of, sorted},
@@ -60,9 +65,16 @@ fn profile_of(member: &Member, image: &Image) -> Option<(Profile, BTreeSet<Parti
     Some((profile, subscription.owned))
 }
 
+/// The existing topics to which the members subscribe.
+fn subscribed_by<'a>(members: &'a Members, image: &'a Image) -> impl Iterator<Item = Uuid> {
+    let subscriptions = members.iter().filter_map(|member| preferred(&member.protocols, image));
+    let names = subscriptions.flat_map(|subscription| subscription.topics);
+    names.filter_map(|name| Some(image.topic(&name)?.id))
+}
+
 impl ModernGroup {
     /// Takes over the members of a classic group, with every partition that they may still be
-    /// using.
+    /// using. `may_describe` is that of the consumer whose join causes this.
     ///
     /// # Errors
     /// The settings forbid the upgrade, the group is too large, or its members are not consumers
@@ -70,6 +82,7 @@ impl ModernGroup {
     pub(crate) fn upgrade(
         &mut self,
         classic: ClassicGroup<'_>,
+        may_describe: &MayDescribe,
         settings: &Arc<GroupSettings>,
         image: &Image,
         now: i64,
@@ -90,6 +103,10 @@ impl ModernGroup {
         if classic.members.len() > settings.consumer.max_size {
             return Err("it has more members than group.consumer.max.size");
         }
+        // A leader can assign any name, and a member claim it. Only existing topics are kept, which errors and epochs
+        // would then give away. So those go that no member subscribes to, and that the new one cannot.
+        let mut is_kept: HashMap<Uuid, bool> = subscribed_by(classic.members, image).map(|id| (id, true)).collect();
+        let is_visible = |id: &Uuid| (image.topic_by_id(id)).is_some_and(|topic| may_describe(image, &topic.name));
         for member in classic.members.iter() {
             let (profile, mut held) = profile_of(member, image).ok_or(UNREADABLE)?;
             let (assigned, has_user_data) = embedded::assignment(&member.assignment, image).ok_or(UNREADABLE)?;
@@ -97,6 +114,7 @@ impl ModernGroup {
                 return Err("its members use a custom assignor; change them to a standard one first");
             }
             held.extend(assigned);
+            held.retain(|(id, _)| *is_kept.entry(*id).or_insert_with_key(is_visible));
             self.roster.set_profile(&member.id, profile);
             self.roster.update(&member.id, |member, _| {
                 (member.epoch, member.previous_epoch) = (generation, generation);
