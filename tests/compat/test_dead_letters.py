@@ -81,7 +81,7 @@ def test_letters_follow_the_settings_of_their_topic(client, broker):
     assert [(key, value) for key, value, _ in found] == [(b"k", value) for value in values[:40]] + [(None, None), (b"k", None)]
     assert [int(headers["offset"]) for *_, headers in found] == list(range(len(values)))
     assert len(batches) > 5 and {(b.compression_type, b.timestamp_type) for b in batches} == {(1, 1)}
-    assert "a dead letter has no copy of its record" in broker.log_text()
+    wait("the log says so", lambda: "a dead letter has no copy of its record" in broker.log_text())
 
 
 def test_a_letter_that_its_topic_refuses_is_a_problem_until_it_is_stored(client, broker, admin_port):

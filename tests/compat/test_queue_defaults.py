@@ -1,7 +1,10 @@
 """A share group without settings loses no job, and its dead letters show no job to anybody else."""
 
+import random
+
 import pytest
 from commands import run, shown
+from confluent_kafka import Consumer, Producer, TopicPartition
 from conftest import BINARY, Broker
 from frozen_folders import PREVIOUS, needs_previous, replace_build
 from group_requests import settle
@@ -82,11 +85,40 @@ def test_letters_are_kept_until_they_are_trimmed_or_their_topic_is_deleted(broke
     assert "does not exist" in run(broker, "consume", letters, code=1)
 
 
-def test_a_topic_with_the_longest_name_has_letters_too(broker, client):
+def test_a_topic_with_the_longest_name_keeps_its_failed_jobs_too(broker, client):
     topic = client.filled(1, name="x" * 249)
     worker = new_worker(client, topic)
     reject_all(worker, 1)
+    run(broker, "topic", "trim", topic, "--partition", 0, "--before", 1)
     assert shown(broker, "group", "resend", worker.group)["resent"] == 1
+    assert run(broker, "consume", topic) == "job 0\n"
+
+
+@pytest.mark.parametrize("named", [None, "with copies", "without copies"])
+def test_jobs_return_from_letters_that_have_no_copy(broker, client, named):
+    topic = client.create(partitions=1)
+    run(broker, "config", "set", "topic", topic, "max.message.bytes=4000000")
+    jobs = [
+        (b"large", random.Random(1).randbytes(3_000_000), [("trace", b"1")]),
+        (None, None, []),
+        (b"many headers", b"", [("h", b"")] * 10_001),
+        (b"small", b"job", []),
+    ]
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "message.max.bytes": 4_000_000})
+    for key, value, headers in jobs:
+        producer.produce(topic, value, key, headers=headers)
+    assert producer.flush(60) == 0
+    worker = client.worker(topic, client.receiving(), named == "with copies") if named else new_worker(client, topic)
+    reject_all(worker, len(jobs))
+    run(broker, "topic", "trim", topic, "--partition", 0, "--before", len(jobs))
+
+    report = shown(broker, "group", "resend", worker.group)
+    assert (report["resent"], report["others"]) == (len(jobs), 0)
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": unique("reader")})
+    consumer.assign([TopicPartition(topic, 0, len(jobs))])
+    returned = consumer.consume(len(jobs), 60)
+    assert [(job.key(), job.value(), job.headers() or []) for job in returned] == jobs
+    consumer.close()
 
 
 def test_letters_are_read_with_the_right_to_their_topic_and_no_other(make_broker):
@@ -99,6 +131,14 @@ def test_letters_are_read_with_the_right_to_their_topic_and_no_other(make_broker
     assert client.fetch(letters, 0) == OK
     run(broker, "acl", "add", "--user", "ANONYMOUS", "--operation", "read", "--topic", letters)
     run(broker, "acl", "add", "--user", "ANONYMOUS", "--operation", "describe", "--topic", topic)
+    wait("the letters are closed", lambda: client.fetch(letters, 0) == "TOPIC_AUTHORIZATION_FAILED")
+
+    # Its name does not tell the source, so it takes the right to change ACLs.
+    worker = new_worker(client, client.filled(1, name="x" * 249))
+    reject_all(worker, 1)
+    (letters,) = shown(broker, "group", "resend", worker.group, "--dry-run")["dead_letter_topics"]
+    assert client.fetch(letters, 0) == OK
+    run(broker, "acl", "add", "--user", "admin", "--operation", "alter", "--cluster")
     wait("the letters are closed", lambda: client.fetch(letters, 0) == "TOPIC_AUTHORIZATION_FAILED")
     client.close()
 

@@ -32,10 +32,10 @@ def client(broker):
     client.close()
 
 
-def produce(broker, topic, values, headers=HEADERS, partition=0, ahead_s=0):
+def produce(broker, topic, values, headers=HEADERS, partition=0, ahead_s=0, key=b"k"):
     producer = Producer({"bootstrap.servers": broker.bootstrap})
     for value in values:
-        producer.produce(topic, value, b"k", headers=headers, partition=partition, timestamp=int(1000 * (time.time() + ahead_s)))
+        producer.produce(topic, value, key, headers=headers, partition=partition, timestamp=int(1000 * (time.time() + ahead_s)))
     assert producer.flush(30) == 0
 
 
@@ -82,6 +82,7 @@ def test_letters_that_are_repeated_foreign_or_without_a_job_are_accounted_for(cl
     produce(broker, topic, [b"a", b"b"])
     worker = client.worker(topic, letters, copies=False)
     reject_all(worker, 2)
+    client.delete(f"__dead_letters.{topic}")
     run(broker, "topic", "trim", topic, "--partition", "0", "--before", "1")
     run(broker, "config", "set", "topic", topic, "max.message.bytes=2000")
     produce(broker, letters, [b"c", b"c"], origin(topic, 7, worker.group))
@@ -120,7 +121,18 @@ def test_a_record_that_is_younger_than_its_letter_is_sent_only_if_the_topic_is_o
     assert worker.offsets() == [0, 1]
     worker.settle({0: ACCEPT, 1: REJECT})
     client.wait_until_done(worker)
+    client.delete(f"__dead_letters.{topic}")
     assert resend(broker, worker.group, code=counts.get("failed", 0))[0] == counts
+
+
+def test_a_kept_job_of_a_new_topic_is_not_taken_for_that_of_an_earlier_letter(client, broker):
+    topic, letters = client.filled(1), client.receiving()
+    worker = client.worker(topic, letters, copies=False)
+    reject_all(worker, 1)
+    run(broker, "topic", "trim", topic, "--partition", "0", "--before", "1")
+    produce(broker, letters, [None], origin(topic, 0, worker.group), ahead_s=-60, key=None)
+    run(broker, "group", "seek", f"{worker.group}.resend", "--topic", letters, "--to", "1")
+    assert resend(broker, worker.group, code=1)[0] == {"failed": 1}
 
 
 def test_the_first_run_names_deleted_letters(client, broker):

@@ -9,7 +9,7 @@ use millrace_broker::{
         calls::{self, CallKind},
         partition_operations::{self, Append, Wait},
     },
-    share::dead_letters::Sent,
+    share::dead_letters::{AlreadyKept, Sent},
 };
 use millrace_cluster::{
     metadata::{ConfigResource, MetadataRecord, NodeId, PartitionImage, record::decode},
@@ -31,7 +31,7 @@ const LETTERS: PartitionKey = key(21);
 const LEADER: usize = 0;
 const RECEIVER: usize = 1;
 const FOLLOWER: usize = 2;
-/// Longer than letters wait for a record that cannot be read, ms.
+/// Longer than any wait of letters, ms.
 const LONG_MS: i64 = 31_000;
 
 const fn key(topic: u128) -> PartitionKey {
@@ -127,7 +127,10 @@ impl Scene {
         };
         let runs: Vec<_> = offsets.iter().map(rejected).collect();
         Box::new(self.start(LEADER, |member| async move {
-            member.dead_letters.send(GROUP, SOURCE, &runs).await
+            member
+                .dead_letters
+                .send(GROUP, SOURCE, &runs, &AlreadyKept::default())
+                .await
         }))
     }
 
@@ -209,10 +212,15 @@ fn a_copy_waits_for_a_read_error_to_pass() {
 }
 
 #[test]
-fn records_that_stay_unreadable_get_letters_without_copies_after_one_wait() {
+fn a_record_that_stays_unreadable_is_an_obstacle() {
     let mut scene = without_descriptors();
-    scene.reject(&[0, 1, 32])(&mut scene);
-    assert_eq!(scene.letters(), [None, None, Some("recent".into())]);
+    let sent = scene.reject(&[0, 1, 32])(&mut scene);
+    assert!(
+        matches!(&sent.obstacle, Some(DeadLetterError::Unavailable { reason }) if reason.contains("offset 0")),
+        "{sent:?}"
+    );
+    assert_eq!(sent.written, 0);
+    assert_eq!(scene.letters(), copies([]));
 }
 
 #[test]

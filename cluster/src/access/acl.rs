@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Precedes the name of a topic in that of its own dead-letter topic.
-pub(crate) const OWN_LETTERS_PREFIX: &str = "__dead_letters.";
+use super::letter_topics;
+
 /// The name that stands for all resources, the host that stands for all hosts.
 pub const ANY: &str = "*";
 /// The principal that stands for all users.
@@ -309,8 +309,9 @@ impl Acls {
     /// What a subject may do to a resource.
     #[must_use]
     pub fn decide(&self, subject: Subject<'_>, operation: Operation, resource: ResourceType, name: &str) -> Decision {
+        let (operation, resource, name) = needed_right(operation, resource, name);
         let mut decision = Decision::NoEntries;
-        for acl in self.about(resource, judged_name(operation, resource, name)) {
+        for acl in self.about(resource, name) {
             if acl.denies(subject, operation) {
                 return Decision::Denied;
             }
@@ -326,7 +327,7 @@ impl Acls {
     /// Whether an entry denies this to a subject.
     #[must_use]
     pub fn denies(&self, subject: Subject<'_>, operation: Operation, resource: ResourceType, name: &str) -> bool {
-        let name = judged_name(operation, resource, name);
+        let (operation, resource, name) = needed_right(operation, resource, name);
         self.about(resource, name).any(|acl| acl.denies(subject, operation))
     }
 
@@ -339,18 +340,20 @@ impl Acls {
     }
 }
 
-/// The topic whose ACLs say who may read and describe `topic`. That is `topic` itself, unless it is the own
-/// dead-letter topic of one that it names.
-#[must_use]
-pub fn read_as(topic: &str) -> &str {
-    topic.trim_start_matches(OWN_LETTERS_PREFIX)
-}
-
-/// The name whose entries decide on an operation.
-fn judged_name(operation: Operation, resource: ResourceType, name: &str) -> &str {
-    match (resource, operation) {
-        (ResourceType::Topic, Operation::Read | Operation::Describe) => read_as(name),
-        _ => name,
+/// The right whose entries decide on an operation. Dead letters are read with the right to their jobs. If their topic's
+/// name hides which right that is, they are read only by those who could grant it to themselves.
+fn needed_right(operation: Operation, resource: ResourceType, name: &str) -> (Operation, ResourceType, &str) {
+    let is_reading = matches!(
+        operation,
+        Operation::Read | Operation::Describe | Operation::DescribeConfigs
+    );
+    if resource != ResourceType::Topic || !is_reading {
+        return (operation, resource, name);
+    }
+    match letter_topics::origin(name) {
+        Some(origin) => (operation, resource, origin),
+        None if operation == Operation::Read => (Operation::Alter, ResourceType::Cluster, CLUSTER),
+        None => (operation, resource, name),
     }
 }
 

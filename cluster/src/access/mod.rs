@@ -6,6 +6,7 @@
 //! [`controller::access`](crate::controller::access).
 
 pub mod acl;
+pub mod letter_topics;
 pub mod principal;
 pub mod quota;
 pub mod token;

@@ -3,7 +3,7 @@
 //!
 //! They go to the topic that the group names, or else to the source topic's *own* dead-letter topic, which all its
 //! groups share. Those letters have copies of their records, so whoever may read the source may read them, nobody
-//! else may, and they are deleted with it.
+//! else may, and they are deleted with it. That topic also has the [jobs](super::kept_jobs) of letters without a copy.
 
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 
@@ -11,15 +11,9 @@ use bytes::Bytes;
 use millrace_engine::kafka_batch::{BATCH_HEADER_LEN, BatchWriter};
 use rkyv::{Archive, Deserialize, Serialize};
 use thiserror::Error;
-use uuid::Uuid;
-
-use crate::{access::acl::OWN_LETTERS_PREFIX, controller::topics};
 
 /// The topic setting by which a topic accepts dead letters.
 pub const ACCEPTS: &str = "errors.deadletterqueue.group.enable";
-
-/// Precedes a topic's id in the name of its own dead-letter topic, if the topic's name is too long for that.
-const OWN_ID_PREFIX: &str = "__dead_letters-";
 
 /// Bytes of a record without its key, value and headers, at most.
 const RECORD_BYTES: usize = 32;
@@ -64,22 +58,6 @@ pub fn first_of(runs: impl IntoIterator<Item = Undelivered>, count: usize) -> Ve
         })
     });
     shortened.collect()
-}
-
-/// The name of a topic's own dead-letter topic.
-#[must_use]
-pub fn own_topic(source: &str, source_id: Uuid) -> String {
-    let name = format!("{OWN_LETTERS_PREFIX}{source}");
-    match topics::check_name(&name) {
-        Ok(()) => name,
-        Err(_) => format!("{OWN_ID_PREFIX}{}", source_id.simple()),
-    }
-}
-
-/// Whether this is the name of some topic's own dead-letter topic.
-#[must_use]
-pub fn is_own_topic(topic: &str) -> bool {
-    topic.starts_with(OWN_LETTERS_PREFIX) || topic.starts_with(OWN_ID_PREFIX)
 }
 
 /// Why dead letters were not written. It is sent between nodes, so new variants go last.
@@ -148,7 +126,6 @@ pub struct Letters {
     copied_headers: Vec<(Bytes, Option<Bytes>)>,
     now_ms: i64,
     bytes_max: usize,
-    without_copy: usize,
 }
 
 /// Most bytes of a batch whose only letter has these headers, and no key or value.
@@ -172,7 +149,6 @@ impl Letters {
             copied_headers: Vec::new(),
             now_ms,
             bytes_max,
-            without_copy: 0,
         }
     }
 
@@ -196,7 +172,6 @@ impl Letters {
         if !self.is_empty() && self.batch.records().len() + bytes > self.bytes_max {
             return false;
         }
-        self.without_copy += usize::from(!is_copied);
         let mut copied = std::mem::take(&mut self.copied_headers);
         if is_copied {
             // Clients take the last header of a name, which must be the broker's.
@@ -246,12 +221,6 @@ impl Letters {
 
     fn is_empty(&self) -> bool {
         self.batch.records().is_empty()
-    }
-
-    /// Number of letters whose content was too large.
-    #[must_use]
-    pub fn without_copy(&self) -> usize {
-        self.without_copy
     }
 
     /// The batch, as a producer would send it. At least one dead letter must have been added.

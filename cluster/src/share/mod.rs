@@ -2,6 +2,7 @@
 //! archived.
 
 pub mod dead_letters;
+pub mod kept_jobs;
 mod pages;
 pub mod partition;
 pub mod state;

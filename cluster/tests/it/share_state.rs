@@ -1,9 +1,9 @@
 //! The share coordinator on a log of its encoded records, and batches of dead letters.
 
 use bytes::Bytes;
-use millrace_cluster::access::acl::read_as;
+use millrace_cluster::access::letter_topics::{is_own_topic, origin, own_topic};
 use millrace_cluster::share::{
-    dead_letters::{Cause, DeadLetterError, Letters, Undelivered, check_name, is_own_topic, own_topic},
+    dead_letters::{Cause, DeadLetterError, Letters, Undelivered, check_name},
     state::{
         BATCHES_MAX, Coordinator,
         DeliveryState::{self, Acknowledged, Archived, Archiving, Available},
@@ -435,15 +435,15 @@ fn dead_letters_go_only_to_topics_with_the_prefix() {
 }
 
 #[test]
-fn own_letters_are_read_as_their_source_or_as_no_other_topic() {
-    let id = uuid::Uuid::from_u128(7);
+fn the_name_of_own_letters_tells_their_source_or_no_other_topic() {
     for source in ["jobs", "__dead_letters.jobs", &"x".repeat(234)] {
-        let own = own_topic(source, id);
-        assert!(is_own_topic(&own) && read_as(&own) == read_as(source), "{own}");
+        let own = own_topic(source);
+        assert!(is_own_topic(&own) && origin(&own) == origin(source), "{own}");
     }
-    let by_id = own_topic(&"x".repeat(235), id);
-    assert!(is_own_topic(&by_id) && read_as(&by_id) == by_id && by_id.len() < 50);
-    assert!(!is_own_topic("dlq.jobs") && read_as("dlq.jobs") == "dlq.jobs");
+    let hashed = own_topic(&"x".repeat(235));
+    assert_eq!(hashed, "__dead_letters-ewPuG9YvJlB0siVkJPxYewhhW_iBYqwJ2NkjatAKjIo");
+    assert!(is_own_topic(&hashed) && origin(&hashed).is_none() && origin(&own_topic(&hashed)).is_none());
+    assert!(!is_own_topic("dlq.jobs") && origin("dlq.jobs") == Some("dlq.jobs"));
 }
 
 #[test]
@@ -459,7 +459,6 @@ fn a_batch_of_dead_letters_stays_within_its_limit() {
     assert!(letters.copies(0, &run, content(300)) && !letters.copies(1, &run, content(900)));
     assert!(letters.push(0, &run, content(300)) && letters.push(1, &run, content(900)));
     assert!(!letters.push(2, &run, content(300)));
-    assert_eq!(letters.without_copy(), 1);
     let batch = letters.finish();
     let (info, len) = kafka_batch::parse(&batch).expect("a producer's batch");
     assert!(len <= 1_000);

@@ -3,9 +3,9 @@
 use std::{rc::Rc, time::Duration};
 
 use millrace_cluster::{
+    access::letter_topics,
     controller::{brokers, reassign, registry_topic},
     metadata::{Image, Registration},
-    share::dead_letters,
 };
 use millrace_engine::host::Host;
 use millrace_load::WatchLimits;
@@ -51,7 +51,7 @@ async fn widen_all<P: NodePlatform>(node: &Rc<Node<P>>) {
     let of_letters = view
         .image
         .topics()
-        .filter(|topic| dead_letters::is_own_topic(&topic.name));
+        .filter(|topic| letter_topics::is_own_topic(&topic.name));
     let factor = SHARE_STATE.replication_factor(&settings);
     let short = of_letters.filter(|topic| {
         topic

@@ -1,12 +1,13 @@
 //! Topics that the broker itself uses.
 
 use millrace_cluster::{
+    access::letter_topics,
     controller::{
         leadership::{MIN_INSYNC, UNCLEAN},
         topics::NewTopic,
     },
     metadata::{FEATURE_LEVELS, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL},
-    share::dead_letters::{self, ACCEPTS},
+    share::dead_letters::ACCEPTS,
 };
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
@@ -124,7 +125,7 @@ pub fn is_internal(name: &str) -> bool {
 /// Whether only brokers write to this topic. Clients are told that it is internal.
 #[must_use]
 pub fn is_written_by_brokers(name: &str) -> bool {
-    is_internal(name) || dead_letters::is_own_topic(name)
+    is_internal(name) || letter_topics::is_own_topic(name)
 }
 
 /// The request that creates a topic's own dead-letter topic. Whatever the broker's defaults are, it keeps each

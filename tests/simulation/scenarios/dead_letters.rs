@@ -5,11 +5,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use millrace_cluster::{
+    access::letter_topics::own_topic,
     metadata::{ConfigResource, MetadataRecord},
-    share::{
-        dead_letters::{ACCEPTS, own_topic},
-        partition::Verdict,
-    },
+    share::{dead_letters::ACCEPTS, partition::Verdict},
 };
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
@@ -88,7 +86,7 @@ fn letters_reach_a_topic_that_is_created_for_them() {
 
 /// The values in the own dead-letter topic of `source`.
 fn own_letters(scene: &mut Scene, source: PartitionKey) -> Vec<Bytes> {
-    let name = own_topic(&name_of(scene, source), source.topic);
+    let name = own_topic(&name_of(scene, source));
     let letters = scene.cluster.image().topic(&name).expect("it was created").key(0);
     values(scene, letters)
 }
@@ -135,6 +133,43 @@ fn jobs_stay_unfinished_until_a_missing_or_unfit_topic_is_repaired() {
         worker.wait_for_start(scene, 2);
         assert_eq!(values(scene, LETTERS), JOBS, "{cause}");
     }
+}
+
+#[test]
+fn jobs_are_kept_once_while_a_topic_without_copies_is_down() {
+    let without_copies = node::setting(
+        ConfigResource::Group(GROUP.into()),
+        "errors.deadletterqueue.copy.record.enable",
+        "false",
+    );
+    // Unlike the named topic, it stays up.
+    let own = own_topic(node::TOPIC_NAME);
+    let own = topic_on(
+        PartitionKey {
+            topic: uuid::Uuid::from_u128(77),
+            partition: 0,
+        },
+        &own,
+        &[SENDER as i32],
+        &[],
+    );
+    let plan = with_letters(&[GROUP], &[(ACCEPTS, "true")])
+        .with(vec![without_copies])
+        .with(own);
+    let scene = &mut with_jobs(plan, key(0));
+    let mut worker = Worker::start(scene, GROUP, key(0));
+    scene.kill(RECEIVER);
+    wait_for_isr(scene, key(0), 2);
+    reject_jobs(scene, &mut worker);
+    scene.wait(OUTAGE_MS);
+    recover(scene);
+    worker.wait_for_start(scene, 2);
+    assert_eq!(values(scene, LETTERS), ["", ""]);
+    let kept = own_letters(scene, key(0)).into_iter().map(|mut encoded| {
+        let (_, job, _) = millrace_records::fetched::read_record(&mut encoded, 0).expect("a record");
+        job.value.expect("a value")
+    });
+    assert_eq!(Vec::from_iter(kept), JOBS);
 }
 
 #[test]

@@ -32,8 +32,9 @@ use std::{
 
 use millrace_broker::coordinator::groups::partition_of;
 use millrace_cluster::{
+    access::letter_topics::own_topic,
     metadata::{ConfigResource, MetadataRecord, SAFE_DEFAULTS_LEVEL},
-    share::{dead_letters::own_topic, partition::Holder},
+    share::partition::Holder,
 };
 use millrace_engine::PartitionKey;
 use millrace_net::kafka::messages::alter_share_group_offsets::*;
@@ -262,7 +263,7 @@ fn check_nothing_returns(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), S
 
 async fn check_logs(shared: Rc<Shared>) {
     let image = shared.wire.cluster.image();
-    let own = [own_topic(TOPIC_NAME, TOPIC), own_topic(TABLE_NAME, TABLE.topic)];
+    let own = [own_topic(TOPIC_NAME), own_topic(TABLE_NAME)];
     let own = own
         .iter()
         .filter_map(|name| Some((DEFAULTS, image.topic(name)?.key(0))));

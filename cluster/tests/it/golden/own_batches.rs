@@ -1,6 +1,9 @@
 //! Batches that brokers write into users' topics.
 
-use millrace_cluster::share::dead_letters::{Cause, Letters, Undelivered};
+use millrace_cluster::share::{
+    dead_letters::{Cause, Letters, Undelivered},
+    kept_jobs::{Piece, Pieces},
+};
 use millrace_engine::kafka_batch::{Marker, Outcome};
 
 use super::{check, stored};
@@ -38,4 +41,15 @@ fn dead_letter_batch_7() {
     assert!(letters.push(101, &run(Cause::DeliveryLimit, 5), (None, None)));
     let written = vec![("both causes".to_owned(), letters.finish().to_vec())];
     assert_eq!(written, stored("dead-letter-batch-7", || written.clone()));
+}
+
+#[test]
+fn kept_job_batch_25() {
+    let mut pieces = Pieces::new(NOW_MS);
+    for (piece, bytes) in Piece::all_of(3, 100, b"an encoded record") {
+        assert_eq!(Piece::from_header(b"3 100 0 1"), Some(piece));
+        pieces.push(piece, bytes);
+    }
+    let written = vec![("one piece".to_owned(), pieces.take().expect("a batch").to_vec())];
+    assert_eq!(written, stored("kept-job-batch-25", || written.clone()));
 }

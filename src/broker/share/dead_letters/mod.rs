@@ -1,29 +1,34 @@
 //! Dead letters (KIP-1191). The shard that leads a consumed partition builds them, and the leader of
-//! the receiving partition, on any node, appends them: `receiver.rs`. `source.rs` reads the records
-//! that a group copies into its letters.
+//! the receiving partition, on any node, appends them: `receiver.rs`. `source.rs` reads their jobs, and
+//! `keeping.rs` stores those of which a letter has no copy.
 //!
 //! Letters are written in order and at least once, and none is left out. The broker writes them for no user: the right
 //! to the topics is checked when a group's settings name one.
 
+mod draft;
+mod keeping;
 mod progress;
 mod receiver;
 mod source;
 
 use std::{cell::OnceCell, rc::Rc, time::Duration};
 
+use bytes::Bytes;
 use millrace_cluster::{
-    access::acl,
+    access::letter_topics,
     controller::topics::NewTopic,
-    metadata::{SAFE_DEFAULTS_LEVEL, record::decode},
+    metadata::{SAFE_DEFAULTS_LEVEL, mirror::WriteGuard, record::decode},
     share::dead_letters::{self, ACCEPTS, Appended, DeadLetterError, Letters, Undelivered},
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, sync::Budget};
 
-pub use self::receiver::Validator;
 use self::{
+    draft::{Draft, Pushed},
+    keeping::Keeping,
     progress::{Progress, Taken},
     source::{Outage, Source},
 };
+pub use self::{keeping::AlreadyKept, receiver::Validator};
 use super::store::{TopicCreator, retry};
 use crate::{
     config::CleanupPolicy,
@@ -59,8 +64,9 @@ struct Sender<'a> {
     group: &'a str,
     key: PartitionKey,
     epoch: LeaderEpoch,
-    /// Uptime at the first storage error of a read.
-    read_failed_at: OnceCell<Duration>,
+    /// Name of the topic.
+    source: String,
+    kept: &'a AlreadyKept,
 }
 
 /// Where letters go.
@@ -69,8 +75,6 @@ struct Destination {
     /// Most bytes of a batch.
     bytes_max: usize,
     needs_keys: bool,
-    /// Whether letters have the content of their records.
-    copies: bool,
 }
 
 /// The outcome of sending the dead letters of some records.
@@ -128,25 +132,34 @@ impl<P: Platform> DeadLetters<P> {
     }
 
     /// Writes a letter for each offset of `runs` to the group's dead-letter topic, and waits until they are committed
-    /// or meet an obstacle. This shard must lead `source`.
-    pub async fn send(&self, group: &str, source: PartitionKey, runs: &[Undelivered]) -> Sent {
+    /// or meet an obstacle. This shard must lead `source`, and pass the same `kept` each time.
+    pub async fn send(&self, group: &str, source: PartitionKey, runs: &[Undelivered], kept: &AlreadyKept) -> Sent {
         let mut progress = Progress::new(runs);
-        let obstacle = self.send_all(group, source, &mut progress).await.err();
+        let obstacle = self.send_all(group, source, &mut progress, kept).await.err();
+        kept.forget_below(progress.due.first().map_or(i64::MAX, |(offset, _)| offset));
         Sent {
             written: progress.written,
             obstacle,
         }
     }
 
-    async fn send_all(&self, group: &str, source: PartitionKey, progress: &mut Progress<'_>) -> Appended {
+    async fn send_all(
+        &self,
+        group: &str,
+        source: PartitionKey,
+        progress: &mut Progress<'_>,
+        kept: &AlreadyKept,
+    ) -> Appended {
         let context = &self.replication.context;
         let view = context.view();
-        let partition = view.image.partition(&source.topic, source.partition);
+        let found = view.image.find(&source.topic, source.partition);
+        let (topic, partition) = found.ok_or(DeadLetterError::NotLeader)?;
         let sender = Sender {
             group,
             key: source,
-            epoch: partition.ok_or(DeadLetterError::NotLeader)?.leader_epoch,
-            read_failed_at: OnceCell::new(),
+            epoch: partition.leader_epoch,
+            source: topic.name.clone(),
+            kept,
         };
         drop(view);
         while progress.due.first().is_some() {
@@ -177,59 +190,92 @@ impl<P: Platform> DeadLetters<P> {
         let leads = (self.replication.slot(&sender.key)).is_some_and(|slot| {
             slot.check_leads(sender.epoch).is_ok() && slot.check_not_deposed(&self.replication).is_ok()
         });
-        let source = (context.view().image.topic_by_id(&sender.key.topic)).map(|topic| topic.name.clone());
-        let source = source.filter(|_| leads).ok_or(DeadLetterError::NotLeader)?;
-        let to = self.destination(sender, &source).await?;
+        if !leads {
+            return Err(DeadLetterError::NotLeader);
+        }
+        // Below that level some nodes may not know who may read the jobs in an own topic, or when they are deleted.
+        let keeps = context.view().image.feature_level >= SAFE_DEFAULTS_LEVEL;
+        let settings = context.group_settings(sender.group);
+        // A letter in its own source would be delivered to the group, and could cause another.
+        let named = (settings.share.dead_letters.as_ref()).filter(|named| named.topic != sender.source);
+        let to = match named {
+            Some(named) => {
+                dead_letters::check_name(&named.topic, &named.topic_prefix, &sender.source)?;
+                self.destination(sender, named_topic(&named.topic), named.auto_create_topic)
+                    .await?
+            }
+            None => self.own_destination(sender).await?,
+        };
+        let copies = named.map_or(keeps, |named| named.copy_record);
 
-        let mut memory = self.sending.acquire(PAYLOAD_MAX as u64).await;
-        let origin = (&*source, sender.key.partition);
-        let mut letters = Letters::new(sender.group, origin, context.wall_ms(), to.bytes_max);
-        let taken = self.fill(&mut letters, sender, progress, &to).await?;
+        // Room for a batch of letters, and one of pieces.
+        let mut memory = self.sending.acquire(2 * PAYLOAD_MAX as u64).await;
+        let now_ms = context.wall_ms();
+        let origin = (&*sender.source, sender.key.partition);
+        let mut draft = Draft {
+            letters: Letters::new(sender.group, origin, now_ms, to.bytes_max),
+            needs_keys: to.needs_keys,
+            copies,
+            keeping: keeps.then(|| Keeping::new(self, sender, now_ms)),
+        };
+        let taken = self.fill(&mut draft, sender, progress).await?;
         if taken.count == 0 {
             return Ok((taken, None));
         }
-        let batch = letters.finish();
+        if let Some(keeping) = &mut draft.keeping {
+            keeping.flush().await?;
+        }
+        let batch = draft.letters.finish();
         memory.resize(batch.len() as u64);
-        let appended = match calls::call(&self.replication, Channel::DeadLetters, to.key, batch).await {
-            Ok(response) => decode::<Appended>(&response).map_err(unavailable)?,
-            Err(error @ CallError::TooLarge { .. }) => Err(refused(error)),
-            Err(error) => Err(unavailable(error)),
-        };
-        match appended {
+        match self.deliver(to.key, batch).await {
             Err(refusal @ DeadLetterError::Refused { .. }) => Ok((taken, Some(refusal))),
             other => other.map(|()| (taken, None)),
         }
     }
 
-    /// Finds or creates the topic for the letters of the topic `source`.
-    async fn destination(&self, sender: &Sender<'_>, source: &str) -> Result<Destination, DeadLetterError> {
+    /// Has a partition's leader commit a batch.
+    async fn deliver(&self, to: PartitionKey, batch: Bytes) -> Appended {
+        match calls::call(&self.replication, Channel::DeadLetters, to, batch).await {
+            Ok(response) => decode::<Appended>(&response).map_err(unavailable)?,
+            Err(error @ CallError::TooLarge { .. }) => Err(refused(error)),
+            Err(error) => Err(unavailable(error)),
+        }
+    }
+
+    /// Finds or creates the source's own dead-letter topic.
+    async fn own_destination(&self, sender: &Sender<'_>) -> Result<Destination, DeadLetterError> {
         let context = &self.replication.context;
-        let settings = context.group_settings(sender.group);
-        // A letter in its own source would be delivered to the group, and could cause another.
-        let named = (settings.share.dead_letters.as_ref()).filter(|named| named.topic != source);
-        let (wanted, may_create, copies) = match named {
-            Some(named) => {
-                dead_letters::check_name(&named.topic, &named.topic_prefix, source)?;
-                (named_topic(&named.topic), named.auto_create_topic, named.copy_record)
-            }
-            None => {
-                let name = dead_letters::own_topic(source, sender.key.topic);
-                // Below that level some nodes may not know who may read the copies, or when they are deleted.
-                let copies = context.view().image.feature_level >= SAFE_DEFAULTS_LEVEL
-                    && acl::read_as(&name) == acl::read_as(source);
-                (new_letters_topic(&name, &context.settings()), true, copies)
-            }
+        // A mirror that has frozen the source takes over only the letters that exist by then.
+        let check_not_frozen = || match context.view().image.mirrored().guard_of(&sender.key.topic) {
+            Some(WriteGuard::Frozen) => Err(unavailable(format_args!("a mirror has frozen {}", sender.source))),
+            _ => Ok(()),
+        };
+        check_not_frozen()?;
+        let wanted = new_letters_topic(&letter_topics::own_topic(&sender.source), &context.settings());
+        let to = self.destination(sender, wanted, true).await?;
+        check_not_frozen().map(|()| to)
+    }
+
+    async fn destination(
+        &self,
+        sender: &Sender<'_>,
+        wanted: NewTopic,
+        may_create: bool,
+    ) -> Result<Destination, DeadLetterError> {
+        let context = &self.replication.context;
+        let check_source_exists = || match context.view().image.topic_by_id(&sender.key.topic) {
+            Some(_) => Ok(()),
+            None => Err(DeadLetterError::NotLeader),
         };
         let name = wanted.name.clone();
         if may_create && context.view().image.topic(&name).is_none() {
+            check_source_exists()?;
             let created = self.creator.create(wanted).await;
             created.map_err(|error| unavailable(format_args!("cannot create {name}: {error}")))?;
         }
+        // The topic that was just created may serve the next source of this name.
+        check_source_exists()?;
         let view = context.view();
-        if view.image.topic_by_id(&sender.key.topic).is_none() {
-            // The topic that was just created may serve the next source of this name.
-            return Err(DeadLetterError::NotLeader);
-        }
         let Some(topic) = view.image.topic(&name) else {
             return Err(if may_create {
                 unavailable(format_args!("{name} is being created"))
@@ -242,26 +288,19 @@ impl<P: Platform> DeadLetters<P> {
             key: topic.key(sender.key.partition % topic.partitions.len() as u32),
             bytes_max: topic_settings.max_message_bytes.as_usize().min(PAYLOAD_MAX),
             needs_keys: topic_settings.cleanup_policy.contains(&CleanupPolicy::Compact),
-            copies,
         })
     }
 
     /// Adds the first letters to a batch, up to a record that cannot be read yet.
     async fn fill<'a>(
         &self,
-        letters: &mut Letters,
+        draft: &mut Draft<'_, P>,
         sender: &Sender<'_>,
         progress: &Progress<'a>,
-        to: &Destination,
     ) -> Result<Taken<'a>, DeadLetterError> {
-        let mut source = match to.copies {
-            true => Some((
-                self.reading.acquire(1).await,
-                Source::new(&self.replication, sender.key, sender.epoch, &sender.read_failed_at),
-            )),
-            false => None,
-        };
-        let mut unread = None;
+        let needs_jobs = draft.copies || draft.keeping.is_some();
+        let _reading = self.reading.acquire(needs_jobs.into()).await;
+        let mut source = Source::new(&self.replication, sender.key, sender.epoch);
         let mut taken = Taken {
             count: 0,
             rest: progress.due,
@@ -269,36 +308,42 @@ impl<P: Platform> DeadLetters<P> {
         while let Some((offset, run)) = taken.rest.first()
             && taken.count < progress.letters_max
         {
-            let content = match &mut source {
-                Some((_, source)) => match source.content(offset).await {
-                    Ok(content) => content,
-                    Err(Outage::Passing) => break,
+            let job = if needs_jobs {
+                match source.content(offset).await {
+                    Ok(content) => content
+                        .inspect_err(|reason| self.report_without_copy(sender, reason))
+                        .ok(),
+                    Err(Outage::Unreadable(error)) if taken.count == 0 => {
+                        return Err(unavailable(format_args!(
+                            "the job at offset {offset} cannot be read: {error}"
+                        )));
+                    }
+                    Err(Outage::Passing | Outage::Unreadable(_)) => break,
                     Err(Outage::NotLeader) => return Err(DeadLetterError::NotLeader),
-                },
-                None => Ok(source::Copied::default()),
+                }
+            } else {
+                None
             };
-            let copied = content.map_err(|reason| unread = Some(reason)).unwrap_or_default();
-            let content = (copied.key.as_deref(), copied.value.as_deref());
-            letters.set_copied_headers(copied.headers);
-            let lacks_key = to.needs_keys && (copied.key.is_none() || !letters.copies(offset, run, content));
-            if lacks_key && taken.count == 0 {
-                return Err(refused("a compacted topic takes no records without a key"));
-            }
-            if lacks_key || !letters.push(offset, run, content) {
-                break;
+            match draft.push(offset, run, job).await? {
+                Pushed::Added => {}
+                Pushed::TooLarge => self.report_without_copy(sender, "it is too large for the dead-letter topic"),
+                Pushed::LacksKey if taken.count == 0 => {
+                    return Err(refused("a compacted topic takes no records without a key"));
+                }
+                Pushed::LacksKey | Pushed::NoRoom => break,
             }
             taken.count += 1;
             taken.rest.advance();
         }
-        let too_large = || "it is above the max.message.bytes of the dead-letter topic, or 1 MiB".to_owned();
-        if let Some(reason) = unread.or_else(|| (letters.without_copy() > 0).then(too_large))
-            && let Some(before) = self.without_copy.note()
-        {
+        Ok(taken)
+    }
+
+    fn report_without_copy(&self, sender: &Sender<'_>, reason: &str) {
+        if let Some(before) = self.without_copy.note() {
             tracing::warn!(
                 group = ?sender.group, partition = %sender.key, before,
                 "a dead letter has no copy of its record: {reason}"
             );
         }
-        Ok(taken)
     }
 }

@@ -5,9 +5,10 @@ use std::{rc::Rc, time::Duration};
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
+    access::letter_topics::is_own_topic,
     controller::leadership,
     metadata::{TopicImage, record::encode},
-    share::dead_letters::{Appended, DeadLetterError, is_own_topic},
+    share::dead_letters::{Appended, DeadLetterError},
 };
 use millrace_engine::{
     PartitionKey,

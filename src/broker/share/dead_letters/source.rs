@@ -1,6 +1,6 @@
 //! Reads the records that dead letters copy, from a partition that this shard leads.
 
-use std::{cell::OnceCell, ops::Range, rc::Rc, time::Duration};
+use std::{ops::Range, rc::Rc};
 
 use bytes::Bytes;
 use millrace_engine::{
@@ -28,11 +28,17 @@ pub(super) struct Copied {
     pub(super) headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// The copied parts of a record, or why the record cannot be read.
-type Content = Result<Copied, String>;
+/// A record that a letter is about.
+pub(super) struct Job {
+    /// As its batch has it.
+    pub(super) encoded: Bytes,
+    /// `None` if it has more than [`HEADERS_MAX`] headers.
+    pub(super) copied: Option<Copied>,
+}
 
-/// Time after which a record that cannot be read gets a letter without a copy.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A record, or why it can never be read.
+type Content = Result<Job, String>;
+
 /// Most headers of a record that is copied. They take 64 bytes each in memory.
 const HEADERS_MAX: usize = 10_000;
 
@@ -42,6 +48,8 @@ pub(super) enum Outage {
     NotLeader,
     /// A transient failure, which says nothing about the dead-letter topic.
     Passing,
+    /// The disk or the object store fails. It may recover, and the scrubber may repair a segment.
+    Unreadable(BrokerError),
 }
 
 /// Records that are skipped before other tasks run.
@@ -61,24 +69,15 @@ pub(super) struct Source<'a, P: Platform> {
     replication: &'a Rc<Replication<P>>,
     key: PartitionKey,
     epoch: LeaderEpoch,
-    /// Uptime at the first storage error. One wait serves all records that are sent together, since a
-    /// damaged segment may have thousands.
-    failed_at: &'a OnceCell<Duration>,
     batch: Option<Batch>,
 }
 
 impl<'a, P: Platform> Source<'a, P> {
-    pub(super) fn new(
-        replication: &'a Rc<Replication<P>>,
-        key: PartitionKey,
-        epoch: LeaderEpoch,
-        failed_at: &'a OnceCell<Duration>,
-    ) -> Self {
+    pub(super) fn new(replication: &'a Rc<Replication<P>>, key: PartitionKey, epoch: LeaderEpoch) -> Self {
         Self {
             replication,
             key,
             epoch,
-            failed_at,
             batch: None,
         }
     }
@@ -126,15 +125,9 @@ impl<'a, P: Platform> Source<'a, P> {
             }
             Ok(given) => self.open(offset, given.bytes).await,
             Err(error) if error.is_elsewhere() => return Err(Outage::NotLeader),
-            // Descriptors may become free, and the scrubber may repair the segment.
-            Err(BrokerError::Read(ReadError::Storage(_))) if self.waits_for_storage() => return Err(Outage::Passing),
-            Err(error) => Err(error.to_string()),
+            Err(error @ BrokerError::Read(ReadError::OffsetOutOfRange { .. })) => Err(error.to_string()),
+            Err(error) => return Err(Outage::Unreadable(error)),
         })
-    }
-
-    fn waits_for_storage(&self) -> bool {
-        let now = self.replication.context.host.uptime();
-        now < *self.failed_at.get_or_init(|| now) + PATIENCE
     }
 
     async fn open(&self, offset: i64, bytes: Bytes) -> Result<Batch, String> {
@@ -172,16 +165,15 @@ impl Batch {
             let record = record.map_err(|error| error.to_string())?;
             let found = self.base_offset + i64::from(record.offset_delta);
             if found == offset {
-                let read = fetched::read_record(&mut all.slice_ref(record.bytes), HEADERS_MAX);
+                let encoded = all.slice_ref(record.bytes);
+                let read = fetched::read_record(&mut encoded.clone(), HEADERS_MAX);
                 let (_, record, header_count) = read.map_err(|error| error.to_string())?;
-                if header_count > HEADERS_MAX {
-                    return Err(format!("it has more than {HEADERS_MAX} headers"));
-                }
-                return Ok(Copied {
+                let copied = (header_count <= HEADERS_MAX).then_some(Copied {
                     headers: record.headers,
                     key: record.key,
                     value: record.value,
                 });
+                return Ok(Job { encoded, copied });
             } else if found > offset {
                 break;
             }

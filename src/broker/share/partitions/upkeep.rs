@@ -18,6 +18,7 @@ use super::{
     start, truncation,
 };
 use crate::replication::{calls, services::Platform};
+use crate::share::dead_letters::AlreadyKept;
 
 /// Pause after a failed read or write. The store has already retried unless it was refused.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -260,6 +261,7 @@ async fn ask_for_room<P: Platform>(shares: &SharePartitions<P>, instance: &Insta
 /// Sends dead letters, and archives the records whose letters are stored. The others keep their places among the
 /// locks, so a lasting obstacle stops the partition.
 async fn send_dead_letters<P: Platform>(shares: &SharePartitions<P>, instance: &Instance<P>) -> End {
+    let kept = AlreadyKept::default();
     loop {
         let due = |state: &SharePartition| (state.dead_letters(DEAD_LETTERS_MAX), state.version());
         let (due, version) = (instance.upkeep)
@@ -268,7 +270,12 @@ async fn send_dead_letters<P: Platform>(shares: &SharePartitions<P>, instance: &
         // Until then the next leader would deliver the records again.
         let is_committed = || (instance.committed.get() >= version).then_some(());
         instance.upkeep.wait(is_committed).await;
-        let sent = Box::pin(shares.dead_letters.send(&instance.group, instance.slot.key, &due)).await;
+        let sent = Box::pin(
+            shares
+                .dead_letters
+                .send(&instance.group, instance.slot.key, &due, &kept),
+        )
+        .await;
         if let Err(end) = instance.check_alive() {
             return end;
         }

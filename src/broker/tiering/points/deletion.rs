@@ -9,6 +9,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use millrace_cluster::{
+    access::letter_topics,
     controller::topics,
     metadata::{
         Image, MetadataRecord, TopicImage, UPKEEP_LEVEL,
@@ -16,7 +17,6 @@ use millrace_cluster::{
         rows::{self, True},
         tier::Role,
     },
-    share::dead_letters,
 };
 use millrace_engine::host::Host;
 use uuid::Uuid;
@@ -77,7 +77,7 @@ pub(crate) fn at_once(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> 
 /// The records that delete a topic's own dead-letter topic. Its copies must not outlast their originals, or the
 /// readers of the next topic of that name would get them.
 fn of_letters(image: &Image, source: &TopicImage) -> Vec<MetadataRecord> {
-    let letters = image.topic(&dead_letters::own_topic(&source.name, source.id));
+    let letters = image.topic(&letter_topics::own_topic(&source.name));
     letters.map_or_else(Vec::new, |letters| at_once(image, letters))
 }
 

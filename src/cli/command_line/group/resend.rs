@@ -21,7 +21,7 @@ use millrace_client::{
         terminal::{self, escaped},
     },
 };
-use millrace_cluster::share::dead_letters;
+use millrace_cluster::access::letter_topics::own_topic;
 use serde::Serialize;
 
 use super::{ByPartition, jobs, modern, queue_settings};
@@ -108,7 +108,7 @@ impl Resend {
                 i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
             );
             // It may have letters from before the group named a topic.
-            let own = dead_letters::own_topic(name, topic.topic_id);
+            let own = own_topic(name);
             match cluster.topic(&own.as_str().into()) {
                 Ok(_) => letter_topics.push(own),
                 Err(ClientError::UnknownTopic(_)) => {}
@@ -120,7 +120,6 @@ impl Resend {
         if let Some(to) = &self.to {
             cluster.topic(&to.as_str().into())?;
         }
-        let mut resender = Resender::new(&target, &group, topics, self.to.clone(), self.dry_run)?;
         // Jobs that fail again get letters beyond these ends, so the command does not chase them.
         let mut all_ends = Vec::new();
         for letters in letter_topics.iter().map(|name| ByteString::from(name.as_str())) {
@@ -128,6 +127,16 @@ impl Resend {
             let ends = offsets::resolve(cluster, &letters, &partitions, Place::End)?;
             all_ends.push((letters, ends));
         }
+        // The named topic's end was taken first, so the jobs of its letters were kept below these ends.
+        let first_ends = (all_ends.iter()).filter_map(|(letters, ends)| Some((letters.to_string(), *ends.get(&0)?)));
+        let mut resender = Resender::new(
+            &target,
+            &group,
+            topics,
+            first_ends.collect(),
+            self.to.clone(),
+            self.dry_run,
+        )?;
         for (letters, ends) in &all_ends {
             self.send_from(cluster, &mut resender, letters, ends)?;
         }

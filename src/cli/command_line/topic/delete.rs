@@ -3,7 +3,7 @@
 use bytestring::ByteString;
 use millrace_broker::shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millrace_client::requests::{ClientError, Cluster, Target};
-use millrace_cluster::share::dead_letters;
+use millrace_cluster::access::letter_topics;
 use millrace_net::kafka::messages::DeleteTopicsRequest;
 
 use super::TIMEOUT_MS;
@@ -34,7 +34,7 @@ fn confirm(target: &Target, name: &str) -> Result<(), ClientError> {
         OFFSETS_TOPIC => "all groups and their committed offsets",
         TRANSACTIONS_TOPIC => "the state of all transactions, so open ones will hang",
         SHARE_STATE_TOPIC => "the progress of all share groups",
-        _ if dead_letters::is_own_topic(name) => "the failed jobs that were not sent again",
+        _ if letter_topics::is_own_topic(name) => "the failed jobs that were not sent again",
         _ => "state that the brokers need",
     };
     let loss = format!("{name} is an internal topic. Deleting it loses {lost}.\n");

@@ -12,7 +12,7 @@ use millrace_client::requests::{
     offsets::{self, Place},
     tell,
 };
-use millrace_cluster::share::dead_letters;
+use millrace_cluster::access::letter_topics;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -134,7 +134,7 @@ fn foresee_refusal(cluster: &mut Cluster, topic: &ByteString) -> Result<(), Clie
             "topic {topic} cannot be trimmed: {reason}"
         )))
     };
-    if cluster.topic(topic)?.is_internal && !dead_letters::is_own_topic(topic) {
+    if cluster.topic(topic)?.is_internal && !letter_topics::is_own_topic(topic) {
         return refuse("it is internal");
     }
     let settings = match config::describe(cluster, Kind::Topic, topic) {

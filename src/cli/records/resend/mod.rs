@@ -1,7 +1,8 @@
-//! The records of `group resend`: reads dead letters, and writes their jobs again. `letter.rs` parses a letter, and
-//! `cursor.rs` reads letters, and the jobs of letters that have no copy.
+//! The records of `group resend`: reads dead letters, and writes their jobs again. `letter.rs` parses a letter.
+//! `cursor.rs` reads letters, and the originals of those that have no copy. `kept.rs` stands in for deleted originals.
 
 mod cursor;
+mod kept;
 mod letter;
 
 use std::{collections::BTreeMap, ops::Range};
@@ -16,6 +17,7 @@ use serde::Serialize;
 
 use self::{
     cursor::Cursor,
+    kept::KeptJobs,
     letter::{Job, Letter},
 };
 use crate::client_errors::explained;
@@ -56,18 +58,22 @@ pub struct Resender {
     destination: Option<String>,
     letters: Cursor,
     originals: Cursor,
+    kept: KeptJobs,
     /// `None` in a dry run.
     producer: Option<Producer>,
     counts: Resent,
 }
 
 impl Resender {
+    /// `letter_ends` has the end of the first partition of each dead-letter topic.
+    ///
     /// # Errors
     /// A client cannot start.
     pub fn new(
         target: &Target,
         group: &str,
         topics: BTreeMap<String, i32>,
+        letter_ends: BTreeMap<String, i64>,
         destination: Option<String>,
         is_dry_run: bool,
     ) -> Result<Self, ClientError> {
@@ -82,6 +88,7 @@ impl Resender {
             destination,
             letters: Cursor::new(&config)?,
             originals: Cursor::new(&config)?,
+            kept: KeptJobs::new(&config, letter_ends)?,
             producer: producer.transpose().map_err(explained)?,
             counts: Resent::default(),
         })
@@ -152,13 +159,14 @@ impl Resender {
                     bytes += letter.copy.as_ref().map_or(0, Job::bytes);
                     letters.push(letter);
                 }
+                None if kept::piece_of(&record).is_some() => {}
                 None => self.counts.others += 1,
             }
         }
         Ok(letters)
     }
 
-    /// The letter's copy or else its original, or why the job cannot be had.
+    /// The letter's copy, its original or the kept job, or why the job cannot be had.
     fn job_of(&mut self, letter: &mut Letter) -> Result<Result<Job, String>, ClientError> {
         let topic = &letter.origin.topic;
         let is_read = self
@@ -177,13 +185,14 @@ impl Resender {
         }
         let offset = letter.origin_offset;
         let original = self.originals.read(&letter.origin, offset, offset.saturating_add(1))?;
-        Ok(match original {
-            None => Err(format!("it has no copy, and {topic} no longer has the job")),
-            Some(record) if self.may_be_of_new_topic(letter, record.timestamp())? => Err(format!(
+        let reason = match original {
+            None => format!("it has no copy, and {topic} no longer has the job"),
+            Some(record) if self.may_be_of_new_topic(letter, record.timestamp())? => format!(
                 "it has no copy, and offset {offset} of {topic} is younger than the letter, so it may be another job"
-            )),
-            Some(record) => Ok(Job::of(&record)),
-        })
+            ),
+            Some(record) => return Ok(Ok(Job::of(&record))),
+        };
+        Ok(self.kept.job_of(letter)?.ok_or(reason))
     }
 
     /// Whether the topic may have been created again since the letter, given the timestamp of the record at the
