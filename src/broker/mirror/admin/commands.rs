@@ -182,6 +182,8 @@ async fn resync<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, topic: &s
     let source = mirrors.source(name).await?;
     let mut survey = Survey::take(&source, (name, Some(&link.cluster_id)), &selection, &[]).await?;
     MirrorError::all(&survey.errors)?;
+    // Its dead letters stay as they are.
+    survey.topics.retain(|original| original.name == topic);
     survey.keep(context, &link);
     // One change replaces the copy, so that it keeps its own settings. The brokers can only confirm beforehand.
     held_names::confirm(&mirrors.node).await.map_err(MirrorError::not_yet)?;

@@ -225,6 +225,11 @@ async fn finish<P: NodePlatform>(
     let part = stage.map(|stage| &stage.topics);
     let mut followed = steward::follow(mirrors, (name, sealed), source, part).await?;
     MirrorError::all(&followed.errors)?;
+    if part.is_some_and(|part| !followed.originals.is_subset(part)) {
+        return Err(MirrorError::not_yet(
+            "a topic of the stage has got its first dead letter",
+        ));
+    }
     (followed.notes).extend(descriptions::copy_last(mirrors, (name, sealed), source).await?);
     let (reports, mut by_name) = (
         wait_for(mirrors, (name, part), |reports| check_whole(reports, ends)).await?,

@@ -1,7 +1,7 @@
 //! Requests to a mirror's source: its topics, its offsets, and the commands of a Millrace cluster.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
     path::PathBuf,
     sync::{
@@ -36,6 +36,7 @@ use crate::{
     mirror::model::{
         api::{Action, Command, Refusal, Spec},
         error::MirrorError,
+        selection::Selection,
     },
     node::services::{NodePlatform, Surroundings},
 };
@@ -95,6 +96,20 @@ pub(in crate::mirror) fn by_name(topics: &[MetadataResponseTopic]) -> BTreeMap<&
 
 pub(in crate::mirror) fn is_missing(topic: Option<&MetadataResponseTopic>) -> bool {
     topic.is_none_or(|topic| topic.error_code == ResponseError::UnknownTopicOrPartition.code())
+}
+
+/// The own dead-letter topics of `topics` that the source has.
+pub(in crate::mirror) fn letters_among<'a>(
+    found: &BTreeMap<&'a str, &MetadataResponseTopic>,
+    selection: &Selection,
+    topics: &BTreeSet<&str>,
+) -> Vec<&'a str> {
+    let hidden = ResponseError::TopicAuthorizationFailed.code();
+    let letters = topics
+        .iter()
+        .filter_map(|topic| found.get_key_value(&*selection.letters_of(topic)?));
+    let existing = letters.filter(|(_, letters)| !is_missing(Some(letters)) && letters.error_code != hidden);
+    existing.map(|(name, _)| *name).collect()
 }
 
 /// A topic of the source's metadata, unless it is missing or has an error.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_cluster::{
-    access::acl::Operation as Right,
+    access::{acl::Operation as Right, letter_topics::is_own_topic},
     controller::{
         configs::{self, Operation, Registry},
         size,
@@ -61,6 +61,12 @@ const OWN: &[&str] = &[
     "replica.placement.fixed",
     "unclean.leader.election.enable",
 ];
+/// Those of them that make an own dead-letter topic safe, whatever a cluster's defaults are.
+const OF_LETTERS: &[&str] = &[
+    "flush.messages",
+    "min.insync.replicas",
+    "unclean.leader.election.enable",
+];
 /// Up to Kafka 3.5, the one limit of timestamps. Up to 3.9 it replaces each of the others that has no limit (KIP-937).
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
@@ -94,7 +100,7 @@ pub(in crate::mirror) struct Survey {
 
 fn check_usable(topic: &MetadataResponseTopic) -> Result<(), MirrorError> {
     let (name, rights) = (source::name_of(topic), topic.topic_authorized_operations);
-    let reason = if topic.is_internal || is_internal(name) {
+    let reason = if topic.is_internal && !is_own_topic(name) || is_internal(name) {
         "is internal: leave it out. The offsets of groups are copied without it"
     } else if rights != i32::MIN && rights & (1 << Right::Read.code()) == 0 {
         "cannot be read: allow the mirror's user Read and DescribeConfigs on it at the source"
@@ -125,7 +131,7 @@ fn under_current_names(settings: &[DescribeConfigsResourceResult]) -> Vec<Descri
 }
 
 impl Survey {
-    /// Reads the topics that `selection` chooses, and those that have `copies`.
+    /// Reads the topics that `selection` chooses, those that have `copies`, and the dead letters of both.
     pub(in crate::mirror) async fn take(
         source: &Source,
         (mirror, cluster_id): (&str, Option<&str>),
@@ -135,13 +141,19 @@ impl Survey {
         let ids: BTreeMap<&str, Uuid> = copies.iter().map(|copy| (copy.name(), copy.source_id)).collect();
         let mut names: BTreeSet<&str> =
             (selection.named.iter().map(String::as_str).chain(ids.keys().copied())).collect();
-        let asked = (!selection.is_open()).then(|| names.iter().copied().collect());
+        // Kafka has no such topics, and would log each question that the mirror's user may not ask.
+        let asks_for_letters = !selection.is_open() && source.is_millrace().await?;
+        let letters = names.iter().filter(|_| asks_for_letters);
+        let letters = Vec::from_iter(letters.filter_map(|name| selection.letters_of(name)));
+        let all_names = &names | &letters.iter().map(String::as_str).collect();
+        let asked = (!selection.is_open()).then(|| Vec::from_iter(all_names));
         let metadata = source.metadata_with_rights(cluster_id, asked).await?;
         let found = source::by_name(&metadata.topics);
         let chosen = |(name, topic): (&&str, &&MetadataResponseTopic)| {
             !topic.is_internal && !is_internal(name) && selection.has_topic(name)
         };
         names.extend(found.iter().filter(|entry| chosen(*entry)).map(|(name, _)| *name));
+        names.extend(source::letters_among(&found, selection, &names));
         let mut survey = Self {
             cluster_id: metadata.cluster_id.as_deref().unwrap_or_default().into(),
             ..Self::default()
@@ -214,6 +226,7 @@ impl Survey {
         let is_own = OWN.iter().any(|own| name.starts_with(own)) || (name, value) == ("max.message.bytes", "0");
         // Records that must stay out of the source's object store must stay out of this cluster's, too.
         let is_own = is_own && (name, value) != (BACKUP, "false");
+        let is_own = is_own && !(is_own_topic(topic) && OF_LETTERS.contains(&name));
         // Kafka also reports a value as its default if it comes from a setting such as log.roll.hours.
         let is_usual = || find_topic_setting(name).is_none_or(|entry| entry.check(value) == entry.check(entry.default));
         if setting.config_source == DEFAULT && !ALWAYS.contains(&name) && (is_own || is_usual()) {

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use millrace_cluster::metadata::{Image, STAGES_LEVEL};
+use millrace_cluster::{
+    access::letter_topics::own_topic,
+    metadata::{Image, STAGES_LEVEL},
+};
 use regex_lite::{Regex, RegexBuilder};
 
 use super::{error::MirrorError, stored::Spec};
@@ -81,6 +84,12 @@ impl Selection {
     pub(in crate::mirror) fn has_topic(&self, name: &str) -> bool {
         let is_left_out = || self.moved.contains(name) || matches(&self.excluded, name);
         self.named.contains(name) || (self.is_all || matches(&self.patterns, name)) && !is_left_out()
+    }
+
+    /// The own dead-letter topic of a topic that is copied, unless it is left out. Its jobs are finished for their
+    /// groups, so a copy without it would lose them.
+    pub(in crate::mirror) fn letters_of(&self, topic: &str) -> Option<String> {
+        Some(own_topic(topic)).filter(|letters| !self.moved.contains(letters) && !self.excludes(letters))
     }
 
     /// For each pattern of topics, whether it matches none of these.

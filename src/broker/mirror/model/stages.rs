@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_cluster::metadata::{Image, MetadataRecord, STAGES_LEVEL, rows};
+use millrace_cluster::{
+    access::letter_topics::own_topic,
+    metadata::{Image, MetadataRecord, STAGES_LEVEL, rows},
+};
 use uuid::Uuid;
 
 use super::{
@@ -11,23 +14,33 @@ use super::{
     stored::{self, Copied, Link, Moved, Phase},
 };
 
-/// Topics of one stage. They become writable in one change of the metadata, with up to six records each.
+/// Topics of one stage. They become writable in one change of the metadata, with up to six records each,
+/// and as many for their dead letters.
 const TOPICS_MAX: usize = 1_000;
 
 /// Each group with the copies in which it has offsets at the source.
 pub(in crate::mirror) type Readers = BTreeMap<String, BTreeSet<String>>;
 
-/// Divides topics into the smallest sets that split no group.
+/// Divides topics into the smallest sets that split no group, and keep dead letters with their jobs.
 pub(in crate::mirror) fn bundles(topics: &BTreeSet<String>, readers: &Readers) -> Vec<Bundle> {
     let mut groups_of = BTreeMap::<&str, Vec<&String>>::from_iter(topics.iter().map(|topic| (&**topic, Vec::new())));
     for (group, topic) in (readers.iter()).flat_map(|(group, topics)| topics.iter().map(move |topic| (group, topic))) {
         groups_of.entry(topic).or_default().push(group);
+    }
+    let mut partners = BTreeMap::<&str, Vec<&str>>::new();
+    for (topic, letters) in topics
+        .iter()
+        .filter_map(|topic| Some((topic, topics.get(&own_topic(topic))?)))
+    {
+        partners.entry(topic).or_default().push(letters);
+        partners.entry(letters).or_default().push(topic);
     }
     let mut bundles = Vec::new();
     while let Some(first) = groups_of.keys().next() {
         let (mut bundle, mut due) = (Bundle::default(), vec![*first]);
         while let Some(topic) = due.pop() {
             bundle.topics.insert(topic.to_owned());
+            due.extend(partners.remove(topic).unwrap_or_default());
             for group in groups_of.remove(topic).unwrap_or_default() {
                 if bundle.groups.insert(group.clone()) {
                     due.extend(readers[group].iter().map(String::as_str));
@@ -41,7 +54,7 @@ pub(in crate::mirror) fn bundles(topics: &BTreeSet<String>, readers: &Readers) -
     bundles
 }
 
-/// The topics of a stage that are still in the mirror.
+/// The topics of a stage that are still in the mirror, with their dead letters.
 pub(in crate::mirror) fn unmoved(image: &Image, mirror: &str, stage: &Stage) -> Result<BTreeSet<String>, MirrorError> {
     MirrorError::check_level(image.feature_level, STAGES_LEVEL, "stages")?;
     if !(1..=TOPICS_MAX).contains(&stage.topics.len()) {
@@ -49,8 +62,10 @@ pub(in crate::mirror) fn unmoved(image: &Image, mirror: &str, stage: &Stage) -> 
             "a stage has from 1 to {TOPICS_MAX} topics: divide it, or promote all that is left without --topic"
         )));
     }
-    let topics = &stage.topics - &stored::moved_names(image, mirror);
+    let mut topics = &stage.topics - &stored::moved_names(image, mirror);
     (topics.iter()).try_for_each(|topic| Copied::named(image, mirror, topic).map(drop))?;
+    let letters = Vec::from_iter(topics.iter().map(|topic| own_topic(topic)));
+    topics.extend((letters.into_iter()).filter(|letters| Copied::named(image, mirror, letters).is_ok()));
     Ok(topics)
 }
 

@@ -132,11 +132,17 @@ pub(in crate::mirror) async fn uncopied<P: NodePlatform>(
     let view = mirrors.context.view();
     let selection = Selection::of(&link.spec)?.without(stored::moved_names(&view.image, name));
     let selection = selection.without_descriptions(&view.image);
+    let found = source::by_name(&metadata.topics);
+    let copied = |topic: &str| Copied::named(&view.image, name, topic).map_or(0, |copy| copy.image.partitions.len());
+    let chosen = found.iter().filter(|(topic, original)| {
+        copied(topic) > 0 || !original.is_internal && !is_internal(topic) && selection.has_topic(topic)
+    });
+    let mut chosen = BTreeSet::from_iter(chosen.map(|(topic, _)| *topic));
+    chosen.extend(source::letters_among(&found, &selection, &chosen));
     let mut all = Vec::new();
-    for (topic, original) in source::by_name(&metadata.topics) {
-        let copied = Copied::named(&view.image, name, topic).map_or(0, |copy| copy.image.partitions.len());
-        let is_chosen = copied > 0 || !original.is_internal && !is_internal(topic) && selection.has_topic(topic);
-        if is_chosen && original.partitions.len() > copied {
+    for topic in chosen {
+        let copied = copied(topic);
+        if found[topic].partitions.len() > copied {
             let (topic, partition) = (topic.to_owned(), copied as u32);
             all.push(Uncopied { topic, partition });
         }
