@@ -3,7 +3,9 @@
 
 use super::ControllerError;
 use crate::access::quota::QuotaName;
-use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, entry_bytes, rows};
+use crate::metadata::{
+    ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, delegation_token, entry_bytes, rows,
+};
 
 /// Records of one change. Kafka's bound for what one request may change.
 pub const RECORDS_MAX: usize = 10_000;
@@ -81,7 +83,9 @@ impl Room {
         let after = records
             .iter()
             .try_fold(self.bytes, |left, r| left.checked_sub(bytes(r)));
-        match (self.records.checked_sub(records.len()), after) {
+        // A password ends in one change with its user's tokens, which may be all of the cluster. Their bytes fit.
+        let counted = records.iter().filter(|record| !delegation_token::is_removal(record));
+        match (self.records.checked_sub(counted.count()), after) {
             (Some(records), Some(bytes)) => {
                 *self = Self { records, bytes };
                 true

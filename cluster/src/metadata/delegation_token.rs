@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Image, rows::DELEGATION_TOKEN};
+use super::{Image, MetadataRecord, rows::DELEGATION_TOKEN};
 
 /// Users are names without `User:`, and times are ms since 1970.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -36,6 +36,11 @@ impl DelegationToken {
     pub fn is_valid_at(&self, now_ms: i64) -> bool {
         now_ms < self.expires_ms
     }
+}
+
+/// Whether a record removes a token.
+pub(crate) fn is_removal(record: &MetadataRecord) -> bool {
+    matches!(record, MetadataRecord::Config { resource, value: None, .. } if *resource == DELEGATION_TOKEN.resource())
 }
 
 impl Image {

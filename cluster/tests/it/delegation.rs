@@ -1,8 +1,9 @@
 //! The times, owners and limits of delegation tokens.
 
 use millrace_cluster::{
-    controller::delegation::{
-        self, DelegationError, TOKENS_MAX, TOKENS_OF_ONE_MAX, TokenLifetimes, TokenSecret, TokenSurvey,
+    controller::{
+        delegation::{self, DelegationError, TOKENS_MAX, TOKENS_OF_ONE_MAX, TokenLifetimes, TokenSecret, TokenSurvey},
+        size,
     },
     metadata::{DELEGATION_LEVEL, Image, delegation_token::DelegationToken, rows::DELEGATION_TOKEN},
 };
@@ -92,4 +93,16 @@ fn limits_refuse_a_token_until_others_have_expired() {
         create(&Image::default(), "id", &token("a", -1, 0)).err(),
         Some(DelegationError::LowLevel)
     );
+}
+
+#[test]
+fn one_change_removes_all_tokens_that_a_user_can_own() {
+    // No id is longer than a UUID's text.
+    let stored = |n: usize| DELEGATION_TOKEN.at(format!("{n:036}")).set(token("a", -1, 0));
+    let records = Vec::from_iter((0..TOKENS_MAX).map(stored));
+    assert!(size::check(&records[..=size::RECORDS_MAX]).is_err());
+    let full = empty().apply(&records);
+    let removals = delegation::revoke_all_of(&full, "owner");
+    size::check(&removals).expect("they fit");
+    assert_eq!(full.apply(&removals).token_count(), 0);
 }
