@@ -92,15 +92,16 @@ impl<H: Host> Shard<H> {
         let reaper = FileReaper::open(host.clone(), removed, config.shard, config.incarnation).await?;
         let index_bytes = config.read_cache_bytes / INDEX_SHARE;
         let disk = DeviceUser::new(device);
+        let queue = Budget::new(config.queue_bytes);
         let shard = Self(Rc::new(Inner {
             partitions: RefCell::default(),
-            queue: Budget::new(config.queue_bytes),
+            recent: RecentMemory::new(queue.nothing()),
+            queue,
             append_line: AppendLine::default(),
             outstanding: OutstandingBytes::default(),
             journal,
             oldest_write: Cell::default(),
             staging: Staging::default(),
-            recent: RecentMemory::default(),
             write_back: WriteBack::default(),
             small_segments: SmallSegments::default(),
             pace: Pace::on(Rc::clone(&disk)),

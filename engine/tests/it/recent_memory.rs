@@ -1,10 +1,11 @@
-//! Batches that are dropped out of turn leave their chunks to those of a quiet partition.
+//! Recent batches stay within their limit, also if some are dropped out of turn, and if some cannot be dropped.
 
 use std::time::Duration;
 
+use futures_lite::future;
 use millrace_engine::{
     Offset,
-    disk::sim::{SimHost, SimPool},
+    disk::sim::{Fault, SimHost, SimPool},
     host::Host,
     log::{LogConfig, LogState},
     recovery,
@@ -23,9 +24,13 @@ const LARGE: LogConfig = LogConfig {
 };
 
 async fn open(host: &SimHost, recent_bytes: u64) -> Shard<SimHost> {
+    open_with(host, recent_bytes, 512 << 10).await
+}
+
+async fn open_with(host: &SimHost, recent_bytes: u64, journal_slot_bytes: u64) -> Shard<SimHost> {
     let recovered = recovery::recover(host, &config(0, 0), 1).await.expect("a new folder");
     let config = ShardConfig {
-        journal_slot_bytes: 512 << 10,
+        journal_slot_bytes,
         direct_bytes_min: 64 << 10,
         recent_bytes: recent_bytes as usize,
         ..config(0, recovered.incarnation)
@@ -110,4 +115,78 @@ fn chunks_that_no_batch_holds_stop_counting() {
         assert_eq!(counted_bytes(&shard), 0);
     })
     .expect("ends");
+}
+
+/// Fails a write of a pass over a quiet and a busy partition. Returns what is held in the end, if that write was the
+/// quiet one's.
+fn held_after_failure(failing_write: u64) -> Option<u64> {
+    let pool = SimPool::start();
+    let host = SimHost::new();
+    host.run(async {
+        let shard = open_with(&host, RECENT_BYTES, 4 << 20).await;
+        shard.add_partition(LogState::new(key(1)), LARGE);
+        for _ in 0..7 {
+            append(&shard, QUIET, &[1; 600]).await.expect("healthy");
+            fill_chunk(&shard, 1).await;
+        }
+        host.sleep(Duration::from_secs(1)).await;
+        host.inject(Fault::WriteError(failing_write));
+        shard.flush_all().await.ok()?;
+        append(&shard, QUIET, &[1]).await.err()?;
+        for _ in 0..12 {
+            fill_chunk(&shard, 1).await;
+        }
+        shard.flush_all().await.expect("the pass goes on without it");
+        Some(pool.held_bytes())
+    })
+    .expect("ends")
+}
+
+#[test]
+fn the_batches_of_an_offline_partition_hold_no_chunks() {
+    let held = (0..8).find_map(held_after_failure).expect("the quiet partition writes");
+    assert!(held <= RECENT_BYTES + SLACK_BYTES, "{held} bytes");
+}
+
+/// Appends large batches behind a small one that write-back cannot write. Once they wait, `resolve` changes the disk.
+/// Returns how they end.
+fn overflow(resolve: impl FnOnce(&SimHost)) -> Result<(), String> {
+    // It is too long for the journal.
+    let large = vec![7; 600 << 10];
+    let host = SimHost::new();
+    host.run(async {
+        let shard = open(&host, RECENT_BYTES).await;
+        shard.add_partition(LogState::new(key(1)), LARGE);
+        append(&shard, 1, &large).await.expect("healthy");
+        host.sleep(Duration::from_millis(50)).await;
+        host.inject(Fault::NoDescriptors(true));
+        append(&shard, QUIET, &[1; 600]).await.expect("healthy");
+        let appending = async {
+            for _ in 0..20 {
+                append(&shard, 1, &large).await?;
+            }
+            Ok(())
+        };
+        let watching = async {
+            host.sleep(Duration::from_secs(5)).await;
+            let counted = counted_bytes(&shard);
+            let one_more = RECENT_BYTES..RECENT_BYTES + (610 << 10);
+            assert!(one_more.contains(&counted), "{counted} bytes");
+            host.inject(Fault::NoDescriptors(false));
+            resolve(&host);
+        };
+        future::zip(appending, watching).await.0
+    })
+    .expect("ends")
+}
+
+#[test]
+fn large_batches_wait_for_the_write_back_of_an_older_one_once_memory_is_full() {
+    assert_eq!(overflow(|_| ()), Ok(()));
+}
+
+#[test]
+fn appends_that_wait_for_memory_are_refused_once_the_disk_is_full() {
+    let error = overflow(|host| host.inject(Fault::Full(0))).expect_err("refused");
+    assert!(error.contains("cannot grow"), "{error}");
 }

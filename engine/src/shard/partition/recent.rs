@@ -1,6 +1,8 @@
 //! The recent batches of a partition: in memory until they are in segments and, if there is room,
 //! longer.
 
+use bytes::Bytes;
+
 use crate::{
     collections::paged::PagedDeque,
     format::{
@@ -150,6 +152,16 @@ impl RecentBatches {
                 Eviction::Freed
             }
             None => Eviction::Gone,
+        }
+    }
+
+    /// Gives the batch at `offset` memory of its own, if it lies in a chunk that later batches share.
+    pub(crate) fn leave_chunk(&mut self, offset: Offset) {
+        let at = self.0.partition_point(|e| e.header().base_offset < offset);
+        if let Some(RecentBatch { batch, .. }) = self.0.iter_mut_from(at).next()
+            && batch.payload.len() <= COPIED_PAYLOAD_BYTES_MAX
+        {
+            batch.payload = Bytes::copy_from_slice(&batch.payload);
         }
     }
 

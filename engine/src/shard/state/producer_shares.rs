@@ -35,6 +35,7 @@ const LARGE_ADMITTED_UP_TO: u64 = 2;
 const SPARED_UP_TO: u64 = 3;
 /// Beyond this multiple, followers forget producers that may still retry.
 const FOLLOWED_UP_TO: u64 = 4;
+const _: () = assert!(LARGE_ADMITTED_UP_TO <= SPARED_UP_TO && SPARED_UP_TO < FOLLOWED_UP_TO);
 /// Shortest time between two warnings of refused producers.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
@@ -217,6 +218,12 @@ impl<H: Host> Shard<H> {
             && shares.is_too_large(owner)
         {
             let must_forget = is_overrun || is_history && shares.exceeds(LARGE_ADMITTED_UP_TO);
+            assert!(
+                !must_forget || followed_ms.is_some() && shares.exceeds(LARGE_ADMITTED_UP_TO),
+                "{}: a producer that may still retry is forgotten among only {}",
+                partition.key,
+                shares.all
+            );
             producers.forget_idlest_of(user, retried_since_ms, must_forget);
         }
         shares.count(partition, producers);
@@ -242,10 +249,14 @@ impl<H: Host> Shard<H> {
         // However long the broker was down, a producer may have waited for it with a retry.
         let is_young = self.0.host.uptime() - shares.opened < Duration::from_millis(retried_ms.unsigned_abs());
         let known = producers.len();
-        producers.expire_by_user(|user| match shares.is_too_large(Owner::of(user, partition)) {
-            true => now_ms - retried_ms,
-            false if is_young => i64::MIN,
-            false => now_ms - expiration_ms,
+        producers.expire_by_user(|user| {
+            let before_ms = match shares.is_too_large(Owner::of(user, partition)) {
+                true => now_ms - retried_ms,
+                false if is_young => i64::MIN,
+                false => now_ms - expiration_ms,
+            };
+            assert!(before_ms <= now_ms - retried_ms, "no producer expires that may retry");
+            before_ms
         });
         shares.count(partition, producers);
         producers.len() < known

@@ -5,7 +5,14 @@
 //! when the last of them is dropped. Cleaning, a truncation or a removal drops the batches of one
 //! partition out of turn, and may free nothing.
 //!
-//! Invariant: the bytes of a dropped batch count for as long as an older batch may hold them.
+//! A batch that waits for write-back keeps all later ones, also large ones that went straight to their
+//! segments and so wait for nothing. That *overflow* takes room in the queue of appends.
+//!
+//! Invariants:
+//!
+//! - The bytes of a dropped batch count for as long as an older batch may hold them.
+//! - The count is the sum of the entries.
+//! - While there is an overflow, a pass of write-back runs or is wanted.
 
 use std::{
     cell::{Cell, RefCell},
@@ -20,6 +27,7 @@ use crate::{
         Shard,
         partition::{Eviction, Partition, RecentBatches},
     },
+    sync::Permit,
     types::Offset,
 };
 
@@ -52,11 +60,17 @@ impl Entry {
         let room = GAP_BYTES_MAX + REQUEST_FACTOR * self.bytes - self.gap_bytes;
         let absorbed = dropped.held_bytes().min(room);
         self.gap_bytes += absorbed;
+        assert!(
+            self.gap_bytes >= dropped.held_bytes().min(GAP_BYTES_MAX),
+            "{}: the batch at {} may hold more than the {} bytes that count behind it",
+            self.partition.key,
+            self.base_offset,
+            self.gap_bytes
+        );
         absorbed
     }
 }
 
-#[derive(Default)]
 pub(in crate::shard) struct RecentMemory {
     /// In the order of the appends. Some batches are gone already: truncated, cleaned, or with their
     /// partition.
@@ -65,12 +79,34 @@ pub(in crate::shard) struct RecentMemory {
     stranded: RefCell<PagedDeque<Entry>>,
     /// What all entries hold.
     bytes: Cell<usize>,
+    /// The part of that which the stranded ones hold.
+    stranded_bytes: Cell<usize>,
+    /// The room that the overflow takes in the queue of appends.
+    overflow: RefCell<Permit>,
     /// The batches that were cleaned or removed with their partition since the last sweep.
     dropped_count: Cell<usize>,
     dropped_bytes: Cell<usize>,
 }
 
 impl RecentMemory {
+    /// `overflow` is an empty permit of the queue of appends.
+    pub(in crate::shard) fn new(overflow: Permit) -> Self {
+        Self {
+            order: RefCell::default(),
+            stranded: RefCell::default(),
+            bytes: Cell::new(0),
+            stranded_bytes: Cell::new(0),
+            overflow: RefCell::new(overflow),
+            dropped_count: Cell::new(0),
+            dropped_bytes: Cell::new(0),
+        }
+    }
+
+    /// Whether appends have less room until write-back has caught up.
+    pub(in crate::shard) fn is_overflowing(&self) -> bool {
+        self.overflow.borrow().bytes() > 0
+    }
+
     /// Bytes held, with those of dropped batches that may share their memory with others.
     pub(in crate::shard) fn bytes(&self) -> usize {
         self.bytes.get()
@@ -95,7 +131,8 @@ impl RecentMemory {
         self.dropped_bytes.update(|sum| sum + bytes);
         let mut order = self.order.borrow_mut();
         if self.dropped_count.get() > order.len() / 2 || self.dropped_bytes.get() > self.bytes() / 2 {
-            self.sweep(&mut order);
+            let kept_bytes = self.sweep(&mut order);
+            assert_eq!(kept_bytes + self.stranded_bytes.get(), self.bytes());
             self.dropped_count.set(0);
             self.dropped_bytes.set(0);
         }
@@ -106,24 +143,29 @@ impl RecentMemory {
     pub(in crate::shard) fn take_all(&self, partition: &Partition) -> RecentBatches {
         let batches = partition.recent.take();
         if partition.check_healthy().is_err() {
-            self.sweep(&mut self.stranded.borrow_mut());
+            self.stranded_bytes.set(self.sweep(&mut self.stranded.borrow_mut()));
         }
         self.note_dropped(batches.len(), 0);
         batches
     }
 
     /// Removes the entries of dropped batches, and counts only what the others may hold of them.
-    fn sweep(&self, entries: &mut PagedDeque<Entry>) {
+    /// Returns what the others hold.
+    fn sweep(&self, entries: &mut PagedDeque<Entry>) -> usize {
         let mut kept = PagedDeque::<Entry>::default();
+        let mut kept_bytes = 0;
         while let Some(entry) = entries.pop_front() {
             if entry.is_in_memory() {
+                kept_bytes += entry.held_bytes();
                 kept.push_back(entry);
                 continue;
             }
             let absorbed = kept.back_mut().map_or(0, |older| older.absorb(&entry));
             self.bytes.update(|bytes| bytes - entry.held_bytes() + absorbed);
+            kept_bytes += absorbed;
         }
         *entries = kept;
+        kept_bytes
     }
 }
 
@@ -146,6 +188,7 @@ impl<H: Host> Shard<H> {
         let mut order = memory.order.borrow_mut();
         while memory.bytes() > self.0.config.recent_bytes {
             let Some(oldest) = order.front() else {
+                assert_eq!(memory.bytes(), memory.stranded_bytes.get());
                 break;
             };
             let eviction = oldest.partition.recent.borrow_mut().evict(oldest.base_offset);
@@ -158,6 +201,8 @@ impl<H: Host> Shard<H> {
             }
             let oldest = order.pop_front().expect("it was just looked at");
             if is_stranded {
+                oldest.partition.recent.borrow_mut().leave_chunk(oldest.base_offset);
+                memory.stranded_bytes.update(|bytes| bytes + oldest.held_bytes());
                 memory.stranded.borrow_mut().push_back(oldest);
                 continue;
             }
@@ -167,5 +212,26 @@ impl<H: Host> Shard<H> {
                 memory.dropped_bytes.update(|sum| sum.saturating_sub(oldest.bytes));
             }
         }
+        if memory.bytes() > self.0.config.recent_bytes || memory.is_overflowing() {
+            self.count_overflow();
+        }
+    }
+
+    /// Follows a trim. Appends that will be refused do not wait, and none waits for an offline partition.
+    fn count_overflow(&self) {
+        let inner = &self.0;
+        let memory = &inner.recent;
+        // A limit below what the journal and its queue hold would leave a part of them unused.
+        let (_, journal_bytes) = inner.journal.usage();
+        let bytes_max = (inner.config.recent_bytes as u64).max(journal_bytes + inner.config.queue_bytes);
+        let mut bytes = ((memory.bytes() - memory.stranded_bytes.get()) as u64).saturating_sub(bytes_max);
+        if inner.is_closing.get() || inner.disk_space.is_blocked() || self.check_healthy().is_err() {
+            bytes = 0;
+        }
+        assert!(
+            bytes == 0 || inner.write_back.is_wanted(),
+            "only write-back ends an overflow of {bytes} bytes"
+        );
+        memory.overflow.borrow_mut().resize(bytes);
     }
 }

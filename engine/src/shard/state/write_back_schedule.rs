@@ -95,6 +95,10 @@ impl WriteBack {
         }
     }
 
+    pub(in crate::shard) fn is_wanted(&self) -> bool {
+        self.is_wanted.get()
+    }
+
     pub(in crate::shard) fn set_wanted(&self, is_wanted: bool) {
         self.is_wanted.set(is_wanted);
     }

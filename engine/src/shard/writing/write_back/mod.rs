@@ -62,15 +62,17 @@ impl<H: Host> Shard<H> {
         loop {
             inner.write_back.wait_wanted(|| inner.is_closing.get()).await;
             if inner.is_closing.get() || self.check_healthy().is_err() {
-                return;
+                // No append may wait for a pass any more.
+                return self.trim_recent();
             }
             let now = inner.host.uptime();
             let since_last = now - std::mem::replace(&mut last_began, now);
-            let result = self.spread(self.run_pass(inner.journal.is_tight()), since_last).await;
-            // What was appended meanwhile may have filled the journal; then no append will come
-            // that would ask again.
+            let is_hurried = inner.journal.is_tight() || inner.recent.is_overflowing();
+            let result = self.spread(self.run_pass(is_hurried), since_last).await;
+            // What was appended meanwhile may have filled the journal or the memory; then no append
+            // will come that would ask again.
             let is_wanted = inner.journal.wants_write_back(inner.write_back.len()) || inner.small_segments.wants_pass();
-            inner.write_back.set_wanted(is_wanted);
+            inner.write_back.set_wanted(is_wanted || inner.recent.is_overflowing());
             match result {
                 Ok(false) => {}
                 // What failed partitions have may alone be enough to ask for the next pass, and for
@@ -79,6 +81,7 @@ impl<H: Host> Shard<H> {
                 Err(error) => {
                     if error.is_disk_full() {
                         inner.disk_space.set_blocked(true);
+                        self.trim_recent();
                         tracing::error!(
                             target: LOG_TARGET,
                             shard = %inner.config.shard,
