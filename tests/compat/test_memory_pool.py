@@ -9,8 +9,10 @@ import resource
 import pytest
 from commands import completed
 from confluent_kafka import Producer
+from confluent_kafka.admin import NewTopic
 from conftest import free_port
 from frames import answer, connect, request
+from kafka.protocol.producer import ProduceRequest
 from monitoring import samples
 from raw_requests import waiting_fetch
 from timing import wait
@@ -30,6 +32,18 @@ def status_mib(broker, name):
     return next(int(line.split()[1]) / 1024 for line in lines if line.startswith(f"{name}:"))
 
 
+def metric_mib(port, name, **labels):
+    return sum(value for key, value in samples(port).items() if key[0] == name and {*labels.items()} <= {*key}) / MIB
+
+
+def counted_mib(port, **labels):
+    return metric_mib(port, "millrace_memory_used_bytes", of="recent_batches", **labels)
+
+
+def held_mib(port):
+    return metric_mib(port, "millrace_memory_pool_used_bytes")
+
+
 class Pool:
     """A broker of one shard, and the metrics of its pool."""
 
@@ -40,8 +54,7 @@ class Pool:
         self.client = Client(self.broker.bootstrap)
 
     def mib(self, name="bytes", **labels):
-        found = samples(self.port).items()
-        return sum(value for key, value in found if key[0] == f"millrace_memory_pool_{name}" and {*labels.items()} <= {*key}) / MIB
+        return metric_mib(self.port, f"millrace_memory_pool_{name}", **labels)
 
     def write(self, values):
         topic = self.client.create(partitions=1)
@@ -105,10 +118,48 @@ def test_the_chunks_that_a_quiet_topic_holds_are_counted_and_limited(make_broker
             assert {pool.client.produce(busy, 0, large) for _ in range(21)} == {OK}
             assert pool.client.produce(quiet, 0, small) == OK
         pool.client.delete(busy)
-    used = samples(pool.port).items()
-    counted = sum(value for key, value in used if key[0] == "millrace_memory_used_bytes" and ("of", "recent_batches") in key)
-    assert 20 <= counted / MIB <= 24
+    assert 20 <= counted_mib(pool.port) <= 24
     assert pool.mib("used_bytes") <= 26
+
+
+def produce_together(client, sizes, count):
+    """Sends requests with a batch for each (topic, partition) of `sizes`. One node must lead them all."""
+    topics = {}
+    for (topic, index), size in sizes.items():
+        topics.setdefault(topic, []).append({"index": index, "records": batch(["x" * size])})
+    data = [{"name": topic, "partition_data": partitions} for topic, partitions in topics.items()]
+
+    def error_of(response):
+        return max(partition.error_code for topic in response.responses for partition in topic.partition_responses)
+
+    for _ in range(count):
+        fields = {"acks": -1, "timeout_ms": 30_000, "topic_data": data}
+        assert client.to_leader(*next(iter(sizes)), error_of, ProduceRequest, 9, **fields) == OK
+
+
+def test_a_large_batch_keeps_no_request_whose_rest_went_to_another_shard(make_broker):
+    pool = Pool(make_broker, {"memory": "128MiB", "cores": 2})
+    kept, deleted = pool.client.create(partitions=1), pool.client.create(partitions=1)
+    produce_together(pool.client, {(kept, 0): 100_000, (deleted, 0): 250_000}, 60)
+    assert all(counted_mib(pool.port, shard=shard) > 5 for shard in "01")
+    pool.client.delete(deleted)
+    wait("only the batches that count are held", lambda: pool.mib("used_bytes") < 8)
+
+
+def test_no_replica_keeps_a_frame_whose_small_batches_are_copied(make_cluster):
+    cluster = make_cluster(start=False)
+    ports = [free_port() for _ in cluster.nodes]
+    for node, port in zip(cluster.nodes, ports, strict=True):
+        node.settings = {**node.settings, "admin.listen": f"127.0.0.1:{port}"}
+    cluster.start_all()
+    with contextlib.closing(Client(cluster.bootstrap)) as client:
+        admin = cluster.admin()
+        admin.create_topics([NewTopic("mixed", 3, replica_assignment=[[1, 2, 3]] * 3)])["mixed"].result(30)
+        cluster.wait_in_sync("mixed")
+        produce_together(client, {("mixed", 0): 13_000, ("mixed", 1): 12_000, ("mixed", 2): 6_000}, 400)
+    for port in ports:
+        assert counted_mib(port) > 11
+        wait("only the batches that count are held", lambda port=port: held_mib(port) < counted_mib(port) + 1.5)
 
 
 def open_waiting_connections(stack, broker, count):

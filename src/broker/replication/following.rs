@@ -26,7 +26,7 @@ use millrace_net::quic::LinkError;
 use super::{
     Replication,
     calls::Channel,
-    cuts,
+    cuts, kept_frames,
     node_calls::{NodeCallError, call_node},
     outbox::{Outbox, Owed},
     read_back,
@@ -61,7 +61,9 @@ pub async fn serve<P: Platform>(
             let next = streak.next(replication, rx.next()).await;
             outbox.tell_if_busy(replication);
             let frame = next?.ok_or_else(|| LinkError::Lost("the leader has closed it".into()))?;
-            let shipments = frames::decode_requests(version, &frame).map_err(|e| LinkError::Garbage(e.to_string()))?;
+            let mut shipments =
+                frames::decode_requests(version, &frame).map_err(|e| LinkError::Garbage(e.to_string()))?;
+            leave_frame(&replication.context.host, frame.len(), &mut shipments);
             streak.count(shipments.len());
             for Shipment { request, batches, .. } in shipments {
                 match request.order {
@@ -79,6 +81,17 @@ pub async fn serve<P: Platform>(
         }
     };
     futures_lite::future::or(handling, async { Err(outbox.send(tx).await) }).await
+}
+
+/// Copies the large batches of a frame, unless they [may stay](kept_frames) in it.
+fn leave_frame(host: &impl Host, frame_len: usize, shipments: &mut [Shipment]) {
+    fn kept(shipments: &mut [Shipment]) -> impl Iterator<Item = &mut Bytes> {
+        let batches = shipments.iter_mut().flat_map(|shipment| &mut shipment.batches);
+        (batches.map(|batch| &mut batch.payload)).filter(|payload| kept_frames::is_kept(payload))
+    }
+    if !kept_frames::may_stay(kept(shipments).map(|payload| payload.len()).sum(), frame_len) {
+        kept(shipments).for_each(|payload| *payload = host.copy_payload(payload));
+    }
 }
 
 async fn handle<P: Platform>(

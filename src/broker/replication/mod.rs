@@ -26,6 +26,7 @@ pub mod following;
 pub(crate) mod handover;
 pub mod high_watermark_checkpoints;
 mod incoming_calls;
+pub(crate) mod kept_frames;
 pub mod leading;
 mod link;
 pub mod node_calls;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::{
     error::{AppendError, BatchError},
     format::batch::{Batch, BatchHeader, RecordKind},
-    host::Host,
+    host::{COPIED_PAYLOAD_BYTES_MAX, Host},
     kafka_batch::{self, BatchInfo, Marker, stored},
     log::producer_state::PRODUCERS_MAX,
     shard::{
@@ -156,6 +156,10 @@ impl<H: Host> Shard<H> {
         }
         batches.extend(gaps(key, epoch, next, offsets.end));
         self.check_appendable(&partition, &batches)?;
+        // A large batch would keep its whole response or object, which may be thousands of times as long.
+        for batch in (batches.iter_mut()).filter(|batch| batch.payload.len() > COPIED_PAYLOAD_BYTES_MAX) {
+            batch.payload = self.0.host.copy_payload(&batch.payload);
+        }
         Ok(self.append_to_log(&partition, batches, permit, Source::Producer(None)))
     }
 }

@@ -13,11 +13,7 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_cluster::{controller::leadership, metadata::TopicImage};
-use millrace_engine::{
-    AppendError, BatchError, PartitionKey,
-    host::{COPIED_PAYLOAD_BYTES_MAX, Host},
-    kafka_batch,
-};
+use millrace_engine::{AppendError, BatchError, PartitionKey, host::Host, kafka_batch};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -44,7 +40,10 @@ use crate::{
         service::{Peer, Service, Unappended, idle},
     },
     node::services::NodePlatform,
-    replication::partition_operations::{Acked, Append, Wait, append::Client},
+    replication::{
+        kept_frames,
+        partition_operations::{Acked, Append, Wait, append::Client},
+    },
     router::Stopping,
     shard::{
         produce_gate::Passed,
@@ -71,7 +70,6 @@ pub enum Outcome {
 /// Properties of the request that concern all its batches.
 struct Asked {
     now: i64,
-    frame_len: usize,
     has_transactional_id: bool,
 }
 
@@ -120,7 +118,6 @@ pub async fn prepare(
     let acks = request.acks;
     let asked = Asked {
         now,
-        frame_len,
         has_transactional_id: request.transactional_id.is_some(),
     };
     let refused = (!(-1..=1).contains(&acks)).then(|| Failure::from(ResponseError::InvalidRequiredAcks));
@@ -184,6 +181,7 @@ pub async fn prepare(
             partition_responses: partitions,
         });
     }
+    leave_frame(&service.context.host, frame_len, &mut appends);
     if let Some(correct) = correct {
         let mut denied = ProduceResponse::default();
         correct(&mut denied);
@@ -219,6 +217,24 @@ pub async fn prepare(
         is_replicated: is_replicated && matches!(wait, Wait::InSync(_)),
         forgives_reuse: false,
         throttle_ms: peer.quotas.produced(service, frame_len),
+    }
+}
+
+/// Copies the large batches of a request, unless they go to one shard and [may stay](kept_frames) in the frame. Each
+/// must also be a quarter of the frame, because its partition may keep it longer than the others keep theirs.
+fn leave_frame(host: &impl Host, frame_len: usize, appends: &mut [(usize, Append)]) {
+    let can_stay = |payload: &Bytes| kept_frames::is_kept(payload) && payload.len() >= frame_len / 4;
+    let staying = appends.iter().flat_map(|(shard, append)| {
+        let payloads = append.batches.iter().map(|(_, payload)| payload);
+        (payloads.filter(|payload| can_stay(payload))).map(move |payload| (*shard, payload.len()))
+    });
+    let mut first_shard = None;
+    let of_first_shard = staying.filter(|(shard, _)| *first_shard.get_or_insert(*shard) == *shard);
+    let is_frame_kept = kept_frames::may_stay(of_first_shard.map(|(_, len)| len).sum(), frame_len);
+    for (_, payload) in appends.iter_mut().flat_map(|(_, append)| &mut append.batches) {
+        if kept_frames::is_kept(payload) && !(is_frame_kept && can_stay(payload)) {
+            *payload = host.copy_payload(payload);
+        }
     }
 }
 
@@ -391,7 +407,7 @@ async fn prepare_one(
         )));
     }
     let image = &topic.partitions[resolved.key.partition as usize];
-    let (info, mut batch) = if settings.added.validates_keys || settings.added.validates_values {
+    let (info, batch) = if settings.added.validates_keys || settings.added.validates_values {
         // In a box, so that the requests of other topics stay small.
         Box::pin(schema_ids::check(
             service, topic, &resolved, info, batch, settings, asked.now,
@@ -401,11 +417,6 @@ async fn prepare_one(
         check::batch(service, info, batch, &settings.released, asked.now).await?
     };
     check::fits_followers(batch.len())?;
-    // The engine copies small batches. A larger one keeps the memory of the whole request, which
-    // must not be much larger than the batch.
-    if (COPIED_PAYLOAD_BYTES_MAX + 1..asked.frame_len / 4).contains(&batch.len()) {
-        batch = service.context.host.copy_payload(&batch);
-    }
     batches.push((info, batch));
     Ok((
         resolved.shard,
