@@ -66,6 +66,8 @@ pub(crate) struct Plan {
     pub(crate) has_majorities: bool,
     /// The operator pins topics to cores, and unpins them.
     pub(crate) has_pins: bool,
+    /// The memory of recent batches is checked all the time. No batch may be much longer than the queue of appends.
+    pub(crate) checks_memory: bool,
     /// The nodes have an object store, which has faults too.
     pub(crate) has_store: bool,
     /// Leaders soon read their old objects back, so the store damages those and pages too.
@@ -145,6 +147,7 @@ impl Plan {
             has_slow_faults: false,
             has_majorities: false,
             has_pins: false,
+            checks_memory: false,
             has_store: false,
             scrubs_store: false,
             spares_objects: false,
@@ -165,6 +168,7 @@ impl Plan {
     pub(crate) fn mixed(seed: u64) -> Self {
         let rng = &mut SimRng::new(seed ^ 0x91a7);
         let mut plan = Self::new(seed).with_plain_clients(one_of(rng, &[4, 8, 16]));
+        plan.checks_memory = true;
         plan.shards = one_of(rng, &[1, 2, 2, 2, 3]);
         plan.has_slow_faults = rng.below(3) > 0;
         match rng.below(4) {

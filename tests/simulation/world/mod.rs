@@ -1,12 +1,13 @@
 //! The brokers' machines, their network and the clients' machine, in virtual time.
 //!
 //! `faults.rs` and `damage.rs` harm them, `operator.rs` attends to them, `checks.rs` has the checks at the end of a
-//! history, and `histories.rs` the histories of the plain clients alone.
+//! history, and `histories.rs` the histories of the plain clients alone. `memory.rs` checks the mixed ones' memory.
 
 mod checks;
 mod damage;
 mod faults;
 pub(crate) mod histories;
+mod memory;
 mod operator;
 
 use std::{cell::Cell, rc::Rc, time::Duration};
@@ -170,6 +171,7 @@ impl World {
         if let Some(step) = &mut self.step_neighbour {
             step()?;
         }
+        self.check_memory();
         match self.cluster.violation() {
             Some(violation) => Err(format!("at {} ms: {violation}; {}", self.now, self.state())),
             None => Ok(()),

@@ -29,9 +29,16 @@ impl Host for SimHost {
     }
 
     /// As on Linux, so that batches share their chunks. They come from the pool if the test's thread has one.
-    #[cfg(feature = "runtime")]
     fn copy_payload(&self, payload: &[u8]) -> bytes::Bytes {
-        millrace_runtime::memory::copy_to_pool(payload)
+        #[cfg(feature = "runtime")]
+        let copy = millrace_runtime::memory::copy_to_pool(payload);
+        #[cfg(not(feature = "runtime"))]
+        let copy = bytes::Bytes::copy_from_slice(payload);
+        if (1..=crate::host::COPIED_PAYLOAD_BYTES_MAX).contains(&copy.len()) {
+            self.2.pack(copy)
+        } else {
+            copy
+        }
     }
 
     async fn spawn_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {

@@ -11,6 +11,7 @@
 //! the next one runs.
 
 mod caps;
+mod chunks;
 mod contents;
 mod executor;
 mod file;
@@ -35,6 +36,7 @@ use std::{
 pub use self::pool::SimPool;
 use self::{
     caps::Caps,
+    chunks::Chunks,
     contents::{Inode, Submitted},
     executor::Task,
     memory::Tmpfs,
@@ -143,9 +145,10 @@ impl State {
     }
 }
 
-/// The simulated machine. Clones share it, and the number of failed flushes of the file system that they have reported.
+/// The simulated machine. Clones share it, the number of failed flushes of the file system that they have reported,
+/// and the chunks of their batches.
 #[derive(Clone)]
-pub struct SimHost(Rc<RefCell<State>>, Rc<Cell<u64>>);
+pub struct SimHost(Rc<RefCell<State>>, Rc<Cell<u64>>, Rc<Chunks>);
 
 impl Default for SimHost {
     fn default() -> Self {
@@ -191,13 +194,21 @@ impl SimHost {
             spawned: VecDeque::new(),
             polls_max: None,
         };
-        Self(Rc::new(RefCell::new(state)), Rc::default())
+        Self(Rc::new(RefCell::new(state)), Rc::default(), Rc::default())
     }
 
     /// The same machine for another shard, which has its own descriptor for flushes of the file system.
     #[must_use]
     pub fn for_shard(&self) -> Self {
-        Self(Rc::clone(&self.0), Rc::new(Cell::new(self.0.borrow().failed_syncs)))
+        let failed_syncs = Rc::new(Cell::new(self.0.borrow().failed_syncs));
+        Self(Rc::clone(&self.0), failed_syncs, Rc::default())
+    }
+
+    /// The memory that this shard's batches of up to 12 KiB hold, if they share chunks of 16 to 28 KiB.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn chunk_bytes(&self) -> u64 {
+        self.2.held_bytes() as u64
     }
 
     /// Arranges a fault.

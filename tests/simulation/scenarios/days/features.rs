@@ -59,6 +59,7 @@ fn with_default_timeouts(mut plan: Plan) -> Plan {
 
 fn draw_cluster(seed: u64, rng: &mut SimRng) -> Plan {
     let mut plan = with_room_for_bulk(with_default_timeouts(Plan::new(seed)));
+    plan.checks_memory = true;
     plan.nodes = 3 + rng.below(5) as usize;
     let voters = one_of(rng, &[3, 3, 5, 7]).min(plan.nodes);
     plan.joiners = plan.nodes - voters;
