@@ -91,6 +91,8 @@ struct Fate {
     decided: Option<Verdict>,
     dead_letters: usize,
     has_letter_without_copy: bool,
+    /// It was delivered while [`Ledger::predates_default_copies`] held.
+    predates_default_copies: bool,
 }
 
 #[derive(Default)]
@@ -106,7 +108,7 @@ pub(super) struct Ledger {
     pub(super) is_drained: bool,
     /// The delay and the first backoff.
     pub(super) wait_ms: i64,
-    /// The cluster began below the feature level from which a group without settings gets copies in its letters.
+    /// Some broker is below the feature level from which a group without settings gets copies in its letters.
     pub(super) predates_default_copies: bool,
     pub(super) tally: Tally,
 }
@@ -148,6 +150,7 @@ impl Ledger {
         for run in &delivery.acquired_records {
             for offset in (run.first_offset..=run.last_offset).map(Offset) {
                 let fate = self.fates.entry((request.group, request.key, offset)).or_default();
+                fate.predates_default_copies |= self.predates_default_copies;
                 let record = records.get(&offset);
                 let is_after = |(event, by)| event < request.event || is_current && by == request.leadership;
                 let is_locked = |lock: Lock| is_current && lock.leadership == request.leadership && now < lock.until;
@@ -269,7 +272,7 @@ impl Ledger {
         let fate = origin.and_then(|origin| self.fates.get_mut(&origin));
         let fate = fate.ok_or_else(|| format!("a dead letter is of no record that was delivered: {letter:?}"))?;
         fate.dead_letters += 1;
-        let is_copy_due = group != DEFAULTS || !self.predates_default_copies;
+        let is_copy_due = group != DEFAULTS || !fate.predates_default_copies;
         fate.has_letter_without_copy |= is_copy_due && letter.value.is_none();
         let is_due = fate.rejects > 0 || fate.delivery_count == DELIVERY_LIMITS[group];
         // The letter of a record that is gone has only headers.

@@ -45,7 +45,7 @@ use crate::{
     cluster::Member,
     coordinator_faults::{CoordinatorFaults, OFFSETS, SHARE_STATE, internal_topics, strike},
     logs,
-    node::{self, PARTITIONS, TABLE, TABLE_NAME, TOPIC, TOPIC_NAME, key},
+    node::{self, PARTITIONS, TABLE, TABLE_NAME, TOPIC_NAME, key},
     plan::Plan,
     stage::Stage,
     tally::Tally,
@@ -114,6 +114,10 @@ struct Shared {
 
 impl Shared {
     fn check(&self, check: impl FnOnce(&mut Ledger, i64) -> Result<(), String>) {
+        let cluster = &self.wire.cluster;
+        let mut members = cluster.nodes().filter_map(|node| cluster.serving(node));
+        self.ledger.borrow_mut().predates_default_copies = cluster.feature_level() < SAFE_DEFAULTS_LEVEL
+            || members.any(|member| member.context.view().image.feature_level < SAFE_DEFAULTS_LEVEL);
         if let Err(violation) = check(&mut self.ledger.borrow_mut(), self.wire.now()) {
             self.wire.cluster.violate(violation);
         }
@@ -181,8 +185,7 @@ impl ShareGroups {
         Self::start_with(wire, Ledger::default())
     }
 
-    fn start_with(wire: &Rc<Wire>, mut ledger: Ledger) -> Self {
-        ledger.predates_default_copies = wire.cluster.image().feature_level < SAFE_DEFAULTS_LEVEL;
+    fn start_with(wire: &Rc<Wire>, ledger: Ledger) -> Self {
         let shared = Rc::new(Shared {
             wire: Rc::clone(wire),
             ledger: RefCell::new(ledger),
