@@ -75,6 +75,7 @@ def test_the_offset_of_a_deleted_topic_is_refused_in_a_new_one_of_its_name(make_
                                GenerationIdOrMemberEpoch=-1, Topics=[{"Name": "orders", "Partitions": partitions}])
 
     old = create()
+    assert commit(5, 1) == OK, "no earlier topic had this name, so the epoch is from another cluster"
     assert commit(100, old) == OK
     client.delete("orders")
     new = create()

@@ -271,11 +271,25 @@ pub fn create(
     Ok(records)
 }
 
-/// The record that lets coordinators refuse the offsets of a former topic with the name of a new one. Copies and
-/// restored topics have none: their consumers bring offsets with the leader epochs of another log.
+/// The record that lets coordinators refuse the offsets of a former topic with the name of a new one. Other topics
+/// have none, and neither have copies and restored topics: clients may bring them the leader epochs of another log.
 #[must_use]
-pub fn note_first_epoch(image: &Image, id: Uuid) -> Option<MetadataRecord> {
-    (image.feature_level >= SAFE_DEFAULTS_LEVEL).then(|| rows::FIRST_EPOCH.of(id).set(first_epoch(image)))
+pub fn note_first_epoch(image: &Image, name: &str, id: Uuid) -> Option<MetadataRecord> {
+    let is_reused = image.has_row(&rows::USED_NAME.at(name_hash(name)));
+    is_reused.then(|| rows::FIRST_EPOCH.of(id).set(first_epoch(image)))
+}
+
+/// The record that goes with the deletion of a topic, for [`note_first_epoch`].
+#[must_use]
+pub fn note_used_name(image: &Image, name: &str) -> Option<MetadataRecord> {
+    (image.feature_level >= SAFE_DEFAULTS_LEVEL).then(|| rows::USED_NAME.at(name_hash(name)).set(rows::True))
+}
+
+/// Used names are never forgotten, so 14 bits bound their rows. A clash only gives a new topic a needless check.
+fn name_hash(name: &str) -> u32 {
+    let hash = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+    let first = hash.as_ref().first_chunk().expect("it has 32 bytes");
+    u32::from_be_bytes(*first) >> 18
 }
 
 /// Deletes a topic.

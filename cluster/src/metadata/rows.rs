@@ -101,7 +101,9 @@ kinds! {
     /// A delegation token, by its id. From feature level 23 on.
     pub DELEGATION_TOKEN: <(), String, DelegationToken> = "cluster/tokens", "";
 
-    /// The first leader epoch of a topic that a client has created. From feature level 25 on.
+    /// The hash of a deleted topic's name (`controller/topics.rs`). From feature level 25 on.
+    pub USED_NAME: <(), u32, True> = "groups/used.names", "";
+    /// The first leader epoch of a topic that a client has created under a used name. From feature level 25 on.
     pub FIRST_EPOCH: <Uuid, (), LeaderEpoch> = "groups/topics/", "first.epoch";
     /// While groups may lack offsets in a topic's added partitions: for each partition of `__consumer_offsets`, the
     /// first of those (`controller/added_partitions.rs`). From feature level 25 on.

@@ -93,6 +93,7 @@ fn rows_keep_the_text_of_the_releases() {
             rows::FIRST_EPOCH.of(ID).set(LeaderEpoch(7)),
             "groups/topics/ID first.epoch 7",
         ),
+        (rows::USED_NAME.at(7_u32).set(True), "groups/used.names 7 true"),
         (rows::ADDED.at(ID).set(vec![1, 3]), "groups/added ID [1,3]"),
         (rows::CLOSED.of(ID).set(True), "tiering/topics/ID closed true"),
         (

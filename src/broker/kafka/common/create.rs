@@ -103,7 +103,7 @@ impl Creation {
         }
         let mut records = topics::create(image, defaults, &Alterable, &self.topic, self.id)?;
         check_topic(shared, image, &self.topic.name, &records)?;
-        records.extend(topics::note_first_epoch(image, self.id));
+        records.extend(topics::note_first_epoch(image, &self.topic.name, self.id));
         Ok(records)
     }
 }

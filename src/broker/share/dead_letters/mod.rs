@@ -245,15 +245,18 @@ impl<P: Platform> DeadLetters<P> {
     /// Finds or creates the source's own dead-letter topic.
     async fn own_destination(&self, sender: &Sender<'_>) -> Result<Destination, DeadLetterError> {
         let context = &self.replication.context;
-        // A mirror that has frozen the source takes over only the letters that exist by then.
-        let check_not_frozen = || match context.view().image.mirrored().guard_of(&sender.key.topic) {
+        // A mirror's promotion, or the restore point of a deletion, takes only the letters that exist when it begins.
+        let check_is_open = || match context.view().image.mirrored().guard_of(&sender.key.topic) {
             Some(WriteGuard::Frozen) => Err(unavailable(format_args!("a mirror has frozen {}", sender.source))),
+            _ if context.is_closed(&sender.key.topic) => {
+                Err(unavailable(format_args!("{} is being deleted", sender.source)))
+            }
             _ => Ok(()),
         };
-        check_not_frozen()?;
+        check_is_open()?;
         let wanted = new_letters_topic(&letter_topics::own_topic(&sender.source), &context.settings());
         let to = self.destination(sender, wanted, true).await?;
-        check_not_frozen().map(|()| to)
+        check_is_open().map(|()| to)
     }
 
     async fn destination(

@@ -2,6 +2,7 @@
 //!
 //! The topic is first *closed*, and takes no more records. The next point then has all of them, and the change that
 //! commits the point removes the topic. If the settings have changed so that the point lacks them, it opens again.
+//! Its own dead-letter topic is closed, removed and opened with it.
 //!
 //! Invariant: a topic is removed only with a point whose surveys began after every leader had seen it closed, and
 //! after its last transaction had ended.
@@ -44,7 +45,18 @@ pub(crate) fn needs_point(context: &Context<impl Host>, image: &Image, topic: &T
 
 /// The records that begin a deletion.
 pub(crate) fn close(image: &Image, topic: Uuid) -> Vec<MetadataRecord> {
-    Vec::from_iter((!image.closed_topics().contains(&topic)).then(|| rows::CLOSED.of(topic).set(True)))
+    let open = with_letters(image, topic).filter(|topic| !image.closed_topics().contains(topic));
+    open.map(|topic| rows::CLOSED.of(topic).set(True)).collect()
+}
+
+/// A topic, and its own dead-letter topic if it has one.
+fn with_letters(image: &Image, topic: Uuid) -> impl Iterator<Item = Uuid> {
+    [topic].into_iter().chain(letters_of(image, &topic))
+}
+
+fn letters_of(image: &Image, source: &Uuid) -> Option<Uuid> {
+    let name = letter_topics::own_topic(&image.topic_by_id(source)?.name);
+    image.topic(&name).map(|letters| letters.id)
 }
 
 /// Waits until none of these topics is closed any more, or the time is over.
@@ -61,7 +73,7 @@ pub(crate) async fn wait(context: &Context<impl Host>, topics: &BTreeSet<Uuid>, 
 /// The records of a deletion that waits for no point. An earlier point may still have a part of the topic.
 pub(crate) fn at_once(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> {
     let mut records = topics::delete(topic.id);
-    records.extend(of_letters(image, topic));
+    records.extend(consequences(image, topic));
     if image.feature_level >= UPKEEP_LEVEL
         && image
             .catalogs()
@@ -74,11 +86,13 @@ pub(crate) fn at_once(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> 
     records
 }
 
-/// The records that delete a topic's own dead-letter topic. Its copies must not outlast their originals, or the
-/// readers of the next topic of that name would get them.
-fn of_letters(image: &Image, source: &TopicImage) -> Vec<MetadataRecord> {
+/// The records that keep what is left of a deleted topic from the readers of the next one of its name: the offsets
+/// that consumers still commit, and the copies in its own dead-letter topic.
+fn consequences(image: &Image, source: &TopicImage) -> Vec<MetadataRecord> {
     let letters = image.topic(&letter_topics::own_topic(&source.name));
-    letters.map_or_else(Vec::new, |letters| at_once(image, letters))
+    let mut records = letters.map_or_else(Vec::new, |letters| at_once(image, letters));
+    records.extend(topics::note_used_name(image, &source.name));
+    records
 }
 
 pub(in crate::tiering) fn describe(image: &Image, topic: &TopicImage, point: PointId) -> DeletedTopic {
@@ -108,8 +122,17 @@ fn has_open_transaction(point: &Point, topic: &Uuid) -> bool {
     topic.is_some_and(|topic| topic.enumerate().any(|(_, index, _)| is_open(topic.key(index))))
 }
 
-/// The topics that were closed `before` a point's surveys, each with its row if the point has all its records.
-pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<(Uuid, Option<DeletedTopic>)> {
+/// A topic that was closed before a point's surveys.
+pub(super) struct Completed {
+    id: Uuid,
+    /// Its row, if the point has all its records.
+    row: Option<DeletedTopic>,
+    /// The same for its own dead-letter topic.
+    letters: Option<(Uuid, DeletedTopic)>,
+}
+
+/// The topics that were closed `before` a point's surveys, apart from the dead letters of such topics.
+pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<Completed> {
     let row = |topic: &Uuid| {
         let topic = point.image.topic_by_id(topic)?;
         let is_whole = topic
@@ -117,19 +140,24 @@ pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<(Uuid
             .all(|(_, index, _)| point.marks.contains_key(&topic.key(index)));
         is_whole.then(|| describe(&point.image, topic, id))
     };
-    before
-        .closed_topics()
-        .iter()
-        .filter(|topic| !has_open_transaction(point, topic))
+    let closed = before.closed_topics();
+    let all_letters = BTreeSet::from_iter(closed.iter().filter_map(|topic| letters_of(before, topic)));
+    let complete = |topic: &Uuid| Completed {
+        id: *topic,
+        row: row(topic),
+        letters: letters_of(before, topic).and_then(|letters| Some((letters, row(&letters)?))),
+    };
+    (closed.iter())
+        .filter(|topic| !all_letters.contains(topic) && !has_open_transaction(point, topic))
         .take(REMOVED_MAX)
-        .map(|topic| (*topic, row(topic)))
+        .map(complete)
         .collect()
 }
 
 /// The records that go with a point's row.
 pub(super) fn finish(
     image: &Image,
-    completed: &[(Uuid, Option<DeletedTopic>)],
+    completed: &[Completed],
     is_kept: bool,
     expired: &[PointId],
 ) -> Vec<MetadataRecord> {
@@ -142,19 +170,20 @@ pub(super) fn finish(
         over.take(2 * REMOVED_MAX)
             .map(|(id, _)| rows::DELETED_TOPIC.at(id).remove()),
     );
-    for (id, topic) in completed.iter().filter(|(id, _)| image.closed_topics().contains(id)) {
-        if let Some(topic) = topic.as_ref().filter(|_| is_kept) {
-            records.extend(topics::delete(*id));
-            records.extend(
-                image
-                    .topic_by_id(id)
-                    .into_iter()
-                    .flat_map(|source| of_letters(image, source)),
-            );
-            records.push(rows::DELETED_TOPIC.at(*id).set(topic));
-        } else {
-            records.push(rows::CLOSED.of(*id).remove());
-        }
+    for closed in completed
+        .iter()
+        .filter(|topic| image.closed_topics().contains(&topic.id))
+    {
+        let Some(row) = closed.row.as_ref().filter(|_| is_kept) else {
+            records.extend(with_letters(image, closed.id).map(|topic| rows::CLOSED.of(topic).remove()));
+            continue;
+        };
+        records.extend(topics::delete(closed.id));
+        let topic = image.topic_by_id(&closed.id);
+        records.extend(topic.into_iter().flat_map(|source| consequences(image, source)));
+        records.push(rows::DELETED_TOPIC.at(closed.id).set(row));
+        // It replaces the row of `at_once`, which names an earlier point.
+        records.extend((closed.letters.iter()).map(|(letters, row)| rows::DELETED_TOPIC.at(*letters).set(row)));
     }
     records
 }
