@@ -10,7 +10,10 @@ import streams_smoke
 from faults import start_cluster
 from group_requests import APIS
 from kafka_tools import needs_java
+from letters import Letters, reject_all
 from restoring import COMPACT, SMALL, Site, ends, has_all, has_note, visible_values
+from share_offsets import SETTINGS as SHARE_SETTINGS
+from share_offsets import Worker
 from tiering import EARLIEST, LATEST, REMOTE_ONLY, TIERED, Store, Topic
 from transaction_requests import ABORT, COMMIT, OK, Writer, wait
 
@@ -406,6 +409,24 @@ def test_a_deleted_topic_is_listed_told_from_its_successors_and_restored_with_it
     choices = site.run("topic", "restore", "orders", code=1)[1].split()
     site.run("topic", "restore", "orders", "--at", choices[choices.index("(10") - 1])
     assert Topic(site.served, "orders").read() == first.values[0]
+
+
+@pytest.mark.parametrize("new_name", ["jobs", "back"])
+def test_dead_letters_are_deleted_and_restored_with_their_topic(make_site, new_name):
+    site = make_site(KEPT | ON_REQUEST | SHARE_SETTINGS)
+    client = Letters(site.served.bootstrap)
+    client.filled(1, name="jobs")
+    assert client.alter("workers", {("jobs", 0): 0}) == {("jobs", 0): OK}
+    worker = Worker(client, "workers", "jobs")
+    reject_all(worker, 1)
+    take_point(site)
+    site.run("produce", "jobs", "--partition", 0, input=b"job 1\njob 2\n")
+    reject_all(worker, 2)
+    client.close()
+    site.delete("jobs")
+    for _ in range(2):
+        assert "dead letters come with it" in site.run("topic", "restore", "jobs", "--as", new_name, "--with-offsets")[0]
+    assert site.shown("group", "resend", "workers", "--to", new_name)["resent"] == 3
 
 
 def test_a_dry_run_has_the_start_offset_and_counts_the_offsets_that_have_expired(make_site):

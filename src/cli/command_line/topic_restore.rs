@@ -13,6 +13,7 @@ use millrace_broker::{
     },
 };
 use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
+use millrace_cluster::access::letter_topics::own_topic;
 
 use super::{
     At, backup_check, brokers,
@@ -63,9 +64,39 @@ impl TopicRestore {
     /// The cluster cannot be reached, or refuses a step.
     pub fn run(self) -> Result<String, ClientError> {
         let new_name = self.new_name.as_ref().unwrap_or(&self.name);
+        let mut failures = Vec::new();
+        let mut found = self.restore(&self.name, new_name, self.at_ms, &mut failures)?;
+        if found.has_dead_letters {
+            // The restored offsets of share groups are past their failed jobs.
+            let letters = own_topic(new_name);
+            let point_ms = Some(found.origin.point.id.time_ms);
+            let restored = self.restore(&own_topic(&self.name), &letters, point_ms, &mut failures);
+            restored.map_err(|error| {
+                let topic = escaped(new_name);
+                ClientError::Refused(format!(
+                    "the dead letters of {topic} cannot be restored with it: {error}"
+                ))
+            })?;
+            (found.notes).push(format!("Its dead letters come with it, in {letters}."));
+        }
+        brokers::complete(
+            show(self.output, &*found, |found| self.text(found)),
+            "offsets",
+            &failures,
+        )
+    }
+
+    /// Restores one topic, and adds to `failures` why some groups have not got their offsets.
+    fn restore(
+        &self,
+        name: &str,
+        new_name: &str,
+        at_ms: Option<i64>,
+        failures: &mut Vec<String>,
+    ) -> Result<Box<FoundTopic>, ClientError> {
         let command = |step| Command::Topic {
-            name: self.name.clone(),
-            new_name: new_name.clone(),
+            name: name.into(),
+            new_name: new_name.into(),
             step,
         };
         let mut session = Session::new(&self.at, "looking for the restore point")?;
@@ -82,7 +113,7 @@ impl TopicRestore {
                 }
             }
         };
-        let mut found = find(&mut session, self.at_ms)?;
+        let mut found = find(&mut session, at_ms)?;
         let point = found.origin.point.id;
         if !found.exists {
             let call = |session: &mut Session, from| session.step(&command(TopicStep::Check { point, from }));
@@ -115,15 +146,10 @@ impl TopicRestore {
             unlisted.extend(page);
         }
         drop(session);
-        let mut failures = Vec::new();
         if restores_offsets {
-            failures = self.restore_offsets(&mut found, &unlisted)?;
+            failures.extend(self.restore_offsets(&mut found, &unlisted)?);
         }
-        brokers::complete(
-            show(self.output, &*found, |found| self.text(found)),
-            "offsets",
-            &failures,
-        )
+        Ok(found)
     }
 
     /// Returns why some groups have not got their offsets.

@@ -81,6 +81,9 @@ pub struct FoundTopic {
     /// Where the groups were at the point.
     pub groups: Vec<GroupOffset>,
     pub notes: Vec<String>,
+    /// Whether the point has the topic's own dead-letter topic, too.
+    #[serde(default)]
+    pub has_dead_letters: bool,
 }
 
 /// Offsets of groups in one response.

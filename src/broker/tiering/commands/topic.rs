@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use millrace_cluster::{
+    access::letter_topics::own_topic,
     controller::{
         registry_topic, size,
         topics::{self, Defaults, NewTopic},
@@ -175,8 +176,12 @@ async fn find<P: NodePlatform>(
             return Err(RestoreError::NameTaken { topic: new_name });
         }
         let mut notes = Vec::new();
+        let mut has_dead_letters = false;
         let groups = match read(tiering, here, origin.point.id).await {
-            Ok(point) => groups_of(&point, topic_in(&point.image, &name, origin.point.id)?.id, &mut notes),
+            Ok(point) => {
+                has_dead_letters = has_letters_of(&point, &name);
+                groups_of(&point, topic_in(&point.image, &name, origin.point.id)?.id, &mut notes)
+            }
             Err(error @ (RestoreError::PointExpired { .. } | RestoreError::PointDamaged { .. })) => {
                 notes.push(format!("The offsets of groups are unknown: {error}."));
                 Vec::new()
@@ -186,6 +191,7 @@ async fn find<P: NodePlatform>(
         return Ok(Search::Found(Box::new(FoundTopic {
             origin,
             exists: true,
+            has_dead_letters,
             groups,
             notes,
         })));
@@ -238,6 +244,12 @@ fn deletion_of(here: &Image, name: &str) -> Result<Option<PointId>, RestoreError
         topic: name.into(),
         choices: Vec::from_iter(choices.chain(more)).join(", "),
     })
+}
+
+fn has_letters_of(point: &Point, topic: &str) -> bool {
+    let letters = point.image.topic(&own_topic(topic));
+    let catalog = letters.and_then(|letters| point.image.catalogs().get(&letters.key(0)));
+    catalog.is_some_and(|catalog| catalog.role != Role::Off)
 }
 
 fn offsets_in(point: &Point, topic: Uuid) -> Vec<GroupOffset> {
@@ -302,6 +314,7 @@ async fn describe<P: NodePlatform>(
     Ok(FoundTopic {
         origin: outcome(&point.image, here, (topic, Uuid::nil()), &wanted, brokers),
         exists: false,
+        has_dead_letters: has_letters_of(&point, &wanted.name),
         groups,
         notes,
     })
