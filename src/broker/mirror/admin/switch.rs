@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use millrace_cluster::access::letter_topics::own_topic;
 use millrace_cluster::metadata::rows;
 use uuid::Uuid;
 
@@ -47,7 +48,8 @@ pub(super) fn switch_of<P: NodePlatform>(
 ) -> Switch {
     let view = mirrors.context.view();
     let mut topics = Copied::with_moved(&view.image, name);
-    topics.retain(|topic| part.is_none_or(|names| names.contains(topic.name())));
+    let shown = part.map(|names| names | &names.iter().map(|name| own_topic(name)).collect());
+    topics.retain(|topic| shown.as_ref().is_none_or(|names| names.contains(topic.name())));
     if let Ok(link) = mirrors.link(name) {
         notes.extend(missing::sentences(&view.image, &link, &topics));
     }

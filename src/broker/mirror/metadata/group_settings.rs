@@ -159,7 +159,8 @@ pub(super) async fn follow<P: NodePlatform>(
         let letters = settings.get(DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty());
         if let Some(topic) = letters.filter(|topic| view.image.topic(topic).is_none()) {
             (described.notes).push(format!(
-                "group {id} needs its dead-letter topic {topic} here: create it"
+                "group {id} needs its dead-letter topic {topic} here. Add that to the mirror, or the failed jobs \
+                 in it stay at the source"
             ));
         }
         let is_share = shared.contains(&*id);

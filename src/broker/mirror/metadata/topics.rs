@@ -316,8 +316,13 @@ impl Original {
     ) -> Result<Vec<MetadataRecord>, MirrorError> {
         let name = &self.name;
         if self.is_taken(image, mirror) {
+            let saving = if is_own_topic(name) {
+                "save its failed jobs and "
+            } else {
+                ""
+            };
             return Err(MirrorError::refused(format!(
-                "topic {name} exists in this cluster: delete it here, or leave it out of the mirror"
+                "topic {name} exists in this cluster: {saving}delete it here, or leave it out of the mirror"
             )));
         }
         let about = |error: MirrorError| error.about(format!("topic {name}"));
