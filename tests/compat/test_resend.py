@@ -9,7 +9,7 @@ from commands import millrace, run
 from confluent_kafka import Producer
 from conftest import Broker
 from kafka.record import MemoryRecords
-from letters import Letters, reject_all
+from letters import GROUP, Letters, reject_all
 from share_offsets import SETTINGS
 from share_requests import ACCEPT, REJECT
 from transaction_requests import OK, unique
@@ -135,6 +135,26 @@ def test_a_kept_job_of_a_new_topic_is_not_taken_for_that_of_an_earlier_letter(cl
     assert resend(broker, worker.group, code=1)[0] == {"failed": 1}
 
 
+def test_a_letter_of_a_deleted_topic_does_not_hide_that_of_its_successor(client, broker):
+    topic, letters = client.filled(1), client.receiving()
+    produce(broker, letters, [None], origin(topic, 0, group := unique("group")), ahead_s=-7200, key=None)
+    produce(broker, letters, [None, None], origin(topic, 0, group), key=None)
+    client.configure(GROUP, group, {"errors.deadletterqueue.topic.name": letters})
+    assert client.alter(group, {(topic, 0): 1}) == {(topic, 0): OK}
+    assert resend(broker, group, code=1)[0] == {"failed": 1, "resent": 1, "duplicates": 1}
+
+
+def test_a_job_that_fits_only_when_compressed_returns(client, broker):
+    topic = client.create(partitions=1)
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "compression.type": "zstd", "message.max.bytes": 6_000_000})
+    producer.produce(topic, b"x" * 5_000_000)
+    assert producer.flush(30) == 0
+    worker = client.worker(topic, client.receiving())
+    reject_all(worker, 1)
+    assert resend(broker, worker.group)[0] == {"resent": 1}
+    assert run(broker, "consume", topic) == 2 * ("x" * 5_000_000 + "\n")
+
+
 def test_the_first_run_names_deleted_letters(client, broker):
     topic, letters = client.filled(2), client.receiving()
     worker = client.worker(topic, letters)
@@ -147,7 +167,8 @@ def test_the_first_run_names_deleted_letters(client, broker):
 def test_a_group_without_letters_is_told_so(client, broker):
     worker = client.worker(client.filled(1), letters := client.receiving())
     assert "name a topic that workers read" in run(broker, "group", "resend", worker.group, "--to", letters, code=1)
-    run(broker, "config", "unset", "group", worker.group, "errors.deadletterqueue.topic.name")
+    _, warning = millrace("config", "unset", "group", worker.group, "errors.deadletterqueue.topic.name", "-b", broker.bootstrap)
+    assert f"no longer reads {letters}" in warning
     assert "has no dead letters" in run(broker, "group", "resend", worker.group)
     assert "nobody" in run(broker, "group", "resend", "nobody", code=1)
 
@@ -167,4 +188,6 @@ def test_settings_that_have_no_effect_are_named(client, broker):
     assert "does not exist yet" in warnings(workers, f"errors.deadletterqueue.topic.name={letters}")
     client.create(name=letters)
     assert "takes no dead letters" in warnings(workers, f"errors.deadletterqueue.topic.name={letters}")
-    assert warnings(workers, f"errors.deadletterqueue.topic.name={client.receiving()}") == ""
+    fit = f"errors.deadletterqueue.topic.name={client.receiving()}"
+    assert f"no longer reads {letters}" in warnings(workers, fit)
+    assert warnings(workers, fit) == ""

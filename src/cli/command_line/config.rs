@@ -20,6 +20,7 @@ use millrace_net::kafka::{
 };
 use serde::Serialize;
 
+use super::group::queue_settings::NamedLetters;
 use super::{At, name_and_value};
 use crate::output::{Output, or_dash, show, table};
 
@@ -271,8 +272,10 @@ impl Config {
                 let changes = without_units(settings)?.into_iter().map(change).collect();
                 let target = at.target()?;
                 let mut cluster = Cluster::connect(&target)?;
+                let letters = matches!(kind, Kind::Group).then(|| NamedLetters::of(&target, &name));
                 let changed = alter(&mut cluster, kind, &name, changes)?;
-                if matches!(kind, Kind::Group) {
+                if let Some(letters) = letters {
+                    letters.warn_if_replaced(&target, &name);
                     let settings = Vec::from_iter(changed.iter().map(|c| (&*c.name, c.value.as_deref().unwrap_or(""))));
                     super::group::queue_settings::warn_if_useless(&target, cluster, &name, &settings);
                 }
@@ -289,10 +292,16 @@ impl Config {
                 output,
                 at,
             } => {
-                let changed = unset(&mut Cluster::connect(&at.target()?)?, kind, &name, settings)?;
+                let target = at.target()?;
+                let mut cluster = Cluster::connect(&target)?;
+                let letters = matches!(kind, Kind::Group).then(|| NamedLetters::of(&target, &name));
+                let changed = unset(&mut cluster, kind, &name, settings)?;
+                if let Some(letters) = letters {
+                    letters.warn_if_replaced(&target, &name);
+                }
                 let line = |c: &Changed| {
                     let state = match (&c.value, c.source) {
-                        (Some(value), Some(source)) => format!("is {value} again ({source})"),
+                        (Some(value), Some(source)) if !value.is_empty() => format!("is {value} again ({source})"),
                         _ if kind.is_cluster(&name) => "is again as in each broker's own settings".to_owned(),
                         _ => "has its default".to_owned(),
                     };

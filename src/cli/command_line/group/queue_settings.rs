@@ -28,6 +28,26 @@ pub(super) fn dead_letter_topic(target: &Target, group: &str) -> Result<Option<S
     Ok(topic.filter(|topic| !topic.is_empty()))
 }
 
+/// The dead-letter topic that a group names before its settings change. It has none for a user who may not see them.
+pub(in crate::command_line) struct NamedLetters(Option<String>);
+
+impl NamedLetters {
+    pub(in crate::command_line) fn of(target: &Target, group: &str) -> Self {
+        Self(dead_letter_topic(target, group).unwrap_or_default())
+    }
+
+    pub(in crate::command_line) fn warn_if_replaced(&self, target: &Target, group: &str) {
+        if let Some(topic) = &self.0
+            && Self::of(target, group).0 != self.0
+        {
+            tell(format_args!(
+                "millrace: `group resend` no longer reads {}. If that has letters to send, name it again for one run",
+                escaped(topic)
+            ));
+        }
+    }
+}
+
 /// Whether a group has settings that only a share group uses. It has none for a user who may not see them.
 pub(super) fn has_any(target: &Target, group: &str) -> bool {
     let settings = settings_of(target, group).unwrap_or_default();

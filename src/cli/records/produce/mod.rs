@@ -67,8 +67,7 @@ struct Options {
     /// With --input json: write each record to the partition that its line names.
     #[arg(long, conflicts_with = "partition")]
     keep_partition: bool,
-    /// With --input json: give the records the current time. With their old timestamps, retention
-    /// may delete them at once.
+    /// With --input json: give the records the current time, in place of their old timestamps.
     #[arg(long)]
     new_timestamps: bool,
     /// Text between key and value, such as : or \t. A line without it is a value without a key.

@@ -5,12 +5,12 @@ mod cursor;
 mod kept;
 mod letter;
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
 use millrace_client::{
     Config, Delivery, Error, ProduceError, Producer, ProducerConfig, ResponseError,
     consumer::TopicPartition,
-    producer::Record,
+    producer::{Compression, Record},
     requests::{ClientError, Target, tell, terminal::escaped},
 };
 use serde::Serialize;
@@ -30,6 +30,8 @@ const ROUND_BYTES_MAX: usize = 16 << 20;
 const NAMED_MAX: u64 = 20;
 /// Above any `max.message.bytes` in use, so that the topic decides.
 const RECORD_BYTES_MAX: usize = 16 << 20;
+/// Below the default of `max.message.bytes`. Smaller jobs are not compressed, so that every client can read them.
+const PLAIN_BYTES_MAX: usize = 1_000_000;
 /// How far a timestamp may lie ahead, by the default of `message.timestamp.after.max.ms`.
 const CLOCK_AHEAD_MAX_MS: i64 = 3_600_000;
 /// Difference between synchronized clocks.
@@ -60,8 +62,36 @@ pub struct Resender {
     originals: Cursor,
     kept: KeptJobs,
     /// `None` in a dry run.
-    producer: Option<Producer>,
+    producers: Option<Rc<Producers>>,
     counts: Resent,
+}
+
+struct Producers {
+    plain: Producer,
+    /// A topic may have accepted a large job only because it was compressed.
+    compressing: Producer,
+}
+
+impl Producers {
+    fn new(config: &Config) -> Result<Self, Error> {
+        let settings = || {
+            ProducerConfig::new()
+                .create_topics(false)
+                .record_bytes_max(RECORD_BYTES_MAX)
+        };
+        Ok(Self {
+            plain: Producer::new(config, settings())?,
+            compressing: Producer::new(config, settings().compression(Compression::Zstd))?,
+        })
+    }
+
+    fn for_job(&self, job: &Job) -> &Producer {
+        if job.bytes() > PLAIN_BYTES_MAX {
+            &self.compressing
+        } else {
+            &self.plain
+        }
+    }
 }
 
 impl Resender {
@@ -78,10 +108,7 @@ impl Resender {
         is_dry_run: bool,
     ) -> Result<Self, ClientError> {
         let config = Config::from(target);
-        let settings = ProducerConfig::new()
-            .create_topics(false)
-            .record_bytes_max(RECORD_BYTES_MAX);
-        let producer = (!is_dry_run).then(|| Producer::new(&config, settings));
+        let producers = (!is_dry_run).then(|| Producers::new(&config).map(Rc::new));
         Ok(Self {
             group: group.to_owned(),
             topics,
@@ -89,7 +116,7 @@ impl Resender {
             letters: Cursor::new(&config)?,
             originals: Cursor::new(&config)?,
             kept: KeptJobs::new(&config, letter_ends)?,
-            producer: producer.transpose().map_err(explained)?,
+            producers: producers.transpose().map_err(explained)?,
             counts: Resent::default(),
         })
     }
@@ -108,21 +135,31 @@ impl Resender {
     pub fn round(&mut self, partition: &TopicPartition, mut offsets: Range<i64>) -> Result<i64, ClientError> {
         let mut letters = self.read_letters(partition, &mut offsets)?;
         letters.sort_by(|a, b| a.origin.cmp(&b.origin).then(a.origin_offset.cmp(&b.origin_offset)));
-        let count = letters.len();
-        letters.dedup_by(|next, kept| next.repeats(kept));
-        self.counts.duplicates += (count - letters.len()) as u64;
+        let producers = self.producers.clone();
         let mut pending = Vec::new();
+        let count = letters.len();
+        letters.dedup_by(|next, kept| next.copy.is_some() && next.repeats(kept));
+        self.counts.duplicates += (count - letters.len()) as u64;
+        // Without a copy, a letter that fails may be of an earlier topic than the next one for its offset.
+        let mut last_found: Option<Letter> = None;
         for mut letter in letters {
+            if last_found.as_ref().is_some_and(|last| letter.repeats(last)) {
+                self.counts.duplicates += 1;
+                continue;
+            }
+            let has_copy = letter.copy.is_some();
             match self.job_of(&mut letter)? {
                 Err(reason) => self.give_up(partition, letter.offset, &reason),
-                Ok(job) => match self.send(&letter, &job) {
-                    Some(sent) => pending.push((letter.offset, sent)),
-                    None => self.counts.resent += 1,
-                },
+                Ok(job) => {
+                    match producers.as_ref().map(|all| all.for_job(&job)) {
+                        Some(producer) => pending.push((letter.offset, producer, self.send(producer, &letter, &job))),
+                        None => self.counts.resent += 1,
+                    }
+                    last_found = (!has_copy).then_some(letter);
+                }
             }
         }
-        for (offset, sent) in pending {
-            let producer = self.producer.as_ref().expect("it has sent the job");
+        for (offset, producer, sent) in pending {
             match sent.and_then(|delivery| producer.wait(&delivery)) {
                 Ok(_) => self.counts.resent += 1,
                 Err(error) if is_about_the_job(&error) => self.give_up(partition, offset, &error.to_string()),
@@ -209,8 +246,7 @@ impl Resender {
         Ok(oldest.is_none_or(|oldest| is_later(oldest.timestamp(), CLOCK_SKEW_MS)))
     }
 
-    /// `None` in a dry run.
-    fn send(&self, letter: &Letter, job: &Job) -> Option<Result<Delivery, Error>> {
+    fn send(&self, producer: &Producer, letter: &Letter, job: &Job) -> Result<Delivery, Error> {
         let headers = Vec::from_iter(job.headers.iter().map(|(name, value)| (&name[..], value.as_deref())));
         let topic = self.destination.as_deref().unwrap_or(&letter.origin.topic);
         let record = Record::nullable(topic, job.value.as_deref())
@@ -220,7 +256,7 @@ impl Resender {
             Some(_) => record,
             None => record.partition(letter.origin.partition),
         };
-        Some(self.producer.as_ref()?.send(record))
+        producer.send(record)
     }
 
     fn give_up(&mut self, partition: &TopicPartition, offset: i64, reason: &str) {
