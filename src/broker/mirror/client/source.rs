@@ -78,6 +78,8 @@ pub(in crate::mirror) struct Source {
     step: Waker,
     /// The source has rejected this client, whose file may have been corrected since.
     is_rejected: Arc<AtomicBool>,
+    /// The source has said that it is a Millrace cluster. Each question would cost a round trip.
+    is_millrace: Arc<AtomicBool>,
     /// The addresses and the client file that it was started with.
     reach: Arc<(String, Option<String>)>,
     /// The lines of the client file that may not do what they should.
@@ -192,6 +194,7 @@ impl Source {
             jobs,
             step,
             is_rejected: Arc::default(),
+            is_millrace: Arc::default(),
             reach: Arc::new((spec.brokers.clone(), spec.client_file.clone())),
             warnings: warnings.into(),
             rate: SharedRate::default(),
@@ -469,8 +472,12 @@ impl Source {
 
     /// Whether the source is a Millrace cluster.
     pub(in crate::mirror) async fn is_millrace(&self) -> Result<bool, MirrorError> {
-        let features = self.versions().await?.finalized_features;
-        Ok(features.iter().any(|feature| feature.name == "millrace.version"))
+        if !self.is_millrace.load(Ordering::Relaxed) {
+            let features = self.versions().await?.finalized_features;
+            let is_millrace = features.iter().any(|feature| feature.name == "millrace.version");
+            self.is_millrace.fetch_or(is_millrace, Ordering::Relaxed);
+        }
+        Ok(self.is_millrace.load(Ordering::Relaxed))
     }
 
     /// Fails unless this Millrace cluster would accept a freeze from the mirror's user.
