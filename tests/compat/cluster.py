@@ -413,3 +413,13 @@ def waiting_node(folder, *settings):
     finally:
         process.kill()
         process.wait()
+
+
+def second(cluster, number):
+    """A node with the same id, another folder and other ports."""
+    first = cluster.node(number)
+    kafka_port, cluster_port = free_ports(2)
+    peers = first.peers.replace(f"{number}@127.0.0.1:{first.cluster_port}", f"{number}@127.0.0.1:{cluster_port}")
+    double = Node(number, cluster.dir / f"second-{number}", kafka_port, cluster_port, peers, first.settings, 1)
+    cluster.nodes.append(double)
+    return double

@@ -9,8 +9,7 @@ import threading
 import time
 
 import pytest
-from cluster import produce_to_each_partition
-from test_second_machines import second
+from cluster import produce_to_each_partition, second
 
 
 class Proxy:

@@ -4,17 +4,7 @@ it is gone."""
 import signal
 
 import pytest
-from cluster import Node, free_ports, produce_to_each_partition
-
-
-def second(cluster, number):
-    """A node with the same id, another folder and other ports."""
-    first = cluster.node(number)
-    kafka_port, cluster_port = free_ports(2)
-    peers = first.peers.replace(f"{number}@127.0.0.1:{first.cluster_port}", f"{number}@127.0.0.1:{cluster_port}")
-    double = Node(number, cluster.dir / f"second-{number}", kafka_port, cluster_port, peers, first.settings, 1)
-    cluster.nodes.append(double)
-    return double
+from cluster import produce_to_each_partition, second
 
 
 def second_with_its_configuration(cluster, number):
