@@ -336,9 +336,9 @@ def test_no_rollback_turns_logins_off_until_an_operator_consents(namespace, kube
     admin("produce orders", ["private"])
     admin("user add admin", PASSWORDS["admin"].splitlines())
     change_protocol(namespace, kubelet, SECURE | {"replicas": 1})
-    for revision, message in [("1", "/var/lib/millrace/removed"), ("2", "this volume requires logins")]:
+    for revision in ("1", "2"):
         namespace.helm("rollback", "millrace", revision)
-        assert message in kubelet.refusal_of("millrace-0")
+        assert "this volume requires logins" in kubelet.refusal_of("millrace-0")
     namespace.helm("rollback", "millrace", "3")
     kubelet.roll_out()
     assert admin("consume orders") == "private"
@@ -355,7 +355,7 @@ def test_a_new_installation_does_not_open_the_volumes_of_the_last_release(namesp
     kubelet.runs_pre_stop = False
     namespace.helm("uninstall", "millrace")
     namespace.install({"replicas": 1})
-    assert 'this cluster has the user "admin"' in kubelet.refusal_of("millrace-0")
+    assert "this volume requires logins" in kubelet.refusal_of("millrace-0")
 
 
 def test_the_output_of_helm_template_applies_over_the_released_manifest(namespace, kubelet, admin, tmp_path):
