@@ -220,7 +220,7 @@ async fn plan<P: NodePlatform>(
             Ok(note) | Err(note) => plan.notes.push(note),
         }
     }
-    if source.is_millrace().await? {
+    if source.may_be_millrace().await? {
         (plan.notes).extend(
             source
                 .check_freezes(name, false)

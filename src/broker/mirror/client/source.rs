@@ -78,8 +78,8 @@ pub(in crate::mirror) struct Source {
     step: Waker,
     /// The source has rejected this client, whose file may have been corrected since.
     is_rejected: Arc<AtomicBool>,
-    /// The source has said that it is a Millrace cluster. Each question would cost a round trip.
-    is_millrace: Arc<AtomicBool>,
+    /// When it was last asked, the source was a Millrace cluster.
+    was_millrace: Arc<AtomicBool>,
     /// The addresses and the client file that it was started with.
     reach: Arc<(String, Option<String>)>,
     /// The lines of the client file that may not do what they should.
@@ -194,7 +194,7 @@ impl Source {
             jobs,
             step,
             is_rejected: Arc::default(),
-            is_millrace: Arc::default(),
+            was_millrace: Arc::default(),
             reach: Arc::new((spec.brokers.clone(), spec.client_file.clone())),
             warnings: warnings.into(),
             rate: SharedRate::default(),
@@ -472,12 +472,15 @@ impl Source {
 
     /// Whether the source is a Millrace cluster.
     pub(in crate::mirror) async fn is_millrace(&self) -> Result<bool, MirrorError> {
-        if !self.is_millrace.load(Ordering::Relaxed) {
-            let features = self.versions().await?.finalized_features;
-            let is_millrace = features.iter().any(|feature| feature.name == "millrace.version");
-            self.is_millrace.fetch_or(is_millrace, Ordering::Relaxed);
-        }
-        Ok(self.is_millrace.load(Ordering::Relaxed))
+        let features = self.versions().await?.finalized_features;
+        let is_millrace = features.iter().any(|feature| feature.name == "millrace.version");
+        self.was_millrace.store(is_millrace, Ordering::Relaxed);
+        Ok(is_millrace)
+    }
+
+    /// As [`is_millrace`](Self::is_millrace), without a round trip if the last answer was yes.
+    pub(in crate::mirror) async fn may_be_millrace(&self) -> Result<bool, MirrorError> {
+        Ok(self.was_millrace.load(Ordering::Relaxed) || self.is_millrace().await?)
     }
 
     /// Fails unless this Millrace cluster would accept a freeze from the mirror's user.

@@ -142,7 +142,7 @@ impl Survey {
         let mut names: BTreeSet<&str> =
             (selection.named.iter().map(String::as_str).chain(ids.keys().copied())).collect();
         // Kafka has no such topics, and would log each question that the mirror's user may not ask.
-        let asks_for_letters = !selection.is_open() && source.is_millrace().await?;
+        let asks_for_letters = !selection.is_open() && source.may_be_millrace().await?;
         let letters = names.iter().filter(|_| asks_for_letters);
         let letters = Vec::from_iter(letters.filter_map(|name| selection.letters_of(name)));
         let all_names = &names | &letters.iter().map(String::as_str).collect();
