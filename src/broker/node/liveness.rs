@@ -79,7 +79,7 @@ pub fn hold(socket: TcpListener) -> std::io::Result<()> {
 }
 
 /// Waits for a question, the end of a connection, or a new one.
-fn serve(socket: &TcpListener, held: &mut Vec<Held>) -> std::io::Result<()> {
+fn serve(socket: &TcpListener, held: &mut Vec<HeldConnection>) -> std::io::Result<()> {
     let sockets = held.iter().map(|one| one.stream.as_fd()).chain([socket.as_fd()]);
     let mut polled = Vec::from_iter(sockets.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)));
     poll(&mut polled, None)?;
@@ -94,7 +94,7 @@ fn serve(socket: &TcpListener, held: &mut Vec<Held>) -> std::io::Result<()> {
     // A host that lost power closes nothing; the kernel has to find out.
     let is_watched = has_place && set_keepalive(&stream, KEEPALIVE).is_ok();
     if is_watched && stream.set_nonblocking(true).is_ok() {
-        held.push(Held {
+        held.push(HeldConnection {
             stream,
             from,
             has_answered: false,
@@ -104,13 +104,13 @@ fn serve(socket: &TcpListener, held: &mut Vec<Held>) -> std::io::Result<()> {
 }
 
 /// An accepted connection. After its answer, this side closes it only if the other side sends more, or ends it.
-struct Held {
+struct HeldConnection {
     stream: std::net::TcpStream,
     from: SocketAddr,
     has_answered: bool,
 }
 
-impl Held {
+impl HeldConnection {
     /// Answers the first question. Returns whether the connection stays.
     fn answer(&mut self) -> bool {
         let mut byte = [0];

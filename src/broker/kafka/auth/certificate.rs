@@ -20,10 +20,10 @@ pub struct CertificateError {
 /// The chain that a client has shown, and its last verification.
 pub struct UsedCertificate {
     chain: Vec<CertificateDer<'static>>,
-    verified: Option<Verified>,
+    verified: Option<Verification>,
 }
 
-struct Verified {
+struct Verification {
     by: Arc<dyn ClientCertVerifier>,
     /// The last second in which no further certificate of the chain has expired, since 1970.
     until_s: u64,
@@ -42,7 +42,7 @@ impl UsedCertificate {
 
     /// Whether [`Self::check`] has to verify the chain.
     pub(in crate::kafka) fn is_due(&self, verifier: &Arc<dyn ClientCertVerifier>, now: UnixTime) -> bool {
-        let holds = |verified: &Verified| Arc::ptr_eq(&verified.by, verifier) && now.as_secs() <= verified.until_s;
+        let holds = |verified: &Verification| Arc::ptr_eq(&verified.by, verifier) && now.as_secs() <= verified.until_s;
         !self.verified.as_ref().is_some_and(holds)
     }
 
@@ -63,7 +63,7 @@ impl UsedCertificate {
         // The client may have sent expired certificates that its path does not need.
         let ends = self.chain.iter().filter_map(|der| end_s(der));
         let until_s = ends.filter(|end_s| *end_s >= now.as_secs()).min();
-        self.verified = Some(Verified {
+        self.verified = Some(Verification {
             by: verifier,
             until_s: until_s.unwrap_or(0),
         });

@@ -24,11 +24,11 @@ const LOOK: Duration = Duration::from_secs(1);
 /// The certificates of a shard's connections.
 #[derive(Default)]
 pub(super) struct Certificates {
-    watched: RefCell<Vec<Watched>>,
+    watched: RefCell<Vec<WatchedCertificate>>,
     has_task: Cell<bool>,
 }
 
-struct Watched {
+struct WatchedCertificate {
     certificate: UsedCertificate,
     listener: usize,
     access: Weak<Access>,
@@ -46,7 +46,7 @@ impl Service {
         let check = move || certificate.check(acceptor.client_verifier()).map(|()| certificate);
         let _turn = self.handshakes.acquire(1).await;
         let certificate = self.context.host.spawn_blocking(check).await?;
-        self.certificates.watched.borrow_mut().push(Watched {
+        self.certificates.watched.borrow_mut().push(WatchedCertificate {
             certificate,
             listener: peer.listener,
             access: Rc::downgrade(&peer.access),
@@ -63,10 +63,12 @@ impl Service {
             let clients = Arc::clone(&self.clients);
             let load = move || Vec::from_iter(clients.listeners.iter().map(verifier_of));
             let verifiers = self.context.host.spawn_blocking(load).await;
-            let verifier = |one: &Watched| verifiers[one.listener].as_ref().expect("a certificate comes by TLS");
+            let verifier =
+                |one: &WatchedCertificate| verifiers[one.listener].as_ref().expect("a certificate comes by TLS");
             let now = UnixTime::now();
-            let is_due =
-                |one: &mut Watched| one.access.strong_count() == 0 || one.certificate.is_due(verifier(one), now);
+            let is_due = |one: &mut WatchedCertificate| {
+                one.access.strong_count() == 0 || one.certificate.is_due(verifier(one), now)
+            };
             let due = Vec::from_iter(self.certificates.watched.borrow_mut().extract_if(.., is_due));
             // One at a time and without a turn, so that new handshakes cannot put a revocation off.
             for one in due {
@@ -78,14 +80,14 @@ impl Service {
     }
 
     /// Revokes a connection's access, or watches it further. One that has ended is forgotten.
-    async fn check_again(&self, one: Watched, verifier: Arc<dyn ClientCertVerifier>) {
+    async fn check_again(&self, one: WatchedCertificate, verifier: Arc<dyn ClientCertVerifier>) {
         let Some(access) = one.access.upgrade() else {
             return;
         };
         let mut certificate = one.certificate;
         let check = move || certificate.check(verifier).map(|()| certificate);
         match self.context.host.spawn_blocking(check).await {
-            Ok(certificate) => (self.certificates.watched.borrow_mut()).push(Watched { certificate, ..one }),
+            Ok(certificate) => (self.certificates.watched.borrow_mut()).push(WatchedCertificate { certificate, ..one }),
             Err(_) => access.revoke_certificate(),
         }
     }

@@ -2,7 +2,7 @@
 
 use millrace_cluster::share::dead_letters::{DeadLetterError, Letters, Undelivered};
 
-use super::{keeping::Keeping, source::Job};
+use super::{keeping::Keeping, source::SourceRecord};
 use crate::replication::services::Platform;
 
 /// A batch of letters that is being filled.
@@ -28,7 +28,7 @@ impl<P: Platform> Draft<'_, P> {
         &mut self,
         offset: i64,
         run: &Undelivered,
-        mut job: Option<Job>,
+        mut job: Option<SourceRecord>,
     ) -> Result<Pushed, DeadLetterError> {
         let should_copy = self.copies && job.is_some();
         let copied = job.as_mut().and_then(|job| job.copied.take()).filter(|_| self.copies);

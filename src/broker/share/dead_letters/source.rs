@@ -29,7 +29,7 @@ pub(super) struct Copied {
 }
 
 /// A record that a letter is about.
-pub(super) struct Job {
+pub(super) struct SourceRecord {
     /// As its batch has it.
     pub(super) encoded: Bytes,
     /// `None` if it has more than [`HEADERS_MAX`] headers.
@@ -37,7 +37,7 @@ pub(super) struct Job {
 }
 
 /// A record, or why it can never be read.
-type Content = Result<Job, String>;
+type Content = Result<SourceRecord, String>;
 
 /// Most headers of a record that is copied. They take 64 bytes each in memory.
 const HEADERS_MAX: usize = 10_000;
@@ -173,7 +173,7 @@ impl Batch {
                     key: record.key,
                     value: record.value,
                 });
-                return Ok(Job { encoded, copied });
+                return Ok(SourceRecord { encoded, copied });
             } else if found > offset {
                 break;
             }

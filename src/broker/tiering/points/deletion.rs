@@ -123,7 +123,7 @@ fn has_open_transaction(point: &Point, topic: &Uuid) -> bool {
 }
 
 /// A topic that was closed before a point's surveys.
-pub(super) struct Completed {
+pub(super) struct ClosedTopic {
     id: Uuid,
     /// Its row, if the point has all its records.
     row: Option<DeletedTopic>,
@@ -132,7 +132,7 @@ pub(super) struct Completed {
 }
 
 /// The topics that were closed `before` a point's surveys, apart from the dead letters of such topics.
-pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<Completed> {
+pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<ClosedTopic> {
     let row = |topic: &Uuid| {
         let topic = point.image.topic_by_id(topic)?;
         let is_whole = topic
@@ -142,7 +142,7 @@ pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<Compl
     };
     let closed = before.closed_topics();
     let all_letters = BTreeSet::from_iter(closed.iter().filter_map(|topic| letters_of(before, topic)));
-    let complete = |topic: &Uuid| Completed {
+    let complete = |topic: &Uuid| ClosedTopic {
         id: *topic,
         row: row(topic),
         letters: letters_of(before, topic).and_then(|letters| Some((letters, row(&letters)?))),
@@ -157,7 +157,7 @@ pub(super) fn completed(before: &Image, id: PointId, point: &Point) -> Vec<Compl
 /// The records that go with a point's row.
 pub(super) fn finish(
     image: &Image,
-    completed: &[Completed],
+    completed: &[ClosedTopic],
     is_kept: bool,
     expired: &[PointId],
 ) -> Vec<MetadataRecord> {
