@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 
-/// A chunk takes no further payload once it has so many bytes.
+/// Bytes of payloads from which a chunk takes no further one.
 const CHUNK_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
