@@ -61,6 +61,27 @@ def test_only_the_groups_that_read_a_topic_start_at_0_in_its_added_partitions(ma
     assert {group: offsets(group) for group in expected} == expected
 
 
+def test_a_stopped_group_reads_a_new_topic_with_the_name_of_its_deleted_one_from_the_start(make_broker):
+    broker = make_broker(settings=QUICK)
+    client = GroupClient(broker.bootstrap)
+    client.create(1, name="orders")
+    assert [client.commit("away", "orders", 5), client.commit("other", client.create(1), 5)] == [OK, OK]
+    client.delete("orders")
+    wait("the offset goes with its topic", lambda: offset_in(client, "away", "orders", 0) == -1)
+    client.close()
+    assert broker.stop() == 0
+    broker.start()
+    client.create(2, name="orders")
+    assert client.produce("orders", 1, batch(["first"])) == OK
+    assert offset_in(client, "other", "orders", 1) == -1
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "away", "log_level": 0})
+    try:
+        consumer.subscribe(["orders"])
+        assert wait("it gets the record", lambda: consumer.poll(0.1)).value() == b"first"
+    finally:
+        consumer.close()
+
+
 def test_the_offset_of_a_deleted_topic_is_refused_in_a_new_one_of_its_name(make_broker):
     client = GroupClient(make_broker(settings=QUICK).bootstrap)
 
@@ -79,7 +100,7 @@ def test_the_offset_of_a_deleted_topic_is_refused_in_a_new_one_of_its_name(make_
     assert commit(100, old) == OK
     client.delete("orders")
     new = create()
-    assert [commit(100, old), client.committed("g", "orders")] == ["FENCED_LEADER_EPOCH", -1]
+    assert [commit(100, old), client.committed("g", "orders")] == ["FENCED_LEADER_EPOCH", 0]
     # Clients that know no epoch send -1, and sarama 0.
     assert [commit(1, epoch) for epoch in (new, -1, 0)] == [OK] * 3
 

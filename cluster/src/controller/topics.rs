@@ -11,7 +11,7 @@ use super::{
     size,
 };
 use crate::metadata::{
-    ConfigResource, Facts, Image, MetadataRecord, NodeId, PartitionImage, SAFE_DEFAULTS_LEVEL, rows,
+    ConfigResource, Facts, Image, MetadataRecord, NodeId, PartitionImage, SAFE_DEFAULTS_LEVEL, TopicImage, rows,
 };
 
 /// A topic to be created.
@@ -275,8 +275,19 @@ pub fn create(
 /// have none, and neither have copies and restored topics: clients may bring them the leader epochs of another log.
 #[must_use]
 pub fn note_first_epoch(image: &Image, name: &str, id: Uuid) -> Option<MetadataRecord> {
-    let is_reused = image.has_row(&rows::USED_NAME.at(name_hash(name)));
-    is_reused.then(|| rows::FIRST_EPOCH.of(id).set(first_epoch(image)))
+    is_used_name(image, name).then(|| rows::FIRST_EPOCH.of(id).set(first_epoch(image)))
+}
+
+/// Whether a client has created a topic under a [used name](is_used_name).
+#[must_use]
+pub fn is_recreated(image: &Image, topic: &TopicImage) -> bool {
+    image.has_row(&rows::FIRST_EPOCH.of(topic.id))
+}
+
+/// Whether a deleted topic may have had this name.
+#[must_use]
+pub fn is_used_name(image: &Image, name: &str) -> bool {
+    image.has_row(&rows::USED_NAME.at(name_hash(name)))
 }
 
 /// The record that goes with the deletion of a topic, for [`note_first_epoch`].

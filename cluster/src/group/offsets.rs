@@ -27,6 +27,9 @@ pub struct Committed {
 /// Topics by name, and the ids that offsets were committed with, as in [`Committed::topic_id`].
 pub type TopicIds = HashMap<String, HashSet<Option<Uuid>>>;
 
+/// Stands for the partition in the *mark* of a deleted topic: the record which says that a group had offsets there.
+pub(super) const MARK: i32 = -1;
+
 /// Memory of a committed offset without its metadata, bytes. The nodes of a map may be half empty.
 pub(super) const COMMITTED_BYTES: usize = 2 * size_of::<(i32, Committed)>();
 /// Memory of a topic without its name and offsets, bytes.
@@ -45,6 +48,15 @@ impl Committed {
         }
     }
 
+    /// The mark of a topic that was deleted at `deleted_ms`. Its id is that of no topic, so a coordinator that knows no
+    /// marks removes it.
+    pub(super) fn mark(deleted_ms: i64) -> Self {
+        Self {
+            offset: Offset(-1),
+            ..Self::at_start(Uuid::nil(), deleted_ms)
+        }
+    }
+
     /// Its memory, bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -52,10 +64,11 @@ impl Committed {
     }
 }
 
-/// Committed offsets by topic and partition.
+/// Committed offsets by topic and partition, and the marks of deleted topics.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Offsets {
     by_topic: BTreeMap<String, BTreeMap<i32, Committed>>,
+    marks: BTreeMap<String, Committed>,
     bytes: usize,
 }
 
@@ -77,8 +90,25 @@ impl Offsets {
         self.by_topic.contains_key(topic)
     }
 
-    /// Stores a committed offset.
+    /// Whether the group had offsets in a deleted topic of this name.
+    #[must_use]
+    pub fn has_mark(&self, topic: &str) -> bool {
+        self.marks.contains_key(topic)
+    }
+
+    /// The marks, in the form of [`iter`](Self::iter).
+    pub(super) fn marks(&self) -> impl Iterator<Item = (&str, i32, &Committed)> {
+        self.marks.iter().map(|(topic, mark)| (topic.as_str(), MARK, mark))
+    }
+
+    /// Stores a committed offset, or a mark.
     pub fn put(&mut self, topic: &str, partition: i32, committed: Committed) {
+        if partition == MARK {
+            if self.marks.insert(topic.to_owned(), committed).is_none() {
+                self.bytes += TOPIC_BYTES + topic.len();
+            }
+            return;
+        }
         if !self.by_topic.contains_key(topic) {
             self.by_topic.insert(topic.to_owned(), BTreeMap::new());
             self.bytes += TOPIC_BYTES + topic.len();
@@ -90,8 +120,11 @@ impl Offsets {
         }
     }
 
-    /// Removes the offset of a partition.
+    /// Removes the offset of a partition, or a mark.
     pub fn remove(&mut self, topic: &str, partition: i32) -> Option<Committed> {
+        if partition == MARK {
+            return (self.marks.remove(topic)).inspect(|_| self.bytes -= TOPIC_BYTES + topic.len());
+        }
         let partitions = self.by_topic.get_mut(topic)?;
         let gone = partitions.remove(&partition);
         self.bytes -= gone.as_ref().map_or(0, Committed::bytes);
@@ -131,9 +164,9 @@ impl Offsets {
         }
     }
 
-    /// Whether there are none.
+    /// Whether there are neither offsets nor marks.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.by_topic.is_empty()
+        self.by_topic.is_empty() && self.marks.is_empty()
     }
 }

@@ -9,6 +9,8 @@
 //! Such a record is not a later commit: a log that ends inside the snapshot would lose them
 //! otherwise.
 //!
+//! The partition -1 with the offset -1 marks a deleted topic in which the group had offsets.
+//!
 //! A group is written when its members have been assigned their partitions, before a static member
 //! is told a new member id, and in every snapshot. The last two may fall into a rebalance.
 

@@ -166,7 +166,7 @@ fn a_deleted_topic_takes_its_pending_offsets_but_not_those_of_its_successor() {
     story.write(Some(7), "g", 1, successor);
     assert!(story.groups.committed_topics(|_| true)["t"].contains(&TOPIC));
     let deleted = HashMap::from([("t".to_owned(), HashSet::from([TOPIC]))]);
-    story.groups.topics_deleted(|_| true, &deleted);
+    story.groups.topics_deleted(|_| true, &deleted, 0);
     story.drain();
     for mut story in [Story::loaded(&story.log), story] {
         story.end(7, Outcome::Commit);

@@ -6,6 +6,7 @@
 //! and comes from the caller.
 
 mod added_partitions;
+mod deleted_topics;
 mod members;
 mod memory;
 mod modern;
@@ -422,7 +423,7 @@ impl Coordinator {
             } else if group.protocol_type.is_some() {
                 out.push((records::group_key(&group.id), Some(records::group_value(group))));
             }
-            for (topic, partition, committed) in group.offsets.iter() {
+            for (topic, partition, committed) in group.offsets.iter().chain(group.offsets.marks()) {
                 let value = match group.pending_offsets.contains(topic, partition) {
                     true => records::repeated_offset_value(committed),
                     false => records::offset_value(committed),

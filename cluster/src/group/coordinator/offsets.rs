@@ -1,6 +1,6 @@
 //! Committed offsets of all groups, and the end of groups.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -9,10 +9,11 @@ use super::{
         classic::{Group, GroupState},
         error::GroupError,
         modern::{GroupKind, ModernGroup},
-        offsets::{Committed, TopicIds},
+        offsets::{Committed, MARK},
         records,
     },
     Caller, Coordinator, GroupMemory, Output, Purpose,
+    deleted_topics::MARK_RETENTION_MS,
 };
 
 impl Coordinator {
@@ -155,7 +156,7 @@ impl Coordinator {
             .pending_offsets
             .partitions()
             .filter(|(t, p)| group.offsets.get(t, *p).is_none());
-        let mut tombstones: Vec<(Bytes, Option<Bytes>)> = (group.offsets.iter())
+        let mut tombstones: Vec<(Bytes, Option<Bytes>)> = (group.offsets.iter().chain(group.offsets.marks()))
             .map(|(topic, partition, _)| (topic, partition))
             .chain(only_pending)
             .map(|(topic, partition)| (records::offset_key(id, topic, partition), None))
@@ -202,8 +203,11 @@ impl Coordinator {
                 if subscribed.as_ref().is_some_and(|s| s.contains(topic)) {
                     return Err(GroupError::SubscribedToTopic);
                 }
-                if group.remove_offset(topic, *partition) {
-                    tombstones.push((records::offset_key(id, topic, *partition), None));
+                // A mark would bring the offset 0 in its place.
+                for partition in [*partition, MARK] {
+                    if group.remove_offset(topic, partition) {
+                        tombstones.push((records::offset_key(id, topic, partition), None));
+                    }
                 }
                 Ok(())
             })
@@ -217,43 +221,6 @@ impl Coordinator {
             self.offsets_changed(id);
         }
         Ok(results)
-    }
-
-    /// The topics that these groups have committed or pending offsets of.
-    #[must_use]
-    pub fn committed_topics(&self, of: impl Fn(&str) -> bool) -> TopicIds {
-        let mut topics = TopicIds::new();
-        let groups = self.groups.values().filter(|group| of(&group.id));
-        for (topic, _, committed) in groups.flat_map(all_offsets) {
-            match topics.get_mut(topic) {
-                Some(ids) => _ = ids.insert(committed.topic_id),
-                None => _ = topics.insert(topic.to_owned(), HashSet::from([committed.topic_id])),
-            }
-        }
-        topics
-    }
-
-    /// Removes the offsets of deleted topics from these groups.
-    pub fn topics_deleted(&mut self, of: impl Fn(&str) -> bool, topics: &TopicIds) {
-        if topics.is_empty() {
-            return;
-        }
-        self.modern.environment.names_changed();
-        let mut changed = Vec::new();
-        let groups = self.groups.values_mut().filter(|group| of(&group.id));
-        for group in groups.filter(|group| group.offsets.are_of_any(topics) || !group.pending_offsets.is_empty()) {
-            let gone = all_offsets(group)
-                .filter(|(topic, _, offset)| topics.get(*topic).is_some_and(|ids| ids.contains(&offset.topic_id)))
-                .map(|(topic, partition, _)| (topic.to_owned(), partition))
-                .collect();
-            if let Some(output) = forget(group, gone) {
-                self.outputs.push_back(output);
-                changed.push(group.id.clone());
-            }
-        }
-        for id in changed {
-            self.offsets_changed(&id);
-        }
     }
 
     /// The groups among `ids` that have expired, or have expired offsets. Offsets expire after
@@ -289,20 +256,19 @@ impl Coordinator {
     }
 }
 
-/// The committed and the pending offsets of a group.
-fn all_offsets(group: &Group) -> impl Iterator<Item = (&str, i32, &Committed)> {
-    group.offsets.iter().chain(group.pending_offsets.iter())
-}
-
-/// The partitions whose committed offsets have expired.
+/// The partitions whose committed offsets have expired, and the expired marks.
 fn expired_partitions(group: &Group, retention: i64, now: i64) -> impl Iterator<Item = (&str, i32)> {
     let has_expired = expired_offset(group, retention, now);
-    has_expired.into_iter().flat_map(move |has_expired| {
+    let offsets = has_expired.into_iter().flat_map(move |has_expired| {
         (group.offsets.iter())
             .filter(move |(topic, _, committed)| has_expired(topic, committed))
             .map(|(topic, partition, _)| (topic, partition))
             .filter(move |(topic, partition)| !group.pending_offsets.contains(topic, *partition))
-    })
+    });
+    let marks = (group.offsets.marks())
+        .filter(move |(_, _, mark)| now - mark.commit_ms >= retention.min(MARK_RETENTION_MS))
+        .map(|(topic, partition, _)| (topic, partition));
+    offsets.chain(marks)
 }
 
 /// Says which offsets of a group have expired; `None` if it keeps all for now.
@@ -333,7 +299,7 @@ fn is_over(group: &Group, retention: i64, now: i64) -> bool {
 
 /// Removes the offsets of partitions from a group. Returns the records that remove them from the
 /// log, if there were any.
-fn forget(group: &mut Group, gone: BTreeSet<(String, i32)>) -> Option<Output> {
+pub(super) fn forget(group: &mut Group, gone: BTreeSet<(String, i32)>) -> Option<Output> {
     if gone.is_empty() {
         return None;
     }

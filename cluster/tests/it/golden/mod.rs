@@ -23,7 +23,7 @@ use std::{fmt::Debug, fs, path::Path};
 use millrace_cluster::metadata::record::DecodeError;
 
 /// Byte strings with their names.
-type Samples = Vec<(String, Vec<u8>)>;
+pub(crate) type Samples = Vec<(String, Vec<u8>)>;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -31,7 +31,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// The samples of a file. `make` is called only to write a missing one.
 #[expect(clippy::disallowed_methods, reason = "a test writes its golden files")]
-fn stored(file: &str, make: impl FnOnce() -> Samples) -> Samples {
+pub(crate) fn stored(file: &str, make: impl FnOnce() -> Samples) -> Samples {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(file);
     if !path.exists() && std::env::var_os("MILLRACE_TEST_WRITE_GOLDEN").is_some() {
         let line = |(name, bytes): (String, Vec<u8>)| format!("{name} {}\n", hex(&bytes));

@@ -137,10 +137,11 @@ fn what_is_in_the_log_is_loaded_however_much_it_is() {
     next.pass(70_000);
     next.pass(70_000);
     let topics = next.groups.committed_topics(|_| true);
-    next.groups.topics_deleted(|_| true, &topics);
+    next.groups.topics_deleted(|_| true, &topics, next.now);
     next.drain();
     let ids = next.groups.ids();
-    next.groups.expire_offsets(|_| true, &ids, next.now + 70_000);
+    // The marks of deleted topics stay for a week at most.
+    next.groups.expire_offsets(|_| true, &ids, next.now + 7 * 86_400_000);
     next.drain();
     assert_eq!(
         (next.groups.ids().len(), next.groups.taken()),

@@ -27,11 +27,44 @@ fn offsets_of_a_deleted_topic_do_not_count_for_a_new_one_of_its_name() {
     let mut topics = after.groups.committed_topics(|_| true);
     assert_eq!(topics["t"], HashSet::from([old, new, None]));
     topics.insert("t".into(), [old, None].into());
-    after.groups.topics_deleted(|_| true, &topics);
+    after.groups.topics_deleted(|_| true, &topics, after.now);
     after.drain();
     let group = after.groups.group("g").expect("it has an offset left");
     let left: Vec<i32> = group.offsets.iter().map(|(_, partition, _)| partition).collect();
     assert_eq!(left, [1]);
+}
+
+#[test]
+fn the_mark_of_a_deleted_topic_is_stored_and_goes_with_a_deleted_offset_or_its_retention() {
+    let mut story = Story::new(config());
+    for group in ["expires", "forgets"] {
+        let committed = Committed::at_start(Uuid::from_u128(1), story.now);
+        story.groups.committed(group, "t", 3, committed, story.now);
+    }
+    let topics = story.groups.committed_topics(|_| true);
+    story.groups.topics_deleted(|_| true, &topics, story.now);
+    story.drain();
+    let (key, value) = story.log[0].clone();
+    let written = vec![
+        ("key".into(), key.to_vec()),
+        ("value".into(), value.expect("a mark").to_vec()),
+    ];
+    assert_eq!(
+        written,
+        crate::golden::stored("deleted-topic-mark-25", || written.clone())
+    );
+    let has_mark = |story: &Story, id| story.groups.group(id).is_some_and(|group| group.offsets.has_mark("t"));
+    for log in [story.log.clone(), story.groups.snapshot(&story.groups.ids())] {
+        let mut after = Story::after(&log);
+        assert!(has_mark(&after, "expires") && has_mark(&after, "forgets"));
+        assert!(after.groups.committed_topics(|_| true).is_empty());
+        assert!(after.groups.delete_offsets("forgets", &[("t".into(), 0)]).is_ok());
+        let end_ms = story.now + config().offsets_retention_ms;
+        after.expire(|_| true, end_ms - 1);
+        assert!(has_mark(&after, "expires") && !has_mark(&after, "forgets"));
+        after.expire(|_| true, end_ms);
+        assert!(!has_mark(&after, "expires"));
+    }
 }
 
 #[test]
@@ -88,7 +121,7 @@ fn offsets_of_deleted_topics_and_expired_ones_are_removed_from_the_groups_that_w
         if expire {
             story.expire(is_loaded, story.now + config().offsets_retention_ms);
         } else {
-            story.groups.topics_deleted(is_loaded, &topics);
+            story.groups.topics_deleted(is_loaded, &topics, story.now);
         }
         story.drain();
         let committed = |group| {
@@ -99,6 +132,12 @@ fn offsets_of_deleted_topics_and_expired_ones_are_removed_from_the_groups_that_w
         let mut removed = vec![(records::offset_key("loaded", "t", 0), None)];
         if expire {
             removed.push((records::group_key("loaded"), None));
+        } else {
+            assert_eq!(
+                story.log.remove(0).0,
+                records::offset_key("loaded", "t", -1),
+                "the mark"
+            );
         }
         assert_eq!(story.log, removed);
     }

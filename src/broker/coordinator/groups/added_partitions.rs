@@ -1,9 +1,12 @@
-//! The offsets of groups in [added partitions](added_partitions).
+//! The offsets of groups in [added partitions](added_partitions) and in re-created topics.
 
 use std::ops::Range;
 
 use millrace_cluster::{
-    controller::added_partitions::{self, Started},
+    controller::{
+        added_partitions::{self, Started},
+        topics,
+    },
     group::{Coordinator, GroupError, classic::Group},
     metadata::{Image, TopicImage},
 };
@@ -20,6 +23,9 @@ const GROUPS_AT_ONCE: usize = 64;
 
 /// The partitions of a topic in which a group stands at 0 unless it has an offset, although that may not be stored yet.
 pub(crate) fn unstored_starts(image: &Image, group: &Group, topic: &TopicImage) -> Range<u32> {
+    if group.offsets.has_mark(&topic.name) && topics::is_recreated(image, topic) {
+        return 0..topic.partitions.len() as u32;
+    }
     let coordinators = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len());
     let added = added_partitions::unstarted(image, topic, partition_of(&group.id, coordinators));
     if added.is_empty() || !group.reads(image, topic) {
@@ -29,24 +35,24 @@ pub(crate) fn unstored_starts(image: &Image, group: &Group, topic: &TopicImage) 
 }
 
 impl<P: Platform> GroupsDriver<P> {
-    /// Catches up with the quorum if a client names an unknown partition, which may have just been added.
+    /// Catches up with the quorum if a client names an unknown partition, which may have just been added or re-created.
     ///
     /// # Errors
     /// [`GroupError::Loading`] if the quorum does not respond.
     pub(crate) async fn learn_partitions(
         &self,
         context: &Context<P::Host>,
-        topics: &[(String, Vec<i32>)],
+        named: &[(String, Vec<i32>)],
     ) -> Result<(), GroupError> {
         let view = context.view();
         let names_unknown = |(name, partitions): &(String, Vec<i32>)| {
-            let count = view
-                .image
-                .topic(name)
-                .map_or(usize::MAX, |topic| topic.partitions.len());
+            let Some(topic) = view.image.topic(name) else {
+                return topics::is_used_name(&view.image, name);
+            };
+            let count = topic.partitions.len();
             (partitions.iter()).any(|index| usize::try_from(*index).is_ok_and(|index| index >= count))
         };
-        if topics.iter().any(names_unknown) && !self.metadata().catch_up().await {
+        if named.iter().any(names_unknown) && !self.metadata().catch_up().await {
             return Err(GroupError::Loading);
         }
         Ok(())
@@ -77,6 +83,28 @@ impl<P: Platform> GroupsDriver<P> {
         }
         started
     }
+}
+
+/// Stores the offsets that groups lack in re-created topics. OffsetFetch returns them before that.
+pub(super) async fn start_recreated<P: Platform>(
+    context: &Context<P::Host>,
+    groups: &Groups<P>,
+) -> Result<(), GroupError> {
+    let mut outcome = Ok(());
+    for some in groups.look(Coordinator::ids).chunks(GROUPS_AT_ONCE) {
+        let due = groups.look(|state| state.returning(some, &context.view().image));
+        let store = |state: &mut Coordinator| {
+            for id in &due {
+                outcome = outcome.and(state.start_recreated(id, &context.view().image, context.wall_ms()));
+            }
+        };
+        if !due.is_empty() {
+            groups.check_takes_records().await?;
+            groups.change_exclusively(store).await?;
+        }
+        context.host.yield_now().await;
+    }
+    outcome
 }
 
 async fn start<P: Platform>(

@@ -174,7 +174,8 @@ impl<P: Platform> GroupsDriver<P> {
                 let deleted = offsets::deleted_among(&shard, &*metadata, topics, &before).await;
                 groups.with(|state, _| state.configure(|group| shard.group_settings(group)));
                 groups.with(|state, _| state.configure_streams(|group| shard.all_group_settings(group).streams));
-                move |state: &mut Coordinator| state.topics_deleted(|_| true, &deleted)
+                let wall_ms = shard.wall_ms();
+                move |state: &mut Coordinator| state.topics_deleted(|_| true, &deleted, wall_ms)
             };
             context.host.spawn(async move { groups.run(prepare).await });
         }

@@ -14,7 +14,7 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, host::Host, kafka_batch::NewRecord, sync::concurrently};
 use uuid::Uuid;
 
-use super::{Groups, GroupsDriver, Metadata, NO_USER, offsets_retention_ms};
+use super::{Groups, GroupsDriver, Metadata, NO_USER, added_partitions, offsets_retention_ms};
 use crate::{
     coordinator::runtime::Instance,
     error::BrokerError,
@@ -257,11 +257,12 @@ impl<P: Platform> GroupsDriver<P> {
             .filter(|groups| groups.check_active().is_ok())
         {
             let removed = Rc::clone(&removed);
+            let wall_ms = context.wall_ms();
             // In a task of its own: the groups may themselves be waiting for a change of the
             // metadata.
             context.host.spawn(async move {
                 groups
-                    .change_as_on_load(|state| state.topics_deleted(|_| true, &removed))
+                    .change_as_on_load(|state| state.topics_deleted(|_| true, &removed, wall_ms))
                     .await;
             });
         }
@@ -274,6 +275,9 @@ impl<P: Platform> GroupsDriver<P> {
             context.sleep(EXPIRY_PAUSE).await;
             let all = self.runtime.instances();
             let look_after = |groups: Groups<P>| async move {
+                if let Err(error) = added_partitions::start_recreated(context, &groups).await {
+                    self.log_if_no_room(error);
+                }
                 expire(context, &groups).await;
                 groups.repair().await;
                 if groups.check_active().is_ok() {

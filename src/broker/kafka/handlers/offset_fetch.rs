@@ -5,12 +5,14 @@
 //! With `require_stable` (version 7, KIP-447) a partition that has an offset in an open transaction
 //! gets UNSTABLE_OFFSET_COMMIT. The request first waits a moment for that transaction's marker.
 //!
-//! Unlike in Kafka, a group that reads a topic has the offset 0 in partitions that are added to it.
+//! Unlike in Kafka, a group that reads a topic has the offset 0 in partitions that are added to it, and in a new
+//! topic of its name.
 
 use std::{rc::Rc, time::Duration};
 
 use bytestring::ByteString;
 use millrace_cluster::{
+    controller::topics,
     group::{GroupError, classic::Group, offsets::Committed},
     metadata::Image,
 };
@@ -258,13 +260,21 @@ fn find(group: Option<&Group>, wanted: &Wanted, requires_stable: bool) -> Found 
     all
 }
 
-/// Adds the offsets of added partitions that the coordinator has yet to store.
+/// Adds the offsets of added partitions and re-created topics that the coordinator has yet to store.
 fn add_starts(found: &mut Found, image: &Image, group: &Group) {
     for (name, partitions) in found {
         let Some(topic) = image.topic(name) else { continue };
         let added = unstored_starts(image, group, topic);
         for (partition, stored) in partitions {
-            if matches!(stored, Stored::Nothing) && added.contains(&partition.cast_unsigned()) {
+            let starts_at_0 = match stored {
+                Stored::Nothing => added.contains(&partition.cast_unsigned()),
+                // The offsets of a deleted topic stay for a moment.
+                Stored::Committed(committed) => {
+                    committed.topic_id.is_some_and(|id| id != topic.id) && topics::is_recreated(image, topic)
+                }
+                Stored::Unstable => false,
+            };
+            if starts_at_0 {
                 *stored = Stored::Committed(Committed::at_start(topic.id, 0));
             }
         }
