@@ -1,7 +1,7 @@
 //! Groups whose members are away miss nothing: no offset, no start of an added partition, no tombstone and no job.
 //! Their topics have no retention of their own. [`Absentees`] take part in each day, and have scripts too.
 
-use std::rc::Rc;
+use std::{cell::Cell, rc::Rc};
 
 use bytes::Bytes;
 use millrace_broker::{coordinator::groups::partition_of, shard::topics::OFFSETS_TOPIC};
@@ -11,7 +11,8 @@ use millrace_engine::{
     kafka_batch::{self, NewRecord},
 };
 use millrace_net::kafka::messages::{
-    CreatePartitionsRequest, ProduceResponse, alter_share_group_offsets::*, create_partitions::CreatePartitionsTopic,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ProduceResponse, alter_share_group_offsets::*,
+    create_partitions::CreatePartitionsTopic, create_topics::CreatableTopic,
 };
 use uuid::Uuid;
 
@@ -47,6 +48,8 @@ pub(super) struct Absentees {
     /// The offset of the last tombstone.
     tombstone: Offset,
     jobs_end: Offset,
+    /// While it is false, no partition is added.
+    pub(super) adds_partitions: Rc<Cell<bool>>,
 }
 
 /// The partition of `__consumer_offsets` that has a group.
@@ -126,13 +129,16 @@ fn grow(count: i32) -> CreatePartitionsRequest {
 }
 
 /// Adds a partition now and then, and asks for the consumers' offset there as soon as any node has it.
-async fn keep_growing(wire: Rc<Wire>) {
+async fn keep_growing(wire: Rc<Wire>, is_wanted: Rc<Cell<bool>>) {
     for index in 1..6 {
         let is_added = || wire.cluster.image().partition(&GROWING.topic, index).is_some();
         for _ in 0..wire.below(400) {
             if wire.is_closing.get() {
                 return;
             }
+            wire.sleep(100).await;
+        }
+        while !is_wanted.get() && !wire.is_closing.get() {
             wire.sleep(100).await;
         }
         while !is_added() && !wire.is_closing.get() {
@@ -179,12 +185,18 @@ impl Absentees {
         poll(scene, "the old value is removed", |scene| {
             scene.read(USERS).records.iter().all(|(offset, _)| *offset > value)
         });
-        Self { tombstone, jobs_end }
+        Self {
+            tombstone,
+            jobs_end,
+            adds_partitions: Rc::new(Cell::new(true)),
+        }
     }
 
     /// Starts a client that adds partitions until the clients are closed.
-    pub(super) fn keep_adding_partitions(scene: &Scene) {
-        scene.wire.spawn(keep_growing(Rc::clone(&scene.wire)));
+    pub(super) fn keep_adding_partitions(&self, scene: &Scene) {
+        scene
+            .wire
+            .spawn(keep_growing(Rc::clone(&scene.wire), Rc::clone(&self.adds_partitions)));
     }
 
     /// Restarts all nodes nine days later. All other topics keep their records.
@@ -284,4 +296,44 @@ fn the_next_coordinator_stores_the_start_of_a_partition_that_was_added_behind_th
     recover(scene);
     fail_over(scene, leader(scene, log_of(&scene.wire, CONSUMERS)));
     assert_eq!(committed_at_last(scene, GROWING_NAME, 1), 0);
+}
+
+#[test]
+fn a_group_starts_at_0_in_a_topic_that_was_recreated_behind_its_coordinators_back() {
+    let scene = &mut Scene::new(plan());
+    Absentees::start(scene);
+    let log = log_of(&scene.wire, CONSUMERS);
+    let coordinator = leader(scene, log);
+    scene.kill(coordinator);
+    let other = (coordinator + 1) % 3;
+    let delete = DeleteTopicsRequest {
+        topic_names: vec![USERS_NAME.into()],
+        ..Default::default()
+    };
+    let create = CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: USERS_NAME.into(),
+            num_partitions: 2,
+            replication_factor: 2,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    poll(scene, "the topic is deleted", |scene| {
+        scene.request(other, 5, delete.clone());
+        scene.cluster.image().topic(USERS_NAME).is_none()
+    });
+    poll(scene, "the topic is created", |scene| {
+        scene.request(other, 5, create.clone());
+        scene.cluster.image().topic(USERS_NAME).is_some()
+    });
+    let offsets = |scene: &mut Scene| [0, 1].map(|partition| committed_at_last(scene, USERS_NAME, partition));
+    assert_eq!(offsets(scene), [0, 0]);
+    recover(scene);
+    fail_over(scene, leader(scene, log));
+    assert_eq!(offsets(scene), [0, 0]);
+    // By then the zeros are stored, so they outlast the mark.
+    scene.wait(EXPIRY_MS);
+    Absentees::let_days_pass(scene);
+    assert_eq!(offsets(scene), [0, 0]);
 }

@@ -111,6 +111,8 @@ pub(super) fn pause_clients(scene: &mut Scene, ms: i64) {
 }
 
 fn stay_quiet(day: &mut Day) {
+    // The leader of a new partition has to open its links.
+    day.absentees.adds_partitions.set(false);
     let scene = &mut day.scene;
     pause_clients(scene, one_of(&mut day.rng, &[REST_MS, REST_MS, 130_000]));
     let dials = scene.cluster.follower_dials.get();
@@ -122,6 +124,7 @@ fn stay_quiet(day: &mut Day) {
     }
     scene.wait(500);
     assert_eq!(scene.cluster.follower_dials.get(), dials, "a write has opened a link");
+    day.absentees.adds_partitions.set(true);
 }
 
 /// Now and then the topic is deleted while the producer is held back.

@@ -52,7 +52,7 @@ impl Day {
         scene.stage.apply(0, features.metadata.clone())?;
         scene.until("the topics are created", |world| world.cluster.is_healthy());
         let absentees = Absentees::start(&mut scene);
-        Absentees::keep_adding_partitions(&scene);
+        absentees.keep_adding_partitions(&scene);
         let workloads = features.start_workloads(&mut scene.stage)?;
         scene.runs_plain_clients = true;
         scene.wait(1_000);
