@@ -25,7 +25,7 @@ use std::{collections::HashMap, sync::Arc};
 use bytes::Bytes;
 
 use crate::{
-    compaction::{Codecs, key_map::KeyMap, open_batch::OpenBatch},
+    compaction::{Codecs, Reserving, key_map::KeyMap, open_batch::OpenBatch},
     error::BatchError,
     format::batch::{Batch, BatchHeader, PayloadFormat},
     kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo, Outcome, rewrite},
@@ -155,6 +155,16 @@ impl Filter {
     /// The offset at which the pass ends.
     pub(crate) fn until(&self) -> Offset {
         self.until
+    }
+
+    /// Waits for the memory to open these batches.
+    pub(crate) fn reserve(&self, batches: &[Batch]) -> Reserving {
+        let with_records = batches.iter().filter(|batch| has_records(&batch.header));
+        let compressed = with_records.filter_map(|batch| {
+            let codec = kafka_batch::header(&batch.payload).ok()?.compression();
+            (codec != 0).then(|| (codec, &batch.payload[BATCH_HEADER_LEN..]))
+        });
+        self.codecs.reserve(&Vec::from_iter(compressed))
     }
 
     /// Puts the dirty records of the next batches into the map. Returns the offset of the first one

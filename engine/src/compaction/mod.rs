@@ -15,7 +15,7 @@ mod open_batch;
 pub(crate) mod output;
 pub(crate) mod plan;
 
-use std::sync::Arc;
+use std::{future, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -29,6 +29,12 @@ use crate::{
 /// Kafka's compression codecs, by their numbers; never asked for 0. They run on helper threads. A
 /// batch for which a call fails stays as it is, and so do all later tombstones.
 pub trait Codecs: Send + Sync {
+    /// Waits for the memory to work on these compressed batches, one after the other. Each is a codec and its
+    /// records.
+    fn reserve(&self, _batches: &[(i16, &[u8])]) -> Reserving {
+        Box::pin(future::ready(Box::new(()) as Box<dyn Send>))
+    }
+
     /// Gives `take` the records of a compressed batch, in pieces of any size.
     ///
     /// # Errors
@@ -47,6 +53,9 @@ pub trait Codecs: Send + Sync {
     /// The codec is unknown, or fails.
     fn packer(&self, codec: i16, plain_bytes: usize) -> Result<Box<dyn Packer>, BatchError>;
 }
+
+/// Resolves to a value that holds memory until it is dropped.
+pub type Reserving = Pin<Box<dyn Future<Output = Box<dyn Send>>>>;
 
 /// Receives the next decompressed bytes of a batch.
 pub type TakePiece<'a> = dyn FnMut(&[u8]) -> Result<(), BatchError> + 'a;

@@ -3,18 +3,20 @@
 use bytes::Bytes;
 use millrace_engine::{
     BatchError,
-    compaction::{Codecs, Packer, TakePiece},
+    compaction::{Codecs, Packer, Reserving, TakePiece},
 };
 use millrace_net::kafka::compression::{self, CompressionError, LZ4, Level, Unpacker};
 
-use crate::config::TopicSettings;
+use crate::{
+    config::TopicSettings,
+    shard::decompression::{BatchLimits, DecompressionMemory, Holds},
+};
 
 /// Compresses at a topic's levels.
 pub(super) struct TopicCodecs {
     pub(super) topic: TopicSettings,
-    /// `decompress.max.bytes`. The topic's own limit is for producers, and may have been lowered
-    /// since a batch was stored.
-    pub(super) decompressed_bytes_max: usize,
+    pub(super) limits: BatchLimits,
+    pub(super) memory: DecompressionMemory,
 }
 
 fn failed(error: CompressionError) -> BatchError {
@@ -35,12 +37,19 @@ impl TopicCodecs {
 }
 
 impl Codecs for TopicCodecs {
+    fn reserve(&self, batches: &[(i16, &[u8])]) -> Reserving {
+        // That also covers a small batch, which the cleaner holds whole, and once more as it rewrites it.
+        let needs = batches
+            .iter()
+            .map(|(codec, packed)| self.limits.need(*codec, packed, Holds::Record));
+        let (bytes, memory) = (needs.max().unwrap_or(0), self.memory.clone());
+        Box::pin(async move { Box::new(memory.reserve(bytes).await) as Box<dyn Send> })
+    }
+
     fn decompress(&self, codec: i16, packed: &[u8], take: &mut TakePiece<'_>) -> Result<(), BatchError> {
         let mut unpacker = Unpacker::default();
-        let mut pieces = unpacker
-            .begin(codec, packed, self.decompressed_bytes_max)
-            .map_err(failed)?;
-        while let Some(piece) = pieces.next_piece().map_err(failed)? {
+        let mut pieces = self.limits.begin(&mut unpacker, codec, packed, Holds::Record)?;
+        while let Some(piece) = pieces.next_piece()? {
             take(piece)?;
         }
         Ok(())

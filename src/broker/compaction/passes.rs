@@ -19,7 +19,7 @@ use crate::{
         positions::{self, Groups},
         services::Platform,
     },
-    shard::cleaner_stats::CleanerStats,
+    shard::{cleaner_stats::CleanerStats, decompression::BatchLimits},
 };
 
 /// Partitions that are looked at before other tasks run.
@@ -125,7 +125,8 @@ async fn clean<P: Platform>(
         bytes_per_second: limits.bytes_per_second,
         codecs: Arc::new(TopicCodecs {
             topic: TopicSettings::clone(&topic),
-            decompressed_bytes_max: context.settings().decompress_max_bytes.as_usize(),
+            limits: BatchLimits::of(context),
+            memory: context.pools.decompression.clone(),
         }),
         is_wanted: &is_wanted,
     };
@@ -179,7 +180,7 @@ fn note_pass<P: Platform>(replicas: &Replicas<P>, key: PartitionKey, report: &Pa
             tracing::warn!(
                 partition = %key, batches = report.unopened_batches,
                 "a compacted log has batches that cannot be decompressed: they are kept, and so are later tombstones. \
-                 If they are too large, raise decompress.max.bytes"
+                 If they are too large, raise decompress.max.bytes or memory"
             );
         }
     });

@@ -10,7 +10,7 @@ use std::{
 pub use crate::config::MEMORY_MIN;
 
 /// Default of the setting `memory` for a few shards on a host with enough, bytes.
-pub(super) const MEMORY_DEFAULT: u64 = 1 << 30;
+pub(crate) const MEMORY_DEFAULT: u64 = 1 << 30;
 
 /// A limit of memory.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -82,7 +82,8 @@ fn common_of(shared: &Arc<Shared>) -> Common {
     if let Some((_, common)) = of_nodes.iter().find(|(known, _)| known.ptr_eq(&node)) {
         return common.clone();
     }
-    let common = (Pools::new(shared.shards), Arc::default());
+    let memory = shared.static_settings.broker(|_| None).memory.0;
+    let common = (Pools::new(shared.shards, memory), Arc::default());
     of_nodes.push((node, common.clone()));
     common
 }

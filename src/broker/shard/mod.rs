@@ -9,6 +9,7 @@
 
 pub mod cleaner_stats;
 pub mod context;
+pub(crate) mod decompression;
 pub(crate) mod disk_health;
 pub mod durability;
 pub mod install;

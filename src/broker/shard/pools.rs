@@ -8,6 +8,8 @@ use std::sync::{
 
 use millrace_engine::{log::SharedClockSteps, pacer::SharedRate, pool::Pool};
 
+use super::decompression::DecompressionMemory;
+
 /// One pool or rate for each limit of the node. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Pools {
@@ -31,6 +33,7 @@ pub(crate) struct Pools {
     pub(crate) cleaner_rate: SharedRate,
     /// Memory of the cleaner's key maps.
     pub(crate) key_maps: Pool,
+    pub(crate) decompression: DecompressionMemory,
     pub(crate) share_partitions: Pool,
     /// Memory of the records that wait in share partitions for a retry.
     pub(crate) share_waiting: Pool,
@@ -47,7 +50,7 @@ pub(crate) struct Pools {
 }
 
 impl Pools {
-    pub(crate) fn new(shards: usize) -> Self {
+    pub(crate) fn new(shards: usize, memory: u64) -> Self {
         let pool = || Pool::new(shards);
         Self {
             requests: std::array::from_fn(|_| pool()),
@@ -65,6 +68,7 @@ impl Pools {
             replication_rate: SharedRate::default(),
             cleaner_rate: SharedRate::default(),
             key_maps: pool(),
+            decompression: DecompressionMemory::new(memory),
             share_partitions: pool(),
             share_waiting: pool(),
             scrubber_rate: SharedRate::default(),

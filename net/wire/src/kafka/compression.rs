@@ -95,37 +95,139 @@ fn zstd_window(packed: &[u8]) -> Option<u64> {
     Some(if len == 2 { size + 256 } else { size })
 }
 
+/// Most bytes that come out of a block of zstd.
+const ZSTD_BLOCK_MAX: u64 = 128 << 10;
+/// Most bytes that come out of one byte of deflate, and of LZ4.
+const GZIP_RATIO_MAX: u64 = 1_032;
+const LZ4_RATIO_MAX: u64 = 255;
+
+/// Upper bounds for a batch, from its headers.
+#[derive(Clone, Copy, Default)]
+struct Extent {
+    /// Bytes that the decoder writes to.
+    window: u64,
+    /// Bytes that come out.
+    output: u64,
+}
+
+impl Extent {
+    fn of(codec: i16, packed: &[u8]) -> Self {
+        let len = packed.len() as u64;
+        let mut extent = Self::default();
+        match codec {
+            1 => extent.output = len * GZIP_RATIO_MAX,
+            #[cfg(feature = "snappy")]
+            SNAPPY => {
+                let framed = packed.strip_prefix(SNAPPY_JAVA).and_then(|rest| rest.get(8..));
+                let (mut rest, framed) = (framed.unwrap_or(packed), framed.is_some());
+                while !rest.is_empty()
+                    && let Some(piece) = next_of_snappy(&mut rest, framed)
+                {
+                    let stated = snap::raw::decompress_len(piece).unwrap_or(0) as u64;
+                    extent.add(stated, stated);
+                }
+            }
+            LZ4 => {
+                // Blocks of 64 KiB to 4 MiB, and the one before (LZ4 frame format, "BD").
+                let blocks: u64 = packed
+                    .get(5)
+                    .map_or(0, |descriptor| 2 << (8 + 2 * u32::from(descriptor >> 4 & 7)));
+                extent.add(blocks.min(len * (LZ4_RATIO_MAX + 1)), len * LZ4_RATIO_MAX);
+            }
+            4 => {
+                let mut rest = packed;
+                while !rest.is_empty() {
+                    let Some(frame) = next_of_zstd(&mut rest) else {
+                        extent.add(u64::MAX, u64::MAX);
+                        break;
+                    };
+                    extent.add(frame.window, frame.output);
+                }
+            }
+            _ => {}
+        }
+        extent
+    }
+
+    fn add(&mut self, window: u64, output: u64) {
+        self.window = self.window.max(window);
+        self.output = self.output.saturating_add(output);
+    }
+}
+
+/// Takes a little-endian number of `len` bytes.
+fn take_number(packed: &mut &[u8], len: usize) -> Option<u64> {
+    let bytes = packed.split_off(..len)?;
+    Some(
+        bytes
+            .iter()
+            .rev()
+            .fold(0, |number, byte| number << 8 | u64::from(*byte)),
+    )
+}
+
+/// Skips a frame of zstd (RFC 8878, 3.1). `None` if it is cut short, or of an unknown kind.
+fn next_of_zstd(packed: &mut &[u8]) -> Option<Extent> {
+    let stated_window = zstd_window(packed);
+    let is_skippable = take_number(packed, 4)? >> 4 == 0x0184_D2A5;
+    if is_skippable {
+        let len = usize::try_from(take_number(packed, 4)?).ok()?;
+        return packed.split_off(..len).map(|_| Extent::default());
+    }
+    let mut window = stated_window?;
+    let descriptor = usize::from(*packed.split_off_first()?);
+    let single_segment = descriptor >> 5 & 1;
+    packed.split_off(..1 - single_segment + [0, 1, 2, 4][descriptor & 3])?;
+    match [single_segment, 2, 4, 8][descriptor >> 6] {
+        0 => {}
+        2 => window = window.min(take_number(packed, 2)? + 256),
+        len => window = window.min(take_number(packed, len)?),
+    }
+    let (mut output, mut is_last) = (0, false);
+    while !is_last {
+        let header = take_number(packed, 3)?;
+        let size = header >> 3;
+        // Raw, one repeated byte, or compressed.
+        let (len, block_output) = match header >> 1 & 3 {
+            0 => (size, size),
+            1 => (1, size),
+            _ => (size, ZSTD_BLOCK_MAX),
+        };
+        packed.split_off(..usize::try_from(len).ok()?)?;
+        output += block_output;
+        is_last = header & 1 == 1;
+    }
+    let checksum_len = 4 * (descriptor >> 2 & 1);
+    packed.split_off(..checksum_len)?;
+    // A malformed block may fill the window before it is refused, so a long window counts whole.
+    if window <= ZSTD_KEPT {
+        window = window.min(output);
+    }
+    Some(Extent { window, output })
+}
+
 /// Memory that it takes to unpack records to at most `limit` bytes, beside what comes out: the window
-/// of zstd, and pieces of snappy, which come out as a whole.
+/// of zstd, blocks of LZ4, and pieces of snappy, which come out as a whole.
 #[must_use]
 pub fn memory(codec: i16, packed: &[u8], limit: usize) -> u64 {
-    let stated = match codec {
-        #[cfg(feature = "snappy")]
-        2 => {
-            let framed = packed.strip_prefix(SNAPPY_JAVA).and_then(|rest| rest.get(8..));
-            let (mut rest, framed) = (framed.unwrap_or(packed), framed.is_some());
-            let mut longest = 0;
-            while !rest.is_empty()
-                && let Some(piece) = next_of_snappy(&mut rest, framed)
-            {
-                longest = longest.max(snap::raw::decompress_len(piece).unwrap_or(0));
-            }
-            longest as u64
-        }
-        // Blocks of 64 KiB to 4 MiB, and the one before (LZ4 frame format, "BD").
-        LZ4 => packed
-            .get(5)
-            .map_or(0, |descriptor| 2 << (8 + 2 * u32::from(descriptor >> 4 & 7))),
-        4 => zstd_window(packed).unwrap_or(0),
-        _ => 0,
-    };
-    stated.min(limit as u64) + 4 * PIECE as u64
+    let window = Extent::of(codec, packed).window.min(limit as u64);
+    window.saturating_add(4 * PIECE as u64)
+}
+
+/// The most bytes that packed records can unpack to. It may be a thousand times too high.
+#[must_use]
+pub fn output_max(codec: i16, packed: &[u8]) -> u64 {
+    Extent::of(codec, packed).output
 }
 
 /// Unpacks batches one after the other, in memory that is used again.
 #[derive(Default)]
 pub struct Unpacker {
     out: Vec<u8>,
+    /// The most [memory] that a batch has taken since `zstd` was made.
+    memory_max: u64,
+    /// zstd has refused a batch, which may have taken more memory than its headers state.
+    has_failed: bool,
     #[cfg(feature = "zstd")]
     zstd: Option<zstd::stream::raw::Decoder<'static>>,
     #[cfg(feature = "snappy")]
@@ -137,6 +239,7 @@ pub struct Unpacking<'a> {
     codec: i16,
     source: Source<'a>,
     out: &'a mut Vec<u8>,
+    has_failed: &'a mut bool,
     left: usize,
     limit: usize,
 }
@@ -179,6 +282,12 @@ impl Source<'_> {
 }
 
 impl Unpacker {
+    /// Memory that it still has from before it was [given back](Unpackers::give_back).
+    #[must_use]
+    pub fn kept_bytes(&self) -> u64 {
+        self.memory_max + self.out.capacity() as u64
+    }
+
     /// Begins to unpack with Kafka's codec number (1 gzip, 2 snappy, 3 lz4, 4 zstd) to at most
     /// `limit` bytes.
     ///
@@ -232,6 +341,7 @@ impl Unpacker {
             codec,
             source,
             out: &mut self.out,
+            has_failed: &mut self.has_failed,
             left: limit,
             limit,
         })
@@ -257,7 +367,9 @@ impl Unpacking<'_> {
                 Source::Lz4(reader) => unpack_lz4(reader, self.out).map_err(failed)?,
                 #[cfg(feature = "zstd")]
                 Source::Zstd { decoder, packed, whole } => {
-                    unpack_zstd(decoder, packed, whole, self.out).map_err(failed)?
+                    let unpacked = unpack_zstd(decoder, packed, whole, self.out);
+                    *self.has_failed |= unpacked.is_err();
+                    unpacked.map_err(failed)?
                 }
                 #[cfg(feature = "snappy")]
                 Source::Snappy { packed: [], .. } => 0,
@@ -368,11 +480,17 @@ impl Unpackers {
         self.0.borrow_mut().pop().unwrap_or_default()
     }
 
-    /// Keeps a decompressor for reuse, less what it took of `memory` for a long window.
+    /// Keeps a decompressor for reuse, unless its batch took much `memory`.
     pub fn give_back(&self, mut unpacker: Unpacker, memory: u64) {
+        if memory > USUAL_MEMORY || unpacker.has_failed {
+            return;
+        }
         #[cfg(feature = "zstd")]
-        if memory > USUAL_MEMORY {
-            unpacker.zstd = None;
+        if unpacker.zstd.is_some() {
+            unpacker.memory_max = unpacker.memory_max.max(memory);
+        }
+        if unpacker.out.capacity() > KEPT {
+            unpacker.out = Vec::new();
         }
         let mut kept = self.0.borrow_mut();
         if kept.len() < UNPACKERS_KEPT {
@@ -381,6 +499,8 @@ impl Unpackers {
     }
 }
 
+/// Codec number of snappy.
+pub const SNAPPY: i16 = 2;
 /// Codec number of LZ4.
 pub const LZ4: i16 = 3;
 
@@ -613,7 +733,8 @@ mod tests {
             packer.finish().0
         };
         assert_eq!(of(3, &lz4(lz4::BlockSize::Max64KB)), 128 << 10);
-        assert_eq!(of(3, &lz4(lz4::BlockSize::Max4MB)), 8 << 20);
+        let long_blocks = lz4(lz4::BlockSize::Max4MB);
+        assert_eq!(of(3, &long_blocks), 256 * long_blocks.len() as u64, "it fills no block");
         let zstd = |window_log, states_size| {
             let mut packer = zstd::stream::Encoder::new(Vec::new(), 3).expect("made");
             packer.window_log(window_log).expect("a valid one");
@@ -625,6 +746,15 @@ mod tests {
         };
         assert_eq!(of(4, &zstd(27, false)), 128 << 20);
         assert_eq!(of(4, &zstd(20, false)), 1 << 20);
+        assert!(
+            of(4, &zstd(23, false)) <= plain.len() as u64 + ZSTD_BLOCK_MAX,
+            "it does not fill its window"
+        );
+        assert_eq!(
+            of(4, &[zstd(10, false), zstd(20, false)].concat()),
+            1 << 20,
+            "all frames count"
+        );
         assert_eq!(of(4, &zstd(27, true)), plain.len() as u64, "all in one segment");
         for packed in [zstd(27, false), zstd(20, true)] {
             assert!(decompress(4, &packed, plain.len()).expect("unpacks") == plain);
@@ -662,6 +792,7 @@ mod tests {
         for codec in 1..=4 {
             let packed = compress(codec, DEFAULTS[codec as usize], &plain).expect("packs");
             assert!(packed.len() < plain.len() / 10, "codec {codec}");
+            assert!(output_max(codec, &packed) >= plain.len() as u64, "codec {codec}");
             assert_eq!(
                 decompress(codec, &packed, plain.len()).expect("unpacks"),
                 plain,

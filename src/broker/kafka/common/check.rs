@@ -15,7 +15,7 @@ use millrace_engine::{
     record_walk::RecordWalk,
 };
 use millrace_net::kafka::{
-    compression::{self, CompressionError, LZ4, Level, Unpacker},
+    compression::{self, CompressionError, LZ4, Level, Packer, Unpacker},
     errors::ResponseError,
 };
 
@@ -24,11 +24,12 @@ use crate::{
     kafka::{errors::Failure, schemas::batch_ids::BatchIds, service::Service},
     node::services::NodePlatform,
     peers::FRAME_MAX,
-    shard::context::Context,
+    shard::{
+        context::Context,
+        decompression::{BatchLimits, DecompressionError, Holds, TURN},
+    },
 };
 
-/// Bytes decompressed before other tasks have their turn: about 0.1 ms.
-pub(in crate::kafka) const TURN: usize = 256 << 10;
 /// Decompressed bytes up to which a batch is recompressed on the shard; larger ones go to a helper
 /// thread. Some 0.1 ms with a fast codec.
 const REPACKED_HERE: usize = 64 << 10;
@@ -82,10 +83,11 @@ const fn repacked_here(codec: i16, level: Level) -> usize {
     }
 }
 
-/// Bytes that a batch may have after decompression.
-fn decompressed_max(context: &Context<impl Host>, topic: &TopicSettings) -> usize {
-    let of_broker = context.settings().decompress_max_bytes;
-    of_broker.min(topic.max_decompressed_message_bytes).as_usize()
+/// The limits of a batch that is produced to this topic.
+fn limits(context: &Context<impl Host>, topic: &TopicSettings) -> BatchLimits {
+    let mut limits = BatchLimits::of(context);
+    limits.decompressed_bytes = (limits.decompressed_bytes).min(topic.max_decompressed_message_bytes.as_usize());
+    limits
 }
 
 fn sets_append_time(topic: &TopicSettings) -> bool {
@@ -131,12 +133,13 @@ pub(in crate::kafka) async fn batch_with_ids(
         }
         (times, batch.len() - BATCH_HEADER_LEN)
     } else {
-        let (packed, limit) = (
-            batch.slice(BATCH_HEADER_LEN..),
-            decompressed_max(&service.context, topic),
-        );
-        let mut unpacker = service.unpacking.take(info.compression(), &packed, limit).await;
-        let (walk, unpacked) = open(&service.context, topic, &mut unpacker, &info, &batch, &mut invalid).await?;
+        let packed = batch.slice(BATCH_HEADER_LEN..);
+        let limits = limits(&service.context, topic);
+        let mut unpacker = service
+            .unpacking
+            .take(info.compression(), &packed, limits.decompressed_bytes)
+            .await;
+        let (walk, unpacked) = open(&service.context, limits, &mut unpacker, &info, &batch, &mut invalid).await?;
         (walk.finish()?, unpacked)
     };
     invalid.refuse()?;
@@ -319,20 +322,20 @@ impl<'a> InvalidRecords<'a> {
     }
 }
 
-fn unpack_failure(error: CompressionError) -> Failure {
+fn unpack_failure(error: DecompressionError) -> Failure {
     match error {
         // As Kafka 4.4. After CORRUPT_MESSAGE clients would send the batch again.
-        CompressionError::TooLarge { .. } => Failure::new(ResponseError::InvalidRecord, error.to_string()),
-        CompressionError::Codec { .. } => Failure::from(BatchError::Decompress {
-            reason: error.to_string(),
-        }),
+        DecompressionError::Codec(CompressionError::TooLarge { .. }) | DecompressionError::Memory { .. } => {
+            Failure::new(ResponseError::InvalidRecord, error.to_string())
+        }
+        DecompressionError::Codec(CompressionError::Codec { .. }) => Failure::from(BatchError::from(error)),
     }
 }
 
 /// Reads the records of a compressed batch. Returns the walk over them, at its end, and their size.
 async fn open(
     context: &Context<impl Host>,
-    topic: &TopicSettings,
+    limits: BatchLimits,
     unpacker: &mut Unpacker,
     info: &BatchInfo,
     batch: &Bytes,
@@ -344,8 +347,9 @@ async fn open(
             reason: "LZ4 blocks must be independent of each other: Java's consumers cannot read others",
         }));
     }
-    let mut pieces = unpacker
-        .begin(info.compression(), packed, decompressed_max(context, topic))
+    // The check holds no record, but the cleaner and dead letters must be able to.
+    let mut pieces = limits
+        .begin(unpacker, info.compression(), packed, Holds::Record)
         .map_err(unpack_failure)?;
     let mut walk = RecordWalk::new(info);
     let (mut bytes, mut turn) = (0, 0);
@@ -373,27 +377,90 @@ async fn repack(
     unpacked: usize,
     topic: &TopicSettings,
 ) -> Result<Bytes, Refused> {
-    let unpack_max = decompressed_max(&service.context, topic);
-    let records = batch.slice(BATCH_HEADER_LEN..);
-    let work = move || {
-        let plain = match from {
-            0 => records,
-            codec => compression::decompress(codec, &records, unpack_max)?,
-        };
-        compression::compress(to, level, &plain)
+    if to == 0 {
+        check_size(BATCH_HEADER_LEN + unpacked, topic)?;
+    }
+    let repacking = Repacking {
+        from,
+        to,
+        level,
+        records: batch.slice(BATCH_HEADER_LEN..),
+        unpacked,
+        packed_max: topic.max_message_bytes.as_usize(),
+        limits: limits(&service.context, topic),
     };
     let packed = if unpacked > repacked_here(to, level) {
+        // Memory comes first: a dead letter may hold some while it waits for the turn.
+        let (_first, memory) = service.unpacking.reserve_for_repacking(repacking.need()).await.unzip();
         let _turn = service.repacking.acquire(1).await;
+        let work = move || {
+            let _memory = memory;
+            repacking.run()
+        };
         service.context.host.spawn_blocking(work).await
     } else {
-        let packed = work();
+        let packed = repacking.run();
         // A request may have thousands of small batches.
         service.context.host.yield_now().await;
         packed
     };
-    let packed = packed.map_err(unpack_failure)?;
+    let Some(packed) = packed.map_err(unpack_failure)? else {
+        let max = topic.max_message_bytes.as_usize();
+        let message = format!("in the topic's codec the batch is over max.message.bytes ({max})");
+        return Err(Failure::new(ResponseError::MessageTooLarge, message).into());
+    };
     check_size(BATCH_HEADER_LEN + packed.len(), topic)?;
     Ok(kafka_batch::with_records(&batch, to, &packed)?)
+}
+
+/// Records that change their codec.
+struct Repacking {
+    from: i16,
+    to: i16,
+    level: Level,
+    records: Bytes,
+    /// Their length without compression.
+    unpacked: usize,
+    /// A longer result is refused, so it need not be complete.
+    packed_max: usize,
+    limits: BatchLimits,
+}
+
+impl Repacking {
+    /// The memory to decompress the records whole, and for the result.
+    fn need(&self) -> u64 {
+        match self.from {
+            0 => 0,
+            codec => self.limits.need(codec, &self.records, Holds::Nothing) + 2 * self.unpacked as u64,
+        }
+    }
+
+    /// `None` if the result has been given up for its length.
+    fn run(self) -> Result<Option<Bytes>, DecompressionError> {
+        if self.from == 0 {
+            return Ok(Some(compression::compress(self.to, self.level, &self.records)?));
+        }
+        let limits = BatchLimits {
+            decompressed_bytes: self.unpacked,
+            ..self.limits
+        };
+        if self.to == 0 {
+            return Ok(Some(limits.decompress(self.from, &self.records)?.into()));
+        }
+        if self.need() <= limits.memory_bytes {
+            let plain = limits.decompress(self.from, &self.records)?;
+            return Ok(Some(compression::compress(self.to, self.level, &plain)?));
+        }
+        let mut unpacker = Unpacker::default();
+        let mut pieces = limits.begin(&mut unpacker, self.from, &self.records, Holds::Nothing)?;
+        let mut packer = Packer::new(self.to, self.level, self.unpacked)?;
+        while let Some(piece) = pieces.next_piece()? {
+            if packer.push(piece)? > self.packed_max {
+                return Ok(None);
+            }
+        }
+        Ok(Some(packer.finish()?))
+    }
 }
 
 #[cfg(test)]

@@ -3,13 +3,10 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::{BatchError, host::Host, kafka_batch::BatchInfo, record_walk::RecordWalk, shard::RecordTimes};
-use millrace_net::kafka::compression::{CompressionError, Unpacker};
+use millrace_engine::{BatchError, kafka_batch::BatchInfo, shard::RecordTimes};
 
 use crate::{
-    kafka::{common::check::TURN, service::Service},
-    node::services::NodePlatform,
-    replication::services::LinuxQuic,
+    kafka::service::Service, node::services::NodePlatform, replication::services::LinuxQuic, shard::decompression,
 };
 
 /// Decompresses with the shard's decompressors, in pieces that are not kept, up to
@@ -25,33 +22,6 @@ impl<P: NodePlatform> RecordTimes for Unpacked<'_, P> {
     ) -> Result<(), BatchError> {
         let limit = self.0.context.settings().decompress_max_bytes.as_usize();
         let mut unpacker = self.0.unpacking.take(info.compression(), &packed, limit).await;
-        self.walk(&mut unpacker, info, &packed, visit).await
-    }
-}
-
-impl<P: NodePlatform> Unpacked<'_, P> {
-    async fn walk(
-        &self,
-        unpacker: &mut Unpacker,
-        info: &BatchInfo,
-        packed: &[u8],
-        visit: &mut dyn FnMut(i32, i64) -> bool,
-    ) -> Result<(), BatchError> {
-        let failed = |e: CompressionError| BatchError::Decompress { reason: e.to_string() };
-        let limit = self.0.context.settings().decompress_max_bytes.as_usize();
-        let mut pieces = unpacker.begin(info.compression(), packed, limit).map_err(failed)?;
-        let mut walk = RecordWalk::stored(info);
-        let (mut goes_on, mut turn) = (true, 0);
-        while goes_on && let Some(piece) = pieces.next_piece().map_err(failed)? {
-            turn += piece.len();
-            walk.push(piece, &mut |delta, timestamp| {
-                goes_on = goes_on && visit(delta, timestamp)
-            })?;
-            if turn >= TURN {
-                turn = 0;
-                self.0.context.host.yield_now().await;
-            }
-        }
-        Ok(())
+        decompression::record_times(&self.0.context, &mut unpacker, info, &packed, visit).await
     }
 }

@@ -250,7 +250,7 @@ impl<P: NodePlatform> Service<P> {
             long_responses: LongResponses::new(unread),
             in_flight: Cell::new(0),
             stats: ApiStats::default(),
-            unpacking: UnpackingMemory::default(),
+            unpacking: UnpackingMemory::new(&context),
             repacking: Budget::new(1),
             listing: Budget::new(1),
             reading_tokens: Budget::new(1),

@@ -6,10 +6,15 @@ use millrace_engine::{
     host::Host,
     kafka_batch::{self, BATCH_HEADER_LEN, stored},
 };
-use millrace_net::kafka::compression;
 
 use super::position::Batch;
-use crate::{mirror::model::error::MirrorError, shard::context::Context};
+use crate::{
+    mirror::model::error::MirrorError,
+    shard::{
+        context::Context,
+        decompression::{BatchLimits, Holds},
+    },
+};
 
 /// What the copy has in the place of a batch of its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,8 +41,17 @@ impl Pair {
         }
     }
 
+    /// The most memory that [`verdict`](Self::verdict) takes.
+    fn need(&self, limits: BatchLimits) -> u64 {
+        let need = |batch: &Bytes| match kafka_batch::header(batch).map_or(0, |info| info.compression()) {
+            0 => 0,
+            codec => limits.need(codec, &batch[BATCH_HEADER_LEN..], Holds::All),
+        };
+        need(&self.ours).saturating_add(need(&self.theirs))
+    }
+
     /// The batches agree if they have records at the same offsets, and all of those are equal.
-    fn verdict(&self, decompressed_bytes_max: usize) -> Result<Verdict, BatchError> {
+    fn verdict(&self, limits: BatchLimits) -> Result<Verdict, BatchError> {
         let (our_info, their_info) = (kafka_batch::header(&self.ours)?, kafka_batch::header(&self.theirs)?);
         let [ours, theirs] = [&self.ours, &self.theirs].map(|batch| batch.slice(BATCH_HEADER_LEN..));
         // Our cleaner clears the transactional attribute even of a batch that is too large to decompress.
@@ -46,8 +60,7 @@ impl Pair {
         }
         let open = |codec, records: Bytes| match codec {
             0 => Ok(records),
-            _ => compression::decompress(codec, &records, decompressed_bytes_max)
-                .map_err(|e| BatchError::Decompress { reason: e.to_string() }),
+            _ => limits.decompress(codec, &records).map(Bytes::from),
         };
         let (ours, theirs) = (
             open(our_info.compression(), ours)?,
@@ -73,8 +86,7 @@ impl Pair {
     }
 }
 
-/// Returns the verdict on each pair. It runs on a helper thread, and the number of those threads bounds the memory for
-/// decompression.
+/// Returns the verdict on each pair. It runs on a helper thread.
 pub(in crate::mirror) async fn compare(
     context: &Context<impl Host>,
     pairs: Vec<Pair>,
@@ -82,15 +94,20 @@ pub(in crate::mirror) async fn compare(
     if pairs.is_empty() {
         return Ok(Vec::new());
     }
-    let limit = context.settings().decompress_max_bytes.as_usize();
-    let verdict = move |pair: &Pair| pair.verdict(limit).map_err(|error| (pair.base_offset, error));
-    let verdicts = context
-        .host
-        .spawn_blocking(move || Result::from_iter(pairs.iter().map(verdict)));
+    let mut limits = BatchLimits::of(context);
+    // Both batches of a pair are held at once.
+    limits.memory_bytes /= 2;
+    let need = pairs.iter().map(|pair| pair.need(limits)).max().unwrap_or(0);
+    let memory = context.pools.decompression.reserve(need).await;
+    let verdict = move |pair: &Pair| pair.verdict(limits).map_err(|error| (pair.base_offset, error));
+    let verdicts = context.host.spawn_blocking(move || {
+        let _memory = memory;
+        Result::from_iter(pairs.iter().map(verdict))
+    });
     verdicts.await.map_err(|(at, error)| {
         MirrorError::refused(format!(
             "the compacted batch at offset {at} cannot be compared with the source's: {error}. If the batch is too \
-             large, raise decompress.max.bytes. Otherwise run `millrace mirror resync` for the topic"
+             large, raise decompress.max.bytes or memory. Otherwise run `millrace mirror resync` for the topic"
         ))
     })
 }
@@ -101,7 +118,7 @@ mod tests {
         NewRecord,
         rewrite::{self, Rewriter},
     };
-    use millrace_net::kafka::compression::Level;
+    use millrace_net::kafka::compression::{self, Level};
 
     use super::*;
 
@@ -133,7 +150,10 @@ mod tests {
             ours,
             theirs,
         }
-        .verdict(limit)
+        .verdict(BatchLimits {
+            decompressed_bytes: limit,
+            memory_bytes: u64::MAX,
+        })
         .ok()
     }
 

@@ -4,11 +4,14 @@ use std::{ops::Range, rc::Rc};
 
 use bytes::Bytes;
 use millrace_engine::{
-    LeaderEpoch, Offset, PartitionKey, ReadError,
+    BatchError, LeaderEpoch, Offset, PartitionKey, ReadError,
     host::Host,
-    kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo, stored},
+    kafka_batch::{
+        self, BATCH_HEADER_LEN, BatchInfo,
+        stored::{self, RecordsInPieces},
+    },
 };
-use millrace_net::kafka::compression;
+use millrace_net::kafka::compression::Unpacker;
 use millrace_records::fetched;
 
 use crate::{
@@ -18,6 +21,7 @@ use crate::{
         partition_operations::{self, Read},
         services::Platform,
     },
+    shard::decompression::{self, BatchLimits, DecompressionError, Holds, Reservation},
 };
 
 /// What a dead letter copies of a record.
@@ -55,13 +59,18 @@ pub(super) enum Outage {
 /// Records that are skipped before other tasks run.
 const SKIPPED_AT_ONCE: usize = 4096;
 
-/// The rest of a batch, decompressed.
+/// Bytes of a compressed batch after which no further record is kept. Later ones are decompressed again.
+const HELD_BYTES: usize = 2 << 20;
+
+/// The next records of a batch, decompressed.
 struct Batch {
     offsets: Range<i64>,
     /// Its record count is that of `records`.
     info: BatchInfo,
     base_offset: i64,
     records: Result<Bytes, String>,
+    /// Only for a large record. It is held while letters are stored, and producers may wait for it.
+    _memory: Option<Reservation>,
 }
 
 /// Holds one batch at a time, so rising offsets are cheap.
@@ -123,39 +132,108 @@ impl<'a, P: Platform> Source<'a, P> {
                 }
                 Err("the log has lost it".to_owned())
             }
-            Ok(given) => self.open(offset, given.bytes).await,
+            Ok(given) => return self.open(offset, given.bytes).await,
             Err(error) if error.is_elsewhere() => return Err(Outage::NotLeader),
             Err(error @ BrokerError::Read(ReadError::OffsetOutOfRange { .. })) => Err(error.to_string()),
             Err(error) => return Err(Outage::Unreadable(error)),
         })
     }
 
-    async fn open(&self, offset: i64, bytes: Bytes) -> Result<Batch, String> {
-        let context = &self.replication.context;
-        let (info, len) = stored::parse(&bytes).map_err(|error| error.to_string())?;
-        let base_offset = kafka_batch::base_offset(&bytes).map_err(|error| error.to_string())?.0;
-        let (packed, bytes_max) = (
-            bytes.slice(BATCH_HEADER_LEN..len),
-            context.settings().decompress_max_bytes,
-        );
-        let records = match info.compression() {
-            _ if info.is_control() => Err("it is the marker of a transaction".to_owned()),
-            0 => Ok(packed),
-            codec => {
-                let decompress = move || compression::decompress(codec, &packed, bytes_max.as_usize());
-                (context.host.spawn_blocking(decompress).await).map_err(|error| error.to_string())
-            }
+    async fn open(&self, offset: i64, bytes: Bytes) -> Result<Result<Batch, String>, Outage> {
+        let mut batch = match Batch::stored(offset, &bytes) {
+            Ok(batch) => batch,
+            Err(error) => return Ok(Err(error.to_string())),
         };
-        Ok(Batch {
-            offsets: offset..base_offset + i64::from(info.last_offset_delta) + 1,
-            info,
-            base_offset,
-            records,
-        })
+        let (info, context) = (batch.info, &self.replication.context);
+        let Some(packed) = batch.records.clone().ok().filter(|_| info.compression() != 0) else {
+            return Ok(Ok(batch));
+        };
+        let limits = BatchLimits::of(context);
+        let need = limits.need(info.compression(), &packed, Holds::Record);
+        let memory = context.pools.decompression.reserve(need).await;
+        let from_delta = offset - batch.base_offset;
+        let work = move || (Excerpt::of(&info, &packed, from_delta, limits), memory);
+        let (excerpt, mut memory) = context.host.spawn_blocking(work).await;
+        match excerpt {
+            Ok(excerpt) => {
+                decompression::shrink(&mut memory, excerpt.records.len());
+                batch._memory = (excerpt.records.len() > 2 * HELD_BYTES).then_some(memory);
+                batch.offsets.end =
+                    (excerpt.cut_after).map_or(batch.offsets.end, |delta| batch.base_offset + delta + 1);
+                batch.info.record_count = excerpt.count;
+                batch.records = Ok(excerpt.records.into());
+            }
+            // More memory makes the job readable, so it waits.
+            Err(ExcerptError::Decompression(error @ DecompressionError::Memory { .. })) => {
+                return Err(Outage::Unreadable(BrokerError::Read(ReadError::Batch(error.into()))));
+            }
+            Err(error) => batch.records = Err(error.to_string()),
+        }
+        Ok(Ok(batch))
+    }
+}
+
+/// Consecutive records of a compressed batch.
+#[derive(Default)]
+struct Excerpt {
+    records: Vec<u8>,
+    count: i32,
+    /// The offset delta of the last one, if it has filled the excerpt.
+    cut_after: Option<i64>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ExcerptError {
+    #[error(transparent)]
+    Decompression(#[from] DecompressionError),
+    #[error(transparent)]
+    Records(#[from] BatchError),
+}
+
+impl Excerpt {
+    /// The records from an offset delta on, until they have [`HELD_BYTES`].
+    fn of(info: &BatchInfo, packed: &[u8], from_delta: i64, limits: BatchLimits) -> Result<Self, ExcerptError> {
+        let mut unpacker = Unpacker::default();
+        let mut pieces = limits.begin(&mut unpacker, info.compression(), packed, Holds::Record)?;
+        let mut records = RecordsInPieces::new(info);
+        let mut excerpt = Self::default();
+        while excerpt.cut_after.is_none() {
+            let Some(piece) = pieces.next_piece()? else {
+                records.finish()?;
+                break;
+            };
+            records.push(piece, |record| {
+                let delta = i64::from(record.offset_delta);
+                if delta >= from_delta && excerpt.cut_after.is_none() {
+                    excerpt.records.extend_from_slice(record.bytes);
+                    excerpt.count += 1;
+                    excerpt.cut_after = (excerpt.records.len() >= HELD_BYTES).then_some(delta);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(excerpt)
     }
 }
 
 impl Batch {
+    /// The first batch of `bytes`, with its records as they are stored.
+    fn stored(offset: i64, bytes: &Bytes) -> Result<Self, BatchError> {
+        let (info, len) = stored::parse(bytes)?;
+        let base_offset = kafka_batch::base_offset(bytes)?.0;
+        let records = match info.is_control() {
+            true => Err("it is the marker of a transaction".to_owned()),
+            false => Ok(bytes.slice(BATCH_HEADER_LEN..len)),
+        };
+        Ok(Self {
+            offsets: offset..base_offset + i64::from(info.last_offset_delta) + 1,
+            info,
+            base_offset,
+            records,
+            _memory: None,
+        })
+    }
+
     /// Drops the records before an offset, and returns the one that has it.
     async fn take(&mut self, offset: i64, host: &impl Host) -> Content {
         self.offsets.start = offset;

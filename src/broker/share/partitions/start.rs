@@ -3,13 +3,8 @@
 
 use bytes::Bytes;
 use millrace_cluster::group::settings::OffsetReset;
-use millrace_engine::{
-    BatchError, Offset,
-    host::Host,
-    kafka_batch::{BatchInfo, stored},
-    shard::RecordTimes,
-};
-use millrace_net::kafka::compression;
+use millrace_engine::{BatchError, Offset, host::Host, kafka_batch::BatchInfo, shard::RecordTimes};
+use millrace_net::kafka::compression::Unpacker;
 
 use super::{SharePartitions, instance::Instance};
 use crate::{
@@ -18,7 +13,10 @@ use crate::{
         partition_operations::{self, Lookup},
         services::Platform,
     },
-    shard::context::Context,
+    shard::{
+        context::Context,
+        decompression::{self, BatchLimits, Holds},
+    },
 };
 
 /// `first_end` keeps the partition's end from one attempt to the next, so that records which arrive
@@ -57,7 +55,7 @@ pub(super) async fn find<P: Platform>(
     Ok(if found < Offset(0) { latest } else { found.min(latest) })
 }
 
-/// Decompresses a batch on a helper thread, up to `decompress.max.bytes`.
+/// Decompresses a batch in the node's memory for that, in pieces that are not kept.
 struct Decompressed<'a, H: Host>(&'a Context<H>);
 
 impl<H: Host> RecordTimes for Decompressed<'_, H> {
@@ -67,10 +65,8 @@ impl<H: Host> RecordTimes for Decompressed<'_, H> {
         packed: Bytes,
         visit: &mut dyn FnMut(i32, i64) -> bool,
     ) -> Result<(), BatchError> {
-        let (codec, limit) = (info.compression(), self.0.settings().decompress_max_bytes.as_usize());
-        let decompress = move || compression::decompress(codec, &packed, limit);
-        let records = self.0.host.spawn_blocking(decompress).await;
-        let records = records.map_err(|e| BatchError::Decompress { reason: e.to_string() })?;
-        stored::for_each_record(&records, info, |record| visit(record.offset_delta, record.timestamp))
+        let need = BatchLimits::of(self.0).need(info.compression(), &packed, Holds::Nothing);
+        let _memory = self.0.pools.decompression.reserve(need).await;
+        decompression::record_times(self.0, &mut Unpacker::default(), info, &packed, visit).await
     }
 }

@@ -138,13 +138,17 @@ impl<H: Host> RewriteJob<'_, H> {
         }
     }
 
+    /// Has the filter work on batches, once there is memory to decompress them.
     async fn on_helper<R: Send + 'static>(
         &self,
         filter: &Lent<Filter>,
-        work: impl FnOnce(&mut Filter) -> R + Send + 'static,
+        batches: Vec<Batch>,
+        work: impl FnOnce(&mut Filter, &[Batch]) -> R + Send + 'static,
     ) -> R {
+        let _memory = with(filter, |filter| filter.reserve(&batches)).await;
         let filter = Arc::clone(filter);
-        self.host().spawn_blocking(move || with(&filter, work)).await
+        let work = move || with(&filter, |filter| work(filter, &batches));
+        self.host().spawn_blocking(work).await
     }
 
     async fn clean(&self, pass: &Pass<'_>, mut segments: Vec<ClosedSegment>, now_ms: i64) -> Result<(), CleanError> {
@@ -289,7 +293,7 @@ impl<H: Host> RewriteJob<'_, H> {
         while full_at.is_none()
             && let Some((batches, aborted)) = self.next_batches(&mut scan).await?
         {
-            full_at = self.on_helper(filter, move |f| f.map(&batches, &aborted)).await;
+            full_at = self.on_helper(filter, batches, move |f, b| f.map(b, &aborted)).await;
         }
         Ok(full_at)
     }
@@ -328,7 +332,9 @@ impl<H: Host> RewriteJob<'_, H> {
         let (before, room_bytes) = (with(filter, |filter| filter.tally), inner.disk_space.for_cleaner());
         let (mut scan, mut changes, mut bytes) = (Scan::new(self, segment), false, BLOCK);
         while let Some((batches, aborted)) = self.next_batches(&mut scan).await? {
-            let window = self.on_helper(filter, move |f| f.measure(&batches, &aborted)).await;
+            let window = self
+                .on_helper(filter, batches, move |f, b| f.measure(b, &aborted))
+                .await;
             (changes, bytes) = (changes || window.0, bytes + window.1);
             if changes && segment.meta.end <= room_bytes {
                 break;
@@ -354,13 +360,13 @@ impl<H: Host> RewriteJob<'_, H> {
         for segment in group {
             let mut scan = Scan::new(self, segment);
             while let Some((batches, aborted)) = self.next_batches(&mut scan).await? {
-                let work = move |filter: &mut Filter| {
-                    for batch in &batches {
+                let work = move |filter: &mut Filter, batches: &[Batch]| {
+                    for batch in batches {
                         output.push(filter.apply(batch, &aborted).as_ref().unwrap_or(batch));
                     }
                     output
                 };
-                output = self.on_helper(filter, work).await;
+                output = self.on_helper(filter, batches, work).await;
                 new.append(&output.take_blocks()).await?;
             }
         }
