@@ -74,6 +74,8 @@ def test_a_stopped_group_reads_a_new_topic_with_the_name_of_its_deleted_one_from
     client.create(2, name="orders")
     assert client.produce("orders", 1, batch(["first"])) == OK
     assert offset_in(client, "other", "orders", 1) == -1
+    run(broker, "group", "seek", "copy", "--to-group", "away")
+    assert [offset_in(client, "copy", "orders", partition) for partition in (0, 1)] == [0, 0]
     consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "away", "log_level": 0})
     try:
         consumer.subscribe(["orders"])

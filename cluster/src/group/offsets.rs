@@ -97,7 +97,7 @@ impl Offsets {
     }
 
     /// The marks, in the form of [`iter`](Self::iter).
-    pub(super) fn marks(&self) -> impl Iterator<Item = (&str, i32, &Committed)> {
+    pub fn marks(&self) -> impl Iterator<Item = (&str, i32, &Committed)> {
         self.marks.iter().map(|(topic, mark)| (topic.as_str(), MARK, mark))
     }
 

@@ -212,7 +212,11 @@ async fn fetch(
                     None | Some(Ok(()) | Err(GroupError::GroupNotFound)) => {
                         let mut found = find(group, &wanted, marker_wait.is_some());
                         if let Some(group) = group {
-                            add_starts(&mut found, &service.context.view().image, group);
+                            let view = service.context.view();
+                            if wanted.is_none() {
+                                add_recreated(&mut found, &view.image, group);
+                            }
+                            add_starts(&mut found, &view.image, group);
                         }
                         Ok(found)
                     }
@@ -258,6 +262,22 @@ fn find(group: Option<&Group>, wanted: &Wanted, requires_stable: bool) -> Found 
         }
     }
     all
+}
+
+/// Adds all partitions of the re-created topics whose offsets the coordinator has yet to store.
+fn add_recreated(all: &mut Found, image: &Image, group: &Group) {
+    let marked = group.offsets.marks().filter_map(|(name, ..)| image.topic(name));
+    for topic in marked.filter(|topic| topics::is_recreated(image, topic)) {
+        let at = all.partition_point(|(name, _)| *name < topic.name);
+        if all.get(at).is_none_or(|(name, _)| *name != topic.name) {
+            all.insert(at, (topic.name.clone(), Vec::new()));
+        }
+        let partitions = &mut all[at].1;
+        let indexes = topic.enumerate().map(|(_, index, _)| index.cast_signed());
+        let lacking = indexes.filter(|index| group.offsets.get(&topic.name, *index).is_none());
+        partitions.extend(lacking.map(|index| (index, Stored::Nothing)));
+        partitions.sort_by_key(|(index, _)| *index);
+    }
 }
 
 /// Adds the offsets of added partitions and re-created topics that the coordinator has yet to store.
