@@ -4,14 +4,13 @@ set -euo pipefail
 usage() {
   cat <<'HELP'
 usage: scripts/soak.sh [MINUTES]
-       scripts/soak.sh api | arm64 | client | model | nodes | stutters
+       scripts/soak.sh arm64 | client | model | nodes | stutters
        scripts/soak.sh abuse | seeds | days [MINUTES]
        scripts/soak.sh programs [ROUNDS [PYTEST ARGUMENTS…]]
        scripts/soak.sh containers [PYTEST ARGUMENTS…]
 
 The first form runs all parts, and one round of `programs`. Each part also runs alone:
 
-  api        scripts/check-api.sh
   arm64      builds the broker for arm64, and runs the main job with it under qemu-user. It also checks
              the memory orderings of the shared ring with loom
   client     builds the client's packages, and tests its POSIX backend
@@ -120,7 +119,7 @@ days() { # MINUTES
 }
 
 if [[ $* =~ ^[0-9]*$ ]]; then
-  for part in api arm64 client model nodes stutters containers abuse; do
+  for part in arm64 client model nodes stutters containers abuse; do
     scripts/soak.sh "$part"
   done
   scripts/soak.sh programs 1
@@ -133,7 +132,6 @@ elif [[ $* =~ ^days( [0-9]+)?$ ]]; then
   days "${2:-60}"
 else
   case "$*" in
-    api) scripts/check-api.sh ;;
     arm64) arm64 ;;
     client) scripts/check-client.sh package; scripts/check-client.sh portable ;;
     model) scripts/test-tools.sh "${CARGO_TARGET_DIR:-target}/test-tools" model; scripts/check-model.sh large ;;

@@ -1,25 +1,68 @@
-//! Millrace as a library: the stable paths of the broker, its monitoring and its commands, which are
-//! crates of their own. [`server`] runs a broker.
+//! Start and stop of a broker, with its metrics, health checks, console and schema registry.
 
-pub mod client;
-pub mod server;
+use std::{io, sync::Arc};
 
-pub use millrace_broker::{
-    address, compaction, config, coordinator, data_dir,
-    data_dir::{identity, power_loss, registrations},
-    error, hangups, host,
-    host::{container, cpus, doctor, placement},
-    kafka::listen,
-    log_rate_limiter, logging, node, peers, random, replication, router, scrubber,
-    server::first_user,
-    shard, share, store,
+use millrace_broker::{
+    config::{BrokerSettings, StaticSettings},
+    kafka::service::{Clients, Service},
+    router::Router,
+    server::{self, Monitoring, MonitoringError, ServeError},
+    shard::context::Shared,
 };
-pub use millrace_cli as cli;
-pub use millrace_cli::{admin, command_line, exposure, offline, tune};
-pub use millrace_monitoring as monitoring;
+use millrace_monitoring::{self as monitoring, Bound, Monitor};
 
-/// The Kafka protocol: connections, access rules, and one handler for each API.
-pub mod kafka {
-    pub use millrace_broker::kafka::*;
-    pub use millrace_monitoring::browse;
+/// The sockets of `admin.listen` and `registry.listen`, from when they are bound until their threads start.
+#[derive(Default)]
+struct HttpSockets {
+    admin: Option<Bound>,
+    registry: Option<millrace_registry::BoundRegistry>,
+}
+
+impl Monitoring for HttpSockets {
+    fn bind(&mut self, given: &StaticSettings, settings: &BrokerSettings) -> Result<(), MonitoringError> {
+        // First, because the default of `admin.listen` gives way.
+        self.registry = millrace_registry::bind(given)?;
+        self.admin = monitoring::bind(given, settings)?;
+        Ok(())
+    }
+
+    fn start(
+        &mut self,
+        services: Router<Service>,
+        shared: Arc<Shared>,
+        clients: Arc<Clients>,
+        cores: &[usize],
+    ) -> io::Result<()> {
+        if let Some(registry) = self.registry.take() {
+            registry.start(services.clone(), Arc::clone(&shared), Arc::clone(&clients), cores)?;
+        }
+        let monitor = Monitor {
+            services,
+            shared,
+            clients,
+        };
+        monitoring::start(self.admin.take(), monitor, cores)
+    }
+}
+
+/// Runs a broker until it is told to stop.
+///
+/// # Errors
+/// [`ServeError`].
+pub fn serve(static_settings: StaticSettings) -> Result<(), ServeError> {
+    serve_announcing(static_settings, |addresses| {
+        format!("millrace: ready, Kafka clients connect to {}", addresses.join(", "))
+    })
+}
+
+/// As [`serve`]. Once the broker is ready, it prints the line that `announcement` makes of the
+/// addresses for clients.
+///
+/// # Errors
+/// The broker cannot start, or does not stop in order.
+pub fn serve_announcing(
+    static_settings: StaticSettings,
+    announcement: fn(&[String]) -> String,
+) -> Result<(), ServeError> {
+    server::run(static_settings, announcement, &mut HttpSockets::default())
 }

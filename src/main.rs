@@ -11,48 +11,47 @@ use std::{
 };
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
-use millrace::{
-    cli::{
-        command_line::{
-            acl::Acl,
-            backup_options::ManageBackup,
-            cert::Cert,
-            chosen_cluster,
-            cluster_restore::Restore,
-            cluster_strict::Manage,
-            cluster_wait::Wait,
-            config::Config,
-            consume::Consume,
-            core::Core,
-            core_pins::Pins,
-            failure::{tell_failure, tell_usage},
-            group::GroupCommand,
-            kafka_tools,
-            mirror::Mirror,
-            name_and_value,
-            produce::Produce,
-            profile::Profile,
-            quota::Quota,
-            schema::Schema,
-            set_aside::SetAside,
-            support_bundle::SupportBundle,
-            topic_options::ManageTopic,
-            topic_restore::TopicRestore,
-            txn::Txn,
-            user::User,
-        },
-        exposure, node_id_of,
-        offline::{Log, Stored},
-        output::{Output, report},
-        store_check, surroundings_of, tune,
-    },
-    client::{tell, terminal},
+use millrace_broker::{
     config::{self, BrokerSettings, ConfigError, LogFormat, StaticSettings, Surroundings},
     host::{doctor, memory},
     logging::{self, AuditFile},
-    server,
+    server::journal_folder,
 };
-use millrace_broker::server::journal_folder;
+use millrace_cli::{
+    command_line::{
+        acl::Acl,
+        backup_options::ManageBackup,
+        cert::Cert,
+        chosen_cluster,
+        cluster_restore::Restore,
+        cluster_strict::Manage,
+        cluster_wait::Wait,
+        config::Config,
+        consume::Consume,
+        core::Core,
+        core_pins::Pins,
+        failure::{tell_failure, tell_usage},
+        group::GroupCommand,
+        kafka_tools,
+        mirror::Mirror,
+        name_and_value,
+        produce::Produce,
+        profile::Profile,
+        quota::Quota,
+        schema::Schema,
+        set_aside::SetAside,
+        support_bundle::SupportBundle,
+        topic_options::ManageTopic,
+        topic_restore::TopicRestore,
+        txn::Txn,
+        user::User,
+    },
+    exposure, node_id_of,
+    offline::{Log, Stored},
+    output::{Output, report},
+    store_check, surroundings_of, tune,
+};
+use millrace_client::requests::{tell, terminal};
 use rustix::fs::Mode;
 use serde_json::json;
 
@@ -455,8 +454,8 @@ fn serve(options: &Serve) -> ExitCode {
         );
     }
     let served = match options.output {
-        Output::Text => server::serve(settings),
-        Output::Json => server::serve_announcing(settings, |addresses| {
+        Output::Text => millrace::serve(settings),
+        Output::Json => millrace::serve_announcing(settings, |addresses| {
             json!({ "ready": true, "addresses": addresses }).to_string()
         }),
     };

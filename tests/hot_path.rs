@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use millrace::config::Sources;
+use millrace_broker::config::Sources;
 use millrace_client::requests::wire;
 use millrace_net::kafka::messages::ProduceRequest;
 use millrace_records::writer::{BatchWriter, NO_PRODUCER};
@@ -125,7 +125,7 @@ fn start_broker(dir: &Path) -> &'static str {
     }
     let settings = sources.finish().expect("valid settings");
     let announce = |addresses: &[String]| ADDRESS.get_or_init(|| addresses[0].clone()).clone();
-    let broker = thread::spawn(move || millrace::server::serve_announcing(settings, announce).expect("it starts"));
+    let broker = thread::spawn(move || millrace::serve_announcing(settings, announce).expect("it starts"));
     while ADDRESS.get().is_none() {
         assert!(!broker.is_finished());
         thread::sleep(Duration::from_millis(10));
