@@ -61,10 +61,14 @@ fn coordinator(partitions: u32) -> Coordinator {
 
 fn join(member: usize) -> StreamsHeartbeat {
     let subtopologies = (0..SUBTOPOLOGIES).map(|number| {
-        let mut changelog = TopicSpec::default();
-        changelog.name = format!("t{}", SUBTOPOLOGIES + number);
-        let mut one = Subtopology::default();
-        one.id = number.to_string();
+        let changelog = TopicSpec {
+            name: format!("t{}", SUBTOPOLOGIES + number),
+            ..TopicSpec::default()
+        };
+        let mut one = Subtopology {
+            id: number.to_string(),
+            ..Subtopology::default()
+        };
         one.sources.push(format!("t{number}"));
         one.changelogs.push(changelog);
         one

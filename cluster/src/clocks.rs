@@ -34,7 +34,6 @@ struct Stamp {
 
 /// One moment on both clocks of this node.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Now {
     /// A clock that does not jump, ms.
     pub monotonic_ms: i64,

@@ -16,21 +16,17 @@ pub mod controller;
 pub mod cores;
 pub mod distance;
 pub mod group;
-#[doc(hidden)]
 pub mod health;
 pub mod lease;
 pub mod metadata;
 pub mod peer;
-#[doc(hidden)]
 pub mod planner;
-#[doc(hidden)]
 pub mod promises;
 pub mod raft;
 mod record_fields;
 mod released;
 pub mod replica;
 pub mod share;
-#[doc(hidden)]
 pub mod survival;
 pub mod transaction;
 

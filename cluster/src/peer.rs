@@ -3,7 +3,6 @@
 //!
 //! Every value is an rkyv archive, validated when it is received.
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
@@ -19,13 +18,11 @@ pub const LOG_START_VERSION: u16 = 2;
 /// From this version on there are streams of [`StreamKind::Calls`].
 pub const CALLS_VERSION: u16 = 3;
 /// From this version on a follower sends an empty frame to say that its shard is busy.
-#[doc(hidden)]
 pub const BUSY_VERSION: u16 = 4;
 /// From this version on the partitions of a replica stream share frames.
 pub(crate) const SHARED_FRAMES_VERSION: u16 = 5;
 /// From this version on a node that asks for an [`Introduction`] first sends a frame of one byte: 1 if all its
 /// listeners require a login, and otherwise 0.
-#[doc(hidden)]
 pub const LOGINS_VERSION: u16 = 6;
 
 /// What a stream is for.

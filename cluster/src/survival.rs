@@ -33,7 +33,6 @@ const OBSTACLES_MAX: usize = 20;
 
 /// Commands of other versions read this, so fields are only added.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Survival {
     pub any_node: bool,
     /// `None` unless the nodes are in several racks. Beside a named rack, a node without one counts as a rack.
@@ -51,7 +50,6 @@ pub struct Survival {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Obstacle {
     pub topic: Option<String>,
     pub problem: String,

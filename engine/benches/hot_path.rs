@@ -1,6 +1,5 @@
 //! CPU time of the engine between a request's bytes and its acknowledgement, and between a fetch
 //! and its bytes: the disk of this benchmark does nothing. `cargo bench -p millrace-engine`.
-#![allow(missing_docs, reason = "the benchmark macro makes a public function")]
 
 use std::{
     cell::RefCell,

@@ -19,7 +19,6 @@ use crate::types::{BLOCK, align_up};
 
 /// An append copies a payload of up to this length with [`Host::copy_payload`], and keeps a longer one as it is. The
 /// full batches of Kafka's default `batch.size` are longer. Whole blocks waste at most a quarter of their memory.
-#[doc(hidden)]
 pub const COPIED_PAYLOAD_BYTES_MAX: usize = 12 << 10;
 
 /// An open file. Writes and reads are direct: positions and lengths are multiples of [`BLOCK`].
@@ -48,7 +47,6 @@ pub trait HostFile: 'static {
     }
     /// Reads into a `part` of `buf`, which is whole blocks. Returns the buffer and the number of bytes read, which is
     /// less than the part only at the end of the file.
-    #[doc(hidden)]
     fn read_into(
         &self,
         mut buf: Self::Buf,
@@ -62,7 +60,6 @@ pub trait HostFile: 'static {
         }
     }
     /// Makes the bytes of a buffer shareable.
-    #[doc(hidden)]
     fn freeze(buf: Self::Buf) -> Bytes {
         Bytes::copy_from_slice(&buf)
     }
@@ -119,7 +116,6 @@ pub trait Host: Clone + 'static {
     /// overwrite all of them: clearing it first costs 2–3 % of the CPU at saturation.
     fn buffer(&self, len: usize) -> <Self::File as HostFile>::Buf;
     /// Copies a payload into the memory of recent batches, so that the batch does not keep its whole request.
-    #[doc(hidden)]
     fn copy_payload(&self, payload: &[u8]) -> Bytes {
         Bytes::copy_from_slice(payload)
     }
@@ -201,7 +197,6 @@ pub trait Host: Clone + 'static {
     /// Waits for so long.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
     /// Waits for so long after the [`turn_time`](Self::turn_time).
-    #[doc(hidden)]
     fn sleep_from_turn(&self, time: Duration) -> impl Future<Output = ()> {
         self.sleep(time)
     }

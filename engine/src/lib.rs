@@ -13,7 +13,6 @@ pub mod collections;
 pub mod compaction;
 mod config;
 pub mod delays;
-#[doc(hidden)]
 pub mod device;
 pub mod disk;
 pub mod error;
@@ -34,7 +33,6 @@ pub mod shard;
 pub mod stream;
 pub mod sync;
 pub mod types;
-#[doc(hidden)]
 pub mod watch;
 
 pub use error::{AppendError, BatchError, ReadError, StorageError};

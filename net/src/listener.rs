@@ -450,7 +450,6 @@ pub fn split_ring(ring: &Rc<SharedRing>, limit: usize) -> (FrameReader<Incoming>
 }
 
 /// Splits a connection that has no socket, which [`Traffic::cut`] therefore cannot end.
-#[doc(hidden)]
 pub fn split_other(
     read: impl AsyncRead + Unpin + 'static,
     write: impl AsyncWrite + Unpin + 'static,

@@ -18,7 +18,6 @@
 //! in any release. The commands and the console get the schemas of records through
 //! [`schema_registry`].
 
-#[doc(hidden)]
 pub mod commands;
 pub mod compaction;
 pub mod config;
@@ -31,25 +30,20 @@ pub mod kafka;
 pub mod log_rate_limiter;
 mod log_targets;
 pub mod logging;
-#[doc(hidden)]
 pub mod mirror;
 pub mod node;
 pub mod peers;
 pub mod random;
-#[doc(hidden)]
 pub mod registry_topic;
-#[doc(hidden)]
 pub mod remote;
 pub mod replication;
 pub mod router;
-#[doc(hidden)]
 pub mod schema_registry;
 pub mod scrubber;
 pub mod server;
 pub mod shard;
 pub mod share;
 pub mod store;
-#[doc(hidden)]
 pub mod tiering;
 
 pub use millrace_net::address;

@@ -120,7 +120,6 @@ impl<S: 'static> Router<S> {
     }
 
     /// Calls that this shard has made to others. Each may wake both shards.
-    #[doc(hidden)]
     #[must_use]
     pub fn calls(&self) -> u64 {
         self.calls.load(Ordering::Relaxed)

@@ -65,7 +65,6 @@ pub struct Limits {
 }
 
 /// Who has sent a request that has passed the gate. Routes cannot make one.
-#[non_exhaustive]
 pub struct Sender {
     /// The user of its login or its certificate, or else `User:ANONYMOUS`.
     pub access: Access,

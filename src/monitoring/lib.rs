@@ -55,7 +55,6 @@ use millrace_http::{FirstShard, Limits, Port, Refusal, Routes, Sender};
 use rustix::thread::sched_setaffinity;
 
 pub use self::console::browse;
-#[doc(hidden)]
 pub use self::console::formats;
 pub use self::monitor::Monitor;
 use self::{

@@ -64,7 +64,6 @@ fn of_kafka(operation: Operation) -> acl::Operation {
         Operation::Write => acl::Operation::Write,
         Operation::Delete => acl::Operation::Delete,
         Operation::AlterConfigs => acl::Operation::AlterConfigs,
-        _ => acl::Operation::All,
     }
 }
 

@@ -79,9 +79,10 @@ impl<B: Broker> Log for Topic<B> {
                 let unreadable = |error| format!("a batch after offset {offset} cannot be read: {error}");
                 let records = batches::decode(bytes).map_err(|error| self.give_up(unreadable(error)))?;
                 self.position = next;
-                let mut standing = Standing::default();
-                standing.id_min = next.id_min;
-                standing.is_copy = next.is_copy;
+                let standing = Standing {
+                    id_min: next.id_min,
+                    is_copy: next.is_copy,
+                };
                 Ok(Fetched::Records {
                     records,
                     end: next.offset(),

@@ -113,10 +113,7 @@ impl Shared {
     async fn call(&self, method: &str, target: &str, body: &Value) -> Option<Result<Value, u16>> {
         let keeper = self.keeper_of(self.wire.any_node())?;
         let call = Call::parse(method, target, body.to_string().into()).expect("a route");
-        let response = self
-            .wire
-            .timeout(PATIENCE_MS, keeper.call(call, Unrestricted::default()))
-            .await?;
+        let response = self.wire.timeout(PATIENCE_MS, keeper.call(call, Unrestricted)).await?;
         match response.status {
             200 => Some(Ok(serde_json::from_str(&response.body).expect("JSON"))),
             503 => None,

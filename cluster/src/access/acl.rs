@@ -2,8 +2,6 @@
 //! denies counts more than any that allow. A topic's own dead letters are read and described with the
 //! rights to that topic.
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
-
 use std::{collections::BTreeSet, net::IpAddr};
 
 use rkyv::{Archive, Deserialize, Serialize};

@@ -1,7 +1,5 @@
 //! Quotas of clients (KIP-13, KIP-546): which limit counts for a user with a client id.
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
-
 use std::collections::BTreeMap;
 
 use rkyv::{Archive, Deserialize, Serialize};

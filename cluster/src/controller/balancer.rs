@@ -56,7 +56,6 @@ impl Absences {
 
 /// Why the balancer does less than it should.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Hindrance {
     #[error("{partition} is offline, so its replicas stay where they are")]
     Offline { partition: String },

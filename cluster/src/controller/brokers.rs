@@ -118,7 +118,6 @@ pub fn fence(image: &Image, node: NodeId) -> Vec<MetadataRecord> {
 }
 
 /// As [`fence`], at the request of a broker whose process is about to end.
-#[doc(hidden)]
 #[must_use]
 pub fn stop(image: &Image, node: NodeId) -> Vec<MetadataRecord> {
     let mut records = fence(image, node);

@@ -28,7 +28,6 @@ const REMOVED_AT_ONCE: usize = 500;
 
 /// Why a request about a token is refused.
 #[derive(Error, Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum DelegationError {
     #[error("delegation tokens are off: set delegation.token.secret.key to the same value on all brokers")]
     Disabled,
@@ -196,7 +195,6 @@ fn stored(id: &str, token: &DelegationToken) -> MetadataRecord {
 
 /// A token's new time of expiry, and the record that stores it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct NewExpiry {
     pub expires_ms: i64,
     pub record: MetadataRecord,

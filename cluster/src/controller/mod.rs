@@ -10,35 +10,26 @@
 
 pub mod access;
 pub mod added_partitions;
-#[doc(hidden)]
 pub mod balancer;
 pub mod brokers;
 pub mod cluster_defaults;
 pub mod configs;
-#[doc(hidden)]
 pub mod delegation;
 pub mod deletions;
 pub mod failed_replicas;
-#[doc(hidden)]
 pub mod fixed_placement;
-#[doc(hidden)]
 pub mod held_names;
-#[doc(hidden)]
 pub mod history;
 pub mod leadership;
-#[doc(hidden)]
 pub mod load;
 pub mod members;
 pub mod reassign;
-#[doc(hidden)]
 pub mod registry_topic;
-#[doc(hidden)]
 pub mod safe_defaults;
 pub mod size;
 pub mod slow_disks;
 pub mod topics;
 pub mod unproven;
-#[doc(hidden)]
 pub mod voters;
 pub mod yielding;
 

@@ -14,7 +14,6 @@ pub const BYTES_MAX: usize = 4 << 20;
 /// Bytes of all settings, about.
 pub const CONFIGS_BYTES_MAX: usize = 64 << 20;
 /// Bytes of all [`rows`], about, from which no further topic is tiered, backed up or mirrored.
-#[doc(hidden)]
 pub const ROWS_BYTES_MAX: usize = 64 << 20;
 /// Bytes of a configuration value. Kafka's bound.
 pub const CONFIG_VALUE_MAX: usize = i16::MAX as usize;
@@ -142,7 +141,6 @@ pub fn check_configs(image: &Image, records: &[MetadataRecord]) -> Result<(), Co
 ///
 /// # Errors
 /// [`ControllerError::PolicyViolation`].
-#[doc(hidden)]
 pub fn check_room_for_rows(image: &Image) -> Result<(), ControllerError> {
     if image.row_bytes() < ROWS_BYTES_MAX {
         return Ok(());

@@ -16,7 +16,6 @@ use crate::{
 
 /// What a leader tells the controller of its comparison of logs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Report {
     /// It does not serve until other replicas respond.
     Waits,

@@ -7,7 +7,6 @@ use crate::metadata::{Image, MetadataRecord, NodeId};
 
 /// A leader's request to be replaced, after a [comparison](crate::replica::Verdict) of logs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Yield {
     /// The partition that is handed over.
     pub key: PartitionKey,

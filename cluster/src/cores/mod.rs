@@ -3,11 +3,9 @@
 //! [`Homes`] places new replicas by the rule of `spread.rs`, on the cores that [`pins`] permits. [`balancer`] plans
 //! the transfers of replicas that are placed already.
 
-#[doc(hidden)]
 pub mod balancer;
 mod homes;
 mod load;
-#[doc(hidden)]
 pub mod pins;
 mod spread;
 

@@ -146,7 +146,6 @@ impl Reserved {
 
 /// Why a topic cannot be pinned.
 #[derive(Debug, Error, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PinError {
     /// Older builds cannot read a pin.
     #[error("pins need feature level {PINS_LEVEL}, and the cluster has {level}: run `millrace cluster upgrade`")]

@@ -139,14 +139,12 @@ impl Group {
     }
 
     /// The members and tasks of a streams group.
-    #[doc(hidden)]
     #[must_use]
     pub fn streams(&self) -> Option<StreamsGroup<'_>> {
         self.any_modern().and_then(StreamsGroup::of)
     }
 
     /// Whether the log has refused a change of a consumer, share or streams group.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unwritten(&self) -> bool {
         self.any_modern().is_some_and(ModernGroup::is_unwritten)

@@ -21,7 +21,6 @@ pub mod positions;
 pub mod records;
 mod requests;
 pub mod settings;
-#[doc(hidden)]
 pub mod streams;
 
 pub use coordinator::{Coordinator, GroupConfig, GroupMemory, Output, ReplyId};

@@ -120,9 +120,7 @@ impl Default for ShareSettings {
 }
 
 /// Settings of a streams group.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct StreamsSettings {
     /// Silence after which a member is removed.
     pub session_timeout_ms: i32,

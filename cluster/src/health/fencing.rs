@@ -18,7 +18,6 @@ use crate::{lease, metadata::NodeId};
 
 /// What this node knows of another broker.
 #[derive(Clone, Copy, Default, Debug)]
-#[non_exhaustive]
 pub struct Contact {
     /// The real time since the broker's last message, if it owes one.
     pub silence: Duration,

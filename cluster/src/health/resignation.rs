@@ -25,7 +25,6 @@ pub fn can_resign(image: &Image, me: NodeId) -> bool {
 
 /// What a broker knows of itself at one look.
 #[derive(Clone, Copy, Default, Debug)]
-#[non_exhaustive]
 pub struct Situation {
     /// The broker's lease holds.
     pub has_lease: bool,

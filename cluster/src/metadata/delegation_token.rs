@@ -7,7 +7,6 @@ use super::{Image, MetadataRecord, rows::DELEGATION_TOKEN};
 
 /// Users are names without `User:`, and times are ms since 1970.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DelegationToken {
     /// The user that a client with the token logs in as.
     pub owner: String,
@@ -45,14 +44,12 @@ pub(crate) fn is_removal(record: &MetadataRecord) -> bool {
 
 impl Image {
     /// The token with this id, unless it has expired.
-    #[doc(hidden)]
     #[must_use]
     pub fn valid_token(&self, id: &str, now_ms: i64) -> Option<DelegationToken> {
         (self.row(&DELEGATION_TOKEN.at(id))).filter(|token| token.is_valid_at(now_ms))
     }
 
     /// The stored tokens with their ids, also expired ones. Each is parsed when the iterator reaches it.
-    #[doc(hidden)]
     pub fn tokens(&self) -> impl Iterator<Item = (String, DelegationToken)> {
         let ids = self.row_keys(&DELEGATION_TOKEN).into_iter();
         ids.filter_map(|id| self.row(&DELEGATION_TOKEN.at(&*id)).map(|token| (id, token)))
@@ -74,7 +71,6 @@ impl Image {
     }
 
     /// The number of stored tokens, with expired ones that have not been removed.
-    #[doc(hidden)]
     #[must_use]
     pub fn token_count(&self) -> usize {
         self.configs(&DELEGATION_TOKEN.resource()).count()

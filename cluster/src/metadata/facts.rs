@@ -20,7 +20,6 @@ const SKIPS_MAX: usize = 1_000;
 
 /// What the quorum has decided about one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Facts {
     /// DeleteRecords has deleted all records below this offset.
     pub log_start: Offset,

@@ -234,7 +234,6 @@ impl Image {
     }
 
     /// Bytes of all [`rows`] but the facts, about. Those have bounds of their own.
-    #[doc(hidden)]
     #[must_use]
     pub fn row_bytes(&self) -> usize {
         self.configs.row_bytes
@@ -404,7 +403,6 @@ impl Image {
     }
 
     /// The deleted topics that wait for their restore point, and take no more records.
-    #[doc(hidden)]
     #[must_use]
     pub fn closed_topics(&self) -> &OrdSet<Uuid> {
         &self.closed

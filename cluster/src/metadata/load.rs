@@ -1,7 +1,6 @@
 //! What a node publishes about its disk and its traffic.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Load {
     /// The free part of the data folder's volume.
     pub free_percent: u64,

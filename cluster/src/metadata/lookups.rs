@@ -14,39 +14,33 @@ fn value<V: Codec>(text: &str) -> V {
 
 impl Image {
     /// The value of a row.
-    #[doc(hidden)]
     pub fn row<V: Codec>(&self, row: &Kind<(), (), V>) -> Option<V> {
         self.row_text(row).map(value)
     }
 
     /// Whether a row is present. Its value is not parsed.
-    #[doc(hidden)]
     pub fn has_row<V: Codec>(&self, row: &Kind<(), (), V>) -> bool {
         self.row_text(row).is_some()
     }
 
     /// The stored form of a row's value, to tell whether it has changed without parsing it.
-    #[doc(hidden)]
     pub fn row_text<V: Codec>(&self, row: &Kind<(), (), V>) -> Option<&str> {
         self.config(&row.resource(), &row.entry)
     }
 
     /// The rows of a kind, in the order of their keys' text.
-    #[doc(hidden)]
     pub fn rows<K: Codec, V: Codec>(&self, kind: &Kind<(), K, V>) -> Vec<(K, V)> {
         let read = |(entry, text)| Some((kind.key(entry)?, value(text)));
         self.configs(&kind.resource()).filter_map(read).collect()
     }
 
     /// The keys of those rows. Their values are not parsed.
-    #[doc(hidden)]
     pub fn row_keys<K: Codec, V: Codec>(&self, kind: &Kind<(), K, V>) -> Vec<K> {
         let read = |(entry, _)| kind.key(entry);
         self.configs(&kind.resource()).filter_map(read).collect()
     }
 
     /// The records that remove those rows.
-    #[doc(hidden)]
     pub fn removals<K: Codec, V: Codec>(&self, kind: &Kind<(), K, V>) -> Vec<MetadataRecord> {
         let keys = self.row_keys(kind).into_iter();
         keys.map(|key| kind.at(key).remove()).collect()

@@ -12,7 +12,6 @@ use super::{
 
 /// Why clients cannot write to a topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum WriteGuard {
     /// A mirror fills the topic from another cluster.
     Copy,

@@ -6,28 +6,22 @@
 //! nothing that older builds cannot read.
 
 mod configs;
-#[doc(hidden)]
 pub mod delegation_token;
 pub mod delta;
 pub(crate) mod facts;
 pub(crate) mod held_name;
 pub mod image;
-#[doc(hidden)]
 pub mod link;
-#[doc(hidden)]
 pub mod load;
 mod lookups;
 pub mod mirror;
 mod node_id;
 mod node_state;
-#[doc(hidden)]
 pub mod points;
 pub mod record;
 mod request_time;
-#[doc(hidden)]
 pub mod restore;
 mod row_text;
-#[doc(hidden)]
 pub mod rows;
 pub(crate) mod skip;
 pub mod tier;
@@ -37,7 +31,6 @@ pub use delta::Delta;
 pub use facts::Facts;
 pub use image::{Broker, Entries, Image, PartitionOf, SharedMap, TopicImage, entry_bytes};
 pub use node_id::NodeId;
-#[doc(hidden)]
 pub use node_state::NodeState;
 pub use record::{
     Address, ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Proposal, Registration, Snapshot,
@@ -81,26 +74,19 @@ pub const POINTS_LEVEL: u16 = 16;
 /// Since this level a mirror can be promoted in stages.
 pub const STAGES_LEVEL: u16 = 17;
 /// Since this level a journal can name runs: batches that share blocks on their way straight to a segment.
-#[doc(hidden)]
 pub const RUNS_LEVEL: u16 = 18;
 /// Since this level a cluster can choose its voters and move its replicas by itself, and share groups can wait.
-#[doc(hidden)]
 pub const UPKEEP_LEVEL: u16 = 19;
 /// Since this level a deleted topic's name is held while a broker may still serve that topic, the outcome of a
 /// topic's restore can take several rows, and a topic's placement can be fixed.
-#[doc(hidden)]
 pub const HELD_NAMES_LEVEL: u16 = 20;
 /// Since this level there is a schema registry, and topics can require its ids.
-#[doc(hidden)]
 pub const REGISTRY_LEVEL: u16 = 21;
 /// Since this level there are streams groups (KIP-1071).
-#[doc(hidden)]
 pub const STREAMS_LEVEL: u16 = 22;
 /// Since this level there are delegation tokens (KIP-48).
-#[doc(hidden)]
 pub const DELEGATION_LEVEL: u16 = 23;
 /// Since this level the state of a share partition can be larger than one call.
-#[doc(hidden)]
 pub const LARGE_SHARE_STATE_LEVEL: u16 = 24;
 /// Since this level the cluster stores and sends what its safe defaults need.
 pub const SAFE_DEFAULTS_LEVEL: u16 = 25;

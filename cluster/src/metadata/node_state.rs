@@ -9,7 +9,6 @@ use super::{ConfigResource, Image, MetadataRecord, NodeId};
 
 /// A state that a node has or lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum NodeState {
     /// The node takes no new replicas.
     Draining,

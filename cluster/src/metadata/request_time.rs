@@ -9,7 +9,6 @@ const PERCENT_US: u64 = 10_000;
 
 impl Image {
     /// A quota as it was set, given the `limit` of its record.
-    #[doc(hidden)]
     #[must_use]
     pub fn exact_quota(&self, entity: &QuotaEntity, key: QuotaKey, limit: u64) -> f64 {
         let time_us = self
@@ -19,7 +18,6 @@ impl Image {
     }
 
     /// The µs that a client's requests may take in a second, and who shares them.
-    #[doc(hidden)]
     #[must_use]
     pub fn request_time_us(&self, names: &[&str], client_id: &str) -> Option<(QuotaEntity, u64)> {
         let found = self

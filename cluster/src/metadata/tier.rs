@@ -27,7 +27,6 @@ const EPOCHS_MAX: usize = 32;
 
 /// What the objects of a partition are for.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Role {
     /// There are none.
     #[default]
@@ -42,7 +41,6 @@ pub enum Role {
 
 /// Identifies an object among those of its partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub struct ObjectId {
     /// Which cluster wrote the object: 0 for the first, and one more after each restore.
     pub era: u32,
@@ -66,7 +64,6 @@ impl ObjectId {
 
 /// An object with batches, or a page that lists such objects. The layout is part of the format of pages.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Part {
     /// The object.
     pub id: ObjectId,
@@ -128,7 +125,6 @@ impl Part {
 /// - Every change of the parts increases the generation. So an object of an earlier generation that the
 ///   catalog does not name will never be named.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Catalog {
     /// Number of changes so far, not counting those that only [delete records](Self::delete_below).
     pub generation: u64,

@@ -34,7 +34,6 @@ const HEADROOM: u64 = 10;
 const SMALL_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Default, Debug)]
-#[non_exhaustive]
 pub struct Partition {
     /// The replicas without those that are being added.
     pub settled: Vec<NodeId>,
@@ -75,7 +74,6 @@ impl Partition {
 pub type Topics = Vec<(String, Vec<Partition>)>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Move {
     pub topic: String,
     pub partition: u32,
@@ -106,7 +104,6 @@ impl Move {
 
 /// Why a partition cannot get a replica. The text follows the partition's name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Obstacle {
     #[error(
         "needs another node, but each node that is up has a replica of it or is being drained: add a node first, undo \
@@ -129,7 +126,6 @@ pub enum Obstacle {
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{partition} {obstacle}")]
-#[non_exhaustive]
 pub struct Refusal {
     pub partition: String,
     /// The node whose replica was to be replaced or added.

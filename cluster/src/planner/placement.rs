@@ -20,7 +20,6 @@ pub struct Place {
 }
 
 /// All registered brokers.
-#[doc(hidden)]
 #[must_use]
 pub fn places(image: &Image) -> Vec<Place> {
     let places = image.brokers().map(|broker| Place {

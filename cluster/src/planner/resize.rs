@@ -5,7 +5,6 @@ use crate::metadata::NodeId;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{partition} {obstacle}")]
-#[non_exhaustive]
 pub struct ResizeError {
     pub partition: String,
     pub obstacle: Obstacle,

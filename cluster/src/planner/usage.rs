@@ -8,7 +8,6 @@ use crate::metadata::NodeId;
 
 /// Commands of other versions read this, so fields are only added.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Usage {
     /// The uptime of the node that has asked the others.
     pub at_ms: u64,
@@ -23,7 +22,6 @@ pub struct Usage {
 
 /// A partition's log on its leader. Nodes of other versions read this too.
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Log {
     pub bytes: u64,
     /// Bytes that were produced and read. Two counts can be compared within a leader epoch.

@@ -11,7 +11,6 @@ pub const INTERVAL_MS: i64 = WatchLimits::disk(0).look_ms;
 
 /// The health of one shard's disk.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct DiskWatch {
     watch: Watch,
     written_bytes: u64,
@@ -28,7 +27,6 @@ impl DiskWatch {
     }
 
     /// As [`observe`](Self::observe), with a count of all bytes that the disk has written.
-    #[doc(hidden)]
     pub fn observe_with_progress(&mut self, write_age_ms: i64, written_bytes: u64, now_ms: i64) -> bool {
         let before = std::mem::replace(&mut self.written_bytes, written_bytes);
         self.watch.note_progress(written_bytes - before, now_ms);

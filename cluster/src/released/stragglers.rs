@@ -14,20 +14,17 @@ impl Stragglers {
     }
 
     /// Notes that this shard's own tasks or requests wait. Its followers' responses may be waiting to be read.
-    #[doc(hidden)]
     pub fn note_busy(&mut self, now_ms: i64) {
         self.busy_until_ms = now_ms + BUSY_MS;
     }
 
     /// Whether this shard has been busy in the last second.
     #[must_use]
-    #[doc(hidden)]
     pub fn is_busy(&self, now_ms: i64) -> bool {
         now_ms < self.busy_until_ms
     }
 
     /// Decides whether a follower that has missed `deadline_ms` works off a backlog, and so is no straggler yet.
-    #[doc(hidden)]
     pub fn excuse_backlog(&mut self, node: NodeId, deadline_ms: i64, now_ms: i64) -> bool {
         let age_ms = now_ms - deadline_ms + self.limits.timeout_ms;
         self.watch_mut(node, now_ms).look(age_ms, false, now_ms) != Health::Stopped

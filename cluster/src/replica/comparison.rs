@@ -33,7 +33,6 @@ pub(super) type Tip = (LeaderEpoch, Offset);
 
 /// The outcome of a comparison so far.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Verdict {
     /// Responses of running replicas are still expected.
     Pending,
@@ -59,7 +58,6 @@ impl Verdict {
 
 /// How long a leader without proof waits for holders that are down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Wait {
     /// The topic prefers a loss of records to a wait, or the wait is over.
     Never,

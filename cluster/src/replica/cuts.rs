@@ -15,7 +15,6 @@ pub type EpochEnds = Vec<(i32, i64)>;
 
 /// Why records are to go.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Cut<'a> {
     /// The leader has other records from this offset on.
     Truncate(Offset),

@@ -31,7 +31,6 @@ const COPIED_MAX: usize = 2 << 10;
 
 /// A request with its batches.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Shipment {
     /// What the follower has to do.
     pub request: Request,
@@ -83,7 +82,6 @@ pub fn encode_requests(version: u16, mut shipments: &[Shipment]) -> Vec<Vec<Byte
 
 /// A frame without requests, which gets no response. Earlier versions have none, and their connections are never silent.
 #[must_use]
-#[doc(hidden)]
 pub fn encode_heartbeat(version: u16) -> Vec<Vec<Bytes>> {
     Vec::from_iter((version >= SHARED_FRAMES_VERSION).then(|| encode_shared(&[])))
 }

@@ -451,7 +451,6 @@ impl Leader {
 
     /// Notes whether the log knows idempotent producers. An order to restart hands them over, so a follower with an
     /// empty log then gets one. Call it before the leader learns where a follower's log ends.
-    #[doc(hidden)]
     pub fn note_producers(&mut self, has_producers: bool) {
         self.has_producers = has_producers;
     }

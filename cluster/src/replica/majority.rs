@@ -24,7 +24,6 @@ use crate::metadata::PRESUMPTION_LEVEL;
 
 /// Which replicas a partition's records wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct CommitRule {
     /// The partition's [slack](crate::metadata::Image::slack).
     pub slack: usize,

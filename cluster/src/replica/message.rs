@@ -7,7 +7,6 @@
 //!                            └─────────────┴─────────────────┴──────────────────────────────────────────┘
 //! ```
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 

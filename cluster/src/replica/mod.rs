@@ -14,10 +14,8 @@
 
 pub mod call;
 mod comparison;
-#[doc(hidden)]
 pub mod cuts;
 pub mod follower;
-#[doc(hidden)]
 pub mod frames;
 pub mod leader;
 mod majority;
@@ -37,8 +35,6 @@ pub use message::{Answer, LogEnds, Request};
 pub use rebuild::Rebuilds;
 pub use sequence_gap_grace::SequenceGapGrace;
 pub use state::{Assignment, Replica, ReplicaError, Timing};
-#[doc(hidden)]
 pub use stragglers::Findings;
 pub use stragglers::Stragglers;
-#[doc(hidden)]
 pub use throttled_replicas::ThrottledReplicas;

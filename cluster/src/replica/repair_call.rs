@@ -5,8 +5,6 @@
 //! if the log is compacted and else 0, and then the batches as segments store them. A batch that is
 //! too large for one response is split over several.
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
-
 use bytes::Bytes;
 use millrace_engine::{
     Offset,

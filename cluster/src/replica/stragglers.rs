@@ -18,8 +18,6 @@ struct WatchedFollower {
 
 /// What one look has found.
 #[derive(Default, Debug)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct Findings {
     /// The stragglers, each with its quiet period in ms.
     pub stragglers: BTreeMap<NodeId, i64>,
@@ -31,7 +29,6 @@ pub struct Findings {
 
 /// What one shard's leaders know of slow nodes. The default finds no straggler.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Stragglers {
     pub(crate) limits: WatchLimits,
     followers: BTreeMap<NodeId, WatchedFollower>,
@@ -78,26 +75,22 @@ impl Stragglers {
     }
 
     /// Notes that a follower says that it is busy.
-    #[doc(hidden)]
     pub fn excuse(&mut self, node: NodeId, now_ms: i64) {
         self.watch_mut(node, now_ms).note_report(now_ms);
     }
 
     /// Notes that a follower has made `bytes` of batches durable.
-    #[doc(hidden)]
     pub fn note_acknowledged(&mut self, node: NodeId, bytes: usize, now_ms: i64) {
         self.watch_mut(node, now_ms).note_progress(bytes as u64, now_ms);
     }
 
     /// Notes for the next [`look`](Self::look) that a leadership waits for a follower, which is late at `deadline_ms`.
-    #[doc(hidden)]
     pub fn note_awaited(&mut self, node: NodeId, deadline_ms: i64, now_ms: i64) {
         let earliest = &mut self.follower(node, now_ms).deadline_ms;
         *earliest = Some(earliest.map_or(deadline_ms, |known_ms| known_ms.min(deadline_ms)));
     }
 
     /// Judges all followers, and begins a round of proposals. In it, the stragglers leave every ISR that waits for them.
-    #[doc(hidden)]
     pub fn look(&mut self, is_shard_busy: bool, now_ms: i64) -> Findings {
         let mut findings = Findings::default();
         for (node, WatchedFollower { watch, deadline_ms }) in &mut self.followers {

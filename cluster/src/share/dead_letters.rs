@@ -5,8 +5,6 @@
 //! groups share. Those letters have copies of their records, so whoever may read the source may read them, nobody
 //! else may, and they are deleted with it. That topic also has the [jobs](super::kept_jobs) of letters without a copy.
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
-
 use bytes::Bytes;
 use millrace_engine::kafka_batch::{BATCH_HEADER_LEN, BatchWriter};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -21,7 +19,6 @@ const RECORD_BYTES: usize = 32;
 const HEADER_BYTES: usize = 6;
 
 /// How the names of the broker's headers begin.
-#[doc(hidden)]
 pub const HEADER_PREFIX: &str = "__dlq.errors.";
 
 /// Why a group has given up on a record.

@@ -8,7 +8,6 @@ use crate::metadata::NodeId;
 
 /// Nodes of other versions read this, so fields are only added.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Condition {
     /// The node refuses the records of clients, also as a follower.
     pub is_disk_full: bool,

@@ -11,7 +11,6 @@ pub(super) const RATE: &str = "leader.replication.throttled.rate";
 
 /// One value of [`RATE`]. Commands of other versions read this, so fields are only added.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Throttle {
     pub nodes: Vec<i32>,
     /// Bytes per second.

@@ -20,9 +20,11 @@ fn check(cut: Cut<'_>, circumstances: &str, expected: &Action) {
             .map(|(epoch, end)| (epoch.parse().expect("an epoch"), end.parse().expect("an offset")))
             .collect()
     };
-    let mut facts = Facts::default();
-    facts.presumed = has("doubted").then_some(LeaderEpoch(3));
-    facts.log_start = Offset(if has("purged") { 150 } else { 0 });
+    let facts = Facts {
+        presumed: has("doubted").then_some(LeaderEpoch(3)),
+        log_start: Offset(if has("purged") { 150 } else { 0 }),
+        ..Facts::default()
+    };
     let evidence = Evidence {
         offsets: Offset(10)..Offset(100),
         epochs: &epochs,

@@ -12,7 +12,6 @@ const GLOMMIO_MEMLOCK_MIN: u64 = 512 << 10;
 
 /// How an executor does its I/O. All drivers give the same guarantees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum IoDriver {
     /// An io_uring of its own, which needs Linux 6.1.
     Ring,
@@ -24,7 +23,6 @@ pub enum IoDriver {
 
 /// Why a driver cannot run on this host.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Refusal {
     /// The kernel, or a seccomp filter, refuses a system call.
     #[error("{call} failed: {source}")]

@@ -143,7 +143,6 @@ impl File {
     ///
     /// # Panics
     /// `part` is not within `buffer`.
-    #[doc(hidden)]
     pub async fn read_into(
         &self,
         buffer: AlignedBuffer,

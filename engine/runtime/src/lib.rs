@@ -12,7 +12,6 @@ mod cores;
 mod driver;
 mod executor;
 pub mod fs;
-#[doc(hidden)]
 pub mod memory;
 pub mod net;
 mod on_glommio;

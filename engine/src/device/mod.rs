@@ -56,7 +56,6 @@ const SLOW_WRITES: u32 = 4;
 
 /// Where the journals are, compared with the segments.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
 pub enum JournalPlace {
     /// On the same file system.
     #[default]
@@ -69,7 +68,6 @@ pub enum JournalPlace {
 
 /// When the small batches that wait for one partition go straight to its segment, as one run.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
 pub enum Runs {
     /// Builds that lack runs can replay the journal.
     #[default]

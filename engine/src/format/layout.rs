@@ -79,7 +79,6 @@ impl Features {
     /// Acknowledged batches that may be in a memory journal alone.
     pub const MEMORY_JOURNAL: Self = Self(4);
     /// Pending extents that share a block.
-    #[doc(hidden)]
     pub const RUNS: Self = Self(8);
     /// The time of each segment's last append.
     pub const APPEND_TIMES: Self = Self(16);

@@ -17,7 +17,6 @@ pub mod transactions;
 pub use cleaning::Cleaning;
 pub use clock_steps::{ClockSteps, SharedClockSteps};
 pub use epoch_cache::EpochCache;
-#[doc(hidden)]
 pub use producer_owners::tagged_producer_id;
 pub use producer_state::{IN_FLIGHT, ProducerEntry, ProducerStates, SequenceCheck, User};
 pub use segment_meta::SegmentMeta;

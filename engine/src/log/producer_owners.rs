@@ -38,7 +38,6 @@ impl User {
 }
 
 /// The id for a new idempotent producer of `user`. A `number` that leaves no room for the tag is returned unchanged.
-#[doc(hidden)]
 #[must_use]
 pub fn tagged_producer_id(number: ProducerId, user: &str) -> ProducerId {
     if number >> TAG_SHIFT != 0 {

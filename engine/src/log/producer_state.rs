@@ -529,7 +529,6 @@ impl ProducerStates {
     ///
     /// # Errors
     /// [`AppendError::OutOfOrderSequence`].
-    #[doc(hidden)]
     pub fn check_not_reused(&self, batch: &BatchInfo) -> Result<(), AppendError> {
         let producer_id = batch.producer_id;
         let sequence = batch.base_sequence;

@@ -27,9 +27,6 @@ use crate::{
     types::{LeaderEpoch, Offset, PartitionKey, PartitionMap, ShardId},
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::high_watermark_checkpoint";
-
 /// A high watermark, and the epoch of the last record below it.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct HighWatermarkCheckpoint {
@@ -134,7 +131,6 @@ pub async fn load<H: Host>(host: &H, dir: &Path) -> Result<PartitionMap<HighWate
             Ok(stored) => stored,
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     file = %path.display(),
                     %error,
                     "a damaged file of high watermark checkpoints is ignored: consumers of its partitions may have \

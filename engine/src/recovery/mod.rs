@@ -41,7 +41,6 @@ pub mod checkpoint;
 pub mod high_watermark_checkpoint;
 mod leftovers;
 mod log_replay;
-#[doc(hidden)]
 pub mod mismatch;
 pub mod salvage;
 

@@ -74,7 +74,6 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// Any failure of the disk.
-    #[doc(hidden)]
     pub async fn open_on(host: H, config: ShardConfig, device: Device) -> Result<Self, StorageError> {
         let journal = Journal::open(
             host.clone(),
@@ -297,7 +296,6 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// Any failure of the disk.
-    #[doc(hidden)]
     pub async fn write_file(&self, file: &H::File, mut position: u64, mut bytes: &[u8]) -> std::io::Result<()> {
         let host = &self.0.host;
         while !bytes.is_empty() {

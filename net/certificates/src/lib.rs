@@ -7,6 +7,8 @@
 //! lacks. `problems.rs` has the error messages. [`settings`] finds the stores in Kafka's settings.
 //! Libraries do all cryptography.
 
+#![warn(missing_docs)]
+
 mod curves;
 mod formats;
 mod jks_entries;

@@ -29,6 +29,8 @@
 //! the machines in this reference, with the modules `network`, `driver` and `requests`, on which
 //! Millrace's tests and commands build. Applications need none of them.
 
+#![warn(missing_docs)]
+
 pub mod admin;
 mod arguments;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]

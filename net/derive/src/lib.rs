@@ -1,5 +1,7 @@
 //! `#[derive(Value)]`, which `millrace-client` exports and documents.
 
+#![warn(missing_docs)]
+
 mod attributes;
 
 use proc_macro2::TokenStream;

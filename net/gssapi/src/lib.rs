@@ -19,12 +19,13 @@
 //! - An acceptor names a client only after its signed choice, which a copied ticket cannot give.
 //! - Keytabs are read for each login, and keys never leave the library.
 
+#![warn(missing_docs)]
+
 mod acceptor;
 mod error;
 mod initiator;
 mod keytab;
 mod library;
-#[doc(hidden)]
 pub mod messages;
 
 pub use acceptor::{Acceptance, Acceptor};

@@ -7,6 +7,8 @@
 //!
 //! `#[derive(Value)]` of `millrace-client` implements [`Layout`], from which descriptions are built.
 
+#![warn(missing_docs)]
+
 mod alignment;
 mod describe;
 mod description;

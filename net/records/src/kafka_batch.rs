@@ -337,13 +337,16 @@ pub(crate) fn record_head<'a>(records: &mut &'a [u8], info: &BatchInfo) -> Resul
 }
 
 /// A part of a record that has bytes of the producer.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum FieldKind {
+    /// The record's key.
     Key,
+    /// The record's value.
     Value,
+    /// The name of a header.
     HeaderName,
+    /// The value of the header that was named last.
     HeaderValue,
 }
 

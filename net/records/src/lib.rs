@@ -9,6 +9,7 @@
 //! The times, counts and offsets in a client's batch header are not trusted. Time lookups and
 //! retention use those of the records, and a segment without timestamps ages from when it was written.
 
+#![warn(missing_docs)]
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 

@@ -8,7 +8,6 @@
 //! Source: Kafka protocol guide, "Record". The rules are those of
 //! [`for_each_record`](crate::kafka_batch::for_each_record).
 
-#[doc(hidden)]
 pub use crate::kafka_batch::FieldKind;
 use crate::{
     error::{BatchError, invalid},
@@ -43,7 +42,6 @@ impl Field {
 }
 
 /// Receives the fields of a walk's records. After an error of the walk, what it has received means nothing.
-#[doc(hidden)]
 pub trait Fields {
     /// The next field begins, and a key begins the next record. `length` is `None` for a null field.
     fn begin(&mut self, kind: FieldKind, length: Option<usize>);
@@ -148,7 +146,6 @@ impl RecordWalk {
     ///
     /// # Errors
     /// [`BatchError::Invalid`] at the first malformed record.
-    #[doc(hidden)]
     pub fn push_with_fields(
         &mut self,
         mut bytes: &[u8],

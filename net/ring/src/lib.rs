@@ -4,6 +4,7 @@
 //! socket, or through a [`Ring`] in shared memory. A side that polls instead of sleeping paces itself
 //! with a [`Spinner`]. Rings, and the welcome that brings them, exist only on Linux.
 
+#![warn(missing_docs)]
 // A length or index from the other process must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 

@@ -27,7 +27,6 @@ const UNAVAILABLE: u32 = 503;
 /// Why the log cannot be reached now.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{reason}")]
-#[non_exhaustive]
 pub struct Unavailable {
     /// For the client.
     pub reason: String,
@@ -43,7 +42,6 @@ impl Unavailable {
 
 /// What a read of the log returns.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Fetched {
     /// Committed records.
     Records {
@@ -62,7 +60,6 @@ pub enum Fetched {
 
 /// Why records are not known to be committed.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum AppendError {
     /// Nothing was appended, for example because the log ends elsewhere. Another attempt may help.
     #[error(transparent)]

@@ -3,6 +3,7 @@
 //! The server keeps no password. From it follow a stored key, by which a proof is checked, and a
 //! server key, by which the server shows that it knows the user. Channel binding is not supported.
 
+#![warn(missing_docs)]
 #![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
 
 use std::{fmt, num::NonZeroU32};
@@ -203,7 +204,6 @@ fn unescape(name: &str) -> Result<String, ScramError> {
 
 /// The name in a client's first message, if the extension `tokenauth=true` says that it is the id of a
 /// delegation token (KIP-48).
-#[doc(hidden)]
 #[must_use]
 pub fn token_id(message: &[u8]) -> Option<String> {
     let mut attributes = text(message).ok()?.split(',').skip(2);

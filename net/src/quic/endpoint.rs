@@ -248,7 +248,6 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`LinkError::Connect`] if the system refuses.
-    #[doc(hidden)]
     pub fn with_budget(
         socket: UdpSocket,
         credentials: &Credentials,
@@ -307,7 +306,6 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`LinkError`].
-    #[doc(hidden)]
     pub async fn connect_lasting(&self, address: SocketAddr, node: i32) -> Result<Connection, LinkError> {
         let mut transport = transport(address, LASTING_IDLE);
         transport.keep_alive_interval(Some(LASTING_KEEP_ALIVE));
@@ -510,7 +508,6 @@ impl Connection {
 
     /// Keeps an accepted connection open through minutes of silence, as a [lasting](Endpoint::connect_lasting) one
     /// needs.
-    #[doc(hidden)]
     pub fn allow_silence(&self) {
         self.0.may_be_silent.store(true, Ordering::Relaxed);
     }
@@ -555,7 +552,6 @@ impl Connection {
 
     /// Makes senders wait once the connection has more unsent bytes than its path now carries in a moment. Returns that
     /// number of bytes.
-    #[doc(hidden)]
     #[must_use]
     pub fn fit_send_buffer(&self) -> usize {
         let path = self.0.quinn.stats().path;

@@ -14,7 +14,6 @@ pub mod stream;
 pub mod tls;
 
 pub use endpoint::{Connection, Endpoint, Handshake, LinkError, PathStats, SOCKET_BUFFER, bind};
-#[doc(hidden)]
 pub use mtu::{SmallMtu, check_mtu};
 pub use stream::{FrameReceiver, FrameSender};
 pub use tls::Credentials;

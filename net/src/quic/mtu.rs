@@ -38,7 +38,6 @@ pub(super) fn search_for(peer: SocketAddr) -> MtuDiscoveryConfig {
 /// A route that cannot carry QUIC.
 #[derive(Debug, thiserror::Error)]
 #[error("the route to {peer} has an MTU of {mtu}, and QUIC needs {needed}: raise the MTU of that interface or tunnel")]
-#[doc(hidden)]
 pub struct SmallMtu {
     peer: SocketAddr,
     mtu: u32,
@@ -49,7 +48,6 @@ pub struct SmallMtu {
 ///
 /// # Errors
 /// [`SmallMtu`].
-#[doc(hidden)]
 pub fn check_mtu(peer: SocketAddr) -> Result<(), SmallMtu> {
     let needed = u32::from(MTU_MIN) + header_bytes(peer);
     match mtu_of_route(peer) {

@@ -29,7 +29,6 @@ pub(crate) enum Format {
 
 /// What a value was decoded as. Commands and the console show these keys.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ValueType<'a> {
     /// `avro`, `protobuf`, `json` or `rkyv`.
     pub format: Cow<'a, str>,

@@ -13,7 +13,6 @@ const QUOTED_BYTES_MAX: usize = 300;
 
 /// Why a schema cannot be used.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum SchemaError {
     /// A request failed.
     #[error("{reason}")]
@@ -61,7 +60,6 @@ impl SchemaError {
 
 /// Why a value cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum ValueError {
     /// The bytes are not of the type that they name.
     #[error("the bytes do not fit the type: {reason}")]

@@ -18,7 +18,6 @@ pub enum Part {
 /// How a registry finds a schema.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[serde(untagged)]
-#[non_exhaustive]
 pub enum SchemaId {
     /// The number that most serializers write.
     Number(u32),
@@ -28,7 +27,6 @@ pub enum SchemaId {
 
 impl SchemaId {
     /// The id after the magic byte at the start of a key, a value or the value of a header.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn at_start_of(bytes: &[u8]) -> Option<Self> {

@@ -20,7 +20,6 @@ mod protobuf;
 mod registry;
 mod subject;
 
-#[doc(hidden)]
 pub use self::protobuf::{Tokens as ProtobufTokens, built_in_file, measure_descriptor};
 pub use self::{
     cache::{Cache, Loaded},

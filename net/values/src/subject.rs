@@ -20,7 +20,6 @@ impl Subject {
     }
 
     /// The topic that it is named after.
-    #[doc(hidden)]
     #[must_use]
     pub fn topic(&self) -> &str {
         self.0.rsplit_once('-').map_or("", |(topic, _)| topic)

@@ -3,6 +3,7 @@
 //!
 //! The features `gzip`, `snappy`, `lz4` and `zstd` add the codecs. The last two need a C compiler.
 
+#![warn(missing_docs)]
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 

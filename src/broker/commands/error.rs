@@ -10,7 +10,6 @@ use super::ARGUMENTS_BYTES_MAX;
 use crate::router::Stopping;
 
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum CommandError {
     #[error("this broker has no command {name:?}: upgrade it, or use the commands of its version")]
     Unknown { name: String },
@@ -45,7 +44,6 @@ impl CommandError {
 /// What a command's sender is told of a [`CommandError`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{reason}")]
-#[non_exhaustive]
 pub struct CommandFailure {
     /// Kafka's error code.
     pub code: i16,

@@ -26,7 +26,6 @@ words! {
 
 words! {
     /// The huge pages that shards may use.
-    #[non_exhaustive]
     pub enum HugePages {
         /// Reserved ones while the host has any, and then transparent ones.
         Auto = "auto",

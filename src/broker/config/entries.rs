@@ -504,8 +504,6 @@ define_broker_settings! {
     }
     /// The settings that [`BrokerSettings`] lacks, because other crates construct that struct and it
     /// cannot grow. New settings go here.
-    #[doc(hidden)]
-    #[non_exhaustive]
     pub struct AddedSettings {
         "Slow and silent nodes" {
             /// A broker that has been silent for this long is fenced, unless the cluster is busy with

@@ -104,25 +104,25 @@ impl<'a> GroupSources<'a> {
 
     pub(crate) fn streams(self) -> StreamsSettings {
         let [_, _, (session_timeout_ms, heartbeat_interval_ms)] = self.timings();
-        let mut streams = StreamsSettings::default();
-        streams.session_timeout_ms = session_timeout_ms;
-        streams.heartbeat_interval_ms = heartbeat_interval_ms;
-        streams.assignment_interval_ms = self.read("streams.assignment.interval.ms");
-        streams.initial_delay_ms = self.read("streams.initial.rebalance.delay.ms");
-        streams.max_size = self.broker_value("group.streams.max.size");
-        streams.standbys = self.read::<usize>(STANDBYS).min(self.broker_value(STANDBYS_MAX));
-        streams.required_tags = self.read("streams.rack.aware.assignment.tags");
-        streams.task_offset_interval_ms = self.read("streams.task.offset.interval.ms");
-        streams.acceptable_recovery_lag = self.read("streams.acceptable.recovery.lag");
-        streams
+        StreamsSettings {
+            session_timeout_ms,
+            heartbeat_interval_ms,
+            assignment_interval_ms: self.read("streams.assignment.interval.ms"),
+            initial_delay_ms: self.read("streams.initial.rebalance.delay.ms"),
+            max_size: self.broker_value("group.streams.max.size"),
+            standbys: self.read::<usize>(STANDBYS).min(self.broker_value(STANDBYS_MAX)),
+            required_tags: self.read("streams.rack.aware.assignment.tags"),
+            task_offset_interval_ms: self.read("streams.task.offset.interval.ms"),
+            acceptable_recovery_lag: self.read("streams.acceptable.recovery.lag"),
+        }
     }
 
     pub(crate) fn waits(self) -> Waits {
-        let mut waits = Waits::default();
-        waits.delay_ms = self.read("share.delivery.delay.ms");
-        waits.backoff_ms = self.read("share.retry.backoff.ms");
-        waits.backoff_max_ms = self.read("share.retry.backoff.max.ms");
-        waits
+        Waits {
+            delay_ms: self.read("share.delivery.delay.ms"),
+            backoff_ms: self.read("share.retry.backoff.ms"),
+            backoff_max_ms: self.read("share.retry.backoff.max.ms"),
+        }
     }
 
     /// The group's own value, brought within this broker's bounds. A value that this version does not

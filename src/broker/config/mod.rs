@@ -35,7 +35,6 @@ mod kafka_names;
 mod kerberos;
 mod listener_settings;
 mod listeners;
-#[doc(hidden)]
 pub mod object_store;
 mod reference;
 pub mod registry;
@@ -62,14 +61,12 @@ pub use choices::{
 pub(crate) use choices::{HugePages, Mechanism};
 pub(crate) use cpu_list::SHARD_CPUS;
 pub(crate) use dynamic::{AllTopicSettings, dynamic_value};
-#[doc(hidden)]
 pub use entries::AddedSettings;
 pub use entries::{BrokerSettings, MEMORY_MIN};
 pub use errors::{ConfigError, Origin};
 pub use files::read_properties;
 pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 pub use groups::GroupSources;
-#[doc(hidden)]
 pub use image::Surroundings;
 pub(crate) use kerberos::KerberosSettings;
 pub use millrace_net::settings::stores::StoreError;
@@ -77,7 +74,6 @@ pub use reference::{as_json, as_toml, for_terminal};
 pub use sources::Sources;
 pub(crate) use static_settings::ImageUse;
 pub use static_settings::StaticSettings;
-#[doc(hidden)]
 pub use tiering::BACKUP;
 pub(crate) use tiering::backs_up;
 pub(crate) use tiering::{TopicTiering, is_tiered};

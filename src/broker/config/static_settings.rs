@@ -169,7 +169,6 @@ impl StaticSettings {
 
     /// The settings that protect `registry.listen`: those of the listener that asks most of its
     /// clients, among the listeners with `registry.security.protocol` if there are any.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_registry(&self) -> BrokerSettings {
         let wanted = match self.added(|_| None).registry_security_protocol {
@@ -270,7 +269,6 @@ impl StaticSettings {
     }
 
     /// As [`broker`](Self::broker), for the settings that [`BrokerSettings`] lacks.
-    #[doc(hidden)]
     #[must_use]
     pub fn added<'a>(&'a self, dynamic: impl Fn(&str) -> Option<&'a str>) -> AddedSettings {
         AddedSettings::read(|name| self.in_force(name, &dynamic))

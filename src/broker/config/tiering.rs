@@ -9,7 +9,6 @@ use super::dynamic::AllTopicSettings;
 /// The topic setting that turns tiered storage on.
 pub(super) const ENABLE: &str = "remote.storage.enable";
 /// The topic setting that says whether a topic that is not tiered is backed up.
-#[doc(hidden)]
 pub const BACKUP: &str = "remote.storage.backup";
 pub(super) const DEFAULT_BACKUP: &str = "log.remote.storage.backup";
 /// The value of `local.retention.*` that stands for `retention.*`.

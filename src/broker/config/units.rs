@@ -108,7 +108,6 @@ pub(super) fn has_unit(value: &str) -> bool {
 }
 
 /// Reads the bytes of one second, such as `50MiB`. The error is for users.
-#[doc(hidden)]
 pub fn parse_rate(text: &str) -> Result<ByteSize, String> {
     check_not_bits(text)?;
     text.parse()
@@ -207,7 +206,6 @@ fn readable_size(bytes: u64) -> Option<String> {
 }
 
 /// A time in ms since 1970, in UTC. Producers choose their timestamps: one that is no valid date stays a number.
-#[doc(hidden)]
 pub fn time_text(timestamp: i64) -> String {
     let Ok(time) = OffsetDateTime::from_unix_timestamp(timestamp / 1000) else {
         return timestamp.to_string();
@@ -217,7 +215,6 @@ pub fn time_text(timestamp: i64) -> String {
 }
 
 /// As [`time_text`], with milliseconds, for a time that is typed in again.
-#[doc(hidden)]
 pub fn exact_time_text(timestamp: i64) -> String {
     time_text(timestamp).replace('Z', &format!(".{:03}Z", timestamp.rem_euclid(1000)))
 }

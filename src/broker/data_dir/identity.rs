@@ -543,7 +543,6 @@ pub fn node_id(dir: &Path) -> Option<NodeId> {
 }
 
 /// Id of the cluster that an existing data folder belongs to.
-#[doc(hidden)]
 pub fn cluster_id(dir: &Path) -> Option<String> {
     let table: toml::Table = fs::read_to_string(dir.join(FILE)).ok()?.parse().ok()?;
     table

@@ -4,7 +4,6 @@
 
 pub(crate) mod disks;
 pub mod identity;
-#[doc(hidden)]
 pub mod journal_dir;
 pub mod power_loss;
 pub mod registrations;

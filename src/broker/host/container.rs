@@ -197,7 +197,6 @@ fn groups(cgroup: &str, mountinfo: &str, controller: &Controller) -> Vec<Group> 
 }
 
 /// Replaces the octal escapes of mountinfo.
-#[doc(hidden)]
 pub fn unescape(text: &str) -> String {
     [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
         .iter()

@@ -81,7 +81,6 @@ pub(crate) fn confine_threads(cpus: &[usize]) {
 }
 
 /// The CPUs of both lists, sorted and distinct.
-#[doc(hidden)]
 #[must_use]
 pub fn union(a: &[usize], b: &[usize]) -> Vec<usize> {
     let all: BTreeSet<usize> = a.iter().chain(b).copied().collect();

@@ -30,11 +30,9 @@ use crate::{
 };
 
 /// Open files that are enough for many partitions and clients.
-#[doc(hidden)]
 pub const OPEN_FILES_WANTED: u64 = 16_384;
 
 /// Bypasses the page cache. Its value differs between architectures.
-#[doc(hidden)]
 pub const O_DIRECT: i32 = rustix::fs::OFlags::DIRECT.bits() as i32;
 const ECRYPTFS_SUPER_MAGIC: u64 = 0xf15f;
 
@@ -46,7 +44,6 @@ pub(crate) const PROBE: &str = ".doctor";
 
 /// Memory that is aligned as direct I/O needs it.
 #[repr(align(4096))]
-#[doc(hidden)]
 pub struct Block(pub [u8; 4096]);
 
 /// Severity of a finding.
@@ -83,7 +80,6 @@ impl fmt::Display for Finding {
     }
 }
 
-#[doc(hidden)]
 pub fn finding(what: &'static str, level: Level, text: impl Into<String>) -> Finding {
     Finding {
         what,
@@ -116,7 +112,6 @@ pub fn examine_for(dir: &Path, settings: &StaticSettings) -> Vec<Finding> {
 }
 
 /// As [`examine_for`], for a node whose id may come from its data folder.
-#[doc(hidden)]
 #[must_use]
 pub fn examine_node(dir: &Path, settings: &StaticSettings, node_id: NodeId) -> Vec<Finding> {
     let mut findings = run_checks(dir, settings, node_id, |shards| shards);

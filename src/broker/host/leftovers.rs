@@ -13,9 +13,6 @@ use std::{
 use millrace_engine::{format::layout, late_writes};
 use millrace_runtime::writers;
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::leftovers";
-
 /// Time after which something in use is an error.
 const IN_USE_MAX: Duration = Duration::from_secs(2);
 /// Pause between two attempts.
@@ -69,7 +66,7 @@ pub(crate) fn wait_for_unmarked_writes(dir: &Path) -> Result<(), (PathBuf, io::E
         }
     }
     if let Some(error) = unknown {
-        tracing::info!(target: LOG_TARGET, %error, "cannot check whether the last broker on this folder has left writes in flight");
+        tracing::info!(%error, "cannot check whether the last broker on this folder has left writes in flight");
     }
     Ok(())
 }

@@ -7,24 +7,18 @@
 
 pub(crate) mod client;
 pub(crate) mod client_file;
-#[doc(hidden)]
 pub mod clock;
 pub mod container;
-#[doc(hidden)]
 pub mod cpu_plan;
 pub mod cpus;
 pub mod doctor;
 pub(crate) mod https;
 pub(crate) mod huge_pages;
-#[doc(hidden)]
 pub mod io_driver;
 pub(crate) mod leftovers;
 pub mod memory;
 pub mod placement;
-#[doc(hidden)]
 pub mod priority;
-#[doc(hidden)]
 pub mod sizing;
 mod tokens;
-#[doc(hidden)]
 pub mod topology;

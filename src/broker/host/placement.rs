@@ -15,9 +15,6 @@ use rustix::thread::{Pid, gettid, sched_setaffinity};
 
 use crate::config::ShardPlacement;
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::placement";
-
 /// Time between two looks.
 const LOOK: Duration = Duration::from_secs(5);
 /// Part of the time in which a shard wants to run that it may wait for its core.
@@ -175,7 +172,7 @@ impl ShardThreads {
                 Change::Return => set_of(&[shard.core]),
             };
             if let Err(error) = sched_setaffinity(Some(shard.thread), &cores) {
-                tracing::warn!(target: LOG_TARGET, core = shard.core, %error, "cannot set the cores of a shard: it runs where it did");
+                tracing::warn!(core = shard.core, %error, "cannot set the cores of a shard: it runs where it did");
             }
         }
     }
@@ -200,13 +197,12 @@ impl ShardThreads {
             self.apply(change);
             match change {
                 Change::Leave => tracing::info!(
-                    target: LOG_TARGET,
                     waiting_percent = (100.0 * seen.waiting).round(),
                     idle_percent = (100.0 * seen.idle).round(),
                     "other programs use the shards' cores while others are idle: shards may leave their cores"
                 ),
                 Change::Return => {
-                    tracing::info!(target: LOG_TARGET, "shards are on their own cores again, to see whether these are free")
+                    tracing::info!("shards are on their own cores again, to see whether these are free")
                 }
             }
         }

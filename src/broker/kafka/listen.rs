@@ -26,9 +26,6 @@ use crate::{
     shard::context::Context,
 };
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::listen";
-
 /// An address cannot be used; the text says what to do.
 #[derive(Debug, Error)]
 #[error("cannot listen on {address}: {reason}")]
@@ -40,7 +37,6 @@ pub struct ListenError {
 }
 
 impl ListenError {
-    #[doc(hidden)]
     pub fn new(address: impl ToString, reason: impl ToString) -> Self {
         Self {
             address: address.to_string(),
@@ -301,7 +297,7 @@ pub(super) async fn next_client<T>(service: &Service, accept: impl AsyncFn() -> 
             Err(error) => {
                 // Often the process is out of open files for a moment.
                 if let Some(before) = service.refusals.note() {
-                    tracing::warn!(target: LOG_TARGET, %error, before, "cannot accept a connection");
+                    tracing::warn!(%error, before, "cannot accept a connection");
                 }
                 context.host.sleep(Duration::from_millis(50)).await;
             }

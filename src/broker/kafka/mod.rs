@@ -16,17 +16,14 @@ pub mod access;
 pub mod auth;
 pub mod common;
 pub mod connection;
-#[doc(hidden)]
 pub mod core_ports;
 pub mod errors;
 pub mod fetch;
 pub mod handlers;
 pub mod limits;
-#[doc(hidden)]
 pub mod linux_calls;
 pub mod listen;
 pub(crate) mod local_sockets;
-#[doc(hidden)]
 pub mod schemas;
 pub mod service;
 pub mod share;

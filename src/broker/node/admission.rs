@@ -9,9 +9,6 @@ use millrace_cluster::{
 use super::{services::NodePlatform, state::Node};
 use crate::peers::introduce::{is_new_at, is_refused};
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::admission";
-
 /// Makes the node that sends `hello` a member of the metadata quorum, unless there is a reason
 /// against it.
 pub async fn admit(node: &Node, hello: &Hello) -> Introduction {
@@ -27,7 +24,6 @@ async fn is_gone(node: &Node, hello: &Hello, address: &str) -> bool {
 }
 
 /// As [`admit`], on any platform. `is_gone` says whether the process at an address has ended.
-#[doc(hidden)]
 pub async fn admit_on(
     node: &Node<impl NodePlatform>,
     hello: &Hello,
@@ -68,7 +64,6 @@ pub async fn admit_on(
     match image.member(hello.node) {
         Some(member) => {
             tracing::info!(
-                target: LOG_TARGET,
                 peer = %hello.node,
                 address = hello.address,
                 "admitted a node to this cluster"

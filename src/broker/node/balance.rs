@@ -16,9 +16,6 @@ use crate::{
     shard::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC},
 };
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::balance";
-
 /// Load of a core, bytes a second as in `Partition::work`, below which it needs no relief: some
 /// percent of a core.
 const ENOUGH: u64 = 16 << 20;
@@ -62,7 +59,7 @@ pub async fn run(node: &Rc<Node<impl NodePlatform>>) {
         // An operator may have moved the partition in the meantime.
         for (key, to) in moves {
             if transfers.target(&key).is_none() && !transfers.is_kept(&view, key) {
-                tracing::info!(target: LOG_TARGET, partition = %key, to, "transferring a partition to a core with less load");
+                tracing::info!(partition = %key, to, "transferring a partition to a core with less load");
                 transfers.want(key, to);
             }
         }

@@ -27,9 +27,6 @@ use crate::{
     shard::topics::{INTERNAL_TOPICS, OFFSETS, SHARE_STATE},
 };
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::brokers";
-
 /// Time between two checks for silent brokers, on the quorum's leader.
 const LOOK: Duration = Duration::from_millis(20);
 /// Time between two checks whether this broker was fenced, on other nodes.
@@ -84,12 +81,11 @@ async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, name: &str, factor: usize, i
     let partitions = controller.quorum.with(|q| records(q.image()).len());
     if partitions > 0 {
         tracing::info!(
-            target: LOG_TARGET,
             partitions,
             "adding replicas to {name}: it has fewer than its replication factor in the broker's settings"
         );
         if let Err(error) = controller.change_in_parts(node, records).await {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot add replicas to {name}");
+            tracing::warn!(%error, "cannot add replicas to {name}");
         }
     }
 }
@@ -125,14 +121,14 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             .with(|q| q.image().broker(me).is_some_and(|b| b.fenced));
         if fenced && controller.standing.get() == Standing::Usual && !node.context.is_stop_wanted() {
             if refusal.is_none() {
-                tracing::warn!(target: LOG_TARGET, "this broker was fenced because it did not answer in time; registering again");
+                tracing::warn!("this broker was fenced because it did not answer in time; registering again");
             }
             match register(node, &registration, Cause::Fenced).await {
                 Ok(()) => refusal = None,
                 Err(error) => {
                     let error = error.to_string();
                     if refusal.as_ref() != Some(&error) {
-                        tracing::error!(target: LOG_TARGET, %error, "the cluster refused the registration of this broker");
+                        tracing::error!(%error, "the cluster refused the registration of this broker");
                     }
                     refusal = Some(error);
                     node.context.host.sleep(RETRY).await;
@@ -155,7 +151,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             continue;
         }
         if let Err(error) = controller.quorum.reconcile_voters() {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot change the members of the metadata quorum");
+            tracing::warn!(%error, "cannot change the members of the metadata quorum");
         }
         fencing.fence_silent().await;
         if balance && elapsed(&node.context, balanced) >= balance_every {
@@ -164,7 +160,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
             let n = Rc::clone(node);
             node.context.host.spawn(async move {
                 if let Err(error) = handovers::elect_preferred(&n).await {
-                    tracing::warn!(target: LOG_TARGET, %error, "cannot elect preferred leaders");
+                    tracing::warn!(%error, "cannot elect preferred leaders");
                 }
             });
         }
@@ -190,7 +186,7 @@ pub async fn resign<P: NodePlatform>(node: &Rc<Node<P>>) {
         Err(MetadataError::NoQuorum)
     };
     if let Err(error) = futures_lite::future::or(fenced, patience).await {
-        tracing::warn!(target: LOG_TARGET, %error, "cannot hand over the partitions that this broker leads before it stops");
+        tracing::warn!(%error, "cannot hand over the partitions that this broker leads before it stops");
     }
     quorum.hand_over();
     node.context.host.sleep(Duration::from_millis(50)).await;

@@ -50,8 +50,10 @@ async fn ask(me: &Node<impl NodePlatform>, node: NodeId, highest_level: u16) -> 
         let response = call_node(&me.replication, Channel::Condition, node, Bytes::new()).await;
         return serde_json::from_slice(&response.ok()?).ok();
     }
-    let mut condition = Condition::default();
-    condition.is_disk_full = highest_level >= UPKEEP_LEVEL && usage::free_bytes(me, node).await.ok()? == 0;
+    let condition = Condition {
+        is_disk_full: highest_level >= UPKEEP_LEVEL && usage::free_bytes(me, node).await.ok()? == 0,
+        ..Condition::default()
+    };
     Some(condition)
 }
 
@@ -105,11 +107,11 @@ async fn of_this_node(me: &Node<impl NodePlatform>) -> Condition {
         (!is_reached).then_some(node.0)
     };
     let unreachable = concurrently(usize::MAX, view.image.active().filter(may_probe).map(probe)).await;
-    let mut condition = Condition::default();
-    condition.is_disk_full = me.context.engine.is_disk_full();
-    condition.throttled_rate = throttle::rate(&me.context);
-    condition.unreachable = unreachable.into_iter().flatten().collect();
-    condition
+    Condition {
+        is_disk_full: me.context.engine.is_disk_full(),
+        throttled_rate: throttle::rate(&me.context),
+        unreachable: unreachable.into_iter().flatten().collect(),
+    }
 }
 
 #[cfg(test)]

@@ -26,9 +26,6 @@ use crate::{
     shard::{context::Context, topics::OFFSETS_TOPIC, view::View},
 };
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::core_transfer";
-
 /// Pause after a transfer that may succeed when it is repeated.
 const RETRY: Duration = Duration::from_secs(1);
 /// Producers wait for at most so many steps until the leadership has begun on the new core.
@@ -129,7 +126,6 @@ impl CoreTransfers {
                 Ok(()) => {}
                 Err(failure) if is_passing(&failure) && node.context.view().placement.contains_key(&key) => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         partition = %key, to, error = %failure,
                         "cannot transfer a partition to another core now; trying again"
                     );
@@ -138,7 +134,6 @@ impl CoreTransfers {
                 }
                 Err(failure) => {
                     tracing::error!(
-                        target: LOG_TARGET,
                         partition = %key, to, error = %failure,
                         "cannot transfer a partition to another core"
                     );
@@ -320,7 +315,6 @@ async fn hold_and_carry(
     }
     drop(placing);
     tracing::info!(
-        target: LOG_TARGET,
         partition = %key,
         from = source,
         to,

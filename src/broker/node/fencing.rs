@@ -11,9 +11,6 @@ use millrace_cluster::{
 
 use super::{services::NodePlatform, state::Node};
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::brokers";
-
 pub(super) struct FencingDriver<'a, P: NodePlatform> {
     node: &'a Rc<Node<P>>,
     fencing: RefCell<Fencing>,
@@ -50,7 +47,7 @@ impl<'a, P: NodePlatform> FencingDriver<'a, P> {
             self.look(broker, silence.unwrap_or_default(), quorum.is_suspected(broker))
         };
         for broker in active.into_iter().filter(|broker| is_due(*broker)) {
-            tracing::warn!(target: LOG_TARGET, %broker, "fencing a broker that does not answer");
+            tracing::warn!(%broker, "fencing a broker that does not answer");
             // After a pause of this node another one may lead, and hear the broker.
             let fence = |image: &Image| {
                 if is_due(broker) {
@@ -60,7 +57,7 @@ impl<'a, P: NodePlatform> FencingDriver<'a, P> {
                 }
             };
             if let Err(error) = controller.fence(self.node, fence).await {
-                tracing::warn!(target: LOG_TARGET, %broker, %error, "cannot fence a broker");
+                tracing::warn!(%broker, %error, "cannot fence a broker");
             }
         }
     }
@@ -68,12 +65,12 @@ impl<'a, P: NodePlatform> FencingDriver<'a, P> {
     fn look(&self, broker: NodeId, silence: Duration, has_died: bool) -> bool {
         let context = &self.node.context;
         let quorum = &self.node.coordinator().controller.quorum;
-        let mut contact = Contact::default();
-        contact.silence = silence;
-        contact.has_died = has_died;
-        // Older builds take their leases from the session timeout, too.
-        contact.has_long_lease =
-            quorum.with(|q| q.image().feature_level < RECOVERY_LEVEL || q.image().is_distant(broker));
+        let contact = Contact {
+            silence,
+            has_died,
+            // Older builds take their leases from the session timeout, too.
+            has_long_lease: quorum.with(|q| q.image().feature_level < RECOVERY_LEVEL || q.image().is_distant(broker)),
+        };
         let led_for = quorum.led_for().filter(|_| quorum.is_leader());
         let is_overloaded = quorum.is_overloaded(context);
         (self.fencing.borrow_mut()).look(broker, contact, led_for, is_overloaded, context.monotonic_ms())

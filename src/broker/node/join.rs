@@ -43,9 +43,6 @@ use crate::{
     shard::{context::Context, view::View},
 };
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::join";
-
 /// Time between two attempts to note the flush policy in the data folder.
 const NOTE_RETRY: Duration = Duration::from_secs(1);
 
@@ -144,7 +141,6 @@ pub async fn join(node: &Rc<Node>, joining: Joining<'_>) -> Result<bool, JoinErr
         && let Err(error) = liveness::bind(address).and_then(liveness::hold)
     {
         tracing::warn!(
-            target: LOG_TARGET,
             %address, %error,
             "cannot listen on this TCP port: other nodes will notice the death of this process only by timeout"
         );
@@ -200,7 +196,6 @@ fn note_flush_policy(node: &Rc<Node>) -> io::Result<()> {
             && let Err(error) = power_loss::begin(&context.shared.data_dir, true)
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 %error,
                 "cannot note in the data folder that records are acknowledged before their flush; trying again"
             );
@@ -252,7 +247,7 @@ async fn replace_member(node: &Rc<Node>, identity: &mut Identity, damage: &ReadE
              which sends the metadata. Otherwise restore a backup, or {REMEDY}"
         )));
     }
-    tracing::error!(target: LOG_TARGET, error = %damage, "the metadata log is damaged; check the disk. Asking the other voters for theirs");
+    tracing::error!(error = %damage, "the metadata log is damaged; check the disk. Asking the other voters for theirs");
     let generation = rejoin::new_generation(&node.peers, &others, identity.generation, REMEDY).await;
     let Some(generation) = generation.map_err(|error| JoinError::Refused(error.to_string()))? else {
         return Ok(false);
@@ -262,7 +257,6 @@ async fn replace_member(node: &Rc<Node>, identity: &mut Identity, damage: &ReadE
     identity.join(&identity.cluster_id.clone(), generation)?;
     quorum::clear_log(&node.context.engine).await?;
     tracing::info!(
-        target: LOG_TARGET,
         generation,
         "deleted the damaged metadata log: this node is a new member of the quorum"
     );
@@ -302,7 +296,7 @@ async fn become_member(
             generation,
             members,
         }) => {
-            tracing::info!(target: LOG_TARGET, cluster_id, "joining a cluster");
+            tracing::info!(cluster_id, "joining a cluster");
             identity.join(&cluster_id, generation)?;
             node.peers.contacts.borrow_mut().tell(members);
             Ok(Some(Vec::new()))
@@ -320,7 +314,7 @@ async fn become_member(
             let founding = raft::found(&own_id, members.collect(), FEATURE_LEVELS.1, records);
             let stored = quorum::begin_log(&node.context.engine, founding).await?;
             identity.join(&own_id, 0)?;
-            tracing::info!(target: LOG_TARGET, cluster_id = own_id, "founded a new cluster");
+            tracing::info!(cluster_id = own_id, "founded a new cluster");
             Ok(Some(stored))
         }
     }

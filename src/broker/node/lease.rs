@@ -25,9 +25,6 @@ use super::{
     state::Node,
 };
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::lease";
-
 /// Renewals within the length of a short lease. With the default settings, 500 ms of the lease remain at each
 /// renewal, which is more than most elections of the quorum's leader take.
 const RENEWALS: u32 = 6;
@@ -43,7 +40,6 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
     let failover = node.context.failover_timeout();
     if failover < settings.controller_quorum_election_timeout * ELECTIONS_MIN {
         tracing::warn!(
-            target: LOG_TARGET,
             "broker.failover.timeout.ms or broker.session.timeout.ms is less than {ELECTIONS_MIN} times \
              controller.quorum.election.timeout.ms: brokers may refuse requests while the metadata quorum elects a leader"
         );
@@ -184,12 +180,12 @@ impl<P: NodePlatform> Keeper<'_, P> {
     }
 
     fn situation(&self) -> Situation {
-        let mut situation = Situation::default();
-        situation.has_lease = self.holds();
-        situation.is_replaceable = (self.quorum).with(|q| q.leader().is_some() && can_resign(q.image(), q.node()));
-        situation.is_overloaded = self.quorum.is_overloaded(&self.node.context);
-        situation.asked_shards_ms = self.asked_shards_ms.get();
-        situation
+        Situation {
+            has_lease: self.holds(),
+            is_replaceable: (self.quorum).with(|q| q.leader().is_some() && can_resign(q.image(), q.node())),
+            is_overloaded: self.quorum.is_overloaded(&self.node.context),
+            asked_shards_ms: self.asked_shards_ms.get(),
+        }
     }
 
     /// While the node has no lease, finds out whether all its shards run urgent tasks.
@@ -209,7 +205,6 @@ impl<P: NodePlatform> Keeper<'_, P> {
     async fn resign(&self) {
         let (context, quorum, me) = (&self.node.context, self.quorum, self.quorum.node_id());
         tracing::error!(
-            target: LOG_TARGET,
             "this broker gets no lease, and hands over its partitions: one of its cores hangs, or the metadata quorum is \
              too far away for broker.session.timeout.ms"
         );
@@ -233,23 +228,21 @@ impl<P: NodePlatform> Keeper<'_, P> {
 fn report_distance(is_distant: bool) {
     match is_distant {
         true => tracing::warn!(
-            target: LOG_TARGET,
             "the metadata quorum responds too slowly for broker.failover.timeout.ms: if this broker falls silent, it is \
              fenced only after broker.session.timeout.ms"
         ),
-        false => tracing::info!(target: LOG_TARGET, "broker.failover.timeout.ms applies to this broker again"),
+        false => tracing::info!("broker.failover.timeout.ms applies to this broker again"),
     }
 }
 
 fn report(before: Lease, now: Lease) {
     if now == Lease::Lost {
         tracing::warn!(
-            target: LOG_TARGET,
             "the metadata quorum does not answer, and other nodes may have taken over: until it reaches the quorum, \
              this broker serves only the partitions and groups whose other replicas all confirm it"
         );
     } else if before == Lease::Lost {
-        tracing::info!(target: LOG_TARGET, "the metadata quorum answers again");
+        tracing::info!("the metadata quorum answers again");
     }
 }
 

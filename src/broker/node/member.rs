@@ -109,7 +109,6 @@ pub fn start<P: NodePlatform>(
 ///
 /// # Errors
 /// The cluster refuses the broker, or the data folder cannot be written.
-#[doc(hidden)]
 pub async fn register(
     node: &Rc<Node<impl NodePlatform>>,
     clients: Vec<Address>,

@@ -26,7 +26,6 @@ pub mod controller;
 pub mod core_transfer;
 mod fencing;
 mod handovers;
-#[doc(hidden)]
 pub mod held_names;
 pub mod join;
 mod leader_requests;
@@ -47,7 +46,6 @@ pub(crate) mod slow_disk;
 mod state;
 pub mod suspicion;
 pub(crate) mod upkeep;
-#[doc(hidden)]
 pub mod usage;
 mod wiring;
 

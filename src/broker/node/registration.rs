@@ -30,9 +30,6 @@ use crate::{
     },
 };
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::brokers";
-
 /// Time between two checks whether enough clocks have been compared with this node's.
 const CLOCK_CHECK: Duration = Duration::from_millis(20);
 /// Time to catch up with the quorum. It may have a leader that this node cannot reach.
@@ -235,7 +232,6 @@ pub async fn register<P: NodePlatform>(
                         None => "a memory journal",
                     };
                     tracing::info!(
-                        target: LOG_TARGET,
                         "this machine has lost {what}: waiting some seconds for replicas that may have more records"
                     );
                 }
@@ -245,14 +241,12 @@ pub async fn register<P: NodePlatform>(
                 let is_first = !std::mem::replace(&mut has_logged_no_quorum, true);
                 if is_first {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         "waiting for a majority of the metadata quorum: {}",
                         MetadataError::NoQuorum
                     );
                 }
                 if is_first && quorum.with(|q| q.waits_for_proof()) {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         "after an unclean stop, a majority is not enough with unproven.leader.election.enable=false. \
                          If a voter or its disk is gone for good, restart the others with that setting on"
                     );
@@ -351,7 +345,7 @@ pub(super) async fn ask_why<P: NodePlatform>(node: &Rc<Node<P>>, log: bool) -> R
         match answer {
             Err(removed @ LinkError::Excluded(_)) => return Err(removed),
             Err(error) if log => {
-                tracing::warn!(target: LOG_TARGET, %peer, %error, "a member of the metadata quorum refuses this node, or does not answer");
+                tracing::warn!(%peer, %error, "a member of the metadata quorum refuses this node, or does not answer");
             }
             _ => {}
         }

@@ -72,7 +72,6 @@ pub trait Surroundings<P: NodePlatform>: 'static {
     }
 
     /// The lines of such a `file` that may not do what they should, each as a sentence.
-    #[doc(hidden)]
     fn client_file_warnings(&self, file: PathBuf) -> impl Future<Output = Vec<String>> {
         let read = move || ClientFile::read(&file).map_or(Vec::new(), |file| file.warnings());
         (self.replication().context.host).spawn_blocking(read)

@@ -9,9 +9,6 @@ use millrace_cluster::metadata::NodeId;
 
 use super::{services::NodePlatform, state::Node};
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::suspicion";
-
 /// Tells all shards and the quorum that a member's process is alive.
 pub async fn trust<P: NodePlatform>(node: &Rc<Node<P>>, peer: NodeId) {
     mark(node, peer, false).await;
@@ -20,7 +17,7 @@ pub async fn trust<P: NodePlatform>(node: &Rc<Node<P>>, peer: NodeId) {
 
 /// Tells all shards and the quorum that a member's process seems to have died.
 pub async fn suspect<P: NodePlatform>(node: &Rc<Node<P>>, peer: NodeId) {
-    tracing::debug!(target: LOG_TARGET, %peer, "a member's liveness connection was closed: its process seems to have died");
+    tracing::debug!(%peer, "a member's liveness connection was closed: its process seems to have died");
     mark(node, peer, true).await;
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
     quorum.reconnect(peer);

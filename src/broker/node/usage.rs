@@ -166,16 +166,18 @@ async fn report<P: NodePlatform>(node: &Rc<Node<P>>, request: &[u8]) -> Option<R
 fn log(context: &Context<impl Host>, key: &PartitionKey) -> Option<Log> {
     let partition = context.engine.partition(key)?;
     let traffic = partition.traffic();
-    let mut log = Log::default();
-    log.bytes = partition.size_bytes();
-    log.is_damaged = partition.is_damaged();
-    log.traffic = traffic.produced_bytes + traffic.read_bytes;
-    log.epoch = context
-        .view()
-        .image
-        .partition(&key.topic, key.partition)?
-        .leader_epoch
-        .0;
+    let log = Log {
+        bytes: partition.size_bytes(),
+        is_damaged: partition.is_damaged(),
+        traffic: traffic.produced_bytes + traffic.read_bytes,
+        epoch: context
+            .view()
+            .image
+            .partition(&key.topic, key.partition)?
+            .leader_epoch
+            .0,
+        ..Log::default()
+    };
     Some(log)
 }
 

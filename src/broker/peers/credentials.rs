@@ -141,7 +141,6 @@ pub(super) fn part<T>(
 }
 
 /// Reads certificates or a key from a file.
-#[doc(hidden)]
 pub fn read_part<T>(path: &Path, take: fn(&Contents) -> Result<T, Problem>) -> Result<T, CredentialsError> {
     part(path, &text::read_file(path).map_err(io(path))?, take)
 }

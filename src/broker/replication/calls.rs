@@ -25,7 +25,6 @@ use millrace_engine::{
 };
 use thiserror::Error;
 
-#[doc(hidden)]
 pub use super::channel::Channel;
 pub use super::incoming_calls::{handle, serve_stream};
 use super::{

@@ -14,7 +14,6 @@ macro_rules! channels {
     ($($(#[$doc:meta])+ $Channel:ident = $Kind:ident $number:literal,)+) => {
         /// Which handler a call is for. Each has its own payloads, and its own share of memory.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-        #[non_exhaustive]
         pub enum Channel {$($(#[$doc])+ $Channel,)+}
 
         impl Channel {

@@ -38,13 +38,11 @@ const REFILL_PAUSE: Duration = Duration::from_secs(1);
 
 impl Slot {
     /// The catalog, if the partition is tiered.
-    #[doc(hidden)]
     pub fn catalog(&self) -> Option<Arc<Catalog>> {
         self.catalog.borrow().clone()
     }
 
     /// The first offset that clients can read, in either tier.
-    #[doc(hidden)]
     pub fn log_start(&self) -> Offset {
         let local_start = self.partition.with_state(LogState::log_start);
         (self.catalog.borrow().as_ref()).map_or(local_start, |catalog| catalog.log_start(local_start))

@@ -33,7 +33,6 @@ pub trait Platform: Sized + 'static {
 
     /// Makes a sender wait once the connection has more unsent bytes than its path now carries in about 20 ms. Returns
     /// that number of bytes. The default sets no limit.
-    #[doc(hidden)]
     fn fit_send_buffer(_connection: &Self::Connection) -> usize {
         usize::MAX
     }

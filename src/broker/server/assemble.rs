@@ -253,7 +253,7 @@ impl<P: NodePlatform> FirstShard<P> {
             .map_err(explain)?;
         for (path, position) in &recovered.torn {
             tracing::warn!(
-                target: super::LOG_TARGET, file = %path.display(), position,
+                file = %path.display(), position,
                 "dropped the last write before the crash, which is incomplete or damaged. If the crash tore it, it was \
                  never acknowledged. If the disk damaged it, acknowledged records are lost unless another replica has them"
             );
@@ -468,7 +468,7 @@ async fn wait_and_stop<P: NodePlatform>(
     {
         return Err(ServeError::Quorum(reason));
     }
-    tracing::info!(target: super::LOG_TARGET, shard = context.shard, "stopped");
+    tracing::info!(shard = context.shard, "stopped");
     Ok(())
 }
 

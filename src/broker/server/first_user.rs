@@ -13,9 +13,6 @@ use crate::{
     random,
 };
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::first_user";
-
 /// `NAME:PASSWORD`, or `NAME:PASSWORD:MECHANISM`.
 const VARIABLE: &str = "MILLRACE_BOOTSTRAP_USER";
 /// The user whose existence shows that a cluster requires logins. The Helm chart sets this variable in pods without
@@ -74,7 +71,6 @@ pub fn check(image: &Image, settings: &StaticSettings) {
     let is_known = |name: &str| image.credentials().any(|(user, ..)| user == name);
     if let Some(name) = name.filter(|name| !is_known(name)) {
         tracing::warn!(
-            target: LOG_TARGET,
             user = name,
             "{VARIABLE} is for new clusters and has no effect: this cluster exists, and does not have the user; \
              `millrace user add` adds users"
@@ -93,7 +89,6 @@ pub fn check(image: &Image, settings: &StaticSettings) {
         && image.credentials().next().is_none()
     {
         tracing::warn!(
-            target: LOG_TARGET,
             "nobody can log in: there are no users. Start a new cluster with {VARIABLE}=NAME:PASSWORD, or add users \
              through a listener without log-in: see docs/security.md"
         );
@@ -106,7 +101,6 @@ fn warn_of_overridden(image: &Image, users: &ScramUsers) {
         let stored = image.credential(&user.name, user.mechanism);
         if stored.is_some_and(|stored| !stored.is_of(user.mechanism, user.password.expose())) {
             tracing::warn!(
-                target: LOG_TARGET,
                 user = user.name,
                 "a stored password replaces that of the variables for {}. To use that of the variables, run `millrace \
                  user delete {:?}`",

@@ -17,7 +17,6 @@ use millrace_engine::{disk::linux::LinuxHost, host::Host, log::LogState};
 use sd_notify::NotifyState;
 
 use super::{
-    LOG_TARGET,
     assemble::{Startup, Transport},
     error::ServeError,
     first_topics, first_user, levels, shared_ca,
@@ -135,7 +134,6 @@ impl Startup<LinuxQuic> for LinuxStartup {
         std::mem::take(&mut self.local_sockets).accept(service).await?;
         listen::accept(service, std::mem::take(&mut self.bound)).await?;
         tracing::info!(
-            target: LOG_TARGET,
             shards = self.shared.shards,
             partitions = context.view().placement.len(),
             incarnation = context.start,

@@ -5,13 +5,11 @@
 //! accept clients → ready. Stop: hand over leaderships → finish requests in flight → write
 //! everything to segments, with a checkpoint → exit. `assemble.rs` has the shards' part of both.
 
-#[doc(hidden)]
 pub mod assemble;
 mod discovery;
 mod error;
 mod first_topics;
 pub mod first_user;
-#[doc(hidden)]
 pub mod journal_folder;
 mod levels;
 mod linux;
@@ -65,9 +63,6 @@ use crate::{
     shard::context::Shared,
     store::Store,
 };
-
-/// Name of a shard's start and stop in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::server::shards";
 
 /// What a shard's thread runs.
 enum Role {

@@ -2,7 +2,6 @@
 
 /// Totals since the start, and the state at the cleaner's last scan of its partitions.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
-#[non_exhaustive]
 pub struct CleanerStats {
     /// Passes that ran to their end.
     pub passes: u64,
@@ -24,7 +23,6 @@ pub struct CleanerStats {
 
 /// What the compacted partitions of a shard need.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
-#[non_exhaustive]
 pub struct Backlog {
     /// Bytes that passes could clean now.
     pub dirty_bytes: u64,

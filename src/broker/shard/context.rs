@@ -99,7 +99,6 @@ pub struct Context<H: Host = LinuxHost> {
     pub shared: Arc<Shared>,
     /// The limits and rates that all shards share.
     pub(crate) pools: Pools,
-    #[doc(hidden)]
     pub disk_health: Arc<DiskHealth>,
     /// Storage.
     pub engine: Shard<H>,

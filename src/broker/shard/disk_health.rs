@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 #[derive(Default, Debug)]
-#[doc(hidden)]
 pub struct DiskHealth {
     slow_shards: AtomicUsize,
     is_handing_over: AtomicBool,

@@ -21,7 +21,6 @@ impl<H: Host> Context<H> {
     }
 
     /// How often this node has lost its lease.
-    #[doc(hidden)]
     #[must_use]
     pub fn leases_lost(&self) -> u64 {
         self.leases_lost.get()

@@ -21,7 +21,6 @@ pub(crate) mod produce_gate;
 pub(crate) mod recovered;
 mod reserved;
 pub mod scrubber_stats;
-#[doc(hidden)]
 pub mod set_aside;
 pub mod settings;
 pub mod topics;

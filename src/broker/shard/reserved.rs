@@ -9,7 +9,6 @@ use super::{context::Context, view::View};
 
 impl<H: Host> Context<H> {
     /// The reserved cores of this node, by the latest metadata.
-    #[doc(hidden)]
     #[must_use]
     pub fn reserved(&self) -> Rc<Reserved> {
         Rc::clone(&self.reserved.borrow())

@@ -2,7 +2,6 @@
 
 /// Totals since the start.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ScrubberStats {
     /// Bytes that passes have read.
     pub verified_bytes: u64,

@@ -57,7 +57,6 @@ impl<H: Host> Context<H> {
     }
 
     /// As [`settings`](Self::settings), for those that [`BrokerSettings`] lacks.
-    #[doc(hidden)]
     #[must_use]
     pub fn added_settings(&self) -> Rc<AddedSettings> {
         Rc::clone(&self.added_settings.borrow())

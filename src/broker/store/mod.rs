@@ -23,12 +23,10 @@ use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use thiserror::Error;
 
-#[doc(hidden)]
 pub use self::worker::Store;
 
 /// Why a request to the store has failed. After any error a write may still take effect, also later.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StoreError {
     /// There is no such object.
     #[error("the object {name} is missing from the store")]
@@ -56,7 +54,6 @@ pub enum StoreError {
 
 /// What a folder holds directly, by names without the folder's own, in no order.
 #[derive(Clone, Default, Debug)]
-#[non_exhaustive]
 pub struct Listing {
     /// The folders that hold objects. In a file system there may be empty ones, too.
     pub folders: Vec<String>,
@@ -95,7 +92,6 @@ pub trait ObjectStore {
 }
 
 /// Objects of one page of a listing, and of one deletion: S3's limit.
-#[doc(hidden)]
 pub const PAGE_OBJECTS: usize = 1000;
 
 fn page_after(mut objects: Vec<(String, u64)>, after: &str) -> Vec<(String, u64)> {

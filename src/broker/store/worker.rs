@@ -77,7 +77,6 @@ struct Worker {
 
 /// The store that `remote.storage.url` names. Any thread and executor can use it.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Store(Arc<Worker>);
 
 impl Store {

@@ -238,8 +238,10 @@ mod tests {
 
     /// An object with records of 10 bytes. Those of one `history` are equal, and its CRC tells the history.
     fn object((era, generation): (u32, u64), offsets: Range<i64>, history: u32, rng: &mut Rng) -> Candidate {
-        let mut object = Part::default();
-        object.id = ObjectId::new(era, generation, rng.u64(..));
+        let mut object = Part {
+            id: ObjectId::new(era, generation, rng.u64(..)),
+            ..Part::default()
+        };
         (object.base, object.end) = (Offset(offsets.start), Offset(offsets.end));
         (object.position, object.bytes) = (10 * offsets.start as u64, 10 * (offsets.end - offsets.start) as u64);
         Candidate {

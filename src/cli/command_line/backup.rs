@@ -28,7 +28,6 @@ use crate::output::{Output, show, table};
 
 /// `millrace backup …`
 #[derive(Subcommand)]
-#[non_exhaustive]
 pub enum Backup {
     /// Lists the restore points and the deleted topics, oldest first.
     List {

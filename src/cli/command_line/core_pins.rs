@@ -21,7 +21,6 @@ use crate::{
 
 /// `millrace core …`
 #[derive(Subcommand)]
-#[non_exhaustive]
 pub enum Pins {
     /// Reserves cores for a topic on every node with a replica of it, and waits until other
     /// partitions have left them.

@@ -34,7 +34,6 @@ use crate::output::{Output, or_dash, report, show, table};
 
 /// `millrace group …`
 #[derive(Subcommand)]
-#[non_exhaustive]
 pub enum GroupCommand {
     /// The commands that [`Group`] has.
     #[command(flatten)]

@@ -11,26 +11,20 @@ pub use millrace_cli_records::{consume, produce, text};
 
 pub mod acl;
 mod arguments;
-#[doc(hidden)]
 pub mod backup;
 mod backup_check;
-#[doc(hidden)]
 pub mod backup_options;
 mod brokers;
 pub mod cert;
 pub mod cluster;
 pub mod cluster_restore;
-#[doc(hidden)]
 pub mod cluster_strict;
 pub mod cluster_wait;
 pub mod config;
 pub mod core;
-#[doc(hidden)]
 pub mod core_pins;
-#[doc(hidden)]
 pub mod failure;
 pub mod group;
-#[doc(hidden)]
 pub mod kafka_tools;
 pub mod mirror;
 mod names;
@@ -38,16 +32,12 @@ mod partitions;
 pub mod profile;
 mod question;
 pub mod quota;
-#[doc(hidden)]
 pub mod schema;
-#[doc(hidden)]
 pub mod set_aside;
 mod steps;
 pub mod support_bundle;
 pub mod topic;
-#[doc(hidden)]
 pub mod topic_options;
-#[doc(hidden)]
 pub mod topic_restore;
 pub mod txn;
 pub mod user;

@@ -23,7 +23,6 @@ const NOT_FOUND: u16 = 404;
 
 /// `millrace schema …`
 #[derive(clap::Args)]
-#[non_exhaustive]
 pub struct Schema {
     #[command(subcommand)]
     action: Action,

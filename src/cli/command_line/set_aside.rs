@@ -22,7 +22,6 @@ use crate::{
 
 /// `millrace set-aside …`
 #[derive(Subcommand)]
-#[non_exhaustive]
 pub enum SetAside {
     /// Lists the entries of all nodes.
     List {

@@ -24,7 +24,6 @@ pub const BOOTSTRAP_VARIABLE: &str = "MILLRACE_BOOTSTRAP";
 /// The variable that names a profile.
 pub const PROFILE_VARIABLE: &str = "MILLRACE_PROFILE";
 /// The broker that is asked if none is named.
-#[doc(hidden)]
 pub const LOCAL_BROKER: &str = "127.0.0.1:9092";
 /// The placeholder for a missing `--bootstrap`. It is not a valid address.
 const NOT_GIVEN: &str = "bootstrap.servers";
@@ -75,7 +74,6 @@ impl At {
     }
 
     /// As [`target`](Self::target), with the client properties of the file, or else of the profile.
-    #[doc(hidden)]
     pub fn target_and_properties(&self) -> Result<(Target, BTreeMap<String, String>), ClientError> {
         let (given, mut all) = self
             .command_config
@@ -184,7 +182,6 @@ fn announce(brokers: &str, origin: &str) {
 }
 
 /// The value of a variable, unless it is empty.
-#[doc(hidden)]
 pub fn variable(name: &str) -> Option<String> {
     let value = env::var_os(name)?.to_string_lossy().trim().to_owned();
     (!value.is_empty()).then_some(value)

@@ -2,10 +2,7 @@
 
 pub mod at;
 pub mod output;
-#[doc(hidden)]
 pub mod place;
-#[doc(hidden)]
 pub mod profile_file;
-#[doc(hidden)]
 pub mod progress;
 pub mod properties;

@@ -32,7 +32,6 @@ pub fn report(output: Output, facts: &impl Serialize, text: String) -> String {
 
 /// A table with a header, and a line for each row whatever its cells hold. Columns of numbers are
 /// aligned to the right.
-#[doc(hidden)]
 pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let rows: Vec<_> = (rows.iter())
         .map(|row| row.each_ref().map(|cell| escaped(cell)))
@@ -61,7 +60,6 @@ pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
 }
 
 /// A number or another thing that may be missing.
-#[doc(hidden)]
 pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |v| v.to_string())
 }

@@ -19,7 +19,6 @@ pub(crate) fn load(path: &Path) -> Result<(Security, BTreeMap<String, String>), 
 ///
 /// # Errors
 /// As [`read`].
-#[doc(hidden)]
 pub fn read_client_file(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
     let all = read(path)?;
     if all.is_empty() {
@@ -35,7 +34,6 @@ pub fn read_client_file(path: &Path) -> Result<BTreeMap<String, String>, ClientE
 ///
 /// # Errors
 /// [`ClientError::Refused`] if the file cannot be read.
-#[doc(hidden)]
 pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
     let read = properties::read_file(path).map_err(|e| ClientError::Refused(format!("{}: {e}", path.display())))?;
     Ok(read.into_iter().collect())
@@ -45,7 +43,6 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
 ///
 /// # Errors
 /// [`ClientError::Refused`] if a property cannot be used.
-#[doc(hidden)]
 pub fn security(origin: &str, all: &BTreeMap<String, String>) -> Result<Security, ClientError> {
     let refused = |reason| ClientError::Refused(format!("{origin}: {reason}"));
     for warning in check_spelling(all).map_err(refused)? {

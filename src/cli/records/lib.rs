@@ -8,11 +8,8 @@ mod meter;
 pub mod offline;
 pub mod produce;
 mod record_json;
-#[doc(hidden)]
 pub mod resend;
-#[doc(hidden)]
 pub mod retried_batches;
 mod signals;
-#[doc(hidden)]
 pub mod stored_batches;
 pub mod text;

@@ -67,7 +67,6 @@ pub enum Tune {
 
 /// Why `millrace tune` changed nothing.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TuneFailure {
     /// The broker would refuse its settings.
     #[error(transparent)]

@@ -381,8 +381,10 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         .monitor
         .ask(|service| async move { survival::voters(&service.node) });
     let condition = |(node, summary): (&NodeId, &&NodeSummary)| {
-        let mut condition = Condition::default();
-        condition.is_disk_full = summary.is_disk_full;
+        let condition = Condition {
+            is_disk_full: summary.is_disk_full,
+            ..Condition::default()
+        };
         (*node, Some(condition))
     };
     let conditions = summaries.iter().map(condition).collect();

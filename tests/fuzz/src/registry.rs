@@ -9,9 +9,7 @@ const END: u8 = 0xff;
 
 /// The body of a successful response.
 fn call(store: &mut Store, method: &str, target: &str, body: Vec<u8>) -> Option<Value> {
-    let decision = Call::parse(method, target, body)
-        .ok()?
-        .decide(store, &Unrestricted::default());
+    let decision = Call::parse(method, target, body).ok()?.decide(store, &Unrestricted);
     for record in &decision.records {
         store
             .apply(store.log_end(), record)

@@ -14,8 +14,6 @@ const ANONYMOUS: [&str; 2] = ["WELLKNOWN", "ANONYMOUS"];
 
 /// Why a principal has no user.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
-#[allow(missing_docs, reason = "the messages describe the variants and their fields")]
 pub enum KerberosNameError {
     #[error("the principal {principal:?} is anonymous, or is not NAME@REALM or NAME/HOST@REALM: log in as another")]
     Form { principal: String },

@@ -396,7 +396,6 @@ impl Coordinator {
     }
 
     /// Notes that requests were refused until `refused_ms`. Each member's timeouts count from then at the earliest.
-    #[doc(hidden)]
     pub fn excuse_members(&mut self, refused_ms: i64) {
         for group in self.groups.values_mut() {
             if let Some(modern) = &mut group.modern {

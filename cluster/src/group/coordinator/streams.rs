@@ -16,7 +16,6 @@ use super::{
 
 impl Coordinator {
     /// As [`configure`](Self::configure), for streams groups.
-    #[doc(hidden)]
     pub fn configure_streams(&mut self, settings_of: impl Fn(&str) -> Arc<StreamsSettings>) {
         for group in self.groups.values_mut() {
             if let Some(modern) = &mut group.modern {
@@ -27,7 +26,6 @@ impl Coordinator {
 
     /// As [`quick_heartbeat`](Self::quick_heartbeat). After `None`, pass the heartbeat to
     /// [`streams_heartbeat`](Self::streams_heartbeat).
-    #[doc(hidden)]
     pub fn quick_streams_heartbeat(&mut self, heartbeat: &StreamsHeartbeat, now: i64) -> Option<StreamsResponse> {
         heartbeat.check().ok()?;
         let modern = self.groups.get_mut(&heartbeat.member.group)?.modern.as_mut();
@@ -40,7 +38,6 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`StreamsError`].
-    #[doc(hidden)]
     pub fn streams_heartbeat(
         &mut self,
         user: &Arc<str>,
@@ -96,7 +93,6 @@ impl Coordinator {
     }
 
     /// Notes why the topics of [`StreamsResponse::to_create`] were not created. Members and tools are told.
-    #[doc(hidden)]
     pub fn streams_creation_failed(&mut self, id: &str, reason: &str) {
         if let Some(modern) = self.groups.get_mut(id).and_then(|group| group.modern.as_mut()) {
             modern.streams_creation_failed(reason);

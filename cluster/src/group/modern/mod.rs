@@ -23,9 +23,7 @@ mod share;
 mod storage;
 mod streams;
 mod streams_records;
-#[doc(hidden)]
 mod streams_request;
-#[doc(hidden)]
 mod streams_view;
 mod subscriptions;
 mod target;
@@ -41,7 +39,6 @@ pub use self::{
     share::{ShareChange, ShareWork},
     target::{AssignJob, Assigned},
 };
-#[doc(hidden)]
 pub use self::{
     streams_request::{EndpointPartitions, MemberStatus, StreamsError, StreamsHeartbeat, StreamsResponse},
     streams_view::{StreamsGroup, StreamsMember, TaskCounts},
@@ -50,7 +47,6 @@ pub use super::assignors::Assignment;
 
 /// The protocol of a group. An id has one kind at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum GroupKind {
     /// JoinGroup and SyncGroup, or offsets alone.
     Classic,

@@ -19,8 +19,6 @@ const HOST_BYTES_MAX: usize = 255;
 
 /// A StreamsGroupHeartbeat request. `None` leaves a field as it is, except in a join.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct StreamsHeartbeat {
     /// The ids, the epoch, the client and the rebalance timeout. Its other fields stay empty.
     pub member: Heartbeat,
@@ -42,8 +40,6 @@ pub struct StreamsHeartbeat {
 
 /// The response to a [`StreamsHeartbeat`].
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct StreamsResponse {
     /// The member's epoch, or the one that it has left with.
     pub member_epoch: i32,
@@ -62,8 +58,6 @@ pub struct StreamsResponse {
 
 /// The partitions that the tasks of one member read, by topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct EndpointPartitions {
     pub endpoint: Endpoint,
     pub active: BTreeMap<String, Vec<i32>>,
@@ -72,8 +66,6 @@ pub struct EndpointPartitions {
 
 /// Something that a member of a streams group has to know.
 #[derive(Error, Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
-#[non_exhaustive]
 pub enum MemberStatus {
     #[error("The member's topology has epoch {member}, and the group's has epoch {group}.")]
     StaleTopology { member: i32, group: i32 },
@@ -107,8 +99,6 @@ impl MemberStatus {
 
 /// Why a [`StreamsHeartbeat`] is refused.
 #[derive(Error, Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
-#[non_exhaustive]
 pub enum StreamsError {
     /// An error that heartbeats of consumer groups have, too.
     #[error(transparent)]

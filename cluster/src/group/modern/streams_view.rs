@@ -17,7 +17,6 @@ pub struct StreamsGroup<'a> {
 
 /// A member of a streams group: one thread of an application.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct StreamsMember<'a> {
     /// Member id.
     pub id: &'a str,
@@ -35,7 +34,6 @@ pub struct StreamsMember<'a> {
 
 /// The numbers of a group's tasks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct TaskCounts {
     /// The tasks that members may run.
     pub active: usize,

@@ -12,7 +12,6 @@ const NAMED_MAX: usize = 20;
 
 /// Why a streams group assigns no tasks.
 #[derive(Error, Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum NotReady {
     #[error("Source topics {} are missing: create them", listed(topics))]
     MissingSources { topics: Vec<String> },

@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// One instance of an application. Its members share a folder with the state of their tasks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Process {
     pub id: Arc<str>,
     /// The epoch of the topology that the member has joined with.
@@ -25,7 +24,6 @@ impl Process {
 
 /// The `application.server` of an instance.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Endpoint {
     pub host: String,
     pub port: u16,
@@ -33,7 +31,6 @@ pub struct Endpoint {
 
 /// The sum of the offsets of a task's changelogs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct TaskOffset {
     pub subtopology: String,
     pub partition: i32,
@@ -42,7 +39,6 @@ pub struct TaskOffset {
 
 /// What a member has last reported of its local state. It is not stored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct TaskOffsets {
     /// How far the state is.
     pub local: Arc<[TaskOffset]>,

@@ -15,7 +15,6 @@ pub type TaskIds = BTreeMap<String, Vec<i32>>;
 
 /// The tasks of one member.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Tasks {
     /// The tasks that process records.
     pub active: TaskIds,

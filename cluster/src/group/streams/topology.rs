@@ -25,7 +25,6 @@ const SHOWN_CHARS_MAX: usize = 256;
 
 /// An internal topic of an application.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct TopicSpec {
     pub name: String,
     /// 0 if the count follows from other topics.
@@ -37,7 +36,6 @@ pub struct TopicSpec {
 
 /// Topics that need the same number of partitions, as indexes into the lists of their subtopology.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-#[non_exhaustive]
 pub struct CopartitionGroup {
     pub sources: Vec<i16>,
     pub repartition_sources: Vec<i16>,
@@ -45,7 +43,6 @@ pub struct CopartitionGroup {
 
 /// A part of an application that has one task for each partition of its inputs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Subtopology {
     pub id: String,
     pub sources: Vec<String>,
@@ -57,7 +54,6 @@ pub struct Subtopology {
 
 /// Why a topology is refused.
 #[derive(Error, Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum TopologyError {
     #[error("the epoch of a topology must not be negative, and is {epoch}")]
     NegativeEpoch { epoch: i32 },

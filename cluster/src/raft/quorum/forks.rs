@@ -19,7 +19,6 @@ use crate::metadata::{
 
 /// The last changes of a member's log, which its leader is about to replace without proof.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct DroppedChanges {
     /// The indexes of their entries.
     pub indexes: Range<u64>,

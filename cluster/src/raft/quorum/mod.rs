@@ -30,7 +30,6 @@ use step::Pending;
 pub use step::{Applied, Begun, DueSnapshot, Finished, Outgoing, WrittenSnapshot};
 use thiserror::Error;
 use turns::Turns;
-#[doc(hidden)]
 pub use turns::Urgency;
 
 use super::{

@@ -35,9 +35,7 @@ const NO_BASE: u64 = u64::MAX;
 const FOR_CLUSTER: &[u8] = b"cluster";
 
 /// Which changes go first. A more urgent change ends the turn of a less urgent one.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum Urgency {
     /// What clients ask for, and catalogs.
     Client,
@@ -158,7 +156,6 @@ impl Turns {
 
 impl Quorum {
     /// Makes this member order the proposals of all members while it leads.
-    #[doc(hidden)]
     pub fn order_changes(&mut self) {
         self.orders_changes = true;
     }
@@ -168,7 +165,6 @@ impl Quorum {
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
-    #[doc(hidden)]
     pub fn propose_in_turn(
         &mut self,
         urgency: Urgency,
@@ -186,14 +182,12 @@ impl Quorum {
     }
 
     /// Gives up the turn that a proposal has got or waits for.
-    #[doc(hidden)]
     pub fn withdraw(&mut self, urgency: Urgency, id: u64) {
         // Without a leader nobody has a turn.
         _ = self.propose_in_turn(urgency, (id, NO_BASE), Vec::new());
     }
 
     /// Whether this member leads and has given a turn away, which ends only by [ticks](Self::tick) if it is not used.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_turn_taken(&self) -> bool {
         self.is_leader() && self.turns.turn.is_some()

@@ -26,13 +26,11 @@ impl Leader {
 
     /// The time from which the [followers that are behind](Self::followers_behind) need an excuse.
     #[must_use]
-    #[doc(hidden)]
     pub fn straggler_deadline_ms(&self, stragglers: &Stragglers) -> Option<i64> {
         self.stopwatch.deadline_ms(stragglers.limits.timeout_ms)
     }
 
     /// The in-sync followers that lack records which enough other replicas have.
-    #[doc(hidden)]
     pub fn followers_behind(&self) -> impl Iterator<Item = NodeId> {
         let sample = (self.stopwatch.sample).filter(|sample| self.have_enough(sample.end));
         let end = sample.map_or(Offset(0), |sample| sample.end);

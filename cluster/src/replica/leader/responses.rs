@@ -17,7 +17,6 @@ use crate::{
 
 impl Leader {
     /// The bytes of batches that followers have made durable since the last call.
-    #[doc(hidden)]
     pub fn take_acknowledged_bytes(&mut self) -> usize {
         std::mem::take(&mut self.acknowledged_bytes)
     }

@@ -64,7 +64,6 @@ impl Leader {
 
     /// Whether a follower holds the whole log, and no request to it or response from it is outstanding.
     #[must_use]
-    #[doc(hidden)]
     pub fn is_at_rest(&self, node: NodeId) -> bool {
         self.followers.get(&node).is_none_or(|follower| {
             matches!(follower.progress, Progress::Following { .. })
@@ -121,7 +120,6 @@ impl Leader {
 
     /// Has [`next`](Self::next) give a note at once to the in-sync followers that lack the high watermark, unless
     /// batches are about to carry it. Returns whether there are any.
-    #[doc(hidden)]
     pub fn schedule_high_watermark(&mut self) -> bool {
         let mut has_scheduled = false;
         for (node, follower) in &mut self.followers {

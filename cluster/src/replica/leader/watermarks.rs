@@ -24,7 +24,6 @@ impl Leader {
     /// The offset below which committed records may be uploaded. A replica that is elected without an uploaded record
     /// empties its log and forgets its producers, so uploads wait for the replicas that a commit at a majority skips.
     #[must_use]
-    #[doc(hidden)]
     pub fn upload_limit(&self) -> Offset {
         if self.rule.slack == 0 {
             return Offset::MAX;
@@ -35,7 +34,6 @@ impl Leader {
     }
 
     /// The in-sync followers, each with the offset from which records wait for it.
-    #[doc(hidden)]
     pub fn awaited_offsets(&self) -> impl Iterator<Item = (NodeId, Offset)> + Clone {
         let followers = self.isr.iter().filter(|node| **node != self.me);
         followers.map(|node| (*node, self.durable_end_of(*node).max(self.high_watermark)))

@@ -94,7 +94,6 @@ impl SharePartition {
     ///
     /// # Errors
     /// As [`acknowledge`](Self::acknowledge).
-    #[doc(hidden)]
     pub fn acknowledge_at_close(
         &mut self,
         now_ms: i64,

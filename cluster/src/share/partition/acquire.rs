@@ -90,7 +90,6 @@ impl SharePartition {
 
     /// As [`acquirable`](Self::acquirable), for a log that ends at `log_end`. With a backoff, retries and new records
     /// take turns: the retries that are due may be many, and go out one by one near the delivery limit.
-    #[doc(hidden)]
     #[must_use]
     pub fn next_read(&self, log_end: Offset) -> Option<(Offset, usize)> {
         let new_count = self.acquirable_new();
@@ -102,7 +101,6 @@ impl SharePartition {
 
     /// The runs that count toward [`Limits::runs_max`](super::Limits::runs_max). Each unfinished record counts as a
     /// run, since acknowledgements can make it one.
-    #[doc(hidden)]
     #[must_use]
     pub fn run_usage(&self) -> Usage {
         let tally = self.runs.tally();

@@ -47,7 +47,6 @@ use super::{
 pub const RUNS_MAX: usize = BATCHES_MAX - 1;
 /// The highest [`Limits::runs_max`] from [`LARGE_SHARE_STATE_LEVEL`](crate::metadata::LARGE_SHARE_STATE_LEVEL) on. A
 /// waiting record between finished ones takes two runs.
-#[doc(hidden)]
 pub const LARGE_RUNS_MAX: usize = 300_000;
 // The stored state lags behind the leader's, and may have finished batches that the leader has joined.
 const _: () = assert!(LARGE_RUNS_MAX < LARGE_BATCHES_MAX * 15 / 16);
@@ -206,7 +205,6 @@ impl SharePartition {
     }
 
     /// The number of offsets that [`skip_below`](Self::skip_below) has archived since the last call.
-    #[doc(hidden)]
     pub fn take_deleted(&mut self) -> u64 {
         std::mem::take(&mut self.deleted)
     }

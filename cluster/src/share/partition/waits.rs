@@ -15,7 +15,6 @@ const TICK_MS: i64 = 20;
 
 /// A group's settings for waits. The default has none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
 pub struct Waits {
     /// The age at which a record is first delivered.
     pub delay_ms: i64,
@@ -91,7 +90,6 @@ impl SharePartition {
     /// Puts the loaded records that have failed before back into their backoff. The times of their failures are not
     /// stored, so the wait counts from `led_since_ms`, when the leadership began. That also suits a partition that is
     /// loaded again under the same leader, if it was dropped without [`has_resumable`](Self::has_resumable) records.
-    #[doc(hidden)]
     pub fn resume_backoffs(&mut self, now_ms: i64, led_since_ms: i64) {
         let waits = self.waits;
         self.runs.change_where(
@@ -107,7 +105,6 @@ impl SharePartition {
     }
 
     /// Whether [`resume_backoffs`](Self::resume_backoffs) would hold back records that are available now.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_resumable(&self, now_ms: i64, led_since_ms: i64) -> bool {
         let mut runs = self.runs.search(|page| page.tally.available > 0);

@@ -3,8 +3,6 @@
 //! For each offset the more advanced state wins. So the order of writes does not matter, and a late
 //! or repeated write cannot bring back an acknowledged record.
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
-
 use std::ops::Range;
 
 use rkyv::{Archive, Deserialize, Serialize};

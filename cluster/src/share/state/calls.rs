@@ -1,8 +1,6 @@
 //! Requests and responses of the share coordinator, and of a partition's leader about its share
 //! groups. Every call is safe to repeat.
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
-
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::{StateBatch, StateError};

@@ -135,7 +135,6 @@ impl Coordinator {
     }
 
     /// For [`LargeAnswer::Written`](super::large_calls::LargeAnswer::Written).
-    #[doc(hidden)]
     #[must_use]
     pub fn memory_percent(&self) -> u8 {
         let used = self.bytes() as u64;
@@ -143,7 +142,6 @@ impl Coordinator {
     }
 
     /// Lets the states of all siblings grow beyond one call. Every node must be able to read them in parts.
-    #[doc(hidden)]
     pub fn allow_large_states(&self) {
         self.batches_max.set(LARGE_BATCHES_MAX);
     }
@@ -218,7 +216,6 @@ impl Coordinator {
     ///
     /// # Errors
     /// The state was reset or deleted, or a later leader has read it.
-    #[doc(hidden)]
     pub fn read_from(&self, key: &ShareKey, leader_epoch: i32, offset: i64) -> Result<Stored, StateError> {
         let state = self.state_for(key, leader_epoch)?;
         if state.leader_epoch != leader_epoch {

@@ -1,7 +1,5 @@
 //! Why the share coordinator refuses an operation.
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
-
 use rkyv::{Archive, Deserialize, Serialize};
 use thiserror::Error;
 

@@ -1,8 +1,6 @@
 //! The calls of a partition's leader for a state that may be larger than one call. The coordinator serves them from
 //! [`LARGE_SHARE_STATE_LEVEL`](crate::metadata::LARGE_SHARE_STATE_LEVEL) on.
 
-#![allow(missing_docs, reason = "the derived resolvers of enums have fields without docs")]
-
 use millrace_engine::sync::Usage;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -10,7 +8,6 @@ use super::{BATCHES_MAX, StateError, Stored, Update};
 use crate::replica::message::Key;
 
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct LargeRequest {
     pub group: String,
     /// The partition that the group consumes.
@@ -27,7 +24,6 @@ impl LargeRequest {
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum LargeOperation {
     /// Continues a [read](super::calls::Operation::Read) with the batches that have offsets from `offset` on.
     ReadFrom { leader_epoch: i32, offset: i64 },
@@ -36,7 +32,6 @@ pub enum LargeOperation {
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum LargeAnswer {
     /// For [`LargeOperation::ReadFrom`].
     Part(Stored),
@@ -57,7 +52,6 @@ pub fn used_percent(usage: Usage) -> u8 {
 
 impl Stored {
     /// The offset from which to read on, if this part of a state has filled its call.
-    #[doc(hidden)]
     #[must_use]
     pub fn continued_at(&self) -> Option<i64> {
         let last = self.batches.last().filter(|_| self.batches.len() >= BATCHES_MAX)?;
@@ -69,7 +63,6 @@ impl Stored {
     ///
     /// # Errors
     /// The state was reset between the reads, or is larger than any coordinator keeps.
-    #[doc(hidden)]
     pub fn extend(&mut self, offset: i64, mut part: Self) -> Result<(), StateError> {
         if part.state_epoch != self.state_epoch {
             return Err(StateError::FencedStateEpoch);
@@ -89,7 +82,6 @@ impl Stored {
 
 impl Update {
     /// Updates that each fit a call. Writes commute, so any of them may be stored without the others.
-    #[doc(hidden)]
     #[must_use]
     pub fn into_parts(self) -> Vec<Self> {
         if self.batches.len() <= BATCHES_MAX {

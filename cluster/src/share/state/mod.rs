@@ -9,7 +9,6 @@ pub mod calls;
 mod coordinator;
 mod error;
 mod key;
-#[doc(hidden)]
 pub mod large_calls;
 pub mod records;
 

@@ -87,9 +87,11 @@ impl Queue {
     }
 
     fn set_backoff(&mut self, backoff_ms: i64) {
-        let mut waits = Waits::default();
-        waits.backoff_ms = backoff_ms;
-        waits.backoff_max_ms = 8 * backoff_ms;
+        let waits = Waits {
+            backoff_ms,
+            backoff_max_ms: 8 * backoff_ms,
+            ..Waits::default()
+        };
         self.state.set_waits(waits);
     }
 
@@ -333,10 +335,11 @@ fn nothing_is_confirmed_or_newly_delivered_until_a_failed_write_is_repeated() ->
 
 #[test]
 fn young_records_are_reported_while_workers_take_the_due_ones() {
-    let mut waits = Waits::default();
-    waits.delay_ms = 1_000;
-    waits.backoff_ms = 10;
-    waits.backoff_max_ms = 30;
+    let waits = Waits {
+        delay_ms: 1_000,
+        backoff_ms: 10,
+        backoff_max_ms: 30,
+    };
     assert_eq!(waits.total_ms(5), 1_000 + 10 + 20 + 30 + 30);
     let mut state = Queue::new(LIMITS, &[]).state;
     state.set_waits(waits);

@@ -97,9 +97,11 @@ impl World {
             runs_max: 12 + (seed % 11) as usize * 8,
             ..LIMITS
         };
-        let mut waits = Waits::default();
-        waits.backoff_ms = (seed % 3) as i64 * 15;
-        waits.backoff_max_ms = 70;
+        let waits = Waits {
+            backoff_ms: (seed % 3) as i64 * 15,
+            backoff_max_ms: 70,
+            ..Waits::default()
+        };
         Self {
             rng: TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4)),
             limits,

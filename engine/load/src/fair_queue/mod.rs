@@ -51,7 +51,6 @@ impl<F: Copy> QueueKey<F> {
 
 /// An item that has had its turn.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ServedItem<F, T> {
     /// What [`FairQueue::push`] has returned.
     pub key: QueueKey<F>,

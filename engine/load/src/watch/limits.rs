@@ -5,7 +5,6 @@ const UNLIMITED: i64 = i64::MAX;
 
 /// When a [`Watch`](super::Watch) takes one kind of subject for stopped. All times are in ms.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct WatchLimits {
     /// The longest time that the driver sleeps between two looks.
     pub look_ms: i64,

@@ -39,7 +39,6 @@ const CRAWL_TIMEOUTS: i64 = 5;
 
 /// The verdict of one look.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Health {
     /// The subject is not late.
     Healthy,
@@ -51,7 +50,6 @@ pub enum Health {
 
 /// Why a subject is late.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Excuse {
     /// The subject has said in the last second that it is busy.
     Report,

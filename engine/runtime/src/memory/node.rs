@@ -16,7 +16,6 @@ const HEADROOM_SHARE: usize = 24;
 
 /// The memory behind a page of a pool, from the best to the worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum PageKind {
     /// A huge page that the host has set aside (`vm.nr_hugepages`).
     Reserved,

@@ -30,7 +30,6 @@ thread_local! {
 
 /// The memory of one pool.
 #[derive(Clone, Copy, Default, Debug)]
-#[non_exhaustive]
 pub struct PoolUsage {
     /// The bytes that buffers hold.
     pub used_bytes: usize,

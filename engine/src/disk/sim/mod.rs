@@ -205,7 +205,6 @@ impl SimHost {
     }
 
     /// The memory that this shard's batches of up to 12 KiB hold, if they share chunks of 16 to 28 KiB.
-    #[doc(hidden)]
     #[must_use]
     pub fn chunk_bytes(&self) -> u64 {
         self.2.held_bytes() as u64
@@ -236,13 +235,11 @@ impl SimHost {
 
     /// Limits the disk to so many requests a second, which it serves in order. Each operation is one
     /// request for every 256 KiB.
-    #[doc(hidden)]
     pub fn limit_iops(&self, iops: u32) {
         self.0.borrow_mut().caps.request_us = 1_000_000 / i64::from(iops.max(1));
     }
 
     /// Limits reads and writes together to so many bytes a second, once they have used up `credit_bytes`.
-    #[doc(hidden)]
     pub fn limit_bytes(&self, bytes_per_s: u64, credit_bytes: u64) {
         let caps = &mut self.0.borrow_mut().caps;
         caps.bytes_per_s = Some(bytes_per_s.max(1));
@@ -250,27 +247,23 @@ impl SimHost {
     }
 
     /// Applies the limits as a cgroup does: the disk is fast until a slice's allowance is used up, and then stalls.
-    #[doc(hidden)]
     pub fn limit_in_slices(&self, slice: Duration) {
         self.0.borrow_mut().caps.slice = Some(slice);
     }
 
     /// Bytes of all reads and writes that have begun.
     #[must_use]
-    #[doc(hidden)]
     pub fn bytes_requested(&self) -> u64 {
         self.0.borrow().caps.bytes
     }
 
     /// Lets work take time: a turn polls only so many tasks beside the urgent ones, and the others queue.
-    #[doc(hidden)]
     pub fn limit_cpu(&self, polls_max: Option<usize>) {
         self.0.borrow_mut().polls_max = polls_max;
     }
 
     /// Number of requests so far, as a limit of IOPS counts them.
     #[must_use]
-    #[doc(hidden)]
     pub fn requests(&self) -> u64 {
         self.0.borrow().caps.requests
     }

@@ -46,7 +46,6 @@ impl Waits {
     }
 
     /// Has a mark triggered by the next move of the high watermark, or by [`wake_all`](Self::wake_all).
-    #[doc(hidden)]
     pub fn add_mark(&self, mark: Mark) {
         self.marks.add(mark);
     }

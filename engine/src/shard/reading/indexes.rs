@@ -28,8 +28,6 @@ use crate::{
     types::Offset,
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::indexes";
 /// Entries from which on the index of an active segment is stored; a shorter one is quickly
 /// rebuilt.
 const ACTIVE_INDEX_MIN: usize = 8;
@@ -216,7 +214,6 @@ impl<H: Host> Shard<H> {
             && !partition.is_removed()
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 partition = %partition.key,
                 %error,
                 "an index could not be stored; it is made anew when it is needed"

@@ -25,9 +25,6 @@ use crate::{
     types::{Offset, PartitionKey, align_up},
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::segment_reads";
-
 impl<H: Host> Shard<H> {
     /// The header of the cursor's next batch; `None` at the segment's end.
     pub(super) async fn next_header(
@@ -372,7 +369,6 @@ impl<H: Host> Shard<H> {
         }
         if partition.check_healthy().is_ok() {
             tracing::error!(
-                target: LOG_TARGET,
                 partition = %partition.key,
                 %error,
                 "stored records are damaged: the partition is offline for appends, sound records can still be read; \

@@ -42,7 +42,6 @@ impl AppendLine {
 
 impl<H: Host> Shard<H> {
     /// As [`admit`](Self::admit), but topics get equal shares, and a light one does not wait for the others.
-    #[doc(hidden)]
     pub async fn admit_for(&self, topic: Uuid, bytes: usize) -> Permit {
         let line = &self.0.append_line;
         let queue = &self.0.queue;

@@ -4,9 +4,6 @@ use std::sync::Arc;
 
 use crate::{host::Host, log::SharedClockSteps, shard::Shard};
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::retention";
-
 impl<H: Host> Shard<H> {
     /// The wall clock for timestamps, ms since 1970. It ignores a step back for up to an hour
     /// ([`ExpiryClock`](crate::log::retention::ExpiryClock)).
@@ -34,7 +31,6 @@ impl<H: Host> Shard<H> {
     }
 
     /// The wall clock without its steps forward of the last hour, for ages by which nothing is lost.
-    #[doc(hidden)]
     pub fn settled_ms(&self) -> i64 {
         let (wall_ms, mut clock) = (self.0.host.now_ms(), self.0.expiry_clock.get());
         let now = clock.now_ms(wall_ms, self.0.host.uptime());
@@ -42,7 +38,6 @@ impl<H: Host> Shard<H> {
         let has_stepped = now != wall_ms;
         if !self.0.clock_stepped.replace(has_stepped) && has_stepped {
             tracing::warn!(
-                target: LOG_TARGET,
                 shard = %self.0.config.shard,
                 seconds = (wall_ms - now) / 1_000,
                 "the clock was set forward: if it is wrong, set it right within an hour, or records expire by it"

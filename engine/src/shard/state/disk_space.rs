@@ -6,8 +6,6 @@ use std::{cell::Cell, path::PathBuf};
 
 use crate::{config::ShardConfig, host::Host, log::LogConfig, types::ShardId};
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::disk_space";
 /// The broker's own logs are refused only when less than this part of `free_bytes_min` is free.
 /// What is left then is for metadata, which goes on as long as there is any space.
 const INTERNAL_SHARE: u64 = 4;
@@ -49,7 +47,6 @@ impl DiskSpace {
             Ok(free_bytes) => free_bytes.saturating_sub(unwritten),
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     shard = %self.shard, %error,
                     "the free space of the data folder is unknown"
                 );
@@ -60,7 +57,6 @@ impl DiskSpace {
         let is_full = self.is_blocked.get() || self.for_clients() == 0;
         match (self.is_full.replace(is_full), is_full) {
             (false, true) => tracing::error!(
-                target: LOG_TARGET,
                 shard = %self.shard,
                 free_bytes,
                 needed_bytes = self.free_bytes_min,
@@ -68,7 +64,7 @@ impl DiskSpace {
                  space, or delete topics"
             ),
             (true, false) => {
-                tracing::info!(target: LOG_TARGET, shard = %self.shard, free_bytes, "the disk has free space again")
+                tracing::info!(shard = %self.shard, free_bytes, "the disk has free space again")
             }
             _ => {}
         }

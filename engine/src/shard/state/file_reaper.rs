@@ -22,8 +22,6 @@ use crate::{
     types::ShardId,
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::file_reaper";
 /// Bytes that are cut off a large file at a time.
 const STEP: u64 = 4 << 20;
 /// Pause between two pieces, for other tasks' I/O.
@@ -89,7 +87,6 @@ impl<H: Host> FileReaper<H> {
     pub(crate) fn remove_file(&self, path: &Path) {
         if let Err(error) = self.take(path, None) {
             tracing::warn!(
-                target: LOG_TARGET,
                 path = %path.display(),
                 %error,
                 "a file that is not needed any more could not be renamed, and stays"
@@ -142,7 +139,6 @@ impl<H: Host> FileReaper<H> {
             // There may only have been no file descriptors.
             if !next.has_failed {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     path = %next.path.display(), %error,
                     "a file could not be deleted; it is tried again"
                 );

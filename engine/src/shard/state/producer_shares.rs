@@ -231,7 +231,6 @@ impl<H: Host> Shard<H> {
 
     /// Forgets the sequence numbers of a partition's batches below `offset`. A restart or a truncation may
     /// bring them back.
-    #[doc(hidden)]
     pub fn forget_producers_below(&self, partition: &Partition, offset: Offset) {
         let producers = &mut partition.state.borrow_mut().producers;
         producers.forget_below(offset);

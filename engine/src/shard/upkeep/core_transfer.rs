@@ -36,8 +36,6 @@ use crate::{
     types::PartitionKey,
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::core_transfer";
 /// Bytes of memory given back before other tasks have their turn: the kernel takes 80 us for a MiB.
 const FREED_AT_ONCE: usize = 1 << 20;
 
@@ -131,7 +129,6 @@ impl<H: Host> Shard<H> {
     /// Takes a log offline whose transfer has failed half-way.
     pub fn fail_transfer(&self, partition: &Partition, reason: &str) {
         tracing::error!(
-            target: LOG_TARGET,
             partition = %partition.key,
             error = reason,
             "the partition is offline: its transfer to another core failed half-way; nothing is lost. It is copied \

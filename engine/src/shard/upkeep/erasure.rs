@@ -15,8 +15,6 @@ use crate::{
     types::ShardId,
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::erasure";
 /// The latest first round after a restart, since the age of what earlier starts have left is unknown. Until then the
 /// disk is left to replicas that catch up.
 const AFTER_RESTART: Duration = Duration::from_secs(60);
@@ -51,7 +49,6 @@ impl<H: Host> Shard<H> {
             }
             if let Err(error) = self.erase_disused_files(&mut disused, shards).await {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     shard = %inner.config.shard,
                     %error,
                     "a journal file of an earlier start may still have deleted records: repair the disk; it is tried again"
@@ -96,7 +93,6 @@ impl<H: Host> Shard<H> {
             let is_late = journal.has_due_file() && inner.host.uptime() - began > time_max;
             if is_late && !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     shard = %inner.config.shard,
                     "deleted records may stay in the journal for longer than log.erasure.max.ms, because the disk is \
                      full or too slow for that time: free some space, or raise the setting"

@@ -38,8 +38,6 @@ use crate::{
     types::{Offset, PartitionKey},
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::replica_removal";
 /// Folders removed before other tasks have their turn: each rename takes 10-30 us.
 const REMOVED_AT_ONCE: usize = 16;
 /// Pause before a purge that failed is tried again.
@@ -136,7 +134,6 @@ impl<H: Host> Shard<H> {
             if let Err(error) = result {
                 if !has_failed.replace(true) {
                     tracing::error!(
-                        target: LOG_TARGET,
                         %error,
                         "files of removed replicas cannot be removed: new replicas of these partitions wait; it is \
                          tried again every second"
@@ -210,7 +207,6 @@ impl<H: Host> Shard<H> {
                 deleted.borrow_mut().pop_front_if(|front| *front == key);
                 if let Err(error) = self.remove_files(&key) {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         partition = %key, %error,
                         "a deleted partition's files stay until the next start"
                     );

@@ -15,8 +15,6 @@ use crate::{
     types::{Offset, PartitionKey},
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::retention";
 /// Partitions that retention looks at before other tasks run.
 const TURN: usize = 512;
 
@@ -96,14 +94,13 @@ impl<H: Host> Shard<H> {
                 match self.delete_records(&partition, log_start).await {
                     Ok(log_start) => {
                         tracing::info!(
-                            target: LOG_TARGET,
                             partition = %partition.key, %log_start,
                             "retention moved the log start"
                         );
                     }
                     Err(StorageError::InTransfer | StorageError::Removed) => break,
                     Err(error) => {
-                        tracing::error!(target: LOG_TARGET, partition = %partition.key, %error, "retention failed");
+                        tracing::error!(partition = %partition.key, %error, "retention failed");
                         break;
                     }
                 }
@@ -118,7 +115,6 @@ impl<H: Host> Shard<H> {
         let is_new = partition.note_future_records(newest.is_some());
         if let Some(newest) = newest.filter(|_| is_new) {
             tracing::warn!(
-                target: LOG_TARGET,
                 partition = %partition.key, newest_timestamp_ms = newest,
                 "a segment holds a record with a timestamp in the future: retention.ms deletes neither it nor what \
                  follows before that time has passed; DeleteRecords does, and message.timestamp.after.max.ms refuses \

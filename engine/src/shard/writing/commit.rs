@@ -104,27 +104,23 @@ impl<H: Host> Shard<H> {
 
     /// Says whether this shard's journal writes begin at once, while those of other shards wait for
     /// their turns on the disk.
-    #[doc(hidden)]
     pub fn set_urgent(&self, is_urgent: bool) {
         self.0.disk.is_urgent.set(is_urgent);
     }
 
     /// Time that the journal has waited for turns on the disk since the shard was opened.
-    #[doc(hidden)]
     #[must_use]
     pub fn journal_wait(&self) -> Duration {
         self.0.disk.waited.get()
     }
 
     /// Whether the node's writes wait for a disk that completes many.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_disk_saturated(&self) -> bool {
         self.0.disk.device.is_saturated(&self.0.host)
     }
 
     /// A count of the bytes that all shards write to the journal's disk. It lacks fast journal writes.
-    #[doc(hidden)]
     #[must_use]
     pub fn disk_written_bytes(&self) -> u64 {
         self.0.disk.device.written_bytes()

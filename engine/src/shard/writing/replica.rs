@@ -37,8 +37,6 @@ use crate::{
     types::{LeaderEpoch, Offset, PartitionKey, PartitionMap, align_up},
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::replica";
 /// Payloads from segments are copied below this length, bytes.
 const COPIED_MAX: usize = 64 << 10;
 /// How long a truncation may fail to read the batches before it until the partition goes offline.
@@ -78,7 +76,6 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// Any failure of the disk.
-    #[doc(hidden)]
     pub async fn store_high_watermarks(
         &self,
         dir: &Path,
@@ -195,7 +192,6 @@ impl<H: Host> Shard<H> {
         if to < high_watermark {
             let cause = format!("asked to truncate the log at {to}, below its high watermark {high_watermark}");
             tracing::error!(
-                target: LOG_TARGET,
                 partition = %partition.key,
                 "{cause}: refused, the partition is offline"
             );
@@ -305,7 +301,6 @@ impl<H: Host> Shard<H> {
                 partition.unreadable_during.set(Some((first, now)));
             } else {
                 tracing::error!(
-                    target: LOG_TARGET,
                     partition = %partition.key, %to, %error,
                     "the batches before a truncation stay unreadable: the partition is offline; check the disk"
                 );

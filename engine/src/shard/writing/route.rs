@@ -36,7 +36,6 @@ pub(super) enum Route {
 
 impl<H: Host> Shard<H> {
     /// Says when this shard writes runs.
-    #[doc(hidden)]
     pub fn set_runs(&self, runs: Runs) {
         self.0.disk.runs.set(runs);
     }

@@ -19,8 +19,6 @@ use crate::{
     types::{Offset, align_up},
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::segment_writes";
 /// At most one part in so many of the free disk is allocated ahead of the writes to one segment.
 const AHEAD_SHARE: u64 = 64;
 /// Pieces written between two flushes.
@@ -62,7 +60,6 @@ impl<H: Host> Shard<H> {
                 Ok(()) => self.written_directly(partition, &group),
                 Err(error) if error.is_not_opened() => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         partition = %partition.key,
                         %error,
                         "a segment cannot be opened for lack of file descriptors or memory; it is tried again"
@@ -93,7 +90,6 @@ impl<H: Host> Shard<H> {
         self.0.disk_space.refuse_clients();
         if !std::mem::replace(&mut partition.direct_writes.borrow_mut().lacks_space, true) {
             tracing::error!(
-                target: LOG_TARGET,
                 partition = %partition.key,
                 %error,
                 "a long batch waits for free space on the disk, and so do the later ones of its partition"
@@ -274,7 +270,6 @@ impl<H: Host> Shard<H> {
     pub(super) async fn give_back_room(&self, file: &SegmentFile<H::File>, path: &Path, end: u64) {
         if let Err(error) = file.shorten(align_up(end, BLOCK)).await {
             tracing::warn!(
-                target: LOG_TARGET,
                 file = %path.display(), %error,
                 "a segment stays longer than its batches"
             );
@@ -302,7 +297,6 @@ pub(super) fn segment_failed(partition: &Partition, error: &StorageError) {
         return;
     }
     tracing::error!(
-        target: LOG_TARGET,
         partition = %partition.key,
         %error,
         "the partition is offline: its segment cannot be written; what is acknowledged stays in the journal"

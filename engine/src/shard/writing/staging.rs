@@ -30,8 +30,6 @@ use crate::{
     shard::{Shard, partition::Partition, state::Completion},
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::staging";
 /// Staged batches gather for this long, and at most twice as long, before the journal writes them.
 /// Submitting a write takes the shard tens of µs in a virtual machine, and this keeps that below 1 %
 /// of its time.
@@ -164,7 +162,7 @@ impl<H: Host> Shard<H> {
             drop(turn);
             let Err(error) = prepared else {
                 if staging.journal.file().is_some() && std::mem::take(&mut is_logged) {
-                    tracing::info!(target: LOG_TARGET, %shard, "the memory journal works now");
+                    tracing::info!(%shard, "the memory journal works now");
                 }
                 let wanted = staging.wanted.wait(|| staging.is_wanted.get().then_some(()));
                 future::or(wanted, self.0.host.sleep(CHECK)).await;
@@ -172,7 +170,6 @@ impl<H: Host> Shard<H> {
             };
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %shard, %error, bytes = BLOCK + config.bytes,
                     "there is no usable memory journal, so topics with durability=memory wait for their writes; \
                      memory.journal.dir must be a writable tmpfs with room for one file per shard"
@@ -197,7 +194,6 @@ impl<H: Host> Shard<H> {
             staging.is_wanted.set(true);
             inner.host.remove_memory_file(&path);
             tracing::warn!(
-                target: LOG_TARGET,
                 file = %path.display(),
                 "the memory journal was removed or damaged; making a new one"
             );

@@ -8,7 +8,6 @@ use crate::store::{Store, Subject, VersionName};
 
 /// An operation of Kafka's ACLs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Operation {
     /// Reads schemas and settings.
     Describe,
@@ -31,7 +30,6 @@ pub trait Access {
 
 /// The rights on a cluster without ACLs.
 #[derive(Clone, Copy, Default, Debug)]
-#[non_exhaustive]
 pub struct Unrestricted;
 
 impl Access for Unrestricted {

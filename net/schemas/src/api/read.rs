@@ -166,7 +166,6 @@ pub(crate) fn has_version(store: &Store, subject: &str, id: SchemaId) -> bool {
                 .any(|context| store.with_id(context, id).any(is_meant))
         }),
         SchemaId::Guid(guid) => store.named_by_guid(guid).any(is_meant),
-        _ => false,
     }
 }
 

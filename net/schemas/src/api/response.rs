@@ -15,7 +15,6 @@ const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// An HTTP response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Response {
     /// The status code.
     pub status: u16,
@@ -53,7 +52,6 @@ impl From<Refusal> for Response {
 
 /// The result of a [`Call`](crate::Call) on one state of the store.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Decision {
     /// To be sent once `records` are committed.
     pub response: Response,

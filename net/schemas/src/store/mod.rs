@@ -48,7 +48,6 @@ pub(crate) struct Found<'a> {
 
 /// What the cluster knows of the log, beside its records.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
 pub struct Standing {
     /// The lowest id of a new schema. Lower ones may have belonged to records that the log has lost.
     pub id_min: i32,

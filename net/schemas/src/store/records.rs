@@ -21,7 +21,6 @@ pub const HIGHEST_ID_HEADER: &str = "millrace.highest.id";
 
 /// A record of `_schemas`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Record {
     /// JSON that says what the record is about.
     pub key: Vec<u8>,
@@ -42,7 +41,6 @@ impl Record {
 
 /// Why a record of the log has no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum SkippedRecord {
     /// The key is of a kind that only another registry knows, or is malformed.
     #[error("the key is unknown: {reason}")]

@@ -29,7 +29,7 @@ impl Registry {
     }
 
     pub(crate) fn call(&mut self, request: &str, body: &Value) -> Result<Value, Value> {
-        self.call_as(&Unrestricted::default(), request, body)
+        self.call_as(&Unrestricted, request, body)
     }
 
     #[track_caller]

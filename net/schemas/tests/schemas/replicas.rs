@@ -118,7 +118,7 @@ async fn serve(replica: &mut Replica, link: &mut Link<'_>, request: &str, body: 
     let (method, target) = request.split_once(' ').expect("a method and a target");
     let call = Call::parse(method, target, body.to_string().into()).expect("a route");
     replica.catch_up(link).await.map_err(|response| response.status)?;
-    match replica.serve(link, &call, &Unrestricted::default()).await {
+    match replica.serve(link, &call, &Unrestricted).await {
         response if response.status == 200 => Ok(serde_json::from_str(&response.body).expect("JSON")),
         response => Err(response.status),
     }
@@ -213,12 +213,7 @@ fn only_known_ids_are_served_without_the_log() {
     let mut replica = Replica::default();
     block_on(serve(&mut replica, link, "POST /subjects/s/versions", &numbered(1))).expect("registered");
     let lookups = replica.lookups();
-    let serves = |target| {
-        lookups.serve(
-            &Call::parse("GET", target, Vec::new()).expect("a route"),
-            &Unrestricted::default(),
-        )
-    };
+    let serves = |target| lookups.serve(&Call::parse("GET", target, Vec::new()).expect("a route"), &Unrestricted);
     assert!(serves("/schemas/ids/1").is_some());
     assert!(serves("/schemas/ids/2").is_none() && serves("/subjects/s/versions/latest").is_none());
     assert!(lookups.has_version("s", SchemaId::Number(1)));

@@ -180,8 +180,10 @@ fn after_a_loss_new_ids_begin_at_the_minimum_and_a_copy_calls_no_new_id_unknown(
     registry.register("a", &numbered(2));
     registry.ask("DELETE /subjects/gone");
     registry.ask("DELETE /subjects/gone?permanent=true");
-    let mut standing = Standing::default();
-    standing.is_copy = true;
+    let mut standing = Standing {
+        is_copy: true,
+        ..Standing::default()
+    };
     registry.store.set_standing(standing);
     assert_eq!(registry.refusal("GET /schemas/ids/1", NONE), 40403);
     assert_eq!(registry.refusal("GET /schemas/ids/3", NONE), 503);

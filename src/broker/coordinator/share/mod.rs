@@ -149,7 +149,6 @@ impl<P: Platform> ShareCoordinator<P> {
                 let memory_percent = self.empty.memory_percent();
                 Ok(LargeAnswer::Written { memory_percent })
             }
-            _ => Err(StateError::invalid("this version does not know the operation")),
         }
     }
 

@@ -128,7 +128,6 @@ impl<P: Platform> Transactions<P> {
     }
 
     /// Ids that this shard has evicted since it started.
-    #[doc(hidden)]
     pub fn evicted(&self) -> u64 {
         self.evictions.count.get()
     }

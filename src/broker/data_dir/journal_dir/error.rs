@@ -10,7 +10,6 @@ use thiserror::Error;
 
 /// Why a journal folder cannot be used.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum JournalDirError {
     /// The system refused an operation.
     #[error("cannot {operation} {path}: {source}")]

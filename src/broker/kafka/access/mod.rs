@@ -233,7 +233,6 @@ impl<R> Guard<R> {
 }
 
 /// The rights that a request needs.
-#[doc(hidden)]
 pub trait Restricted {
     type Response;
 

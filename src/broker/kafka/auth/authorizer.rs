@@ -172,7 +172,6 @@ impl Access {
     }
 
     /// The same client, without remembered decisions, so that it can go to another thread.
-    #[doc(hidden)]
     #[must_use]
     pub fn copy(&self) -> Self {
         Self {
@@ -186,7 +185,6 @@ impl Access {
     }
 
     /// The client's address.
-    #[doc(hidden)]
     #[must_use]
     pub fn host(&self) -> &str {
         &self.host
@@ -304,7 +302,6 @@ impl Access {
     }
 
     /// Whether the client may do something that it does not do now.
-    #[doc(hidden)]
     pub fn judge(
         &self,
         rules: &Authorizer,
@@ -334,7 +331,6 @@ impl Access {
     }
 
     /// Writes to the log what the client does, or is not allowed to do.
-    #[doc(hidden)]
     pub fn note(&self, wanted: Operation, resource: &'static str, name: &str, allowed: bool) {
         audit::note(Deed {
             principal: &self.principal(),

@@ -7,7 +7,6 @@
 
 pub mod audit;
 pub mod authorizer;
-#[doc(hidden)]
 pub mod basic;
 pub mod certificate;
 pub(super) mod delegation;

@@ -13,9 +13,6 @@ use ureq::Agent;
 
 pub use crate::host::https::tls_config;
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::kafka::provider_keys";
-
 /// Time for one request.
 const REQUEST: Duration = Duration::from_secs(5);
 /// Time between two requests. Tokens with invented keys cause no more.
@@ -77,7 +74,7 @@ impl ProviderKeys {
 /// providers also list an encryption key.
 pub(super) fn log_left_out(keys: &KeySet) {
     for reason in keys.left_out() {
-        tracing::info!(target: LOG_TARGET, "OAUTHBEARER: {reason}");
+        tracing::info!("OAUTHBEARER: {reason}");
     }
 }
 
@@ -111,7 +108,7 @@ impl Fetcher {
                 }
                 Err(error) => {
                     let url = self.url.rsplit('@').next();
-                    tracing::warn!(target: LOG_TARGET, url, error, "cannot fetch the keys of the identity provider");
+                    tracing::warn!(url, error, "cannot fetch the keys of the identity provider");
                     at + PAUSE
                 }
             };

@@ -61,9 +61,7 @@ pub enum SecurityError {
 }
 
 /// Why a listener cannot be secured: [`SecurityError`], which cannot grow, and later reasons.
-#[doc(hidden)]
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum ListenerSecurityError {
     /// A setting cannot be used.
     #[error(transparent)]
@@ -135,7 +133,6 @@ impl Security {
     ///
     /// # Errors
     /// [`ListenerSecurityError`].
-    #[doc(hidden)]
     pub fn of_listener(
         given: &StaticSettings,
         listener: usize,

@@ -23,7 +23,6 @@ use crate::{
 const SHOWN_MAX: usize = 100;
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum AdminCommand {
     Mirror(mirror::Command),
     Restore(restore::Command),

@@ -90,7 +90,6 @@ impl Arguments for CoresChange {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Action {
     Pin {
         cores: usize,

@@ -32,9 +32,6 @@ use crate::{
     },
 };
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::kafka::create";
-
 /// Id of a created topic, or why it was not created.
 pub type Created = Result<Uuid, Failure>;
 
@@ -161,13 +158,12 @@ pub async fn automatically(service: &Rc<Service<impl NodePlatform>>, mut names: 
     let results = topics(service, new, false).await;
     for (name, result) in names.into_iter().zip(results) {
         match result {
-            Ok(_) => tracing::info!(target: LOG_TARGET, topic = name, "created a topic automatically"),
+            Ok(_) => tracing::info!(topic = name, "created a topic automatically"),
             // Another request has created it in the meantime.
             Err(f) if f.error == ResponseError::TopicAlreadyExists => {}
             Err(failure) => {
                 if let Some(before) = service.refused_creations.note() {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         topic = name,
                         reason = failure.message,
                         before,

@@ -2,12 +2,10 @@
 
 pub mod acls;
 pub mod check;
-#[doc(hidden)]
 pub mod commands;
 pub(super) mod commits;
 pub mod configs;
 pub mod core_dirs;
-#[doc(hidden)]
 pub mod cores;
 pub mod create;
 pub mod dead_letters;
@@ -20,14 +18,10 @@ pub mod quota_entities;
 pub mod raft_voters;
 pub mod repeats;
 pub mod revocations;
-#[doc(hidden)]
 pub mod set_aside;
 pub mod share_offsets;
-#[doc(hidden)]
 pub mod survival;
-#[doc(hidden)]
 pub mod tier_status;
 pub mod topics;
 pub mod transactions;
-#[doc(hidden)]
 pub mod usage;

@@ -33,7 +33,6 @@ pub fn voters(node: &Node<impl NodePlatform>) -> Vec<NodeId> {
 ///
 /// # Errors
 /// The broker is stopping.
-#[doc(hidden)]
 pub async fn of_cluster(node: &Rc<Node<impl NodePlatform>>) -> Result<Survival, Stopping> {
     let voters = node.router.call(node, 0, |node| async move { voters(&node) }).await?;
     // Without a quorum nobody fences the nodes that are down, and the verdict is certain.

@@ -196,7 +196,6 @@ async fn run(service: &Rc<Service>, mut stream: TcpStream, address: SocketAddr, 
 
 /// As [`serve`], for a connection without a socket or TLS. `hung_up` ends when the client has
 /// closed the connection, even if some of its bytes are unread.
-#[doc(hidden)]
 pub async fn serve_stream(
     service: Rc<Service<impl NodePlatform>>,
     (read, write): (impl AsyncRead + Unpin + 'static, impl AsyncWrite + Unpin + 'static),

@@ -8,9 +8,6 @@ use millrace_net::kafka::apis::Api;
 pub use crate::kafka::service::probe::run as watch_pauses;
 use crate::{kafka::service::Service, node::services::NodePlatform};
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::kafka::slow_requests";
-
 /// When a request ended its stages.
 #[derive(Clone, Copy, Debug)]
 pub struct Stages {
@@ -66,7 +63,6 @@ impl Stages {
         let began = service.context.host.uptime().saturating_sub(now - self.began);
         let journal = service.context.engine.counters().journal_delays.longest_since(began);
         tracing::warn!(
-            target: LOG_TARGET,
             ?api,
             %peer,
             all_ms = ms(self.began, now),

@@ -12,9 +12,6 @@ use std::{
 
 use millrace_cluster::access::quota::{QuotaEntity, QuotaKey};
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::kafka::quotas";
-
 /// By how much a client may differ from its rate, as the time in which the rate makes up for it.
 pub struct Tolerance {
     /// What it may be ahead.
@@ -105,7 +102,6 @@ fn forget_smallest_debts(all: &mut BucketMap, now: Duration) {
     let (largest, before) = (*debts.select_nth_unstable(last).1, all.len());
     all.retain(|_, bucket| !is_absent(bucket) || bucket.debt(now) > largest);
     tracing::warn!(
-        target: LOG_TARGET,
         forgotten = before - all.len(),
         largest_debt_s = largest.as_secs(),
         "more than {ABSENT_MAX} clients have left with a used-up quota, and the smallest debts are forgotten: \

@@ -34,7 +34,6 @@ const CLIENT_ID_MAX: usize = 100;
 
 /// A request that has waited for more than a second.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct LongWait {
     pub host: IpAddr,
     pub client_id: String,

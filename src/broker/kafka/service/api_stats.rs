@@ -13,7 +13,6 @@ struct Requests {
 }
 
 /// As [`RequestReport`], for any API.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ApiReport {
     pub api: Api,
@@ -41,7 +40,6 @@ pub struct ApiStats {
 }
 
 /// Administrative commands by their label and their outcome.
-#[doc(hidden)]
 pub type CommandCounts = BTreeMap<(&'static str, &'static str), u64>;
 
 impl ApiStats {
@@ -70,14 +68,12 @@ impl ApiStats {
         *self.commands.borrow_mut().entry((label, outcome)).or_default() += 1;
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn commands(&self) -> CommandCounts {
         self.commands.borrow().clone()
     }
 
     /// All APIs that were asked for.
-    #[doc(hidden)]
     #[must_use]
     pub fn by_api(&self) -> Vec<ApiReport> {
         let all = self.apis.borrow();

@@ -17,7 +17,6 @@ use uuid::Uuid;
 use crate::shard::view::View;
 
 /// Difference between the broker ids of a node's cores. Node ids are smaller.
-#[doc(hidden)]
 pub const ID_STEP: i32 = 100_000;
 
 /// The node that a broker id stands for, which may be the id of one of its cores. Unknown ids are

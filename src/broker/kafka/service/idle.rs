@@ -17,9 +17,6 @@ use millrace_net::traffic::Traffic;
 use super::Service;
 use crate::{log_rate_limiter::LogRateLimiter, node::services::NodePlatform, shard::context::Context};
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::kafka::idle";
-
 /// Time without any progress in receiving a request or sending a response.
 const STUCK: Duration = Duration::from_secs(30);
 /// Checks of all connections in that time.
@@ -151,11 +148,11 @@ impl Connections {
             let still = now.duration_since(watched.since);
             if waits && still >= patience.still_max {
                 if let Some(before) = self.closed.note() {
-                    tracing::warn!(target: LOG_TARGET, peer = %watched.peer, still_s = still.as_secs(), before,
+                    tracing::warn!(peer = %watched.peer, still_s = still.as_secs(), before,
                         "closed a connection: the client sent its request, or read the response, too slowly");
                 }
             } else if idle_max.is_some_and(|max| still >= max) {
-                tracing::debug!(target: LOG_TARGET, peer = %watched.peer, "closed a connection: connections.max.idle.ms is reached");
+                tracing::debug!(peer = %watched.peer, "closed a connection: connections.max.idle.ms is reached");
             } else {
                 return true;
             }
@@ -202,7 +199,6 @@ async fn make_room(service: &Service<impl NodePlatform>) {
         && let Some(before) = service.connections.crowded.note()
     {
         tracing::warn!(
-            target: LOG_TARGET,
             closed,
             before,
             "closed connections: their clients do not read, and unread responses take too much memory"

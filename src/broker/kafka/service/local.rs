@@ -141,10 +141,8 @@ pub struct Local {
     /// Set once the sockets accept connections. Never set without `local.socket.dir`.
     pub(crate) offer: OnceCell<Arc<Offer>>,
     /// Memory for rings.
-    #[doc(hidden)]
     pub rings: Rc<Budget>,
     /// Open local connections, with or without a ring.
-    #[doc(hidden)]
     pub connections: Cell<usize>,
 }
 

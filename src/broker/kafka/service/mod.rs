@@ -5,7 +5,6 @@
 //! [`share_sessions`], [`quotas`] (how fast clients may be), [`idle`] (closes connections without
 //! traffic), `certificates` (ends connections with invalid ones) and [`api_stats`].
 
-#[doc(hidden)]
 pub mod admission;
 pub mod api_stats;
 mod certificates;
@@ -20,7 +19,6 @@ pub mod quotas;
 mod reply;
 pub mod sessions;
 pub mod share_sessions;
-#[doc(hidden)]
 pub mod subscriptions;
 mod unappended;
 
@@ -137,7 +135,6 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     /// Connections of this shard.
     pub connections: Connections,
     /// Requests that wait because this shard is saturated.
-    #[doc(hidden)]
     pub admission: Admission,
     /// Sockets and rings for clients on this host.
     pub local: Local,
@@ -150,7 +147,6 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     /// Memory for what connections keep between their fetches.
     pub(crate) watches: Rc<Budget>,
     /// Subscriptions of this shard's connections.
-    #[doc(hidden)]
     pub subscriptions: Rc<Subscriptions>,
     /// Memory for requests.
     pub requests: RequestMemory,
@@ -193,7 +189,6 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     /// Limits log lines about slow requests.
     pub slow_requests: LogRateLimiter,
     /// The way to the built-in schema registry.
-    #[doc(hidden)]
     pub schemas: Schemas,
     certificates: Certificates,
     mirrors: OnceCell<Rc<Mirrors<P>>>,
@@ -280,12 +275,10 @@ impl<P: NodePlatform> Service<P> {
         Rc::clone(self.mirrors.get_or_init(|| Mirrors::new(&self.node, router, access)))
     }
 
-    #[doc(hidden)]
     pub fn tiering(&self) -> &Rc<Tiering<P>> {
         &self.tiering
     }
 
-    #[doc(hidden)]
     pub fn mirrors(&self) -> &Rc<Mirrors<P>> {
         self.mirrors
             .get()

@@ -10,9 +10,6 @@ use millrace_net::kafka::{
 use super::Service;
 use crate::node::services::NodePlatform;
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::kafka::dispatch";
-
 /// What is sent back.
 pub enum Reply {
     /// A response.
@@ -40,7 +37,7 @@ impl Reply {
                 reply(encoded.bytes)
             }
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "cannot encode a response; closing the connection");
+                tracing::error!(%error, "cannot encode a response; closing the connection");
                 Self::Close
             }
         }

@@ -41,8 +41,6 @@ use crate::{
     node::services::NodePlatform,
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_broker::mirror::promote";
 /// Time that another attempt gets to finish under its seal. After that it counts as cut off.
 const SEAL_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -265,7 +263,7 @@ async fn finish<P: NodePlatform>(
         );
         MirrorError::all(&promoted.await)?;
         let (topics, groups) = (stage.topics.len(), stage.groups.len());
-        tracing::info!(target: LOG_TARGET, mirror = name, topics, groups, "a stage of a mirror is promoted");
+        tracing::info!(mirror = name, topics, groups, "a stage of a mirror is promoted");
     } else {
         store_switch_offsets(mirrors, (name, sealed), &reports, Some(now_ms)).await?;
         mirrors.enter(name, sealed, Phase::Promoted).await?;

@@ -50,8 +50,6 @@ use crate::{
     replication::partition_operations::{Append, AppendRequest, append::Origin},
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_broker::mirror::descriptions";
 /// Different descriptions of one source.
 const DESCRIPTIONS_MAX: usize = 100_000;
 const FETCH_BYTES: i32 = 1 << 20;
@@ -341,7 +339,6 @@ async fn catch_up<P: NodePlatform>(
                 .await;
             let mut new = found.unwrap_or_else(|reason| {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     mirror = name,
                     base_offset,
                     reason,

@@ -36,8 +36,6 @@ use crate::{
     shard::topics::OFFSETS_TOPIC,
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_broker::mirror::stale_offsets";
 /// Bytes of one response. It may have 1 MiB, and an escape in JSON takes up to six bytes.
 const PAGE_BYTES: usize = 128 << 10;
 
@@ -176,7 +174,6 @@ pub(in crate::mirror) async fn remove<P: NodePlatform>(
             continue;
         }
         tracing::info!(
-            target: LOG_TARGET,
             mirror = name,
             group,
             ?topics,

@@ -39,8 +39,6 @@ use crate::{
     node::{held_names, services::NodePlatform},
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_broker::mirror::steward";
 /// Time between two rounds.
 const PAUSE: Duration = Duration::from_secs(5);
 /// Longest time between two looks for a source that has not responded since the promotion.
@@ -75,7 +73,7 @@ pub(in crate::mirror) async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, mi
         let problems = abridged(errors.iter().map(ToString::to_string).collect());
         let before = mirror.problems.replace(problems.clone());
         for problem in problems.iter().filter(|problem| !before.contains(problem)) {
-            tracing::warn!(target: LOG_TARGET, mirror = name, problem, "a mirror has a problem");
+            tracing::warn!(mirror = name, problem, "a mirror has a problem");
         }
         context.sleep(PAUSE).await;
     }
@@ -116,7 +114,6 @@ impl Watcher {
         found.unwrap_or_else(|error| {
             if since.is_none() {
                 tracing::info!(
-                    target: LOG_TARGET,
                     mirror = mirror.name,
                     %error,
                     "the source of a promoted mirror cannot be watched"

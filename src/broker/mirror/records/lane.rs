@@ -51,8 +51,6 @@ use crate::{
     tiering,
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_broker::mirror::lane";
 /// Time between two looks for work.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// The source responds after this time if it has no records.
@@ -239,7 +237,6 @@ impl<P: NodePlatform> Lane<P> {
             {
                 let (mirror, topic, partition) = (&self.mirror.name, &*asked.topic, asked.key.partition);
                 tracing::warn!(
-                    target: LOG_TARGET,
                     mirror,
                     topic,
                     partition,
@@ -548,7 +545,6 @@ impl<P: NodePlatform> Lane<P> {
             let (from, finding) = missing::place(asked.position.end.0, due, starts[&named]..ends[&named], since);
             if let Some(Finding::Deleted(offsets)) = &finding {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     mirror = self.mirror.name,
                     topic = &*asked.topic,
                     partition = key.partition,
@@ -699,7 +695,6 @@ impl<P: NodePlatform> Lane<P> {
         // Otherwise the next fetch finds the same fault.
         if noted.await.is_empty() {
             tracing::error!(
-                target: LOG_TARGET,
                 mirror = name,
                 topic = &*asked.topic,
                 partition = key.partition,

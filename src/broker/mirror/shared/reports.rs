@@ -31,8 +31,6 @@ use crate::{
     },
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_broker::mirror::reports";
 /// Longest wait for the commit of aborts. It is below the timeout of a call between nodes.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
 
@@ -204,7 +202,6 @@ pub(in crate::mirror) async fn abort<P: NodePlatform>(
             .only_if(|| is_due().then_some(()).ok_or(BrokerError::NotLeader));
         last = Some(request.submit(&mirrors.node.replication).await?);
         tracing::warn!(
-            target: LOG_TARGET,
             mirror = name, partition = %key, producer_id, first_offset = transaction.first_offset.0,
             "a failover has aborted a transaction of the source"
         );

@@ -33,8 +33,6 @@ use crate::{
     shard::context::Context,
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_broker::mirror::state";
 /// Longest wait for metadata that another node has. It is below the timeout of a call between nodes.
 const METADATA_PATIENCE: Duration = Duration::from_secs(2);
 /// Time between two logins that the source rejects. Each reads the client file anew.
@@ -233,7 +231,7 @@ impl<P: NodePlatform> Mirrors<P> {
         let next = link.in_phase(phase);
         self.replace(name, Some(link), Some(&next)).await?;
         if phase != link.phase {
-            tracing::info!(target: LOG_TARGET, mirror = name, state = phase.name(), "a mirror has changed its state");
+            tracing::info!(mirror = name, state = phase.name(), "a mirror has changed its state");
         }
         Ok(next)
     }

@@ -6,7 +6,7 @@ use millrace_cluster::{metadata::MetadataRecord, raft::DroppedChanges};
 use millrace_engine::{LeaderEpoch, Offset, host::Host};
 use uuid::Uuid;
 
-use super::{LOG_TARGET, QuorumDriver};
+use super::QuorumDriver;
 use crate::shard::{
     set_aside::{self, Entry, Form},
     topics::METADATA_KEY,
@@ -30,7 +30,7 @@ impl QuorumDriver {
             match save(host, data_dir, &changes).await {
                 Ok(entry) => {
                     tracing::error!(
-                        target: LOG_TARGET, file = %entry.path().display(),
+                        file = %entry.path().display(),
                         "the other voters have gone on without the last changes of the metadata that this node has, \
                          which may or may not have been acknowledged. The file lists them: repeat those of topics, \
                          settings and ACLs that are missing, and dismiss it"
@@ -39,7 +39,7 @@ impl QuorumDriver {
                 }
                 Err(error) => {
                     tracing::error!(
-                        target: LOG_TARGET, %error,
+                        %error,
                         "cannot set aside the changes of the metadata that the other voters have gone on without. This \
                          node follows no further changes until it can write to the folder set-aside"
                     );

@@ -24,7 +24,6 @@ pub async fn open_log<H: Host>(engine: &Shard<H>, recovered: Option<LogState>) -
 
 /// As [`open_log`]. For a damaged log it returns the records before the damage and the error, and
 /// the log can still be [cleared](clear_log). Call it before the shard has other partitions.
-#[doc(hidden)]
 pub async fn read_log<H: Host>(
     engine: &Shard<H>,
     recovered: Option<LogState>,
@@ -58,7 +57,6 @@ pub async fn read_log<H: Host>(
 }
 
 /// Deletes all records of the metadata log.
-#[doc(hidden)]
 pub async fn clear_log<H: Host>(engine: &Shard<H>) -> Result<(), MetadataError> {
     let log = engine.partition(&METADATA_KEY).expect("the log is open");
     delete_before(engine, log.status().log_end).await

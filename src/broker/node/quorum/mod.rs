@@ -24,16 +24,12 @@ use millrace_cluster::{
 use millrace_engine::{host::Host, sync::WaitList};
 
 pub(crate) use self::changes::Decide;
-#[doc(hidden)]
 pub use self::log::{clear_log, read_log};
 pub use self::{
     link::QuorumLink,
     log::{begin_log, open_log},
 };
 use crate::{error::MetadataError, shard::context::Context};
-
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::quorum";
 
 /// Interval of the Raft clock.
 const TICK: Duration = Duration::from_millis(20);
@@ -318,7 +314,6 @@ impl QuorumDriver {
             return;
         }
         tracing::warn!(
-            target: LOG_TARGET,
             leader = %node,
             "the leader of the metadata quorum has died; starting an election"
         );
@@ -331,7 +326,7 @@ impl QuorumDriver {
         host.sleep(TICK + TICK * 2 * rank as u32).await;
         let begun = self.quorum.borrow_mut().campaign();
         if let Err(error) = begun {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot start an election");
+            tracing::warn!(%error, "cannot start an election");
         }
         self.wake();
     }
@@ -369,7 +364,7 @@ impl QuorumDriver {
     }
 
     fn fail(&self, error: String) {
-        tracing::error!(target: LOG_TARGET, error, "this node's member of the metadata quorum has failed");
+        tracing::error!(error, "this node's member of the metadata quorum has failed");
         *self.failed.borrow_mut() = Some(error);
         self.changed.wake_all();
     }

@@ -12,8 +12,6 @@ use super::{
 };
 use crate::{error::MetadataError, shard::topics::METADATA_KEY};
 
-/// Name of this module in the log and in `logging.level`.
-const LOG_TARGET: &str = "millrace::coordinator::quorum::steps";
 /// Time after which a snapshot that has found no room on the disk is tried again.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(10);
 /// Free space that a snapshot needs beside twice its size, for its segment's header and the checkpoint after it.
@@ -90,7 +88,7 @@ impl QuorumDriver {
         // A write that fails would stop the broker, and the log still has all that the snapshot has.
         if engine.free_bytes() < 2 * snapshot.bytes() + SNAPSHOT_MARGIN_BYTES {
             tracing::error!(
-                target: LOG_TARGET, bytes = snapshot.bytes(),
+                bytes = snapshot.bytes(),
                 "the disk has no room for a snapshot of the metadata: free some space"
             );
             self.snapshot_retry.set(self.now() + SNAPSHOT_RETRY);
@@ -166,9 +164,9 @@ impl QuorumDriver {
         };
         if leads && self.leads.get().is_none() {
             self.leads.set(Some(self.now()));
-            tracing::info!(target: LOG_TARGET, term, "this node leads the metadata quorum");
+            tracing::info!(term, "this node leads the metadata quorum");
         } else if !leads && self.leads.take().is_some() {
-            tracing::info!(target: LOG_TARGET, term, "this node no longer leads the metadata quorum");
+            tracing::info!(term, "this node no longer leads the metadata quorum");
         }
         if leader.is_none() || leader == self.leader.get() {
             return false;
@@ -177,7 +175,7 @@ impl QuorumDriver {
         let before = self.leader.replace(leader);
         self.led_before.set(before.filter(|n| *n != self.node_id));
         if let Some(leader) = leader.filter(|n| *n != self.node_id) {
-            tracing::info!(target: LOG_TARGET, %leader, term, "the metadata quorum has a leader");
+            tracing::info!(%leader, term, "the metadata quorum has a leader");
         }
         true
     }

@@ -118,7 +118,6 @@ pub trait Client {
     /// Notes that one of its appends is held back, until the result is dropped.
     fn hold_back(&self) -> impl Sized;
     /// How long an append may wait for followers to have room. By default there is no limit.
-    #[doc(hidden)]
     fn patience(&self) -> Option<Duration> {
         None
     }

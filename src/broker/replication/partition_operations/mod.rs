@@ -11,7 +11,6 @@ mod wait;
 
 #[cfg(not(test))]
 pub use self::compat::{append, append_if, append_marker, append_own};
-#[doc(hidden)]
 pub use self::read::read_waiting;
 pub(crate) use self::{
     append::AppendRequest,

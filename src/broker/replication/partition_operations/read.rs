@@ -398,7 +398,6 @@ pub(crate) fn is_missing<P: Platform>(replication: &Replication<P>, slot: &Slot,
 
 /// Reads at least one batch, for a reader that cannot wait for records as a fetch does. It waits for a
 /// download from the object store, for at most `patience`, and then returns no records.
-#[doc(hidden)]
 pub async fn read_waiting<P: Platform>(
     replication: &Rc<Replication<P>>,
     read: &Read,

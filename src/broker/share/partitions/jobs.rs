@@ -21,7 +21,6 @@ const CROWDING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Asks a node for the [`TopicJobs`] of one group.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct JobsQuery {
     pub group: String,
 }
@@ -39,7 +38,6 @@ impl Arguments for JobsQuery {
 
 /// Numbers of records. Programs of other versions read this, so fields are only added.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Jobs {
     /// Offsets that wait for their first delivery.
     pub delayed: u64,
@@ -57,7 +55,6 @@ pub struct Jobs {
 
 /// Counts of one shard for metrics, beside those of [`Totals`](super::Totals).
 #[derive(Clone, Copy, Default, Debug)]
-#[non_exhaustive]
 pub struct JobTotals {
     /// Offsets that were deleted before a group had finished them, since the start.
     pub expired: u64,
@@ -87,7 +84,6 @@ impl Jobs {
 
 /// The jobs of one group in one topic.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TopicJobs {
     pub group: String,
     pub topic: String,
@@ -210,7 +206,6 @@ fn crowding_warning(group: &str, place: &str, is_stopped: bool) -> String {
 }
 
 impl<P: Platform> SharePartitions<P> {
-    #[doc(hidden)]
     #[must_use]
     pub fn job_totals(&self) -> JobTotals {
         let by_group = self.by_group.borrow();
@@ -237,7 +232,6 @@ impl<P: Platform> SharePartitions<P> {
     }
 
     /// The topics of this shard in which a group has anything to report.
-    #[doc(hidden)]
     pub fn jobs(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<TopicJobs> {
         let context = &self.replication.context;
         let now_ms = context.monotonic_ms();

@@ -21,7 +21,6 @@ mod batches;
 mod failed_jobs;
 mod fetch;
 mod instance;
-#[doc(hidden)]
 pub mod jobs;
 mod room;
 mod start;

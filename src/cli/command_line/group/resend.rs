@@ -42,7 +42,6 @@ pub(super) fn is_progress(cluster: &mut Cluster, name: &str) -> Result<bool, Cli
 }
 
 #[derive(Args)]
-#[non_exhaustive]
 pub struct Resend {
     /// Name of the share group.
     group: String,

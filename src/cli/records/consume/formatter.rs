@@ -10,7 +10,6 @@ use millrace_client::consumer::Record;
 use crate::text::Encoding;
 
 /// What can be printed of a record, in the order of the output.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Column {
     Timestamp,
@@ -22,7 +21,6 @@ pub enum Column {
 }
 
 /// The properties of Kafka's `DefaultMessageFormatter`.
-#[doc(hidden)]
 pub struct Formatter {
     pub columns: Vec<Column>,
     /// Between any two columns.

@@ -70,7 +70,6 @@ pub struct Consume {
 }
 
 /// What Kafka's console consumer reads.
-#[doc(hidden)]
 pub struct Following {
     pub topics: Vec<String>,
     pub partition: Option<i32>,

@@ -3,7 +3,6 @@
 use thiserror::Error;
 
 /// The properties of Kafka's `LineMessageReader`. No separator is empty.
-#[doc(hidden)]
 pub struct LineReader {
     pub parses_key: bool,
     pub key_separator: String,

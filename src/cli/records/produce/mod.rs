@@ -105,7 +105,6 @@ enum Input {
     Json,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Default, ValueEnum)]
 pub enum Codec {
     #[default]
@@ -153,7 +152,6 @@ impl Produce {
 ///
 /// # Errors
 /// As [`Produce::run`].
-#[doc(hidden)]
 pub fn write_lines(target: Target, topic: String, reader: LineReader, compression: Codec) -> Result<(), ClientError> {
     let options = Options {
         topic: Some(topic),

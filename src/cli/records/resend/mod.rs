@@ -39,7 +39,6 @@ const CLOCK_SKEW_MS: i64 = 1_000;
 
 /// Numbers of records of the dead-letter topic.
 #[derive(Clone, Copy, Default, Serialize)]
-#[non_exhaustive]
 pub struct Resent {
     /// Letters whose jobs were written again.
     pub resent: u64,

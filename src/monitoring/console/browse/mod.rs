@@ -81,7 +81,6 @@ pub struct Found {
 
 /// What a `read_committed` reader has to know besides the batches.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Decided {
     /// The last stable offset.
     pub last_stable_offset: i64,

@@ -21,9 +21,11 @@ pub(crate) fn topic_spec(name: &str, partitions: i32) -> TopicSpec {
 }
 
 pub(crate) fn subtopology(id: &str, sources: &[&str], change: impl FnOnce(&mut Subtopology)) -> Subtopology {
-    let mut one = Subtopology::default();
-    one.id = id.into();
-    one.sources = sources.iter().map(|name| (*name).into()).collect();
+    let mut one = Subtopology {
+        id: id.into(),
+        sources: sources.iter().map(|name| (*name).into()).collect(),
+        ..Subtopology::default()
+    };
     change(&mut one);
     one
 }
@@ -61,8 +63,10 @@ impl Thread {
         if self.epoch == 0 {
             return self.join.clone();
         }
-        let mut heartbeat = StreamsHeartbeat::default();
-        heartbeat.member = self.join.member.clone();
+        let mut heartbeat = StreamsHeartbeat {
+            member: self.join.member.clone(),
+            ..StreamsHeartbeat::default()
+        };
         heartbeat.member.member_epoch = self.epoch;
         heartbeat.owned = Some(self.tasks.clone()).filter(|tasks| self.reported.as_ref() != Some(tasks));
         heartbeat.endpoints_epoch = self.endpoints_epoch;
@@ -108,15 +112,17 @@ impl App {
     }
 
     pub(crate) fn thread(&self, id: &str, process: &str) -> Thread {
-        let mut join = StreamsHeartbeat::default();
-        join.member = Heartbeat {
-            topics: None,
-            owned: None,
-            ..Client::new(id).full
+        let join = StreamsHeartbeat {
+            member: Heartbeat {
+                topics: None,
+                owned: None,
+                ..Client::new(id).full
+            },
+            topology: Some(Arc::clone(&self.topology)),
+            owned: Some(Tasks::default()),
+            process_id: Some(process.into()),
+            ..StreamsHeartbeat::default()
         };
-        join.topology = Some(Arc::clone(&self.topology));
-        join.owned = Some(Tasks::default());
-        join.process_id = Some(process.into());
         Thread {
             join,
             epoch: 0,

@@ -25,8 +25,6 @@ use crate::{
     types::Offset,
 };
 
-/// The name by which `logging.level` filters the lines of this module.
-const LOG_TARGET: &str = "millrace_engine::shard::write_back";
 /// Pause after a pass that failed, or carried batches forward.
 const RETRY: Duration = Duration::from_secs(1);
 /// Partitions written side by side while appends go on: each may have a flush in the disk's queue,
@@ -83,14 +81,12 @@ impl<H: Host> Shard<H> {
                         inner.disk_space.set_blocked(true);
                         self.trim_recent();
                         tracing::error!(
-                            target: LOG_TARGET,
                             shard = %inner.config.shard,
                             %error,
                             "write-back waits for free space on the disk"
                         );
                     } else {
                         tracing::error!(
-                            target: LOG_TARGET,
                             shard = %inner.config.shard,
                             %error,
                             "write-back failed and is tried again in a second"
