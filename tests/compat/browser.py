@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 from playwright.sync_api import expect, sync_playwright
+from programs import SOURCES
 
 CHROMIUM = shutil.which("chromium")
 needs_chromium = pytest.mark.skipif(not CHROMIUM, reason="needs chromium")
@@ -13,6 +14,7 @@ QUIET = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-backgro
          "--disable-component-update", "--disable-sync"]
 DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 375, "height": 740}
 TIMEOUT_MS = 60_000
+LAYOUT_FAULTS = (SOURCES / "layout_faults.js").read_text()
 
 expect.set_options(timeout=TIMEOUT_MS)
 

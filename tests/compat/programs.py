@@ -6,7 +6,8 @@ import pathlib
 import pytest
 from conftest import BINARY
 
-HERE = pathlib.Path(__file__).parent
+# Of the clients in other languages.
+SOURCES = pathlib.Path(__file__).parent
 GO = os.environ.get("MILLRACE_TEST_GO", "")
 JS = os.environ.get("MILLRACE_TEST_JS", "")
 MODULES = str(pathlib.Path(JS) / "node_modules")

@@ -10,7 +10,7 @@ import pytest
 from conftest import SMALL_JOURNAL_BYTES
 from guides import TIMEOUT, Terminal, blocks, eventually, sections
 from kafka_tools import JAVA_OPTIONS, LIB, needs_java
-from programs import GO, HERE, JS, MODULES
+from programs import GO, JS, MODULES, SOURCES
 
 PAGE = sections("connect.md")
 SETTINGS = {"cores": 1, "journal.bytes": SMALL_JOURNAL_BYTES, "group.initial.rebalance.delay.ms": 0}
@@ -34,7 +34,7 @@ def install_client(terminal, language):
         terminal.type(f"export JAVA_TOOL_OPTIONS={shlex.quote(terminal.environment['JAVA_TOOL_OPTIONS'])}")
     elif language == "go":
         for name in ("go.mod", "go.sum"):
-            shutil.copy(HERE / "go" / name, terminal.folder)
+            shutil.copy(SOURCES / "go" / name, terminal.folder)
         terminal.type("export GOPROXY=off")
     elif language == "js":
         (terminal.folder / "node_modules").symlink_to(MODULES)
@@ -100,5 +100,5 @@ def test_a_program_produces_consumes_commits_and_leaves(title, language, setting
     ("Node.js", "js/package.json", r'"kafkajs": "(.*?)"'),
 ])
 def test_the_page_names_the_tested_version(title, file, pattern):
-    version = re.search(pattern, (HERE / file).read_text())[1]
+    version = re.search(pattern, (SOURCES / file).read_text())[1]
     assert f"{version}`" in PAGE[title]

@@ -5,13 +5,12 @@ With MILLRACE_TEST_SCREENSHOTS=FOLDER, every page is saved there in each size an
 import contextlib
 import json
 import os
-import pathlib
 import re
 import types
 import urllib.parse
 
 import pytest
-from browser import DESKTOP, PHONE, Tab, chromium, needs_chromium
+from browser import DESKTOP, LAYOUT_FAULTS, PHONE, Tab, chromium, needs_chromium
 from commands import run
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
@@ -21,7 +20,6 @@ from playwright.sync_api import expect
 pytestmark = needs_chromium
 
 SCREENSHOTS = os.environ.get("MILLRACE_TEST_SCREENSHOTS")
-LAYOUT_FAULTS = pathlib.Path(__file__).with_name("layout_faults.js").read_text()
 ORDERS, LOGS = 360, 52
 # 2026-01-31 09:00:00 in the browser's zone. Order N is N seconds later, in partition N % 3.
 FIRST_MS = 1_769_817_600_000

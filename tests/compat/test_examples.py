@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from conftest import ROOT
 from faults import ROUNDS, Faults, example, sizes, start_cluster
-from programs import EXAMPLES
+from programs import EXAMPLES, SOURCES
 from shell import run
 
 pytestmark = pytest.mark.runs("examples")
@@ -147,7 +147,7 @@ def test_java_and_librdkafka_write_and_read_the_same_bytes(make_cluster):
     producer.produce("ticks", tick(b"RDKAFKA1", 1_000, 3), partition=0, headers=headers)
     assert producer.flush(30) == 0
     stated = [part for name, value in headers for part in (name, value.hex())]
-    kafka_tools.run_alone(ROOT / "tests/compat/java/ProduceBytes.java", cluster.bootstrap, "ticks", tick(b"FROMJAVA", 65, 66).hex(), *stated)
+    kafka_tools.run_alone(SOURCES / "java/ProduceBytes.java", cluster.bootstrap, "ticks", tick(b"FROMJAVA", 65, 66).hex(), *stated)
 
     aggregate, totals = example(cluster, "aggregate"), example(cluster, "totals")
     totals.wait("the totals", lambda: latest(totals) == {"RDKAFKA1": (1, 3, 1_000, 1_000), "FROMJAVA": (1, 66, 65, 65)})

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 from logins import ADMIN, AUTHORIZER, start
-from programs import GO, HERE, JS, MODULES, RUST
+from programs import GO, JS, MODULES, RUST, SOURCES
 
 SUITE = os.environ.get("MILLRACE_TEST_KAFKA_PYTHON", "")
 
@@ -25,7 +25,7 @@ def test_go(broker, client):
 
 @pytest.mark.skipif(not JS, reason="needs node and npm")
 def test_kafkajs(broker):
-    run("node", HERE / "js" / "kafkajs.js", broker.bootstrap, NODE_PATH=MODULES)
+    run("node", SOURCES / "js" / "kafkajs.js", broker.bootstrap, NODE_PATH=MODULES)
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def test_go_clients_log_in(encrypted, client):
 @pytest.mark.skipif(not JS, reason="needs node and npm")
 def test_kafkajs_logs_in(encrypted):
     broker, login = encrypted
-    run("node", HERE / "js" / "kafkajs.js", broker.bootstrap, NODE_PATH=MODULES, **login)
+    run("node", SOURCES / "js" / "kafkajs.js", broker.bootstrap, NODE_PATH=MODULES, **login)
 
 
 @pytest.mark.skipif(not RUST, reason="scripts/test.sh builds the program and names it")

@@ -3,7 +3,6 @@
 import base64
 import http.server
 import json
-import pathlib
 import ssl
 import subprocess
 import threading
@@ -15,6 +14,7 @@ import pytest
 from commands import millrace
 from compacted import read, versions, write
 from moving import mirror, offsets
+from programs import SOURCES
 from timing import wait
 
 SECRET = "s3cret/of+the-mirror"
@@ -66,7 +66,7 @@ def provider(certificates, tmp_path):
     """A token endpoint with TLS. It has `url`, `token`, the file of its `keys`, and the `forms` that it has accepted."""
     claims = {"sub": "mirror", "iss": "provider", "aud": "cluster", "exp": int(time.time()) + 3_600}
     case = {"alg": "ES256", "curve": "P-256", "header": {"kid": "k"}, "claims": claims}
-    script = pathlib.Path(__file__).parent / "js" / "tokens.mjs"
+    script = SOURCES / "js" / "tokens.mjs"
     (made,) = json.loads(subprocess.run(["node", script], input=json.dumps([case]), stdout=subprocess.PIPE, text=True, check=True).stdout)
 
     class Endpoint(http.server.BaseHTTPRequestHandler):

@@ -3,14 +3,13 @@
 import contextlib
 import json
 import os
-import pathlib
 import re
 import shutil
 import subprocess
 import types
 
 import pytest
-from browser import DESKTOP, PHONE, console_tab, needs_chromium
+from browser import DESKTOP, LAYOUT_FAULTS, PHONE, console_tab, needs_chromium
 from commands import completed, interactive, rows, run, shown, start
 from conftest import ROOT, Broker, free_port
 from logins import AUTHORIZER
@@ -19,7 +18,6 @@ from playwright.sync_api import expect
 from timing import wait
 
 SCREENSHOTS = os.environ.get("MILLRACE_TEST_SCREENSHOTS")
-LAYOUT_FAULTS = pathlib.Path(__file__).with_name("layout_faults.js").read_text()
 SMALL = {"memory": "256MiB", "offsets.topic.num.partitions": 1}
 # The name of a file, with markup, a terminal's command to clear the screen, and a reversal of the text.
 HOSTILE = '<img src=x onerror="alert(1)">\x1b[2J\u202egnp.exe'

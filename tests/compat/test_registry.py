@@ -8,7 +8,7 @@ import subprocess
 import urllib.parse
 
 import pytest
-from browser import DESKTOP, PHONE, console_tab
+from browser import DESKTOP, LAYOUT_FAULTS, PHONE, console_tab
 from commands import BOM, millrace, run, shown
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.schema_registry import header_schema_id_serializer
@@ -18,12 +18,11 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from conftest import Broker, free_port
 from monitoring import get, samples
 from playwright.sync_api import expect
-from programs import GO, HERE, JS, MODULES
+from programs import GO, JS, MODULES, SOURCES
 from registries import Registry, framed, numbered, with_registry
 from schemas import CLICK_JSON, SAMPLES, avro_order, client, json_click, write
 
 VALUES = "confluent.value.schema.validation=true"
-LAYOUT_FAULTS = (HERE / "layout_faults.js").read_text()
 MARKUP = "<img src=x onerror=alert(1)>"
 
 
@@ -79,7 +78,7 @@ def test_consume_and_the_console_find_the_schemas_of_pythons_serializers(broker,
 
 @pytest.mark.skipif(not JS, reason="needs node and npm")
 def test_kafkajs_registers_encodes_and_decodes_all_formats(broker):
-    command = ["node", HERE / "js" / "kafkajs-registry.js", broker.registry.url]
+    command = ["node", SOURCES / "js" / "kafkajs-registry.js", broker.registry.url]
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=90, env=os.environ | {"NODE_PATH": str(MODULES)})
     assert (done.returncode, done.stdout) == (0, "all read\n"), done.stderr
 

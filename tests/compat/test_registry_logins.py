@@ -12,7 +12,7 @@ from conftest import free_port
 from logins import ADMIN, AUTHORIZER
 from monitoring import get_by_tls
 from pki import refusal
-from programs import HERE, JS
+from programs import JS, SOURCES
 from registries import Registry, framed, numbered
 from timing import wait
 
@@ -95,7 +95,7 @@ def test_a_listener_for_tokens_takes_no_password(make_broker, tmp_path):
     now, keys, stranger = int(time.time()), tmp_path / "keys.json", Registry()
     cases = [{"alg": "RS256", "header": {"kid": "k"}, "claims": {"sub": "app", "iss": "provider", "aud": audience, "exp": now + seconds}}
              for audience, seconds in [("cluster", 3_600), ("cluster", -3_600), ("other", 3_600)]]
-    made = json.loads(subprocess.check_output(["node", HERE / "js" / "tokens.mjs"], input=json.dumps(cases), text=True))
+    made = json.loads(subprocess.check_output(["node", SOURCES / "js" / "tokens.mjs"], input=json.dumps(cases), text=True))
     keys.write_text(json.dumps({"keys": [{"kid": "k", **made[0]["key"]}]}))
     logins.start(make_broker, "SASL_PLAINTEXT", sasl_plain_without_tls="true", sasl_enabled_mechanisms="OAUTHBEARER",
                  sasl_oauthbearer_jwks_endpoint_url=f"file://{keys}", sasl_oauthbearer_expected_audience="cluster",

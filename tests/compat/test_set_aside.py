@@ -6,7 +6,7 @@ import pathlib
 
 import pytest
 import transaction_requests
-from browser import DESKTOP, PHONE, console_tab, needs_chromium
+from browser import DESKTOP, LAYOUT_FAULTS, PHONE, console_tab, needs_chromium
 from commands import millrace, run
 from conftest import free_port
 from logins import AUTHORIZER
@@ -125,4 +125,4 @@ def test_the_overview_shows_the_entries(make_broker):
         expect(tab.column("Entry")).to_have_text(path)
         for viewport in (PHONE, DESKTOP):
             page.set_viewport_size(viewport)
-            assert page.evaluate(pathlib.Path(__file__).with_name("layout_faults.js").read_text()) == []
+            assert page.evaluate(LAYOUT_FAULTS) == []

@@ -2,7 +2,6 @@
 simulation checks the times."""
 
 import json
-import pathlib
 import re
 import shlex
 import subprocess
@@ -12,6 +11,7 @@ import time
 import pytest
 from commands import millrace, run, shown
 from confluent_kafka import Producer
+from conftest import ROOT
 from console_cluster import ConsoleCluster
 from faults import Program, start_cluster
 from group_requests import GroupClient
@@ -21,7 +21,7 @@ from share_requests import ACCEPT, REJECT, RELEASE, SETTINGS, Queue
 from transaction_requests import OK, wait
 
 HOUR_MS = 3_600_000
-GUIDE = pathlib.Path(__file__).parents[2] / "docs/groups.md"
+GUIDE = ROOT / "docs/groups.md"
 FAILING_WORKER = """
 import sys
 from confluent_kafka import AcknowledgeType, ShareConsumer

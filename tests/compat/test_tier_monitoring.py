@@ -3,11 +3,10 @@
 import contextlib
 import json
 import os
-import pathlib
 import subprocess
 
 import pytest
-from browser import DESKTOP, PHONE, console_tab, needs_chromium
+from browser import DESKTOP, LAYOUT_FAULTS, PHONE, console_tab, needs_chromium
 from commands import completed, rows, run, shown
 from confluent_kafka import Producer
 from conftest import ROOT, free_port
@@ -19,7 +18,6 @@ from tiering import EARLIEST_LOCAL, LATEST, PAUSED, TIERED, Store, Topic
 from timing import wait
 
 SCREENSHOTS = os.environ.get("MILLRACE_TEST_SCREENSHOTS")
-LAYOUT_FAULTS = pathlib.Path(__file__).with_name("layout_faults.js").read_text()
 SMALL = {"memory": "256MiB", "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
 TIER_STATUS, TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED = 102, 29, 31
 

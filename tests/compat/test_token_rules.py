@@ -2,7 +2,6 @@
 
 import base64
 import json
-import pathlib
 import socket
 import struct
 import subprocess
@@ -13,6 +12,7 @@ from frames import answer, connect, request, text
 from kafka_judge import users_in_kafka
 from kafka_tools import needs_java
 from pki import refusal
+from programs import SOURCES
 from timing import wait
 
 
@@ -89,7 +89,7 @@ def provider(tmp_path_factory):
         claims = {"sub": "app", "iss": "provider", "aud": "cluster", "iat": NOW, "exp": NOW + DAY, **case.get("claims", {})}
         asked.append({"alg": "RS256", **case, "key": None, "header": {"kid": name, **case.get("header", {})},
                       "claims": {claim: value for claim, value in claims.items() if value is not None}})
-    script = pathlib.Path(__file__).parent / "js" / "tokens.mjs"
+    script = SOURCES / "js" / "tokens.mjs"
     made = json.loads(subprocess.run(["node", script], input=json.dumps(asked), stdout=subprocess.PIPE, text=True, check=True).stdout)
     keys, tokens = [], {}
     for (name, case), result in zip(cases.items(), made, strict=True):

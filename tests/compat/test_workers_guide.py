@@ -9,7 +9,7 @@ import pytest
 from conftest import SMALL_JOURNAL_BYTES
 from guides import TIMEOUT, Terminal, blocks, eventually, sections
 from kafka_tools import JAVA_OPTIONS, LIB, needs_java
-from programs import HERE
+from programs import SOURCES
 
 PAGE = sections("workers.md")
 SETTINGS = {"cores": 1, "journal.bytes": SMALL_JOURNAL_BYTES}
@@ -63,5 +63,5 @@ def test_a_worker_accepts_retries_rejects_and_leaves(title, language):
     ("Python", "requirements.txt", r"confluent-kafka\S*==(\S+)"),
 ])
 def test_the_page_names_the_tested_version(title, file, pattern):
-    version = re.search(pattern, (HERE / file).read_text())[1]
+    version = re.search(pattern, (SOURCES / file).read_text())[1]
     assert f"{version}`" in PAGE[title]
