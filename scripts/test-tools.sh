@@ -2,7 +2,7 @@
 # Installs what scripts/test.sh needs into a folder, and for root by apt-get. What is there already
 # stays. What this machine cannot have is left out, and its tests are skipped.
 #
-# usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [api] [model] [s3] [containers] [arm64]
+# usage: scripts/test-tools.sh FOLDER [lint] [python] [clients] [model] [s3] [containers] [arm64]
 #        scripts/test-tools.sh FOLDER has:PROGRAM | check:PART_OF_TEST_SH
 set -euo pipefail
 WORK=$(realpath -m "$1")
@@ -16,8 +16,6 @@ KUBERNETES=1.34.3
 ETCD=3.4.16
 COMPOSE=5.5.1
 ACTIONLINT=1.7.12
-# Each version reads the rustdoc JSON of only a few versions of Rust. This one reads that of 1.95.
-CARGO_SEMVER_CHECKS=0.51.0
 # The plug-in with which kcat logs in by Kerberos.
 SASL_GSSAPI=/usr/lib/$HOSTTYPE-linux-gnu/sasl2/libgssapiv2.so
 # Programs and files that the part `clients` installs by apt-get.
@@ -152,15 +150,6 @@ lint() {
     # Compiling it takes minutes.
     { command -v micromamba >/dev/null && micromamba create -q -y -p "$WORK/deny" -c conda-forge "cargo-deny=$CARGO_DENY"; } ||
       env -u CARGO_TARGET_DIR cargo install --quiet --locked --debug --root "$WORK/deny" "cargo-deny@$CARGO_DENY"
-  fi
-}
-
-semver_checks() {
-  local root="$WORK/semver-checks"
-  if [[ $("$root/bin/cargo-semver-checks" semver-checks --version 2>/dev/null) != *" $CARGO_SEMVER_CHECKS" ]]; then
-    echo "test-tools.sh: compiling cargo-semver-checks" >&2
-    env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=none \
-      cargo install --quiet --locked --debug --force --root "$root" "cargo-semver-checks@$CARGO_SEMVER_CHECKS"
   fi
 }
 
@@ -318,13 +307,12 @@ for part in "$@"; do
     lint) lint ;;
     python) python_clients ;;
     clients) clients ;;
-    api) semver_checks ;;
     model) install_package spin ;;
     s3) conda_package seaweedfs "$SEAWEEDFS" ;;
     containers) containers ;;
     arm64) arm64 ;;
     has:*) has "${part#*:}" ;;
     check:*) check "${part#*:}" ;;
-    *) echo "test-tools.sh: there are lint, python, clients, api, model, s3, containers and arm64, and no $part" >&2; exit 2 ;;
+    *) echo "test-tools.sh: there are lint, python, clients, model, s3, containers and arm64, and no $part" >&2; exit 2 ;;
   esac
 done
