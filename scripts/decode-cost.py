@@ -8,7 +8,6 @@ includes the program's start. It needs `pip install 'confluent-kafka[avro]'`.
 
 import argparse
 import http.server
-import itertools
 import json
 import pathlib
 import resource
@@ -23,7 +22,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.schema_registry import SchemaRegistryClient, topic_subject_name_strategy
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
-from measuring import free_ports, is_ready, running
+from measuring import free_ports, is_ready, running, take_turns
 
 TOPIC = "orders"
 CONTEXT = SerializationContext(TOPIC, MessageField.VALUE)
@@ -97,9 +96,7 @@ def compare(binary: str, bootstrap: str, url: str, count: int, rounds: int, fold
         "millrace": [binary, "consume", TOPIC, "--bootstrap", bootstrap, "--schema-registry", url],
         "python": [sys.executable, __file__, binary, "--records", str(count), "--consume", bootstrap, url],
     }
-    times: dict[str, list[tuple[float, float]]] = {name: [] for name in commands}
-    for _, (name, command) in itertools.product(range(rounds), commands.items()):
-        times[name].append(run(command, folder / name))
+    times = take_turns({name: name for name in commands}, rounds, lambda name: run(commands[name], folder / name))
     if (folder / "millrace").read_bytes() != (folder / "python").read_bytes():
         sys.exit("the two programs have written different JSON")
     medians = {}

@@ -36,9 +36,7 @@ def log_in_steadily(port: int, tickets: list[Any], per_second: float) -> None:
 
 def p99_ms(port: int, frame: bytes, seconds: float) -> float:
     time.sleep(MARGIN_SECONDS)
-    with measuring.probing(port, frame) as samples:
-        time.sleep(seconds)
-    return 1_000 * statistics.quantiles((latency for _, latency in samples), n=100)[-1]
+    return measuring.probed_p99_ms(port, frame, seconds)
 
 
 def p99_ms_beside_logins(broker: Any, frame: bytes, cache: str, options: argparse.Namespace) -> float:

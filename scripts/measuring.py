@@ -1,4 +1,5 @@
-"""What the scripts that measure brokers share: ports, processes and a probe of latency, all on loopback.
+"""What the scripts that measure brokers share: ports, processes, brokers, rounds and a probe of latency, all on
+loopback.
 
 Importing it makes the modules of tests/compat importable. Those that need Python packages are imported
 inside functions, because shards-cost.py runs without any.
@@ -7,18 +8,20 @@ inside functions, because shards-cost.py runs without any.
 import collections
 import contextlib
 import gc
+import importlib
 import multiprocessing
 import os
 import pathlib
 import select
 import socket
 import statistics
+import struct
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from multiprocessing.connection import Connection
-from typing import Any
+from typing import Any, TypeVar
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests/compat"))
@@ -26,11 +29,14 @@ sys.path.insert(0, str(ROOT / "tests/compat"))
 from frames import answer
 
 PROBES_PER_S = 500
+VOTERS = 3
 # Below the ephemeral ports, and above those of the tests. None is given twice.
 PORTS = iter(range(30_000, 32_768))
 
 # When a record was due, and how much later it was acknowledged.
 Sample = tuple[float, float]
+Entrant = TypeVar("Entrant")
+Figure = TypeVar("Figure")
 
 
 def free_ports(count: int = 1) -> int:
@@ -90,6 +96,45 @@ def one_node(memory_mib: int, settings: dict[str, Any]) -> Iterator[Any]:
         broker.cleanup()
 
 
+@contextlib.contextmanager
+def several_nodes(settings: dict[str, Any], count: int = VOTERS, shards: int = 1, memory_mib: int = 256) -> Iterator[Any]:
+    """A cluster of the tests. The voters start together, and the other nodes join one by one."""
+    # mypy would take this module for the crate of that name.
+    helpers: Any = importlib.import_module("cluster")
+
+    cluster = helpers.Cluster(VOTERS, settings, shards, start=False)
+    try:
+        for number in range(VOTERS + 1, count + 1):
+            kafka_port, cluster_port = helpers.free_ports(2)
+            peers = f"{cluster.peers},{number}@127.0.0.1:{cluster_port}"
+            folder = cluster.dir / str(number)
+            cluster.nodes.append(
+                helpers.Node(number, folder, kafka_port, cluster_port, peers, cluster.node(1).settings, shards)
+            )
+        for group in [cluster.nodes[:VOTERS], *([node] for node in cluster.nodes[VOTERS:])]:
+            for node in group:
+                node.memory = f"{memory_mib}MiB"
+                node.launch()
+            for node in group:
+                node.wait_ready()
+        yield cluster
+    except Exception:
+        print(cluster.logs(), flush=True)
+        raise
+    finally:
+        # The nodes' last warnings are no part of the results.
+        with contextlib.redirect_stdout(sys.stderr):
+            cluster.cleanup()
+
+
+def millrace(*arguments: object) -> str:
+    """What a command of the build in `conftest.BINARY` prints."""
+    import conftest
+
+    words = [str(argument) for argument in arguments]
+    return run([conftest.BINARY, *words], f"`millrace {' '.join(words)}` failed:\n", env=conftest.clean_environment())
+
+
 def cpu_seconds(pids: list[int]) -> float:
     stats = (pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids)
     return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
@@ -107,8 +152,33 @@ def lower_priority(pid: int) -> None:
             os.setpriority(os.PRIO_PROCESS, int(thread), 19)
 
 
+def take_turns(entrants: Mapping[str, Entrant], rounds: int, measure: Callable[[Entrant], Figure]) -> dict[str, list[Figure]]:
+    """Each entrant's figures. They alternate, because the speed of a shared machine changes within minutes."""
+    figures: dict[str, list[Figure]] = {name: [] for name in entrants}
+    for _ in range(rounds):
+        for name, entrant in entrants.items():
+            figures[name].append(measure(entrant))
+    return figures
+
+
+def paced(count: int, seconds: float) -> Iterator[int]:
+    """The numbers below `count`, evenly spread over `seconds`. A caller that is late gets them at once."""
+    began = time.monotonic()
+    for number in range(count):
+        time.sleep(max(0, began + seconds * number / count - time.monotonic()))
+        yield number
+
+
+def p99(values: Iterable[float]) -> float:
+    return statistics.quantiles(values, n=100)[-1]
+
+
 def spread(values: list[float]) -> str:
     return f"{statistics.median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
+
+
+def print_summary(results: list[str]) -> None:
+    print("\nmedian and range of the rounds", *results, sep="\n")
 
 
 def connect(port: int) -> socket.socket:
@@ -126,6 +196,14 @@ def produce_request(topic: str, partitions: int, records: bytes, client_id: str,
     request = build(ProduceRequest, {"acks": -1, "timeout_ms": timeout_ms, "topic_data": data}, version=9)
     request.with_header(client_id=client_id)
     return bytes(request.encode(header=True, framed=True))
+
+
+def check_written(response: bytes, topic: str) -> None:
+    """Ends the script if the response to a `produce_request` for one partition has an error."""
+    # After the header, the topic's name and the partition's index.
+    (error,) = struct.unpack_from(">h", response, response.index(topic.encode()) + len(topic) + 5)
+    if error != 0:
+        raise SystemExit(f"a write to {topic} has failed with the error code {error}")
 
 
 def send_probes(port: int, frame: bytes, parent: Connection) -> None:
@@ -160,3 +238,9 @@ def probing(port: int, frame: bytes) -> Iterator[list[Sample]]:
     child.send("stop")
     samples += child.recv()
     process.join()
+
+
+def probed_p99_ms(port: int, frame: bytes, seconds: float) -> float:
+    with probing(port, frame) as samples:
+        time.sleep(seconds)
+    return 1_000 * p99(latency for _, latency in samples)

@@ -29,7 +29,6 @@ import os
 import pathlib
 import random
 import socket
-import statistics
 import tempfile
 import time
 import urllib.request
@@ -159,8 +158,7 @@ def destination(options: argparse.Namespace) -> contextlib.AbstractContextManage
 
 
 def run(broker: Any, *arguments: str) -> None:
-    command = [conftest.BINARY, *arguments, "--bootstrap", broker.bootstrap]
-    measuring.run(command, f"`millrace {' '.join(arguments)}` failed:\n", env=conftest.clean_environment())
+    measuring.millrace(*arguments, "--bootstrap", broker.bootstrap)
 
 
 def mirror(broker: Any, source: Any, backlog: Backlog, seconds_max: float, *more: str) -> Cost:
@@ -224,8 +222,7 @@ def produce_like(broker: Any, frame: bytes, cost: Cost) -> Cost:
     """Writes as much as a catch-up did, at its rate or as fast as the broker responds."""
     with socket.create_connection(("127.0.0.1", broker.port)) as connection:
         count, began = int(cost.gigabytes * 1e9 / len(frame)), time.monotonic()
-        for number in range(count):
-            time.sleep(max(0, began + cost.seconds * number / count - time.monotonic()))
+        for _ in measuring.paced(count, cost.seconds):
             connection.sendall(frame)
             answer(connection)
     return Cost(began, time.monotonic() - began, 0, cost.gigabytes)
@@ -282,7 +279,7 @@ def measure_memory_and_promotion(source: Any, backlog: Backlog, options: argpars
 
 
 def p99_during(samples: list[Sample], part: Cost) -> float:
-    return statistics.quantiles([took for due, took in samples if 0 <= due - part.began < part.seconds], n=100)[98]
+    return measuring.p99(took for due, took in samples if 0 <= due - part.began < part.seconds)
 
 
 def measure_other_topic(source: Any, backlog: Backlog, options: argparse.Namespace) -> list[str]:
@@ -339,9 +336,7 @@ def trickle_bytes(source: Any, proxy: delay_proxy.Proxy, partitions: int, option
     with destination(options) as broker, measuring.connect(source.port) as connection:
 
         def produce(count: int) -> None:
-            began = time.monotonic()
-            for number in range(count):
-                time.sleep(max(0, began + number / TRICKLE_PER_S - time.monotonic()))
+            for _ in measuring.paced(count, count / TRICKLE_PER_S):
                 connection.sendall(frame)
                 answer(connection)
 
@@ -416,7 +411,7 @@ def main() -> None:
         builds = {"baseline": options.baseline, "this build": options.binary}
         builds = {name: path for name, path in builds.items() if path}
         results = measure_wire_and_distance(builds, options) + measure_p99(builds, options)
-        print("\nmedian and range of the rounds", *results, sep="\n")
+        measuring.print_summary(results)
         return
     if not pathlib.Path(options.jars, "broker").is_dir():
         parser.error(f"{options.jars} has no Kafka: run `scripts/test.sh clients` once, or pass --jars")
@@ -430,7 +425,7 @@ def main() -> None:
         for backlog in (narrow, wide):
             results += measure_memory_and_promotion(source, backlog, options)
         results += measure_other_topic(source, narrow, options)
-    print("\nmedian and range of the rounds", *results, sep="\n")
+    measuring.print_summary(results)
 
 
 if __name__ == "__main__":

@@ -12,14 +12,11 @@ datagrams  the UDP datagrams that a node with replicas sends in a second, once a
 """
 
 import argparse
-import contextlib
 import os
 import pathlib
-import shutil
 import statistics
 import struct
 import time
-from collections.abc import Iterator
 from typing import Any
 
 import measuring
@@ -27,7 +24,6 @@ import measuring
 # isort: split
 from frames import answer
 
-VOTERS = 3
 DEFAULT_TIMEOUTS = {
     "broker.failover.timeout.ms": 900,
     "replica.straggler.time.min.ms": 150,
@@ -38,38 +34,6 @@ QUIET_TOPICS = 12
 IDLE_TOPIC_PARTITIONS = 250
 # Links have heartbeats for 30 s after their last write.
 SETTLING_S = 45
-
-
-@contextlib.contextmanager
-def started_cluster(options: argparse.Namespace) -> Iterator[Any]:
-    # mypy takes the crate cluster/ for this module.
-    from cluster import Cluster, Node, free_ports  # type: ignore[attr-defined]
-
-    settings = {**DEFAULT_TIMEOUTS, "journal.bytes": 8 << 20}
-    cluster = Cluster(VOTERS, settings, options.shards, start=False)
-    try:
-        for number in range(VOTERS + 1, options.nodes + 1):
-            kafka_port, cluster_port = free_ports(2)
-            peers = f"{cluster.peers},{number}@127.0.0.1:{cluster_port}"
-            folder = cluster.dir / str(number)
-            cluster.nodes.append(
-                Node(number, folder, kafka_port, cluster_port, peers, cluster.node(1).settings, options.shards)
-            )
-        for group in [cluster.nodes[:VOTERS], *([node] for node in cluster.nodes[VOTERS:])]:
-            for node in group:
-                node.memory = f"{options.memory_mib}MiB"
-                node.launch()
-            for node in group:
-                node.wait_ready()
-        yield cluster
-    except Exception:
-        print(cluster.logs(), flush=True)
-        raise
-    finally:
-        for node in cluster.nodes:
-            if node.process:
-                node.kill()
-        shutil.rmtree(cluster.dir)
 
 
 def create(cluster: Any, topic: str, partitions: int) -> None:
@@ -91,10 +55,7 @@ def write_ms(port: int, topic: str) -> float:
         connection.sendall(frame)
         response = answer(connection)
         ended = time.monotonic()
-    # After the header, the topic's name and the partition's index.
-    (error,) = struct.unpack_from(">h", response, response.index(topic.encode()) + len(topic) + 5)
-    if error != 0:
-        raise SystemExit(f"a write to {topic} has failed with the error code {error}")
+    measuring.check_written(response, topic)
     return (ended - began) * 1000
 
 
@@ -159,10 +120,11 @@ def main() -> None:
     parser.add_argument("--quiet-seconds", type=int, default=600, help="for `write`; default: %(default)s")
     parser.add_argument("--counted-seconds", type=int, default=60, help="for `datagrams`; default: %(default)s")
     options = parser.parse_args()
-    if options.nodes < VOTERS:
-        parser.error(f"--nodes is at least {VOTERS}")
+    if options.nodes < measuring.VOTERS:
+        parser.error(f"--nodes is at least {measuring.VOTERS}")
     os.environ["MILLRACE_TEST_BINARY"] = str(options.program.resolve())
-    with started_cluster(options) as cluster:
+    settings = {**DEFAULT_TIMEOUTS, "journal.bytes": 8 << 20}
+    with measuring.several_nodes(settings, options.nodes, options.shards, options.memory_mib) as cluster:
         (measure_write if options.case == "write" else measure_datagrams)(cluster, options)
 
 

@@ -15,8 +15,6 @@ import random
 import re
 import selectors
 import socket
-import statistics
-import struct
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -137,11 +135,7 @@ def batches_per_second(port: int, topic: str, frame: bytes, seconds: float) -> f
     with measuring.connect(port) as connection:
         connection.sendall(frame * REQUESTS_IN_FLIGHT)
         while time.monotonic() < began + seconds:
-            response = answer(connection)
-            # After the header, the topic's name and the partition's index.
-            (error,) = struct.unpack_from(">h", response, response.index(topic.encode()) + len(topic) + 5)
-            if error != 0:
-                raise SystemExit(f"a write to {topic} has failed with the error code {error}")
+            measuring.check_written(answer(connection), topic)
             done += 1
             connection.sendall(frame)
         for _ in range(REQUESTS_IN_FLIGHT):
@@ -149,21 +143,14 @@ def batches_per_second(port: int, topic: str, frame: bytes, seconds: float) -> f
     return (done + REQUESTS_IN_FLIGHT) / (time.monotonic() - began)
 
 
-def p99_ms(port: int, frame: bytes, seconds: float) -> float:
-    with measuring.probing(port, frame) as samples:
-        time.sleep(seconds)
-    return 1_000 * statistics.quantiles((latency for _, latency in samples), n=100)[-1]
-
-
 def report_lookups(port: int, ids: list[int], options: argparse.Namespace) -> None:
     registries = {"Millrace": (port, ids)}
     if options.peer:
         registries["the peer"] = (options.peer, [register(options.peer, f"cost-{n}", n) for n in range(SCHEMAS)])
+    rounds = measuring.take_turns(registries, 1 + options.rounds, lambda registry: lookups_per_second(*registry, options.seconds))
     # The first round warms the registries up.
-    _, *rounds = ({name: lookups_per_second(port, ids, options.seconds) for name, (port, ids) in registries.items()}
-                  for _ in range(1 + options.rounds))
-    for name in registries:
-        print(f"lookups a second of {name}: {measuring.spread([rates[name] for rates in rounds])}")
+    for name, (_, *rates) in rounds.items():
+        print(f"lookups a second of {name}: {measuring.spread(rates)}")
 
 
 def report_producers(broker: Any, ids: list[int], options: argparse.Namespace) -> None:
@@ -185,9 +172,9 @@ def report_producers(broker: Any, ids: list[int], options: argparse.Namespace) -
     frame = produce_frame("valid", schema_id, 1_000, 1_000)
     alone, beside = [], []
     for _ in range(options.rounds):
-        alone.append(p99_ms(broker.port, frame, options.seconds))
+        alone.append(measuring.probed_p99_ms(broker.port, frame, options.seconds))
         with beside_lookups(broker.registry_port, ids):
-            beside.append(p99_ms(broker.port, frame, options.seconds))
+            beside.append(measuring.probed_p99_ms(broker.port, frame, options.seconds))
     print(f"p99 in ms: {measuring.spread(alone)} alone, and {measuring.spread(beside)} beside lookups")
 
 

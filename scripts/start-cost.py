@@ -8,6 +8,8 @@ import subprocess
 import time
 from dataclasses import dataclass
 
+from measuring import spread, take_turns
+
 ADDRESS = "127.0.0.1:9092"
 VARIABLES = {
     "CLUSTER_ID": "AAAAAAAAAAAAAAAAAAAAZA",
@@ -65,12 +67,11 @@ def main() -> None:
     parser.add_argument("images", nargs="+", help="such as millrace and apache/kafka")
     parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
+    rounds = take_turns({image: image for image in options.images}, 1 + options.rounds, measure)
     # The first round fills the page cache.
-    _, *rounds = ({image: measure(image) for image in options.images} for _ in range(1 + options.rounds))
-    for image in options.images:
-        seconds = [costs[image].seconds for costs in rounds]
-        mib = statistics.median(costs[image].resident_mib for costs in rounds)
-        print(f"{image}: {statistics.median(seconds):.2f} s ({min(seconds):.2f} to {max(seconds):.2f}), {mib:.0f} MiB")
+    for image, (_, *costs) in rounds.items():
+        mib = statistics.median(cost.resident_mib for cost in costs)
+        print(f"{image}: {spread([cost.seconds for cost in costs])} s, {mib:.0f} MiB")
 
 
 if __name__ == "__main__":

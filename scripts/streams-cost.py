@@ -29,7 +29,6 @@ SETTINGS = {
 
 @contextlib.contextmanager
 def started(system: str) -> Iterator[Any]:
-    from cluster import Cluster  # type: ignore[attr-defined]
     from kafka_cluster import KafkaCluster
 
     if system == "Kafka":
@@ -42,11 +41,8 @@ def started(system: str) -> Iterator[Any]:
                 for client in kafka.clients:
                     client.close()
         return
-    cluster = Cluster(settings={**SETTINGS, "default.replication.factor": NODES, "min.insync.replicas": 2})
-    try:
+    with measuring.several_nodes(SETTINGS, NODES) as cluster:
         yield cluster
-    finally:
-        cluster.cleanup()
 
 
 def measure(cluster: Any, rounds: int) -> dict[str, list[float]]:

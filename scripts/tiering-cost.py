@@ -43,7 +43,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NoReturn
 
 import measuring  # First: it finds the modules of tests/compat.
-from measuring import ROOT, connect, one_node, spread
+from measuring import ROOT, connect, millrace, one_node, spread
 import conftest
 import s3_counter
 import s3_servers
@@ -104,17 +104,8 @@ def metric(port: int, name: str, **labels: str) -> float:
     return float(sum(value for (key, *has), value in found if key == name and set(labels.items()) <= set(has)))
 
 
-@contextlib.contextmanager
-def three_nodes(settings: dict[str, Any]) -> Iterator[Any]:
-    nodes = cluster.Cluster(settings={"min.insync.replicas": 1, **settings}, start=False)
-    try:
-        nodes.start_all()
-        yield nodes
-    except Exception:
-        say(nodes.logs())
-        raise
-    finally:
-        nodes.cleanup()
+def three_nodes(settings: dict[str, Any]) -> contextlib.AbstractContextManager[Any]:
+    return measuring.several_nodes({"min.insync.replicas": 1, **settings})
 
 
 def produce_frame(topic: Any, records: bytes) -> bytes:
@@ -126,9 +117,7 @@ def fill(topic: Any, mib: float, seconds: float = 0) -> int:
     frame, count = produce_frame(topic, BATCH), max(1, round(mib * MIB / len(BATCH)))
     end, in_flight = topic.offset(LATEST) + count * RECORDS_PER_BATCH, 0 if seconds else min(8, count)
     with connect(topic.client.leader(topic.name, 0)[1].port) as connection:
-        began = time.monotonic()
-        for number in range(count):
-            time.sleep(max(0, began + seconds * number / count - time.monotonic()))
+        for number in measuring.paced(count, seconds):
             connection.sendall(frame)
             if number >= in_flight:
                 answer(connection)
@@ -167,7 +156,7 @@ def p99_beside(topic: Any, load: Callable[..., object], *arguments: object) -> f
         load(*arguments)
     if topic.offset(LATEST) != before + len(probes):
         raise RuntimeError("the broker has refused records of the probe")
-    return float(statistics.quantiles([took for due, took in probes if due >= began], n=100)[98])
+    return measuring.p99(took for due, took in probes if due >= began)
 
 
 def latency(server: Any, options: Options) -> Iterator[str]:
@@ -416,14 +405,9 @@ def objects(server: Any, options: Options) -> Iterator[str]:
             yield figure(f"{what} with {count:.0f} objects / with none", ratios, f"<= 1.2 with {options.objects}")
 
 
-def command(*arguments: object) -> str:
-    words = [conftest.BINARY, *map(str, arguments)]
-    return measuring.run(words, f"{arguments} has failed: ", env=conftest.clean_environment())
-
-
 def known(settings: dict[str, int]) -> dict[str, int]:
     """Leaves out the settings that an older build lacks."""
-    listed = command("settings", "--output", "json")
+    listed = millrace("settings", "--output", "json")
     return {name: value for name, value in settings.items() if f'"{name}"' in listed}
 
 
@@ -533,11 +517,11 @@ def restore(options: Options) -> Iterator[str]:
             ends[topic.name] = fill(topic, mib)
             upload(topic)
             topic.release()
-        command("backup", "now", "--bootstrap", broker.bootstrap)
+        millrace("backup", "now", "--bootstrap", broker.bootstrap)
         os.sync()
 
         def restored(name: str, new: str) -> float:
-            took = timed(command, "topic", "restore", name, "--as", new, "--bootstrap", broker.bootstrap)
+            took = timed(millrace, "topic", "restore", name, "--as", new, "--bootstrap", broker.bootstrap)
             topic = Topic(broker, new)
             if topic.offset(LATEST) != ends[name] or not all(topic.fetched(at).records for at in (0, ends[name] - 1)):
                 raise RuntimeError(f"{new} lacks records of {name}")
@@ -616,7 +600,7 @@ def main() -> int:
                 stack.close()
             signal.alarm(0)
             say(f"== {name} took {time.monotonic() - began:.0f} s")
-    print("\nmedian and range of the rounds", *results, sep="\n")
+    measuring.print_summary(results)
     return int(has_failed)
 
 
