@@ -20,16 +20,16 @@ use bytes::{Buf, Bytes, BytesMut};
 use bytestring::ByteString;
 use millrace_client::requests::wire;
 use millrace_net::kafka::{
-    codec,
+    apis::{Api, SERVED},
+    envelope,
     messages::{
-        ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
+        ApiVersionsRequest, ApiVersionsResponse, Body, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
         DeleteTopicsResponse, FetchRequest, FetchResponse, MetadataRequest, MetadataResponse, ProduceRequest,
-        ProduceResponse, RequestBody,
+        ProduceResponse,
         api_versions::ApiVersion,
         metadata::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic},
         produce::{PartitionProduceResponse, TopicProduceResponse},
     },
-    versions::{ApiKey, SERVED},
 };
 
 use crate::{
@@ -39,13 +39,13 @@ use crate::{
 };
 
 /// APIs that ApiVersions names.
-const ANSWERED: [ApiKey; 6] = [
-    ApiKey::Produce,
-    ApiKey::Fetch,
-    ApiKey::Metadata,
-    ApiKey::ApiVersions,
-    ApiKey::CreateTopics,
-    ApiKey::DeleteTopics,
+const ANSWERED: [Api; 6] = [
+    Api::Produce,
+    Api::Fetch,
+    Api::Metadata,
+    Api::ApiVersions,
+    Api::CreateTopics,
+    Api::DeleteTopics,
 ];
 /// Bytes read from a socket at once, and most that a group takes.
 pub(crate) const READ: usize = 1 << 20;
@@ -226,10 +226,10 @@ pub(crate) fn next_frame(unread: &mut BytesMut) -> Option<Bytes> {
 }
 
 pub(crate) fn answer(address: SocketAddr, frame: Bytes, payloads: &mut Vec<u8>, out: &mut BytesMut) -> Outcome<()> {
-    let request = codec::check(frame)?.decode()?;
+    let request = envelope::check(frame)?.decode()?;
     let (version, id) = (request.version, request.correlation_id);
     let encoded = match request.body {
-        RequestBody::Produce(request) => {
+        Body::Produce(request) => {
             let mut topics = Vec::with_capacity(request.topic_data.len());
             for topic in request.topic_data {
                 let mut partitions = Vec::with_capacity(topic.partition_data.len());
@@ -250,10 +250,10 @@ pub(crate) fn answer(address: SocketAddr, frame: Bytes, payloads: &mut Vec<u8>, 
                 responses: topics,
                 ..Default::default()
             };
-            codec::encode::<ProduceRequest>(&response, version, id)?
+            envelope::encode::<ProduceRequest>(&response, version, id)?
         }
-        RequestBody::Fetch(_) => codec::encode::<FetchRequest>(&FetchResponse::default(), version, id)?,
-        RequestBody::ApiVersions(_) => {
+        Body::Fetch(_) => envelope::encode::<FetchRequest>(&FetchResponse::default(), version, id)?,
+        Body::ApiVersions(_) => {
             let served = SERVED.iter().filter(|s| ANSWERED.contains(&s.api));
             let api_keys = served.map(|s| ApiVersion {
                 api_key: s.api as i16,
@@ -264,9 +264,9 @@ pub(crate) fn answer(address: SocketAddr, frame: Bytes, payloads: &mut Vec<u8>, 
                 api_keys: api_keys.collect(),
                 ..Default::default()
             };
-            codec::encode::<ApiVersionsRequest>(&response, version, id)?
+            envelope::encode::<ApiVersionsRequest>(&response, version, id)?
         }
-        RequestBody::Metadata(request) => {
+        Body::Metadata(request) => {
             let partitions: Vec<_> = (0..PARTITIONS.load(Ordering::Relaxed))
                 .map(|index| MetadataResponsePartition {
                     partition_index: index,
@@ -294,18 +294,18 @@ pub(crate) fn answer(address: SocketAddr, frame: Bytes, payloads: &mut Vec<u8>, 
                 topics: topics.collect(),
                 ..Default::default()
             };
-            codec::encode::<MetadataRequest>(&response, version, id)?
+            envelope::encode::<MetadataRequest>(&response, version, id)?
         }
-        RequestBody::CreateTopics(request) => {
+        Body::CreateTopics(request) => {
             let topic = request.topics.first();
             let flush = topic.and_then(|t| t.configs.iter().find(|c| *c.name == *"flush.messages"));
             let relaxed = flush.is_some_and(|c| c.value.as_deref().is_some_and(|v| v != "1"));
             FLUSHES.store(!relaxed, Ordering::Relaxed);
             PARTITIONS.store(topic.map_or(1, |t| t.num_partitions), Ordering::Relaxed);
-            codec::encode::<CreateTopicsRequest>(&CreateTopicsResponse::default(), version, id)?
+            envelope::encode::<CreateTopicsRequest>(&CreateTopicsResponse::default(), version, id)?
         }
-        RequestBody::DeleteTopics(_) => {
-            codec::encode::<DeleteTopicsRequest>(&DeleteTopicsResponse::default(), version, id)?
+        Body::DeleteTopics(_) => {
+            envelope::encode::<DeleteTopicsRequest>(&DeleteTopicsResponse::default(), version, id)?
         }
         _ => return Err(format!("the floor does not answer {:?}", request.api).into()),
     };

@@ -10,10 +10,10 @@ use std::{
 };
 
 use millrace_net::kafka::{
-    codec::{self, Checked},
+    envelope::{self, Checked},
     messages::{
-        CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse, FetchRequest,
-        FetchResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, RequestBody,
+        Body, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse, FetchRequest,
+        FetchResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse,
         metadata::{MetadataResponsePartition, MetadataResponseTopic},
         produce::{PartitionProduceResponse, TopicProduceResponse},
     },
@@ -28,10 +28,12 @@ fn serve(mut stream: TcpStream, stall: Duration) -> std::io::Result<()> {
         stream.read_exact(&mut length)?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
         stream.read_exact(&mut frame)?;
-        let request = codec::check(frame.into()).and_then(Checked::decode).expect("a request");
+        let request = envelope::check(frame.into())
+            .and_then(Checked::decode)
+            .expect("a request");
         let (version, id) = (request.version, request.correlation_id);
         let out = match request.body {
-            RequestBody::Produce(request) => {
+            Body::Produce(request) => {
                 let topics = request.topic_data.iter().map(|t| {
                     let partitions = t.partition_data.iter();
                     TopicProduceResponse {
@@ -53,10 +55,10 @@ fn serve(mut stream: TcpStream, stall: Duration) -> std::io::Result<()> {
                     thread::sleep(stall);
                     next_stall = Instant::now() + Duration::from_secs(1);
                 }
-                codec::encode::<ProduceRequest>(&response, version, id)
+                envelope::encode::<ProduceRequest>(&response, version, id)
             }
-            RequestBody::Fetch(_) => codec::encode::<FetchRequest>(&FetchResponse::default(), version, id),
-            RequestBody::Metadata(request) => {
+            Body::Fetch(_) => envelope::encode::<FetchRequest>(&FetchResponse::default(), version, id),
+            Body::Metadata(request) => {
                 let topics = request
                     .topics
                     .unwrap_or_default()
@@ -73,13 +75,13 @@ fn serve(mut stream: TcpStream, stall: Duration) -> std::io::Result<()> {
                     topics: topics.collect(),
                     ..Default::default()
                 };
-                codec::encode::<MetadataRequest>(&response, version, id)
+                envelope::encode::<MetadataRequest>(&response, version, id)
             }
-            RequestBody::CreateTopics(_) => {
-                codec::encode::<CreateTopicsRequest>(&CreateTopicsResponse::default(), version, id)
+            Body::CreateTopics(_) => {
+                envelope::encode::<CreateTopicsRequest>(&CreateTopicsResponse::default(), version, id)
             }
-            RequestBody::DeleteTopics(_) => {
-                codec::encode::<DeleteTopicsRequest>(&DeleteTopicsResponse::default(), version, id)
+            Body::DeleteTopics(_) => {
+                envelope::encode::<DeleteTopicsRequest>(&DeleteTopicsResponse::default(), version, id)
             }
             _ => panic!("the harness asked for {:?}", request.api),
         };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use millrace_net::kafka::{
     envelope,
     messages::{
-        FetchRequest, ProduceRequest, Request,
+        ApiRequest, FetchRequest, ProduceRequest,
         fetch::{FetchPartition, FetchTopic},
         produce::{PartitionProduceData, TopicProduceData},
     },
@@ -39,7 +39,7 @@ unsafe impl GlobalAlloc for Counting {
 static ALLOCATOR: Counting = Counting;
 
 /// Allocations that decoding a request takes.
-fn allocations<Q: Request>(request: &Q, version: i16) -> usize {
+fn allocations<Q: ApiRequest>(request: &Q, version: i16) -> usize {
     let frame = envelope::encode_request(request, version, 7, "client")
         .expect("encodes")
         .freeze();

@@ -68,11 +68,6 @@ fn make(root: &Path) -> Result<BTreeMap<PathBuf, String>, Box<dyn std::error::Er
     let (kafka, own) = served.split_at(of_kafka);
     files.insert(source.join("apis.rs"), format(&lists::apis(kafka, own)?)?);
     files.insert(source.join("messages/mod.rs"), format(&lists::messages(&served)?)?);
-    files.insert(source.join("versions.rs"), format(&lists::released_apis(kafka, own)?)?);
-    files.insert(
-        source.join("messages/released.rs"),
-        format(&lists::released_messages(&served)?)?,
-    );
     files.insert(source.join("errors.rs"), format(&errors()?)?);
 
     let compat = fs::read_to_string(root.join("COMPAT.md"))?;

@@ -260,13 +260,9 @@ pub(crate) fn module(api: &Api, served: Versions, table: &str) -> Result<String,
     };
     let borrowed: String = structures.borrowed.iter().map(|path| format!(", {path}")).collect();
     for name in &structures.order {
-        structure(&mut body, name, &structures.by_name[name], api.is_released()).map_err(|e| e.to_string())?;
+        structure(&mut body, name, &structures.by_name[name]).map_err(|e| e.to_string())?;
     }
     let name = &api.name;
-    let (request_trait, constant, key_module, key) = match api.is_released() {
-        true => ("Request", "API", "versions", "ApiKey"),
-        false => ("ApiRequest", "KEY", "apis", "Api"),
-    };
     let used = |names: &[&str]| -> String {
         let used = names.iter().filter(|n| body.contains(*n));
         used.map(|n| format!("{}, ", n.trim_end_matches('('))).collect()
@@ -281,10 +277,9 @@ pub(crate) fn module(api: &Api, served: Versions, table: &str) -> Result<String,
     };
     Ok(format!(
         "// @generated\n//! {name}, versions {served}. Made from `net/protocol/{table}`.\n\n{}{}{}\n\
-         use super::{{{request_trait}{borrowed}}};\n\
-         use crate::kafka::{{{key_module}::{key}, wire::{{ReadError, Reader, Wire, WriteError, Writer, {}}}}};\n\n\
-         impl {request_trait} for {request} {{ const {constant}: {key} = {key}::{name}; \
-         type Response = {response}; }}\n{body}",
+         use super::{{ApiRequest{borrowed}}};\n\
+         use crate::kafka::{{apis::Api, wire::{{ReadError, Reader, Wire, WriteError, Writer, {}}}}};\n\n\
+         impl ApiRequest for {request} {{ const KEY: Api = Api::{name}; type Response = {response}; }}\n{body}",
         import("bytes", "Bytes"),
         import("bytestring", "ByteString"),
         import("uuid", "Uuid"),
@@ -292,17 +287,16 @@ pub(crate) fn module(api: &Api, served: Versions, table: &str) -> Result<String,
     ))
 }
 
-fn structure(out: &mut String, name: &str, structure: &Structure<'_>, is_exhaustive: bool) -> fmt::Result {
+fn structure(out: &mut String, name: &str, structure: &Structure<'_>) -> fmt::Result {
     let all = structure.versions;
     let fields: Vec<Emitted<'_>> = fields_in(structure.fields, all)
         .map(|(field, versions)| Emitted::of(field, versions, all))
         .collect();
     let derives_default = fields.iter().all(|f| f.default().is_none());
     let default = if derives_default { ", Default" } else { "" };
-    let open = if is_exhaustive { "" } else { "#[non_exhaustive]\n" };
     writeln!(
         out,
-        "\n#[derive(Clone, Debug, PartialEq{default})]\n{open}pub struct {name} {{"
+        "\n#[derive(Clone, Debug, PartialEq{default})]\npub struct {name} {{"
     )?;
     for field in &fields {
         if field.test.is_some() {

@@ -44,13 +44,6 @@ impl fmt::Display for Versions {
     }
 }
 
-/// Keys of the APIs in `ApiKey` and `RequestBody`. Those are released and exhaustive, so this never changes.
-const RELEASED: [i16; 66] = [
-    0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
-    34, 35, 36, 37, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 55, 57, 60, 61, 64, 65, 66, 68, 69, 74, 75, 76, 77, 78, 79,
-    80, 81, 90, 91, 92, 10000, 10001,
-];
-
 /// One API.
 #[derive(Debug)]
 pub(crate) struct Api {
@@ -69,13 +62,6 @@ pub(crate) struct Api {
     pub(crate) response: Vec<Field>,
     /// The API whose response this one has, in place of its own.
     pub(crate) response_of: Option<String>,
-}
-
-impl Api {
-    /// Whether the exhaustive types have it. Other APIs are only in types that can grow.
-    pub(crate) fn is_released(&self) -> bool {
-        RELEASED.contains(&self.key)
-    }
 }
 
 /// One field of a message or structure.

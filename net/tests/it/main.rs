@@ -1,7 +1,7 @@
 //! The protocol over real sockets, and its messages beside those that Kafka writes.
 
 mod authority;
-mod codec;
+mod envelope;
 mod kafka_messages;
 mod pieces;
 mod quic;

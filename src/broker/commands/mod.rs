@@ -33,9 +33,10 @@ pub trait Arguments: Serialize {
 }
 
 fn request(name: &'static str, arguments: Bytes) -> AdminCommandRequest {
-    let mut request = AdminCommandRequest::default();
-    (request.name, request.arguments) = (name.into(), arguments);
-    request
+    AdminCommandRequest {
+        name: name.into(),
+        arguments,
+    }
 }
 
 pub(crate) fn json(value: &(impl Serialize + ?Sized)) -> Bytes {

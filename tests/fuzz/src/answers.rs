@@ -5,12 +5,12 @@
 use bytes::{Buf, Bytes};
 use bytestring::ByteString;
 use millrace_net::kafka::{
-    codec,
+    apis, envelope,
     messages::{
-        AlterConfigsRequest, AlterConfigsResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeConfigsRequest,
-        DescribeConfigsResponse, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest,
-        FindCoordinatorResponse, JoinGroupRequest, JoinGroupResponse, ListGroupsRequest, ListGroupsResponse,
-        MetadataRequest, MetadataResponse, OffsetFetchRequest, OffsetFetchResponse, Request,
+        AlterConfigsRequest, AlterConfigsResponse, ApiRequest, CreateTopicsRequest, CreateTopicsResponse,
+        DescribeConfigsRequest, DescribeConfigsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+        FindCoordinatorRequest, FindCoordinatorResponse, JoinGroupRequest, JoinGroupResponse, ListGroupsRequest,
+        ListGroupsResponse, MetadataRequest, MetadataResponse, OffsetFetchRequest, OffsetFetchResponse,
         alter_configs::AlterConfigsResourceResponse,
         create_topics::CreatableTopicResult,
         describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResult},
@@ -20,7 +20,6 @@ use millrace_net::kafka::{
         metadata::{MetadataResponseBroker, MetadataResponseTopic},
         offset_fetch::{OffsetFetchResponsePartition, OffsetFetchResponseTopic},
     },
-    versions,
 };
 
 /// The first byte says how often the rest is repeated, the second into how many elements it goes.
@@ -131,18 +130,18 @@ pub fn run(data: &[u8]) {
 }
 
 /// Encodes an answer in every version served: what is written is framed, and its client reads it.
-fn whole<Q: Request>(answer: &Q::Response) {
-    let served = versions::find(Q::API as i16).expect("it is served");
+fn whole<Q: ApiRequest>(answer: &Q::Response) {
+    let served = apis::find(Q::KEY as i16).expect("it is served");
     for version in served.min..=served.max {
         // A version that lacks a field refuses an answer with it: the handlers leave it out.
-        let Ok(encoded) = codec::encode::<Q>(answer, version, 7) else {
+        let Ok(encoded) = envelope::encode::<Q>(answer, version, 7) else {
             continue;
         };
         let mut bytes = encoded.bytes.freeze();
         let length = bytes.get_i32();
-        assert_eq!(usize::try_from(length), Ok(bytes.len()), "{:?} {version}", Q::API);
-        let read = codec::decode_response::<Q>(&bytes, version);
-        let (id, _) = read.unwrap_or_else(|e| panic!("{:?} {version}: {e}", Q::API));
+        assert_eq!(usize::try_from(length), Ok(bytes.len()), "{:?} {version}", Q::KEY);
+        let read = envelope::decode_response::<Q>(&bytes, version);
+        let (id, _) = read.unwrap_or_else(|e| panic!("{:?} {version}: {e}", Q::KEY));
         assert_eq!(id, 7);
     }
 }

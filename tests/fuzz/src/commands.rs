@@ -14,10 +14,10 @@ use serde_json::Value;
 /// The input is a name, a space and the arguments.
 fn request(data: &[u8]) -> AdminCommandRequest {
     let mut parts = data.splitn(2, |byte| *byte == b' ');
-    let mut request = AdminCommandRequest::default();
-    request.name = (&*String::from_utf8_lossy(parts.next().unwrap_or_default())).into();
-    request.arguments = Bytes::copy_from_slice(parts.next().unwrap_or_default());
-    request
+    AdminCommandRequest {
+        name: (&*String::from_utf8_lossy(parts.next().unwrap_or_default())).into(),
+        arguments: Bytes::copy_from_slice(parts.next().unwrap_or_default()),
+    }
 }
 
 pub(crate) fn run(data: &[u8]) {

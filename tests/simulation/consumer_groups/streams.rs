@@ -18,25 +18,26 @@ use crate::{heartbeats::Response, plan::Plan, requests};
 fn topology(plan: &Plan) -> Topology {
     let mut topology = Topology::default();
     for (_, name) in LASTING {
-        let mut one = Subtopology::default();
-        one.subtopology_id = name.into();
-        one.source_topics = vec![name.into()];
-        topology.subtopologies.push(one);
+        topology.subtopologies.push(Subtopology {
+            subtopology_id: name.into(),
+            source_topics: vec![name.into()],
+            ..Default::default()
+        });
     }
-    let mut changelog = TopicInfo::default();
-    changelog.name = "streams-changelog".into();
-    // The faults include a lost disk, and the cluster refuses an emptied node that had a sole replica.
-    changelog.replication_factor = plan.replicas(0).len() as i16;
+    let changelog = TopicInfo {
+        name: "streams-changelog".into(),
+        // The faults include a lost disk, and the cluster refuses an emptied node that had a sole replica.
+        replication_factor: plan.replicas(0).len() as i16,
+        ..Default::default()
+    };
     topology.subtopologies[1].state_changelog_topics.push(changelog);
     topology
 }
 
 fn tasks(partitions: Assignment) -> Vec<TaskIds> {
-    let of_topic = |(topic, partitions)| {
-        let mut ids = TaskIds::default();
-        ids.subtopology_id = LASTING.iter().find(|(id, _)| *id == topic).expect("an input").1.into();
-        ids.partitions = partitions;
-        ids
+    let of_topic = |(topic, partitions)| TaskIds {
+        subtopology_id: LASTING.iter().find(|(id, _)| *id == topic).expect("an input").1.into(),
+        partitions,
     };
     partitions.into_iter().map(of_topic).collect()
 }
@@ -72,11 +73,13 @@ pub(super) async fn send(
     heartbeat: Heartbeat,
     standbys: &mut Standbys,
 ) -> Option<Result<Response, ResponseError>> {
-    let mut request = StreamsGroupHeartbeatRequest::default();
-    request.group_id = heartbeat.group.into();
-    request.member_id = heartbeat.member_id.into();
-    request.member_epoch = heartbeat.member_epoch;
-    request.instance_id = heartbeat.instance_id.map(Into::into);
+    let mut request = StreamsGroupHeartbeatRequest {
+        group_id: heartbeat.group.into(),
+        member_id: heartbeat.member_id.into(),
+        member_epoch: heartbeat.member_epoch,
+        instance_id: heartbeat.instance_id.map(Into::into),
+        ..Default::default()
+    };
     if heartbeat.member_epoch == 0 {
         standbys.held.clear();
         request.topology = Some(topology(&shared.wire.cluster.plan));

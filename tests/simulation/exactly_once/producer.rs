@@ -15,7 +15,7 @@ use millrace_engine::{
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        AddOffsetsToTxnRequest, EndTxnRequest, InitProducerIdRequest, Request, add_partitions_to_txn::*,
+        AddOffsetsToTxnRequest, ApiRequest, EndTxnRequest, InitProducerIdRequest, add_partitions_to_txn::*,
         txn_offset_commit::*,
     },
 };
@@ -202,14 +202,14 @@ impl Instance {
     }
 
     /// Asks the coordinator until it decides.
-    async fn coordinate<Q: Request>(
+    async fn coordinate<Q: ApiRequest>(
         &self,
         (request, version): (Q, i16),
         error_code: fn(&Q::Response) -> i16,
     ) -> Result<Q::Response, ResponseError> {
         use ResponseError::{ConcurrentTransactions, CoordinatorLoadInProgress, NotCoordinator};
         let wire = &self.shared.wire;
-        let stray = (Q::API == EndTxnRequest::API).then(|| wire.strays.add(self.producer.id, self.producer.epoch));
+        let stray = (Q::KEY == EndTxnRequest::KEY).then(|| wire.strays.add(self.producer.id, self.producer.epoch));
         let route = To::Leader(coordinator_partition(&self.who.id))
             .repeatedly()
             .holding(stray);

@@ -2,7 +2,7 @@
 
 use millrace_net::kafka::{
     errors::ResponseError,
-    messages::{HeartbeatRequest, Request, join_group::*, sync_group::*},
+    messages::{ApiRequest, HeartbeatRequest, join_group::*, sync_group::*},
 };
 
 use super::{Scene, steps::leader, writer::GROUP_LOG};
@@ -19,7 +19,7 @@ pub(super) struct Member {
 }
 
 /// Each request has a connection of its own, because a member must outlive its connections.
-fn ask<Q: Request<Response: 'static> + 'static>(scene: &mut Scene, version: i16, request: Q) -> Q::Response {
+fn ask<Q: ApiRequest<Response: 'static> + 'static>(scene: &mut Scene, version: i16, request: Q) -> Q::Response {
     let connection = Connection::open(&scene.cluster, leader(scene, GROUP_LOG), CLIENT_IP).expect("it runs");
     let response = scene.run(async move |_| connection.exchange(version, &request).await);
     response.expect("the coordinator responds")

@@ -51,7 +51,7 @@ use millrace_engine::{
     Offset, PartitionKey,
     kafka_batch::{self, NewRecord},
 };
-use millrace_net::kafka::{errors::ResponseError, messages::Request};
+use millrace_net::kafka::{errors::ResponseError, messages::ApiRequest};
 use tracing::{
     Dispatch, Level,
     subscriber::{DefaultGuard, NoSubscriber},
@@ -146,7 +146,7 @@ impl Scene {
     }
 
     /// The response of a node that runs.
-    fn request<Q: Request<Response: 'static> + 'static>(
+    fn request<Q: ApiRequest<Response: 'static> + 'static>(
         &mut self,
         node: usize,
         version: i16,

@@ -7,9 +7,9 @@ use millrace_engine::{
     kafka_batch::{self, NewRecord},
 };
 use millrace_net::kafka::{
-    codec,
+    envelope,
     errors::ResponseError::{self, ThrottlingQuotaExceeded},
-    messages::{DeleteTopicsRequest, ProduceRequest, Request, alter_client_quotas::*, create_topics::*},
+    messages::{ApiRequest, DeleteTopicsRequest, ProduceRequest, alter_client_quotas::*, create_topics::*},
 };
 
 use super::{
@@ -48,19 +48,19 @@ impl Client {
         )
     }
 
-    fn send(&self, version: i16, request: &impl Request) {
-        let frame = codec::encode_request(request, version, 0, self.1);
+    fn send(&self, version: i16, request: &impl ApiRequest) {
+        let frame = envelope::encode_request(request, version, 0, self.1);
         self.0.write(&frame.expect("the version has these fields"));
     }
 
     /// `None` if the broker closes the connection instead.
-    fn receive<Q: Request>(&self, scene: &mut Scene, version: i16) -> Option<Q::Response> {
+    fn receive<Q: ApiRequest>(&self, scene: &mut Scene, version: i16) -> Option<Q::Response> {
         let connection = Rc::clone(&self.0);
         let frame = scene.run(async move |_| connection.next_frame().await)?;
         Some(connection::decode::<Q>(version, &frame))
     }
 
-    fn ask<Q: Request>(&self, scene: &mut Scene, version: i16, request: &Q) -> Q::Response {
+    fn ask<Q: ApiRequest>(&self, scene: &mut Scene, version: i16, request: &Q) -> Q::Response {
         self.send(version, request);
         self.receive::<Q>(scene, version).expect("the broker responds")
     }

@@ -4,7 +4,7 @@ use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage};
 use millrace_engine::PartitionKey;
 use millrace_net::kafka::{
     errors::ResponseError,
-    messages::{Request, alter_partition_reassignments::*, elect_leaders::*, list_offsets::*},
+    messages::{ApiRequest, alter_partition_reassignments::*, elect_leaders::*, list_offsets::*},
 };
 use uuid::Uuid;
 
@@ -39,7 +39,7 @@ pub(super) fn leader(scene: &Scene, key: PartitionKey) -> usize {
 }
 
 /// Sends a request to the leader of a partition, and retries the errors that a client retries.
-pub(super) fn to_leader<Q: Request<Response: 'static> + 'static>(
+pub(super) fn to_leader<Q: ApiRequest<Response: 'static> + 'static>(
     scene: &mut Scene,
     key: PartitionKey,
     (version, request): (i16, Q),

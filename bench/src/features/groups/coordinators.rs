@@ -12,7 +12,7 @@ use millrace_client::requests::wire::{self, WireError};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        ConsumerGroupDescribeRequest, FindCoordinatorRequest, MetadataRequest, OffsetCommitRequest, Request,
+        ApiRequest, ConsumerGroupDescribeRequest, FindCoordinatorRequest, MetadataRequest, OffsetCommitRequest,
         ShareGroupDescribeRequest,
         consumer_group_describe::DescribedGroup,
         offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
@@ -63,7 +63,7 @@ impl Coordinators {
     }
 
     /// Repeats a request until the error code that `code_of` finds in the response is 0.
-    pub(super) fn call<Q: Request>(
+    pub(super) fn call<Q: ApiRequest>(
         &mut self,
         group: &ByteString,
         version: i16,
@@ -88,7 +88,7 @@ impl Coordinators {
                 ),
             };
             if !is_retriable || began.elapsed() > PATIENCE {
-                return Err(format!("{:?} for group {group} failed: {cause}", Q::API).into());
+                return Err(format!("{:?} for group {group} failed: {cause}", Q::KEY).into());
             }
             self.named.remove(group);
             thread::sleep(BACKOFF);
@@ -115,7 +115,7 @@ impl Coordinators {
         Ok(found.node_id)
     }
 
-    fn send<Q: Request>(&mut self, node: i32, version: i16, request: &Q) -> Result<Q::Response, Setback> {
+    fn send<Q: ApiRequest>(&mut self, node: i32, version: i16, request: &Q) -> Result<Q::Response, Setback> {
         let stream = match self.streams.entry(node) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use clap::{ValueEnum, value_parser};
 use millrace_client::requests::wire;
-use millrace_net::kafka::{messages::ApiVersionsRequest, versions::ApiKey};
+use millrace_net::kafka::{apis::Api, messages::ApiVersionsRequest};
 
 use self::library::Library;
 use super::{Common, Subject};
@@ -149,7 +149,7 @@ fn check_apis(address: &str) -> Outcome<()> {
     let served = wire::call(&mut wire::connect(address)?, 0, &ApiVersionsRequest::default())?.api_keys;
     match served
         .iter()
-        .any(|api| api.api_key == ApiKey::ConsumerGroupHeartbeat as i16)
+        .any(|api| api.api_key == Api::ConsumerGroupHeartbeat as i16)
     {
         true => Ok(()),
         false => Err("the broker does not serve ConsumerGroupHeartbeat (KIP-848)".into()),

@@ -1,6 +1,5 @@
 //! The client's one error type, and which errors are worth a retry.
 
-mod apis;
 mod consume;
 mod handling;
 mod produce;
@@ -8,7 +7,7 @@ mod refused;
 
 use std::{io, sync::Arc, time::Duration};
 
-use millrace_wire::kafka::{apis::Api, errors::ResponseError, versions::ApiKey};
+use millrace_wire::kafka::{apis::Api, errors::ResponseError};
 
 pub use self::{
     consume::ConsumeError,
@@ -62,7 +61,7 @@ pub enum Error {
         /// The broker's address.
         address: String,
         /// The oldest request on the connection.
-        api: ApiKey,
+        api: Api,
         /// The time that it was given.
         after: Duration,
     },
@@ -114,13 +113,13 @@ pub enum Error {
     #[error("the broker serves no version of {api:?} that this client can use: upgrade the broker")]
     UnsupportedVersion {
         /// The API.
-        api: ApiKey,
+        api: Api,
     },
     /// A request does not fit the protocol, for example because a name is too long.
     #[error("cannot encode {api:?}: {reason}")]
     Encode {
         /// The API.
-        api: ApiKey,
+        api: Api,
         /// What does not fit.
         reason: String,
     },
@@ -163,33 +162,6 @@ pub enum Error {
     /// An error of a consumer.
     #[error(transparent)]
     Consume(ConsumeError),
-    /// As [`Self::RequestTimedOut`], for an API without an [`ApiKey`].
-    #[error("{address} did not respond to {api:?} within {after:?}")]
-    #[non_exhaustive]
-    ApiTimedOut {
-        /// The broker's address.
-        address: String,
-        /// The oldest request on the connection.
-        api: Api,
-        /// The time that it was given.
-        after: Duration,
-    },
-    /// As [`Self::UnsupportedVersion`], for an API without an [`ApiKey`].
-    #[error("the broker serves no version of {api:?} that this client can use: upgrade the broker")]
-    #[non_exhaustive]
-    ApiUnsupported {
-        /// The API.
-        api: Api,
-    },
-    /// As [`Self::Encode`], for an API without an [`ApiKey`].
-    #[error("cannot encode {api:?}: {reason}")]
-    #[non_exhaustive]
-    ApiEncode {
-        /// The API.
-        api: Api,
-        /// What does not fit.
-        reason: String,
-    },
 }
 
 impl Error {
@@ -209,7 +181,6 @@ impl Error {
             Self::Connect { .. }
             | Self::Disconnected { .. }
             | Self::RequestTimedOut { .. }
-            | Self::ApiTimedOut { .. }
             | Self::NotConnected { .. }
             | Self::Token { .. }
             | Self::Protocol { .. }
@@ -224,9 +195,7 @@ impl Error {
             | Self::Tls { .. }
             | Self::Authentication { .. }
             | Self::UnsupportedVersion { .. }
-            | Self::ApiUnsupported { .. }
             | Self::Encode { .. }
-            | Self::ApiEncode { .. }
             | Self::Runtime { .. }
             | Self::Closed => false,
         }

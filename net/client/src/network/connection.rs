@@ -132,7 +132,7 @@ impl Connection {
             let version = highest.min(theirs.max_version).min(ours.max);
             (version >= theirs.min_version.max(ours.min)).then_some(version)
         });
-        common.ok_or_else(|| Error::unsupported(api))
+        common.ok_or(Error::UnsupportedVersion { api })
     }
 
     /// Queues a request.
@@ -148,7 +148,10 @@ impl Connection {
         let correlation_id = self.next_correlation_id;
         let Outbox { pieces, tail, .. } = &mut self.outbox;
         let bytes = envelope::append_request(request, version, correlation_id, &config.client_id, pieces, tail);
-        self.outbox.queued += bytes.map_err(|error| Error::unencodable(Q::KEY, error.reason.to_string()))? as u64;
+        self.outbox.queued += bytes.map_err(|error| Error::Encode {
+            api: Q::KEY,
+            reason: error.reason.to_string(),
+        })? as u64;
         // Kafka reserves the highest ids for SASL, and negative ones are best avoided.
         self.next_correlation_id = (correlation_id + 1) % (1 << 30);
         let timeout = match (owner, expect) {
@@ -266,7 +269,11 @@ impl Connection {
     /// The error for a request that has timed out, if there is one.
     pub(super) fn overdue(&self, now: Instant) -> Option<Error> {
         let late = self.oldest().find(|pending| pending.deadline <= now)?;
-        Some(Error::unanswered(self.address.to_string(), late.api, late.timeout))
+        Some(Error::RequestTimedOut {
+            address: self.address.to_string(),
+            api: late.api,
+            after: late.timeout,
+        })
     }
 
     /// The owners of all open requests, oldest first.

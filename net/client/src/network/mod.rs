@@ -251,7 +251,7 @@ impl Network {
     ///
     /// # Errors
     /// [`Error::NotConnected`] if the route has no connection; [`Error::UnsupportedVersion`] or
-    /// [`Error::ApiUnsupported`] if there is no common version.
+    /// [`Error::UnsupportedVersion`] if there is no common version.
     pub fn version<Q: ApiRequest>(&self, route: Route, highest: i16) -> Result<i16, Error> {
         match self.established(route) {
             Some(connection) => connection.version(Q::KEY, highest),
@@ -300,7 +300,7 @@ impl Network {
     ///
     /// # Errors
     /// [`Error::NotConnected`] if the route has no connection; [`Error::Encode`] or
-    /// [`Error::ApiEncode`] if the request does not fit the protocol. Nothing is sent then.
+    /// [`Error::Encode`] if the request does not fit the protocol. Nothing is sent then.
     pub fn send_as<Q: ApiRequest>(
         &mut self,
         route: Route,

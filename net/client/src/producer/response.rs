@@ -77,7 +77,7 @@ impl Rest<'_> {
 #[cfg(test)]
 mod tests {
     use millrace_wire::kafka::{
-        codec,
+        envelope,
         messages::{ProduceRequest, ProduceResponse, produce::TopicProduceResponse},
     };
 
@@ -105,7 +105,7 @@ mod tests {
 
     /// Without the length, the correlation id and the header's tagged fields.
     fn body(response: &ProduceResponse, version: i16) -> Vec<u8> {
-        codec::encode::<ProduceRequest>(response, version, 1)
+        envelope::encode::<ProduceRequest>(response, version, 1)
             .expect("valid")
             .bytes[9..]
             .to_vec()

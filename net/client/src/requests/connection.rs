@@ -217,7 +217,7 @@ impl Connection {
     pub fn send<Q: ApiRequest>(&mut self, highest: i16, request: &Q) -> Result<Sent<Q>, ClientError> {
         let version = (self.single.version(Q::KEY, highest)).map_err(|_| self.unserved(Q::KEY))?;
         let id = self.single.send(version, request).map_err(|error| match error {
-            Error::Encode { reason, .. } | Error::ApiEncode { reason, .. } => {
+            Error::Encode { reason, .. } => {
                 self.refused(format!("{:?} version {version} cannot be encoded: {reason}", Q::KEY))
             }
             other => self.explained(other),
@@ -274,7 +274,7 @@ impl Connection {
     fn explained(&self, error: Error) -> ClientError {
         match error {
             Error::Protocol { reason, .. } => ClientError::Response(reason),
-            Error::UnsupportedVersion { api } => self.unserved(api.into()),
+            Error::UnsupportedVersion { api } => self.unserved(api),
             other => self.refused(other.to_string()),
         }
     }

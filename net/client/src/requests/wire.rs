@@ -11,9 +11,9 @@ use std::{
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_wire::kafka::{
-    codec,
+    envelope,
     messages::{
-        CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, MetadataRequest, ProduceRequest, Request,
+        ApiRequest, CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, MetadataRequest, ProduceRequest,
         create_topics::{CreatableTopic, CreatableTopicConfig},
         fetch::{FetchPartition, FetchTopic},
         metadata::MetadataRequestTopic,
@@ -47,10 +47,10 @@ pub enum WireError {
     Io(#[from] io::Error),
     /// A request cannot be encoded.
     #[error(transparent)]
-    Encode(#[from] codec::EncodeError),
+    Encode(#[from] envelope::EncodeError),
     /// A response cannot be decoded.
     #[error(transparent)]
-    Decode(#[from] codec::DecodeError),
+    Decode(#[from] envelope::DecodeError),
     /// The broker is silent.
     #[error("no answer within {} s", PATIENCE.as_secs())]
     Timeout,
@@ -90,13 +90,13 @@ pub fn connect(address: &str) -> Result<TcpStream, WireError> {
 }
 
 /// A request, ready to be sent.
-pub fn request<Q: Request>(version: i16, body: &Q) -> Result<Bytes, WireError> {
-    Ok(codec::encode_request(body, version, 0, "millrace-bench")?.freeze())
+pub fn request<Q: ApiRequest>(version: i16, body: &Q) -> Result<Bytes, WireError> {
+    Ok(envelope::encode_request(body, version, 0, "millrace-bench")?.freeze())
 }
 
 /// What [`answer`] read, decoded.
-pub fn response<Q: Request>(frame: Bytes, version: i16) -> Result<Q::Response, WireError> {
-    let (_, response) = codec::decode_response::<Q>(&frame, version)?;
+pub fn response<Q: ApiRequest>(frame: Bytes, version: i16) -> Result<Q::Response, WireError> {
+    let (_, response) = envelope::decode_response::<Q>(&frame, version)?;
     Ok(response)
 }
 
@@ -121,7 +121,7 @@ fn read(stream: &mut impl Read, into: &mut [u8]) -> Result<(), WireError> {
 }
 
 /// Sends and waits.
-pub fn call<Q: Request>(stream: &mut TcpStream, version: i16, body: &Q) -> Result<Q::Response, WireError> {
+pub fn call<Q: ApiRequest>(stream: &mut TcpStream, version: i16, body: &Q) -> Result<Q::Response, WireError> {
     stream.write_all(&request(version, body)?)?;
     let mut buffer = Vec::new();
     answer(stream, &mut buffer)?;

@@ -11,9 +11,9 @@ use millrace_client::{
     network::{Action, ConnectionId, CoordinatorKind, Endpoint, Expect, Machine, Network, RequestId, Response},
 };
 use millrace_wire::kafka::{
-    codec::{self, ClientRequest},
+    apis::{Api, SERVED},
+    envelope::{self, Decoded},
     messages::{api_versions::ApiVersion, metadata::MetadataResponseBroker, *},
-    versions::{ApiKey, SERVED},
 };
 
 use crate::probe::ROUTE;
@@ -108,24 +108,24 @@ impl Script {
     }
 
     /// Takes the next request off the connection.
-    fn request(&mut self) -> ClientRequest {
+    fn request(&mut self) -> Decoded {
         let (id, mut slices) = (self.id(), [IoSlice::new(&[]); 16]);
         let count = self.machine.0.unsent(id, &mut slices);
         let bytes: Vec<u8> = slices[..count].iter().flat_map(|slice| slice.iter().copied()).collect();
         let len = u32::from_be_bytes(*bytes.first_chunk().expect("a request")) as usize;
         self.network().sent(id, 4 + len);
-        let checked = codec::check(Bytes::from(bytes).slice(4..4 + len));
-        checked.and_then(codec::Checked::decode).expect("a valid request")
+        let checked = envelope::check(Bytes::from(bytes).slice(4..4 + len));
+        checked.and_then(envelope::Checked::decode).expect("a valid request")
     }
 
-    fn respond<Q: Request>(&mut self, request: &ClientRequest, response: &Q::Response) {
-        assert_eq!(request.api, Q::API);
-        let encoded = codec::encode::<Q>(response, request.version, request.correlation_id).expect("it fits");
+    fn respond<Q: ApiRequest>(&mut self, request: &Decoded, response: &Q::Response) {
+        assert_eq!(request.api, Q::KEY);
+        let encoded = envelope::encode::<Q>(response, request.version, request.correlation_id).expect("it fits");
         // A frame may be split anywhere.
         encoded.bytes.chunks(3).for_each(|chunk| self.feed(chunk));
     }
 
-    fn answer<Q: Request>(&mut self, response: &Q::Response) -> ClientRequest {
+    fn answer<Q: ApiRequest>(&mut self, response: &Q::Response) -> Decoded {
         let request = self.request();
         self.respond::<Q>(&request, response);
         request
@@ -247,7 +247,7 @@ fn an_old_broker_is_asked_again_and_limits_the_versions() {
     script.respond::<ApiVersionsRequest>(&request, &response);
     response.error_code = 0;
     response.api_keys = vec![ApiVersion {
-        api_key: ApiKey::Metadata as i16,
+        api_key: Api::Metadata as i16,
         min_version: 2,
         max_version: 5,
     }];
@@ -343,7 +343,7 @@ fn large_fields_are_queued_without_a_copy_and_a_bad_request_leaves_no_trace() {
     assert_eq!(script.machine.0.unsent(script.id(), &mut slices), 3);
     assert_eq!(slices[1].as_ptr(), request.auth_bytes.as_ptr());
     let apis = [(); 3].map(|()| script.request().api);
-    assert_eq!(apis, [ApiKey::Heartbeat, ApiKey::SaslAuthenticate, ApiKey::Heartbeat]);
+    assert_eq!(apis, [Api::Heartbeat, Api::SaslAuthenticate, Api::Heartbeat]);
     assert_eq!(script.network().unsent_bytes(ROUTE), 0);
 }
 
@@ -402,7 +402,7 @@ fn look_ups_move_on_from_a_silent_address_and_retry() {
     script.pass(297 * SECOND);
     assert!(!script.machine.0.has_unsent(script.id()));
     script.pass(2 * SECOND);
-    assert_eq!(script.request().api, ApiKey::Metadata);
+    assert_eq!(script.request().api, Api::Metadata);
 }
 
 #[test]

@@ -15,9 +15,9 @@ use millrace_client::{
 };
 use millrace_records::writer::BatchWriter;
 use millrace_wire::kafka::{
-    codec,
+    apis::{EXTENSIONS, SERVED, Served},
+    envelope,
     messages::{api_versions::ApiVersion, fetch::*, metadata::*, *},
-    versions::{EXTENSIONS, SERVED, Served},
 };
 use uuid::Uuid;
 
@@ -36,13 +36,13 @@ struct Asked {
     connection: ConnectionId,
     version: i16,
     id: i32,
-    body: RequestBody,
+    body: Body,
 }
 
 impl Asked {
     /// The offsets of partitions 0 and 1 in a Subscribe request.
     fn offsets(&self) -> [Option<i64>; 2] {
-        let RequestBody::Subscribe(request) = &self.body else {
+        let Body::Subscribe(request) = &self.body else {
             panic!("not a Subscribe: {self:?}");
         };
         let all = || request.topics.iter().flat_map(|topic| &topic.partitions);
@@ -51,8 +51,8 @@ impl Asked {
 
     fn credit(&self) -> usize {
         match &self.body {
-            RequestBody::Subscribe(request) => request.credit_bytes as usize,
-            RequestBody::GrantCredit(request) => request.credit_bytes as usize,
+            Body::Subscribe(request) => request.credit_bytes as usize,
+            Body::GrantCredit(request) => request.credit_bytes as usize,
             other => panic!("no credit in {other:?}"),
         }
     }
@@ -141,7 +141,7 @@ impl Script {
         let mut requests = Vec::new();
         while bytes.has_remaining() {
             let length = bytes.get_u32() as usize;
-            let request = codec::check(bytes.split_to(length)).and_then(codec::Checked::decode);
+            let request = envelope::check(bytes.split_to(length)).and_then(envelope::Checked::decode);
             let request = request.expect("a valid request");
             let asked = Asked {
                 connection,
@@ -150,8 +150,8 @@ impl Script {
                 body: request.body,
             };
             match asked.body {
-                RequestBody::ApiVersions(_) => self.answer::<ApiVersionsRequest>(&asked, &versions(self.extensions)),
-                RequestBody::Metadata(_) => self.answer::<MetadataRequest>(&asked, &metadata()),
+                Body::ApiVersions(_) => self.answer::<ApiVersionsRequest>(&asked, &versions(self.extensions)),
+                Body::Metadata(_) => self.answer::<MetadataRequest>(&asked, &metadata()),
                 _ => requests.push(asked),
             }
         }
@@ -173,8 +173,8 @@ impl Script {
         panic!("no request");
     }
 
-    fn answer<Q: Request>(&mut self, asked: &Asked, response: &Q::Response) {
-        let frame = codec::encode::<Q>(response, asked.version, asked.id).expect("valid");
+    fn answer<Q: ApiRequest>(&mut self, asked: &Asked, response: &Q::Response) {
+        let frame = envelope::encode::<Q>(response, asked.version, asked.id).expect("valid");
         self.machine.network().receive(asked.connection, &frame.bytes);
     }
 
@@ -265,10 +265,7 @@ fn records_are_fetched_where_pushes_are_not_offered_wanted_or_allowed() {
         (config().push(false), EXTENSIONS),
         (config().fetch_min_bytes(2), EXTENSIONS),
     ] {
-        assert!(matches!(
-            Script::new(config, extensions).next().body,
-            RequestBody::Fetch(_)
-        ));
+        assert!(matches!(Script::new(config, extensions).next().body, Body::Fetch(_)));
     }
     let mut script = Script::new(config(), EXTENSIONS);
     let refusal = FetchResponse {
@@ -278,7 +275,7 @@ fn records_are_fetched_where_pushes_are_not_offered_wanted_or_allowed() {
     let refused = script.next();
     script.answer::<SubscribeRequest>(&refused, &refusal);
     let fetch = script.next();
-    assert!(matches!(fetch.body, RequestBody::Fetch(_)));
+    assert!(matches!(fetch.body, Body::Fetch(_)));
     assert_eq!(script.take(), []);
     script.now += Duration::from_secs(30);
     script.answer::<FetchRequest>(&fetch, &FetchResponse::default());

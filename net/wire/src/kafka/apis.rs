@@ -85,7 +85,6 @@ pub enum Api {
 
 /// Versions of a served API.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Served {
     /// Which API.
     pub api: Api,

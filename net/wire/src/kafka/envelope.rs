@@ -19,7 +19,6 @@ pub const PIECE_MIN: usize = 16 << 10;
 /// A request that cannot be served. The connection is closed for all but `UnsupportedVersion` of
 /// ApiVersions, because no response could be understood.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// Key of no served API.
     #[error("API key {0} is not served")]
@@ -53,7 +52,6 @@ pub enum DecodeError {
 /// that the version does not have.
 #[derive(Debug, Error)]
 #[error("{api:?} version {version} cannot be encoded: {reason}")]
-#[non_exhaustive]
 pub struct EncodeError {
     /// Which API.
     pub api: Api,
@@ -65,7 +63,6 @@ pub struct EncodeError {
 
 /// A decoded request.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Decoded {
     /// Which API.
     pub api: Api,
@@ -134,10 +131,6 @@ fn malformed(api: Api, version: i16, reason: ReadError) -> DecodeError {
 }
 
 impl Checked {
-    pub(super) fn api(&self) -> Api {
-        self.api.api
-    }
-
     /// Elements of all its arrays.
     #[must_use]
     pub fn elements(&self) -> usize {
@@ -282,7 +275,7 @@ impl Decoded {
     }
 }
 
-pub(super) fn write_request(
+fn write_request(
     api: Api,
     version: i16,
     correlation_id: i32,

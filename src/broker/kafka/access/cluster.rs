@@ -22,14 +22,16 @@ use millrace_net::kafka::messages::{
     elect_leaders::{PartitionResult, ReplicaElectionResult},
 };
 
-use super::{Ask, CLUSTER_DENIED, Guard, Guarded, Restricted, message, topics::narrow};
-use crate::kafka::common::{filled::filled, operations::OF_CLUSTERS};
+use super::{Ask, CLUSTER_DENIED, Guard, Restricted, message, topics::narrow};
+use crate::kafka::common::operations::OF_CLUSTERS;
 
 /// APIs that need one right to the cluster, and whose responses have an error of their own.
 macro_rules! whole {
     ($($Request:ident -> $Response:ident needs $operation:ident $(with $text:ident)? $(of broker $id:ident)?;)+) => {$(
-        impl Guarded for $Request {
-            fn guard(&mut self, _: i16, ask: &Ask) -> Guard<$Response> {
+        impl Restricted for $Request {
+            const IS_ADMINISTRATIVE: bool = matches!(Operation::$operation, Operation::Alter);
+
+            fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<$Response> {
                 let may = whole!(@may self, ask, $operation $(, $id)?);
                 Guard::whole(may, || $Response {
                     error_code: CLUSTER_DENIED.code(),
@@ -57,30 +59,17 @@ whole! {
     ListPartitionReassignmentsRequest -> ListPartitionReassignmentsResponse needs Describe with error_message;
     RemoveRaftVoterRequest -> RemoveRaftVoterResponse needs Alter with error_message of broker voter_id;
     UnregisterBrokerRequest -> UnregisterBrokerResponse needs Alter with error_message of broker broker_id;
+    UnregisterControllerRequest -> UnregisterControllerResponse needs Alter with error_message of broker controller_id;
     UpdateFeaturesRequest -> UpdateFeaturesResponse needs Alter with error_message;
-}
-
-impl Restricted for UnregisterControllerRequest {
-    type Response = UnregisterControllerResponse;
-
-    const IS_ADMINISTRATIVE: bool = true;
-
-    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<Self::Response> {
-        let may = ask.part_of_cluster(Operation::Alter, "BROKER", [self.controller_id.to_string()]);
-        Guard::whole(may, || {
-            filled!(UnregisterControllerResponse {
-                error_code: CLUSTER_DENIED.code(),
-                error_message: message(CLUSTER_DENIED),
-            })
-        })
-    }
 }
 
 /// APIs that everybody may use.
 macro_rules! open {
     ($($Request:ident -> $Response:ident;)+) => {$(
-        impl Guarded for $Request {
-            fn guard(&mut self, _: i16, _: &Ask) -> Guard<$Response> {
+        impl Restricted for $Request {
+            const IS_ADMINISTRATIVE: bool = false;
+
+            fn restrict(&mut self, _: i16, _: &Ask) -> Guard<$Response> {
                 Guard::Open
             }
         }
@@ -93,8 +82,10 @@ open! {
     SaslAuthenticateRequest -> SaslAuthenticateResponse;
 }
 
-impl Guarded for DescribeClusterRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DescribeClusterResponse> {
+impl Restricted for DescribeClusterRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DescribeClusterResponse> {
         let ask = ask.clone();
         Guard::Partly(Box::new(move |response| {
             let operations = &mut response.cluster_authorized_operations;
@@ -103,8 +94,10 @@ impl Guarded for DescribeClusterRequest {
     }
 }
 
-impl Guarded for CreateAclsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<CreateAclsResponse> {
+impl Restricted for CreateAclsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<CreateAclsResponse> {
         Guard::whole(ask.cluster(Operation::Alter), || CreateAclsResponse {
             results: (self.creations.iter())
                 .map(|_| AclCreationResult {
@@ -117,8 +110,10 @@ impl Guarded for CreateAclsRequest {
     }
 }
 
-impl Guarded for DeleteAclsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DeleteAclsResponse> {
+impl Restricted for DeleteAclsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DeleteAclsResponse> {
         Guard::whole(ask.cluster(Operation::Alter), || DeleteAclsResponse {
             filter_results: (self.filters.iter())
                 .map(|_| DeleteAclsFilterResult {
@@ -132,8 +127,10 @@ impl Guarded for DeleteAclsRequest {
     }
 }
 
-impl Guarded for AlterUserScramCredentialsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<AlterUserScramCredentialsResponse> {
+impl Restricted for AlterUserScramCredentialsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<AlterUserScramCredentialsResponse> {
         let users = || (self.deletions.iter().map(|d| &d.name)).chain(self.upsertions.iter().map(|u| &u.name));
         let may = ask.part_of_cluster(Operation::Alter, "USER", users().map(ToString::to_string));
         Guard::whole(may, || {
@@ -152,8 +149,10 @@ impl Guarded for AlterUserScramCredentialsRequest {
     }
 }
 
-impl Guarded for AlterClientQuotasRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<AlterClientQuotasResponse> {
+impl Restricted for AlterClientQuotasRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<AlterClientQuotasResponse> {
         let name = |entry: &EntryData| {
             let part = |e: &EntityData| format!("{}={}", e.entity_type, e.entity_name.as_deref().unwrap_or("*"));
             entry.entity.iter().map(part).collect::<Vec<_>>().join(",")
@@ -172,8 +171,10 @@ impl Guarded for AlterClientQuotasRequest {
     }
 }
 
-impl Guarded for AlterReplicaLogDirsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<AlterReplicaLogDirsResponse> {
+impl Restricted for AlterReplicaLogDirsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<AlterReplicaLogDirsResponse> {
         let refused = |topic: &millrace_net::kafka::messages::alter_replica_log_dirs::AlterReplicaLogDirTopic| {
             let partitions = topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {
                 partition_index: *index,
@@ -191,8 +192,10 @@ impl Guarded for AlterReplicaLogDirsRequest {
     }
 }
 
-impl Guarded for ElectLeadersRequest {
-    fn guard(&mut self, version: i16, ask: &Ask) -> Guard<ElectLeadersResponse> {
+impl Restricted for ElectLeadersRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<ElectLeadersResponse> {
         let refused = |topic: &millrace_net::kafka::messages::elect_leaders::TopicPartitions| {
             let partitions = topic.partitions.iter().map(|id| PartitionResult {
                 partition_id: *id,

@@ -1,13 +1,19 @@
 //! Rights of the administrative commands. Each needs one, and a command without it does not compile.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use millrace_cluster::access::acl::{Operation, ResourceType};
 
-use super::{Ask, CLUSTER, Guard, Restricted};
+use super::{Ask, CLUSTER, Guard};
 use crate::{
     commands::{CommandError, json},
-    kafka::common::{commands::AdminCommand, set_aside::Command as SetAside, tier_status::TierStatus},
+    kafka::{
+        common::{commands::AdminCommand, set_aside::Command as SetAside, tier_status::TierStatus},
+        service::{Peer, Service},
+    },
     mirror::api::Action as Mirror,
+    node::services::NodePlatform,
     remote::HIDDEN_PROBLEM,
     tiering::{commands::api::Command as Backup, restore::api::Action as Restore},
 };
@@ -89,43 +95,43 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
     }
 }
 
-impl Restricted for AdminCommand {
-    type Response = Result<Bytes, CommandError>;
-
-    const IS_ADMINISTRATIVE: bool = true;
-
-    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<Self::Response> {
-        let (may, denial) = match right(self, ask) {
-            Right::Subjects => return Guard::Open,
-            Right::Cluster(wanted) => (ask.cluster(wanted), CommandError::ClusterDenied { wanted }),
-            Right::Topic(wanted, name) => (ask.topic(wanted, name), CommandError::TopicDenied { wanted }),
-            Right::Group(wanted, id) => (ask.group(wanted, id), CommandError::GroupDenied { wanted }),
-            Right::Change(kind, name) => {
-                let wanted = Operation::Alter;
-                (
-                    ask.part_of_cluster(wanted, kind, [name]),
-                    CommandError::ClusterDenied { wanted },
-                )
-            }
-            Right::Copy { kind, name, topic } => match ask.part_of_cluster(Operation::Alter, kind, [name.to_owned()]) {
-                true => {
-                    let wanted = Operation::Read;
-                    (ask.topic(wanted, topic), CommandError::TopicDenied { wanted })
-                }
-                false => (
-                    false,
-                    CommandError::ClusterDenied {
-                        wanted: Operation::Alter,
-                    },
-                ),
-            },
-        };
-        let describes_cluster = || ask.may_without_audit(Operation::Describe, ResourceType::Cluster, CLUSTER);
-        if may && matches!(self, Self::TierStatus(_)) && !describes_cluster() {
-            return Guard::Partly(Box::new(hide_problems));
+/// As [`guard`](super::guard). Every command is administrative, and none names a topic by its id.
+pub(in crate::kafka) fn guard_command(
+    service: &Rc<Service<impl NodePlatform>>,
+    peer: &Peer,
+    command: &AdminCommand,
+) -> Guard<Result<Bytes, CommandError>> {
+    let ask = &Ask::new(service, peer);
+    let (may, denial) = match right(command, ask) {
+        Right::Subjects => return Guard::Open,
+        Right::Cluster(wanted) => (ask.cluster(wanted), CommandError::ClusterDenied { wanted }),
+        Right::Topic(wanted, name) => (ask.topic(wanted, name), CommandError::TopicDenied { wanted }),
+        Right::Group(wanted, id) => (ask.group(wanted, id), CommandError::GroupDenied { wanted }),
+        Right::Change(kind, name) => {
+            let wanted = Operation::Alter;
+            (
+                ask.part_of_cluster(wanted, kind, [name]),
+                CommandError::ClusterDenied { wanted },
+            )
         }
-        Guard::whole(may, || Err(denial))
+        Right::Copy { kind, name, topic } => match ask.part_of_cluster(Operation::Alter, kind, [name.to_owned()]) {
+            true => {
+                let wanted = Operation::Read;
+                (ask.topic(wanted, topic), CommandError::TopicDenied { wanted })
+            }
+            false => (
+                false,
+                CommandError::ClusterDenied {
+                    wanted: Operation::Alter,
+                },
+            ),
+        },
+    };
+    let describes_cluster = || ask.may_without_audit(Operation::Describe, ResourceType::Cluster, CLUSTER);
+    if may && matches!(command, AdminCommand::TierStatus(_)) && !describes_cluster() {
+        return Guard::Partly(Box::new(hide_problems));
     }
+    Guard::whole(may, || Err(denial))
 }
 
 fn hide_problems(response: &mut Result<Bytes, CommandError>) {

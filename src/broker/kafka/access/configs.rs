@@ -17,7 +17,7 @@ use millrace_net::kafka::{
     },
 };
 
-use super::{Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, message};
+use super::{Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message};
 use crate::{
     config::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC},
     kafka::common::configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC},
@@ -136,8 +136,10 @@ impl<'a> Changes<'a> {
     }
 }
 
-impl Guarded for DescribeConfigsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DescribeConfigsResponse> {
+impl Restricted for DescribeConfigsRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DescribeConfigsResponse> {
         let denied = take_failing(&mut self.resources, |r| {
             check(ask, Operation::DescribeConfigs, r.resource_type, &r.resource_name)
         });
@@ -153,8 +155,10 @@ impl Guarded for DescribeConfigsRequest {
     }
 }
 
-impl Guarded for AlterConfigsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<AlterConfigsResponse> {
+impl Restricted for AlterConfigsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<AlterConfigsResponse> {
         let changes = Changes::new(ask);
         let denied = take_failing(&mut self.resources, |r| {
             changes.check(r.resource_type, &r.resource_name, |name| {
@@ -173,8 +177,10 @@ impl Guarded for AlterConfigsRequest {
     }
 }
 
-impl Guarded for IncrementalAlterConfigsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<IncrementalAlterConfigsResponse> {
+impl Restricted for IncrementalAlterConfigsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<IncrementalAlterConfigsResponse> {
         let changes = Changes::new(ask);
         let denied = take_failing(&mut self.resources, |r| {
             changes.check(r.resource_type, &r.resource_name, |name| {

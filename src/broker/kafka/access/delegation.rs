@@ -12,7 +12,6 @@ use millrace_net::kafka::{
 };
 
 use super::{ANONYMOUS, Ask, Guard, Restricted};
-use crate::kafka::common::filled::filled;
 
 const NOT_ALLOWED: ResponseError = ResponseError::DelegationTokenRequestNotAllowed;
 
@@ -36,8 +35,6 @@ impl Ask {
 }
 
 impl Restricted for CreateDelegationTokenRequest {
-    type Response = CreateDelegationTokenResponse;
-
     const IS_ADMINISTRATIVE: bool = true;
 
     fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<Self::Response> {
@@ -49,22 +46,23 @@ impl Restricted for CreateDelegationTokenRequest {
         } else {
             return Guard::Open;
         };
-        Guard::Closed(filled!(CreateDelegationTokenResponse {
-            error_code: error.code()
-        }))
+        Guard::Closed(CreateDelegationTokenResponse {
+            error_code: error.code(),
+            ..Default::default()
+        })
     }
 }
 
 macro_rules! for_users {
-    ($($Request:ty => $Response:ty;)+) => {$(
+    ($($Request:ty => $Response:ident;)+) => {$(
         impl Restricted for $Request {
-            type Response = $Response;
-
             // Only such requests are restricted on brokers without ACLs, too.
             const IS_ADMINISTRATIVE: bool = true;
 
             fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<$Response> {
-                Guard::whole(ask.manages_tokens(), || filled!($Response { error_code: NOT_ALLOWED.code() }))
+                Guard::whole(ask.manages_tokens(), || $Response { error_code: NOT_ALLOWED.code(),
+..Default::default()
+})
             }
         }
     )+};

@@ -24,15 +24,17 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use super::{
-    Ask, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, take_denied, take_refused, topics::narrow,
+    Ask, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, TRANSACTION_DENIED, take_denied, take_refused, topics::narrow,
 };
 use crate::kafka::common::{
     commits::{self, Commit},
     operations::OF_GROUPS,
 };
 
-impl Guarded for JoinGroupRequest {
-    fn guard(&mut self, version: i16, ask: &Ask) -> Guard<JoinGroupResponse> {
+impl Restricted for JoinGroupRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<JoinGroupResponse> {
         let error = if !ask.group(Operation::Read, &self.group_id) {
             GROUP_DENIED
         } else if !may_subscribe(self, ask) {
@@ -59,8 +61,10 @@ fn may_subscribe(request: &JoinGroupRequest, ask: &Ask) -> bool {
     subscriptions.all(|topics| topics.iter().all(|topic| ask.topic(Operation::Describe, topic)))
 }
 
-impl Guarded for SyncGroupRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<SyncGroupResponse> {
+impl Restricted for SyncGroupRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<SyncGroupResponse> {
         Guard::whole(ask.group(Operation::Read, &self.group_id), || SyncGroupResponse {
             error_code: GROUP_DENIED.code(),
             ..Default::default()
@@ -68,8 +72,10 @@ impl Guarded for SyncGroupRequest {
     }
 }
 
-impl Guarded for HeartbeatRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<HeartbeatResponse> {
+impl Restricted for HeartbeatRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<HeartbeatResponse> {
         Guard::whole(ask.group(Operation::Read, &self.group_id), || HeartbeatResponse {
             error_code: GROUP_DENIED.code(),
             ..Default::default()
@@ -77,8 +83,10 @@ impl Guarded for HeartbeatRequest {
     }
 }
 
-impl Guarded for LeaveGroupRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<LeaveGroupResponse> {
+impl Restricted for LeaveGroupRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<LeaveGroupResponse> {
         Guard::whole(ask.group(Operation::Read, &self.group_id), || LeaveGroupResponse {
             error_code: GROUP_DENIED.code(),
             ..Default::default()
@@ -86,12 +94,14 @@ impl Guarded for LeaveGroupRequest {
     }
 }
 
-impl Guarded for OffsetCommitRequest {
+impl Restricted for OffsetCommitRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         self.topics.iter().map(|t| t.topic_id)
     }
 
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<OffsetCommitResponse> {
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<OffsetCommitResponse> {
         let denial = (!ask.group(Operation::Read, &self.group_id)).then_some(GROUP_DENIED);
         guard_commit(self, denial, ask)
     }
@@ -113,8 +123,10 @@ pub(super) fn guard_commit<Q: Commit + 'static>(
     })
 }
 
-impl Guarded for OffsetFetchRequest {
-    fn guard(&mut self, version: i16, ask: &Ask) -> Guard<OffsetFetchResponse> {
+impl Restricted for OffsetFetchRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<OffsetFetchResponse> {
         if version < 8 && !ask.group(Operation::Describe, &self.group_id) {
             let refused = self.topics.iter().flatten().map(|topic| {
                 let partitions = topic
@@ -194,8 +206,10 @@ fn hide(ask: &Ask, topic: &mut OffsetFetchResponseTopics) {
     }
 }
 
-impl Guarded for FindCoordinatorRequest {
-    fn guard(&mut self, version: i16, ask: &Ask) -> Guard<FindCoordinatorResponse> {
+impl Restricted for FindCoordinatorRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<FindCoordinatorResponse> {
         let (resource, error) = match self.key_type {
             0 => (ResourceType::Group, GROUP_DENIED),
             1 => (ResourceType::TransactionalId, TRANSACTION_DENIED),
@@ -228,8 +242,10 @@ impl Guarded for FindCoordinatorRequest {
     }
 }
 
-impl Guarded for DescribeGroupsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DescribeGroupsResponse> {
+impl Restricted for DescribeGroupsRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DescribeGroupsResponse> {
         let denied = take_denied(&mut self.groups, |group| ask.group(Operation::Describe, group));
         let ask = ask.clone();
         Guard::Partly(Box::new(move |response| {
@@ -254,8 +270,10 @@ impl Guarded for DescribeGroupsRequest {
     }
 }
 
-impl Guarded for ListGroupsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<ListGroupsResponse> {
+impl Restricted for ListGroupsRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<ListGroupsResponse> {
         if ask.may_without_audit(Operation::Describe, ResourceType::Cluster, CLUSTER) {
             return Guard::Open;
         }
@@ -266,8 +284,10 @@ impl Guarded for ListGroupsRequest {
     }
 }
 
-impl Guarded for DeleteGroupsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DeleteGroupsResponse> {
+impl Restricted for DeleteGroupsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DeleteGroupsResponse> {
         let denied = take_denied(&mut self.groups_names, |group| ask.group(Operation::Delete, group));
         Guard::without(denied, |response: &mut DeleteGroupsResponse, group_id| {
             response.results.push(DeletableGroupResult {
@@ -279,8 +299,10 @@ impl Guarded for DeleteGroupsRequest {
     }
 }
 
-impl Guarded for OffsetDeleteRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<OffsetDeleteResponse> {
+impl Restricted for OffsetDeleteRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<OffsetDeleteResponse> {
         if !ask.group(Operation::Delete, &self.group_id) {
             return Guard::Closed(OffsetDeleteResponse {
                 error_code: GROUP_DENIED.code(),

@@ -11,7 +11,7 @@ use millrace_net::kafka::{
     },
 };
 
-use super::{Ask, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, message, take_denied, topics::narrow};
+use super::{Ask, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message, take_denied, topics::narrow};
 use crate::kafka::common::operations::OF_GROUPS;
 
 /// The error for a heartbeat that is not authorized. A pattern's topics are authorized when the
@@ -27,8 +27,10 @@ fn denial(ask: &Ask, group: &str, topics: Option<&[ByteString]>) -> Option<Respo
 /// The messages of both group types have fields of the same names.
 macro_rules! guard_heartbeat {
     ($request:ty, $response:ident) => {
-        impl Guarded for $request {
-            fn guard(&mut self, _: i16, ask: &Ask) -> Guard<$response> {
+        impl Restricted for $request {
+            const IS_ADMINISTRATIVE: bool = false;
+
+            fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<$response> {
                 let refuse = |error: ResponseError| $response {
                     error_code: error.code(),
                     error_message: message(error),
@@ -48,8 +50,10 @@ guard_heartbeat!(ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse);
 /// describe. Such topics are also left out of subscriptions.
 macro_rules! guard_describe {
     ($request:ty, $response:ty, $messages:ident, $($assignment:ident),+) => {
-        impl Guarded for $request {
-            fn guard(&mut self, _: i16, ask: &Ask) -> Guard<$response> {
+        impl Restricted for $request {
+            const IS_ADMINISTRATIVE: bool = false;
+
+            fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<$response> {
                 let refused = |group_id, error: ResponseError| $messages::DescribedGroup {
                     group_id,
                     error_code: error.code(),

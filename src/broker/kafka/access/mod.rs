@@ -1,9 +1,8 @@
 //! Authorization of requests. [`guard`] removes from a request the resources that its client may
 //! not use, before the handler sees it, and adds their errors to the response.
 //!
-//! Every API has an implementation of [`Restricted`], which those of release 0.2 get from
-//! [`Guarded`]: [`topics`], [`groups`], `members`, `transactions` and [`cluster`] have those of their
-//! subjects. They require the same permissions as Kafka.
+//! Every API has an implementation of [`Restricted`], in the file of its subject. They require the
+//! same permissions as Kafka.
 //!
 //! Invariant: a handler sees only the resources that its client may use. Unknown topic ids are
 //! removed from the request too. An API without access rules does not compile.
@@ -24,9 +23,10 @@ use std::{net::IpAddr, rc::Rc, sync::Arc};
 
 use bytestring::ByteString;
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
-use millrace_net::kafka::{errors::ResponseError, messages::Request, versions::ApiKey};
+use millrace_net::kafka::{errors::ResponseError, messages::ApiRequest};
 use uuid::Uuid;
 
+pub(super) use self::commands::guard_command;
 pub use super::{
     auth::authorizer::{ANONYMOUS, Access, Authorizer},
     service::Owner,
@@ -43,7 +43,7 @@ use crate::{
     shard::view::View,
 };
 
-/// A shard's metadata, settings and authorizer. The trait keeps the platform out of [`Guarded`].
+/// A shard's metadata, settings and authorizer. The trait keeps the platform out of [`Restricted`].
 trait Rules {
     fn view(&self) -> Arc<View>;
     fn settings(&self) -> Rc<BrokerSettings>;
@@ -233,74 +233,17 @@ impl<R> Guard<R> {
 }
 
 /// The rights that a request needs.
-pub trait Restricted {
-    type Response;
-
-    /// Whether it may change more than data. If not, brokers without ACLs leave it out of the audit log.
+pub trait Restricted: ApiRequest {
+    /// Whether it may change more than data. If not, brokers without ACLs neither restrict nor audit it.
     const IS_ADMINISTRATIVE: bool;
 
-    /// Ids of the topics that the request names; nil for those that have a name there.
-    fn named_ids(&self) -> impl Iterator<Item = Uuid> {
-        std::iter::empty()
-    }
-
-    /// Takes out of the request what the client may not do.
-    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<Self::Response>;
-}
-
-impl<Q: Guarded> Restricted for Q {
-    type Response = <Q as Request>::Response;
-
-    const IS_ADMINISTRATIVE: bool = is_administrative(Q::API);
-
-    fn named_ids(&self) -> impl Iterator<Item = Uuid> {
-        self.topic_ids()
-    }
-
-    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<<Q as Request>::Response> {
-        self.guard(version, ask)
-    }
-}
-
-/// The rights of an API that has an [`ApiKey`].
-pub trait Guarded: Request {
     /// Ids of the topics that the request names; nil for those that have a name there.
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         std::iter::empty()
     }
 
     /// Takes out of the request what the client may not do.
-    fn guard(&mut self, version: i16, ask: &Ask) -> Guard<Self::Response>;
-}
-
-/// Whether requests of this API change more than data: what they do is in the audit log even if
-/// everybody may do it.
-const fn is_administrative(api: ApiKey) -> bool {
-    matches!(
-        api,
-        ApiKey::CreateTopics
-            | ApiKey::DeleteTopics
-            | ApiKey::DeleteRecords
-            | ApiKey::CreatePartitions
-            | ApiKey::AlterConfigs
-            | ApiKey::IncrementalAlterConfigs
-            | ApiKey::AlterReplicaLogDirs
-            | ApiKey::AlterPartitionReassignments
-            | ApiKey::ElectLeaders
-            | ApiKey::DeleteGroups
-            | ApiKey::OffsetDelete
-            | ApiKey::AlterShareGroupOffsets
-            | ApiKey::DeleteShareGroupOffsets
-            | ApiKey::CreateAcls
-            | ApiKey::DeleteAcls
-            | ApiKey::AlterUserScramCredentials
-            | ApiKey::AlterClientQuotas
-            | ApiKey::UpdateFeatures
-            | ApiKey::UnregisterBroker
-            | ApiKey::AddRaftVoter
-            | ApiKey::RemoveRaftVoter
-            | ApiKey::WriteTxnMarkers
-    )
+    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<Self::Response>;
 }
 
 /// Whether somebody at the admin port may do this: a user, or a stranger.
@@ -333,7 +276,7 @@ pub async fn guard<Q: Restricted>(
     }
     if is_on {
         // Another node may have just created one of these topics.
-        let ids = request.named_ids().filter(|id| !id.is_nil());
+        let ids = request.topic_ids().filter(|id| !id.is_nil());
         view_for(service, ids.map(|id| ("", id))).await;
     }
     request.restrict(version, &Ask::new(service, peer))

@@ -14,7 +14,7 @@ use millrace_net::kafka::{
 };
 use uuid::Uuid;
 
-use super::{Ask, GROUP_DENIED, Guard, Guarded, message, take_refused};
+use super::{Ask, GROUP_DENIED, Guard, Restricted, message, take_refused};
 use crate::{
     kafka::{
         errors::Failure,
@@ -28,8 +28,10 @@ fn may_read(ask: &Ask, group: Option<&ByteString>) -> bool {
     group.is_none_or(|group| ask.group(Operation::Read, group))
 }
 
-impl Guarded for ShareFetchRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<ShareFetchResponse> {
+impl Restricted for ShareFetchRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<ShareFetchResponse> {
         Guard::whole(may_read(ask, self.group_id.as_ref()), || ShareFetchResponse {
             error_code: GROUP_DENIED.code(),
             error_message: message(GROUP_DENIED),
@@ -38,8 +40,10 @@ impl Guarded for ShareFetchRequest {
     }
 }
 
-impl Guarded for ShareAcknowledgeRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<ShareAcknowledgeResponse> {
+impl Restricted for ShareAcknowledgeRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<ShareAcknowledgeResponse> {
         Guard::whole(may_read(ask, self.group_id.as_ref()), || ShareAcknowledgeResponse {
             error_code: GROUP_DENIED.code(),
             error_message: message(GROUP_DENIED),

@@ -15,10 +15,12 @@ use millrace_net::kafka::messages::{
 };
 use uuid::Uuid;
 
-use super::{Ask, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, message, take_denied};
+use super::{Ask, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message, take_denied};
 
-impl Guarded for DescribeShareGroupOffsetsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DescribeShareGroupOffsetsResponse> {
+impl Restricted for DescribeShareGroupOffsetsRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DescribeShareGroupOffsetsResponse> {
         let groups = take_denied(&mut self.groups, |group| {
             ask.group(Operation::Describe, &group.group_id)
         });
@@ -68,8 +70,10 @@ fn not_described(topic: DescribeShareGroupOffsetsRequestTopic) -> DescribeShareG
     }
 }
 
-impl Guarded for AlterShareGroupOffsetsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<AlterShareGroupOffsetsResponse> {
+impl Restricted for AlterShareGroupOffsetsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<AlterShareGroupOffsetsResponse> {
         if !ask.group(Operation::Read, &self.group_id) {
             return Guard::Closed(AlterShareGroupOffsetsResponse {
                 error_code: GROUP_DENIED.code(),
@@ -97,8 +101,10 @@ impl Guarded for AlterShareGroupOffsetsRequest {
     }
 }
 
-impl Guarded for DeleteShareGroupOffsetsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DeleteShareGroupOffsetsResponse> {
+impl Restricted for DeleteShareGroupOffsetsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DeleteShareGroupOffsetsResponse> {
         if !ask.group(Operation::Delete, &self.group_id) {
             return Guard::Closed(DeleteShareGroupOffsetsResponse {
                 error_code: GROUP_DENIED.code(),

@@ -5,14 +5,14 @@ use millrace_cluster::access::acl::{Operation, ResourceType};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
-        StreamsGroupHeartbeatResponse, StreamsGroupTopologyDescriptionUpdateRequest,
-        StreamsGroupTopologyDescriptionUpdateResponse, streams_group_describe::DescribedGroup,
+        StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+        StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+        streams_group_describe::DescribedGroup,
     },
 };
 
 use super::{Ask, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message, take_denied, topics::narrow};
-use crate::kafka::common::{filled::filled, operations::OF_GROUPS};
+use crate::kafka::common::operations::OF_GROUPS;
 
 /// The topics of a subtopology. Those of heartbeats and of descriptions have fields of the same names.
 macro_rules! topics_of {
@@ -26,8 +26,6 @@ macro_rules! topics_of {
 }
 
 impl Restricted for StreamsGroupHeartbeatRequest {
-    type Response = StreamsGroupHeartbeatResponse;
-
     const IS_ADMINISTRATIVE: bool = false;
 
     fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<Self::Response> {
@@ -40,25 +38,23 @@ impl Restricted for StreamsGroupHeartbeatRequest {
         } else {
             return Guard::Open;
         };
-        Guard::Closed(filled!(StreamsGroupHeartbeatResponse {
+        Guard::Closed(StreamsGroupHeartbeatResponse {
             error_code: error.code(),
             error_message: message(error),
-        }))
+            ..Default::default()
+        })
     }
 }
 
 impl Restricted for StreamsGroupDescribeRequest {
-    type Response = StreamsGroupDescribeResponse;
-
     const IS_ADMINISTRATIVE: bool = false;
 
     fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<Self::Response> {
-        let refused = |id: ByteString, error: ResponseError| {
-            filled!(DescribedGroup {
-                group_id: id,
-                error_code: error.code(),
-                error_message: message(error),
-            })
+        let refused = |id: ByteString, error: ResponseError| DescribedGroup {
+            group_id: id,
+            error_code: error.code(),
+            error_message: message(error),
+            ..Default::default()
         };
         let denied = take_denied(&mut self.group_ids, |group| ask.group(Operation::Describe, group));
         let ask = ask.clone();
@@ -77,16 +73,15 @@ impl Restricted for StreamsGroupDescribeRequest {
 }
 
 impl Restricted for StreamsGroupTopologyDescriptionUpdateRequest {
-    type Response = StreamsGroupTopologyDescriptionUpdateResponse;
-
     const IS_ADMINISTRATIVE: bool = false;
 
     fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<Self::Response> {
         Guard::whole(ask.group(Operation::Read, &self.group_id), || {
-            filled!(StreamsGroupTopologyDescriptionUpdateResponse {
+            StreamsGroupTopologyDescriptionUpdateResponse {
                 error_code: GROUP_DENIED.code(),
                 error_message: message(GROUP_DENIED),
-            })
+                ..Default::default()
+            }
         })
     }
 }

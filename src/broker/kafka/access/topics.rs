@@ -26,15 +26,17 @@ use millrace_net::kafka::{
 };
 use uuid::Uuid;
 
-use super::{Ask, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, message, take_denied, take_refused};
+use super::{Ask, Guard, Restricted, TOPIC_DENIED, TRANSACTION_DENIED, message, take_denied, take_refused};
 use crate::kafka::common::operations::{OF_CLUSTERS, OF_TOPICS};
 
-impl Guarded for ProduceRequest {
+impl Restricted for ProduceRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         self.topic_data.iter().map(|t| t.topic_id)
     }
 
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<ProduceResponse> {
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<ProduceResponse> {
         let topics = &mut self.topic_data;
         let refused = match &self.transactional_id {
             Some(id) if !ask.transaction(Operation::Write, id) => {
@@ -59,22 +61,26 @@ impl Guarded for ProduceRequest {
     }
 }
 
-impl Guarded for FetchRequest {
+impl Restricted for FetchRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         self.topics.iter().map(|t| t.topic_id)
     }
 
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<FetchResponse> {
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<FetchResponse> {
         guard_reads(&mut self.topics, ask)
     }
 }
 
-impl Guarded for SubscribeRequest {
+impl Restricted for SubscribeRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         self.topics.iter().map(|t| t.topic_id)
     }
 
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<FetchResponse> {
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<FetchResponse> {
         guard_reads(&mut self.topics, ask)
     }
 }
@@ -97,8 +103,10 @@ fn guard_reads(topics: &mut Vec<FetchTopic>, ask: &Ask) -> Guard<FetchResponse> 
     })
 }
 
-impl Guarded for ListOffsetsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<ListOffsetsResponse> {
+impl Restricted for ListOffsetsRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<ListOffsetsResponse> {
         let denied = take_denied(&mut self.topics, |t| ask.topic(Operation::Describe, &t.name));
         Guard::without(denied, |response: &mut ListOffsetsResponse, topic| {
             let partitions = topic.partitions.iter().map(|p| ListOffsetsPartitionResponse {
@@ -114,12 +122,14 @@ impl Guarded for ListOffsetsRequest {
     }
 }
 
-impl Guarded for MetadataRequest {
+impl Restricted for MetadataRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         self.topics.iter().flatten().map(|t| t.topic_id)
     }
 
-    fn guard(&mut self, version: i16, ask: &Ask) -> Guard<MetadataResponse> {
+    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<MetadataResponse> {
         let creates = (version < 4 || self.allow_auto_topic_creation) && ask.shard.settings().auto_create_topics_enable;
         let (mut denied, mut nothing_is_left) = (Vec::new(), false);
         if let Some(topics) = &mut self.topics {
@@ -180,8 +190,10 @@ pub(super) fn narrow(ask: &Ask, field: &mut i32, resource: ResourceType, name: &
     }
 }
 
-impl Guarded for DescribeTopicPartitionsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DescribeTopicPartitionsResponse> {
+impl Restricted for DescribeTopicPartitionsRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DescribeTopicPartitionsResponse> {
         let denied = take_denied(&mut self.topics, |t| ask.topic(Operation::Describe, &t.name));
         let denied: Vec<_> = (denied.into_iter())
             .map(|topic| DescribeTopicPartitionsResponseTopic {
@@ -223,8 +235,10 @@ impl Guarded for DescribeTopicPartitionsRequest {
     }
 }
 
-impl Guarded for OffsetForLeaderEpochRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<OffsetForLeaderEpochResponse> {
+impl Restricted for OffsetForLeaderEpochRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<OffsetForLeaderEpochResponse> {
         let denied = take_denied(&mut self.topics, |t| ask.topic(Operation::Describe, &t.topic));
         Guard::without(denied, |response: &mut OffsetForLeaderEpochResponse, topic| {
             let partitions = topic.partitions.iter().map(|p| EpochEndOffset {
@@ -240,8 +254,10 @@ impl Guarded for OffsetForLeaderEpochRequest {
     }
 }
 
-impl Guarded for DescribeProducersRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DescribeProducersResponse> {
+impl Restricted for DescribeProducersRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DescribeProducersResponse> {
         let denied = take_denied(&mut self.topics, |t| ask.topic(Operation::Read, &t.name));
         Guard::without(denied, |response: &mut DescribeProducersResponse, topic| {
             let partitions = topic.partition_indexes.iter().map(|index| PartitionResponse {
@@ -257,8 +273,10 @@ impl Guarded for DescribeProducersRequest {
     }
 }
 
-impl Guarded for CreateTopicsRequest {
-    fn guard(&mut self, version: i16, ask: &Ask) -> Guard<CreateTopicsResponse> {
+impl Restricted for CreateTopicsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, version: i16, ask: &Ask) -> Guard<CreateTopicsResponse> {
         let denied = take_denied(&mut self.topics, |t| ask.topic_or_cluster(Operation::Create, &t.name));
         let ask = ask.clone();
         Guard::Partly(Box::new(move |response| {
@@ -281,12 +299,14 @@ impl Guarded for CreateTopicsRequest {
     }
 }
 
-impl Guarded for DeleteTopicsRequest {
+impl Restricted for DeleteTopicsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         self.topics.iter().map(|t| t.topic_id)
     }
 
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DeleteTopicsResponse> {
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DeleteTopicsResponse> {
         let unknown = take_denied(&mut self.topics, |t| t.name.is_some() || ask.can_judge(t.topic_id));
         let mut denied: Vec<DeletableTopicResult> = take_denied(&mut self.topics, |t| {
             let named = t
@@ -333,8 +353,10 @@ impl Guarded for DeleteTopicsRequest {
     }
 }
 
-impl Guarded for DeleteRecordsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DeleteRecordsResponse> {
+impl Restricted for DeleteRecordsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DeleteRecordsResponse> {
         let denied = take_denied(&mut self.topics, |t| ask.topic(Operation::Delete, &t.name));
         Guard::without(denied, |response: &mut DeleteRecordsResponse, topic| {
             let partitions = topic.partitions.iter().map(|p| DeleteRecordsPartitionResult {
@@ -350,8 +372,10 @@ impl Guarded for DeleteRecordsRequest {
     }
 }
 
-impl Guarded for CreatePartitionsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<CreatePartitionsResponse> {
+impl Restricted for CreatePartitionsRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<CreatePartitionsResponse> {
         let denied = take_denied(&mut self.topics, |t| ask.topic(Operation::Alter, &t.name));
         Guard::without(denied, |response: &mut CreatePartitionsResponse, topic| {
             response.results.push(CreatePartitionsTopicResult {

@@ -16,13 +16,15 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use super::{
-    Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, groups::guard_commit,
+    Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, TRANSACTION_DENIED, groups::guard_commit,
     take_denied,
 };
 use crate::kafka::common::transactions::{added, marked};
 
-impl Guarded for InitProducerIdRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<InitProducerIdResponse> {
+impl Restricted for InitProducerIdRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<InitProducerIdResponse> {
         let (may, error) = match &self.transactional_id {
             Some(id) => (ask.transaction(Operation::Write, id), TRANSACTION_DENIED),
             None => (ask.produces(), CLUSTER_DENIED),
@@ -35,8 +37,10 @@ impl Guarded for InitProducerIdRequest {
     }
 }
 
-impl Guarded for AddPartitionsToTxnRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<AddPartitionsToTxnResponse> {
+impl Restricted for AddPartitionsToTxnRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<AddPartitionsToTxnResponse> {
         let topics = &self.topics;
         if !ask.transaction(Operation::Write, &self.transactional_id) {
             return Guard::Closed(added(topics, |_, _| Some(TRANSACTION_DENIED)));
@@ -52,8 +56,10 @@ impl Guarded for AddPartitionsToTxnRequest {
     }
 }
 
-impl Guarded for AddOffsetsToTxnRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<AddOffsetsToTxnResponse> {
+impl Restricted for AddOffsetsToTxnRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<AddOffsetsToTxnResponse> {
         let (may, error) = match ask.transaction(Operation::Write, &self.transactional_id) {
             true => (ask.group(Operation::Read, &self.group_id), GROUP_DENIED),
             false => (false, TRANSACTION_DENIED),
@@ -65,12 +71,14 @@ impl Guarded for AddOffsetsToTxnRequest {
     }
 }
 
-impl Guarded for TxnOffsetCommitRequest {
+impl Restricted for TxnOffsetCommitRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         self.topics.iter().map(|t| t.topic_id)
     }
 
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<TxnOffsetCommitResponse> {
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<TxnOffsetCommitResponse> {
         let denial = match ask.transaction(Operation::Write, &self.transactional_id) {
             true => (!ask.group(Operation::Read, &self.group_id)).then_some(GROUP_DENIED),
             false => Some(TRANSACTION_DENIED),
@@ -79,8 +87,10 @@ impl Guarded for TxnOffsetCommitRequest {
     }
 }
 
-impl Guarded for EndTxnRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<EndTxnResponse> {
+impl Restricted for EndTxnRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<EndTxnResponse> {
         let may = ask.transaction(Operation::Write, &self.transactional_id);
         Guard::whole(may, || EndTxnResponse {
             error_code: TRANSACTION_DENIED.code(),
@@ -89,8 +99,10 @@ impl Guarded for EndTxnRequest {
     }
 }
 
-impl Guarded for WriteTxnMarkersRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<WriteTxnMarkersResponse> {
+impl Restricted for WriteTxnMarkersRequest {
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<WriteTxnMarkersResponse> {
         // Either permission is enough, and the audit log names the one that is used.
         let wanted = match ask.may_without_audit(Operation::Alter, ResourceType::Cluster, CLUSTER) {
             true => Operation::Alter,
@@ -102,8 +114,10 @@ impl Guarded for WriteTxnMarkersRequest {
     }
 }
 
-impl Guarded for DescribeTransactionsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<DescribeTransactionsResponse> {
+impl Restricted for DescribeTransactionsRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<DescribeTransactionsResponse> {
         let denied = take_denied(&mut self.transactional_ids, |id| {
             ask.transaction(Operation::Describe, id)
         });
@@ -122,8 +136,10 @@ impl Guarded for DescribeTransactionsRequest {
     }
 }
 
-impl Guarded for ListTransactionsRequest {
-    fn guard(&mut self, _: i16, ask: &Ask) -> Guard<ListTransactionsResponse> {
+impl Restricted for ListTransactionsRequest {
+    const IS_ADMINISTRATIVE: bool = false;
+
+    fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<ListTransactionsResponse> {
         let ask = ask.clone();
         Guard::Partly(Box::new(move |response| {
             (response.transaction_states).retain(|t| ask.transaction(Operation::Describe, &t.transactional_id));

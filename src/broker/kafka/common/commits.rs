@@ -6,7 +6,7 @@ use std::rc::Rc;
 use millrace_cluster::group::{coordinator::Caller, offsets::Committed};
 use millrace_net::kafka::errors::ResponseError;
 use millrace_net::kafka::messages::{
-    OffsetCommitRequest, Request, TxnOffsetCommitRequest,
+    ApiRequest, OffsetCommitRequest, TxnOffsetCommitRequest,
     offset_commit::{OffsetCommitRequestTopic, OffsetCommitResponsePartition, OffsetCommitResponseTopic},
     txn_offset_commit::{TxnOffsetCommitRequestTopic, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic},
 };
@@ -16,7 +16,7 @@ use super::topics::look_up;
 use crate::{coordinator::groups::RequestedOffset, kafka::service::Service, node::services::NodePlatform};
 
 /// A request that commits offsets.
-pub(in crate::kafka) trait Commit: Request<Response: Default> {
+pub(in crate::kafka) trait Commit: ApiRequest<Response: Default> {
     /// A topic with its offsets.
     type Topic: 'static;
 

@@ -11,7 +11,6 @@ pub mod create;
 pub mod dead_letters;
 pub(super) mod delegation;
 pub mod features;
-pub(super) mod filled;
 pub(super) mod members;
 pub mod operations;
 pub mod quota_entities;

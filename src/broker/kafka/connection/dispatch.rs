@@ -5,7 +5,6 @@ use std::{pin::Pin, rc::Rc};
 use bytes::BytesMut;
 use millrace_net::kafka::{
     apis::Api,
-    codec::ClientRequest,
     envelope::{self, Decoded, EncodeError, Encoded},
     messages::{self, ApiRequest, ApiVersionsRequest, Body, ProduceRequest},
 };
@@ -69,16 +68,6 @@ fn encoder<Q: ApiRequest>(_: &Q) -> Encoder<Q> {
     envelope::encode::<Q>
 }
 
-/// Handles a request of an API of release 0.2; the future ends when it is done.
-pub fn handle<'a>(
-    service: &'a Rc<Service<impl NodePlatform>>,
-    request: ClientRequest,
-    held: RequestPermit,
-    peer: &'a Peer,
-) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
-    Box::pin(async move { start(service, request.into(), held, peer, &mut Watches::default(), false).await })
-}
-
 /// Handles a request of any API; the future ends when it is done. Handlers that wait for something
 /// drop the request and `held`, its memory, before.
 ///
@@ -95,7 +84,6 @@ pub(super) fn start<'a>(
     Box::pin(respond(service, request, held, peer, watches, is_librdkafka))
 }
 
-#[deny(clippy::wildcard_enum_match_arm, reason = "every API needs an arm")]
 async fn respond(
     service: &Rc<Service<impl NodePlatform>>,
     request: Decoded,
@@ -340,9 +328,5 @@ async fn respond(
             )
         ),
         Body::DescribeTopicPartitions(mut r) => answer!(r, h::describe_topic_partitions::handle(service, &r)),
-        _ => {
-            tracing::error!(?api, "this build has no handler for the API; closing the connection");
-            Reply::Close
-        }
     }
 }

@@ -44,9 +44,9 @@ pub(crate) async fn handle(
         false => Err(CommandError::ClusterDenied { wanted }),
     };
     let (label, done) = match decoded {
-        Ok(mut command) => {
+        Ok(command) => {
             let label = command.label();
-            match access::guard(service, peer, 0, &mut command).await.parts() {
+            match access::guard_command(service, peer, &command).parts() {
                 (Some(refused), _) => (label, refused),
                 (None, correction) => {
                     // In a box, or the commands' state would enlarge that of every request.

@@ -17,10 +17,7 @@ use millrace_net::kafka::{
 use crate::{
     kafka::{
         auth::delegation::secret,
-        common::{
-            delegation::{USER, lifetimes, read_all, refusal_code, user_of},
-            filled::filled,
-        },
+        common::delegation::{USER, lifetimes, read_all, refusal_code, user_of},
         errors::Failure,
         service::{Peer, Service},
     },
@@ -34,11 +31,12 @@ pub(crate) async fn handle(
     peer: &Peer,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
-    create(service, version, peer, request).await.unwrap_or_else(|failure| {
-        filled!(CreateDelegationTokenResponse {
-            error_code: refusal_code(service, peer, &failure)
+    create(service, version, peer, request)
+        .await
+        .unwrap_or_else(|failure| CreateDelegationTokenResponse {
+            error_code: refusal_code(service, peer, &failure),
+            ..Default::default()
         })
-    })
 }
 
 /// The token that a request asks for, without its times.
@@ -50,16 +48,17 @@ fn wanted(peer: &Peer, request: &CreateDelegationTokenRequest) -> Result<Delegat
     }
     let requester = user_of(peer);
     let owner = other.unwrap_or(&requester).to_owned();
-    Ok(filled!(DelegationToken {
+    Ok(DelegationToken {
         alias: peer.access.alias_name().filter(|_| owner == requester),
-        owner: owner,
-        requester: requester,
+        owner,
+        requester,
         renewers: (request
             .renewers
             .iter()
             .map(|renewer| renewer.principal_name.to_string()))
         .collect(),
-    }))
+        ..Default::default()
+    })
 }
 
 async fn create(
@@ -73,14 +72,15 @@ async fn create(
     // Command lines would take an id that begins with a dash for a flag.
     let mut random_ids = std::iter::repeat_with(|| URL_SAFE_NO_PAD.encode(service.context.host.random_id()));
     let id = random_ids.find(|id| !id.starts_with('-')).expect("there is no last id");
-    let mut response = filled!(CreateDelegationTokenResponse {
+    let mut response = CreateDelegationTokenResponse {
         principal_type: USER.into(),
         principal_name: token.owner.as_str().into(),
         issue_timestamp_ms: token.issued_ms,
         expiry_timestamp_ms: token.expires_ms,
         max_timestamp_ms: token.ends_ms,
         token_id: id.as_str().into(),
-    });
+        ..Default::default()
+    };
     if version >= 3 {
         response.token_requester_principal_type = USER.into();
         response.token_requester_principal_name = token.requester.as_str().into();

@@ -14,10 +14,7 @@ use millrace_net::kafka::messages::{
 
 use crate::{
     kafka::{
-        common::{
-            delegation::{USER, read_all, refusal_code, user_of},
-            filled::filled,
-        },
+        common::delegation::{USER, read_all, refusal_code, user_of},
         service::{Peer, Service},
     },
     node::services::NodePlatform,
@@ -64,13 +61,11 @@ pub(crate) async fn handle(
 }
 
 fn describe(version: i16, hmac: Vec<u8>, id: String, token: DelegationToken) -> DescribedDelegationToken {
-    let renewers = token.renewers.into_iter().map(|name| {
-        filled!(DescribedDelegationTokenRenewer {
-            principal_type: USER.into(),
-            principal_name: name.into(),
-        })
+    let renewers = token.renewers.into_iter().map(|name| DescribedDelegationTokenRenewer {
+        principal_type: USER.into(),
+        principal_name: name.into(),
     });
-    let mut described = filled!(DescribedDelegationToken {
+    let mut described = DescribedDelegationToken {
         principal_type: USER.into(),
         principal_name: token.owner.into(),
         issue_timestamp: token.issued_ms,
@@ -79,7 +74,8 @@ fn describe(version: i16, hmac: Vec<u8>, id: String, token: DelegationToken) -> 
         token_id: id.into(),
         hmac: hmac.into(),
         renewers: renewers.collect(),
-    });
+        ..Default::default()
+    };
     if version >= 3 {
         described.token_requester_principal_type = USER.into();
         described.token_requester_principal_name = token.requester.into();

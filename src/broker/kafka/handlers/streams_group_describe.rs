@@ -23,7 +23,6 @@ use millrace_net::kafka::{
 use crate::{
     kafka::{
         common::{
-            filled::filled,
             members,
             operations::{self, OF_GROUPS},
             repeats,
@@ -69,11 +68,10 @@ pub(crate) async fn handle(
         let found = found
             .next()
             .unwrap_or_else(|| Err(Failure::coordinator_not_available()));
-        let mut group = found.unwrap_or_else(|failure| {
-            filled!(DescribedGroup {
-                error_code: failure.code(),
-                error_message: failure.text(),
-            })
+        let mut group = found.unwrap_or_else(|failure| DescribedGroup {
+            error_code: failure.code(),
+            error_message: failure.text(),
+            ..Default::default()
         });
         group.group_id = group_id;
         if group.error_code == 0 {
@@ -86,13 +84,14 @@ pub(crate) async fn handle(
         }
         group
     });
-    filled!(StreamsGroupDescribeResponse {
-        groups: groups.collect()
-    })
+    StreamsGroupDescribeResponse {
+        groups: groups.collect(),
+        ..Default::default()
+    }
 }
 
 fn describe(group: &Group, streams: StreamsGroup<'_>, image: &Image) -> DescribedGroup {
-    filled!(DescribedGroup {
+    DescribedGroup {
         error_message: streams.not_ready().map(|reason| reason.to_string().into()),
         group_state: group.state_name().into(),
         group_epoch: streams.epoch(),
@@ -100,43 +99,38 @@ fn describe(group: &Group, streams: StreamsGroup<'_>, image: &Image) -> Describe
         topology: Some(topology(streams.topology(), image)),
         members: streams.members().map(member).collect(),
         assignor_name: Some(StreamsGroup::ASSIGNOR.into()),
-    })
+        ..Default::default()
+    }
 }
 
 fn topology(topology: &Topology, image: &Image) -> message::Topology {
     let layout = Layout::of(topology, image);
     let names = |names: &[String]| names.iter().map(|name| ByteString::from(name.as_str())).collect();
-    let topic = |topic: &TopicSpec| {
-        filled!(message::TopicInfo {
-            name: topic.name.as_str().into(),
-            partitions: layout.partitions(topic),
-            replication_factor: topic.replication_factor,
-            topic_configs: pairs(&topic.configs),
-        })
+    let topic = |topic: &TopicSpec| message::TopicInfo {
+        name: topic.name.as_str().into(),
+        partitions: layout.partitions(topic),
+        replication_factor: topic.replication_factor,
+        topic_configs: pairs(&topic.configs),
     };
-    let subtopologies = topology.subtopologies().iter().map(|one| {
-        filled!(message::Subtopology {
-            subtopology_id: one.id.as_str().into(),
-            source_topics: names(&one.sources),
-            repartition_sink_topics: names(&one.repartition_sinks),
-            state_changelog_topics: one.changelogs.iter().map(topic).collect(),
-            repartition_source_topics: one.repartition_sources.iter().map(topic).collect(),
-        })
+    let subtopologies = topology.subtopologies().iter().map(|one| message::Subtopology {
+        subtopology_id: one.id.as_str().into(),
+        source_topics: names(&one.sources),
+        repartition_sink_topics: names(&one.repartition_sinks),
+        state_changelog_topics: one.changelogs.iter().map(topic).collect(),
+        repartition_source_topics: one.repartition_sources.iter().map(topic).collect(),
     });
-    filled!(message::Topology {
+    message::Topology {
         epoch: topology.epoch(),
         subtopologies: Some(subtopologies.collect()),
-    })
+    }
 }
 
 fn member(member: StreamsMember<'_>) -> message::Member {
-    let endpoint = member.process.endpoint.as_ref().map(|endpoint| {
-        filled!(message::Endpoint {
-            host: endpoint.host.as_str().into(),
-            port: endpoint.port,
-        })
+    let endpoint = member.process.endpoint.as_ref().map(|endpoint| message::Endpoint {
+        host: endpoint.host.as_str().into(),
+        port: endpoint.port,
     });
-    filled!(message::Member {
+    message::Member {
         member_id: member.id.into(),
         member_epoch: member.epoch,
         instance_id: member.profile.instance_id.as_deref().map(Into::into),
@@ -151,39 +145,37 @@ fn member(member: StreamsMember<'_>) -> message::Member {
         task_end_offsets: member.offsets.end.iter().map(task_offset).collect(),
         assignment: assignment(member.tasks()),
         target_assignment: assignment(member.target()),
-    })
+        ..Default::default()
+    }
 }
 
 fn pairs(pairs: &BTreeMap<String, String>) -> Vec<message::KeyValue> {
-    let listed = pairs.iter().map(|(key, value)| {
-        filled!(message::KeyValue {
-            key: key.as_str().into(),
-            value: value.as_str().into(),
-        })
+    let listed = pairs.iter().map(|(key, value)| message::KeyValue {
+        key: key.as_str().into(),
+        value: value.as_str().into(),
     });
     listed.collect()
 }
 
 fn task_offset(task: &TaskOffset) -> message::TaskOffset {
-    filled!(message::TaskOffset {
+    message::TaskOffset {
         subtopology_id: task.subtopology.as_str().into(),
         partition: task.partition,
         offset: task.offset,
-    })
+    }
 }
 
 fn assignment(tasks: Tasks) -> message::Assignment {
     let listed = |ids: TaskIds| {
-        let listed = ids.into_iter().map(|(id, partitions)| {
-            filled!(message::TaskIds {
-                subtopology_id: id.into(),
-                partitions: partitions,
-            })
+        let listed = ids.into_iter().map(|(id, partitions)| message::TaskIds {
+            subtopology_id: id.into(),
+            partitions,
         });
         listed.collect()
     };
-    filled!(message::Assignment {
+    message::Assignment {
         active_tasks: listed(tasks.active),
         standby_tasks: listed(tasks.standby),
-    })
+        ..Default::default()
+    }
 }

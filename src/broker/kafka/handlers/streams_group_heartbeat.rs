@@ -21,7 +21,7 @@ use millrace_net::kafka::{
 use crate::{
     kafka::{
         access::Ask,
-        common::{create, filled::filled},
+        common::create,
         errors::{Failure, of_streams},
         service::{Peer, Service, quotas::TOO_MANY_CHANGES},
     },
@@ -41,10 +41,11 @@ pub(crate) async fn handle(
     let mut response = match ask_coordinator(service, client_id, peer, request).await {
         Ok(response) => response,
         Err(failure) => {
-            return filled!(StreamsGroupHeartbeatResponse {
+            return StreamsGroupHeartbeatResponse {
                 error_code: failure.code(),
                 error_message: failure.text(),
-            });
+                ..Default::default()
+            };
         }
     };
     let settings = service.context.all_group_settings(&group).streams;
@@ -53,15 +54,13 @@ pub(crate) async fn handle(
     }
     // Clients of version 0 fail at a status that they do not know.
     let is_known = |status: &&MemberStatus| version > 0 || !matches!(status, MemberStatus::MissingTags { .. });
-    let statuses = response.statuses.iter().filter(is_known).map(|status| {
-        filled!(message::Status {
-            status_code: status.code(),
-            status_detail: status.to_string().into(),
-        })
+    let statuses = response.statuses.iter().filter(is_known).map(|status| message::Status {
+        status_code: status.code(),
+        status_detail: status.to_string().into(),
     });
     let legacy_lag = i32::try_from(settings.acceptable_recovery_lag).unwrap_or(i32::MAX);
-    filled!(StreamsGroupHeartbeatResponse {
-        member_id: member_id,
+    StreamsGroupHeartbeatResponse {
+        member_id,
         member_epoch: response.member_epoch,
         heartbeat_interval_ms: response.interval_ms,
         acceptable_recovery_lag_legacy: if version == 0 { legacy_lag } else { 0 },
@@ -73,7 +72,8 @@ pub(crate) async fn handle(
         warmup_tasks: response.tasks.as_ref().map(|_| Vec::new()),
         endpoint_information_epoch: response.endpoints_epoch,
         partitions_by_user_endpoint: (response.endpoints).map(|all| all.iter().map(listed_endpoint).collect()),
-    })
+        ..Default::default()
+    }
 }
 
 async fn ask_coordinator(
@@ -151,13 +151,13 @@ fn create_topics(service: &Rc<Service<impl NodePlatform>>, peer: &Peer, group: S
 fn heartbeat(request: StreamsGroupHeartbeatRequest) -> Result<StreamsHeartbeat, Failure> {
     let owned = match (request.active_tasks, request.standby_tasks, request.warmup_tasks) {
         (None, None, None) => None,
-        (Some(active), Some(standby), Some(warmup)) => Some(filled!(Tasks {
+        (Some(active), Some(standby), Some(warmup)) => Some(Tasks {
             active: task_ids(active),
             standby: task_ids(standby.into_iter().chain(warmup)),
-        })),
+        }),
         _ => return Err(invalid("a member must send all three lists of tasks, or none")),
     };
-    Ok(filled!(StreamsHeartbeat {
+    Ok(StreamsHeartbeat {
         member: Heartbeat {
             group: request.group_id.into(),
             member_id: request.member_id.into(),
@@ -168,18 +168,19 @@ fn heartbeat(request: StreamsGroupHeartbeatRequest) -> Result<StreamsHeartbeat, 
             ..Heartbeat::default()
         },
         topology: request.topology.map(topology).transpose()?,
-        owned: owned,
+        owned,
         process_id: request.process_id.as_deref().map(Arc::from),
-        endpoint: request.user_endpoint.map(|endpoint| filled!(Endpoint {
+        endpoint: request.user_endpoint.map(|endpoint| Endpoint {
             host: endpoint.host.into(),
             port: endpoint.port,
-        })),
+        }),
         tags: request.client_tags.map(pairs),
         offsets: request.task_offsets.map(task_offsets),
         end_offsets: request.task_end_offsets.map(task_offsets),
         endpoints_epoch: request.endpoint_information_epoch,
         shuts_down: request.shutdown_application,
-    }))
+        ..Default::default()
+    })
 }
 
 fn invalid(reason: &str) -> Failure {
@@ -199,29 +200,27 @@ fn subtopology(sent: message::Subtopology) -> Result<Subtopology, Failure> {
             "a streams group cannot read topics by a regular expression: name them, or set group.protocol=classic",
         ));
     }
-    let groups = groups.into_iter().map(|group| {
-        filled!(CopartitionGroup {
-            sources: group.source_topics,
-            repartition_sources: group.repartition_source_topics,
-        })
+    let groups = groups.into_iter().map(|group| CopartitionGroup {
+        sources: group.source_topics,
+        repartition_sources: group.repartition_source_topics,
     });
-    Ok(filled!(Subtopology {
+    Ok(Subtopology {
         id: sent.subtopology_id.into(),
         sources: sent.source_topics.into_iter().map(String::from).collect(),
         changelogs: sent.state_changelog_topics.into_iter().map(topic_spec).collect(),
         repartition_sinks: sent.repartition_sink_topics.into_iter().map(String::from).collect(),
         repartition_sources: sent.repartition_source_topics.into_iter().map(topic_spec).collect(),
         copartition_groups: groups.collect(),
-    }))
+    })
 }
 
 fn topic_spec(sent: message::TopicInfo) -> TopicSpec {
-    filled!(TopicSpec {
+    TopicSpec {
         name: sent.name.into(),
         partitions: sent.partitions,
         replication_factor: sent.replication_factor,
         configs: pairs(sent.topic_configs),
-    })
+    }
 }
 
 fn pairs(sent: Vec<message::KeyValue>) -> BTreeMap<String, String> {
@@ -237,39 +236,33 @@ fn task_ids(sent: impl IntoIterator<Item = message::TaskIds>) -> TaskIds {
 }
 
 fn task_offsets(sent: Vec<message::TaskOffset>) -> Arc<[TaskOffset]> {
-    let copied = sent.into_iter().map(|task| {
-        filled!(TaskOffset {
-            subtopology: task.subtopology_id.into(),
-            partition: task.partition,
-            offset: task.offset,
-        })
+    let copied = sent.into_iter().map(|task| TaskOffset {
+        subtopology: task.subtopology_id.into(),
+        partition: task.partition,
+        offset: task.offset,
     });
     copied.collect()
 }
 
 fn listed_tasks(ids: &TaskIds) -> Vec<message::TaskIds> {
-    let listed = ids.iter().map(|(id, partitions)| {
-        filled!(message::TaskIds {
-            subtopology_id: id.as_str().into(),
-            partitions: partitions.clone(),
-        })
+    let listed = ids.iter().map(|(id, partitions)| message::TaskIds {
+        subtopology_id: id.as_str().into(),
+        partitions: partitions.clone(),
     });
     listed.collect()
 }
 
 fn listed_endpoint(entry: &EndpointPartitions) -> message::EndpointToPartitions {
-    let of_topic = |(topic, partitions): (&String, &Vec<i32>)| {
-        filled!(message::TopicPartition {
-            topic: topic.as_str().into(),
-            partitions: partitions.clone(),
-        })
+    let of_topic = |(topic, partitions): (&String, &Vec<i32>)| message::TopicPartition {
+        topic: topic.as_str().into(),
+        partitions: partitions.clone(),
     };
-    filled!(message::EndpointToPartitions {
-        user_endpoint: filled!(message::Endpoint {
+    message::EndpointToPartitions {
+        user_endpoint: message::Endpoint {
             host: entry.endpoint.host.as_str().into(),
             port: entry.endpoint.port,
-        }),
+        },
         active_partitions: entry.active.iter().map(of_topic).collect(),
         standby_partitions: entry.standby.iter().map(of_topic).collect(),
-    })
+    }
 }

@@ -3,12 +3,11 @@
 
 use millrace_net::kafka::{errors::ResponseError, messages::StreamsGroupTopologyDescriptionUpdateResponse};
 
-use crate::kafka::common::filled::filled;
-
 /// Handles a request.
 pub(crate) fn handle() -> StreamsGroupTopologyDescriptionUpdateResponse {
-    filled!(StreamsGroupTopologyDescriptionUpdateResponse {
+    StreamsGroupTopologyDescriptionUpdateResponse {
         error_code: ResponseError::UnsupportedVersion.code(),
         error_message: Some("this broker does not store descriptions of topologies".into()),
-    })
+        ..Default::default()
+    }
 }

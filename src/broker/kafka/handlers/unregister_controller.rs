@@ -10,11 +10,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    kafka::{
-        common::{filled::filled, survival::voters},
-        errors::Failure,
-        service::Service,
-    },
+    kafka::{common::survival::voters, errors::Failure, service::Service},
     node::services::NodePlatform,
 };
 
@@ -36,8 +32,9 @@ pub(crate) async fn handle(
             format!("node {id} is not registered as a controller"),
         ),
     };
-    filled!(UnregisterControllerResponse {
+    UnregisterControllerResponse {
         error_code: failure.code(),
         error_message: failure.text(),
-    })
+        ..Default::default()
+    }
 }

@@ -4,7 +4,7 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use hdrhistogram::Histogram;
 use millrace_engine::latencies::Latencies;
-use millrace_net::kafka::{apis::Api, versions::ApiKey};
+use millrace_net::kafka::apis::Api;
 
 #[derive(Default)]
 struct Requests {
@@ -12,19 +12,11 @@ struct Requests {
     errors: RefCell<BTreeMap<i16, u64>>,
 }
 
-/// As [`RequestReport`], for any API.
-#[derive(Debug)]
-pub struct ApiReport {
-    pub api: Api,
-    pub latencies: Histogram<u64>,
-    pub errors: BTreeMap<i16, u64>,
-}
-
 /// Requests of one API.
 #[derive(Debug)]
-pub struct RequestReport {
+pub struct ApiReport {
     /// The API.
-    pub api: ApiKey,
+    pub api: Api,
     /// From the decoded request to its response, µs. Fetches include the wait for records.
     pub latencies: Histogram<u64>,
     /// Errors in responses by Kafka's code. One response may have many, for example one for each

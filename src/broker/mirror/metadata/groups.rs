@@ -218,8 +218,10 @@ async fn assigned(source: &Source, (broker, group): &(i32, ListedGroup)) -> Opti
             topics.extend((member.assignment.topic_partitions.iter()).map(|topic| topic.topic_name.to_string()));
         }
     } else if group.group_type.eq_ignore_ascii_case("streams") {
-        let mut request = StreamsGroupDescribeRequest::default();
-        request.group_ids = ids;
+        let request = StreamsGroupDescribeRequest {
+            group_ids: ids,
+            ..Default::default()
+        };
         let found = source.ask(route, 0..=1, request).await.ok()?.groups.pop();
         for one in (found.filter(|found| found.group_state == "Stable")?.topology?).subtopologies? {
             let repartitioned = one.repartition_source_topics.iter().map(|topic| &topic.name);

@@ -45,8 +45,10 @@ struct Task {
 
 /// `None` if there is no such streams group.
 pub(super) fn find(cluster: &mut Cluster, group: &ByteString) -> Result<Option<DescribedGroup>, ClientError> {
-    let mut request = StreamsGroupDescribeRequest::default();
-    request.group_ids = vec![group.clone()];
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![group.clone()],
+        ..Default::default()
+    };
     let response = ask(cluster, group, &request, |r| {
         r.groups.first().map_or(0, |g| g.error_code)
     })?;

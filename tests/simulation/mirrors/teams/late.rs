@@ -41,8 +41,10 @@ pub(super) fn sent(word: &str) -> Vec<Value> {
 
 /// Sends a command to one node, once. Returns whether it has succeeded.
 pub(super) async fn send(wire: &Wire, node: usize, command: &Value) -> Option<bool> {
-    let mut request = AdminCommandRequest::default();
-    (request.name, request.arguments) = ("mirror".into(), command.to_string().into());
+    let request = AdminCommandRequest {
+        name: "mirror".into(),
+        arguments: command.to_string().into(),
+    };
     let response = wire.request(To::Node(node).within(1_500), 0, &request).await?;
     Some(response.error_code == 0)
 }

@@ -20,7 +20,7 @@ use millrace_engine::{
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
-        EndTxnRequest, FetchRequest, FindCoordinatorRequest, InitProducerIdRequest, OffsetFetchRequest, Request,
+        ApiRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest, InitProducerIdRequest, OffsetFetchRequest,
         txn_offset_commit::*,
     },
 };
@@ -122,7 +122,7 @@ impl Clients {
     }
 
     /// Asks the coordinator of `id` in an internal topic once. A restored cluster creates that topic on demand.
-    async fn ask<Q: Request>(&self, (topic, id): (&str, &str), version: i16, request: &Q) -> Option<Q::Response> {
+    async fn ask<Q: ApiRequest>(&self, (topic, id): (&str, &str), version: i16, request: &Q) -> Option<Q::Response> {
         let key_of = |topic: &TopicImage| topic.key(partition_of(id, topic.partitions.len()));
         let key = self.wire.cluster.image().topic(topic).map(|topic| key_of(topic));
         if let Some(key) = key {
@@ -138,7 +138,7 @@ impl Clients {
     }
 
     /// As [`ask`](Self::ask), until the coordinator decides. `None` if it refuses, or does not decide soon.
-    async fn coordinate<Q: Request>(
+    async fn coordinate<Q: ApiRequest>(
         &self,
         coordinator: (&str, &str),
         request: &Q,

@@ -10,9 +10,9 @@ use std::{
 
 use bytestring::ByteString;
 use millrace_wire::kafka::{
+    apis::Api,
     errors::ResponseError,
     messages::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, consumer_group_heartbeat::OwnedPartitions},
-    versions::ApiKey,
 };
 use uuid::Uuid;
 
@@ -345,7 +345,7 @@ impl Heartbeats {
         if self.interest.pattern.is_some()
             && network.version::<ConsumerGroupHeartbeatRequest>(route, VERSION)? < VERSION
         {
-            let api = ApiKey::ConsumerGroupHeartbeat;
+            let api = Api::ConsumerGroupHeartbeat;
             return Err(Error::UnsupportedVersion { api });
         }
         Coordinator::send(network, route, how, |_| request)

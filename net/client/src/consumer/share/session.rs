@@ -13,13 +13,13 @@ use std::{
 };
 
 use millrace_wire::kafka::{
+    apis::Api,
     errors::ResponseError,
     messages::{
         ShareAcknowledgeRequest, ShareFetchRequest,
         share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch},
         share_fetch::{AcquiredRecords, FetchPartition, FetchTopic, ForgottenTopic},
     },
-    versions::ApiKey,
 };
 
 use super::{
@@ -183,7 +183,7 @@ impl Session {
             .version::<ShareAcknowledgeRequest>(self.route, VERSION)?;
         let is_renew_ack = all.iter().any(|one| one.verdict.is_renewal());
         if is_renew_ack && version < VERSION {
-            let api = ApiKey::ShareAcknowledge;
+            let api = Api::ShareAcknowledge;
             return Err(Error::UnsupportedVersion { api });
         }
         let batch = |one: &Acknowledgement| AcknowledgementBatch {

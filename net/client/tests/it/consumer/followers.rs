@@ -7,7 +7,7 @@ use millrace_client::{
     consumer::{ConsumerConfig, Reset, Seek},
     network::Lane,
 };
-use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
+use millrace_wire::kafka::{apis::Api, errors::ResponseError};
 
 use super::{
     brokers::{next, producer, subscribed, write},
@@ -80,7 +80,7 @@ fn a_follower_that_fails_moves_no_offset_and_is_tried_ever_less_often() {
 #[test]
 fn a_follower_that_is_silent_or_out_of_sync_is_left() {
     let script = &mut following();
-    script.faults.push((ApiKey::Fetch, Fault::Silence));
+    script.faults.push((Api::Fetch, Fault::Silence));
     script.run(SECOND);
     script.logs[0].write(1);
     assert!(script.poll(4 * SECOND).is_some_and(|event| event.is_ok()));

@@ -5,7 +5,7 @@ use millrace_client::{
     consumer::{Assignor, ConsumeError, ConsumerConfig, Offsets, Position, Seek},
     network::Machine,
 };
-use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
+use millrace_wire::kafka::{apis::Api, errors::ResponseError};
 use uuid::Uuid;
 
 use super::script::{Fault, Log, SECOND, Script, key};
@@ -45,7 +45,7 @@ pub(super) fn commit_positions(script: &mut Script) -> Result<(), Error> {
 fn a_member_starts_at_the_committed_offset_once_it_is_stable() {
     let mut script = Script::subscribed(1, 3, member());
     script.group.committed.insert(0, (2, 0));
-    script.faults = vec![(ApiKey::OffsetFetch, Fault::Code(ResponseError::UnstableOffsetCommit)); 3];
+    script.faults = vec![(Api::OffsetFetch, Fault::Code(ResponseError::UnstableOffsetCommit)); 3];
     assert_eq!(script.story(), ["assigned [0]", "t-0 at 2: Committed", "t-0 [2]"]);
 }
 
@@ -115,7 +115,7 @@ fn a_cooperative_member_reads_and_commits_during_a_rebalance() {
     assert_eq!(script.story(), ["t-0 [2]"]);
     script
         .faults
-        .push((ApiKey::OffsetCommit, Fault::Code(ResponseError::IllegalGeneration)));
+        .push((Api::OffsetCommit, Fault::Code(ResponseError::IllegalGeneration)));
     commit_positions(&mut script).expect("it is repeated");
     assert_eq!(script.group.offset(0), Some(3));
     (script.group.holds_joins, script.group.share) = (false, Some(vec![1]));
@@ -143,10 +143,7 @@ fn automatic_commits_have_only_what_the_application_is_done_with() {
     assert_eq!(script.group.offset(0), Some(0));
     assert_eq!(script.next(), "t-0 [2, 3]");
     script.run(5 * SECOND);
-    assert_eq!(
-        (script.group.offset(0), script.count(ApiKey::OffsetCommit)),
-        (Some(2), 2)
-    );
+    assert_eq!((script.group.offset(0), script.count(Api::OffsetCommit)), (Some(2), 2));
 }
 
 #[test]
@@ -167,13 +164,7 @@ fn a_close_commits_the_last_batch_and_a_drop_does_not() {
 #[test]
 fn an_automatic_commit_comes_before_the_join_even_if_it_is_retried() {
     let mut script = reading(1, member().auto_commit(600 * SECOND));
-    script.faults = vec![
-        (
-            ApiKey::OffsetCommit,
-            Fault::Code(ResponseError::CoordinatorLoadInProgress)
-        );
-        3
-    ];
+    script.faults = vec![(Api::OffsetCommit, Fault::Code(ResponseError::CoordinatorLoadInProgress)); 3];
     script.group.is_rebalancing = true;
     assert_eq!(script.story(), ["revoked [0]", "assigned [0]", "t-0 at 2: Committed"]);
 }
@@ -181,9 +172,9 @@ fn an_automatic_commit_comes_before_the_join_even_if_it_is_retried() {
 #[test]
 fn heartbeats_go_on_without_polls_until_the_poll_interval_ends() {
     let mut script = reading(1, member().max_poll_interval(100 * SECOND));
-    let (before, heartbeats) = (script.consumer.group_metadata(), script.count(ApiKey::Heartbeat));
+    let (before, heartbeats) = (script.consumer.group_metadata(), script.count(Api::Heartbeat));
     script.run(99 * SECOND);
-    assert!(script.group.member.is_some() && script.count(ApiKey::Heartbeat) >= heartbeats + 98);
+    assert!(script.group.member.is_some() && script.count(Api::Heartbeat) >= heartbeats + 98);
     script.run(60 * SECOND);
     assert_eq!(script.group.member, None);
     // Work from before the loss must not be committed as that of a later generation.
@@ -214,7 +205,7 @@ fn a_member_that_is_given_up_joins_only_after_the_application_knows() {
 #[test]
 fn a_member_without_a_coordinator_stops_reading_when_its_session_ends() {
     let mut script = reading(1, member().session_timeout(10 * SECOND));
-    script.faults = vec![(ApiKey::Heartbeat, Fault::Silence); 100];
+    script.faults = vec![(Api::Heartbeat, Fault::Silence); 100];
     assert!(script.poll(8 * SECOND).is_none());
     assert_eq!(script.next(), "lost [0]");
 }
@@ -222,7 +213,7 @@ fn a_member_without_a_coordinator_stops_reading_when_its_session_ends() {
 #[test]
 fn a_join_that_a_silent_coordinator_holds_is_given_up() {
     let mut script = Script::subscribed(1, 1, member());
-    script.faults = vec![(ApiKey::JoinGroup, Fault::Silence), (ApiKey::Heartbeat, Fault::Silence)];
+    script.faults = vec![(Api::JoinGroup, Fault::Silence), (Api::Heartbeat, Fault::Silence)];
     script.run(12 * SECOND);
     assert_eq!(script.group.joins.len(), 1);
 }
@@ -237,7 +228,7 @@ fn a_static_member_does_not_leave_and_stops_for_its_rival() {
     let mut script = reading(1, member().instance_id("i"));
     script
         .faults
-        .push((ApiKey::Heartbeat, Fault::Code(ResponseError::FencedInstanceId)));
+        .push((Api::Heartbeat, Fault::Code(ResponseError::FencedInstanceId)));
     assert_eq!(script.next(), "lost [0]");
     assert!(
         script
@@ -278,14 +269,14 @@ fn commits_keep_their_order_and_their_deadline() {
     script.story();
     script
         .faults
-        .push((ApiKey::OffsetCommit, Fault::Code(ResponseError::NotCoordinator)));
+        .push((Api::OffsetCommit, Fault::Code(ResponseError::NotCoordinator)));
     script
         .consumer
         .start_commit([(key(0), Position::new(1))].into())
         .expect("a group");
     commit(&mut script, [(key(0), Position::new(2))].into()).expect("no member is in the way");
     script.run(5 * SECOND);
-    assert_eq!((script.group.offset(0), script.count(ApiKey::JoinGroup)), (Some(2), 0));
+    assert_eq!((script.group.offset(0), script.count(Api::JoinGroup)), (Some(2), 0));
     script.is_down = true;
     script.close_all();
     let late = commit_positions(&mut script);

@@ -5,14 +5,14 @@ use millrace_client::{
     consumer::{ConsumeError, ConsumerConfig, GroupProtocol},
     network::Machine,
 };
-use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
+use millrace_wire::kafka::{apis::Api, errors::ResponseError};
 
 use super::{
     groups::commit_positions,
     script::{Fault, SECOND, Script, TOPIC},
 };
 
-const HEARTBEAT: ApiKey = ApiKey::ConsumerGroupHeartbeat;
+const HEARTBEAT: Api = Api::ConsumerGroupHeartbeat;
 
 fn member() -> ConsumerConfig {
     ConsumerConfig::new().group("g").protocol(GroupProtocol::Consumer)
@@ -36,13 +36,7 @@ fn a_partition_is_claimed_until_its_revocation_is_handled_and_committed() {
     assert_eq!(script.next(), "revoked [0]");
     script.run(20 * SECOND);
     assert_eq!(script.beats.owned, [0, 1, 2], "it waits for the application");
-    script.faults = vec![
-        (
-            ApiKey::OffsetCommit,
-            Fault::Code(ResponseError::CoordinatorLoadInProgress)
-        );
-        2
-    ];
+    script.faults = vec![(Api::OffsetCommit, Fault::Code(ResponseError::CoordinatorLoadInProgress)); 2];
     assert_eq!(script.next(), "assigned [2]");
     assert_eq!(script.beats.owned, [0, 1, 2], "and for the commit");
     script.run(SECOND / 2);
@@ -91,10 +85,7 @@ fn a_commit_with_a_stale_epoch_is_repeated_with_the_new_one() {
     script.run(2 * SECOND);
     script.beats.assign(&[0, 1]);
     commit_positions(&mut script).expect("it is repeated");
-    assert_eq!(
-        (script.group.offset(0), script.count(ApiKey::OffsetCommit)),
-        (Some(2), 2)
-    );
+    assert_eq!((script.group.offset(0), script.count(Api::OffsetCommit)), (Some(2), 2));
     assert_eq!(script.consumer.group_metadata().expect("a member").generation, 101);
     assert_eq!(script.story(), [""; 0]);
 }

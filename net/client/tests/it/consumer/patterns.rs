@@ -7,7 +7,7 @@ use millrace_client::{
     admin::NewTopic,
     consumer::{Assignor, ConsumerConfig, Seek},
 };
-use millrace_wire::kafka::versions::ApiKey;
+use millrace_wire::kafka::apis::Api;
 
 use super::{
     brokers::{member, next, producer, write},
@@ -54,7 +54,7 @@ fn a_topic_that_appears_is_read_from_its_start_and_one_that_goes_is_no_error() {
     let mut script = Script::new(0, ConsumerConfig::new().group("g").start_at(Seek::End));
     script.consumer.subscribe_pattern("t.*").expect("a pattern");
     assert!(script.poll(200 * SECOND).is_none());
-    assert!(script.count(ApiKey::Metadata) <= 3);
+    assert!(script.count(Api::Metadata) <= 3);
     script.logs.push(Log::new());
     script.logs[0].write(2);
     assert!(script.poll(99 * SECOND).is_none());

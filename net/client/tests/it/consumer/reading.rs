@@ -6,7 +6,7 @@ use millrace_client::{
     network::Network,
 };
 use millrace_records::{Marker, Outcome};
-use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
+use millrace_wire::kafka::{apis::Api, errors::ResponseError};
 use uuid::Uuid;
 
 use super::script::{Fault, Log, SECOND, Script, TOPIC, key, offsets};
@@ -256,7 +256,7 @@ fn a_topic_that_is_created_again_is_read_from_its_start_in_all_partitions() {
 #[test]
 fn a_silent_leader_is_left_for_the_next_one() {
     let mut script = assigned(&[1], Seek::Offset(0), ConsumerConfig::new());
-    script.faults.push((ApiKey::Fetch, Fault::Silence));
+    script.faults.push((Api::Fetch, Fault::Silence));
     script.run(SECOND);
     (script.logs[0].leader, script.logs[0].epoch) = (2, 1);
     let Some(Ok(Event::Data(mut batch))) = script.poll(4 * SECOND) else {
@@ -288,9 +288,9 @@ fn an_outage_is_reported_only_while_it_lasts() {
 #[test]
 fn refusals_do_not_pile_up_while_nobody_polls() {
     let mut script = assigned(&[1], Seek::Offset(0), ConsumerConfig::new());
-    script.faults = vec![(ApiKey::Fetch, Fault::Code(ResponseError::TopicAuthorizationFailed)); 2];
+    script.faults = vec![(Api::Fetch, Fault::Code(ResponseError::TopicAuthorizationFailed)); 2];
     script.run(60 * SECOND);
-    assert_eq!(script.count(ApiKey::Fetch), 1);
+    assert_eq!(script.count(Api::Fetch), 1);
     for _ in 0..2 {
         let error = script.poll(3 * SECOND).expect("an error").expect_err("an error");
         assert_eq!(error.code(), Some(ResponseError::TopicAuthorizationFailed));
@@ -336,7 +336,7 @@ fn wrong_settings_and_calls_are_named() {
 #[test]
 fn a_broker_that_closes_the_first_connection_is_not_taken_for_one_that_requires_a_login() {
     let mut script = assigned(&[1], Seek::Offset(0), ConsumerConfig::new());
-    script.faults.push((ApiKey::Metadata, Fault::Close));
+    script.faults.push((Api::Metadata, Fault::Close));
     assert_eq!(script.story(), ["t-0 [0]"]);
-    assert_eq!(script.count(ApiKey::SaslHandshake), 1);
+    assert_eq!(script.count(Api::SaslHandshake), 1);
 }

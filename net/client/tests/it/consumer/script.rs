@@ -16,13 +16,13 @@ use millrace_client::{
 };
 use millrace_records::{kafka_batch, writer::BatchWriter};
 use millrace_wire::kafka::{
-    codec::{self, ClientRequest},
+    apis::{Api, SERVED},
+    envelope::{self, Decoded},
     errors::ResponseError,
     messages::{
         api_versions::ApiVersion, fetch::*, find_coordinator::*, join_group::*, list_offsets::*, metadata::*,
         offset_commit::*, offset_fetch::*, *,
     },
-    versions::{ApiKey, SERVED},
 };
 use uuid::Uuid;
 
@@ -216,7 +216,7 @@ pub(super) enum Fault {
 struct Connection {
     node: i32,
     input: BytesMut,
-    requests: VecDeque<(ClientRequest, Instant, Option<Fault>)>,
+    requests: VecDeque<(Decoded, Instant, Option<Fault>)>,
 }
 
 pub(super) struct Script<M = ConsumerMachine> {
@@ -231,8 +231,8 @@ pub(super) struct Script<M = ConsumerMachine> {
     pub(super) sessions: Sessions,
     pub(super) is_down: bool,
     /// Each is used once, by the next request of its API.
-    pub(super) faults: Vec<(ApiKey, Fault)>,
-    pub(super) requests: Vec<ApiKey>,
+    pub(super) faults: Vec<(Api, Fault)>,
+    pub(super) requests: Vec<Api>,
     connections: BTreeMap<ConnectionId, Connection>,
 }
 
@@ -312,7 +312,7 @@ impl<M: Machine> Script<M> {
         }
     }
 
-    pub(super) fn count(&self, api: ApiKey) -> usize {
+    pub(super) fn count(&self, api: Api) -> usize {
         self.requests.iter().filter(|sent| **sent == api).count()
     }
 
@@ -408,9 +408,11 @@ impl<M: Machine> Script<M> {
         while !connection.input.is_empty() {
             let len = connection.input.get_u32() as usize;
             let frame = connection.input.split_to(len).freeze();
-            let request = codec::check(frame).and_then(codec::Checked::decode).expect("a request");
+            let request = envelope::check(frame)
+                .and_then(envelope::Checked::decode)
+                .expect("a request");
             // The end of a session reads nothing, so it is neither counted nor given a fault.
-            if matches!(&request.body, RequestBody::Fetch(fetch) if fetch.session_id != 0 && fetch.session_epoch < 0) {
+            if matches!(&request.body, Body::Fetch(fetch) if fetch.session_id != 0 && fetch.session_epoch < 0) {
                 connection.requests.push_back((request, self.now, None));
                 continue;
             }
@@ -423,16 +425,10 @@ impl<M: Machine> Script<M> {
     }
 
     /// The response; `None` while the request is held.
-    fn respond(
-        &mut self,
-        node: i32,
-        request: &ClientRequest,
-        since: Instant,
-        fault: Option<Fault>,
-    ) -> Option<BytesMut> {
-        fn encode<Q: Request>(_: &Q, request: &ClientRequest, response: Q::Response) -> Option<BytesMut> {
+    fn respond(&mut self, node: i32, request: &Decoded, since: Instant, fault: Option<Fault>) -> Option<BytesMut> {
+        fn encode<Q: ApiRequest>(_: &Q, request: &Decoded, response: Q::Response) -> Option<BytesMut> {
             Some(
-                codec::encode::<Q>(&response, request.version, request.correlation_id)
+                envelope::encode::<Q>(&response, request.version, request.correlation_id)
                     .expect("a response")
                     .bytes,
             )
@@ -443,7 +439,7 @@ impl<M: Machine> Script<M> {
         };
         let refused = refusal.err().map(ResponseError::code);
         match &request.body {
-            RequestBody::ApiVersions(body) => {
+            Body::ApiVersions(body) => {
                 let api_keys = SERVED.iter().map(|served| ApiVersion {
                     api_key: served.api as i16,
                     min_version: served.min,
@@ -455,16 +451,16 @@ impl<M: Machine> Script<M> {
                 };
                 encode(body, request, response)
             }
-            RequestBody::SaslHandshake(body) => {
+            Body::SaslHandshake(body) => {
                 let response = SaslHandshakeResponse {
                     error_code: ResponseError::IllegalSaslState.code(),
                     mechanisms: Vec::new(),
                 };
                 encode(body, request, response)
             }
-            RequestBody::Metadata(body) => encode(body, request, self.metadata(body)),
-            RequestBody::FindCoordinator(body) => encode(body, request, find_coordinator(body, request.version)),
-            RequestBody::Fetch(body) => {
+            Body::Metadata(body) => encode(body, request, self.metadata(body)),
+            Body::FindCoordinator(body) => encode(body, request, find_coordinator(body, request.version)),
+            Body::Fetch(body) => {
                 let may_wait = self.now < since + Duration::from_millis(body.max_wait_ms as u64);
                 let mut sessions = std::mem::take(&mut self.sessions);
                 let response = sessions.fetch(node, body, refusal, may_wait, |topic_id, asked| {
@@ -475,9 +471,9 @@ impl<M: Machine> Script<M> {
                 self.sessions = sessions;
                 encode(body, request, response?)
             }
-            RequestBody::ListOffsets(body) => encode(body, request, self.list_offsets(node, body, refusal)),
-            RequestBody::JoinGroup(body) => encode(body, request, self.join(body, refused)?),
-            RequestBody::SyncGroup(body) => {
+            Body::ListOffsets(body) => encode(body, request, self.list_offsets(node, body, refusal)),
+            Body::JoinGroup(body) => encode(body, request, self.join(body, refused)?),
+            Body::SyncGroup(body) => {
                 let share = self
                     .group
                     .share
@@ -491,7 +487,7 @@ impl<M: Machine> Script<M> {
                 };
                 encode(body, request, response)
             }
-            RequestBody::Heartbeat(body) => {
+            Body::Heartbeat(body) => {
                 let error_code = match refused.unwrap_or(self.group.check(&body.member_id, body.generation_id)) {
                     0 if self.group.is_rebalancing => ResponseError::RebalanceInProgress.code(),
                     code => code,
@@ -506,30 +502,30 @@ impl<M: Machine> Script<M> {
                     },
                 )
             }
-            RequestBody::LeaveGroup(body) => {
+            Body::LeaveGroup(body) => {
                 self.group.member.take_if(|member| *member == body.members[0].member_id);
                 encode(body, request, LeaveGroupResponse::default())
             }
-            RequestBody::ConsumerGroupHeartbeat(body) => {
+            Body::ConsumerGroupHeartbeat(body) => {
                 let response = self.beats.of_consumer(body, self.topic_id, refused);
                 self.group.member = (self.beats.epoch > 0).then(|| body.member_id.clone());
                 encode(body, request, response)
             }
-            RequestBody::ShareGroupHeartbeat(body) => {
+            Body::ShareGroupHeartbeat(body) => {
                 encode(body, request, self.beats.of_worker(body, self.topic_id, refused))
             }
-            RequestBody::ShareFetch(body) => {
+            Body::ShareFetch(body) => {
                 let may_wait = self.now < since + Duration::from_millis(body.max_wait_ms as u64);
                 let response = self
                     .queue
                     .fetch(node, body, &self.logs, self.topic_id, refused, may_wait);
                 encode(body, request, response?)
             }
-            RequestBody::ShareAcknowledge(body) => {
+            Body::ShareAcknowledge(body) => {
                 encode(body, request, self.queue.acknowledge(node, body, &self.logs, refused))
             }
-            RequestBody::OffsetCommit(body) => encode(body, request, self.commit(body, refused)),
-            RequestBody::OffsetFetch(body) => encode(body, request, self.committed(body, refused)),
+            Body::OffsetCommit(body) => encode(body, request, self.commit(body, refused)),
+            Body::OffsetFetch(body) => encode(body, request, self.committed(body, refused)),
             other => panic!("a consumer has sent {other:?}"),
         }
     }

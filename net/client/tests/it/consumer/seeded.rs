@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use millrace_client::consumer::{Assignor, Cause, ConsumerConfig, Event, Seek};
-use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
+use millrace_wire::kafka::{apis::Api, errors::ResponseError};
 
 use super::script::{Fault, Follower, SECOND, Script, key, offsets};
 
@@ -102,15 +102,15 @@ fn run(seed: u64) {
             20..22 => (log.leader, log.epoch) = (3 - log.leader, log.epoch + 1),
             22..30 => {
                 let (api, code) = [
-                    (ApiKey::Fetch, NotLeaderOrFollower),
-                    (ApiKey::ListOffsets, NotLeaderOrFollower),
-                    (ApiKey::OffsetFetch, CoordinatorLoadInProgress),
-                    (ApiKey::OffsetCommit, NotCoordinator),
-                    (ApiKey::Heartbeat, NotCoordinator),
-                    (ApiKey::JoinGroup, NotCoordinator),
-                    (ApiKey::SyncGroup, RebalanceInProgress),
+                    (Api::Fetch, NotLeaderOrFollower),
+                    (Api::ListOffsets, NotLeaderOrFollower),
+                    (Api::OffsetFetch, CoordinatorLoadInProgress),
+                    (Api::OffsetCommit, NotCoordinator),
+                    (Api::Heartbeat, NotCoordinator),
+                    (Api::JoinGroup, NotCoordinator),
+                    (Api::SyncGroup, RebalanceInProgress),
                 ][random.usize(..7)];
-                let is_held = matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup);
+                let is_held = matches!(api, Api::JoinGroup | Api::SyncGroup);
                 let fault = [Fault::Code(code), Fault::Close, Fault::Silence][random.usize(..3 - usize::from(is_held))];
                 script.faults.push((api, fault));
             }
@@ -146,7 +146,7 @@ fn run(seed: u64) {
             50 => script.sessions.open.clear(),
             51 => script
                 .faults
-                .push((ApiKey::Fetch, Fault::Code(ResponseError::InvalidFetchSessionEpoch))),
+                .push((Api::Fetch, Fault::Code(ResponseError::InvalidFetchSessionEpoch))),
             52..58 => {
                 let end = log.batches[random.usize(..log.batches.len())].0;
                 log.follower = [

@@ -4,7 +4,7 @@ use millrace_client::{
     consumer::{ConsumerConfig, Seek, TopicPartition},
     network::Machine,
 };
-use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
+use millrace_wire::kafka::{apis::Api, errors::ResponseError};
 use uuid::Uuid;
 
 use super::{
@@ -69,9 +69,9 @@ fn a_session_in_doubt_is_replaced_and_the_application_hears_nothing() {
         |script| {
             script
                 .faults
-                .push((ApiKey::Fetch, Fault::Code(ResponseError::InvalidFetchSessionEpoch)))
+                .push((Api::Fetch, Fault::Code(ResponseError::InvalidFetchSessionEpoch)))
         },
-        |script| script.faults.push((ApiKey::Fetch, Fault::Close)),
+        |script| script.faults.push((Api::Fetch, Fault::Close)),
     ];
     for trouble in troubles {
         let script = &mut idle();

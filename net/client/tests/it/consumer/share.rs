@@ -9,7 +9,7 @@ use millrace_client::{
     share::{Lease, ShareBatch, ShareMachine},
     typed::{FINGERPRINT_HEADER, Fingerprint, Readable},
 };
-use millrace_wire::kafka::{errors::ResponseError, versions::ApiKey};
+use millrace_wire::kafka::{apis::Api, errors::ResponseError};
 
 use super::script::{Fault, SECOND, Script, TOPIC};
 
@@ -335,7 +335,7 @@ fn a_late_verdict_fails_alone_and_is_reported_by_a_poll_and_by_the_flush() {
     late.accept();
     script.queue.verdicts.clear();
     script.faults = [ResponseError::UnknownServerError, ResponseError::InvalidRecordState]
-        .map(|code| (ApiKey::ShareAcknowledge, Fault::Code(code)))
+        .map(|code| (Api::ShareAcknowledge, Fault::Code(code)))
         .into();
     assert_eq!(script.verdicts(), ["accept 0:10-10", "accept 0:1-1"]);
     assert_eq!(
@@ -356,7 +356,7 @@ fn a_verdict_that_could_not_be_stored_is_repeated_a_few_times() {
     for (failures, is_confirmed) in [(4, true), (5, false)] {
         script.faults = vec![
             (
-                ApiKey::ShareAcknowledge,
+                Api::ShareAcknowledge,
                 Fault::Code(ResponseError::CoordinatorNotAvailable)
             );
             failures
@@ -372,7 +372,7 @@ fn locks_are_lost_with_their_connection_and_a_new_session_follows() {
         let (mut script, mut batch) = working();
         let [accepted, held] = [(); 2].map(|()| lease(&mut batch));
         match fault {
-            Some(fault) => script.faults.push((ApiKey::ShareAcknowledge, fault)),
+            Some(fault) => script.faults.push((Api::ShareAcknowledge, fault)),
             None => script.close_all(),
         }
         accepted.accept();
@@ -423,7 +423,7 @@ fn a_close_sends_the_verdicts_before_the_member_leaves() {
     drop(batch);
     script
         .faults
-        .push((ApiKey::ShareAcknowledge, Fault::Code(ResponseError::RequestTimedOut)));
+        .push((Api::ShareAcknowledge, Fault::Code(ResponseError::RequestTimedOut)));
     script.consumer.close();
     script.run(MOMENT);
     assert!(script.consumer.close_result().is_none() && script.beats.epoch > 0);
@@ -445,10 +445,9 @@ fn a_worker_that_hangs_leaves_its_partitions_and_one_that_is_fenced_joins_again(
     script.run(61 * SECOND);
     assert_eq!(script.beats.epoch, 0);
     assert!(script.poll(SECOND).is_none());
-    script.faults.push((
-        ApiKey::ShareGroupHeartbeat,
-        Fault::Code(ResponseError::FencedMemberEpoch),
-    ));
+    script
+        .faults
+        .push((Api::ShareGroupHeartbeat, Fault::Code(ResponseError::FencedMemberEpoch)));
     assert!(script.poll(3 * SECOND).is_none());
     assert_eq!((script.beats.epoch, script.consumer.assignment().len()), (300, 1));
 }
@@ -458,10 +457,10 @@ fn refusals_are_reported_at_once_and_outages_after_the_stall_timeout() {
     let mut script = worker(1, 1, ShareConfig::new("g"));
     script
         .faults
-        .push((ApiKey::ShareFetch, Fault::Code(ResponseError::GroupAuthorizationFailed)));
+        .push((Api::ShareFetch, Fault::Code(ResponseError::GroupAuthorizationFailed)));
     let refusal = script.poll(SECOND).expect("an error").expect_err("a refusal");
     assert_eq!(refusal.code(), Some(ResponseError::GroupAuthorizationFailed));
-    script.faults = vec![(ApiKey::ShareFetch, Fault::Code(ResponseError::ShareSessionLimitReached)); 100];
+    script.faults = vec![(Api::ShareFetch, Fault::Code(ResponseError::ShareSessionLimitReached)); 100];
     assert!(script.poll(29 * SECOND).is_none());
     let stall = script.poll(3 * SECOND).expect("an error").expect_err("a stall");
     assert!(
@@ -471,7 +470,7 @@ fn refusals_are_reported_at_once_and_outages_after_the_stall_timeout() {
     assert!(script.faults.len() > 50, "it backs off");
 
     let mut script = worker(1, 1, ShareConfig::new("g"));
-    script.faults = vec![(ApiKey::ShareGroupHeartbeat, Fault::Silence); 100];
+    script.faults = vec![(Api::ShareGroupHeartbeat, Fault::Silence); 100];
     let stall = script.poll(32 * SECOND);
     assert!(
         matches!(stall, Some(Err(Error::Consume(ConsumeError::NoCoordinator { .. })))),

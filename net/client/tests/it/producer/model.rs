@@ -7,7 +7,8 @@ use bytes::Bytes;
 use millrace_client::ResponseError as E;
 use millrace_records::kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo};
 use millrace_wire::kafka::{
-    codec::{self, ClientRequest},
+    apis::{Api, SERVED},
+    envelope::{self, Decoded},
     messages::{
         add_partitions_to_txn::{AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult},
         api_versions::{ApiVersion, FinalizedFeatureKey},
@@ -16,7 +17,6 @@ use millrace_wire::kafka::{
         txn_offset_commit::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic},
         *,
     },
-    versions::{ApiKey, SERVED},
 };
 use uuid::Uuid;
 
@@ -70,7 +70,7 @@ pub(super) struct Model {
     pub(super) producer_ids: i64,
     /// Of the ids of idempotent producers.
     pub(super) first_epoch: i16,
-    pub(super) seen: Vec<(ApiKey, i16)>,
+    pub(super) seen: Vec<(Api, i16)>,
 }
 
 impl Model {
@@ -113,18 +113,18 @@ impl Model {
         &mut self,
         broker: i32,
         frame: Bytes,
-        faults: &mut dyn FnMut(ApiKey) -> Option<Fault>,
+        faults: &mut dyn FnMut(Api) -> Option<Fault>,
     ) -> Option<Bytes> {
-        let request = codec::check(frame)
-            .and_then(codec::Checked::decode)
+        let request = envelope::check(frame)
+            .and_then(envelope::Checked::decode)
             .expect("a valid request");
         let (api, version) = (request.api, request.version);
         self.seen.push((api, version));
         let mut fault = || faults(api);
         match &request.body {
-            RequestBody::ApiVersions(it) => respond(it, &request, self.api_versions()),
-            RequestBody::Metadata(it) => respond(it, &request, self.metadata(it)),
-            RequestBody::FindCoordinator(it) => {
+            Body::ApiVersions(it) => respond(it, &request, self.api_versions()),
+            Body::Metadata(it) => respond(it, &request, self.metadata(it)),
+            Body::FindCoordinator(it) => {
                 let response = FindCoordinatorResponse {
                     host: "broker".into(),
                     port: 1,
@@ -132,11 +132,11 @@ impl Model {
                 };
                 respond(it, &request, response)
             }
-            RequestBody::Produce(it) => {
+            Body::Produce(it) => {
                 let response = self.produce(broker, it, version, &mut fault);
                 respond(it, &request, response).filter(|_| it.acks != 0)
             }
-            RequestBody::InitProducerId(it) => {
+            Body::InitProducerId(it) => {
                 let result = unless(fault(), || self.init(it));
                 let (producer_id, producer_epoch) = result.unwrap_or((-1, -1));
                 let response = InitProducerIdResponse {
@@ -147,7 +147,7 @@ impl Model {
                 };
                 respond(it, &request, response)
             }
-            RequestBody::AddPartitionsToTxn(it) => {
+            Body::AddPartitionsToTxn(it) => {
                 let asked = &it.topics[0].partitions;
                 let result = unless(fault(), || self.coordinator.enlist(it.producer_epoch, asked));
                 let one = |index: &i32| AddPartitionsToTxnPartitionResult {
@@ -168,14 +168,14 @@ impl Model {
                     },
                 )
             }
-            RequestBody::AddOffsetsToTxn(it) => {
+            Body::AddOffsetsToTxn(it) => {
                 let response = AddOffsetsToTxnResponse {
                     throttle_time_ms: 0,
                     error_code: code(unless(fault(), || self.coordinator.enlist(it.producer_epoch, &[-1]))),
                 };
                 respond(it, &request, response)
             }
-            RequestBody::TxnOffsetCommit(it) => {
+            Body::TxnOffsetCommit(it) => {
                 let result = unless(fault(), || {
                     let transaction = self.coordinator.verify(it.producer_epoch, -1, version >= 5)?;
                     let offset = it.topics[0].partitions[0].committed_offset;
@@ -200,7 +200,7 @@ impl Model {
                     },
                 )
             }
-            RequestBody::EndTxn(it) => {
+            Body::EndTxn(it) => {
                 let result = unless(fault(), || {
                     self.coordinator.end(it.producer_epoch, it.committed, version >= 5)
                 });
@@ -220,7 +220,7 @@ impl Model {
         let api_keys = SERVED.iter().map(|served| ApiVersion {
             api_key: served.api as i16,
             min_version: served.min,
-            max_version: if served.api == ApiKey::Produce {
+            max_version: if served.api == Api::Produce {
                 self.produce_version_max
             } else {
                 served.max
@@ -441,7 +441,7 @@ fn code<T>(result: Result<T, E>) -> i16 {
     result.err().map_or(0, E::code)
 }
 
-fn respond<Q: Request>(_: &Q, request: &ClientRequest, response: Q::Response) -> Option<Bytes> {
-    let encoded = codec::encode::<Q>(&response, request.version, request.correlation_id);
+fn respond<Q: ApiRequest>(_: &Q, request: &Decoded, response: Q::Response) -> Option<Bytes> {
+    let encoded = envelope::encode::<Q>(&response, request.version, request.correlation_id);
     Some(encoded.expect("a valid response").bytes.freeze())
 }

@@ -8,7 +8,7 @@ use millrace_client::{
     partitioner::partition_of,
     producer::{Acks, Record},
 };
-use millrace_wire::kafka::versions::ApiKey::Produce;
+use millrace_wire::kafka::apis::Api::Produce;
 
 use super::{
     model::{Fault, INVALID_KEY, Model, TOPIC},

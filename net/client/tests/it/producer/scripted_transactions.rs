@@ -8,9 +8,7 @@ use millrace_client::{
     network::Machine,
     producer::{ProducerMachine, Recovery},
 };
-use millrace_wire::kafka::versions::ApiKey::{
-    self, AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, Produce, TxnOffsetCommit,
-};
+use millrace_wire::kafka::apis::Api::{self, AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, Produce, TxnOffsetCommit};
 
 use super::{
     model::{Fault, INVALID_KEY, Model},
@@ -110,14 +108,14 @@ fn exactly_the_committed_transactions_count_whatever_fails() {
 
 #[test]
 fn each_version_of_the_protocol_sends_its_own_requests() {
-    let first: &[(ApiKey, i16)] = &[
+    let first: &[(Api, i16)] = &[
         (AddPartitionsToTxn, 3),
         (Produce, 11),
         (AddOffsetsToTxn, 4),
         (TxnOffsetCommit, 4),
         (EndTxn, 4),
     ];
-    let second: &[(ApiKey, i16)] = &[(Produce, 13), (TxnOffsetCommit, 5), (EndTxn, 5)];
+    let second: &[(Api, i16)] = &[(Produce, 13), (TxnOffsetCommit, 5), (EndTxn, 5)];
     for (version, expected) in [(1, first), (2, second)] {
         let mut world = begun(version, 1);
         world.model.seen.clear();

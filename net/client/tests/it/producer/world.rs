@@ -12,7 +12,7 @@ use millrace_client::{
     network::{Action, ConnectionId, Endpoint, Machine, Network},
     producer::{ProducerMachine, Record},
 };
-use millrace_wire::kafka::versions::ApiKey;
+use millrace_wire::kafka::apis::Api;
 
 use super::model::{BROKERS, Fault, Model, TOPIC};
 
@@ -30,7 +30,7 @@ pub(super) struct World {
     /// The chance of each kind of fault at each occasion.
     pub(super) fault_rate: f64,
     /// Faults for the next batches or requests of an API; `None` lets one pass.
-    pub(super) script: VecDeque<(ApiKey, Option<Fault>)>,
+    pub(super) script: VecDeque<(Api, Option<Fault>)>,
     /// Brokers read no requests.
     pub(super) is_paused: bool,
     /// Brokers' responses do not arrive.
@@ -168,7 +168,7 @@ impl World {
         let (mut is_busy, rate) = (false, self.fault_rate);
         let (random, script) = (&mut self.random, &mut self.script);
         let mut dice = random.fork();
-        let mut faults = |api: ApiKey| match script.pop_front_if(|(next, _)| *next == api) {
+        let mut faults = |api: Api| match script.pop_front_if(|(next, _)| *next == api) {
             Some((_, fault)) => fault,
             None => (dice.f64() < rate).then(|| random_fault(api, &mut dice)),
         };
@@ -245,9 +245,9 @@ impl World {
     }
 }
 
-fn random_fault(api: ApiKey, dice: &mut fastrand::Rng) -> Fault {
+fn random_fault(api: Api, dice: &mut fastrand::Rng) -> Fault {
     let faults = match api {
-        ApiKey::Produce => [
+        Api::Produce => [
             Fault::Before(E::NotEnoughReplicas),
             Fault::Before(E::NotLeaderOrFollower),
             Fault::After(E::NotLeaderOrFollower),

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for AddOffsetsToTxnRequest {
-    const API: ApiKey = ApiKey::AddOffsetsToTxn;
+impl ApiRequest for AddOffsetsToTxnRequest {
+    const KEY: Api = Api::AddOffsetsToTxn;
     type Response = AddOffsetsToTxnResponse;
 }
 

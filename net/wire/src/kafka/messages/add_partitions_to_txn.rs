@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for AddPartitionsToTxnRequest {
-    const API: ApiKey = ApiKey::AddPartitionsToTxn;
+impl ApiRequest for AddPartitionsToTxnRequest {
+    const KEY: Api = Api::AddPartitionsToTxn;
     type Response = AddPartitionsToTxnResponse;
 }
 

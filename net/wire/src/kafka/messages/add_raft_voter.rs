@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for AddRaftVoterRequest {
-    const API: ApiKey = ApiKey::AddRaftVoter;
+impl ApiRequest for AddRaftVoterRequest {
+    const KEY: Api = Api::AddRaftVoter;
     type Response = AddRaftVoterResponse;
 }
 

@@ -16,7 +16,6 @@ impl ApiRequest for AdminCommandRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct AdminCommandRequest {
     pub name: ByteString,
     pub arguments: Bytes,
@@ -40,7 +39,6 @@ impl Wire for AdminCommandRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct AdminCommandResponse {
     pub error_code: i16,
     pub error_message: Option<ByteString>,

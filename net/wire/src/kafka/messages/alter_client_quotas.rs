@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for AlterClientQuotasRequest {
-    const API: ApiKey = ApiKey::AlterClientQuotas;
+impl ApiRequest for AlterClientQuotasRequest {
+    const KEY: Api = Api::AlterClientQuotas;
     type Response = AlterClientQuotasResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for AlterConfigsRequest {
-    const API: ApiKey = ApiKey::AlterConfigs;
+impl ApiRequest for AlterConfigsRequest {
+    const KEY: Api = Api::AlterConfigs;
     type Response = AlterConfigsResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for AlterPartitionReassignmentsRequest {
-    const API: ApiKey = ApiKey::AlterPartitionReassignments;
+impl ApiRequest for AlterPartitionReassignmentsRequest {
+    const KEY: Api = Api::AlterPartitionReassignments;
     type Response = AlterPartitionReassignmentsResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for AlterReplicaLogDirsRequest {
-    const API: ApiKey = ApiKey::AlterReplicaLogDirs;
+impl ApiRequest for AlterReplicaLogDirsRequest {
+    const KEY: Api = Api::AlterReplicaLogDirs;
     type Response = AlterReplicaLogDirsResponse;
 }
 

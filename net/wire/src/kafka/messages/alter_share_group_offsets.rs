@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for AlterShareGroupOffsetsRequest {
-    const API: ApiKey = ApiKey::AlterShareGroupOffsets;
+impl ApiRequest for AlterShareGroupOffsetsRequest {
+    const KEY: Api = Api::AlterShareGroupOffsets;
     type Response = AlterShareGroupOffsetsResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for AlterUserScramCredentialsRequest {
-    const API: ApiKey = ApiKey::AlterUserScramCredentials;
+impl ApiRequest for AlterUserScramCredentialsRequest {
+    const KEY: Api = Api::AlterUserScramCredentials;
     type Response = AlterUserScramCredentialsResponse;
 }
 

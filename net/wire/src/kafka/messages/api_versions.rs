@@ -5,14 +5,14 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for ApiVersionsRequest {
-    const API: ApiKey = ApiKey::ApiVersions;
+impl ApiRequest for ApiVersionsRequest {
+    const KEY: Api = Api::ApiVersions;
     type Response = ApiVersionsResponse;
 }
 

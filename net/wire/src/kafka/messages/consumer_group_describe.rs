@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for ConsumerGroupDescribeRequest {
-    const API: ApiKey = ApiKey::ConsumerGroupDescribe;
+impl ApiRequest for ConsumerGroupDescribeRequest {
+    const KEY: Api = Api::ConsumerGroupDescribe;
     type Response = ConsumerGroupDescribeResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for ConsumerGroupHeartbeatRequest {
-    const API: ApiKey = ApiKey::ConsumerGroupHeartbeat;
+impl ApiRequest for ConsumerGroupHeartbeatRequest {
+    const KEY: Api = Api::ConsumerGroupHeartbeat;
     type Response = ConsumerGroupHeartbeatResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for CreateAclsRequest {
-    const API: ApiKey = ApiKey::CreateAcls;
+impl ApiRequest for CreateAclsRequest {
+    const KEY: Api = Api::CreateAcls;
     type Response = CreateAclsResponse;
 }
 

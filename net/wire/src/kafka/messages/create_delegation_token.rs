@@ -16,7 +16,6 @@ impl ApiRequest for CreateDelegationTokenRequest {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct CreateDelegationTokenRequest {
     /// From version 3.
     pub owner_principal_type: Option<ByteString>,
@@ -83,7 +82,6 @@ impl Wire for CreateDelegationTokenRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct CreatableRenewers {
     pub principal_type: ByteString,
     pub principal_name: ByteString,
@@ -107,7 +105,6 @@ impl Wire for CreatableRenewers {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct CreateDelegationTokenResponse {
     pub error_code: i16,
     pub principal_type: ByteString,

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for CreatePartitionsRequest {
-    const API: ApiKey = ApiKey::CreatePartitions;
+impl ApiRequest for CreatePartitionsRequest {
+    const KEY: Api = Api::CreatePartitions;
     type Response = CreatePartitionsResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for CreateTopicsRequest {
-    const API: ApiKey = ApiKey::CreateTopics;
+impl ApiRequest for CreateTopicsRequest {
+    const KEY: Api = Api::CreateTopics;
     type Response = CreateTopicsResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DeleteAclsRequest {
-    const API: ApiKey = ApiKey::DeleteAcls;
+impl ApiRequest for DeleteAclsRequest {
+    const KEY: Api = Api::DeleteAcls;
     type Response = DeleteAclsResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DeleteGroupsRequest {
-    const API: ApiKey = ApiKey::DeleteGroups;
+impl ApiRequest for DeleteGroupsRequest {
+    const KEY: Api = Api::DeleteGroups;
     type Response = DeleteGroupsResponse;
 }
 

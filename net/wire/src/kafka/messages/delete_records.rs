@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DeleteRecordsRequest {
-    const API: ApiKey = ApiKey::DeleteRecords;
+impl ApiRequest for DeleteRecordsRequest {
+    const KEY: Api = Api::DeleteRecords;
     type Response = DeleteRecordsResponse;
 }
 

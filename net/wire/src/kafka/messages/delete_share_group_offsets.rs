@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DeleteShareGroupOffsetsRequest {
-    const API: ApiKey = ApiKey::DeleteShareGroupOffsets;
+impl ApiRequest for DeleteShareGroupOffsetsRequest {
+    const KEY: Api = Api::DeleteShareGroupOffsets;
     type Response = DeleteShareGroupOffsetsResponse;
 }
 

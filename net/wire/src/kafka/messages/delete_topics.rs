@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent, not_null},
 };
 
-impl Request for DeleteTopicsRequest {
-    const API: ApiKey = ApiKey::DeleteTopics;
+impl ApiRequest for DeleteTopicsRequest {
+    const KEY: Api = Api::DeleteTopics;
     type Response = DeleteTopicsResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DescribeAclsRequest {
-    const API: ApiKey = ApiKey::DescribeAcls;
+impl ApiRequest for DescribeAclsRequest {
+    const KEY: Api = Api::DescribeAcls;
     type Response = DescribeAclsResponse;
 }
 

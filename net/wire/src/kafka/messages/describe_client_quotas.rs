@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DescribeClientQuotasRequest {
-    const API: ApiKey = ApiKey::DescribeClientQuotas;
+impl ApiRequest for DescribeClientQuotasRequest {
+    const KEY: Api = Api::DescribeClientQuotas;
     type Response = DescribeClientQuotasResponse;
 }
 

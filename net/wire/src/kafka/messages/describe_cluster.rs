@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for DescribeClusterRequest {
-    const API: ApiKey = ApiKey::DescribeCluster;
+impl ApiRequest for DescribeClusterRequest {
+    const KEY: Api = Api::DescribeCluster;
     type Response = DescribeClusterResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for DescribeConfigsRequest {
-    const API: ApiKey = ApiKey::DescribeConfigs;
+impl ApiRequest for DescribeConfigsRequest {
+    const KEY: Api = Api::DescribeConfigs;
     type Response = DescribeConfigsResponse;
 }
 

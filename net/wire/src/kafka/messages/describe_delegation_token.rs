@@ -16,7 +16,6 @@ impl ApiRequest for DescribeDelegationTokenRequest {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct DescribeDelegationTokenRequest {
     pub owners: Option<Vec<DescribeDelegationTokenOwner>>,
 }
@@ -43,7 +42,6 @@ impl Wire for DescribeDelegationTokenRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct DescribeDelegationTokenOwner {
     pub principal_type: ByteString,
     pub principal_name: ByteString,
@@ -67,7 +65,6 @@ impl Wire for DescribeDelegationTokenOwner {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct DescribeDelegationTokenResponse {
     pub error_code: i16,
     pub tokens: Vec<DescribedDelegationToken>,
@@ -94,7 +91,6 @@ impl Wire for DescribeDelegationTokenResponse {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct DescribedDelegationToken {
     pub principal_type: ByteString,
     pub principal_name: ByteString,
@@ -160,7 +156,6 @@ impl Wire for DescribedDelegationToken {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct DescribedDelegationTokenRenewer {
     pub principal_type: ByteString,
     pub principal_name: ByteString,

@@ -4,14 +4,14 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for DescribeGroupsRequest {
-    const API: ApiKey = ApiKey::DescribeGroups;
+impl ApiRequest for DescribeGroupsRequest {
+    const KEY: Api = Api::DescribeGroups;
     type Response = DescribeGroupsResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DescribeLogDirsRequest {
-    const API: ApiKey = ApiKey::DescribeLogDirs;
+impl ApiRequest for DescribeLogDirsRequest {
+    const KEY: Api = Api::DescribeLogDirs;
     type Response = DescribeLogDirsResponse;
 }
 

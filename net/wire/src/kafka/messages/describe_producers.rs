@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DescribeProducersRequest {
-    const API: ApiKey = ApiKey::DescribeProducers;
+impl ApiRequest for DescribeProducersRequest {
+    const KEY: Api = Api::DescribeProducers;
     type Response = DescribeProducersResponse;
 }
 

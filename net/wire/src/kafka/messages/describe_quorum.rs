@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for DescribeQuorumRequest {
-    const API: ApiKey = ApiKey::DescribeQuorum;
+impl ApiRequest for DescribeQuorumRequest {
+    const KEY: Api = Api::DescribeQuorum;
     type Response = DescribeQuorumResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DescribeShareGroupOffsetsRequest {
-    const API: ApiKey = ApiKey::DescribeShareGroupOffsets;
+impl ApiRequest for DescribeShareGroupOffsetsRequest {
+    const KEY: Api = Api::DescribeShareGroupOffsets;
     type Response = DescribeShareGroupOffsetsResponse;
 }
 

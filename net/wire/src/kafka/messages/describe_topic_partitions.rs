@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DescribeTopicPartitionsRequest {
-    const API: ApiKey = ApiKey::DescribeTopicPartitions;
+impl ApiRequest for DescribeTopicPartitionsRequest {
+    const KEY: Api = Api::DescribeTopicPartitions;
     type Response = DescribeTopicPartitionsResponse;
 }
 

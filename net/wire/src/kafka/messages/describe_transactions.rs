@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DescribeTransactionsRequest {
-    const API: ApiKey = ApiKey::DescribeTransactions;
+impl ApiRequest for DescribeTransactionsRequest {
+    const KEY: Api = Api::DescribeTransactions;
     type Response = DescribeTransactionsResponse;
 }
 

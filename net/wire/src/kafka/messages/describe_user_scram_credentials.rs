@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for DescribeUserScramCredentialsRequest {
-    const API: ApiKey = ApiKey::DescribeUserScramCredentials;
+impl ApiRequest for DescribeUserScramCredentialsRequest {
+    const KEY: Api = Api::DescribeUserScramCredentials;
     type Response = DescribeUserScramCredentialsResponse;
 }
 

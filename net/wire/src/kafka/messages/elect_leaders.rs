@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for ElectLeadersRequest {
-    const API: ApiKey = ApiKey::ElectLeaders;
+impl ApiRequest for ElectLeadersRequest {
+    const KEY: Api = Api::ElectLeaders;
     type Response = ElectLeadersResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for EndTxnRequest {
-    const API: ApiKey = ApiKey::EndTxn;
+impl ApiRequest for EndTxnRequest {
+    const KEY: Api = Api::EndTxn;
     type Response = EndTxnResponse;
 }
 

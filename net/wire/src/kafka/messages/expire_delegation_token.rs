@@ -15,7 +15,6 @@ impl ApiRequest for ExpireDelegationTokenRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct ExpireDelegationTokenRequest {
     pub hmac: Bytes,
     pub expiry_time_period_ms: i64,
@@ -39,7 +38,6 @@ impl Wire for ExpireDelegationTokenRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct ExpireDelegationTokenResponse {
     pub error_code: i16,
     pub expiry_timestamp_ms: i64,

@@ -5,14 +5,14 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for FetchRequest {
-    const API: ApiKey = ApiKey::Fetch;
+impl ApiRequest for FetchRequest {
+    const KEY: Api = Api::Fetch;
     type Response = FetchResponse;
 }
 

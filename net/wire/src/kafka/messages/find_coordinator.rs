@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for FindCoordinatorRequest {
-    const API: ApiKey = ApiKey::FindCoordinator;
+impl ApiRequest for FindCoordinatorRequest {
+    const KEY: Api = Api::FindCoordinator;
     type Response = FindCoordinatorResponse;
 }
 

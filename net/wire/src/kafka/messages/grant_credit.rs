@@ -1,14 +1,14 @@
 // @generated
 //! GrantCredit, versions 0. Made from `net/protocol/extensions.txt`.
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for GrantCreditRequest {
-    const API: ApiKey = ApiKey::GrantCredit;
+impl ApiRequest for GrantCreditRequest {
+    const KEY: Api = Api::GrantCredit;
     type Response = GrantCreditResponse;
 }
 

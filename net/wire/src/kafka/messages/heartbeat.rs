@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for HeartbeatRequest {
-    const API: ApiKey = ApiKey::Heartbeat;
+impl ApiRequest for HeartbeatRequest {
+    const KEY: Api = Api::Heartbeat;
     type Response = HeartbeatResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for IncrementalAlterConfigsRequest {
-    const API: ApiKey = ApiKey::IncrementalAlterConfigs;
+impl ApiRequest for IncrementalAlterConfigsRequest {
+    const KEY: Api = Api::IncrementalAlterConfigs;
     type Response = IncrementalAlterConfigsResponse;
 }
 

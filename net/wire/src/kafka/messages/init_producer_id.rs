@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for InitProducerIdRequest {
-    const API: ApiKey = ApiKey::InitProducerId;
+impl ApiRequest for InitProducerIdRequest {
+    const KEY: Api = Api::InitProducerId;
     type Response = InitProducerIdResponse;
 }
 

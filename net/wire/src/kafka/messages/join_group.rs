@@ -4,14 +4,14 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent, not_null},
 };
 
-impl Request for JoinGroupRequest {
-    const API: ApiKey = ApiKey::JoinGroup;
+impl ApiRequest for JoinGroupRequest {
+    const KEY: Api = Api::JoinGroup;
     type Response = JoinGroupResponse;
 }
 

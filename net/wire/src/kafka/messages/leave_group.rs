@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for LeaveGroupRequest {
-    const API: ApiKey = ApiKey::LeaveGroup;
+impl ApiRequest for LeaveGroupRequest {
+    const KEY: Api = Api::LeaveGroup;
     type Response = LeaveGroupResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for ListConfigResourcesRequest {
-    const API: ApiKey = ApiKey::ListConfigResources;
+impl ApiRequest for ListConfigResourcesRequest {
+    const KEY: Api = Api::ListConfigResources;
     type Response = ListConfigResourcesResponse;
 }
 

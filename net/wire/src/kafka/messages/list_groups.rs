@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for ListGroupsRequest {
-    const API: ApiKey = ApiKey::ListGroups;
+impl ApiRequest for ListGroupsRequest {
+    const KEY: Api = Api::ListGroups;
     type Response = ListGroupsResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for ListOffsetsRequest {
-    const API: ApiKey = ApiKey::ListOffsets;
+impl ApiRequest for ListOffsetsRequest {
+    const KEY: Api = Api::ListOffsets;
     type Response = ListOffsetsResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for ListPartitionReassignmentsRequest {
-    const API: ApiKey = ApiKey::ListPartitionReassignments;
+impl ApiRequest for ListPartitionReassignmentsRequest {
+    const KEY: Api = Api::ListPartitionReassignments;
     type Response = ListPartitionReassignmentsResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for ListTransactionsRequest {
-    const API: ApiKey = ApiKey::ListTransactions;
+impl ApiRequest for ListTransactionsRequest {
+    const KEY: Api = Api::ListTransactions;
     type Response = ListTransactionsResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent, not_null},
 };
 
-impl Request for MetadataRequest {
-    const API: ApiKey = ApiKey::Metadata;
+impl ApiRequest for MetadataRequest {
+    const KEY: Api = Api::Metadata;
     type Response = MetadataResponse;
 }
 

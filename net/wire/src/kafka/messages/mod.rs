@@ -63,7 +63,6 @@ pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
-mod released;
 pub mod remove_raft_voter;
 pub mod renew_delegation_token;
 pub mod sasl_authenticate;
@@ -140,7 +139,6 @@ pub use offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
 pub use offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 pub use offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 pub use produce::{ProduceRequest, ProduceResponse};
-pub use released::{Request, RequestBody};
 pub use remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 pub use renew_delegation_token::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
@@ -176,7 +174,6 @@ pub trait ApiRequest: Wire {
 }
 
 /// The body of any request served.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq)]
 pub enum Body {
     Produce(ProduceRequest),
@@ -258,7 +255,7 @@ pub enum Body {
 
 impl Body {
     /// The request of whichever API.
-    pub(in crate::kafka) fn message(&self) -> &dyn Wire {
+    pub(super) fn message(&self) -> &dyn Wire {
         match self {
             Self::Produce(r) => r,
             Self::Fetch(r) => r,

@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for OffsetCommitRequest {
-    const API: ApiKey = ApiKey::OffsetCommit;
+impl ApiRequest for OffsetCommitRequest {
+    const KEY: Api = Api::OffsetCommit;
     type Response = OffsetCommitResponse;
 }
 

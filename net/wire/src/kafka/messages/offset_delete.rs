@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for OffsetDeleteRequest {
-    const API: ApiKey = ApiKey::OffsetDelete;
+impl ApiRequest for OffsetDeleteRequest {
+    const KEY: Api = Api::OffsetDelete;
     type Response = OffsetDeleteResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent, not_null},
 };
 
-impl Request for OffsetFetchRequest {
-    const API: ApiKey = ApiKey::OffsetFetch;
+impl ApiRequest for OffsetFetchRequest {
+    const KEY: Api = Api::OffsetFetch;
     type Response = OffsetFetchResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for OffsetForLeaderEpochRequest {
-    const API: ApiKey = ApiKey::OffsetForLeaderEpoch;
+impl ApiRequest for OffsetForLeaderEpochRequest {
+    const KEY: Api = Api::OffsetForLeaderEpoch;
     type Response = OffsetForLeaderEpochResponse;
 }
 

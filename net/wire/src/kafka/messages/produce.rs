@@ -5,14 +5,14 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for ProduceRequest {
-    const API: ApiKey = ApiKey::Produce;
+impl ApiRequest for ProduceRequest {
+    const KEY: Api = Api::Produce;
     type Response = ProduceResponse;
 }
 

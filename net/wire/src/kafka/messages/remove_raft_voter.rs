@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for RemoveRaftVoterRequest {
-    const API: ApiKey = ApiKey::RemoveRaftVoter;
+impl ApiRequest for RemoveRaftVoterRequest {
+    const KEY: Api = Api::RemoveRaftVoter;
     type Response = RemoveRaftVoterResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for SaslAuthenticateRequest {
-    const API: ApiKey = ApiKey::SaslAuthenticate;
+impl ApiRequest for SaslAuthenticateRequest {
+    const KEY: Api = Api::SaslAuthenticate;
     type Response = SaslAuthenticateResponse;
 }
 

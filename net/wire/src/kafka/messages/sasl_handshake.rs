@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for SaslHandshakeRequest {
-    const API: ApiKey = ApiKey::SaslHandshake;
+impl ApiRequest for SaslHandshakeRequest {
+    const KEY: Api = Api::SaslHandshake;
     type Response = SaslHandshakeResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for ShareAcknowledgeRequest {
-    const API: ApiKey = ApiKey::ShareAcknowledge;
+impl ApiRequest for ShareAcknowledgeRequest {
+    const KEY: Api = Api::ShareAcknowledge;
     type Response = ShareAcknowledgeResponse;
 }
 

@@ -5,14 +5,14 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for ShareFetchRequest {
-    const API: ApiKey = ApiKey::ShareFetch;
+impl ApiRequest for ShareFetchRequest {
+    const KEY: Api = Api::ShareFetch;
     type Response = ShareFetchResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for ShareGroupDescribeRequest {
-    const API: ApiKey = ApiKey::ShareGroupDescribe;
+impl ApiRequest for ShareGroupDescribeRequest {
+    const KEY: Api = Api::ShareGroupDescribe;
     type Response = ShareGroupDescribeResponse;
 }
 

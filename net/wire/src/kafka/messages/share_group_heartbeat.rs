@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for ShareGroupHeartbeatRequest {
-    const API: ApiKey = ApiKey::ShareGroupHeartbeat;
+impl ApiRequest for ShareGroupHeartbeatRequest {
+    const KEY: Api = Api::ShareGroupHeartbeat;
     type Response = ShareGroupHeartbeatResponse;
 }
 

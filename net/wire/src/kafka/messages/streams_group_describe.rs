@@ -15,7 +15,6 @@ impl ApiRequest for StreamsGroupDescribeRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct StreamsGroupDescribeRequest {
     pub group_ids: Vec<ByteString>,
     pub include_authorized_operations: bool,
@@ -49,7 +48,6 @@ impl Wire for StreamsGroupDescribeRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct StreamsGroupDescribeResponse {
     pub throttle_time_ms: i32,
     pub groups: Vec<DescribedGroup>,
@@ -73,7 +71,6 @@ impl Wire for StreamsGroupDescribeResponse {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct DescribedGroup {
     pub error_code: i16,
     pub error_message: Option<ByteString>,
@@ -161,7 +158,6 @@ impl Wire for DescribedGroup {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct Topology {
     pub epoch: i32,
     pub subtopologies: Option<Vec<Subtopology>>,
@@ -185,7 +181,6 @@ impl Wire for Topology {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct Subtopology {
     pub subtopology_id: ByteString,
     pub source_topics: Vec<ByteString>,
@@ -218,7 +213,6 @@ impl Wire for Subtopology {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopicInfo {
     pub name: ByteString,
     pub partitions: i32,
@@ -248,7 +242,6 @@ impl Wire for TopicInfo {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct KeyValue {
     pub key: ByteString,
     pub value: ByteString,
@@ -272,7 +265,6 @@ impl Wire for KeyValue {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct Member {
     pub member_id: ByteString,
     pub member_epoch: i32,
@@ -335,7 +327,6 @@ impl Wire for Member {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct Endpoint {
     pub host: ByteString,
     pub port: u16,
@@ -359,7 +350,6 @@ impl Wire for Endpoint {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TaskOffset {
     pub subtopology_id: ByteString,
     pub partition: i32,
@@ -386,7 +376,6 @@ impl Wire for TaskOffset {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct Assignment {
     pub active_tasks: Vec<TaskIds>,
     pub standby_tasks: Vec<TaskIds>,
@@ -413,7 +402,6 @@ impl Wire for Assignment {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TaskIds {
     pub subtopology_id: ByteString,
     pub partitions: Vec<i32>,
@@ -437,7 +425,6 @@ impl Wire for TaskIds {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopologyDescription {
     pub subtopologies: Vec<TopologyDescriptionSubtopology>,
     pub global_stores: Vec<TopologyDescriptionGlobalStore>,
@@ -461,7 +448,6 @@ impl Wire for TopologyDescription {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopologyDescriptionSubtopology {
     pub subtopology_id: ByteString,
     pub nodes: Vec<TopologyDescriptionNode>,
@@ -485,7 +471,6 @@ impl Wire for TopologyDescriptionSubtopology {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopologyDescriptionNode {
     pub name: ByteString,
     pub node_type: i8,
@@ -521,7 +506,6 @@ impl Wire for TopologyDescriptionNode {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopologyDescriptionGlobalStore {
     pub source: TopologyDescriptionNode,
     pub processor: TopologyDescriptionNode,

@@ -15,7 +15,6 @@ impl ApiRequest for StreamsGroupHeartbeatRequest {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct StreamsGroupHeartbeatRequest {
     pub group_id: ByteString,
     pub member_id: ByteString,
@@ -108,7 +107,6 @@ impl Wire for StreamsGroupHeartbeatRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct Topology {
     pub epoch: i32,
     pub subtopologies: Vec<Subtopology>,
@@ -132,7 +130,6 @@ impl Wire for Topology {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct Subtopology {
     pub subtopology_id: ByteString,
     pub source_topics: Vec<ByteString>,
@@ -171,7 +168,6 @@ impl Wire for Subtopology {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopicInfo {
     pub name: ByteString,
     pub partitions: i32,
@@ -201,7 +197,6 @@ impl Wire for TopicInfo {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct KeyValue {
     pub key: ByteString,
     pub value: ByteString,
@@ -225,7 +220,6 @@ impl Wire for KeyValue {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct CopartitionGroup {
     pub source_topics: Vec<i16>,
     pub source_topic_regex: Vec<i16>,
@@ -252,7 +246,6 @@ impl Wire for CopartitionGroup {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TaskIds {
     pub subtopology_id: ByteString,
     pub partitions: Vec<i32>,
@@ -276,7 +269,6 @@ impl Wire for TaskIds {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct Endpoint {
     pub host: ByteString,
     pub port: u16,
@@ -300,7 +292,6 @@ impl Wire for Endpoint {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TaskOffset {
     pub subtopology_id: ByteString,
     pub partition: i32,
@@ -327,7 +318,6 @@ impl Wire for TaskOffset {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct StreamsGroupHeartbeatResponse {
     pub throttle_time_ms: i32,
     pub error_code: i16,
@@ -434,7 +424,6 @@ impl Wire for StreamsGroupHeartbeatResponse {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct Status {
     pub status_code: i8,
     pub status_detail: ByteString,
@@ -458,7 +447,6 @@ impl Wire for Status {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct EndpointToPartitions {
     pub user_endpoint: Endpoint,
     pub active_partitions: Vec<TopicPartition>,
@@ -485,7 +473,6 @@ impl Wire for EndpointToPartitions {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopicPartition {
     pub topic: ByteString,
     pub partitions: Vec<i32>,

@@ -15,7 +15,6 @@ impl ApiRequest for StreamsGroupTopologyDescriptionUpdateRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct StreamsGroupTopologyDescriptionUpdateRequest {
     pub group_id: ByteString,
     pub member_id: ByteString,
@@ -45,7 +44,6 @@ impl Wire for StreamsGroupTopologyDescriptionUpdateRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopologyDescription {
     pub subtopologies: Vec<TopologyDescriptionSubtopology>,
     pub global_stores: Vec<TopologyDescriptionGlobalStore>,
@@ -69,7 +67,6 @@ impl Wire for TopologyDescription {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopologyDescriptionSubtopology {
     pub subtopology_id: ByteString,
     pub nodes: Vec<TopologyDescriptionNode>,
@@ -93,7 +90,6 @@ impl Wire for TopologyDescriptionSubtopology {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopologyDescriptionNode {
     pub name: ByteString,
     pub node_type: i8,
@@ -129,7 +125,6 @@ impl Wire for TopologyDescriptionNode {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct TopologyDescriptionGlobalStore {
     pub source: TopologyDescriptionNode,
     pub processor: TopologyDescriptionNode,
@@ -153,7 +148,6 @@ impl Wire for TopologyDescriptionGlobalStore {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct StreamsGroupTopologyDescriptionUpdateResponse {
     pub throttle_time_ms: i32,
     pub error_code: i16,

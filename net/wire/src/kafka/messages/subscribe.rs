@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::{Request, fetch::FetchTopic};
+use super::{ApiRequest, fetch::FetchTopic};
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for SubscribeRequest {
-    const API: ApiKey = ApiKey::Subscribe;
+impl ApiRequest for SubscribeRequest {
+    const KEY: Api = Api::Subscribe;
     type Response = SubscribeResponse;
 }
 

@@ -4,14 +4,14 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for SyncGroupRequest {
-    const API: ApiKey = ApiKey::SyncGroup;
+impl ApiRequest for SyncGroupRequest {
+    const KEY: Api = Api::SyncGroup;
     type Response = SyncGroupResponse;
 }
 

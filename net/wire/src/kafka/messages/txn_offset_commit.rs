@@ -4,14 +4,14 @@
 use bytestring::ByteString;
 use uuid::Uuid;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for TxnOffsetCommitRequest {
-    const API: ApiKey = ApiKey::TxnOffsetCommit;
+impl ApiRequest for TxnOffsetCommitRequest {
+    const KEY: Api = Api::TxnOffsetCommit;
     type Response = TxnOffsetCommitResponse;
 }
 

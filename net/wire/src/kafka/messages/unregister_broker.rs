@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for UnregisterBrokerRequest {
-    const API: ApiKey = ApiKey::UnregisterBroker;
+impl ApiRequest for UnregisterBrokerRequest {
+    const KEY: Api = Api::UnregisterBroker;
     type Response = UnregisterBrokerResponse;
 }
 

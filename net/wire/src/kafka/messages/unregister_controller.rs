@@ -15,7 +15,6 @@ impl ApiRequest for UnregisterControllerRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
-#[non_exhaustive]
 pub struct UnregisterControllerRequest {
     pub controller_id: i32,
 }
@@ -36,7 +35,6 @@ impl Wire for UnregisterControllerRequest {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct UnregisterControllerResponse {
     pub throttle_time_ms: i32,
     pub error_code: i16,

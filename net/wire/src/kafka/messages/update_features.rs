@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer, absent},
 };
 
-impl Request for UpdateFeaturesRequest {
-    const API: ApiKey = ApiKey::UpdateFeatures;
+impl ApiRequest for UpdateFeaturesRequest {
+    const KEY: Api = Api::UpdateFeatures;
     type Response = UpdateFeaturesResponse;
 }
 

@@ -3,14 +3,14 @@
 
 use bytestring::ByteString;
 
-use super::Request;
+use super::ApiRequest;
 use crate::kafka::{
-    versions::ApiKey,
+    apis::Api,
     wire::{ReadError, Reader, Wire, WriteError, Writer},
 };
 
-impl Request for WriteTxnMarkersRequest {
-    const API: ApiKey = ApiKey::WriteTxnMarkers;
+impl ApiRequest for WriteTxnMarkersRequest {
+    const KEY: Api = Api::WriteTxnMarkers;
     type Response = WriteTxnMarkersResponse;
 }
 

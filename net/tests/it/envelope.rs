@@ -2,22 +2,22 @@
 
 use bytes::Bytes;
 use millrace_net::kafka::{
-    codec::{Checked, DecodeError, PIECE_MIN, check, decode_response, encode, encode_pieces, encode_request},
+    apis::{self, Api},
+    envelope::{Checked, DecodeError, PIECE_MIN, check, decode_response, encode, encode_pieces, encode_request},
     messages::{
-        FetchRequest, FetchResponse, FindCoordinatorRequest, HeartbeatRequest, HeartbeatResponse, MetadataRequest,
-        RequestBody,
+        Body, FetchRequest, FetchResponse, FindCoordinatorRequest, HeartbeatRequest, HeartbeatResponse,
+        MetadataRequest,
         fetch::{FetchableTopicResponse, PartitionData},
     },
-    versions::{self, ApiKey},
     wire::{ELEMENTS_MAX, ReadError, STRING_MAX, WriteError},
 };
 use proptest::prelude::*;
 
 /// Checks a body behind a header of its API and version.
-fn check_body(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, ReadError> {
+fn check_body(api: Api, version: i16, body: &[u8]) -> Result<usize, ReadError> {
     let mut frame = [(api as i16).to_be_bytes(), version.to_be_bytes()].concat();
     frame.extend_from_slice(&[0, 0, 0, 7, 0xff, 0xff]);
-    if version >= versions::find(api as i16).expect("served").flexible_from {
+    if version >= apis::find(api as i16).expect("served").flexible_from {
         frame.push(0);
     }
     frame.extend_from_slice(body);
@@ -32,14 +32,14 @@ fn check_body(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, ReadError
 fn counts_beyond_the_bytes_are_refused() {
     // An array of two thousand million topics.
     let body = [0x7f, 0xff, 0xff, 0xff, 0, 1, b'a'];
-    let checked = check_body(ApiKey::Metadata, 1, &body);
+    let checked = check_body(Api::Metadata, 1, &body);
     assert!(matches!(checked, Err(ReadError::Count { .. })));
     // The same, compact.
     let body = [0xff, 0xff, 0xff, 0xff, 0x0f, 0];
-    let checked = check_body(ApiKey::Metadata, 12, &body);
+    let checked = check_body(Api::Metadata, 12, &body);
     assert!(matches!(checked, Err(ReadError::Count { .. })));
     // As many tagged fields.
-    let checked = check_body(ApiKey::ListGroups, 3, &[0xff, 0xff, 0xff, 0xff, 0x07]);
+    let checked = check_body(Api::ListGroups, 3, &[0xff, 0xff, 0xff, 0xff, 0x07]);
     assert_eq!(checked, Err(ReadError::Tags));
 }
 
@@ -102,7 +102,7 @@ fn a_request_that_ends_early_is_refused_and_what_is_behind_it_left_alone() {
     let longer = [&frame[..], b"xyz"].concat();
     let decoded = check(longer.into()).and_then(Checked::decode).expect("decodes");
     assert_eq!(decoded.client_id.as_deref(), Some("client"));
-    assert!(matches!(decoded.body, RequestBody::Metadata(body) if body == request));
+    assert!(matches!(decoded.body, Body::Metadata(body) if body == request));
 }
 
 #[test]
