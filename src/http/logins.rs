@@ -49,9 +49,13 @@ impl Logins {
     pub(crate) fn of(security: &Security, shard: FirstShard) -> Option<Self> {
         let key: [u8; 16] = *random::bytes().first_chunk().expect("there are enough random bytes");
         let mechanisms = &security.mechanisms;
+        let has_password = |it: &SaslMechanism| match it {
+            SaslMechanism::Plain | SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => true,
+            SaslMechanism::OauthBearer | SaslMechanism::Gssapi => false,
+        };
         (!mechanisms.is_empty()).then(|| Self {
             shard,
-            takes_passwords: mechanisms.iter().any(|it| *it != SaslMechanism::OauthBearer),
+            takes_passwords: mechanisms.iter().any(has_password),
             token_keys: security.token_keys.clone(),
             verified: RefCell::default(),
             hasher: SipHasher::new_with_key(&key),

@@ -82,7 +82,8 @@ impl Port {
             settings.security_protocol,
             SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
         );
-        if has_logins && settings.sasl_enabled_mechanisms.is_empty() {
+        let mut mechanisms = settings.sasl_enabled_mechanisms.iter();
+        if has_logins && mechanisms.all(|it| *it == SaslMechanism::Gssapi) {
             let reason = "the schema registry takes passwords and tokens, but no Kerberos tickets: add SCRAM-SHA-256 \
                           or OAUTHBEARER to sasl.enabled.mechanisms, or set registry.security.protocol=SSL with \
                           ssl.client.auth=required";

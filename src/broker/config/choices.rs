@@ -133,23 +133,8 @@ words! {
 }
 
 words! {
-    /// How clients log in. It lacks Kerberos (GSSAPI).
+    /// How clients log in.
     pub enum SaslMechanism {
-        /// SCRAM with SHA-256.
-        ScramSha256 = "SCRAM-SHA-256",
-        /// SCRAM with SHA-512.
-        ScramSha512 = "SCRAM-SHA-512",
-        /// Name and password as they are.
-        Plain = "PLAIN",
-        /// A token of an identity provider.
-        OauthBearer = "OAUTHBEARER",
-    }
-    lists leave out "GSSAPI"
-}
-
-words! {
-    /// How clients log in: all of [`SaslMechanism`], which cannot grow, and later ones.
-    pub(crate) enum Mechanism {
         /// SCRAM with SHA-256.
         ScramSha256 = "SCRAM-SHA-256",
         /// SCRAM with SHA-512.
@@ -160,17 +145,6 @@ words! {
         OauthBearer = "OAUTHBEARER",
         /// A Kerberos ticket.
         Gssapi = "GSSAPI",
-    }
-}
-
-impl From<SaslMechanism> for Mechanism {
-    fn from(mechanism: SaslMechanism) -> Self {
-        match mechanism {
-            SaslMechanism::ScramSha256 => Self::ScramSha256,
-            SaslMechanism::ScramSha512 => Self::ScramSha512,
-            SaslMechanism::Plain => Self::Plain,
-            SaslMechanism::OauthBearer => Self::OauthBearer,
-        }
     }
 }
 

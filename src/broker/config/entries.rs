@@ -11,8 +11,7 @@ use millrace_net::text::Secret;
 use super::{
     choices::{
         AdminProtocol, AuthorizerClass, GroupAssignor, GroupMigration, HugePages, LocalSocketUsers, LogFormat,
-        Mechanism, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth,
-        TlsVersion,
+        ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth, TlsVersion,
     },
     cpu_list::CpuList,
     registry::{Entry, Scope, define_broker_settings, is_dynamic, settings_struct},
@@ -150,7 +149,7 @@ define_broker_settings! {
             /// SASL mechanisms that clients can use. `millrace user` sets passwords. GSSAPI is
             /// Kerberos, and needs `sasl.kerberos.keytab` and `sasl.kerberos.principal`.
             sasl_enabled_mechanisms: Vec<SaslMechanism> =
-                "sasl.enabled.mechanisms", ListOf(Mechanism::WORDS), "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN";
+                "sasl.enabled.mechanisms", ListOf(SaslMechanism::WORDS), "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN";
             /// Allows PLAIN and OAUTHBEARER without TLS. Passwords and tokens are then sent in
             /// clear text.
             sasl_plain_without_tls: bool = "sasl.plain.without.tls", Bool, "false";

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    choices::Mechanism,
+    choices::SaslMechanism,
     errors::ConfigError,
     kafka_names::{Meaning, elements, meaning, of_listener},
     kerberos,
@@ -44,7 +44,7 @@ pub(super) fn read_listeners(of_kafka: &BTreeMap<String, Given>) -> Result<Vec<A
 /// The mechanism and the setting in `MECHANISM.SETTING`. Environment variables have dots for the
 /// dashes of SCRAM.
 fn of_mechanism(name: &str) -> Option<(&'static str, &str)> {
-    Mechanism::WORDS.iter().find_map(|mechanism| {
+    SaslMechanism::WORDS.iter().find_map(|mechanism| {
         let (start, rest) = name.split_at_checked(mechanism.len())?;
         let is_named = start.replace('.', "-").eq_ignore_ascii_case(mechanism);
         Some((*mechanism, rest.strip_prefix('.').filter(|_| is_named)?))

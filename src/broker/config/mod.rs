@@ -53,12 +53,12 @@ mod value;
 
 pub use alterable::Alterable;
 pub(crate) use alterable::{AlterableWith, BACKUP_RETENTION, check_defaults};
+pub(crate) use choices::HugePages;
 pub use choices::{
     AdminProtocol, AuthorizerClass, CleanupPolicy, CompressionType, Durability, GroupAssignor, GroupMigration,
     LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,
     SslClientAuth, TimestampType, TlsVersion,
 };
-pub(crate) use choices::{HugePages, Mechanism};
 pub(crate) use cpu_list::SHARD_CPUS;
 pub(crate) use dynamic::{AllTopicSettings, dynamic_value};
 pub use entries::AddedSettings;

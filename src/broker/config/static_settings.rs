@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use millrace_runtime::IoDriver;
 
 use super::{
-    choices::{AdminProtocol, Mechanism, SecurityProtocol, SslClientAuth},
+    choices::{AdminProtocol, SaslMechanism, SecurityProtocol, SslClientAuth},
     entries::{AddedSettings, BrokerSettings},
     image_tasks::ImageTasks,
     kerberos::{self, KerberosSettings},
@@ -97,7 +97,8 @@ impl StaticSettings {
         for (index, (listener, own)) in self.listeners.iter().enumerate() {
             let value = |name| own.get(name).map_or_else(|| self.value(name), String::as_str);
             let mut mechanisms = value(MECHANISMS).split(',');
-            if value("security.protocol").starts_with("SASL_") && mechanisms.any(|m| m == Mechanism::Gssapi.name()) {
+            if value("security.protocol").starts_with("SASL_") && mechanisms.any(|m| m == SaslMechanism::Gssapi.name())
+            {
                 let settings = KerberosSettings::new(listener, AddedSettings::read(value));
                 all.insert(index, Arc::new(settings.map_err(|reason| (listener.clone(), reason))?));
             } else {

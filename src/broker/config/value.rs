@@ -295,9 +295,6 @@ impl Decimal {
 
 /// A type that checked text is read into.
 pub(super) trait Value: Sized {
-    /// Words that a list of this type leaves out, because the type is released and cannot hold them.
-    const LEFT_OUT: &[&str] = &[];
-
     /// Reads text in canonical form; `None` if the type cannot hold it.
     fn read(text: &str, unit: Option<Unit>) -> Option<Self>;
 }
@@ -369,8 +366,7 @@ unset_if_empty!(String, PathBuf, Secret);
 
 impl<V: Value> Value for Vec<V> {
     fn read(text: &str, unit: Option<Unit>) -> Option<Self> {
-        let held = elements(text).filter(|element| !V::LEFT_OUT.contains(element));
-        held.map(|element| V::read(element, unit)).collect()
+        elements(text).map(|element| V::read(element, unit)).collect()
     }
 }
 
@@ -378,7 +374,7 @@ impl<V: Value> Value for Vec<V> {
 macro_rules! words {
     ($(#[$attribute:meta])* $vis:vis enum $Words:ident {$(
         $(#[$of_word:meta])* $Word:ident = $text:literal $(| $later:literal)*,
-    )+} $(lists leave out $left_out:literal)?) => {
+    )+}) => {
         $(#[$attribute])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         $vis enum $Words {$($(#[$of_word])* $Word,)+}
@@ -398,8 +394,6 @@ macro_rules! words {
         }
 
         impl $crate::config::value::Value for $Words {
-            $(const LEFT_OUT: &[&str] = &[$left_out];)?
-
             fn read(text: &str, _: Option<$crate::config::value::Unit>) -> Option<Self> {
                 match text {
                     $($text $(| $later)* => Some(Self::$Word),)+

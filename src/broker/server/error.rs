@@ -6,10 +6,7 @@ use thiserror::Error;
 use crate::{
     config::ConfigError,
     data_dir::identity::IdentityError,
-    kafka::{
-        auth::security::{ListenerSecurityError, SecurityError},
-        listen::ListenError,
-    },
+    kafka::{auth::security::SecurityError, listen::ListenError},
     node::join::JoinError,
     peers::{ClusterConfigError, credentials::CredentialsError, ports::PortsError},
 };
@@ -34,7 +31,7 @@ pub enum ServeError {
     Listen(#[from] ListenError),
     /// The security of clients' connections cannot be set up.
     #[error(transparent)]
-    Security(#[from] SecurityError),
+    Security(SecurityError),
     /// Metrics cannot be served.
     #[error(transparent)]
     Monitoring(#[from] MonitoringError),
@@ -61,11 +58,11 @@ pub enum ServeError {
     Other,
 }
 
-impl From<ListenerSecurityError> for ServeError {
-    fn from(error: ListenerSecurityError) -> Self {
+impl From<SecurityError> for ServeError {
+    fn from(error: SecurityError) -> Self {
         match error {
-            ListenerSecurityError::Settings(error) => Self::Security(error),
-            ListenerSecurityError::Kerberos(error) => Self::Host(error.to_string()),
+            SecurityError::Kerberos(error) => Self::Host(error.to_string()),
+            error => Self::Security(error),
         }
     }
 }

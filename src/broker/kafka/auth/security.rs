@@ -10,8 +10,7 @@ use thiserror::Error;
 use super::{authorizer::Authorizer, kerberos::Kerberos, token_keys::TokenKeys};
 use crate::{
     config::{
-        AuthorizerClass, BrokerSettings, Mechanism, SaslMechanism, SecurityProtocol, SslClientAuth, StaticSettings,
-        StoreError,
+        AuthorizerClass, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StaticSettings, StoreError,
     },
     kafka::limits::connection_counts::LimitsByAddress,
 };
@@ -58,14 +57,6 @@ pub enum SecurityError {
     /// An exception to `connections.max.reauth.ms` cannot be read.
     #[error("connections.max.reauth.ms.overrides: {0:?} is not MECHANISM:MILLISECONDS, as OAUTHBEARER:3600000 is")]
     ReauthOverride(String),
-}
-
-/// Why a listener cannot be secured: [`SecurityError`], which cannot grow, and later reasons.
-#[derive(Debug, Error)]
-pub enum ListenerSecurityError {
-    /// A setting cannot be used.
-    #[error(transparent)]
-    Settings(#[from] SecurityError),
     /// The host lacks the library or the key for Kerberos.
     #[error(transparent)]
     Kerberos(#[from] GssError),
@@ -105,8 +96,8 @@ pub fn connections_by_ip(settings: &BrokerSettings) -> Result<LimitsByAddress, S
 pub struct Security {
     /// Certificates, if connections are encrypted.
     pub tls: Option<Arc<TlsAcceptor>>,
-    /// Mechanisms by which clients log in, besides Kerberos. After [`Self::load`] it is empty only
-    /// if they do not log in.
+    /// All mechanisms by which clients log in, in the order in which they are offered. A listener
+    /// with SASL has at least one.
     pub mechanisms: Vec<SaslMechanism>,
     /// Checks tokens, if clients log in by them.
     pub token_keys: Option<Arc<TokenKeys>>,
@@ -120,7 +111,7 @@ pub struct Security {
 }
 
 impl Security {
-    /// Loads certificates and checks the settings.
+    /// Loads certificates and checks the settings, for a port that does not offer Kerberos.
     ///
     /// # Errors
     /// [`SecurityError`].
@@ -132,12 +123,12 @@ impl Security {
     /// are that listener's.
     ///
     /// # Errors
-    /// [`ListenerSecurityError`].
+    /// [`SecurityError`].
     pub fn of_listener(
         given: &StaticSettings,
         listener: usize,
         settings: &BrokerSettings,
-    ) -> Result<Self, ListenerSecurityError> {
+    ) -> Result<Self, SecurityError> {
         let kerberos = given.kerberos(listener);
         let kerberos = kerberos.map(|kerberos| Kerberos::new(Arc::clone(kerberos), &settings.data_dir));
         let mut settings = settings.clone();
@@ -161,10 +152,12 @@ impl Security {
         if has_sasl {
             let is_safe = has_tls || settings.sasl_plain_without_tls;
             let all = settings.sasl_enabled_mechanisms.iter().copied();
+            let all = all.filter(|m| *m != SaslMechanism::Gssapi);
             // Who reads a password or a token can use it.
             let is_secret = |m: &SaslMechanism| matches!(m, SaslMechanism::Plain | SaslMechanism::OauthBearer);
             mechanisms.extend(all.filter(|m| is_safe || !is_secret(m)));
-            if mechanisms.is_empty() && kerberos.is_none() {
+            mechanisms.extend(kerberos.map(|_| SaslMechanism::Gssapi));
+            if mechanisms.is_empty() {
                 let wants_tokens = settings.sasl_enabled_mechanisms.contains(&SaslMechanism::OauthBearer);
                 return Err(if wants_tokens {
                     SecurityError::ReadableTokens
@@ -173,6 +166,7 @@ impl Security {
                 });
             }
         }
+        assert_eq!(has_sasl, !mechanisms.is_empty(), "no mechanism means no login");
         let has_tokens = mechanisms.contains(&SaslMechanism::OauthBearer);
         let token_keys = has_tokens.then(|| TokenKeys::load(settings).map(Arc::new)).transpose();
         Ok(Self {
@@ -189,12 +183,7 @@ impl Security {
 
     /// Time after which clients must log in again with this mechanism; zero for never.
     #[must_use]
-    pub fn max_reauth_of(&self, mechanism: SaslMechanism) -> Duration {
-        self.max_reauth_after(mechanism.into())
-    }
-
-    /// As [`Self::max_reauth_of`], for any mechanism.
-    pub(crate) fn max_reauth_after(&self, mechanism: Mechanism) -> Duration {
+    pub(crate) fn max_reauth_of(&self, mechanism: SaslMechanism) -> Duration {
         let found = self
             .max_reauth_overrides
             .iter()
@@ -222,7 +211,7 @@ fn acceptor(settings: &BrokerSettings, protocol: &'static str) -> Result<TlsAcce
 /// Reads `MECHANISM:MILLISECONDS`.
 fn reauth_override(text: &str) -> Option<(&'static str, Duration)> {
     let (name, time_ms) = text.split_once(':')?;
-    let name = Mechanism::WORDS
+    let name = SaslMechanism::WORDS
         .iter()
         .find(|known| known.eq_ignore_ascii_case(name.trim()))?;
     let time_ms: i64 = time_ms.trim().parse().ok()?;

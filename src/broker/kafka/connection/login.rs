@@ -35,7 +35,7 @@ use millrace_net::kafka::{
 };
 
 use crate::{
-    config::{ListenerUsers, Mechanism},
+    config::{ListenerUsers, SaslMechanism},
     hangups::Hangup,
     kafka::{
         auth::{
@@ -64,7 +64,7 @@ enum State {
     /// Nothing was agreed on since the last log-in.
     Begin,
     /// The client has chosen a mechanism.
-    Chosen(Mechanism),
+    Chosen(SaslMechanism),
     /// The client is to prove that it knows the password.
     Proving(Exchange, UsedPassword),
     /// The client is to prove that it knows the password of a delegation token.
@@ -78,7 +78,7 @@ enum State {
 /// The log-in of one connection.
 pub struct Login {
     /// Mechanisms that the listener offers; none if its clients do not log in.
-    offered: Vec<Mechanism>,
+    offered: Vec<SaslMechanism>,
     state: State,
     /// Tokens come without headers, as after SaslHandshake 0.
     has_bare_tokens: bool,
@@ -186,14 +186,13 @@ impl Login {
     }
 
     fn offering(security: &Security, kerberos: Option<Kerberos>) -> Self {
-        let mut offered = Vec::from_iter(security.mechanisms.iter().copied().map(Mechanism::from));
-        offered.extend(kerberos.is_some().then_some(Mechanism::Gssapi));
+        let offered = security.mechanisms.clone();
         Self {
             kerberos: kerberos.map(Arc::new),
             users: None,
             token_keys: security.token_keys.clone(),
             max_reauth: security.max_reauth,
-            max_reauth_of_offered: offered.iter().map(|m| security.max_reauth_after(*m)).collect(),
+            max_reauth_of_offered: offered.iter().map(|m| security.max_reauth_of(*m)).collect(),
             offered,
             state: State::Begin,
             has_bare_tokens: false,
@@ -380,13 +379,13 @@ impl Login {
         let mut password = None;
         let (user, answer) = match std::mem::replace(&mut self.state, State::Begin) {
             State::Begin => return Err(Refused::new("SaslHandshake must come first")),
-            State::Chosen(Mechanism::Plain) => {
+            State::Chosen(SaslMechanism::Plain) => {
                 let turn = self.turn(service).await?;
                 let (user, used) = check_plain(service, self.users.as_deref(), &token, turn).await?;
                 password = used;
                 (user, Bytes::new())
             }
-            State::Chosen(Mechanism::OauthBearer) => {
+            State::Chosen(SaslMechanism::OauthBearer) => {
                 match self.check_token(service, &token, self.turn(service).await?).await {
                     Ok((user, left)) => {
                         lifetime = Some(lifetime.map_or(left, |max| max.min(left)));
@@ -399,7 +398,7 @@ impl Login {
                 }
             }
             State::TokenRefused(error) => return Err(Refused::new(error)),
-            State::Chosen(Mechanism::Gssapi) => {
+            State::Chosen(SaslMechanism::Gssapi) => {
                 let begin = move |kerberos: &Kerberos| kerberos.begin(&token);
                 let (acceptance, answer) = self.ask_kerberos(service, begin).await?;
                 let expires = service.context.now() + acceptance.lifetime();
@@ -423,9 +422,9 @@ impl Login {
                 lifetime = lifetime.or(Some(left.max(Duration::from_secs(1))));
                 (user, Bytes::new())
             }
-            State::Chosen(mechanism @ (Mechanism::ScramSha256 | Mechanism::ScramSha512)) => {
+            State::Chosen(mechanism @ (SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512)) => {
                 let mechanism = match mechanism {
-                    Mechanism::ScramSha512 => ScramMechanism::Sha512,
+                    SaslMechanism::ScramSha512 => ScramMechanism::Sha512,
                     _ => ScramMechanism::Sha256,
                 };
                 return self.begin_scram(service, mechanism, &token).await;
