@@ -141,7 +141,7 @@ impl Registry {
         };
         // The path is not shown: the console's readers see these errors, and it may be a misplaced token.
         let what = "the token in schema.registry.bearer.auth.token.file".to_owned();
-        let text = text::decode(&text::read_file(path).map_err(|error| format!("{what} cannot be read: {error}"))?);
+        let text = text::read(path).map_err(|error| format!("{what} cannot be read: {error}"))?;
         Ok(Some(format!(
             "Bearer {}",
             word(&text, what).map_err(|error| error.to_string())?

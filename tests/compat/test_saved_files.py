@@ -1,5 +1,7 @@
 """Settings, PEM and passwords are read however an editor or a shell has saved them."""
 
+from pathlib import Path
+
 import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
 from conftest import clean_environment, free_port
@@ -7,7 +9,7 @@ from pki import Pki, handshake, millrace, tls
 
 SAVED = {
     "BOM and CRLF": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
-    "Latin-1 and CR": lambda text: text.replace("\n", "\r").encode("latin-1"),
+    "CR": lambda text: text.replace("\n", "\r").encode(),
     "UTF-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
 }
 saved_in_each_way = pytest.mark.parametrize("save", SAVED.values(), ids=SAVED)
@@ -83,3 +85,10 @@ def test_a_mistake_is_told_by_its_line_and_without_the_password(tmp_path, name, 
     ended = millrace("doctor", "--config", tmp_path / name)
     assert ended.returncode == 1 and "s3cret" not in ended.stderr, ended.stderr
     assert "line 2" in ended.stderr or f"{name}:2" in ended.stderr, ended.stderr
+
+
+def test_a_file_in_another_encoding_is_named_with_its_line(tmp_path: Path) -> None:
+    (tmp_path / "broker.conf").write_bytes("cores=1\nssl.key.password=s3cret-ä\n".encode("latin-1"))
+    ended = millrace("doctor", "--config", tmp_path / "broker.conf")
+    assert ended.returncode == 1 and "s3cret" not in ended.stderr, ended.stderr
+    assert "broker.conf" in ended.stderr and "line 2 is not valid UTF-8" in ended.stderr, ended.stderr

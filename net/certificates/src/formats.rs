@@ -259,8 +259,16 @@ fn first_element(bytes: &[u8]) -> Option<&[u8]> {
 
 /// The sections of a PEM text. It may be indented, or on one line, as in a properties file.
 fn sections(bytes: &[u8]) -> Result<Vec<Pem>, Problem> {
+    const BEGIN: &str = "-----BEGIN ";
+    let text =
+        text::decode(bytes).map_err(
+            |error| match bytes.windows(BEGIN.len()).any(|it| it == BEGIN.as_bytes()) {
+                true => Problem::Encoding(error),
+                false => Problem::UnknownFormat,
+            },
+        )?;
     let mut clean = String::new();
-    for line in text::decode(bytes).lines().map(str::trim) {
+    for line in text.lines().map(str::trim) {
         // For the parser an empty line ends the headers, of which this is the last.
         let end = if line.starts_with("DEK-Info:") { "\n\n" } else { "\n" };
         if !line.is_empty() && !line.starts_with('#') {
@@ -269,7 +277,7 @@ fn sections(bytes: &[u8]) -> Result<Vec<Pem>, Problem> {
     }
     // The parser's errors quote the text, and it drops a section that has no end.
     let sections = pem::parse_many(&clean).map_err(|_| Problem::DamagedPem)?;
-    let counts = ["-----BEGIN ", "-----END "].map(|line| clean.matches(line).count());
+    let counts = [BEGIN, "-----END "].map(|line| clean.matches(line).count());
     match sections.len() {
         found if counts != [found; 2] => Err(Problem::DamagedPem),
         0 if !clean.is_empty() => Err(Problem::UnknownFormat),
@@ -329,6 +337,14 @@ mod tests {
             );
             contents.key().expect("a key");
         }
+    }
+
+    #[test]
+    fn pem_in_another_encoding_is_told_from_other_bytes() {
+        let (pem, _) = made();
+        let latin_1 = [b"# f\xfcr Tests\n", pem.as_bytes()].concat();
+        assert!(matches!(Contents::read(&latin_1), Err(Problem::Encoding(_))));
+        assert!(matches!(Contents::read(b"\x01\xfc"), Err(Problem::UnknownFormat)));
     }
 
     #[test]

@@ -61,6 +61,9 @@ pub enum Problem {
          DER -in {FILE} -out new.key`"
     )]
     UnknownFormat,
+    /// PEM that cannot be decoded as text.
+    #[error("{0}")]
+    Encoding(io::Error),
     /// Java's store for secret keys.
     #[error(
         "JCEKS is not supported: convert it with `keytool -importkeystore -srckeystore {FILE} -destkeystore new.p12 \

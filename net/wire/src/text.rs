@@ -24,32 +24,35 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Decodes UTF-16 if a byte order mark says so, else UTF-8, else Latin-1, which Java's properties
-/// use. The mark is dropped, and every line ends with `\n`, whether it had LF, CRLF or CR.
-#[must_use]
-pub fn decode(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    let text = match bytes {
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xEF, 0xBB, 0xBF, rest @ ..] | rest => match str::from_utf8(rest) {
-            Ok(text) => text.to_owned(),
-            Err(_) => rest.iter().copied().map(char::from).collect(),
-        },
-    };
-    // Files that were joined with `cat` have marks at the start of lines.
-    text.replace("\r\n", "\n")
-        .replace('\r', "\n")
-        .replace("\n\u{feff}", "\n")
+/// Reads a file and [`decode`]s it. The caller's message names the file.
+///
+/// # Errors
+/// Those of [`read_file`] and [`decode`].
+pub fn read(path: &Path) -> io::Result<String> {
+    decode(&read_file(path)?)
 }
 
-/// The first line of a text, without its end: the secret in a file.
-#[must_use]
-pub fn first_line(bytes: &[u8]) -> String {
-    decode(bytes).lines().next().unwrap_or_default().to_owned()
+/// Decodes UTF-8, or UTF-16 that begins with a byte order mark. The mark is dropped, and every line
+/// ends with `\n`, whether it had LF, CRLF or CR.
+///
+/// # Errors
+/// [`io::ErrorKind::InvalidData`], with the number of the line but none of its text, which may be secret.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    // Files that were joined with `cat` have marks at the start of lines.
+    let text = text
+        .replace("\r\n", "\n")
+        .replace('\r', "\n")
+        .replace("\n\u{feff}", "\n");
+    if is_malformed {
+        let sound = text
+            .lines()
+            .take_while(|line| !line.contains(char::REPLACEMENT_CHARACTER));
+        let line = sound.count() + 1;
+        let reason = format!("line {line} is not valid {}: save it as UTF-8", encoding.name());
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+    }
+    Ok(text)
 }
 
 /// A password or a key. `Debug` does not show it, and it has no `Display`.
@@ -89,14 +92,23 @@ mod tests {
             &b"\xc3\xa4\nb\n"[..],
             b"\xef\xbb\xbf\xc3\xa4\r\nb\r\n",
             b"\xc3\xa4\n\xef\xbb\xbfb\n",
-            b"\xe4\rb\r",
+            b"\xc3\xa4\rb\r",
             b"\xff\xfe\xe4\0\r\0\n\0b\0\r\0\n\0",
             b"\xfe\xff\0\xe4\0\n\0b\0\n",
         ] {
-            assert_eq!(decode(bytes), "ä\nb\n", "{bytes:?}");
-            assert_eq!(first_line(bytes), "ä", "{bytes:?}");
+            assert_eq!(decode(bytes).expect("text"), "ä\nb\n", "{bytes:?}");
         }
-        assert_eq!(first_line(b" a b \n"), " a b ");
+        assert_eq!(decode(b" a b \n").expect("text"), " a b \n");
+    }
+
+    #[test]
+    fn other_bytes_are_refused_with_their_line() {
+        for (bytes, expected) in [
+            (&b"a\r\nb\r\xe4\n"[..], "line 3 is not valid UTF-8: save it as UTF-8"),
+            (b"\xff\xfea\0b", "line 1 is not valid UTF-16LE: save it as UTF-8"),
+        ] {
+            assert_eq!(decode(bytes).expect_err("no text").to_string(), expected);
+        }
     }
 
     #[test]

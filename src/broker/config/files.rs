@@ -25,7 +25,7 @@ fn failed(path: &Path, reason: impl ToString) -> ConfigError {
 }
 
 fn read_text(path: &Path) -> Result<String, ConfigError> {
-    Ok(text::decode(&text::read_file(path).map_err(|e| failed(path, e))?))
+    text::read(path).map_err(|e| failed(path, e))
 }
 
 /// Reads a file as TOML, where `[log] retention.ms` is `log.retention.ms`, or as Java properties.

@@ -68,8 +68,8 @@ fn invalid(path: &Path, reason: impl std::fmt::Display) -> Error {
 
 impl ClientFile {
     pub(crate) fn read(path: &Path) -> Result<Self, Error> {
-        let bytes = text::read_file(path).map_err(|error| invalid(path, error))?;
-        Self::of(path, text::decode(&bytes))
+        let text = text::read(path).map_err(|error| invalid(path, error))?;
+        Self::of(path, text)
     }
 
     fn of(path: &Path, text: String) -> Result<Self, Error> {
@@ -234,8 +234,8 @@ impl ClientFile {
         let path = self.get(&["https.ca.location"]).filter(|path| *path != "probe");
         let (name, pem) = match (path, self.get(&["https.ca.pem"])) {
             (Some(path), _) => {
-                let bytes = text::read_file(Path::new(path)).map_err(|error| format!("{path}: {error}"))?;
-                ("https.ca.location", text::decode(&bytes))
+                let pem = text::read(Path::new(path)).map_err(|error| format!("{path}: {error}"))?;
+                ("https.ca.location", pem)
             }
             (None, Some(pem)) => ("https.ca.pem", pem.to_owned()),
             (None, None) => return https::tls_config(),

@@ -71,8 +71,8 @@ impl Kept {
 impl Tokens {
     pub(super) fn get(&self) -> Result<String, String> {
         match self {
-            Self::File(path) => match text::read_file(path) {
-                Ok(bytes) => Ok(text::decode(&bytes).trim().to_owned()),
+            Self::File(path) => match text::read(path) {
+                Ok(token) => Ok(token.trim().to_owned()),
                 Err(error) => Err(format!("{}: {error}", path.display())),
             },
             Self::Provider(provider) => provider.get(),

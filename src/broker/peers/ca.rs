@@ -241,7 +241,8 @@ impl Ca {
                 ErrorKind::NotFound => CredentialsError::NoCa { path: path.clone() },
                 _ => io(&path)(source),
             })?;
-            part(&path, &bytes, check).map(|()| text::decode(&bytes))
+            part(&path, &bytes, check)?;
+            text::decode(&bytes).map_err(io(&path))
         };
         Ok(Self {
             certificate: read("ca.pem", |contents| contents.leaf().map(drop))?,

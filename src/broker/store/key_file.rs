@@ -30,14 +30,10 @@ pub(super) struct Loaded {
     pub(super) warnings: Vec<String>,
 }
 
-fn read(path: &Path) -> io::Result<String> {
-    text::read_file(path).map(|bytes| text::decode(&bytes))
-}
-
 /// It blocks.
 pub(super) fn load(bucket: &Bucket) -> Result<Loaded, ConfigError> {
     match &bucket.credentials {
-        Credentials::File(path) => from_text(bucket, path, read(path)),
+        Credentials::File(path) => from_text(bucket, path, text::read(path)),
         Credentials::Instance | Credentials::Workload => Ok(Loaded {
             clients: clients(bucket, None)?,
             text: None,
@@ -70,7 +66,7 @@ pub(super) async fn watch(store: Arc<BucketStore>, mut settled: Option<String>) 
         sleep(READ_INTERVAL).await;
         // A pipe can be read only once, and a file that is being replaced may be missing.
         let file = path.clone();
-        let Ok(Some(found)) = spawn_blocking(move || file.is_file().then(|| read(&file))).await else {
+        let Ok(Some(found)) = spawn_blocking(move || file.is_file().then(|| text::read(&file))).await else {
             continue;
         };
         let text = found.as_ref().ok().cloned();

@@ -18,7 +18,7 @@ use millrace_net::kafka::{
         describe_user_scram_credentials::{DescribeUserScramCredentialsResult, UserName},
     },
 };
-use millrace_net::text::{FILE_BYTES_MAX, first_line, read_file};
+use millrace_net::text::{self, FILE_BYTES_MAX};
 use serde::Serialize;
 use serde_json::json;
 
@@ -175,17 +175,19 @@ impl User {
 
 pub(super) fn read_password(file: Option<PathBuf>, user: &str) -> Result<String, ClientError> {
     let failed = |what: &str, e: io::Error| ClientError::Refused(format!("cannot read the password from {what}: {e}"));
+    let first_line = |text: String| text.lines().next().unwrap_or_default().to_owned();
     let password = match file {
-        Some(path) => first_line(&read_file(&path).map_err(|e| failed(&path.display().to_string(), e))?),
+        Some(path) => first_line(text::read(&path).map_err(|e| failed(&path.display().to_string(), e))?),
         None if io::stdin().is_terminal() => {
             let asked = rpassword::prompt_password(format!("password of {}: ", escaped(user)));
             asked.map_err(|e| failed("the terminal", e))?
         }
         None => {
-            let mut line = Vec::new();
-            let read = io::stdin().lock().take(FILE_BYTES_MAX).read_until(b'\n', &mut line);
-            read.map_err(|e| failed("standard input", e))?;
-            first_line(&line)
+            let line = io::stdin().lock().take(FILE_BYTES_MAX).split(b'\n').next();
+            let line = line
+                .transpose()
+                .and_then(|line| text::decode(&line.unwrap_or_default()));
+            first_line(line.map_err(|e| failed("standard input", e))?)
         }
     };
     if password.is_empty() {

@@ -133,8 +133,8 @@ impl Profiles {
         if fs::symlink_metadata(path).is_err_and(is_absent) {
             return Ok(Self::default());
         }
-        let bytes = text::read_file(path).map_err(failed(path))?;
-        Self::parse(&text::decode(&bytes)).map_err(|reason| ProfileError::Damaged {
+        let text = text::read(path).map_err(failed(path))?;
+        Self::parse(&text).map_err(|reason| ProfileError::Damaged {
             path: path.to_owned(),
             reason,
         })

@@ -57,7 +57,6 @@ impl KeySet {
     /// # Errors
     /// The text is not JSON, has no array `keys`, or has no RSA, EC or OKP key.
     pub fn parse(json: &str) -> Result<Self, String> {
-        let json = json.trim_start_matches('\u{feff}');
         let all: Value = serde_json::from_str(json).map_err(|e| format!("it is no JSON: {e}"))?;
         let keys = all.get("keys").and_then(Value::as_array);
         let keys = keys.ok_or("it has no array \"keys\"")?;

@@ -1,5 +1,8 @@
 //! What all routes share while they decide one request.
 
+use std::fmt::Display;
+
+use millrace_wire::text;
 use serde::de::DeserializeOwned;
 
 use super::{access::Rights, error::Refusal, query::Query, route::Chosen};
@@ -23,10 +26,11 @@ pub(super) struct Request<'a> {
 
 impl<'a> Request<'a> {
     pub(super) fn parse_body<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
-        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(self.body);
-        serde_json::from_slice(body).map_err(|error| Refusal::Malformed {
+        let malformed = |error: &dyn Display| Refusal::Malformed {
             reason: format!("in its body, {error}"),
-        })
+        };
+        let body = text::decode(self.body).map_err(|error| malformed(&error))?;
+        serde_json::from_str(&body).map_err(|error| malformed(&error))
     }
 
     /// The subject, and then its namesakes in other contexts unless the request has named a context.

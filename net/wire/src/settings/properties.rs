@@ -61,9 +61,9 @@ pub fn read(text: &str) -> Result<Vec<Line>, BadEscape> {
 /// Reads a file: names, and values without white space around them.
 ///
 /// # Errors
-/// Those of [`text::read_file`]; [`BadEscape`] as [`io::ErrorKind::InvalidData`].
+/// Those of [`text::read`]; [`BadEscape`] as [`io::ErrorKind::InvalidData`].
 pub fn read_file(path: &Path) -> io::Result<Vec<(String, String)>> {
-    let lines = read(&text::decode(&text::read_file(path)?));
+    let lines = read(&text::read(path)?);
     let lines = lines.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
     let trimmed = |line: Line| (line.name, line.value.trim().to_owned());
     Ok(lines.into_iter().map(trimmed).collect())

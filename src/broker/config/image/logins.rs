@@ -107,7 +107,7 @@ impl JaasFile {
             },
             None => return Ok(None),
         };
-        let bytes = text::read_file(&path).map_err(|error| {
+        let jaas_text = text::read(&path).map_err(|error| {
             let reason = format!(
                 "cannot read the JAAS file {}: {error}. Mount it, or remove the option and name the first user in \
                  MILLRACE_BOOTSTRAP_USER=NAME:PASSWORD",
@@ -115,7 +115,7 @@ impl JaasFile {
             );
             refusal(&origin, reason)
         })?;
-        let sections = jaas::read_sections(&text::decode(&bytes)).map_err(|error| ConfigError::File {
+        let sections = jaas::read_sections(&jaas_text).map_err(|error| ConfigError::File {
             path,
             reason: error.to_string(),
         })?;

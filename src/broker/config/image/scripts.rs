@@ -42,8 +42,8 @@ pub(super) fn check(image: &Image, sources: &mut Sources) -> Result<(), ConfigEr
                  another container, and remove it"
             ),
         };
-        let bytes = text::read_file(&path).map_err(|error| failed(format!("cannot read this one ({error})")))?;
-        let script = text::decode(&bytes).to_ascii_lowercase();
+        let script = text::read(&path).map_err(|error| failed(format!("cannot read this one ({error})")))?;
+        let script = script.to_ascii_lowercase();
         let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
         let words = lines.flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric()));
         let words = Vec::from_iter(words.filter(|word| !word.is_empty()));

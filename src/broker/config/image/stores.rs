@@ -36,9 +36,8 @@ pub(super) fn follow(image: &mut Image, sources: &mut Sources) -> Result<(), Con
         let Some(given) = image.deferred.remove(&format!("ssl.{store}.credentials")) else {
             continue;
         };
-        match text::read_file(&image.path_of(&format!("{SECRETS}/{}", given.value.trim()))) {
-            Ok(bytes) => {
-                let password = text::decode(&bytes);
+        match text::read(&image.path_of(&format!("{SECRETS}/{}", given.value.trim()))) {
+            Ok(password) => {
                 let name = format!("ssl.{store}.password");
                 put(image, sources, &given.origin, &name, password.trim_end_matches('\n'))?;
             }
@@ -104,9 +103,8 @@ fn follow_bitnami(image: &mut Image, sources: &mut Sources) -> Result<(), Config
 }
 
 fn read(path: &Path) -> Result<String, ConfigError> {
-    let bytes = text::read_file(path).map_err(|error| ConfigError::File {
+    text::read(path).map_err(|error| ConfigError::File {
         path: path.to_owned(),
         reason: error.to_string(),
-    })?;
-    Ok(text::decode(&bytes))
+    })
 }

@@ -261,15 +261,9 @@ fn follow_one(
         // Bitnami's image reads a variable's value from such a file.
         _ if DEFERRED.contains(&name.trim_end_matches(".file")) => {
             let name = name.trim_end_matches(".file");
-            let bytes = text::read_file(&image.path_of(value.trim()))
+            let content = text::read(&image.path_of(value.trim()))
                 .map_err(|error| refusal(origin, format!("it must name a readable file: {error}")))?;
-            return follow_one(
-                image,
-                sources,
-                origin,
-                name,
-                text::decode(&bytes).trim_end_matches('\n'),
-            );
+            return follow_one(image, sources, origin, name, content.trim_end_matches('\n'));
         }
         "tls.client.auth" => return put(image, sources, origin, CLIENT_AUTH, value),
         // Each is ID@HOST:PORT:DIRECTORY_ID.

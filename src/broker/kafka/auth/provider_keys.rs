@@ -9,6 +9,7 @@ use std::{
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use millrace_cluster::access::token::KeySet;
+use millrace_net::text;
 use ureq::Agent;
 
 pub use crate::host::https::tls_config;
@@ -137,7 +138,8 @@ impl Fetcher {
 
     fn fetch(&self) -> Result<KeySet, String> {
         let answer = self.agent.get(&self.url).call();
-        let text = answer.and_then(|mut answer| answer.body_mut().with_config().limit(ANSWER_MAX).read_to_string());
-        KeySet::parse(&text.map_err(|e| e.to_string())?)
+        let body = answer.and_then(|mut answer| answer.body_mut().with_config().limit(ANSWER_MAX).read_to_vec());
+        let body = body.map_err(|e| e.to_string())?;
+        KeySet::parse(&text::decode(&body).map_err(|e| e.to_string())?)
     }
 }

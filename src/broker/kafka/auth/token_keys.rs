@@ -25,8 +25,8 @@ enum Source {
 }
 
 fn read(path: &Path) -> Result<KeySet, String> {
-    let bytes = text::read_file(path).map_err(|e| format!("{}: {e}", path.display()))?;
-    let keys = KeySet::parse(&text::decode(&bytes)).map_err(|e| format!("{}: {e}", path.display()))?;
+    let json = text::read(path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let keys = KeySet::parse(&json).map_err(|e| format!("{}: {e}", path.display()))?;
     log_left_out(&keys);
     Ok(keys)
 }

@@ -82,9 +82,9 @@ pub(super) fn serve(listen: &str, dir: &Path) -> io::Result<()> {
     }
     fs::create_dir_all(dir)?;
     let file = dir.join(FILE);
-    let mut roster = match text::read_file(&file) {
+    let mut roster = match text::read(&file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Roster::default(),
-        read => text::decode(&read?).parse()?,
+        read => read?.parse()?,
     };
     store(&roster, &file)?;
     let listener = TcpListener::bind(listen)?;

@@ -94,7 +94,7 @@ impl Proposal {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(self.refused("a schema may have at most 1 MiB; move parts of it into references"));
         }
-        let schema = text::decode(&bytes);
+        let schema = text::decode(&bytes).map_err(|error| self.refused(error))?;
         if schema.trim().is_empty() {
             return Err(self.refused("the file is empty"));
         }
