@@ -1,16 +1,10 @@
 //! Reads the metrics of a Millrace broker.
 
-use std::{
-    fs,
-    io::{Read, Write},
-    net::TcpStream,
-    path::Path,
-    time::Duration,
-};
+use std::{fs, path::Path, time::Duration};
 
 use crate::Outcome;
 
-/// Longest wait for a piece of the response.
+/// Longest wait for a response.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The `admin.listen` of the first node that was started in `folder`, which its log names.
@@ -49,15 +43,12 @@ impl Page {
     /// # Errors
     /// Nothing listens there, or the response has no metrics of Millrace.
     pub(crate) fn fetch(address: &str, path: &str) -> Outcome<Self> {
-        let get = || -> std::io::Result<String> {
-            let mut stream = TcpStream::connect(address)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
-            stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
-            let mut text = String::new();
-            stream.read_to_string(&mut text)?;
-            Ok(text)
-        };
-        let text = get().map_err(|e| format!("{address}: {e}"))?;
+        let request = ureq::get(format!("http://{address}{path}")).config();
+        let request = request.proxy(None).max_redirects(0).http_status_as_error(false);
+        let response = request.timeout_global(Some(PATIENCE)).build().call();
+        // The page of all partitions may exceed the library's default limit.
+        let text = response.and_then(|response| response.into_body().with_config().limit(u64::MAX).read_to_string());
+        let text = text.map_err(|e| format!("{address}: {e}"))?;
         match text.contains("# TYPE millrace_") {
             true => Ok(Self(text)),
             false => Err(format!("{address} shows no metrics of Millrace; give its admin.listen").into()),

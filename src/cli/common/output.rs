@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 use millrace_client::requests::terminal::escaped;
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr;
 
 /// Form of what a command prints.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
@@ -37,8 +38,8 @@ pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
         .map(|row| row.each_ref().map(|cell| escaped(cell)))
         .collect();
     let width = |column: usize| {
-        let cells = rows.iter().map(|row| row[column].chars().count());
-        cells.max().unwrap_or(0).max(head[column].len())
+        let cells = rows.iter().map(|row| row[column].width());
+        cells.max().unwrap_or(0).max(head[column].width())
     };
     let is_number = |column: usize| {
         rows.iter()
@@ -47,10 +48,11 @@ pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let columns: [(usize, bool); N] = std::array::from_fn(|column| (width(column), is_number(column)));
     let line = |cells: [&str; N]| {
         let cells = cells.iter().zip(columns).map(|(cell, (width, is_number))| {
+            let padding = " ".repeat(width - cell.width());
             if is_number {
-                format!("{cell:>width$}")
+                format!("{padding}{cell}")
             } else {
-                format!("{cell:width$}")
+                format!("{cell}{padding}")
             }
         });
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
@@ -74,6 +76,15 @@ mod tests {
         assert_eq!(
             table(["topic", "n"], &[row("a", "10"), row("größer", "-")]),
             "topic    n\na       10\ngrößer   -\n"
+        );
+    }
+
+    #[test]
+    fn a_cell_is_as_wide_as_a_terminal_shows_it() {
+        let row = |name: &str| [name.to_owned(), "1".to_owned()];
+        assert_eq!(
+            table(["user", "n"], &[row("注文者"), row("e\u{301}")]),
+            "user    n\n注文者  1\ne\u{301}       1\n"
         );
     }
 }
