@@ -79,11 +79,14 @@ mod tests {
             bytes[..8].copy_from_slice(&40_i64.to_be_bytes());
             let cut = batch(&times, size, &[b'x'; 1000], Codec::None).expect("packs");
             bytes.extend_from_slice(&cut[..cut.len() - 1]);
-            let mut seen = Vec::new();
             assert_eq!(fetched::next_offset(&bytes), Some(340));
-            let see = |value: &[u8]| time_in(Some(value)).ok().map(|time| seen.push(time));
-            assert_eq!(fetched::for_each_value(&bytes, see), Some(340));
-            assert_eq!(seen, times);
+            // The checksum does not cover the base offset.
+            let (_, _, mut records) = fetched::take_batch(&mut bytes.into()).expect("sound").expect("whole");
+            for time in times {
+                let (_, record, _) = fetched::read_record(&mut records, 0).expect("sound");
+                assert_eq!(time_in(record.value.as_deref()).ok(), Some(time));
+            }
+            assert!(records.is_empty());
         }
     }
 }

@@ -139,7 +139,7 @@ fn quic(size: usize, window: usize) {
         move |tell| async move {
             let socket = bind(([127, 0, 0, 1], 0).into()).expect("a port");
             tell.send(socket.local_addr().expect("bound")).expect("somebody waits");
-            let endpoint = Endpoint::new(socket, &server).expect("sound");
+            let endpoint = Endpoint::new(socket, &server, None).expect("sound");
             let connection = endpoint
                 .accept()
                 .await
@@ -155,7 +155,8 @@ fn quic(size: usize, window: usize) {
             }
         },
         move |address| async move {
-            let endpoint = Endpoint::new(bind(([127, 0, 0, 1], 0).into()).expect("a port"), &client).expect("sound");
+            let endpoint =
+                Endpoint::new(bind(([127, 0, 0, 1], 0).into()).expect("a port"), &client, None).expect("sound");
             let connection = endpoint.connect(address, 1).await.expect("it listens");
             let (tx, rx) = connection.open(1 << 20).await.expect("connected");
             let payload = Bytes::from(vec![1; size]);

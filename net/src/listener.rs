@@ -359,14 +359,10 @@ impl Writer {
 
     /// Sends pieces one after the other, without putting them together first.
     ///
+    /// It removes what is sent, so the caller may replace the other pieces by equal ones between two polls.
+    ///
     /// # Errors
     /// The connection's errors.
-    pub async fn send_pieces(&mut self, mut pieces: VecDeque<Bytes>) -> io::Result<()> {
-        poll_fn(|cx| self.poll_send(cx, &mut pieces)).await
-    }
-
-    /// As [`send_pieces`](Self::send_pieces). It removes what is sent, so the caller may replace the other pieces by
-    /// equal ones between two polls.
     pub fn poll_send(&mut self, cx: &mut Context<'_>, pieces: &mut VecDeque<Bytes>) -> Poll<io::Result<()>> {
         self.traffic.set_sends(true);
         advance(pieces, 0);

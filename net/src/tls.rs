@@ -8,7 +8,7 @@ use std::{
     cell::RefCell,
     io::{self, IoSlice, Write},
     ops::Range,
-    path::{Path, PathBuf},
+    path::Path,
     pin::Pin,
     rc::Rc,
     sync::Arc,
@@ -19,7 +19,7 @@ use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use rustls::{
     RootCertStore, ServerConfig, ServerConnection,
     crypto::ring,
-    pki_types::{CertificateDer, PrivateKeyDer},
+    pki_types::CertificateDer,
     server::{WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::SingleCertAndKey,
 };
@@ -50,19 +50,6 @@ pub enum ClientAuth {
     Required,
 }
 
-/// [`TlsSettings`] for files without passwords.
-#[derive(Clone, Debug)]
-pub struct TlsFiles {
-    /// Private key and certificate chain (PEM).
-    pub keystore: PathBuf,
-    /// Certificates of the CAs that clients' certificates are from (PEM).
-    pub truststore: Option<PathBuf>,
-    /// Whether clients show certificates.
-    pub client_auth: ClientAuth,
-    /// Whether TLS 1.2 is accepted beside 1.3.
-    pub allows_tls12: bool,
-}
-
 /// Stores and rules of a listener with TLS.
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
@@ -74,29 +61,6 @@ pub struct TlsSettings {
     pub client_auth: ClientAuth,
     /// Versions and cipher suites.
     pub policy: Policy,
-}
-
-impl From<TlsFiles> for TlsSettings {
-    fn from(files: TlsFiles) -> Self {
-        Self {
-            keystore: KeyStore {
-                certificates: Source::File(files.keystore),
-                key: None,
-                password: None,
-                key_password: None,
-            },
-            truststore: files.truststore.map(|path| TrustStore {
-                certificates: Source::File(path),
-                password: None,
-            }),
-            client_auth: files.client_auth,
-            policy: Policy {
-                allows_tls12: files.allows_tls12,
-                allows_tls13: true,
-                cipher_suites: Vec::new(),
-            },
-        }
-    }
 }
 
 fn content(path: &Path, reason: impl ToString) -> TlsFileError {
@@ -112,35 +76,10 @@ fn content(path: &Path, reason: impl ToString) -> TlsFileError {
 /// [`TlsFileError`].
 pub fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsFileError> {
     let mut roots = RootCertStore::empty();
-    for certificate in chain(path)? {
+    for certificate in Source::File(path.to_owned()).take(Contents::certificates)? {
         roots.add(certificate).map_err(|e| content(path, e))?;
     }
     Ok(Arc::new(roots))
-}
-
-/// A private key and its certificate chain from one file (PEM).
-///
-/// # Errors
-/// [`TlsFileError`].
-pub fn keystore(path: &Path) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsFileError> {
-    let key = private_key(path)?;
-    Ok((chain(path)?, key))
-}
-
-/// The certificates in a file (PEM), which may hold a private key, too.
-///
-/// # Errors
-/// [`TlsFileError`].
-pub fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    Source::File(path.to_owned()).take(Contents::certificates)
-}
-
-/// The private key in a file (PEM), which may hold certificates, too.
-///
-/// # Errors
-/// [`TlsFileError`].
-pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileError> {
-    Source::File(path.to_owned()).take(Contents::key)
 }
 
 /// What the files of a listener hold.
@@ -187,19 +126,11 @@ impl std::fmt::Debug for TlsAcceptor {
 }
 
 impl TlsAcceptor {
-    /// Loads the files.
-    ///
-    /// # Errors
-    /// [`TlsFileError`].
-    pub fn new(files: TlsFiles) -> Result<Self, TlsFileError> {
-        Self::with_settings(files.into())
-    }
-
     /// Loads the stores.
     ///
     /// # Errors
     /// [`TlsFileError`].
-    pub fn with_settings(settings: TlsSettings) -> Result<Self, TlsFileError> {
+    pub fn new(settings: TlsSettings) -> Result<Self, TlsFileError> {
         let sources = [
             Some(&settings.keystore.certificates),
             settings.keystore.key.as_ref(),
@@ -487,13 +418,22 @@ mod tests {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a valid name");
         let keystore = std::env::temp_dir().join(format!("millrace-handshake-{}.pem", std::process::id()));
         fs::write(&keystore, made.signing_key.serialize_pem() + &made.cert.pem()).expect("a file");
-        let files = TlsFiles {
-            keystore: keystore.clone(),
+        let settings = TlsSettings {
+            keystore: KeyStore {
+                certificates: Source::File(keystore.clone()),
+                key: None,
+                password: None,
+                key_password: None,
+            },
             truststore: None,
             client_auth: ClientAuth::None,
-            allows_tls12: false,
+            policy: Policy {
+                allows_tls12: false,
+                allows_tls13: true,
+                cipher_suites: Vec::new(),
+            },
         };
-        let acceptor = TlsAcceptor::new(files).expect("a certificate and its key");
+        let acceptor = TlsAcceptor::new(settings).expect("a certificate and its key");
         let _ = fs::remove_file(keystore);
         let mut roots = RootCertStore::empty();
         roots.add(made.cert.der().clone()).expect("a certificate");

@@ -165,7 +165,7 @@ impl Registry {
                 _ => instances = &instances[1..],
             }
         };
-        millrace_values::load_in(subject, id, get).map_err(|error| error.to_string())
+        millrace_values::load(subject, id, get).map_err(|error| error.to_string())
     }
 
     fn get(
@@ -204,7 +204,7 @@ pub fn load_built_in(
         response if response.status == StatusCode::NOT_FOUND => Ok(None),
         response => Err(response.message()),
     };
-    millrace_values::load_in(subject, id, get).map_err(|error| error.to_string())
+    millrace_values::load(subject, id, get).map_err(|error| error.to_string())
 }
 
 /// The body is not quoted, since the address may lead to any server.

@@ -115,33 +115,60 @@ pub fn next_offset(mut bytes: &[u8]) -> Option<i64> {
     next
 }
 
-/// Shows the value of each record of uncompressed batches, a null one as empty, and checks no CRC.
-/// Returns the offset after the last whole batch; `None` if there is none, if a record is malformed
-/// or if `see` returns `None`.
-pub fn for_each_value(mut bytes: &[u8], mut see: impl FnMut(&[u8]) -> Option<()>) -> Option<i64> {
-    let mut next = None;
-    while bytes.len() >= BATCH_HEADER_LEN {
-        let length = LENGTH_PREFIX + u32::from_be_bytes(*bytes[8..].first_chunk()?) as usize;
-        if bytes.len() < length {
-            break;
-        }
-        let base = i64::from_be_bytes(*bytes.first_chunk()?);
-        let last_delta = i32::from_be_bytes(*bytes[23..].first_chunk()?);
-        let count = u32::from_be_bytes(*bytes[57..].first_chunk()?);
-        let mut records = &bytes[BATCH_HEADER_LEN..length];
-        for _ in 0..count {
-            let len = usize::try_from(varint(&mut records).ok()?).ok()?;
-            let (mut record, rest) = records.split_at_checked(len)?;
-            records = rest;
-            record = record.get(1..)?;
-            let (_, _) = (varint(&mut record).ok()?, varint(&mut record).ok()?);
-            let key = varint(&mut record).ok()?;
-            record = record.get(usize::try_from(key).unwrap_or(0)..)?;
-            let value = varint(&mut record).ok()?;
-            see(record.get(..usize::try_from(value).unwrap_or(0))?)?;
-        }
-        next = Some(base + i64::from(last_delta) + 1);
-        bytes = &bytes[length..];
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::writer::encode;
+
+    fn records() -> Vec<Record> {
+        let text = |text: &'static str| Some(Bytes::from_static(text.as_bytes()));
+        let record = |timestamp, key, value, headers| Record {
+            timestamp,
+            key,
+            value,
+            headers,
+        };
+        vec![
+            record(1_700_000_000_000, text("key"), text("value"), Vec::new()),
+            record(
+                1_699_999_999_990,
+                None,
+                text(""),
+                vec![(Bytes::from("a"), text("1")), (Bytes::from("b"), None)],
+            ),
+            record(1_700_000_000_300, text(""), None, Vec::new()),
+        ]
     }
-    next
+
+    #[test]
+    fn a_batch_is_read_as_it_was_written_and_the_broker_takes_it() {
+        let batch = encode(&records(), (7, 1), 40);
+        let (info, len) = kafka_batch::parse(&batch).expect("sound");
+        assert_eq!((len, info.producer_id, info.base_sequence), (batch.len(), 7, 40));
+        assert_eq!(info.max_timestamp, 1_700_000_000_300);
+        // Two batches, and a third one that is cut.
+        let mut bytes = Bytes::from([&batch[..], &batch, &batch[..batch.len() - 1]].concat());
+        for _ in 0..2 {
+            let (base_offset, info, mut rest) = take_batch(&mut bytes).expect("sound").expect("whole");
+            assert_eq!(base_offset + i64::from(info.last_offset_delta) + 1, 3);
+            for (offset, written) in (0..).zip(records()) {
+                let (delta, mut read, _) = read_record(&mut rest, usize::MAX).expect("sound");
+                read.timestamp += info.base_timestamp;
+                assert_eq!((delta, read), (offset, written));
+            }
+            assert!(rest.is_empty());
+        }
+        assert!(take_batch(&mut bytes).expect("no error").is_none());
+    }
+
+    #[test]
+    fn a_damaged_batch_is_an_error() {
+        let batch = encode(&records(), (7, 1), 40);
+        // From the CRC on.
+        for at in 17..batch.len() {
+            let mut damaged = batch.to_vec();
+            damaged[at] ^= 1;
+            assert!(take_batch(&mut damaged.into()).is_err(), "byte {at}");
+        }
+    }
 }

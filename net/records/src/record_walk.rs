@@ -125,28 +125,12 @@ impl RecordWalk {
         self.first_without_key
     }
 
-    /// Takes the next bytes. `visit` is given the offset (less the base offset) and the timestamp
-    /// of each record.
+    /// Takes the next bytes. `visit` is given the offset (less the base offset) and the timestamp of
+    /// each record, and whether it has a key. `fields` is given the keys, values and headers.
     ///
     /// # Errors
     /// [`BatchError::Invalid`] at the first malformed record.
-    pub fn push(&mut self, bytes: &[u8], visit: &mut impl FnMut(i32, i64)) -> Result<(), BatchError> {
-        self.push_with_keys(bytes, &mut |offset, timestamp, _| visit(offset, timestamp))
-    }
-
-    /// As [`push`](Self::push), but `visit` is also told whether the record has a key.
-    ///
-    /// # Errors
-    /// [`BatchError::Invalid`] at the first malformed record.
-    pub fn push_with_keys(&mut self, bytes: &[u8], visit: &mut impl FnMut(i32, i64, bool)) -> Result<(), BatchError> {
-        self.push_with_fields(bytes, visit, &mut ())
-    }
-
-    /// As [`push_with_keys`](Self::push_with_keys), and gives `fields` the keys, values and headers.
-    ///
-    /// # Errors
-    /// [`BatchError::Invalid`] at the first malformed record.
-    pub fn push_with_fields(
+    pub fn push(
         &mut self,
         mut bytes: &[u8],
         visit: &mut impl FnMut(i32, i64, bool),
@@ -356,10 +340,14 @@ mod tests {
         let mut walk = RecordWalk::new(info);
         let mut next = 0;
         for bytes in records.chunks(piece) {
-            walk.push(bytes, &mut |offset, _| {
-                assert_eq!(offset, next);
-                next += 1;
-            })?;
+            walk.push(
+                bytes,
+                &mut |offset, _, _| {
+                    assert_eq!(offset, next);
+                    next += 1;
+                },
+                &mut (),
+            )?;
         }
         walk.finish()
     }

@@ -235,7 +235,7 @@ mod tests {
             .map(|r| r.map(|r| (r.offset_delta, r.timestamp)))
             .collect();
         let (mut walk, mut walked) = (RecordWalk::stored(&info), Vec::new());
-        let pushed = walk.push(&bytes, &mut |offset, time| walked.push((offset, time)));
+        let pushed = walk.push(&bytes, &mut |offset, time, _| walked.push((offset, time)), &mut ());
         assert_eq!(pushed.and_then(|()| walk.finish()).map(|_| walked), found);
         for piece_bytes in 1..=bytes.len() {
             let mut in_pieces = RecordsInPieces::new(&info);

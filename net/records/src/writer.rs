@@ -138,7 +138,8 @@ pub struct Envelope<'a, H> {
 }
 
 /// Appends a record whose value `write_value` appends to the same buffer, so that a serializer
-/// needs no buffer of its own. Returns the value's length.
+/// needs no buffer of its own. Returns the value's length. `encoded_count` further headers follow the
+/// record's own, with the bytes `encoded`.
 ///
 /// Two lengths stand before the value. They get the room that `expected_len` needs, and the value
 /// is moved if that was wrong. `None` stands for a null value, and `write_value` is not called then.
@@ -147,21 +148,6 @@ pub struct Envelope<'a, H> {
 /// The error of `write_value`. After an error or a panic the caller must truncate `out`.
 #[inline]
 pub fn append_in_place<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone, E>(
-    out: &mut BytesMut,
-    record: &Envelope<'_, H>,
-    expected_len: Option<usize>,
-    write_value: impl FnOnce(&mut BytesMut) -> Result<(), E>,
-) -> Result<usize, E> {
-    append_with_headers(out, record, (0, &[]), expected_len, write_value)
-}
-
-/// As [`append_in_place`], with further headers after the record's own: their number, and their bytes
-/// as a record has them.
-///
-/// # Errors
-/// The error of `write_value`.
-#[inline]
-pub fn append_with_headers<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone, E>(
     out: &mut BytesMut,
     record: &Envelope<'_, H>,
     (encoded_count, encoded): (usize, &[u8]),
@@ -428,7 +414,7 @@ mod tests {
             plain.push(30, Some(b"key"), value.as_deref().map(|value| [value]), &headers);
             for expected in lens() {
                 let mut out = BytesMut::from(&b"before"[..]);
-                let written = append_in_place(&mut out, &envelope, len.map(|_| expected), |out| {
+                let written = append_in_place(&mut out, &envelope, (0, &[]), len.map(|_| expected), |out| {
                     out.extend_from_slice(value.as_deref().ok_or("no value")?);
                     Ok::<_, &str>(())
                 });

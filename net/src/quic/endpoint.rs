@@ -236,23 +236,12 @@ fn listening(credentials: &Credentials) -> ServerConfig {
 }
 
 impl Endpoint {
-    /// Takes a bound port to this thread's executor.
+    /// Takes a bound port to this thread's executor. The connections that peers open hold about
+    /// `unread_bytes` together.
     ///
     /// # Errors
     /// [`LinkError::Connect`] if the system refuses.
-    pub fn new(socket: UdpSocket, credentials: &Credentials) -> Result<Self, LinkError> {
-        Self::with_budget(socket, credentials, None)
-    }
-
-    /// As [`new`](Self::new), and the connections that peers open hold about `unread_bytes` together.
-    ///
-    /// # Errors
-    /// [`LinkError::Connect`] if the system refuses.
-    pub fn with_budget(
-        socket: UdpSocket,
-        credentials: &Credentials,
-        unread_bytes: Option<u64>,
-    ) -> Result<Self, LinkError> {
+    pub fn new(socket: UdpSocket, credentials: &Credentials, unread_bytes: Option<u64>) -> Result<Self, LinkError> {
         let budget = unread_bytes.map(|bytes| Budget {
             bytes,
             connections: Cell::new(0),

@@ -9,7 +9,7 @@ use millrace_net::kafka::{
         MetadataRequest,
         fetch::{FetchableTopicResponse, PartitionData},
     },
-    wire::{ELEMENTS_MAX, ReadError, STRING_MAX, WriteError},
+    wire::{Continuations, ELEMENTS_MAX, ReadError, STRING_MAX, WriteError},
 };
 use proptest::prelude::*;
 
@@ -166,7 +166,7 @@ proptest! {
             }
             response.responses.push(topic);
         }
-        let pieces = encode_pieces::<FetchRequest>(&response, version, 7).expect("encodes").bytes;
+        let pieces = encode_pieces::<FetchRequest>(&response, Continuations::default(), version, 7).expect("encodes").bytes;
         prop_assert_eq!(pieces.concat(), encode::<FetchRequest>(&response, version, 7).expect("encodes").bytes);
         for records in response.responses.iter().flat_map(|t| &t.partitions).filter_map(|p| p.records.as_ref()) {
             let is_piece = pieces.iter().any(|p| std::ptr::eq(&p[..], &records[..]));

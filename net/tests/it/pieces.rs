@@ -3,6 +3,7 @@
 
 use std::{
     collections::VecDeque,
+    future::poll_fn,
     io::{ErrorKind, Read},
     net::{SocketAddr, TcpStream},
     time::Duration,
@@ -40,7 +41,8 @@ fn serve(reader: impl FnOnce(TcpStream) + Send + 'static) -> std::io::Result<()>
             let listener = Listener::from(socket);
             let stream = listener.accept().await.expect("a connection");
             let (_reader, mut writer) = listener::split(stream, None, 1 << 20);
-            let sent = writer.send_pieces(VecDeque::from(pieces())).await;
+            let mut unsent = VecDeque::from(pieces());
+            let sent = poll_fn(|cx| writer.poll_send(cx, &mut unsent)).await;
             writer.close().await;
             sent
         })

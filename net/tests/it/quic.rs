@@ -25,7 +25,7 @@ fn with_echo<F: Future<Output = ()> + 'static>(
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let thread = Builder::default()
         .spawn_on(IoDriver::best(), move || async move {
-            let endpoint = Endpoint::new(socket, &server).expect("sound");
+            let endpoint = Endpoint::new(socket, &server, None).expect("sound");
             let serve = async {
                 while let Some(handshake) = endpoint.accept().await {
                     millrace_runtime::spawn(async move {
@@ -65,7 +65,7 @@ fn with_echo<F: Future<Output = ()> + 'static>(
 
 fn endpoint(credentials: &Credentials) -> Endpoint {
     let socket = bind(([127, 0, 0, 1], 0).into()).expect("a port");
-    Endpoint::new(socket, credentials).expect("sound")
+    Endpoint::new(socket, credentials, None).expect("sound")
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn connections_that_are_not_read_fill_equal_shares_of_the_budget() {
         let socket = bind(([127, 0, 0, 1], 0).into()).expect("a port");
         let address = socket.local_addr().expect("bound");
         let budget = CONNECTIONS * FRAMES_EACH * FRAME_BYTES + 1_000;
-        let server = Endpoint::with_budget(socket, &credentials(1, &ca, &ca), Some(budget)).expect("sound");
+        let server = Endpoint::new(socket, &credentials(1, &ca, &ca), Some(budget)).expect("sound");
         let client = endpoint(&credentials(2, &ca, &ca));
         let connect = || {
             let accepting = async { server.accept().await.expect("open").finish().await.expect("trusted") };
@@ -343,7 +343,7 @@ fn a_lasting_connection_is_silent_at_rest_and_ends_once_a_frame_is_not_acknowled
         let socket = bind(([127, 0, 0, 1], 0).into()).expect("a port");
         let forwarded = Rc::<RefCell<Forwarded>>::default();
         let address = relay(socket.local_addr().expect("bound"), usize::MAX, Rc::clone(&forwarded));
-        let server = Endpoint::new(socket, &credentials(1, &ca, &ca)).expect("sound");
+        let server = Endpoint::new(socket, &credentials(1, &ca, &ca), None).expect("sound");
         let client = endpoint(&credentials(2, &ca, &ca));
         let accepting = async { server.accept().await.expect("open").finish().await.expect("trusted") };
         let (accepted, connection) = zip(accepting, client.connect_lasting(address, 1)).await;

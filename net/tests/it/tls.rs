@@ -3,6 +3,7 @@
 use std::{
     collections::VecDeque,
     fs,
+    future::poll_fn,
     io::Read,
     net::{SocketAddr, TcpStream},
     sync::Arc,
@@ -11,8 +12,9 @@ use std::{
 
 use bytes::Bytes;
 use millrace_net::{
+    certificates::{KeyStore, Policy, Source},
     listener::{self, Listener},
-    tls::{self, ClientAuth, TlsAcceptor, TlsFiles},
+    tls::{self, ClientAuth, TlsAcceptor, TlsSettings},
 };
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, crypto::ring};
 use socket2::SockRef;
@@ -24,11 +26,20 @@ fn acceptor_and_client() -> (TlsAcceptor, ClientConnection) {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a valid name");
     let keystore = std::env::temp_dir().join(format!("millrace-{}.pem", uuid::Uuid::new_v4()));
     fs::write(&keystore, made.signing_key.serialize_pem() + &made.cert.pem()).expect("a file");
-    let acceptor = TlsAcceptor::new(TlsFiles {
-        keystore: keystore.clone(),
+    let acceptor = TlsAcceptor::new(TlsSettings {
+        keystore: KeyStore {
+            certificates: Source::File(keystore.clone()),
+            key: None,
+            password: None,
+            key_password: None,
+        },
         truststore: None,
         client_auth: ClientAuth::None,
-        allows_tls12: false,
+        policy: Policy {
+            allows_tls12: false,
+            allows_tls13: true,
+            cipher_suites: Vec::new(),
+        },
     });
     fs::remove_file(keystore).expect("it is there");
     let mut roots = RootCertStore::empty();
@@ -59,8 +70,8 @@ fn records_for(pieces: Vec<Bytes>) -> usize {
         let mut stream = Listener::from(socket).accept().await.expect("a connection");
         let session = tls::accept(&Arc::new(acceptor), &mut stream, async || ()).await;
         let (reader, mut writer) = listener::split(stream, Some(session.expect("a handshake")), 1 << 20);
-        writer
-            .send_pieces(VecDeque::from(pieces))
+        let mut unsent = VecDeque::from(pieces);
+        poll_fn(|cx| writer.poll_send(cx, &mut unsent))
             .await
             .expect("the client reads");
         let sent = reader.traffic().bytes();

@@ -57,13 +57,8 @@ struct Failures {
 
 impl Cache {
     /// `None` if the caller should look the type up, and [`insert`](Self::insert) the result. `now` is
-    /// not called for a type that has a decoder.
-    pub fn get(&self, id: TypeId, now: impl FnOnce() -> Instant) -> Option<Loaded> {
-        self.get_in(None, id, now)
-    }
-
-    /// As [`get`](Self::get), among the types of one subject.
-    pub fn get_in(&self, subject: Option<&Subject>, id: TypeId, now: impl FnOnce() -> Instant) -> Option<Loaded> {
+    /// not called for a type that has a decoder. Each subject has its own types.
+    pub fn get(&self, subject: Option<&Subject>, id: TypeId, now: impl FnOnce() -> Instant) -> Option<Loaded> {
         let key = (subject.cloned(), id);
         let entry = self.entries.get(&key);
         if let Some((Ok(decoder), _)) = entry {
@@ -79,12 +74,7 @@ impl Cache {
     }
 
     /// Notes the result of a lookup that took from `began` until `now`.
-    pub fn insert(&mut self, id: TypeId, result: Result<Decoder, String>, began: Instant, now: Instant) -> Loaded {
-        self.insert_in(None, id, result, began, now)
-    }
-
-    /// As [`insert`](Self::insert), among the types of one subject.
-    pub fn insert_in(
+    pub fn insert(
         &mut self,
         subject: Option<&Subject>,
         id: TypeId,

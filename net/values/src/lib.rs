@@ -26,6 +26,6 @@ pub use self::{
     decoder::{Decoder, ValueType},
     error::{SchemaError, ValueError},
     frame::{Framed, Part, SchemaId, TypeId},
-    registry::{load, load_in},
+    registry::load,
     subject::Subject,
 };

@@ -38,21 +38,13 @@ struct Reference {
     version: i32,
 }
 
-/// Gets a schema and its references, and prepares them for decoding. `get` returns the body of a
-/// successful GET request for a path below the registry's address, such as `/schemas/ids/7`.
+/// Gets a schema and its references from the context in which `subject` has this id, and prepares
+/// them for decoding. `get` returns the body of a successful GET request for a path below the
+/// registry's address, such as `/schemas/ids/7`, or `None` for HTTP status 404.
 ///
 /// # Errors
 /// [`SchemaError`] if a request fails, or the schema is invalid or exceeds a limit.
-pub fn load(id: SchemaId, mut get: impl FnMut(&str) -> Result<Vec<u8>, String>) -> Result<Decoder, SchemaError> {
-    load_in(None, id, |path| get(path).map(Some))
-}
-
-/// As [`load`], from the context in which `subject` has this id. `get` returns `None` if the
-/// registry responds with HTTP status 404.
-///
-/// # Errors
-/// [`SchemaError`] if a request fails, or the schema is invalid or exceeds a limit.
-pub fn load_in(
+pub fn load(
     subject: Option<&Subject>,
     id: SchemaId,
     get: impl FnMut(&str) -> Result<Option<Vec<u8>>, String>,

@@ -95,7 +95,7 @@ pub fn open(peers: &Rc<Peers>, ports: &Ports, credentials: Option<&Arc<NodeCrede
     let used = credentials.current();
     // Every shard of every leader may send a backlog at once.
     let unread_bytes = peers.context.settings().memory.0 / 8 / ports.len() as u64;
-    let endpoint = Rc::new(Endpoint::with_budget(socket, &used.credentials, Some(unread_bytes))?);
+    let endpoint = Rc::new(Endpoint::new(socket, &used.credentials, Some(unread_bytes))?);
     *peers.endpoint.borrow_mut() = Some(Rc::clone(&endpoint));
     let (context, credentials, e) = (Rc::clone(&peers.context), Arc::clone(credentials), Rc::clone(&endpoint));
     millrace_runtime::spawn(async move {

@@ -251,9 +251,11 @@ pub(crate) async fn record_times(
     let (mut goes_on, mut turn) = (true, 0);
     while goes_on && let Some(piece) = pieces.next_piece()? {
         turn += piece.len();
-        walk.push(piece, &mut |delta, timestamp| {
-            goes_on = goes_on && visit(delta, timestamp)
-        })?;
+        walk.push(
+            piece,
+            &mut |delta, timestamp, _| goes_on = goes_on && visit(delta, timestamp),
+            &mut (),
+        )?;
         if turn >= TURN {
             turn = 0;
             context.host.yield_now().await;

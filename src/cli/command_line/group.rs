@@ -13,13 +13,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytestring::ByteString;
 use clap::Subcommand;
 use millrace_broker::share::partitions::jobs::Jobs;
-use millrace_client::requests::{
-    ClientError, Cluster, assignors,
-    attempts::Attempts,
-    committed,
-    error::explain,
-    offsets::{self, EARLIEST, LATEST, Place},
-    terminal::escaped,
+use millrace_client::{
+    assignors,
+    requests::{
+        ClientError, Cluster,
+        attempts::Attempts,
+        committed,
+        error::explain,
+        offsets::{self, EARLIEST, LATEST, Place},
+        terminal::escaped,
+    },
 };
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -375,7 +378,7 @@ fn partitions(
     let mut unanswered = 0;
     for (topic, members) in members {
         let numbers: BTreeSet<i32> = members.keys().copied().collect();
-        let ends = match offsets::list_within(cluster, &topic, &numbers, LATEST, &mut attempts) {
+        let ends = match offsets::list(cluster, &topic, &numbers, LATEST, &mut attempts) {
             // It was deleted after the group had read it.
             Err(ClientError::UnknownTopic(_)) => BTreeMap::new(),
             ends => {
@@ -390,7 +393,7 @@ fn partitions(
         let starts = if is_shared || uncommitted.is_empty() {
             BTreeMap::new()
         } else {
-            match offsets::list_within(cluster, &topic, &uncommitted, EARLIEST, &mut attempts) {
+            match offsets::list(cluster, &topic, &uncommitted, EARLIEST, &mut attempts) {
                 Err(ClientError::UnknownTopic(_)) => BTreeMap::new(),
                 starts => starts?,
             }

@@ -441,8 +441,8 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     let partitions = cluster.topic(&topic)?.partitions;
     let numbers: BTreeSet<i32> = partitions.iter().map(|p| p.partition_index).collect();
     let mut attempts = Attempts::new(offsets::ELECTION);
-    let starts = offsets::list_within(cluster, &topic, &numbers, EARLIEST, &mut attempts)?;
-    let ends = offsets::list_within(cluster, &topic, &numbers, LATEST, &mut attempts)?;
+    let starts = offsets::list(cluster, &topic, &numbers, EARLIEST, &mut attempts)?;
+    let ends = offsets::list(cluster, &topic, &numbers, LATEST, &mut attempts)?;
     let settings = config::describe(cluster, Kind::Topic, name)?;
     // The table shows which partitions have no leader at all.
     let led = partitions.iter().filter(|p| p.leader_id >= 0);

@@ -11,7 +11,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use millrace_client::requests::{ClientError, Security, Target, tell, terminal::escaped};
+use millrace_client::{
+    Security,
+    requests::{ClientError, Target, tell, terminal::escaped},
+};
 use millrace_net::address;
 
 use super::{

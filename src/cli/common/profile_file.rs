@@ -17,7 +17,10 @@ use millrace_broker::{
     address,
     peers::credentials::{CredentialsError, replace},
 };
-use millrace_client::requests::{ClientError, Security, attempts::Attempts, terminal::escaped};
+use millrace_client::{
+    Security,
+    requests::{ClientError, attempts::Attempts, terminal::escaped},
+};
 use millrace_net::text;
 use thiserror::Error;
 use toml::{Table, Value};

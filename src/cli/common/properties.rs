@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, path::Path};
 
 use millrace_client::{
-    Error,
-    requests::{ClientError, Security, tell},
+    Error, Security,
+    requests::{ClientError, tell},
     security::check_spelling,
 };
 use millrace_net::settings::properties;

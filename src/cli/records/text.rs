@@ -6,7 +6,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace_client::requests::{records::Record, terminal::escaped};
+use millrace_client::requests::terminal::escaped;
+use millrace_records::Record;
 use thiserror::Error;
 
 /// What is wrong with a text.

@@ -39,7 +39,7 @@ pub(crate) fn run(data: &[u8]) {
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let record = millrace_client::requests::records::Record {
+    let record = millrace_records::Record {
         timestamp: 5,
         key: Some("key".into()),
         value: None,
@@ -48,6 +48,6 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     vec![
         Cursor::new(TOPIC, 0, PARTITIONS, Start::Time(9)).encode().into(),
         vec![1, 2, 0, 1, 2, 3, 4, 5, 6, 7, 8, 0, 200, 1],
-        millrace_client::requests::records::encode(&vec![record; 4], (-1, -1), -1).to_vec(),
+        millrace_records::writer::encode(&vec![record; 4], (-1, -1), -1).to_vec(),
     ]
 }

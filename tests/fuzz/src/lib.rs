@@ -319,7 +319,7 @@ fn sound_batch(data: &[u8]) -> Option<Vec<u8>> {
 fn walk(info: &BatchInfo, plain: &[u8]) -> Result<Times, BatchError> {
     let mut walk = RecordWalk::new(info);
     for piece in plain.chunks(7) {
-        walk.push(piece, &mut |_, _| {})?;
+        walk.push(piece, &mut |_, _, _| {}, &mut ())?;
     }
     walk.finish()
 }

@@ -28,8 +28,8 @@ pub(crate) fn values(data: &[u8]) {
     let references = &references[..usize::from(!reference.is_empty())];
     let root = json!({ "schemaType": kind, "schema": schema, "references": references });
     let mut responses = [root, json!({ "schema": text(reference) })].into_iter();
-    let respond = |_: &str| Ok(responses.next().expect("one request for each").to_string().into());
-    if let Ok(decoder) = load(SchemaId::Number(1), respond) {
+    let respond = |_: &str| Ok(Some(responses.next().expect("one request for each").to_string().into()));
+    if let Ok(decoder) = load(None, SchemaId::Number(1), respond) {
         decode(&decoder, value);
     }
 }
@@ -40,9 +40,9 @@ pub(crate) fn responses(data: &[u8]) {
     let respond = |path: &str| {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/%-_.?=".contains(&byte);
         assert!(path.bytes().all(is_plain) && !path.contains("/../"), "{path}");
-        bodies.next().map(Vec::from).ok_or_else(String::new)
+        bodies.next().map(Vec::from).ok_or_else(String::new).map(Some)
     };
-    if let Ok(decoder) = load(SchemaId::Number(1), respond) {
+    if let Ok(decoder) = load(None, SchemaId::Number(1), respond) {
         decode(&decoder, &[0]);
     }
 }

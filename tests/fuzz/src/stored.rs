@@ -26,7 +26,9 @@ fn read(bytes: &[u8]) {
     let plain = &bytes[BATCH_HEADER_LEN..len];
     let records: Result<Vec<_>, _> = stored::records(plain, &info).collect();
     let mut walk = RecordWalk::stored(&info);
-    let pushed = plain.chunks(7).try_for_each(|piece| walk.push(piece, &mut |_, _| {}));
+    let pushed = plain
+        .chunks(7)
+        .try_for_each(|piece| walk.push(piece, &mut |_, _, _| {}, &mut ()));
     assert_eq!(pushed.and_then(|()| walk.finish()).is_ok(), records.is_ok());
     if let Ok(records) = records {
         assert!(records.is_sorted_by(|a, b| a.offset_delta < b.offset_delta));

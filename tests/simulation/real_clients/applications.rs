@@ -4,8 +4,9 @@ use std::{collections::VecDeque, rc::Rc, time::Duration};
 
 use millrace_client::{
     ConsumerConfig, Delivery, Error, ProducerConfig, Raw,
-    consumer::{Batch, ConsumerMachine, Event, Isolation, Reset, Seek, TopicPartition},
-    producer::{ProducerMachine, Record, Recovery},
+    consumer::{Batch, Event, Isolation, Reset, Seek, TopicPartition},
+    driver::{ConsumerMachine, ProducerMachine},
+    producer::{Record, Recovery},
 };
 
 use super::{

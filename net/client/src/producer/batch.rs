@@ -157,7 +157,7 @@ impl Batch {
             headers: record.all_headers(),
         };
         let write_value = |out: &mut BytesMut| record.value.map_or(Ok(()), |it| it.encode(ValueWriter::new(out)));
-        let written = writer::append_with_headers(
+        let written = writer::append_in_place(
             &mut self.plain,
             &envelope,
             type_headers.as_ref().map_or((0, &[]), TypeHeaders::encoded),

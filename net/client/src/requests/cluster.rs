@@ -19,7 +19,7 @@ use millrace_wire::{
     },
 };
 
-use super::{attempts::Attempts, connection::Connection, error::ClientError, security::Target};
+use super::{Target, attempts::Attempts, connection::Connection, error::ClientError};
 
 /// How long a command waits for a leader or a coordinator before it gives up: longer than an
 /// election, and than `broker.session.timeout.ms`, after which a node that is cut off is replaced.

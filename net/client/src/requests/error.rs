@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use millrace_wire::{address::AddressError, kafka::errors::ResponseError};
 use thiserror::Error;
 
-use super::{records::RecordsError, terminal::escaped};
+use super::terminal::escaped;
 
 /// Why a command failed.
 #[derive(Debug, Error)]
@@ -84,16 +84,6 @@ pub enum ClientError {
     /// The response is no valid one.
     #[error("the broker's response cannot be read: {0}")]
     Response(String),
-    /// Fetched records cannot be read.
-    #[error("partition {partition} of topic {topic} has records that cannot be read: {reason}")]
-    Records {
-        /// The topic.
-        topic: ByteString,
-        /// The partition.
-        partition: i32,
-        /// What is wrong with them.
-        reason: RecordsError,
-    },
     /// There is no such topic.
     #[error("topic {0} does not exist: `millrace topic list` shows all, `millrace topic create {0}` creates it")]
     UnknownTopic(ByteString),

@@ -1,10 +1,9 @@
 //! Blocking requests, one at a time on one thread: what Millrace's administrative commands use.
 //!
-//! [`connection`] is one connection, in the versions that both sides know, secured as [`security`]
-//! says; [`cluster`] finds the broker that a request is for. On these stand [`offsets`],
-//! [`committed`] and [`transactions`].
-//! [`records`] does no I/O; [`attempts`] says how often something is tried; [`terminal`] prints for
-//! people.
+//! [`connection`] is one connection, in the versions that both sides know, secured as its
+//! [`Target`] says; [`cluster`] finds the broker that a request is for. On these stand
+//! [`offsets`], [`committed`] and [`transactions`].
+//! [`attempts`] says how often something is tried; [`terminal`] prints for people.
 //!
 //! Beside them, [`wire`] is for load generators, which own their sockets and pipeline requests.
 
@@ -14,7 +13,6 @@ pub mod committed;
 pub mod connection;
 pub mod error;
 pub mod offsets;
-pub mod records;
 pub mod terminal;
 pub mod transactions;
 pub mod wire;
@@ -24,8 +22,4 @@ pub use connection::Connection;
 pub use error::ClientError;
 pub use terminal::tell;
 
-// The broker's crate exports this module as `millrace::client`, with these paths in it.
-pub use crate::{
-    assignors, isolation, partitioner, security,
-    security::{Security, Target},
-};
+pub use crate::security::Target;

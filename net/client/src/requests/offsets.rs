@@ -18,8 +18,8 @@ use super::{
     attempts::Attempts,
     cluster::Cluster,
     error::{ClientError, is_passing},
-    isolation::Isolation,
 };
+use crate::isolation::Isolation;
 
 /// How long partitions without a leader are waited for: several times the election after a
 /// process died.
@@ -69,25 +69,12 @@ impl FromStr for Place {
 }
 
 /// The offset of a time, [`EARLIEST`] or [`LATEST`] in each partition; −1 if no record is as late.
-/// Partitions without a leader are left out.
+/// Partitions without a leader are left out. Several topics or times may share their `attempts`:
+/// once those are used up, leaders that did not respond are not asked again.
 ///
 /// # Errors
 /// [`ClientError`].
 pub fn list(
-    cluster: &mut Cluster,
-    topic: &ByteString,
-    partitions: &BTreeSet<i32>,
-    time: i64,
-) -> Result<BTreeMap<i32, i64>, ClientError> {
-    list_within(cluster, topic, partitions, time, &mut Attempts::new(ELECTION))
-}
-
-/// As [`list`], for one of several topics or times, which share their `attempts`. Once those are
-/// used up, leaders that did not respond are not asked again.
-///
-/// # Errors
-/// [`ClientError`].
-pub fn list_within(
     cluster: &mut Cluster,
     topic: &ByteString,
     partitions: &BTreeSet<i32>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_client::{
     Admin, Config, Error, ResponseError,
     admin::{NewTopic, OffsetSpec},
-    requests::{self, Target},
+    requests::Target,
 };
 
 use crate::broker::{Cluster, eventually, unique};
@@ -135,7 +135,7 @@ fn the_settings_of_the_commands_convert_and_host_names_resolve() {
     std::fs::write(&file, "client.id=from-the-file\n").expect("written");
     let config = Config::from(&Target {
         bootstrap: format!("PLAINTEXT://{}", cluster.bootstrap().replace("127.0.0.1", "localhost")),
-        security: requests::Security::load(&file).expect("valid").into(),
+        security: millrace_client::Security::load(&file).expect("valid").into(),
     });
     assert!(format!("{config:?}").contains("from-the-file"));
     let topic = Admin::new(&config)

@@ -10,7 +10,8 @@ use std::{
 use bytes::{Buf, Bytes, BytesMut};
 use millrace_client::{
     Config, Consumer, ConsumerConfig, ResponseError, Transport,
-    consumer::{ConsumerMachine, Event, Seek, TopicPartition},
+    consumer::{Event, Seek, TopicPartition},
+    driver::ConsumerMachine,
     network::{Action, ConnectionId, Machine, Network},
 };
 use millrace_records::writer::BatchWriter;

@@ -12,18 +12,24 @@ fn id(number: u32) -> TypeId {
 }
 
 fn failure(cache: &Cache, number: u32, now: Instant) -> Option<String> {
-    Some(cache.get(id(number), || now)?.expect_err("a failure").to_string())
+    Some(cache.get(None, id(number), || now)?.expect_err("a failure").to_string())
 }
 
 #[test]
 fn a_failure_expires_and_a_decoder_does_not() {
     let (mut cache, start) = (Cache::default(), Instant::now());
-    _ = cache.insert(id(1), Err("down".into()), start, start);
+    _ = cache.insert(None, id(1), Err("down".into()), start, start);
     assert_eq!(failure(&cache, 1, start + 9 * SECOND).as_deref(), Some("down"));
     assert_eq!(failure(&cache, 2, start), None);
     assert_eq!(failure(&cache, 1, start + 10 * SECOND), None);
-    _ = cache.insert(id(1), Ok(decoder("JSON", "{}", &[]).expect("valid")), start, start);
-    assert!(matches!(cache.get(id(1), || unreachable!()), Some(Ok(_))));
+    _ = cache.insert(
+        None,
+        id(1),
+        Ok(decoder("JSON", "{}", &[]).expect("valid")),
+        start,
+        start,
+    );
+    assert!(matches!(cache.get(None, id(1), || unreachable!()), Some(Ok(_))));
 }
 
 #[test]
@@ -33,7 +39,7 @@ fn one_slow_failure_or_many_quick_ones_pause_lookups() {
         let (mut cache, end) = (Cache::default(), start + each);
         for number in 0..count {
             assert_eq!(failure(&cache, number, start), None);
-            _ = cache.insert(id(number), Err("down".into()), start, end);
+            _ = cache.insert(None, id(number), Err("down".into()), start, end);
         }
         let paused = failure(&cache, 999, end + 29 * SECOND).expect("a pause");
         assert!(
@@ -51,8 +57,8 @@ fn subjects_share_no_schema_and_only_the_pause_after_a_hang() {
         [("a", Part::Key), ("a", Part::Value), ("b", Part::Key)].map(|(topic, part)| Subject::of(topic, part));
     let [keys, values, _] = subjects.each_ref().map(Some);
     let is_settled =
-        |cache: &Cache, number| (subjects.each_ref()).map(|it| cache.get_in(Some(it), id(number), || now).is_some());
-    _ = cache.insert_in(
+        |cache: &Cache, number| (subjects.each_ref()).map(|it| cache.get(Some(it), id(number), || now).is_some());
+    _ = cache.insert(
         values,
         id(500),
         Ok(decoder("JSON", "{}", &[]).expect("valid")),
@@ -61,10 +67,10 @@ fn subjects_share_no_schema_and_only_the_pause_after_a_hang() {
     );
     assert_eq!(is_settled(&cache, 500), [false, true, false]);
     for number in 0..200 {
-        _ = cache.insert_in(keys, id(number), Err("unknown".into()), now, now);
+        _ = cache.insert(keys, id(number), Err("unknown".into()), now, now);
     }
     assert_eq!(is_settled(&cache, 999), [true, false, false]);
-    _ = cache.insert_in(values, id(1), Err("no response".into()), now, now + 5 * SECOND);
+    _ = cache.insert(values, id(1), Err("no response".into()), now, now + 5 * SECOND);
     assert_eq!(is_settled(&cache, 999), [true; 3]);
 }
 
@@ -76,6 +82,7 @@ fn the_oldest_schemas_make_room() {
         json!({ "type": "enum", "name": "E", "symbols": (0..25_000).map(|n| format!("s{n}")).collect::<Vec<_>>() });
     for number in 0..3 {
         _ = cache.insert(
+            None,
             id(number),
             Ok(decoder("AVRO", &schema.to_string(), &[]).expect("valid")),
             now,
@@ -83,7 +90,7 @@ fn the_oldest_schemas_make_room() {
         );
     }
     assert_eq!(
-        [0, 1, 2].map(|number| cache.get(id(number), || now).is_some()),
+        [0, 1, 2].map(|number| cache.get(None, id(number), || now).is_some()),
         [false, true, true]
     );
 }

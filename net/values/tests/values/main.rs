@@ -25,7 +25,11 @@ fn decoder(kind: &str, schema: &str, references: &[(&str, &str)]) -> Result<Deco
     }
     let root = json!({ "schemaType": kind, "schema": schema, "references": named });
     responses.insert("/schemas/ids/1".to_owned(), root);
-    on_small_stack(|| load(SchemaId::Number(1), |path| Ok(responses[path].to_string().into())))
+    on_small_stack(|| {
+        load(None, SchemaId::Number(1), |path| {
+            Ok(Some(responses[path].to_string().into()))
+        })
+    })
 }
 
 /// The type's name and the JSON of a value with the id 1.

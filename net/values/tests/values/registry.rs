@@ -1,17 +1,16 @@
-use millrace_values::{Part, SchemaError, SchemaId, Subject, limits::REFERENCES_MAX, load, load_in};
+use millrace_values::{Part, SchemaError, SchemaId, Subject, limits::REFERENCES_MAX, load};
 use serde_json::json;
 
 /// Loads from a registry in which each schema refers to the subject that `next` names for the number
 /// of requests so far. Returns the paths that were requested, too.
 fn follow(next: impl Fn(usize) -> Option<String>) -> (Option<SchemaError>, Vec<String>) {
     let mut paths = Vec::new();
-    let loaded = load(SchemaId::Number(7), |path| {
+    let loaded = load(None, SchemaId::Number(7), |path| {
         let references =
             next(paths.len()).map(|subject| [json!({ "name": subject, "subject": subject, "version": 3 })]);
         paths.push(path.to_owned());
-        Ok(json!({ "schema": "\"int\"", "references": references })
-            .to_string()
-            .into())
+        let response = json!({ "schema": "\"int\"", "references": references });
+        Ok(Some(response.to_string().into()))
     });
     (loaded.err(), paths)
 }
@@ -45,7 +44,7 @@ fn references_are_in_the_context_of_their_schema_unless_they_name_one() {
         ("/subjects/%3A.eu%3Ac/versions/1?deleted=true", schema("", &[])),
     ]
     .into_iter();
-    let loaded = load_in(Some(&Subject::of("t", Part::Key)), SchemaId::Number(7), |path| {
+    let loaded = load(Some(&Subject::of("t", Part::Key)), SchemaId::Number(7), |path| {
         let (expected, response) = responses.next().expect("no further request");
         assert_eq!(path, expected);
         Ok(Some(response.to_string().into()))
@@ -66,7 +65,8 @@ fn references_end() {
 
 #[test]
 fn other_responses_are_refused_in_few_words() {
-    let refusal = |body: String| load(SchemaId::Number(7), |_| Ok(body.clone().into())).expect_err("no schema");
+    let refusal =
+        |body: String| load(None, SchemaId::Number(7), |_| Ok(Some(body.clone().into()))).expect_err("no schema");
     assert!(matches!(refusal("<html>".into()), SchemaError::Response { .. }));
     let unknown = refusal(json!({ "schema": "", "schemaType": "X".repeat(100_000) }).to_string());
     assert!(unknown.to_string().len() < 400, "{unknown}");

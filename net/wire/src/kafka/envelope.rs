@@ -182,26 +182,15 @@ pub fn encode<Q: ApiRequest>(
     })
 }
 
-/// As [`encode`], in pieces: large records are not copied.
-///
-/// # Errors
-/// As [`encode`].
-pub fn encode_pieces<Q: ApiRequest>(
-    response: &Q::Response,
-    version: i16,
-    correlation_id: i32,
-) -> Result<Encoded<Vec<Bytes>>, EncodeError> {
-    encode_continued::<Q>(response, Continuations::default(), version, correlation_id)
-}
-
-/// As [`encode_pieces`], for a response whose records are in pieces already.
+/// As [`encode`], in pieces: large records are not copied. `continuations` has the rest of those
+/// that are in pieces already.
 ///
 /// # Errors
 /// As [`encode`].
 ///
 /// # Panics
 /// The response does not have each field of `continuations` once.
-pub fn encode_continued<Q: ApiRequest>(
+pub fn encode_pieces<Q: ApiRequest>(
     response: &Q::Response,
     continuations: Continuations,
     version: i16,

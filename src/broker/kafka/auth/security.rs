@@ -193,7 +193,7 @@ impl Security {
 }
 
 fn acceptor(settings: &BrokerSettings, protocol: &'static str) -> Result<TlsAcceptor, SecurityError> {
-    Ok(TlsAcceptor::with_settings(TlsSettings {
+    Ok(TlsAcceptor::new(TlsSettings {
         keystore: settings.key_store()?.ok_or(SecurityError::NoKeystore(protocol))?,
         truststore: match settings.ssl_client_auth {
             SslClientAuth::None => None,

@@ -270,8 +270,8 @@ impl<'a> InvalidRecords<'a> {
         let mut ids = self.ids.take();
         let mut note = |index, time, has_key| self.note(index, time, has_key);
         let walked = match ids.as_deref_mut() {
-            Some(ids) => walk.push_with_fields(piece, &mut note, ids),
-            None => walk.push_with_keys(piece, &mut note),
+            Some(ids) => walk.push(piece, &mut note, ids),
+            None => walk.push(piece, &mut note, &mut ()),
         };
         self.ids = ids;
         walked

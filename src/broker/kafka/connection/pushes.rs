@@ -279,7 +279,7 @@ impl<P: NodePlatform> Pusher<P> {
                 responses: push.topics,
                 ..Default::default()
             };
-            let pieces = envelope::encode_continued::<SubscribeRequest>(
+            let pieces = envelope::encode_pieces::<SubscribeRequest>(
                 &response,
                 push.continuations,
                 self.version,

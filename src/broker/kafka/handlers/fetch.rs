@@ -80,7 +80,7 @@ pub(crate) async fn handle_next(
     watch: &mut FetchWatch,
 ) -> Reply {
     let encode = |response: &FetchResponse, continuations: Continuations, permit: Permit| {
-        let pieces = envelope::encode_continued::<FetchRequest>(response, continuations, version, correlation_id);
+        let pieces = envelope::encode_pieces::<FetchRequest>(response, continuations, version, correlation_id);
         Reply::encoded(service, Api::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))
     };
     let without_records = |response| encode(&response, Continuations::default(), service.answers.nothing());

@@ -17,6 +17,7 @@ use millrace_net::kafka::{
         ShareFetchRequest, ShareFetchResponse,
         share_fetch::{AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse},
     },
+    wire::Continuations,
 };
 
 use crate::{
@@ -97,7 +98,8 @@ pub(crate) async fn handle_next(
         (None, _) => serve(service, peer, held, request, watch).await.map_err(refusal),
     };
     let (response, permit) = served.unwrap_or_else(|refused| (refused, service.answers.nothing()));
-    let pieces = envelope::encode_pieces::<ShareFetchRequest>(&response, version, correlation_id);
+    let pieces =
+        envelope::encode_pieces::<ShareFetchRequest>(&response, Continuations::default(), version, correlation_id);
     Reply::encoded(service, Api::ShareFetch, pieces, |pieces| Reply::Pieces(pieces, permit))
 }
 

@@ -237,8 +237,7 @@ mod tests {
             let mut ids = BatchIds::new(false, true);
             let mut walk = RecordWalk::new(&info);
             for piece in batch[BATCH_HEADER_LEN..].chunks(piece_bytes) {
-                walk.push_with_fields(piece, &mut |_, _, _| {}, &mut ids)
-                    .expect("valid");
+                walk.push(piece, &mut |_, _, _| {}, &mut ids).expect("valid");
             }
             let [keys, values] = ids.finish();
             assert_eq!(values.runs, expected, "pieces of {piece_bytes} bytes");

@@ -4,7 +4,10 @@ use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use clap::{ArgGroup, ArgMatches, CommandFactory, Parser};
 use millrace_cli_records::consume::{Column, Following, Formatter};
-use millrace_client::requests::{ClientError, Cluster, isolation::Isolation, offsets::Place, tell};
+use millrace_client::{
+    consumer::Isolation,
+    requests::{ClientError, Cluster, offsets::Place, tell},
+};
 
 use super::{
     connect::{CHECK_WAIT, Client, IN_ERRORS, WORK_WAIT},

@@ -210,10 +210,10 @@ fn cached(
     id: TypeId,
     load: impl FnOnce() -> Result<Decoder, String>,
 ) -> Loaded {
-    cache.get_in(subject, id, Instant::now).unwrap_or_else(|| {
+    cache.get(subject, id, Instant::now).unwrap_or_else(|| {
         let began = Instant::now();
         let loaded = load();
-        cache.insert_in(subject, id, loaded, began, Instant::now())
+        cache.insert(subject, id, loaded, began, Instant::now())
     })
 }
 

@@ -27,11 +27,10 @@ use millrace_cli_common::{
 };
 use millrace_client::{
     Config, Consumer, ConsumerConfig, ShareConfig, ShareConsumer,
-    consumer::{Seek, TopicPartition},
+    consumer::{Isolation, Seek, TopicPartition},
     requests::{
         ClientError, Cluster, Target,
         cluster::PATIENCE,
-        isolation::Isolation,
         offsets::{self, Place},
         tell,
     },

@@ -6,10 +6,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_client::{
-    consumer::{Position, TopicPartition},
-    requests::isolation::Isolation,
-};
+use millrace_client::consumer::{Isolation, Position, TopicPartition};
 use uuid::Uuid;
 
 /// The partitions that are read, by topic.

@@ -226,7 +226,7 @@ impl Decoding {
         }
         let index = usize::from(matches!(part, Part::Key));
         let subject = matches!(id, TypeId::Schema(_)).then_some(&self.subjects[index]);
-        let loaded = self.types.cache(id).get_in(subject, id, Instant::now);
+        let loaded = self.types.cache(id).get(subject, id, Instant::now);
         if loaded.is_none() {
             let missing = &mut self.missing.lock().unwrap_or_else(PoisonError::into_inner)[index];
             let wanted = (subject.cloned(), id);

@@ -8,7 +8,7 @@ use std::{
 };
 
 use millrace_broker::shard::view::View;
-use millrace_client::requests::isolation::Isolation;
+use millrace_client::consumer::Isolation;
 use millrace_layout::{Description, LayoutId, TOPIC};
 use millrace_values::{Decoder, TypeId};
 
@@ -54,7 +54,7 @@ async fn look_up(console: Rc<Console>, reader: Reader, wanted: Missing) {
         TypeId::Layout(_) => lookups.layout_turn.acquire(1).await,
     };
     // Lookups may have been paused while this one waited.
-    let is_wanted = lookups.types.cache(id).get_in(subject, id, Instant::now).is_none();
+    let is_wanted = lookups.types.cache(id).get(subject, id, Instant::now).is_none();
     if is_wanted {
         let began = Instant::now();
         let loaded = match id {
@@ -67,7 +67,7 @@ async fn look_up(console: Rc<Console>, reader: Reader, wanted: Missing) {
         _ = lookups
             .types
             .cache(id)
-            .insert_in(subject, id, loaded, began, Instant::now());
+            .insert(subject, id, loaded, began, Instant::now());
     }
     lookups.pending.borrow_mut().remove(&wanted);
 }

@@ -3,7 +3,7 @@
 use std::{num::NonZeroUsize, rc::Rc};
 
 use hyper::StatusCode;
-use millrace_client::requests::isolation::Isolation;
+use millrace_client::consumer::Isolation;
 use serde::Serialize;
 use thiserror::Error;
 

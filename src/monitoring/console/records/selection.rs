@@ -8,7 +8,7 @@ use millrace_broker::{
     replication::calls::{self, Channel},
     shard::view::View,
 };
-use millrace_client::requests::isolation::Isolation;
+use millrace_client::consumer::Isolation;
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     metadata::{NodeId, PartitionImage, RECOVERY_LEVEL, TopicImage},

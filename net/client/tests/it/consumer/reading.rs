@@ -2,7 +2,8 @@
 
 use millrace_client::{
     Error,
-    consumer::{ConsumeError, ConsumerConfig, ConsumerMachine, Event, Isolation, Reset, Seek},
+    consumer::{ConsumeError, ConsumerConfig, Event, Isolation, Reset, Seek},
+    driver::ConsumerMachine,
     network::Network,
 };
 use millrace_records::{Marker, Outcome};

@@ -11,7 +11,8 @@ use bytestring::ByteString;
 use millrace_client::{
     Config, Error, Transport,
     assignors::{self, Subscription},
-    consumer::{Batch, ConsumerConfig, ConsumerMachine, Event, TopicPartition},
+    consumer::{Batch, ConsumerConfig, Event, TopicPartition},
+    driver::ConsumerMachine,
     network::{Action, ConnectionId, Endpoint, Machine, Network},
 };
 use millrace_records::{kafka_batch, writer::BatchWriter};

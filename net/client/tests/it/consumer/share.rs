@@ -5,8 +5,9 @@ use std::time::Duration;
 use millrace_client::{
     Error, ShareConfig, Value,
     consumer::ConsumeError,
+    driver::ShareMachine,
     network::Machine,
-    share::{Lease, ShareBatch, ShareMachine},
+    share::{Lease, ShareBatch},
     typed::{FINGERPRINT_HEADER, Fingerprint, Readable},
 };
 use millrace_wire::kafka::{apis::Api, errors::ResponseError};

@@ -5,8 +5,9 @@ use std::time::Duration;
 use millrace_client::{
     Error, ProduceError, ProducerConfig, ResponseError as E,
     consumer::{GroupMetadata, Offsets, Position, TopicPartition},
+    driver::ProducerMachine,
     network::Machine,
-    producer::{ProducerMachine, Recovery},
+    producer::Recovery,
 };
 use millrace_wire::kafka::apis::Api::{self, AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, Produce, TxnOffsetCommit};
 

@@ -9,8 +9,9 @@ use std::{
 use bytes::{Buf, Bytes, BytesMut};
 use millrace_client::{
     Config, Delivery, Error, ProducerConfig, Raw, ResponseError as E, Transport,
+    driver::ProducerMachine,
     network::{Action, ConnectionId, Endpoint, Machine, Network},
-    producer::{ProducerMachine, Record},
+    producer::Record,
 };
 use millrace_wire::kafka::apis::Api;
 
