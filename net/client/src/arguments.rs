@@ -14,7 +14,7 @@ pub enum Listed {}
 
 /// A topic's name: `&str`, `String` or `ByteString`, or a reference to one of them.
 pub trait TopicName<Form> {
-    #[doc(hidden)]
+    /// The name.
     fn into_name(self) -> ByteString;
 }
 
@@ -38,7 +38,7 @@ listed_names!(&&str, &String, &&String, &ByteString);
 
 /// A key: anything that is `AsRef<[u8]>`, or the `Option<&[u8]>` of a record that was read.
 pub trait Key<Form> {
-    #[doc(hidden)]
+    /// Its bytes; `None` for no key.
     fn as_key(&self) -> Option<&[u8]>;
 }
 

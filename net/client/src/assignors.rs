@@ -47,7 +47,6 @@ impl Assignor {
 
     /// Shares the partitions of topics, given by their numbers, among members.
     #[must_use]
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub fn assign(
         self,
         members: &BTreeMap<ByteString, Subscription>,

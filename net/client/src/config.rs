@@ -127,7 +127,6 @@ impl Config {
     }
 
     /// Whether the cluster may be gone for good, so that a failed connection is no reason for a warning.
-    #[doc(hidden)]
     pub fn expects_outage(mut self, is_expected: bool) -> Self {
         self.expects_outage = is_expected;
         self

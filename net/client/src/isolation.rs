@@ -35,7 +35,6 @@ impl FromStr for Isolation {
 impl Isolation {
     /// Its number in Fetch and ListOffsets.
     #[must_use]
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub fn level(self) -> i8 {
         match self {
             Self::ReadUncommitted => 0,

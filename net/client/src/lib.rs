@@ -26,14 +26,13 @@
 //! # Internals
 //!
 //! Each client is a state machine without I/O, so a simulation can run it. The feature `internals` shows
-//! the machines in this reference, with the modules `network`, `driver` and `requests`, on which
-//! Millrace's tests and commands build. Applications need none of them.
+//! the modules `driver`, which has the machines, `network` and `requests` in this reference. Millrace's
+//! tests and commands build on them. Applications need none of them.
 
 #![warn(missing_docs)]
 
 pub mod admin;
 mod arguments;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod assignors;
 mod calls;
 mod config;
@@ -42,8 +41,7 @@ pub mod consumer;
 pub mod driver;
 pub mod error;
 pub mod exactly_once;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod isolation;
+mod isolation;
 mod metrics;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod network;

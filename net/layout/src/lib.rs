@@ -23,7 +23,6 @@ pub use describe::{Layout, Part, Types};
 pub use description::{DESCRIPTION_BYTES_MAX, Description, DescriptionError, TOPIC};
 pub use id::{FINGERPRINT_HEADER, HEADER, LayoutId};
 pub use json::JsonError;
-// The derive's code reaches rkyv here, whatever the application calls that crate.
-#[doc(hidden)]
+/// The derive's code reaches rkyv here, whatever the application calls that crate.
 pub use rkyv;
 pub use shape::Shape;

@@ -66,7 +66,6 @@ enum Mode {
 ///
 /// Call [`Machine::step`] after every other call, after I/O, and at [`Machine::next_step`]. The methods
 /// are those of the consumer, except that none of them waits.
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub struct ConsumerMachine {
     network: Network,
     config: ConsumerConfig,

@@ -64,7 +64,6 @@ pub struct Partition {
 impl Partition {
     /// The route to its leader, if it has one.
     #[must_use]
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub fn route(&self, lane: Lane) -> Option<Route> {
         let core = self.leader_core;
         self.leader.map(|broker| Route { broker, core, lane })

@@ -57,7 +57,6 @@ pub struct Status {
 
 /// Stands for the records that were taken before [`ProducerMachine::start_flush`].
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub struct FlushMark(u64);
 
 #[derive(Debug)]
@@ -71,7 +70,6 @@ enum Mode {
 ///
 /// Call [`Machine::step`] after any other method, after I/O, and at [`Machine::next_step`]. Methods
 /// named `poll_` return `None` until they have a result, and are called again after a step.
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub struct ProducerMachine {
     network: Network,
     config: ProducerConfig,

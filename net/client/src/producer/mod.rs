@@ -18,7 +18,7 @@ mod failures;
 mod handle;
 mod idempotence;
 mod ledger;
-mod machine;
+pub(crate) mod machine;
 mod partition;
 mod record;
 mod requests;
@@ -30,7 +30,7 @@ mod transaction;
 pub use config::{Acks, Compression, ProducerConfig};
 pub use delivery::{Delivery, DeliveryFuture, Receipt};
 pub use handle::Producer;
-pub use machine::{FlushMark, ProducerMachine, Status};
+pub use machine::Status;
 pub use record::Record;
 
 pub use crate::{

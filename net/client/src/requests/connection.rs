@@ -182,7 +182,6 @@ impl Connection {
     ///
     /// # Errors
     /// As [`Self::call`].
-    #[doc(hidden)]
     pub fn serves<Q: ApiRequest>(&mut self) -> Result<bool, ClientError> {
         if !self.knows_extensions {
             let request = ApiVersionsRequest {

@@ -21,13 +21,11 @@ use self::file::{ClientFile, FileError};
 #[cfg(feature = "gssapi")]
 pub use self::kerberos::Kerberos;
 pub(crate) use self::sasl::{Exchange, Login, Opening};
-#[doc(hidden)]
 pub use self::spelling::check_spelling;
 use crate::error::Error;
 
 /// A cluster and how to connect to it.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub struct Target {
     /// `HOST:PORT` of its brokers, separated by commas.
     pub bootstrap: String,
@@ -157,7 +155,6 @@ impl Security {
 
     /// Whether it logs in by Kerberos.
     #[cfg(feature = "gssapi")]
-    #[doc(hidden)]
     #[must_use]
     pub fn has_kerberos(&self) -> bool {
         matches!(self.login, Some(Login::Kerberos(_)))
@@ -165,7 +162,6 @@ impl Security {
 
     /// Whether it does so with whatever ticket the process's user has.
     #[cfg(feature = "gssapi")]
-    #[doc(hidden)]
     #[must_use]
     pub fn uses_default_ticket_cache(&self) -> bool {
         matches!(&self.login, Some(Login::Kerberos(login)) if login.initiator.uses_default_cache())

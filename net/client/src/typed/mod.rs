@@ -58,7 +58,6 @@ pub trait Value: rkyv::Archive {
 }
 
 /// The function that returns a derived type's description, which is built at its first call.
-#[doc(hidden)]
 pub type Described = Option<fn() -> &'static Description>;
 
 /// Stands in place of a [`Value`](trait@Value) where values are plain bytes.

@@ -26,9 +26,10 @@ pub trait Versions: Readable<View = [u8]> {
     /// A [`Version`] of references to the archived types.
     type Version<'a>;
 
+    /// Finds out which of the types a value has.
+    ///
     /// # Safety
     /// [`Readable::lend`] of this tuple must have returned `lent` for the same headers.
-    #[doc(hidden)]
     unsafe fn version<'a>(lent: &'a [u8], headers: impl RecordHeaders<'a>) -> Self::Version<'a>;
 }
 

@@ -61,7 +61,6 @@ pub struct ShareStats {
 
 /// Names the verdicts that were given before a flush was started.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub struct FlushId(u64);
 
 /// A verdict on its way to the broker.

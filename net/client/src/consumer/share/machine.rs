@@ -40,7 +40,6 @@ const SHORT_WAIT: Duration = Duration::from_millis(50);
 /// Call [`Machine::step`] after every other call, after the use or drop of a lease or a batch,
 /// after I/O, and at [`Machine::next_step`]. The methods are those of the consumer, except that
 /// none waits.
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub struct ShareMachine {
     network: Network,
     config: ConsumerConfig,

@@ -21,8 +21,8 @@ mod config;
 mod demand;
 mod handle;
 mod lease;
-mod ledger;
-mod machine;
+pub(crate) mod ledger;
+pub(crate) mod machine;
 mod session;
 mod sources;
 
@@ -30,5 +30,4 @@ pub use batch::ShareBatch;
 pub use config::ShareConfig;
 pub use handle::ShareConsumer;
 pub use lease::Lease;
-pub use ledger::{FlushId, ShareStats};
-pub use machine::ShareMachine;
+pub use ledger::ShareStats;
