@@ -21,7 +21,7 @@ pub struct Decoder {
 }
 
 pub(crate) enum Format {
-    Avro(avro::Schema),
+    Avro(avro::Table),
     Protobuf(protobuf::Schema),
     Json { title: String },
     Rkyv(Description),

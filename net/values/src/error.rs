@@ -58,6 +58,37 @@ impl SchemaError {
     }
 }
 
+impl From<ParseError> for SchemaError {
+    fn from(error: ParseError) -> Self {
+        match error {
+            ParseError::Invalid { reason } => Self::invalid(reason),
+            ParseError::LongName => Self::LongName,
+        }
+    }
+}
+
+/// Why a text is not JSON, or no Avro schema.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum ParseError {
+    /// It is malformed.
+    #[error("{reason}")]
+    Invalid {
+        /// What is wrong. It can quote the whole text.
+        reason: String,
+    },
+    /// See [`NAME_BYTES_MAX`].
+    #[error("a name has more than {NAME_BYTES_MAX} bytes")]
+    LongName,
+}
+
+impl ParseError {
+    pub(crate) fn invalid(reason: impl Display) -> Self {
+        Self::Invalid {
+            reason: reason.to_string(),
+        }
+    }
+}
+
 /// Why a value cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ValueError {
@@ -96,7 +127,7 @@ pub(crate) fn quoted(text: impl Display) -> String {
     }
 }
 
-/// Counts the estimated memory of a schema before a library takes it.
+/// Counts the estimated memory of a schema before a parser takes it.
 #[derive(Default)]
 pub(crate) struct SchemaMemory(pub(crate) usize);
 

@@ -4,11 +4,13 @@
 //! [`Framed`] finds the id of a value's type: a schema in a Confluent-compatible registry, or an rkyv
 //! layout. [`load`] turns the registry's responses into a [`Decoder`], which a [`Cache`] keeps.
 //!
-//! Schemas and records are untrusted, and a panic or stack overflow ends the broker. The libraries
-//! therefore see only the parts of a schema that decoding needs, after those were measured against
-//! [`limits`]. No address in a schema or record is followed.
+//! Schemas and records are untrusted, and a panic or stack overflow ends the broker. A schema is
+//! therefore measured against [`limits`] before it is parsed. No address in a schema or record is
+//! followed.
+//!
+//! The schema registry reads schemas with [`avro`] and [`ordered_json`], too.
 
-mod avro;
+pub mod avro;
 mod cache;
 mod decoder;
 mod error;
@@ -16,6 +18,7 @@ mod frame;
 mod json;
 mod json_schema;
 pub mod limits;
+pub mod ordered_json;
 mod protobuf;
 mod registry;
 mod subject;
@@ -24,7 +27,7 @@ pub use self::protobuf::{Tokens as ProtobufTokens, built_in_file, measure_descri
 pub use self::{
     cache::{Cache, Loaded},
     decoder::{Decoder, ValueType},
-    error::{SchemaError, ValueError},
+    error::{ParseError, SchemaError, ValueError},
     frame::{Framed, Part, SchemaId, TypeId},
     registry::load,
     subject::Subject,

@@ -5,11 +5,11 @@
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 /// Schemas that one schema refers to, directly or not.
 pub const REFERENCES_MAX: usize = 100;
-/// Levels of definitions within definitions.
+/// Levels of Protobuf messages within messages. Avro has the 128 levels of JSON.
 pub const SCHEMA_DEPTH_MAX: usize = 32;
 /// Bytes of a name in a schema.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Estimated bytes of memory that the libraries may take for one schema and its references.
+/// Estimated bytes of memory that the parsers may take for one schema and its references.
 pub const SCHEMA_MEMORY_MAX: usize = 16 << 20;
 /// Levels of records, messages, arrays and maps in a value.
 pub const VALUE_DEPTH_MAX: usize = 64;

@@ -71,7 +71,7 @@ pub fn load(
         "AVRO" => {
             loading.follow(references, context)?;
             let texts = loading.references.iter().map(|(_, text)| text.as_str());
-            Format::Avro(avro::Schema::parse(texts, &root.schema, &mut memory)?)
+            Format::Avro(avro::Table::of(texts, &root.schema, &mut memory)?)
         }
         "PROTOBUF" => {
             loading.follow(references, context)?;

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use millrace_values::ParseError;
 use thiserror::Error;
 
 use crate::limits::{COMPARISON_DEPTH_MAX, NAME_BYTES_MAX, SCHEMA_BYTES_MAX, STEPS_MAX};
@@ -35,6 +36,15 @@ impl FormatError {
     pub(crate) fn invalid(reason: impl Display) -> Self {
         Self::Invalid {
             reason: shortened(reason),
+        }
+    }
+}
+
+impl From<ParseError> for FormatError {
+    fn from(error: ParseError) -> Self {
+        match error {
+            ParseError::Invalid { reason } => Self::invalid(reason),
+            ParseError::LongName => Self::LongName,
         }
     }
 }

@@ -1,6 +1,8 @@
 //! JSON in indented lines. A value that fits into its line stays there, so an Avro field is mostly one line.
 
-use super::{error::FormatError, json::Json, work::Budget};
+use millrace_values::ordered_json::{Json, Members};
+
+use super::{error::FormatError, work::Budget};
 
 /// Bytes of a value that stays in one line.
 const LINE_BYTES_MAX: usize = 100;
@@ -76,6 +78,6 @@ fn write_in_line(json: &Json, line: &mut String) -> bool {
     line.len() <= LINE_BYTES_MAX
 }
 
-fn is_field(members: &super::json::Members) -> bool {
+fn is_field(members: &Members) -> bool {
     members.contains_key("name")
 }

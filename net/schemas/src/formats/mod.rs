@@ -7,13 +7,13 @@
 mod avro;
 mod error;
 mod indented;
-mod json;
 mod json_schema;
 mod protobuf;
 mod work;
 
 use std::fmt::{self, Display};
 
+use millrace_values::ordered_json::Json;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
@@ -46,7 +46,7 @@ impl Format {
     pub(crate) fn indent(self, text: &str, budget: &mut Budget) -> Result<String, FormatError> {
         budget.spend(text.len() / BYTES_PER_STEP)?;
         match self {
-            Self::Avro | Self::Json => indented::indent(&json::Json::parse(text)?, budget),
+            Self::Avro | Self::Json => indented::indent(&Json::parse(text)?, budget),
             Self::Protobuf => Ok(text.to_owned()),
         }
     }

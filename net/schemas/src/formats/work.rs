@@ -2,20 +2,13 @@
 
 use std::fmt::Display;
 
+pub(crate) use millrace_values::avro::Strictness;
+
 use super::error::{FormatError, shortened};
 use crate::limits::STEPS_MAX;
 
 /// Reasons that one comparison lists.
 const BREAKS_MAX: usize = 10;
-
-/// How strictly a schema is checked.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Strictness {
-    /// For a schema that a client registers.
-    New,
-    /// For a schema that some registry has accepted, perhaps under other rules.
-    Stored,
-}
 
 /// The text of a schema that another one refers to.
 #[derive(Clone, Copy, Debug)]

@@ -1,23 +1,33 @@
-//! Avro. `apache-avro` parses and checks the [`outline`] of a schema, which then becomes a table of
-//! [`Node`]s. [`value`] reads a value by that table straight into JSON: the library's own reader
-//! builds a tree first, whose size only a setting for the whole process limits.
+//! Avro. [`parse()`] reads a schema into [`types`]. For decoding, those become a table of [`Node`]s,
+//! by which [`value`] reads a value straight into JSON.
+//!
+//! The crate `apache-avro` cannot do this: it drops the order of properties, which is part of a
+//! schema's identity, and builds a tree of each value, whose size only a setting for the whole process
+//! limits.
 
-mod names;
-mod outline;
+mod parse;
+pub mod types;
 mod value;
 
-use std::{collections::HashMap, fmt::Display};
-
-use apache_avro::schema::{self as parsed, InnerDecimalSchema, Name, UuidSchema};
-
+pub use self::parse::{Strictness, parse};
+use self::types::{Body, Definition, Type};
 pub(crate) use self::value::long;
 use crate::{
     error::{SchemaError, SchemaMemory, ValueError},
     json::Json,
+    ordered_json::{self, Members},
 };
 
-/// A schema whose names are resolved.
-pub(crate) struct Schema {
+/// Estimated bytes that the parser and the table take for an object of JSON.
+const OBJECT_BYTES: usize = 512;
+/// The same for an element of an array or a further member of an object.
+const ELEMENT_BYTES: usize = 256;
+/// Copies of a schema's text: without comments, as JSON, as types and in the table.
+const TEXT_COPIES: usize = 4;
+
+/// What decoding needs of a schema.
+pub(crate) struct Table {
+    /// The first ones are the schema's definitions, in their order.
     nodes: Vec<Node>,
     root: usize,
     name: String,
@@ -52,28 +62,28 @@ enum Node {
     Record(Vec<(String, usize)>),
 }
 
-impl Schema {
+impl Table {
     /// Each of `references` uses only the names of those before it.
-    pub(crate) fn parse<'a>(
-        references: impl Iterator<Item = &'a str>,
-        root: &'a str,
+    pub(crate) fn of<'a>(
+        references: impl Iterator<Item = &'a str> + Clone,
+        text: &'a str,
         memory: &mut SchemaMemory,
     ) -> Result<Self, SchemaError> {
-        let outline = outline::of(references.chain([root]), memory)?;
-        let parsed::Schema::Record(all) = parsed::Schema::parse(outline).map_err(invalid)? else {
-            unreachable!("the outline is a record");
-        };
-        let mut table = Table::default();
-        let (mut root, mut name) = (0, String::new());
-        for field in &all.fields {
-            root = table.add(&field.schema)?;
-            name = field.schema.name().map(|name| name.fullname(None)).unwrap_or_default();
+        for text in references.clone().chain([text]) {
+            memory.add(estimated_bytes(text))?;
         }
-        Ok(Self {
-            nodes: table.nodes,
-            root,
-            name: names::unescape(&name),
-        })
+        let schema = parse(text, references, Strictness::Stored)?;
+        // The places are taken first, because a record's fields may refer to the record.
+        let mut nodes = Vec::from_iter(schema.definitions.values().map(|_| Node::Null));
+        for (index, definition) in schema.definitions.values().enumerate() {
+            nodes[index] = defined(definition, &mut nodes);
+        }
+        let root = add(&schema.root, &mut nodes);
+        let name = match schema.root {
+            Type::Named(index) => schema.name(index).to_string(),
+            _ => String::new(),
+        };
+        Ok(Self { nodes, root, name })
     }
 
     /// Returns the name of the type.
@@ -90,67 +100,79 @@ impl Schema {
     }
 }
 
-/// An escaped name as a JSON string.
-fn quoted(name: &str) -> String {
-    serde_json::Value::from(names::unescape(name)).to_string()
+/// Signs within strings count too, since only the parser can tell strings from comments.
+fn estimated_bytes(text: &str) -> usize {
+    let of_sign = |byte| match byte {
+        b'{' => OBJECT_BYTES,
+        b'[' | b',' => ELEMENT_BYTES,
+        _ => 0,
+    };
+    TEXT_COPIES * text.len() + text.bytes().map(of_sign).sum::<usize>()
 }
 
-/// The error for a reason that has escaped names.
-fn invalid(reason: impl Display) -> SchemaError {
-    SchemaError::invalid(names::unescape(&reason.to_string()))
-}
-
-#[derive(Default)]
-struct Table<'a> {
-    nodes: Vec<Node>,
-    names: HashMap<&'a Name, usize>,
-}
-
-impl<'a> Table<'a> {
-    fn add(&mut self, schema: &'a parsed::Schema) -> Result<usize, SchemaError> {
-        use parsed::Schema as S;
-        if let S::Ref { name } = schema {
-            let unknown = || invalid(format_args!("the type {name} is not defined"));
-            return self.names.get(name).copied().ok_or_else(unknown);
+fn defined(definition: &Definition, nodes: &mut Vec<Node>) -> Node {
+    let properties = &definition.properties;
+    match &definition.body {
+        Body::Record { fields, .. } => {
+            let fields = fields.iter().enumerate().map(|(position, (name, field))| {
+                let comma = if position > 0 { "," } else { "" };
+                (format!("{comma}{}:", quoted(name)), add(&field.field_type, nodes))
+            });
+            Node::Record(fields.collect())
         }
-        // The place is taken first, because a record's fields may refer to the record.
-        let index = self.nodes.len();
-        self.nodes.push(Node::Null);
-        self.names.extend(schema.name().map(|name| (name, index)));
-        self.nodes[index] = match schema {
-            S::Null => Node::Null,
-            S::Boolean => Node::Boolean,
-            S::Int => Node::Int,
-            S::Long => Node::Long,
-            S::Float => Node::Float,
-            S::Double => Node::Double,
-            S::String => Node::String,
-            S::Bytes => Node::Bytes { size: None },
-            S::Fixed(fixed) => Node::Bytes { size: Some(fixed.size) },
-            S::Uuid(UuidSchema::Fixed(_)) => Node::Uuid,
-            S::Decimal(decimal) => Node::Decimal {
-                size: match &decimal.inner {
-                    InnerDecimalSchema::Bytes => None,
-                    InnerDecimalSchema::Fixed(fixed) => Some(fixed.size),
-                },
-                scale: decimal.scale,
-            },
-            S::Enum(choice) => Node::Enum(choice.symbols.iter().map(|symbol| quoted(symbol)).collect()),
-            S::Array(array) => Node::Array(self.add(&array.items)?),
-            S::Map(map) => Node::Map(self.add(&map.types)?),
-            S::Union(union) => {
-                let variants = union.variants().iter().map(|variant| self.add(variant));
-                Node::Union(variants.collect::<Result<_, _>>()?)
-            }
-            S::Record(record) => {
-                let fields = record.fields.iter().enumerate().map(|(position, field)| {
-                    let comma = if position > 0 { "," } else { "" };
-                    Ok((format!("{comma}{}:", quoted(&field.name)), self.add(&field.schema)?))
-                });
-                Node::Record(fields.collect::<Result<_, SchemaError>>()?)
-            }
-            other => return Err(invalid(format_args!("the type {other} is not supported"))),
-        };
-        Ok(index)
+        Body::Enum { symbols, .. } => Node::Enum(symbols.iter().map(|symbol| quoted(symbol)).collect()),
+        Body::Fixed { size: 16 } if logical_type(properties) == Some("uuid") => Node::Uuid,
+        Body::Fixed { size } => bytes(Some(*size as usize), properties),
     }
+}
+
+/// Returns the index of the type's node. The levels of JSON bound the recursion.
+fn add(added: &Type, nodes: &mut Vec<Node>) -> usize {
+    let node = match added {
+        Type::Named(index) => return *index,
+        Type::Primitive { name, properties } => match *name {
+            "null" => Node::Null,
+            "boolean" => Node::Boolean,
+            "int" => Node::Int,
+            "long" => Node::Long,
+            "float" => Node::Float,
+            "double" => Node::Double,
+            "string" => Node::String,
+            "bytes" => bytes(None, properties),
+            other => unreachable!("{other} is not among the primitive types"),
+        },
+        Type::Array { items, .. } => Node::Array(add(items, nodes)),
+        Type::Map { values, .. } => Node::Map(add(values, nodes)),
+        Type::Union(branches) => Node::Union(branches.iter().map(|branch| add(branch, nodes)).collect()),
+    };
+    nodes.push(node);
+    nodes.len() - 1
+}
+
+/// A decimal with an invalid precision or scale is plain bytes, as Avro's specification says.
+fn bytes(size: Option<usize>, properties: &Members) -> Node {
+    let number = |name: &str| match properties.get(name)? {
+        // Some tools put their numbers in quotes.
+        ordered_json::Json::Number(digits) | ordered_json::Json::String(digits) => digits.parse::<u32>().ok(),
+        _ => None,
+    };
+    let scale = number("scale").unwrap_or(0);
+    let is_valid = number("precision").is_some_and(|precision| precision > 0 && precision >= scale);
+    if is_valid && logical_type(properties) == Some("decimal") {
+        Node::Decimal {
+            size,
+            scale: scale as usize,
+        }
+    } else {
+        Node::Bytes { size }
+    }
+}
+
+fn logical_type(properties: &Members) -> Option<&str> {
+    properties.get("logicalType")?.as_str()
+}
+
+/// A name as a JSON string.
+fn quoted(name: &str) -> String {
+    serde_json::Value::from(name).to_string()
 }

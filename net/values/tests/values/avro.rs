@@ -1,4 +1,4 @@
-use millrace_values::{Decoder, SchemaError, ValueError, limits::SCHEMA_DEPTH_MAX};
+use millrace_values::{Decoder, SchemaError, ValueError};
 use serde_json::json;
 
 use crate::{BYTES_MAX, decode, decoder, varint};
@@ -31,6 +31,16 @@ fn each_type_has_its_json() {
         (r#"["null", "bytes"]"#, b"\x02\x06abc", r#""YWJj""#),
         (decimal, &[2, 0xfb], r#""-0.005""#),
         (decimal, &[4, 0x30, 0x39], r#""12.345""#),
+        (
+            r#"{"type": "bytes", "logicalType": "decimal", "precision": 2, "scale": 3}"#,
+            b"abc",
+            r#""YWJj""#,
+        ),
+        (
+            r#"{"type": "fixed", "name": "D", "size": 1, "logicalType": "decimal", "precision": 2}"#,
+            &[7],
+            r#"D "7""#,
+        ),
         (uuid, &[0x11; 16], r#"U "11111111-1111-1111-1111-111111111111""#),
         (
             r#"{"type": "enum", "name": "a.E", "symbols": ["X", "Y"]}"#,
@@ -149,21 +159,23 @@ fn schemas_beyond_the_limits_are_refused() {
             format!(r#"{{"type": "record", "name": "R{level}", "fields": [{{"name": "f", "type": {inner}}}]}}"#)
         })
     };
-    assert_eq!(refusal(&nested(SCHEMA_DEPTH_MAX, r#""int""#)), None);
-    assert_eq!(
-        refusal(&nested(SCHEMA_DEPTH_MAX + 1, r#""int""#)),
-        Some(SchemaError::TooDeep)
-    );
+    // A record takes three of the 128 levels of JSON.
+    assert_eq!(refusal(&nested(42, r#""int""#)), None);
     assert!(matches!(
-        refusal(&"[".repeat(500_000)),
+        refusal(&nested(43, r#""int""#)),
         Some(SchemaError::Invalid { .. })
     ));
-    let fields: Vec<_> = (0..3_000)
-        .map(|n| json!({ "name": format!("f{n}"), "type": "int" }))
-        .collect();
-    let wide = json!({ "type": "record", "name": "Wide", "fields": fields }).to_string();
-    assert_eq!(refusal(&wide), None);
-    assert_eq!(refusal(&nested(20, &wide)), Some(SchemaError::TooComplex));
+    assert!(matches!(
+        refusal(&"[".repeat(50_000)),
+        Some(SchemaError::Invalid { .. })
+    ));
+    assert_eq!(refusal(&"[".repeat(500_000)), Some(SchemaError::TooComplex));
+    let wide = |count| {
+        let fields = Vec::from_iter((0..count).map(|n| json!({ "name": format!("f{n}"), "type": "int" })));
+        json!({ "type": "record", "name": "Wide", "fields": fields }).to_string()
+    };
+    assert_eq!(refusal(&nested(20, &wide(10_000))), None);
+    assert_eq!(refusal(&wide(20_000)), Some(SchemaError::TooComplex));
     assert_eq!(
         refusal(&format!("\"{}\"", "n".repeat(256))),
         Some(SchemaError::LongName)

@@ -79,7 +79,7 @@ fn the_oldest_schemas_make_room() {
     let (mut cache, now) = (Cache::default(), Instant::now());
     // It counts as 12 MiB.
     let schema =
-        json!({ "type": "enum", "name": "E", "symbols": (0..25_000).map(|n| format!("s{n}")).collect::<Vec<_>>() });
+        json!({ "type": "enum", "name": "E", "symbols": (0..42_000).map(|n| format!("s{n}")).collect::<Vec<_>>() });
     for number in 0..3 {
         _ = cache.insert(
             None,

@@ -8,12 +8,14 @@ use std::{
 };
 
 use indexmap::IndexMap;
+use millrace_values::{
+    avro::types::{Body, Field, Schema, Type},
+    ordered_json::{Json, Members},
+};
 
-use super::types::{Body, Field, Schema, Type};
 use crate::{
     formats::{
         error::FormatError,
-        json::{Json, Members},
         work::{Breaks, Budget},
     },
     limits::NAME_BYTES_MAX,

@@ -1,9 +1,12 @@
 //! Checks that the default of each field is a value of the field's type.
 
-use super::types::{Body, Schema, Type};
+use millrace_values::{
+    avro::types::{Body, Schema, Type},
+    ordered_json::Json,
+};
+
 use crate::formats::{
     error::{FormatError, refuse},
-    json::Json,
     work::Budget,
 };
 

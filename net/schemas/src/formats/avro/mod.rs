@@ -1,13 +1,29 @@
-//! Avro. [`parse`] reads a schema into [`types`], [`print`](mod@print) writes it as Avro's Java library
-//! does, and [`compare`] applies the rules of schema resolution.
+//! Avro. [`print`](mod@print) writes a schema as Avro's Java library does, and [`compare`] applies the
+//! rules of schema resolution.
 //!
 //! The crate `apache-avro` cannot do this: it drops the order of properties, and its check of
 //! compatibility ignores aliases and named types.
 
 mod compare;
 mod defaults;
-mod parse;
 mod print;
-mod types;
 
-pub(super) use self::{compare::compare, parse::parse, print::print, types::Schema};
+pub(super) use millrace_values::avro::types::Schema;
+
+pub(super) use self::{compare::compare, print::print};
+use super::{Budget, FormatError, Referenced, Strictness};
+
+/// Each of `references` uses only the names of those before it.
+pub(super) fn parse(
+    text: &str,
+    references: &[Referenced<'_>],
+    strictness: Strictness,
+    budget: &mut Budget,
+) -> Result<Schema, FormatError> {
+    let references = references.iter().map(|reference| reference.text);
+    let schema = millrace_values::avro::parse(text, references, strictness)?;
+    if strictness == Strictness::New {
+        defaults::check(&schema, budget)?;
+    }
+    Ok(schema)
+}

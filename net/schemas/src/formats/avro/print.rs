@@ -4,9 +4,10 @@
 use std::collections::HashSet;
 
 use indexmap::IndexMap;
-
-use super::types::{Body, Field, Name, PRIMITIVES, Schema, Type};
-use crate::formats::json::{Json, Members};
+use millrace_values::{
+    avro::types::{Body, Field, Name, PRIMITIVES, Schema, Type},
+    ordered_json::{Json, Members},
+};
 
 /// With `normalize`, properties, aliases and the members of defaults are sorted.
 pub(crate) fn print(schema: &Schema, normalize: bool) -> String {

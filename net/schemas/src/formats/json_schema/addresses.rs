@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 
 use indexmap::IndexMap;
+use millrace_values::ordered_json::Json;
 use percent_encoding::percent_decode_str;
-
-use crate::formats::json::Json;
 
 /// Bytes of names that one step compares with an address.
 const BYTES_PER_STEP: usize = 16;

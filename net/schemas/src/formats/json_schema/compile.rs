@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use millrace_values::ordered_json::{Json, Members};
 use regex_lite::RegexBuilder;
 
 use super::{
@@ -11,7 +12,6 @@ use super::{
 use crate::{
     formats::{
         error::{FormatError, refuse},
-        json::{Json, Members},
         work::{Budget, Strictness},
     },
     limits::SUBSCHEMAS_MAX,

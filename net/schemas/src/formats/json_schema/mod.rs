@@ -13,10 +13,11 @@ mod node;
 mod scalars;
 
 pub(super) use self::compare::compare;
+use millrace_values::ordered_json::Json;
+
 use self::node::Graph;
 use super::{
     error::FormatError,
-    json::Json,
     work::{Budget, Referenced, Strictness},
 };
 

@@ -1,11 +1,10 @@
 //! Parses an option's value in Protobuf's text format. The parser of `.proto` files leaves its tokens
 //! with a space between each two, and its strings with the escapes of `ascii::escape_default`.
 
+use millrace_values::ordered_json::string_len;
+
 use super::value::{DEPTH_MAX, Entry, Value};
-use crate::formats::{
-    error::{FormatError, refuse},
-    json::string_len,
-};
+use crate::formats::error::{FormatError, refuse};
 
 /// `tokens` is what stands between the braces.
 pub(super) fn parse_message(tokens: &str) -> Result<Value, FormatError> {

@@ -4,27 +4,27 @@ use std::fmt::{self, Display};
 
 use indexmap::{IndexMap, IndexSet};
 
-use crate::formats::json::{Json, Members};
+use crate::ordered_json::{Json, Members};
 
-pub(super) const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
+pub const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
-pub(crate) struct Schema {
+pub struct Schema {
     /// The records, enums and fixed types. Those of the references come first.
-    pub(super) definitions: IndexMap<Name, Definition>,
-    pub(super) referenced_count: usize,
-    pub(super) root: Type,
+    pub definitions: IndexMap<Name, Definition>,
+    pub referenced_count: usize,
+    pub root: Type,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Name {
+pub struct Name {
     /// Empty if the name has none.
-    pub(super) namespace: String,
-    pub(super) simple: String,
+    pub namespace: String,
+    pub simple: String,
 }
 
 impl Name {
     /// A dotted `name` has its own namespace.
-    pub(super) fn new(name: &str, enclosing_namespace: &str) -> Self {
+    pub fn new(name: &str, enclosing_namespace: &str) -> Self {
         let (namespace, simple) = name.rsplit_once('.').unwrap_or((enclosing_namespace, name));
         Self {
             namespace: namespace.to_owned(),
@@ -43,7 +43,7 @@ impl Display for Name {
 }
 
 #[derive(PartialEq, Debug)]
-pub(super) enum Type {
+pub enum Type {
     Primitive {
         /// One of [`PRIMITIVES`].
         name: &'static str,
@@ -63,15 +63,15 @@ pub(super) enum Type {
     Named(usize),
 }
 
-pub(super) struct Definition {
-    pub(super) doc: Option<String>,
-    pub(super) aliases: IndexSet<Name>,
-    pub(super) properties: Members,
-    pub(super) body: Body,
+pub struct Definition {
+    pub doc: Option<String>,
+    pub aliases: IndexSet<Name>,
+    pub properties: Members,
+    pub body: Body,
 }
 
 #[derive(PartialEq, Debug)]
-pub(super) enum Body {
+pub enum Body {
     Record {
         is_error: bool,
         fields: IndexMap<String, Field>,
@@ -87,7 +87,7 @@ pub(super) enum Body {
 
 impl Body {
     /// The value of the attribute `type`.
-    pub(super) fn keyword(&self) -> &'static str {
+    pub fn keyword(&self) -> &'static str {
         match self {
             Self::Record { is_error: true, .. } => "error",
             Self::Record { .. } => "record",
@@ -97,7 +97,7 @@ impl Body {
     }
 
     /// As `==`, for which the order of fields and symbols does not count.
-    pub(super) fn is_same_in_order(&self, other: &Self) -> bool {
+    pub fn is_same_in_order(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Record { fields, .. }, Self::Record { fields: others, .. }) => fields.iter().eq(others),
             (Self::Enum { symbols, .. }, Self::Enum { symbols: others, .. }) => symbols.iter().eq(others),
@@ -107,14 +107,14 @@ impl Body {
 }
 
 #[derive(Debug)]
-pub(super) struct Field {
-    pub(super) field_type: Type,
-    pub(super) doc: Option<String>,
-    pub(super) default: Option<Json>,
+pub struct Field {
+    pub field_type: Type,
+    pub doc: Option<String>,
+    pub default: Option<Json>,
     /// `None` for the default, ascending.
-    pub(super) order: Option<&'static str>,
-    pub(super) aliases: IndexSet<String>,
-    pub(super) properties: Members,
+    pub order: Option<&'static str>,
+    pub aliases: IndexSet<String>,
+    pub properties: Members,
 }
 
 /// As in Avro's Java library, documentation and aliases do not count.
@@ -128,13 +128,13 @@ impl PartialEq for Field {
 }
 
 impl Schema {
-    pub(super) fn name(&self, index: usize) -> &Name {
+    pub fn name(&self, index: usize) -> &Name {
         let (name, _) = self.definitions.get_index(index).expect("a type names a definition");
         name
     }
 
     /// A type in a few words, for messages.
-    pub(super) fn describe(&self, described: &Type) -> String {
+    pub fn describe(&self, described: &Type) -> String {
         match described {
             Type::Primitive { name, .. } => (*name).to_owned(),
             Type::Array { .. } => "array".to_owned(),

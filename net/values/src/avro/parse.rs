@@ -4,18 +4,19 @@ use std::collections::HashSet;
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::{
-    defaults,
-    types::{Body, Definition, Field, Name, PRIMITIVES, Schema, Type},
-};
+use super::types::{Body, Definition, Field, Name, PRIMITIVES, Schema, Type};
 use crate::{
-    formats::{
-        error::{FormatError, refuse},
-        json::{Json, Members},
-        work::{Budget, Referenced, Strictness},
-    },
+    error::ParseError,
     limits::NAME_BYTES_MAX,
+    ordered_json::{Json, Members},
 };
+
+/// Returns [`ParseError::Invalid`], with the arguments of `format!` as the reason.
+macro_rules! refuse {
+    ($($reason:tt)+) => {
+        return Err(ParseError::invalid(format_args!($($reason)+)))
+    };
+}
 
 /// Attributes of a type that are not its properties. An enum also has `default`.
 const TYPE_ATTRIBUTES: [&str; 10] = [
@@ -32,32 +33,39 @@ const TYPE_ATTRIBUTES: [&str; 10] = [
 ];
 const FIELD_ATTRIBUTES: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
 
-/// Each of `references` uses only the names of those before it.
-pub(crate) fn parse(
+/// How strictly a schema is checked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Strictness {
+    /// For a schema that a client registers.
+    New,
+    /// For a schema that some registry has accepted, perhaps under other rules.
+    Stored,
+}
+
+/// Each of `references` uses only the names of those before it. Defaults are not checked.
+///
+/// # Errors
+/// [`ParseError`] if a text is no schema.
+pub fn parse<'a>(
     text: &str,
-    references: &[Referenced<'_>],
+    references: impl IntoIterator<Item = &'a str>,
     strictness: Strictness,
-    budget: &mut Budget,
-) -> Result<Schema, FormatError> {
+) -> Result<Schema, ParseError> {
     let mut parser = Parser {
         definitions: IndexMap::new(),
         strictness: Strictness::Stored,
     };
     for reference in references {
-        parser.parse_text(reference.text)?;
+        parser.parse_text(reference)?;
     }
     let referenced_count = parser.definitions.len();
     parser.strictness = strictness;
     let root = parser.parse_text(text)?;
-    let schema = Schema {
+    Ok(Schema {
         definitions: parser.definitions,
         referenced_count,
         root,
-    };
-    if strictness == Strictness::New {
-        defaults::check(&schema, budget)?;
-    }
-    Ok(schema)
+    })
 }
 
 struct Parser {
@@ -66,13 +74,13 @@ struct Parser {
 }
 
 impl Parser {
-    fn parse_text(&mut self, text: &str) -> Result<Type, FormatError> {
+    fn parse_text(&mut self, text: &str) -> Result<Type, ParseError> {
         let mut json = Json::parse(text)?;
         json.respell_numbers(as_in_java);
         self.parse_type(&json, "")
     }
 
-    fn parse_type(&mut self, json: &Json, namespace: &str) -> Result<Type, FormatError> {
+    fn parse_type(&mut self, json: &Json, namespace: &str) -> Result<Type, ParseError> {
         match json {
             Json::String(name) => self.find(name, namespace, Members::new()),
             Json::Array(branches) => self.parse_union(branches, namespace),
@@ -82,7 +90,7 @@ impl Parser {
     }
 
     /// Only a primitive type keeps `properties`.
-    fn find(&self, name: &str, namespace: &str, properties: Members) -> Result<Type, FormatError> {
+    fn find(&self, name: &str, namespace: &str, properties: Members) -> Result<Type, ParseError> {
         if let Some(name) = PRIMITIVES.into_iter().find(|primitive| *primitive == name) {
             return Ok(Type::Primitive { name, properties });
         }
@@ -90,11 +98,17 @@ impl Parser {
         match index_in(namespace).or_else(|| index_in("")) {
             Some(index) => Ok(Type::Named(index)),
             None if name == "object" => refuse!("Avro has no type `object`; for a JSON Schema, choose the format JSON"),
-            None => refuse!("the type `{name}` is not defined; define it before its first use, or add a reference"),
+            None => {
+                let name = Name::new(name, namespace);
+                if name.simple.len() > NAME_BYTES_MAX {
+                    return Err(ParseError::LongName);
+                }
+                refuse!("the type `{name}` is not defined; define it before its first use, or add a reference")
+            }
         }
     }
 
-    fn parse_union(&mut self, branches: &[Json], namespace: &str) -> Result<Type, FormatError> {
+    fn parse_union(&mut self, branches: &[Json], namespace: &str) -> Result<Type, ParseError> {
         let mut parsed = Vec::new();
         let mut unnamed = HashSet::new();
         let mut named = HashSet::new();
@@ -115,7 +129,7 @@ impl Parser {
         Ok(Type::Union(parsed))
     }
 
-    fn parse_object(&mut self, attributes: &Members, namespace: &str) -> Result<Type, FormatError> {
+    fn parse_object(&mut self, attributes: &Members, namespace: &str) -> Result<Type, ParseError> {
         let keyword = match required(attributes, "type")? {
             Json::String(keyword) => keyword.as_str(),
             // Avro's Python library accepts this, and so do the registries that use it.
@@ -143,7 +157,7 @@ impl Parser {
         attributes: &Members,
         mut properties: Members,
         enclosing_namespace: &str,
-    ) -> Result<Type, FormatError> {
+    ) -> Result<Type, ParseError> {
         let name = self.parse_name(attributes, enclosing_namespace)?;
         if keyword == "enum" {
             properties.shift_remove("default");
@@ -176,11 +190,11 @@ impl Parser {
         Ok(Type::Named(index))
     }
 
-    fn parse_name(&self, attributes: &Members, enclosing_namespace: &str) -> Result<Name, FormatError> {
+    fn parse_name(&self, attributes: &Members, enclosing_namespace: &str) -> Result<Name, ParseError> {
         let namespace = attributes.get("namespace").and_then(Json::as_str);
         let name = Name::new(required_name(attributes)?, namespace.unwrap_or(enclosing_namespace));
         if name.namespace.len() > NAME_BYTES_MAX {
-            return Err(FormatError::LongName);
+            return Err(ParseError::LongName);
         }
         if name.namespace.is_empty() && PRIMITIVES.contains(&name.simple.as_str()) {
             refuse!("`{name}` is a primitive type, and cannot be defined");
@@ -192,9 +206,9 @@ impl Parser {
         Ok(name)
     }
 
-    fn check_name(&self, name: &str) -> Result<(), FormatError> {
+    fn check_name(&self, name: &str) -> Result<(), ParseError> {
         if name.len() > NAME_BYTES_MAX {
-            return Err(FormatError::LongName);
+            return Err(ParseError::LongName);
         }
         let is_valid = name.starts_with(|c: char| c.is_alphabetic() || c == '_')
             && name.chars().all(|c| c.is_alphanumeric() || c == '_');
@@ -204,7 +218,7 @@ impl Parser {
         Ok(())
     }
 
-    fn parse_enum(&self, attributes: &Members, name: &Name) -> Result<Body, FormatError> {
+    fn parse_enum(&self, attributes: &Members, name: &Name) -> Result<Body, ParseError> {
         required(attributes, "symbols")?;
         let mut symbols = IndexSet::new();
         for symbol in strings(attributes, "symbols")? {
@@ -223,7 +237,7 @@ impl Parser {
         Ok(Body::Enum { symbols, default })
     }
 
-    fn parse_fields(&mut self, attributes: &Members, record: &Name) -> Result<IndexMap<String, Field>, FormatError> {
+    fn parse_fields(&mut self, attributes: &Members, record: &Name) -> Result<IndexMap<String, Field>, ParseError> {
         let Some(listed) = attributes.get("fields").and_then(Json::as_array) else {
             refuse!("the record `{record}` needs a list of `fields`");
         };
@@ -242,7 +256,7 @@ impl Parser {
         Ok(fields)
     }
 
-    fn parse_field(&mut self, attributes: &Members, namespace: &str) -> Result<Field, FormatError> {
+    fn parse_field(&mut self, attributes: &Members, namespace: &str) -> Result<Field, ParseError> {
         let field_type = self.parse_type(required(attributes, "type")?, namespace)?;
         let order = match text(attributes, "order").map(|order| order.to_lowercase()).as_deref() {
             None | Some("ascending") => None,
@@ -271,7 +285,7 @@ impl Parser {
     }
 }
 
-fn parse_fixed(attributes: &Members, name: &Name) -> Result<Body, FormatError> {
+fn parse_fixed(attributes: &Members, name: &Name) -> Result<Body, ParseError> {
     let size = attributes.get("size").and_then(Json::as_number::<i32>);
     match size.and_then(|size| u32::try_from(size).ok()) {
         Some(size) => Ok(Body::Fixed { size }),
@@ -279,7 +293,7 @@ fn parse_fixed(attributes: &Members, name: &Name) -> Result<Body, FormatError> {
     }
 }
 
-fn required<'a>(attributes: &'a Members, attribute: &str) -> Result<&'a Json, FormatError> {
+fn required<'a>(attributes: &'a Members, attribute: &str) -> Result<&'a Json, ParseError> {
     match attributes.get(attribute) {
         Some(value) => Ok(value),
         None => refuse!(
@@ -289,7 +303,7 @@ fn required<'a>(attributes: &'a Members, attribute: &str) -> Result<&'a Json, Fo
     }
 }
 
-fn required_name(attributes: &Members) -> Result<&str, FormatError> {
+fn required_name(attributes: &Members) -> Result<&str, ParseError> {
     match required(attributes, "name")? {
         Json::String(name) => Ok(name),
         other => refuse!("a name must be a string, and not {other}"),
@@ -301,13 +315,13 @@ fn text(attributes: &Members, attribute: &str) -> Option<String> {
 }
 
 /// An absent list is empty.
-fn strings<'a>(attributes: &'a Members, attribute: &str) -> Result<Vec<&'a str>, FormatError> {
+fn strings<'a>(attributes: &'a Members, attribute: &str) -> Result<Vec<&'a str>, ParseError> {
     let Some(value) = attributes.get(attribute) else {
         return Ok(Vec::new());
     };
     match value.as_strings() {
         // The list has aliases or symbols, which a comparison looks up many times.
-        Some(strings) if strings.iter().any(|name| name.len() > 2 * NAME_BYTES_MAX + 1) => Err(FormatError::LongName),
+        Some(strings) if strings.iter().any(|name| name.len() > 2 * NAME_BYTES_MAX + 1) => Err(ParseError::LongName),
         Some(strings) => Ok(strings),
         None => refuse!("`{attribute}` must be a list of strings, and not {value}"),
     }

@@ -7,13 +7,13 @@ use std::fmt::{self, Display, Write};
 use indexmap::IndexMap;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-use super::error::FormatError;
+use crate::error::ParseError;
 
-pub(super) type Members = IndexMap<String, Json>;
+pub type Members = IndexMap<String, Json>;
 
 /// Two objects are equal whatever the order of their members is.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Json {
+pub enum Json {
     Null,
     Bool(bool),
     Number(String),
@@ -25,30 +25,30 @@ pub(super) enum Json {
 impl Json {
     /// Comments are allowed, as in Avro's own parser. serde_json stops at 128 levels, which bounds
     /// every recursion over the result.
-    pub(super) fn parse(text: &str) -> Result<Self, FormatError> {
+    pub fn parse(text: &str) -> Result<Self, ParseError> {
         let scanned = scan(text);
         let mut parser = serde_json::Deserializer::from_str(&scanned.without_comments);
         let numbers = &mut scanned.numbers.into_iter();
         let parsed = Reader { numbers }.deserialize(&mut parser);
         let whole = parsed.and_then(|json| parser.end().map(|()| json));
-        whole.map_err(|error| FormatError::invalid(format_args!("it is not valid JSON: {error}")))
+        whole.map_err(|error| ParseError::invalid(format_args!("it is not valid JSON: {error}")))
     }
 
-    pub(super) fn as_str(&self) -> Option<&str> {
+    pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::String(text) => Some(text),
             _ => None,
         }
     }
 
-    pub(super) fn as_array(&self) -> Option<&[Self]> {
+    pub fn as_array(&self) -> Option<&[Self]> {
         match self {
             Self::Array(items) => Some(items),
             _ => None,
         }
     }
 
-    pub(super) fn as_object(&self) -> Option<&Members> {
+    pub fn as_object(&self) -> Option<&Members> {
         match self {
             Self::Object(members) => Some(members),
             _ => None,
@@ -56,7 +56,7 @@ impl Json {
     }
 
     /// The number, if `T` can hold it as it is written.
-    pub(super) fn as_number<T: std::str::FromStr>(&self) -> Option<T> {
+    pub fn as_number<T: std::str::FromStr>(&self) -> Option<T> {
         match self {
             Self::Number(digits) => digits.parse().ok(),
             _ => None,
@@ -64,12 +64,12 @@ impl Json {
     }
 
     /// The strings of an array that has nothing else.
-    pub(super) fn as_strings(&self) -> Option<Vec<&str>> {
+    pub fn as_strings(&self) -> Option<Vec<&str>> {
         self.as_array()?.iter().map(Self::as_str).collect()
     }
 
     /// Sorts the members of all objects by their names.
-    pub(super) fn sort(&mut self) {
+    pub fn sort(&mut self) {
         match self {
             Self::Array(items) => items.iter_mut().for_each(Self::sort),
             Self::Object(members) => {
@@ -80,7 +80,7 @@ impl Json {
         }
     }
 
-    pub(super) fn respell_numbers(&mut self, respell: fn(&str) -> String) {
+    pub fn respell_numbers(&mut self, respell: fn(&str) -> String) {
         match self {
             Self::Number(digits) => *digits = respell(digits),
             Self::Array(items) => items.iter_mut().for_each(|item| item.respell_numbers(respell)),
@@ -186,7 +186,7 @@ fn scan(mut text: &str) -> Scanned<'_> {
 }
 
 /// The length of the string in double quotes at the start of `text`, if the string ends.
-pub(super) fn string_len(text: &str) -> Option<usize> {
+pub fn string_len(text: &str) -> Option<usize> {
     let mut is_escaped = false;
     let is_end = |byte: u8| {
         let is_end = byte == b'"' && !is_escaped;
