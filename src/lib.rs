@@ -45,24 +45,11 @@ impl Monitoring for HttpSockets {
     }
 }
 
-/// Runs a broker until it is told to stop.
-///
-/// # Errors
-/// [`ServeError`].
-pub fn serve(static_settings: StaticSettings) -> Result<(), ServeError> {
-    serve_announcing(static_settings, |addresses| {
-        format!("millrace: ready, Kafka clients connect to {}", addresses.join(", "))
-    })
-}
-
-/// As [`serve`]. Once the broker is ready, it prints the line that `announcement` makes of the
-/// addresses for clients.
+/// Runs a broker until it is told to stop. Once it is ready, it prints the line that `announcement`
+/// makes of the addresses for clients.
 ///
 /// # Errors
 /// The broker cannot start, or does not stop in order.
-pub fn serve_announcing(
-    static_settings: StaticSettings,
-    announcement: fn(&[String]) -> String,
-) -> Result<(), ServeError> {
+pub fn serve(static_settings: StaticSettings, announcement: fn(&[String]) -> String) -> Result<(), ServeError> {
     server::run(static_settings, announcement, &mut HttpSockets::default())
 }

@@ -20,16 +20,13 @@ use millrace_broker::{
 use millrace_cli::{
     command_line::{
         acl::Acl,
-        backup_options::ManageBackup,
+        backup::Backup,
         cert::Cert,
         chosen_cluster,
-        cluster_restore::Restore,
-        cluster_strict::Manage,
-        cluster_wait::Wait,
+        cluster::Cluster,
         config::Config,
         consume::Consume,
         core::Core,
-        core_pins::Pins,
         failure::{tell_failure, tell_usage},
         group::GroupCommand,
         kafka_tools,
@@ -41,8 +38,7 @@ use millrace_cli::{
         schema::Schema,
         set_aside::SetAside,
         support_bundle::SupportBundle,
-        topic_options::ManageTopic,
-        topic_restore::TopicRestore,
+        topic::Topic,
         txn::Txn,
         user::User,
     },
@@ -112,7 +108,7 @@ enum Command {
     Profile(Profile),
     /// Manages topics and their partitions.
     #[command(subcommand)]
-    Topic(TopicCommand),
+    Topic(Topic),
     /// Writes each line of standard input as a record, and waits until all are acknowledged.
     Produce(Produce),
     /// Prints the records of topics.
@@ -129,7 +125,7 @@ enum Command {
     Mirror(Mirror),
     /// Lists, checks and takes the restore points in the object store.
     #[command(subcommand)]
-    Backup(ManageBackup),
+    Backup(Backup),
     /// Lists, shows and dismisses the records that nodes have set aside after a crash.
     #[command(subcommand)]
     SetAside(SetAside),
@@ -150,10 +146,10 @@ enum Command {
     Config(Config),
     /// Manages the nodes of a cluster and their certificates.
     #[command(subcommand)]
-    Cluster(ClusterCommand),
+    Cluster(Cluster),
     /// Shows which core has which partitions, moves them, and gives topics cores of their own.
     #[command(subcommand)]
-    Core(CoreCommand),
+    Core(Core),
     /// Writes a file for somebody who is asked for help: the state of the host and of the broker.
     SupportBundle(SupportBundle),
     /// Lists all settings with their defaults.
@@ -183,38 +179,6 @@ enum Command {
         #[arg(long, value_enum, default_value_t)]
         output: Output,
     },
-}
-
-// `Cluster` is public and exhaustive, so a new variant there would break other crates.
-#[derive(Subcommand)]
-enum ClusterCommand {
-    #[command(flatten)]
-    Manage(Manage),
-    /// Waits until the metadata quorum has a leader, all nodes are up, and all replicas are in sync,
-    /// for example between the steps of a rolling restart. The exit code is 3 if the time runs out.
-    Wait(Wait),
-    /// Fills a new cluster from the backup of a lost one: topics, records, settings, users, ACLs and
-    /// the offsets of groups. It can be repeated after an interruption.
-    Restore(Restore),
-}
-
-// As `Cluster`, `Topic` cannot grow.
-#[derive(Subcommand)]
-enum TopicCommand {
-    #[command(flatten)]
-    Manage(ManageTopic),
-    /// Brings a topic back from a restore point, such as one that was deleted. It needs
-    /// remote.storage.backup.retention.ms, overwrites nothing, and can be repeated after an interruption.
-    Restore(TopicRestore),
-}
-
-// As `Cluster`, `Core` cannot grow.
-#[derive(Subcommand)]
-enum CoreCommand {
-    #[command(flatten)]
-    Place(Core),
-    #[command(flatten)]
-    Pin(Pins),
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -362,8 +326,7 @@ fn main() -> ExitCode {
         Command::Log(log) => read_offline(log, 3),
         Command::Export { stored, to, output } => read_offline(Log::Export { stored, to, output }, 2),
         Command::Profile(profile) => finish(profile.run()),
-        Command::Topic(TopicCommand::Manage(topic)) => finish(topic.run()),
-        Command::Topic(TopicCommand::Restore(restore)) => finish(restore.run()),
+        Command::Topic(topic) => finish(topic.run()),
         Command::Backup(backup) => match backup.run() {
             Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
             Err(error) => fail(error),
@@ -386,17 +349,11 @@ fn main() -> ExitCode {
         Command::Quota(quota) => finish(quota.run()),
         Command::SetAside(command) => finish(command.run()),
         Command::Config(config) => finish(config.run()),
-        Command::Cluster(ClusterCommand::Restore(restore)) => finish(restore.run()),
-        Command::Cluster(ClusterCommand::Wait(wait)) => match wait.run() {
+        Command::Cluster(cluster) => match cluster.run() {
             Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
             Err(error) => fail(error),
         },
-        Command::Cluster(ClusterCommand::Manage(cluster)) => match cluster.run() {
-            Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
-            Err(error) => fail(error),
-        },
-        Command::Core(CoreCommand::Place(core)) => finish(core.run()),
-        Command::Core(CoreCommand::Pin(pins)) => finish(pins.run()),
+        Command::Core(core) => finish(core.run()),
         Command::SupportBundle(bundle) => {
             match surroundings_of(bundle.config.as_deref(), &[]).and_then(Surroundings::finish) {
                 Ok(settings) => finish(bundle.run(&settings)),
@@ -454,8 +411,10 @@ fn serve(options: &Serve) -> ExitCode {
         );
     }
     let served = match options.output {
-        Output::Text => millrace::serve(settings),
-        Output::Json => millrace::serve_announcing(settings, |addresses| {
+        Output::Text => millrace::serve(settings, |addresses| {
+            format!("millrace: ready, Kafka clients connect to {}", addresses.join(", "))
+        }),
+        Output::Json => millrace::serve(settings, |addresses| {
             json!({ "ready": true, "addresses": addresses }).to_string()
         }),
     };

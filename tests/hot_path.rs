@@ -125,7 +125,7 @@ fn start_broker(dir: &Path) -> &'static str {
     }
     let settings = sources.finish().expect("valid settings");
     let announce = |addresses: &[String]| ADDRESS.get_or_init(|| addresses[0].clone()).clone();
-    let broker = thread::spawn(move || millrace::serve_announcing(settings, announce).expect("it starts"));
+    let broker = thread::spawn(move || millrace::serve(settings, announce).expect("it starts"));
     while ADDRESS.get().is_none() {
         assert!(!broker.is_finished());
         thread::sleep(Duration::from_millis(10));

@@ -24,13 +24,10 @@ pub mod planner;
 pub mod promises;
 pub mod raft;
 mod record_fields;
-mod released;
 pub mod replica;
 pub mod share;
 pub mod survival;
 pub mod transaction;
-
-pub use released::disk_watch;
 
 /// Whether a collection with this many items is checked as a whole after a change. Debug builds
 /// check small ones only, so that a change to a large one keeps its cost.

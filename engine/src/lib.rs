@@ -41,7 +41,7 @@ pub use types::{LeaderEpoch, Offset, PartitionKey, PartitionMap, PartitionSet, P
 
 // Shorter paths, which are part of the public interface.
 pub use self::{
-    collections::{arena, cow_vec, paged, slab},
+    collections::{cow_vec, paged, slab},
     format::{batch, layout},
     log::retention,
     recovery::{checkpoint, high_watermark_checkpoint, salvage},

@@ -13,10 +13,7 @@
 //! [`host`] looks at the machine and [`data_dir`] at the data folder. [`commands`] is how
 //! administrative commands travel.
 //!
-//! Other programs use the crate `millrace`, which re-exports what is stable here. Items that are
-//! `#[doc(hidden)]` are public only for the commands, the console and the simulation, and may change
-//! in any release. The commands and the console get the schemas of records through
-//! [`schema_registry`].
+//! The commands and the console get the schemas of records through [`schema_registry`].
 
 pub mod commands;
 pub mod compaction;
@@ -47,6 +44,3 @@ pub mod store;
 pub mod tiering;
 
 pub use millrace_net::address;
-
-#[cfg(not(test))]
-mod compat;

@@ -21,7 +21,7 @@ pub fn examine(settings: &StaticSettings) -> Vec<Finding> {
     let listeners = settings.listeners();
     let mut findings: Vec<Finding> = listeners.iter().map(|(name, s)| of_clients(name, s)).collect();
     findings.extend(of_metrics(&settings.of_admin()));
-    if settings.added(|_| None).cluster_tls_anonymous {
+    if settings.broker(|_| None).cluster_tls_anonymous {
         let text = "whoever reaches cluster.listen can join, and read, change and delete all topics: give the \
                     nodes certificates";
         findings.push(finding("nodes", Level::Warning, text));

@@ -29,7 +29,7 @@ pub fn examine(settings: &StaticSettings, data_dir: &Path) -> Vec<Finding> {
         Ok(None) => return Vec::new(),
         Err(error) => return vec![finding(WHAT, Level::Fatal, error.to_string())],
     };
-    let url = settings.added(|_| None).remote_storage_url.unwrap_or_default();
+    let url = settings.broker(|_| None).remote_storage_url.unwrap_or_default();
     let examined = block_on(async {
         probe(&store).await?;
         let works = finding(WHAT, Level::Good, format!("{url}: writes, reads, lists and deletes"));

@@ -21,7 +21,7 @@ impl HostNames {
         }
         addresses.extend(settings.cluster_listen);
         addresses.extend((settings.peers.iter()).filter_map(|peer| Some(peer.split_once('@')?.1.to_owned())));
-        let mut names = given.added(|_| None).http_host_names;
+        let mut names = given.broker(|_| None).http_host_names;
         names.extend(addresses.iter().map(|address| without_port(address).to_owned()));
         names.push(rustix::system::uname().nodename().to_string_lossy().into_owned());
         names.push("localhost".to_owned());

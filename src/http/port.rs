@@ -72,7 +72,7 @@ impl Port {
     /// # Errors
     /// The address cannot be bound, or cannot be protected as the settings ask.
     pub fn of_registry(given: &StaticSettings) -> Result<Option<Self>, MonitoringError> {
-        let Some(listen) = given.added(|_| None).registry_listen else {
+        let Some(listen) = given.broker(|_| None).registry_listen else {
             return Ok(None);
         };
         let socket = Socket::bind(&listen)

@@ -15,7 +15,7 @@ use millrace_broker::{kafka::service::Service, replication::positions};
 use millrace_cluster::{
     group::{
         classic::Group,
-        modern::{GroupKind, TaskCounts},
+        modern::{GroupType, TaskCounts},
         positions::Log,
     },
     metadata::{Image, TopicImage},
@@ -212,7 +212,7 @@ impl ShareStates {
 
 /// The partitions for which a share group has state; none for other groups.
 fn shared_partitions(group: &Group, image: &Image) -> impl Iterator<Item = PartitionKey> {
-    let shared = group.modern().filter(|_| group.kind() == GroupKind::Share);
+    let shared = group.modern().filter(|_| group.group_type() == GroupType::Share);
     let topics = shared.into_iter().flat_map(|group| group.initialized_topics());
     let topics = topics.filter(|(id, ..)| image.topic_by_id(id).is_some());
     topics.flat_map(|(topic, _, count)| (0..count as u32).map(move |partition| PartitionKey { topic, partition }))
@@ -290,7 +290,7 @@ pub(super) async fn of_node(service: Rc<Service>, ends: Ends, counted: Counted) 
 fn of_group(group: &Group, image: &Image, ends: &Ends, shares: &ShareStates, counted: &Counted) -> GroupReport {
     let mut report = GroupReport {
         id: shortened(&group.id),
-        group_type: group.kind().name(),
+        group_type: group.group_type().name(),
         state: group.state_name(),
         members: group.member_count(),
         offsets: 0,

@@ -223,7 +223,7 @@ pub(super) async fn of_shard(service: Rc<Service>) -> ShardReport {
         all.map(|d| (now.saturating_sub(d.ended), d.took)).collect()
     };
     let [appends, recent_batches, read_cache] = engine.memory();
-    let has_store = service.context.added_settings().remote_storage_url.is_some();
+    let has_store = service.context.settings().remote_storage_url.is_some();
     // A broker that lacks the store of its cluster reports that.
     let is_news = |stats: &tiering::Stats| has_store || stats.store_problem.is_some() || !stats.partitions.is_empty();
     ShardReport {
@@ -298,7 +298,7 @@ fn of_coordinator(node: &Node) -> CoordinatorReport {
     let mut members = 0;
     coordinator.groups.for_each(|group| {
         *groups.entry(group.state_name()).or_default() += 1;
-        *group_types.entry(group.kind().name()).or_default() += 1;
+        *group_types.entry(group.group_type().name()).or_default() += 1;
         members += group.member_count();
     });
     CoordinatorReport {
@@ -311,7 +311,7 @@ fn of_coordinator(node: &Node) -> CoordinatorReport {
         groups,
         group_types,
         members,
-        has_slow_disk: node.context.disk_health.is_slow(),
+        has_slow_disk: node.context.shared.disk_health.is_slow(),
         set_aside: Listing::of_node(&node.context).ok().map(|listing| listing.count),
         voters: survival::voters(node),
     }

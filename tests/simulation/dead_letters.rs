@@ -7,7 +7,7 @@ use bytes::Bytes;
 use millrace_broker::{
     replication::{
         calls::{self, CallKind},
-        partition_operations::{self, Append, Wait},
+        partition_operations::{Append, Wait},
     },
     share::dead_letters::{AlreadyKept, Sent},
 };
@@ -112,9 +112,9 @@ impl Scene {
                 batches,
                 min_insync: 1,
             };
-            partition_operations::append(&member.replication, vec![append], Wait::Durable, || ()).await
+            logs::produce(&member, append, Wait::Durable).await
         });
-        appending(self).remove(0).expect("appended");
+        appending(self).expect("appended");
     }
 
     /// Begins to send the letters of rejected records.

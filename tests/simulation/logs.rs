@@ -5,7 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_broker::{
     error::BrokerError,
-    replication::partition_operations::{self, Append, Wait},
+    replication::partition_operations::{
+        Acked, Append, AppendRequest, Wait,
+        append::{Origin, append_each},
+    },
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, kafka_batch};
 use millrace_net::kafka::errors::ResponseError;
@@ -48,8 +51,14 @@ pub(crate) async fn append(member: Member, key: PartitionKey, batches: Bytes) ->
         min_insync: MIN_INSYNC.min(replicas),
     };
     let wait = Wait::InSync(Duration::from_millis(PATIENCE_MS));
-    let mut acked = partition_operations::append(&member.replication, vec![append], wait, || ()).await;
-    Ok(acked.pop().expect("one for each")?.base_offset)
+    Ok(produce(&member, append, wait).await?.base_offset)
+}
+
+/// Appends as a client would, and waits for the acknowledgement.
+pub(crate) async fn produce(member: &Member, append: Append, wait: Wait) -> Result<Acked, BrokerError> {
+    let submit = |append| AppendRequest::batches(append, Origin::Client).submit(&member.replication);
+    let mut acked = append_each(&member.replication, vec![append], wait, || (), submit).await;
+    acked.pop().expect("one for each")
 }
 
 /// The committed records of a partition.

@@ -27,6 +27,7 @@ use millrace_broker::{
         assemble::{self, Startup, Transport},
     },
     shard::context::Shared,
+    shard::{disk_health::DiskHealth, pools::Pools},
 };
 use millrace_cluster::{
     group::GroupMemory,
@@ -99,15 +100,18 @@ fn endpoints(node: usize) -> Endpoints {
 
 pub(crate) fn shared(node: usize, plan: &Plan, folder: Folder) -> Shared {
     let shards = plan.shards;
+    let static_settings = match plan.racks.get(node) {
+        Some(rack) => plan.clone().set("broker.rack", rack).settings(),
+        None => plan.settings(),
+    };
     Shared {
         client_listeners: vec![ClientListener {
             name: LISTENER.into(),
             addresses: endpoints(node).addresses(),
         }],
-        static_settings: match plan.racks.get(node) {
-            Some(rack) => plan.clone().set("broker.rack", rack).settings(),
-            None => plan.settings(),
-        },
+        pools: Pools::new(shards, static_settings.broker(|_| None).memory.0),
+        disk_health: DiskHealth::default(),
+        static_settings,
         own_cluster_id: plan.cluster_id.into(),
         folder_is_new: folder.is_new(),
         node_id: NodeId(node as i32),

@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::{
     error::GroupError,
     member::{Member, Members, Protocols},
-    modern::{GroupKind, GroupType, ModernGroup, StreamsGroup, decode_assignment},
+    modern::{GroupType, ModernGroup, StreamsGroup, decode_assignment},
     offsets::Offsets,
     pending::PendingOffsets,
 };
@@ -130,7 +130,8 @@ impl Group {
     /// The members and assignments of a consumer or share group.
     #[must_use]
     pub fn modern(&self) -> Option<&ModernGroup> {
-        self.any_modern().filter(|modern| modern.kind() != GroupKind::Streams)
+        self.any_modern()
+            .filter(|modern| modern.group_type() != GroupType::Streams)
     }
 
     /// As [`modern`](Self::modern), also for a streams group.
@@ -152,15 +153,8 @@ impl Group {
 
     /// The protocol that it uses.
     #[must_use]
-    pub fn kind(&self) -> GroupKind {
-        self.any_modern().map_or(GroupKind::Classic, ModernGroup::kind)
-    }
-
-    /// As [`kind`](Self::kind), for programs that do not know streams groups. Of those they see the
-    /// offsets alone, which is [`GroupType::Classic`].
-    #[must_use]
     pub fn group_type(&self) -> GroupType {
-        self.kind().group_type().unwrap_or(GroupType::Classic)
+        self.any_modern().map_or(GroupType::Classic, ModernGroup::group_type)
     }
 
     /// Its state as Kafka's tools spell it, for all types.
@@ -277,7 +271,7 @@ impl Group {
     /// The group for the message of an assertion, without subscriptions and offsets.
     fn summary(&self) -> String {
         let (id, state, generation, leader) = (&self.id, self.state, self.generation, &self.leader);
-        let group_type = self.kind().name();
+        let group_type = self.group_type().name();
         let members = self.members.len();
         format!("{group_type} group {id:?} ({state:?}, generation {generation}, {members} members, leader {leader:?})")
     }
@@ -331,7 +325,7 @@ impl Group {
     #[must_use]
     pub fn assigned_topics(&self, image: &Image) -> HashSet<Uuid> {
         let mut topics = HashSet::new();
-        if self.kind() == GroupKind::Share {
+        if self.group_type() == GroupType::Share {
             return topics;
         }
         if let Some(modern) = self.modern() {
@@ -350,7 +344,7 @@ impl Group {
     #[must_use]
     pub fn reads(&self, image: &Image, topic: &TopicImage) -> bool {
         let is_subscribed = || (self.subscribed_topics()).is_some_and(|topics| topics.contains(&topic.name));
-        let has_members = self.member_count() > 0 && self.kind() != GroupKind::Share;
+        let has_members = self.member_count() > 0 && self.group_type() != GroupType::Share;
         self.offsets.has_topic(&topic.name)
             || self.pending_offsets.partitions().any(|(name, _)| name == topic.name)
             || has_members && (is_subscribed() || self.assigned_topics(image).contains(&topic.id))

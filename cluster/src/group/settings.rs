@@ -2,7 +2,10 @@
 //! group's own from the metadata. Fields are named after Kafka's settings, and `Default` has
 //! the broker's values.
 
+use std::sync::Arc;
+
 use super::assignors::Assignor;
+use crate::share::partition::Waits;
 
 /// Settings of a group. Those of its current type apply.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -11,6 +14,10 @@ pub struct GroupSettings {
     pub consumer: ConsumerSettings,
     /// For a share group (KIP-932).
     pub share: ShareSettings,
+    /// How long the records of a share group wait for a delivery.
+    pub waits: Waits,
+    /// For a streams group (KIP-1071).
+    pub streams: Arc<StreamsSettings>,
 }
 
 /// Settings of a consumer group.

@@ -36,8 +36,6 @@ pub struct Stragglers {
     pub(crate) leaving: Vec<NodeId>,
     /// The brokers that have reported a slow disk.
     pub(super) slow_disks: Vec<NodeId>,
-    /// Only for the released [`note_busy`](Self::note_busy).
-    pub(crate) busy_until_ms: i64,
 }
 
 impl Default for Stragglers {
@@ -55,7 +53,6 @@ impl Stragglers {
             followers: BTreeMap::new(),
             leaving: Vec::new(),
             slow_disks: Vec::new(),
-            busy_until_ms: i64::MIN,
         }
     }
 

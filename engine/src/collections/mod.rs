@@ -1,6 +1,5 @@
 //! Containers for a shard's thread. They know nothing of logs or files.
 
-pub mod arena;
 pub mod cow_vec;
 pub(crate) mod lru;
 pub mod paged;

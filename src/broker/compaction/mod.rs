@@ -24,7 +24,7 @@ use crate::{
 /// Starts a shard's cleaner, which runs until the broker stops. Call it once.
 pub fn start<P: Platform>(replication: &Rc<Replication<P>>) {
     let context = &replication.context;
-    context.engine.share_cleaner_rate(&context.pools.cleaner_rate);
+    context.engine.share_cleaner_rate(&context.shared.pools.cleaner_rate);
     let replicas = Replicas::new(replication);
     reports::serve(&replicas);
     let views = Rc::new(WaitList::default());

@@ -117,7 +117,8 @@ async fn clean<P: Platform>(
             && replicas.horizon(&slot).removable_below >= horizon.removable_below
     };
     let dirty_records = slot.partition.status().log_end - slot.partition.cleaned_to();
-    let (map_bytes, _map_memory) = limits.take_map(&context.pools.key_maps, dirty_records.max(0).cast_unsigned());
+    let (map_bytes, _map_memory) =
+        limits.take_map(&context.shared.pools.key_maps, dirty_records.max(0).cast_unsigned());
     let pass = Pass {
         config: schedule::config(&topic, horizon),
         removable_below,
@@ -126,7 +127,7 @@ async fn clean<P: Platform>(
         codecs: Arc::new(TopicCodecs {
             topic: TopicSettings::clone(&topic),
             limits: BatchLimits::of(context),
-            memory: context.pools.decompression.clone(),
+            memory: context.shared.pools.decompression.clone(),
         }),
         is_wanted: &is_wanted,
     };

@@ -104,7 +104,7 @@ impl<P: Platform> Replicas<P> {
         let context = &self.replication.context;
         let view = context.view();
         let topic = view.image.topic_by_id(&key.topic);
-        topic.is_none_or(|topic| !context.all_topic_settings(topic).is_delete_retention_set)
+        topic.is_none_or(|topic| !context.topic_settings(topic).chosen.delete_retention)
     }
 
     pub(super) fn standing(&self, slot: &Slot) -> Standing {

@@ -236,7 +236,7 @@ words! {
 
 words! {
     /// The replicas that a record waits for.
-    pub(crate) enum CommitQuorum {
+    pub enum CommitQuorum {
         /// All that are in sync.
         Isr = "isr",
         /// A majority.

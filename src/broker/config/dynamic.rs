@@ -12,10 +12,7 @@ use millrace_cluster::{
 };
 
 use super::{
-    choices::CommitQuorum,
-    registry::find_topic_setting,
-    static_settings::StaticSettings,
-    topic_entries::{AddedTopicSettings, TopicSettings},
+    choices::CommitQuorum, registry::find_topic_setting, static_settings::StaticSettings, topic_entries::TopicSettings,
 };
 
 /// The value of a broker setting in the metadata: that of `node`, or else that of all brokers.
@@ -37,8 +34,14 @@ impl StaticSettings {
 
     /// The settings that a topic without any of its own has on `node`.
     #[must_use]
-    pub fn topic_defaults(&self, image: &Image, node: NodeId) -> TopicSettings {
-        self.topic_with_defaults(|_| None, |name| self.in_cluster(image, node, name))
+    pub fn topic_defaults(&self, image: &Image, node: NodeId) -> Rc<TopicSettings> {
+        let is_set = |name| self.is_set(name) || dynamic_value(image, node, name).is_some();
+        let mut defaults = self.topic_with_defaults(|_| None, |name| self.in_cluster(image, node, name));
+        defaults.chosen = ChosenRetentions {
+            retention: is_set("log.retention.ms"),
+            delete_retention: is_set("log.cleaner.delete.retention.ms"),
+        };
+        Rc::new(defaults)
     }
 
     /// The text of one of those; `None` if topics have no such setting.
@@ -46,55 +49,13 @@ impl StaticSettings {
         let entry = super::registry::topic_settings().find(|entry| entry.name == name)?;
         Some(self.topic_default(entry.name, |name| self.in_cluster(image, node, name)))
     }
-
-    /// As [`topic_defaults`](Self::topic_defaults), with the added settings.
-    pub(crate) fn all_topic_defaults(&self, image: &Image, node: NodeId) -> AllTopicSettings {
-        let is_set = |name| self.is_set(name) || dynamic_value(image, node, name).is_some();
-        AllTopicSettings {
-            is_retention_set: is_set("log.retention.ms"),
-            is_delete_retention_set: is_set("log.cleaner.delete.retention.ms"),
-            released: Rc::new(self.topic_defaults(image, node)),
-            added: AddedTopicSettings::read(|name| self.topic_default(name, |name| self.in_cluster(image, node, name))),
-        }
-    }
 }
 
-/// Both structs of a topic's settings. A clone allocates nothing.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct AllTopicSettings {
-    pub(crate) released: Rc<TopicSettings>,
-    pub(crate) added: AddedTopicSettings,
-    /// Someone has chosen `retention.ms`, for the topic or as a default. It then waits for no group.
-    pub(crate) is_retention_set: bool,
-    /// The same for `delete.retention.ms`.
-    pub(crate) is_delete_retention_set: bool,
-}
-
-impl AllTopicSettings {
-    /// As [`TopicSettings::with_own`].
-    pub(crate) fn with_own<'a>(&self, own: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
-        let mut settings = self.clone();
-        for (name, value) in own.filter_map(checked) {
-            Rc::make_mut(&mut settings.released).set(name, &value);
-            settings.added.set(name, &value);
-            settings.is_retention_set |= name == "retention.ms";
-            settings.is_delete_retention_set |= name == "delete.retention.ms";
-        }
-        // A dead letter may be all that is left of a job.
-        if settings.released.errors_deadletterqueue_group_enable && !settings.is_retention_set {
-            Rc::make_mut(&mut settings.released).retention = None;
-        }
-        settings
-    }
-
-    /// Whether the topic commits at a majority, in a cluster with this feature level.
-    pub(crate) fn commits_at_majority(&self, level: u16) -> bool {
-        level >= MAJORITY_LEVEL && self.added.commit_quorum == CommitQuorum::Majority
-    }
-}
-
-fn checked<'a>((name, value): (&'a str, &str)) -> Option<(&'a str, String)> {
-    Some((name, find_topic_setting(name)?.check(value).ok()?))
+/// The retention times that someone has set, for the topic or as a default. Those wait for no group.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct ChosenRetentions {
+    pub(crate) retention: bool,
+    pub(crate) delete_retention: bool,
 }
 
 impl TopicSettings {
@@ -102,14 +63,29 @@ impl TopicSettings {
     /// because a change of a default repeats this for every topic.
     ///
     /// A name or value that this version does not know counts as not set.
-    #[must_use]
-    pub fn with_own<'a>(&self, own: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
-        let mut settings = self.clone();
+    pub(crate) fn with_own<'a>(self: &Rc<Self>, own: impl Iterator<Item = (&'a str, &'a str)>) -> Rc<Self> {
+        let mut shared = Rc::clone(self);
         for (name, value) in own.filter_map(checked) {
+            let settings = Rc::make_mut(&mut shared);
             settings.set(name, &value);
+            settings.chosen.retention |= name == "retention.ms";
+            settings.chosen.delete_retention |= name == "delete.retention.ms";
         }
-        settings
+        // A dead letter may be all that is left of a job.
+        if shared.errors_deadletterqueue_group_enable && !shared.chosen.retention {
+            Rc::make_mut(&mut shared).retention = None;
+        }
+        shared
     }
+
+    /// Whether the topic commits at a majority, in a cluster with this feature level.
+    pub(crate) fn commits_at_majority(&self, level: u16) -> bool {
+        level >= MAJORITY_LEVEL && self.commit_quorum == CommitQuorum::Majority
+    }
+}
+
+fn checked<'a>((name, value): (&'a str, &str)) -> Option<(&'a str, String)> {
+    Some((name, find_topic_setting(name)?.check(value).ok()?))
 }
 
 #[cfg(test)]
@@ -148,9 +124,9 @@ mod tests {
     #[test]
     fn dead_letters_expire_only_by_a_retention_that_someone_has_set() {
         let given = Sources::default().finish().expect("valid");
-        let defaults = given.all_topic_defaults(&Image::default(), NodeId(1));
+        let defaults = given.topic_defaults(&Image::default(), NodeId(1));
         let accepts = ("errors.deadletterqueue.group.enable", "true");
-        let retention = |own: &[(&str, &str)]| defaults.with_own(own.iter().copied()).released.retention;
+        let retention = |own: &[(&str, &str)]| defaults.with_own(own.iter().copied()).retention;
         assert!(retention(&[]).is_some());
         assert_eq!(retention(&[accepts]), None);
         assert_eq!(
@@ -177,7 +153,7 @@ mod tests {
                 value: of_cluster.map(Into::into),
             }]);
             let entries = own.map(|value| ("commit.quorum", value)).into_iter();
-            let settings = given.all_topic_defaults(&image, NodeId(1)).with_own(entries);
+            let settings = given.topic_defaults(&image, NodeId(1)).with_own(entries);
             assert_eq!(settings.commits_at_majority(level), expected, "{of_cluster:?} {own:?}");
         }
     }

@@ -1,4 +1,4 @@
-//! The table of broker settings. It makes [`BrokerSettings`], [`AddedSettings`] and their part of
+//! The table of broker settings. It makes [`BrokerSettings`] and its part of
 //! the registry, of `docs/configuration.md` and of the answers of DescribeConfigs.
 //!
 //! Descriptions are for users who know Kafka: what the setting does, and what happens when its
@@ -500,10 +500,6 @@ define_broker_settings! {
             /// Minimum time from the start of one pass of the scrubber to the start of the next.
             log_scrubber_interval: Duration = "log.scrubber.interval.ms", Long(100, MAX), "86400000", dynamic;
         }
-    }
-    /// The settings that [`BrokerSettings`] lacks, because other crates construct that struct and it
-    /// cannot grow. New settings go here.
-    pub struct AddedSettings {
         "Slow and silent nodes" {
             /// A broker that has been silent for this long is fenced, unless the cluster is busy with
             /// a large change or the host of the metadata quorum's leader is overloaded. Then

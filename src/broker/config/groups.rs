@@ -1,6 +1,6 @@
 //! The effective settings of a group: its own, within the broker's bounds, and else the broker's.
 
-use std::{borrow::Cow, ops::RangeInclusive};
+use std::{borrow::Cow, ops::RangeInclusive, sync::Arc};
 
 use millrace_cluster::{
     group::{
@@ -90,6 +90,8 @@ impl<'a> GroupSources<'a> {
                     topic_prefix: broker.errors_deadletterqueue_topic_name_prefix,
                 }),
             },
+            waits: self.waits(),
+            streams: Arc::new(self.streams()),
         }
     }
 
@@ -239,11 +241,11 @@ mod tests {
 
     #[test]
     fn all_tables_have_the_same_defaults() {
-        assert_eq!(with(&[], &[], |group| group.settings()), GroupSettings::default());
+        let mut expected = GroupSettings::default();
+        expected.waits.backoff_max_ms = 300_000;
         let defaults: Vec<_> = group_settings().map(|entry| (entry.name, entry.default)).collect();
-        assert_eq!(with(&[], &defaults, |group| group.settings()), GroupSettings::default());
         for own in [&[][..], &defaults] {
-            assert_eq!(with(&[], own, |group| group.streams()), StreamsSettings::default());
+            assert_eq!(with(&[], own, |group| group.settings()), expected);
         }
     }
 
@@ -283,6 +285,7 @@ mod tests {
                 }),
                 ..ShareSettings::default()
             },
+            ..with(&[], &[], |group| group.settings())
         };
         assert_eq!(with(&broker, &own, |group| group.settings()), expected);
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use millrace_cluster::access::principal::KerberosRules;
 use millrace_net::settings::jaas::{self, LoginModule};
 
-use super::entries::AddedSettings;
+use super::entries::BrokerSettings;
 
 const KEYTAB: &str = "sasl.kerberos.keytab";
 const PRINCIPAL: &str = "sasl.kerberos.principal";
@@ -26,7 +26,7 @@ pub(crate) struct KerberosSettings {
 
 impl KerberosSettings {
     /// Checks the settings of `listener`. The error is for users.
-    pub(super) fn new(listener: &str, settings: AddedSettings) -> Result<Self, String> {
+    pub(super) fn new(listener: &str, settings: BrokerSettings) -> Result<Self, String> {
         let (Some(keytab), Some(principal)) = (settings.kerberos_keytab, settings.kerberos_principal) else {
             return Err(format!(
                 "GSSAPI needs the broker's keytab and principal: set {KEYTAB} and {PRINCIPAL}, or keyTab and \

@@ -60,8 +60,7 @@ pub use choices::{
     SslClientAuth, TimestampType, TlsVersion,
 };
 pub(crate) use cpu_list::SHARD_CPUS;
-pub(crate) use dynamic::{AllTopicSettings, dynamic_value};
-pub use entries::AddedSettings;
+pub(crate) use dynamic::dynamic_value;
 pub use entries::{BrokerSettings, MEMORY_MIN};
 pub use errors::{ConfigError, Origin};
 pub use files::read_properties;

@@ -198,7 +198,7 @@ impl StaticSettings {
     /// The URL needs a setting that is missing. [`Sources::finish`](super::Sources::finish) has ruled that out.
     pub(crate) fn store_location(&self) -> Result<Option<StoreLocation>, ConfigError> {
         let refuse = |reason: String| Err(ConfigError::Host { setting: URL, reason });
-        let given = self.added(|_| None);
+        let given = self.broker(|_| None);
         let (cloud, name, prefix) = match given.remote_storage_url.as_deref().map(parse) {
             None => return Ok(None),
             Some(Err(reason)) => return refuse(reason),

@@ -149,21 +149,23 @@ macro_rules! optional {
     };
 }
 
-/// Makes a struct with a field for each setting, which is read from the settings' checked text.
+/// Makes a struct with a field for each setting, which is read from the settings' checked text. The
+/// field after `and` is no setting, and begins with its default.
 macro_rules! settings_struct {
     (
         $(#[$attribute:meta])*
-        $vis:vis struct $Settings:ident {$(
+        pub struct $Settings:ident {$(
             $(#[doc = $doc:literal])+
             $field:ident: $Type:ty = $name:literal;
         )+}
+        $(and $derived:ident: $Derived:ty)?
     ) => {
         $(#[$attribute])*
         #[derive(Clone, PartialEq, Eq, Debug)]
-        $vis struct $Settings {$(
-            $(#[doc = $doc])+
-            $vis $field: $Type,
-        )+}
+        pub struct $Settings {
+            $($(#[doc = $doc])+ pub $field: $Type,)+
+            $(pub(crate) $derived: $Derived,)?
+        }
 
         impl $Settings {
             /// Reads the checked text of each setting.
@@ -173,30 +175,29 @@ macro_rules! settings_struct {
 
             /// This long function is not generic, so that it is compiled once.
             fn read_from<'a>(text: &dyn Fn(&'static str) -> &'a str) -> Self {
-                Self {$(
-                    $field: super::value::read($name, text($name)),
-                )+}
+                Self {
+                    $($field: super::value::read($name, text($name)),)+
+                    $($derived: <$Derived>::default(),)?
+                }
             }
         }
     };
 }
 
-/// Makes structs of broker settings and the registry's part for brokers.
+/// Makes the struct of broker settings and the registry's part for brokers.
 ///
 /// Each row is a field: its documentation, which users read too, its type, the setting's name, type
 /// and bounds, and default; `dynamic` if AlterConfigs can change it. The rows under `others` have
 /// no field.
 macro_rules! define_broker_settings {
     (
-        $(
-            $(#[$attribute:meta])*
-            pub struct $Settings:ident {$(
-                $group:literal {$(
-                    $(#[doc = $doc:literal])+
-                    $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal $(, $dynamic:ident)?;
-                )+}
+        $(#[$attribute:meta])*
+        pub struct $Settings:ident {$(
+            $group:literal {$(
+                $(#[doc = $doc:literal])+
+                $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal $(, $dynamic:ident)?;
             )+}
-        )+
+        )+}
         others {$(
             $other_group:literal {$(
                 $(#[doc = $other_doc:literal])+
@@ -204,21 +205,21 @@ macro_rules! define_broker_settings {
             )+}
         )+}
     ) => {
-        $(settings_struct! {
+        settings_struct! {
             $(#[$attribute])*
             pub struct $Settings {$($($(#[doc = $doc])+ $field: $Type = $name;)+)+}
-        })+
+        }
 
         /// Broker settings, but for defaults of topic settings.
         pub(super) const BROKER: &[Entry] = &[
-            $($($(Entry {
+            $($(Entry {
                 name: $name,
                 kind: $kind,
                 default: $default,
                 scope: Scope::Broker { dynamic: is_dynamic!($($dynamic)?) },
                 group: $group,
                 doc: concat!($($doc),+).trim_ascii(),
-            },)+)+)+
+            },)+)+
             $($(Entry {
                 name: $other,
                 kind: $other_kind,
@@ -231,23 +232,21 @@ macro_rules! define_broker_settings {
     };
 }
 
-/// Makes structs of topic settings and the registry's part for topics, with the broker settings
+/// Makes the struct of topic settings and the registry's part for topics, with the broker settings
 /// that have their defaults.
 ///
 /// Rows are those of `define_broker_settings!`, with the name of that broker setting at the end.
 /// As in Kafka, AlterConfigs can change all of those.
 macro_rules! define_topic_settings {
     (
-        $(
-            $(#[$attribute:meta])*
-            pub $(($within:ident))? struct $Settings:ident {$(
-                $group:literal {$(
-                    $(#[doc = $doc:literal])+
-                    $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal
-                    $(, default in $broker:literal)?;
-                )+}
+        $(#[$attribute:meta])*
+        pub struct $Settings:ident {$(
+            $group:literal {$(
+                $(#[doc = $doc:literal])+
+                $field:ident: $Type:ty = $name:literal, $kind:expr, $default:literal
+                $(, default in $broker:literal)?;
             )+}
-        )+
+        )+}
         others {$(
             $other_group:literal {$(
                 $(#[doc = $other_doc:literal])+
@@ -255,33 +254,32 @@ macro_rules! define_topic_settings {
             )+}
         )+}
     ) => {
-        $(
-            settings_struct! {
-                $(#[$attribute])*
-                pub $(($within))? struct $Settings {$($($(#[doc = $doc])+ $field: $Type = $name;)+)+}
-            }
+        settings_struct! {
+            $(#[$attribute])*
+            pub struct $Settings {$($($(#[doc = $doc])+ $field: $Type = $name;)+)+}
+            and chosen: ChosenRetentions
+        }
 
-            impl $Settings {
-                /// Reads the checked text of one setting, if it has a field.
-                pub(super) fn set(&mut self, name: &str, text: &str) {
-                    match name {
-                        $($($name => self.$field = super::value::read(name, text),)+)+
-                        _ => {}
-                    }
+        impl $Settings {
+            /// Reads the checked text of one setting, if it has a field.
+            pub(super) fn set(&mut self, name: &str, text: &str) {
+                match name {
+                    $($($name => self.$field = super::value::read(name, text),)+)+
+                    _ => {}
                 }
             }
-        )+
+        }
 
         /// Topic settings, and the broker settings that have their defaults.
         pub(super) const TOPIC: &[Entry] = &[
-            $($($(Entry {
+            $($(Entry {
                 name: $name,
                 kind: $kind,
                 default: $default,
                 scope: Scope::Topic { broker: optional!($($broker)?) },
                 group: $group,
                 doc: concat!($($doc),+).trim_ascii(),
-            },)+)+)+
+            },)+)+
             $($(Entry {
                 name: $other,
                 kind: $other_kind,
@@ -290,14 +288,14 @@ macro_rules! define_topic_settings {
                 group: $other_group,
                 doc: concat!($($other_doc),+).trim_ascii(),
             },)+)+
-            $($($($(Entry {
+            $($($(Entry {
                 name: $broker,
                 kind: $kind,
                 default: $default,
                 scope: Scope::Broker { dynamic: true },
                 group: "Defaults of topic settings",
                 doc: concat!("Default of the topic setting `", $name, "`."),
-            },)?)+)+)+
+            },)?)+)+
             $($($(Entry {
                 name: $other_broker,
                 kind: $other_kind,

@@ -7,7 +7,7 @@ use millrace_runtime::IoDriver;
 
 use super::{
     choices::{AdminProtocol, SaslMechanism, SecurityProtocol, SslClientAuth},
-    entries::{AddedSettings, BrokerSettings},
+    entries::BrokerSettings,
     image_tasks::ImageTasks,
     kerberos::{self, KerberosSettings},
     registry::{Entry, Scope, find_broker_setting, find_topic_setting},
@@ -99,7 +99,7 @@ impl StaticSettings {
             let mut mechanisms = value(MECHANISMS).split(',');
             if value("security.protocol").starts_with("SASL_") && mechanisms.any(|m| m == SaslMechanism::Gssapi.name())
             {
-                let settings = KerberosSettings::new(listener, AddedSettings::read(value));
+                let settings = KerberosSettings::new(listener, BrokerSettings::read(value));
                 all.insert(index, Arc::new(settings.map_err(|reason| (listener.clone(), reason))?));
             } else {
                 let unused = own.keys().filter(|name| kerberos::is_setting(name));
@@ -172,7 +172,7 @@ impl StaticSettings {
     /// clients, among the listeners with `registry.security.protocol` if there are any.
     #[must_use]
     pub fn of_registry(&self) -> BrokerSettings {
-        let wanted = match self.added(|_| None).registry_security_protocol {
+        let wanted = match self.broker(|_| None).registry_security_protocol {
             AdminProtocol::AsClients => None,
             AdminProtocol::Plaintext => Some(SecurityProtocol::Plaintext),
             AdminProtocol::Ssl => Some(SecurityProtocol::Ssl),
@@ -269,12 +269,6 @@ impl StaticSettings {
         BrokerSettings::read(|name| self.in_force(name, &dynamic))
     }
 
-    /// As [`broker`](Self::broker), for the settings that [`BrokerSettings`] lacks.
-    #[must_use]
-    pub fn added<'a>(&'a self, dynamic: impl Fn(&str) -> Option<&'a str>) -> AddedSettings {
-        AddedSettings::read(|name| self.in_force(name, &dynamic))
-    }
-
     /// Typed settings of a topic. `configured` gives the values that were set on the topic.
     ///
     /// A value that this version does not know, as another version on another node may have taken
@@ -354,10 +348,10 @@ mod tests {
         for entry in broker_settings() {
             for value in extremes(entry.kind) {
                 let given = set(&[(entry.name, &value)]);
-                let _ = (given.broker(|_| None), given.added(|_| None));
+                let _ = given.broker(|_| None);
             }
         }
-        let defaults = set(&[]).all_topic_defaults(&Image::default(), NodeId(0));
+        let defaults = set(&[]).topic_defaults(&Image::default(), NodeId(0));
         for entry in topic_settings() {
             for value in extremes(entry.kind) {
                 let _ = defaults.with_own([(entry.name, &*value)].into_iter());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_cluster::metadata::{ConfigResource, Image, POINTS_LEVEL, SAFE_DEFAULTS_LEVEL};
 
-use super::dynamic::AllTopicSettings;
+use super::topic_entries::TopicSettings;
 
 /// The topic setting that turns tiered storage on.
 pub(super) const ENABLE: &str = "remote.storage.enable";
@@ -60,11 +60,11 @@ pub(crate) fn backs_up(image: &Image, topic: &str, is_compacted: bool) -> bool {
     }
 }
 
-impl AllTopicSettings {
+impl TopicSettings {
     /// `retention.ms` and `retention.bytes`; -1 is no limit.
     pub(super) fn total_retention(&self) -> [i64; 2] {
-        let ms = self.released.retention.map(|time| time.as_millis() as i64);
-        let bytes = self.released.retention_bytes.map(|size| size.0 as i64);
+        let ms = self.retention.map(|time| time.as_millis() as i64);
+        let bytes = self.retention_bytes.map(|size| size.0 as i64);
         [ms.unwrap_or(-1), bytes.unwrap_or(-1)]
     }
 
@@ -74,14 +74,13 @@ impl AllTopicSettings {
             false => u64::try_from(number).ok(),
         };
         let [total_ms, total_bytes] = self.total_retention().map(|number| u64::try_from(number).ok());
-        let added = &self.added;
-        let local_ms = limit(added.local_retention_ms, AS_TOTAL, total_ms);
-        let local_bytes = limit(added.local_retention_bytes, AS_TOTAL, total_bytes);
-        let lag_bytes = limit(added.remote_copy_lag_bytes, AS_LOCAL, local_bytes);
+        let local_ms = limit(self.local_retention_ms, AS_TOTAL, total_ms);
+        let local_bytes = limit(self.local_retention_bytes, AS_TOTAL, total_bytes);
+        let lag_bytes = limit(self.remote_copy_lag_bytes, AS_LOCAL, local_bytes);
         // Without any limit nothing would ever be uploaded. Kafka uploads at once then.
-        let lag_ms = limit(added.remote_copy_lag_ms, AS_LOCAL, local_ms).or(lag_bytes.is_none().then_some(0));
+        let lag_ms = limit(self.remote_copy_lag_ms, AS_LOCAL, local_ms).or(lag_bytes.is_none().then_some(0));
         TopicTiering {
-            is_copy_disabled: added.remote_log_copy_disable,
+            is_copy_disabled: self.remote_log_copy_disable,
             local_retention: local_ms.map(Duration::from_millis),
             local_retention_bytes: local_bytes,
             copy_lag: lag_ms.map(Duration::from_millis),
@@ -173,7 +172,7 @@ mod tests {
             ),
         ] {
             let entries = own.split(' ').filter_map(|entry| entry.split_once('='));
-            let defaults = given.all_topic_defaults(&Image::default(), NodeId(1));
+            let defaults = given.topic_defaults(&Image::default(), NodeId(1));
             let topic = defaults.with_own(entries).tiering();
             let ms = |time: Option<Duration>| time.map(|time| time.as_millis() as u64);
             let found = [

@@ -67,7 +67,7 @@ pub(crate) fn check_topic(
     is_internal: bool,
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
-    let has_store = || given.added(|_| None).remote_storage_url.is_some();
+    let has_store = || given.broker(|_| None).remote_storage_url.is_some();
     check_backup(image, topic, is_internal, records, has_store)?;
     let was_tiered = is_tiered(image, topic);
     let is_enabled = changes(records).any(|change| change == (ENABLE, Some("true")));
@@ -77,12 +77,9 @@ pub(crate) fn check_topic(
         return Ok(());
     }
     let (after, resource) = (image.apply(records), ConfigResource::Topic(topic.into()));
-    let settings = given
-        .all_topic_defaults(&after, node)
-        .with_own(after.configs(&resource));
-    let added = &settings.added;
-    if !added.remote_storage_enable {
-        return match added.remote_log_delete_on_disable {
+    let settings = given.topic_defaults(&after, node).with_own(after.configs(&resource));
+    if !settings.remote_storage_enable {
+        return match settings.remote_log_delete_on_disable {
             true => Ok(()),
             false => refuse(format!(
                 "Turning off {ENABLE} deletes the records of {topic} from the store: to confirm, also set \
@@ -101,16 +98,20 @@ pub(crate) fn check_topic(
     if !was_tiered {
         size::check_room_for_rows(image)?;
     }
-    if settings.released.cleanup_policy.contains(&CleanupPolicy::Compact) {
+    if settings.cleanup_policy.contains(&CleanupPolicy::Compact) {
         return refuse_compaction(topic);
     }
     let [total_ms, total_bytes] = settings.total_retention();
     let values = [
-        [total_ms, added.local_retention_ms, added.remote_copy_lag_ms],
-        [total_bytes, added.local_retention_bytes, added.remote_copy_lag_bytes],
+        [total_ms, settings.local_retention_ms, settings.remote_copy_lag_ms],
+        [
+            total_bytes,
+            settings.local_retention_bytes,
+            settings.remote_copy_lag_bytes,
+        ],
     ];
     (LIMITS.into_iter().zip(values))
-        .try_for_each(|(names, row)| check_limits(names, row, added.remote_log_copy_disable))
+        .try_for_each(|(names, row)| check_limits(names, row, settings.remote_log_copy_disable))
 }
 
 /// Checks that a topic can get the backup that the records ask for.
@@ -185,7 +186,7 @@ pub(super) fn check_default_backup(
     if !changes(records).any(|change| change == (DEFAULT_BACKUP, Some("true"))) {
         return Ok(());
     }
-    if given.added(|_| None).remote_storage_url.is_none() {
+    if given.broker(|_| None).remote_storage_url.is_none() {
         return refuse(format!(
             "{DEFAULT_BACKUP}=true needs an object store: set {URL} on all brokers, and restart them"
         ));

@@ -1,10 +1,11 @@
-//! The table of topic settings. It makes [`TopicSettings`], [`AddedTopicSettings`], and the broker
+//! The table of topic settings. It makes [`TopicSettings`], and the broker
 //! settings that hold their defaults. Its rows are written like those of `entries.rs`.
 
 use std::time::Duration;
 
 use super::{
     choices::{CleanupPolicy, CommitQuorum, CompressionType, Durability, TimestampType},
+    dynamic::ChosenRetentions,
     entries::{INT, MAX},
     registry::{Entry, Scope, define_topic_settings, optional, settings_struct},
     value::{ByteSize, Decimal, Kind::*},
@@ -127,10 +128,6 @@ define_topic_settings! {
             unclean_leader_election_enable: bool =
                 "unclean.leader.election.enable", Bool, "false", default in "unclean.leader.election.enable";
         }
-    }
-    /// The settings that [`TopicSettings`] lacks, because other crates construct that struct and it
-    /// cannot grow. New settings go here.
-    pub(crate) struct AddedTopicSettings {
         "Replication" {
             /// The replicas that a record waits for before it is acknowledged under acks=all, and
             /// visible. `isr` waits for all in-sync replicas. `majority` waits for a majority of

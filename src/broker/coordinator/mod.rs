@@ -6,8 +6,3 @@ pub mod groups;
 pub mod runtime;
 pub mod share;
 pub mod transactions;
-
-#[cfg(not(test))]
-mod compat;
-#[cfg(not(test))]
-pub use compat::*;

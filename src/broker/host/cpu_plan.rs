@@ -63,7 +63,7 @@ impl CpuPlan {
     pub fn of(topology: &Topology, given: &StaticSettings, count: usize, node_id: NodeId) -> Result<Self, ConfigError> {
         let settings = given.broker(|_| None);
         let is_floating = settings.shard_placement == ShardPlacement::Floating;
-        let listed = given.added(|_| None).shard_cpus.0;
+        let listed = given.broker(|_| None).shard_cpus.0;
         if listed.is_empty() {
             let mut plan = Self::choose(topology, count, node_id);
             plan.is_reserved &= !is_floating;

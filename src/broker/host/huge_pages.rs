@@ -6,7 +6,7 @@ use crate::config::{HugePages, StaticSettings};
 
 /// The best pages that the settings allow.
 pub(crate) fn allowed(settings: &StaticSettings) -> PageKind {
-    match settings.added(|_| None).memory_huge_pages {
+    match settings.broker(|_| None).memory_huge_pages {
         HugePages::Auto => PageKind::Reserved,
         HugePages::Transparent => PageKind::Transparent,
         HugePages::Never => PageKind::Small,

@@ -50,7 +50,7 @@ impl Sizing {
     pub fn on(topology: &Topology, given: &StaticSettings, limit: Option<&Limit>) -> Self {
         let settings = given.broker(|_| None);
         let memory = given.is_set("memory").then_some(settings.memory.0);
-        let cores = match given.added(|_| None).shard_cpus.0.len() {
+        let cores = match given.broker(|_| None).shard_cpus.0.len() {
             0 => settings.cores,
             listed => listed,
         };

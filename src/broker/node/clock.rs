@@ -64,7 +64,7 @@ fn check<P: NodePlatform>(node: &Node<P>) -> Result<i64, ClockError> {
         return Ok(0);
     }
     let skew_ms = quorum.skew_ms().ok_or(ClockError::Unconfirmed)?;
-    match skew_ms.unsigned_abs() <= node.context.added_settings().broker_clock_skew_max_ms.unsigned_abs() {
+    match skew_ms.unsigned_abs() <= node.context.settings().broker_clock_skew_max_ms.unsigned_abs() {
         true => Ok(skew_ms),
         false => Err(ClockError::Skewed { skew_ms }),
     }
@@ -73,7 +73,7 @@ fn check<P: NodePlatform>(node: &Node<P>) -> Result<i64, ClockError> {
 /// Fails unless the time at which this shard started fits `expected_ms`, the present time. Transactions, sessions and
 /// retention count from that start.
 pub(crate) fn check_not_set<P: NodePlatform>(node: &Node<P>, expected_ms: i64) -> Result<(), ClockError> {
-    let skew_max_ms = node.context.added_settings().broker_clock_skew_max_ms.unsigned_abs();
+    let skew_max_ms = node.context.settings().broker_clock_skew_max_ms.unsigned_abs();
     match node.peers.members().is_cluster() && node.context.monotonic_ms().abs_diff(expected_ms) > skew_max_ms {
         true => Err(ClockError::SetMeanwhile),
         false => Ok(()),
@@ -102,7 +102,7 @@ impl Failures {
                 if now - *self.unconfirmed_since.get_or_insert(now) < PATIENCE {
                     return Ok(false);
                 }
-                let may_start = node.context.added_settings().broker_clock_unconfirmed_start_enable;
+                let may_start = node.context.settings().broker_clock_unconfirmed_start_enable;
                 if !may_start {
                     self.unconfirmed_since = None;
                     tracing::warn!("{error}");
@@ -139,7 +139,7 @@ impl Jumps {
         }
         let by_ms = lead_ms - self.confirmed_lead_ms;
         let now = context.host.uptime();
-        let has_jumped = by_ms.abs() > context.added_settings().broker_clock_skew_max_ms;
+        let has_jumped = by_ms.abs() > context.settings().broker_clock_skew_max_ms;
         self.since = has_jumped.then(|| self.since.unwrap_or(now));
         match self.since {
             Some(since) if now - since >= JUMP_PATIENCE => Err(ClockError::Jumped { by_ms }),
@@ -151,7 +151,7 @@ impl Jumps {
 /// Stops the broker once a majority of the nodes agrees on another time than its own, or does not confirm a jump.
 pub(super) async fn watch<P: NodePlatform>(node: &Node<P>) {
     let context = &node.context;
-    let warning_ms = context.added_settings().broker_clock_skew_max_ms.unsigned_abs() / WARNING_DIVISOR;
+    let warning_ms = context.settings().broker_clock_skew_max_ms.unsigned_abs() / WARNING_DIVISOR;
     let (mut failures, mut has_warned) = (Failures::default(), false);
     let mut jumps = Jumps::default();
     while node.coordinator().controller.quorum.failed().is_none() && !context.is_stopping() {
@@ -255,7 +255,7 @@ impl StepWatch {
         let now_ms = context.monotonic_ms();
         let elapsed_ms = now_ms - std::mem::replace(&mut self.updated_ms, now_ms);
         let wall_ms = context.host.now_ms();
-        let skew_max_ms = context.added_settings().broker_clock_skew_max_ms;
+        let skew_max_ms = context.settings().broker_clock_skew_max_ms;
         let expected_ms = self.trusted.handle_time(elapsed_ms, wall_ms, skew_max_ms);
         self.publish(context);
         let Some(expected_ms) = expected_ms else {
@@ -280,7 +280,7 @@ impl StepWatch {
 
     /// Tells the shards.
     fn publish(&self, context: &Context<impl Host>) {
-        context.pools.clock_steps.set(&self.trusted.steps);
+        context.shared.pools.clock_steps.set(&self.trusted.steps);
     }
 }
 

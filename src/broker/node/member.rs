@@ -67,13 +67,10 @@ pub fn start<P: NodePlatform>(
         context.start,
     )?);
     let host = context.host.clone();
-    quorum.compare_clocks(context.added_settings().broker_clock_skew_max_ms, move || host.now_ms());
+    quorum.compare_clocks(context.settings().broker_clock_skew_max_ms, move || host.now_ms());
     quorum.hold_dropped_changes();
     if node.replication.has_unchecked_logs() {
-        quorum.distrust_log(
-            context.added_settings().unproven_leader_election_enable,
-            context.wall_ms(),
-        );
+        quorum.distrust_log(context.settings().unproven_leader_election_enable, context.wall_ms());
     }
     node.coordinate(Coordinator {
         controller: ControllerDriver::new(Rc::clone(&quorum), context.shared.shards),

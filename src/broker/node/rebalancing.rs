@@ -32,7 +32,7 @@ impl Rebalancing {
                 Ok(usage) => usage,
                 Err(error) => return self.warn(now, error.to_string()),
             };
-            self.plan_at = now + node.context.added_settings().replica_check_interval;
+            self.plan_at = now + node.context.settings().replica_check_interval;
             let image = image.clone();
             let gone = gone.clone();
             if let Some(hindrance) = self

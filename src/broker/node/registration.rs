@@ -82,7 +82,7 @@ impl Loss {
 }
 
 /// Whether this node may lack records of a topic after a loss.
-fn may_lack(defaults: &TopicSettings, loss: &Loss, image: &Image, topic: &TopicImage) -> bool {
+fn may_lack(defaults: &Rc<TopicSettings>, loss: &Loss, image: &Image, topic: &TopicImage) -> bool {
     let resource = ConfigResource::Topic(topic.name.clone());
     let settings = defaults.with_own(image.configs(&resource));
     let has_own = || {

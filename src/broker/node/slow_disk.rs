@@ -39,7 +39,7 @@ pub(crate) fn start<P: NodePlatform>(node: &Rc<Node<P>>) {
 
 async fn watch<P: NodePlatform>(node: &Node<P>) {
     let (context, shard) = (&node.context, node.context.shard);
-    let timeout = context.added_settings().broker_slow_disk_timeout;
+    let timeout = context.settings().broker_slow_disk_timeout;
     let mut watch = Watch::new(WatchLimits::disk(timeout.as_millis() as i64), context.monotonic_ms());
     let mut written_bytes = context.engine.disk_written_bytes();
     let mut was_slow = false;
@@ -54,7 +54,7 @@ async fn watch<P: NodePlatform>(node: &Node<P>) {
         if is_slow == std::mem::replace(&mut was_slow, is_slow) {
             continue;
         }
-        context.disk_health.note_shard(is_slow);
+        context.shared.disk_health.note_shard(is_slow);
         match is_slow {
             true => tracing::error!(
                 shard,
@@ -75,7 +75,7 @@ async fn stay_in_quorum<P: NodePlatform>(node: &Node<P>) {
     while !node.context.is_stopping() {
         node.context.sleep(INTERVAL).await;
         let can_hand_over = node.context.has_lease() && quorum.with(|q| q.image().feature_level) >= RECOVERY_LEVEL;
-        if can_hand_over && node.context.disk_health.is_slow() {
+        if can_hand_over && node.context.shared.disk_health.is_slow() {
             quorum.excuse_disk();
         }
     }
@@ -101,7 +101,8 @@ async fn run<P: NodePlatform>(node: &Rc<Node<P>>) {
 
 async fn report<P: NodePlatform>(node: &Rc<Node<P>>) -> Result<(), MetadataError> {
     let (context, coordinator) = (&node.context, node.coordinator());
-    let decide = |image: &Image| slow_disks::report(image, context.shared.node_id, context.disk_health.is_slow());
+    let decide =
+        |image: &Image| slow_disks::report(image, context.shared.node_id, context.shared.disk_health.is_slow());
     if !coordinator.controller.quorum.with(|q| decide(q.image()).is_empty()) {
         let began = context.host.uptime();
         coordinator.controller.change_in_parts(node, decide).await?;
@@ -112,7 +113,7 @@ async fn report<P: NodePlatform>(node: &Rc<Node<P>>) -> Result<(), MetadataError
 
 async fn hand_over<P: NodePlatform>(node: &Rc<Node<P>>, settled: &mut u64) -> Result<(), MetadataError> {
     let (health, me, coordinator) = (
-        &node.context.disk_health,
+        &node.context.shared.disk_health,
         node.context.shared.node_id,
         node.coordinator(),
     );

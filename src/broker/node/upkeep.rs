@@ -32,7 +32,7 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
         }
         confirmations::store(node).await;
         let image = quorum.image();
-        let settings = context.added_settings();
+        let settings = context.settings();
         if context.host.uptime() - load_measured >= settings.replica_check_interval {
             load_measured = context.host.uptime();
             load_meter.publish(node, &image).await;
@@ -54,7 +54,7 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
 }
 
 pub(crate) fn keeps_voters(node: &Node<impl NodePlatform>, image: &Image) -> bool {
-    image.feature_level >= UPKEEP_LEVEL && node.context.added_settings().auto_voters_enable
+    image.feature_level >= UPKEEP_LEVEL && node.context.settings().auto_voters_enable
 }
 
 async fn keep_voters(node: &Rc<Node<impl NodePlatform>>, gone: &BTreeSet<NodeId>) -> Result<(), MetadataError> {

@@ -41,7 +41,7 @@ pub(crate) fn check_settings(
 }
 
 fn objection_to_validation(given: &StaticSettings, name: &str, value: Option<&str>) -> Option<String> {
-    (value == Some("true") && given.added(|_| None).registry_listen.is_none()).then(|| {
+    (value == Some("true") && given.broker(|_| None).registry_listen.is_none()).then(|| {
         format!("{name} needs the built-in schema registry: set registry.listen on all brokers, and restart them")
     })
 }

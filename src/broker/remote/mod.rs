@@ -153,7 +153,7 @@ impl<H: Host> Remote<H> {
             chunks: Cache::new(bytes - bytes / 8 - bytes / 16),
             histories: Cell::new(0),
             downloads: RefCell::default(),
-            rate_limit: RateLimit::new(&context.pools.download_rate, &context.host),
+            rate_limit: RateLimit::new(&context.shared.pools.download_rate, &context.host),
             counters: Cell::default(),
             failures: LogRateLimiter::default(),
         })
@@ -366,7 +366,7 @@ impl<H: Host> Remote<H> {
         object: &Part,
         chunk: &Chunk,
     ) -> Result<Bytes, RemoteError> {
-        let (host, rate) = (&self.context.host, || self.context.added_settings().download_rate);
+        let (host, rate) = (&self.context.host, || self.context.settings().download_rate);
         turn.pay(host, chunk.bytes, rate).await;
         let range = chunk.position..chunk.position + chunk.bytes;
         let name = names::object(&self.context.view().image, &key, object.id);

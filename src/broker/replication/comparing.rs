@@ -68,7 +68,7 @@ fn wait_of(
         // With slack a replica lacks records although nothing has failed.
         true if image.slack(key) > 0 => Wait::ForMajority,
         true => Wait::Never,
-        false if context.added_settings().unproven_leader_election_enable => Wait::Briefly,
+        false if context.settings().unproven_leader_election_enable => Wait::Briefly,
         false => Wait::Always,
     }
 }

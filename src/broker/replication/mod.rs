@@ -140,7 +140,7 @@ impl<P: Platform> Replication<P> {
     #[must_use]
     pub fn new(context: Rc<Context<P::Host>>) -> Rc<Self> {
         let throttle = Throttle::new(&context);
-        let straggler_min = context.added_settings().replica_straggler_time_min;
+        let straggler_min = context.settings().replica_straggler_time_min;
         let replication = Rc::new(Self {
             remote: Remote::new(&context),
             backpressure: Backpressure::new(context.settings().replica_lag_time_max),
@@ -381,7 +381,7 @@ fn replicas_needed<H: Host>(context: &Context<H>, slot: &Slot, image: &Partition
     let Some(topic) = view.image.topic_by_id(&slot.key.topic) else {
         return (usize::MAX, CommitRule::default());
     };
-    let at_majority = (context.all_topic_settings(topic)).commits_at_majority(view.image.feature_level);
+    let at_majority = (context.topic_settings(topic)).commits_at_majority(view.image.feature_level);
     let rule = CommitRule::new(view.image.slack(&slot.key), at_majority).at_level(view.image.feature_level);
     (leadership::min_insync(&view.image, topic, image), rule)
 }

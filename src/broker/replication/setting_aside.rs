@@ -55,10 +55,10 @@ struct Turn<'a>(&'a AtomicBool);
 
 impl<'a> Turn<'a> {
     async fn take(context: &'a Context<impl Host>) -> Self {
-        while context.pools.is_setting_aside.swap(true, Ordering::Acquire) {
+        while context.shared.pools.is_setting_aside.swap(true, Ordering::Acquire) {
             context.sleep(TURN_PAUSE).await;
         }
-        Self(&context.pools.is_setting_aside)
+        Self(&context.shared.pools.is_setting_aside)
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn copy<P: Platform>(
         return Ok(Some(earlier));
     }
     let free = host.free_space(data_dir).map_err(failed(data_dir))?;
-    let room = (context.added_settings().set_aside_max_bytes.0.saturating_sub(used))
+    let room = (context.settings().set_aside_max_bytes.0.saturating_sub(used))
         .min(free.saturating_sub(context.settings().disk_free_bytes_min.0));
     // The leader repeats its order, and each attempt would fill the room again.
     if room < slot.set_aside_bytes_min.get() {

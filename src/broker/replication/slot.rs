@@ -209,7 +209,7 @@ impl Slot {
         // A lease guards only against being fenced for silence. A broker that stops fences itself.
         let context = &replication.context;
         let is_leaving =
-            || self.is_handing_over.get() || context.is_stop_wanted() || context.disk_health.is_handing_over();
+            || self.is_handing_over.get() || context.is_stop_wanted() || context.shared.disk_health.is_handing_over();
         if !self.has_followers() || context.has_lease() && !is_leaving() {
             return Ok(());
         }
@@ -347,7 +347,7 @@ impl Slot {
     /// Waits until a later epoch than `epoch` has begun while the disk is slow. A request that waits for the disk
     /// ends then, so that its client turns to the next leader.
     pub(super) async fn wait_handed_over(&self, context: &Context<impl Host>, epoch: LeaderEpoch) -> BrokerError {
-        let is_over = || self.replica().epoch() > epoch && context.disk_health.is_slow();
+        let is_over = || self.replica().epoch() > epoch && context.shared.disk_health.is_slow();
         self.partition.waits.events.wait(|| is_over().then_some(())).await;
         BrokerError::NotLeader
     }

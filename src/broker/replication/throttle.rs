@@ -17,7 +17,7 @@ pub(super) struct Throttle(Pacer);
 impl Throttle {
     pub(super) fn new<H: Host>(context: &Context<H>) -> Self {
         Self(Pacer::new(
-            &context.pools.replication_rate,
+            &context.shared.pools.replication_rate,
             &context.host,
             Duration::ZERO,
         ))

@@ -44,7 +44,7 @@ pub(super) async fn run<H: Host>(context: &Context<H>, bookmark_file: &BookmarkF
         context,
         bookmark_file,
         views,
-        pacer: Pacer::new(&context.pools.scrubber_rate, &context.host, BURST),
+        pacer: Pacer::new(&context.shared.pools.scrubber_rate, &context.host, BURST),
         saved: Cell::new(started),
     };
     while !context.is_stopping() {

@@ -427,7 +427,7 @@ async fn install(service: &Service<impl NodePlatform>, view: Arc<View>, logs: Ha
 fn start_erasure<H: Host>(context: &Rc<Context<H>>) {
     let context = Rc::clone(context);
     context.host.clone().spawn_background(async move {
-        let time_max = context.added_settings().erasure_max;
+        let time_max = context.settings().erasure_max;
         context.engine.run_erasure(time_max, context.shared.shards).await;
     });
 }

@@ -46,7 +46,7 @@ pub(super) fn open(
     sizes: &Sizes,
     shards: usize,
 ) -> Result<Option<Watch>, ServeError> {
-    let setting = settings.added(|_| None).journal_dir;
+    let setting = settings.broker(|_| None).journal_dir;
     let refused = |reason| ConfigError::Host {
         setting: "journal.dir",
         reason,
@@ -156,7 +156,7 @@ pub fn examine(settings: &StaticSettings, data_dir: &Path) -> Option<Finding> {
     broker.memory = ByteSize(sizing.memory);
     let journal_bytes_max = volumes::journal_bytes_max(settings, data_dir, sizing.shards);
     let sizes = journal_sizes(&Sizes::new(&broker, sizing.shards, journal_bytes_max), sizing.shards);
-    let setting = settings.added(|_| None).journal_dir;
+    let setting = settings.broker(|_| None).journal_dir;
     let lack = setting.as_deref().and_then(|dir| shortcoming(dir, data_dir));
     if lack.as_ref().is_some_and(|lack| lack.level == Level::Fatal) {
         return lack;

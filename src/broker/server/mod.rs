@@ -61,6 +61,7 @@ use crate::{
     replication::services::LinuxQuic,
     router::Router,
     shard::context::Shared,
+    shard::{disk_health::DiskHealth, pools::Pools},
     store::Store,
 };
 
@@ -219,7 +220,7 @@ pub fn run(
     let members = Members::parse(&settings, identity.node_id)?;
     let credentials = if !members.is_cluster() {
         None
-    } else if static_settings.added(|_| None).cluster_tls_anonymous {
+    } else if static_settings.broker(|_| None).cluster_tls_anonymous {
         Some(Arc::new(NodeCredentials::anonymous(
             &settings,
             &members,
@@ -252,6 +253,8 @@ pub fn run(
     let memory = NodeMemory::new(sizes.pools, cpus.len(), huge_pages::allowed(&static_settings));
     let shared = Shared {
         client_listeners,
+        pools: Pools::new(cpus.len(), settings.memory.0),
+        disk_health: DiskHealth::default(),
         static_settings,
         own_cluster_id: identity.cluster_id.clone(),
         folder_is_new: identity.is_new,

@@ -44,7 +44,7 @@ pub(super) fn journal_bytes_max(given: &StaticSettings, data_dir: &Path, shards:
     if given.is_set("journal.bytes") {
         return None;
     }
-    let volume = Volume::of(given.added(|_| None).journal_dir.as_deref().unwrap_or(data_dir))?;
+    let volume = Volume::of(given.broker(|_| None).journal_dir.as_deref().unwrap_or(data_dir))?;
     let has_segments = Volume::of(data_dir).is_some_and(|data| data.device == volume.device);
     let parts = if has_segments { 1 } else { PARTS - 1 };
     let share = volume.bytes / PARTS * parts / shards as u64;

@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
     rc::Rc,
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
@@ -33,9 +33,9 @@ use super::{
     settings::{KnownGroups, KnownTopic},
     view::View,
 };
-use crate::config::{AddedSettings, AllTopicSettings, BrokerSettings, StaticSettings};
+use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
 
-/// What all shards of this node share. Only the flags change.
+/// What all shards of this node share. Only the flags and the pools change.
 #[derive(Debug)]
 pub struct Shared {
     /// Broker settings as given at the start, which DescribeConfigs reports.
@@ -68,24 +68,10 @@ pub struct Shared {
     pub stopping: AtomicBool,
     /// For each shard whether its journal has failed: it gets no new partitions.
     pub is_offline: Box<[AtomicBool]>,
-}
-
-/// What the shards of a node share beside [`Shared`], which other crates construct.
-type Common = (Pools, Arc<DiskHealth>);
-
-/// That of the node which `shared` belongs to.
-fn common_of(shared: &Arc<Shared>) -> Common {
-    static OF_NODES: Mutex<Vec<(Weak<Shared>, Common)>> = Mutex::new(Vec::new());
-    let mut of_nodes = OF_NODES.lock().unwrap_or_else(PoisonError::into_inner);
-    of_nodes.retain(|(node, _)| node.strong_count() > 0);
-    let node = Arc::downgrade(shared);
-    if let Some((_, common)) = of_nodes.iter().find(|(known, _)| known.ptr_eq(&node)) {
-        return common.clone();
-    }
-    let memory = shared.static_settings.broker(|_| None).memory.0;
-    let common = (Pools::new(shared.shards, memory), Arc::default());
-    of_nodes.push((node, common.clone()));
-    common
+    /// The limits and rates of the node.
+    pub pools: Pools,
+    /// Whether the disk is slow, as all shards see it.
+    pub disk_health: DiskHealth,
 }
 
 /// Called with the view before and the new one.
@@ -97,9 +83,6 @@ pub struct Context<H: Host = LinuxHost> {
     pub shard: usize,
     /// What all shards share.
     pub shared: Arc<Shared>,
-    /// The limits and rates that all shards share.
-    pub(crate) pools: Pools,
-    pub disk_health: Arc<DiskHealth>,
     /// Storage.
     pub engine: Shard<H>,
     /// Files, time and tasks.
@@ -132,11 +115,10 @@ pub struct Context<H: Host = LinuxHost> {
     pub(super) lease_changed: WaitList,
     /// Broker settings; replaced as a whole when a dynamic one changes.
     pub(super) settings: RefCell<Rc<BrokerSettings>>,
-    pub(super) added_settings: RefCell<Rc<AddedSettings>>,
     /// Settings of the topics that were used since the metadata changed.
     pub(super) topic_settings: RefCell<HashMap<Uuid, KnownTopic>>,
     /// Settings of topics without a configuration of their own.
-    pub(super) topic_defaults: RefCell<AllTopicSettings>,
+    pub(super) topic_defaults: RefCell<Rc<TopicSettings>>,
     /// Settings of the groups that were used since they changed.
     pub(super) group_settings: RefCell<KnownGroups>,
 }
@@ -147,20 +129,17 @@ impl<H: Host> Context<H> {
     pub fn new(shard: usize, shared: Arc<Shared>, engine: Shard<H>, host: H, start: u64) -> Rc<Self> {
         let (started, started_ms) = (host.uptime(), host.now_ms());
         let settings = Rc::new(shared.static_settings.broker(|_| None));
-        let added_settings = Rc::new(shared.static_settings.added(|_| None));
-        let topic_defaults = (shared.static_settings).all_topic_defaults(&Image::default(), shared.node_id);
+        let topic_defaults = (shared.static_settings).topic_defaults(&Image::default(), shared.node_id);
         if let Some(config) = durability::memory_journal(&settings, shared.shards) {
             engine.configure_memory_journal(config);
         }
-        let (pools, disk_health) = common_of(&shared);
+        let pools = &shared.pools;
         engine.share_producer_limits(&pools.producers, &pools.open_transactions);
         engine.share_clock_steps(&pools.clock_steps);
         let reserved = RefCell::new(Rc::new(Reserved::none(shared.shards)));
         Rc::new(Self {
             shard,
             shared,
-            pools,
-            disk_health,
             engine,
             host,
             start,
@@ -181,7 +160,6 @@ impl<H: Host> Context<H> {
             leases_lost: Cell::new(0),
             lease_changed: WaitList::default(),
             settings: RefCell::new(settings),
-            added_settings: RefCell::new(added_settings),
             topic_settings: RefCell::default(),
             topic_defaults: RefCell::new(topic_defaults),
             group_settings: RefCell::default(),

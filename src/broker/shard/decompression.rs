@@ -95,7 +95,7 @@ impl BatchLimits {
     pub(crate) fn of(context: &Context<impl Host>) -> Self {
         Self {
             decompressed_bytes: context.settings().decompress_max_bytes.as_usize(),
-            memory_bytes: context.pools.decompression.bytes,
+            memory_bytes: context.shared.pools.decompression.bytes,
         }
     }
 

@@ -10,12 +10,12 @@
 pub mod cleaner_stats;
 pub mod context;
 pub(crate) mod decompression;
-pub(crate) mod disk_health;
+pub mod disk_health;
 pub mod durability;
 pub mod install;
 mod lease;
 pub mod levels;
-pub(crate) mod pools;
+pub mod pools;
 mod pressure;
 pub(crate) mod produce_gate;
 pub(crate) mod recovered;

@@ -10,9 +10,9 @@ use millrace_engine::{log::SharedClockSteps, pacer::SharedRate, pool::Pool};
 
 use super::decompression::DecompressionMemory;
 
-/// One pool or rate for each limit of the node. Clones share them.
-#[derive(Clone, Debug)]
-pub(crate) struct Pools {
+/// One pool or rate for each limit of the node.
+#[derive(Debug)]
+pub struct Pools {
     /// Memory of requests, for each class of sizes.
     pub(crate) requests: [Pool; 4],
     pub(crate) fetch_responses: Pool,
@@ -50,7 +50,7 @@ pub(crate) struct Pools {
 }
 
 impl Pools {
-    pub(crate) fn new(shards: usize, memory: u64) -> Self {
+    pub fn new(shards: usize, memory: u64) -> Self {
         let pool = || Pool::new(shards);
         Self {
             requests: std::array::from_fn(|_| pool()),

@@ -33,7 +33,7 @@ impl<H: Host> Context<H> {
 
     /// Tells all shards that this one, or a follower of it, is busy.
     pub(crate) fn slow_down_node(&self) {
-        self.pools.busy_ms.store(self.turn_ms(), Relaxed);
+        self.shared.pools.busy_ms.store(self.turn_ms(), Relaxed);
     }
 
     pub(crate) fn is_busy(&self) -> bool {
@@ -42,6 +42,6 @@ impl<H: Host> Context<H> {
 
     pub(crate) fn is_node_or_follower_busy(&self) -> bool {
         // The clocks of two shards differ if the wall clock was set between their starts.
-        (self.turn_ms() - self.pools.busy_ms.load(Relaxed)).abs() < BUSY_MS
+        (self.turn_ms() - self.shared.pools.busy_ms.load(Relaxed)).abs() < BUSY_MS
     }
 }

@@ -11,9 +11,8 @@ use std::{
 use bytestring::ByteString;
 use millrace_cluster::{
     controller::{registry_topic, safe_defaults},
-    group::settings::{GroupSettings, StreamsSettings},
+    group::settings::GroupSettings,
     metadata::{ConfigResource, Entries, Image, TopicImage, tier::Role},
-    share::partition::Waits,
 };
 use millrace_engine::{Offset, PartitionKey, host::Host, log::LogConfig};
 
@@ -22,13 +21,11 @@ use super::{
     durability,
     topics::{InternalTopic, REGISTRY_SETTINGS, is_internal},
 };
-use crate::config::{
-    AddedSettings, AllTopicSettings, BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, TopicTiering, backs_up,
-};
+use crate::config::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, TopicTiering, backs_up};
 
 /// What a shard keeps of a topic that is in use.
 pub(super) struct KnownTopic {
-    settings: AllTopicSettings,
+    settings: Rc<TopicSettings>,
     name: ByteString,
 }
 
@@ -36,17 +33,9 @@ pub(super) struct KnownTopic {
 /// metadata's limit also bounds this map.
 #[derive(Default)]
 pub(super) struct KnownGroups {
-    defaults: Option<AllGroupSettings>,
+    defaults: Option<Arc<GroupSettings>>,
     /// By group id, each with what it was read from.
-    configured: BTreeMap<String, (Arc<Entries>, AllGroupSettings)>,
-}
-
-/// All structs of a group's settings. A clone allocates nothing.
-#[derive(Clone)]
-pub(crate) struct AllGroupSettings {
-    pub(crate) released: Arc<GroupSettings>,
-    pub(crate) waits: Waits,
-    pub(crate) streams: Arc<StreamsSettings>,
+    configured: BTreeMap<String, (Arc<Entries>, Arc<GroupSettings>)>,
 }
 
 impl<H: Host> Context<H> {
@@ -56,31 +45,20 @@ impl<H: Host> Context<H> {
         Rc::clone(&self.settings.borrow())
     }
 
-    /// As [`settings`](Self::settings), for those that [`BrokerSettings`] lacks.
-    #[must_use]
-    pub fn added_settings(&self) -> Rc<AddedSettings> {
-        Rc::clone(&self.added_settings.borrow())
-    }
-
     /// Silence after which a broker of a cluster that is not busy is fenced.
     pub(crate) fn failover_timeout(&self) -> Duration {
         let (given, session) = (&self.shared.static_settings, self.settings().broker_session_timeout);
         match given.is_set("broker.session.timeout.ms") && !given.is_set("broker.failover.timeout.ms") {
             true => session,
-            false => self.added_settings().broker_failover_timeout.min(session),
+            false => self.settings().broker_failover_timeout.min(session),
         }
     }
 
     /// Settings of a topic.
     #[must_use]
     pub fn topic_settings(&self, topic: &TopicImage) -> Rc<TopicSettings> {
-        self.all_topic_settings(topic).released
-    }
-
-    /// As [`topic_settings`](Self::topic_settings), with those that [`TopicSettings`] lacks.
-    pub(crate) fn all_topic_settings(&self, topic: &TopicImage) -> AllTopicSettings {
         if let Some(known) = self.topic_settings.borrow().get(&topic.id) {
-            return known.settings.clone();
+            return Rc::clone(&known.settings);
         }
         // The caller's view may be older than the latest one.
         let view = self.view.borrow();
@@ -91,7 +69,7 @@ impl<H: Host> Context<H> {
         }
         if view.image.topic_by_id(&topic.id).is_some() {
             let known = KnownTopic {
-                settings: settings.clone(),
+                settings: Rc::clone(&settings),
                 name: topic.name.as_str().into(),
             };
             self.topic_settings.borrow_mut().insert(topic.id, known);
@@ -108,17 +86,13 @@ impl<H: Host> Context<H> {
     /// Settings of a topic that has none of its own.
     #[must_use]
     pub fn topic_defaults(&self) -> Rc<TopicSettings> {
-        Rc::clone(&self.topic_defaults.borrow().released)
+        Rc::clone(&self.topic_defaults.borrow())
     }
 
     /// Settings of a group, which need not exist. As long as they do not change this is the same
     /// `Arc`.
     #[must_use]
     pub fn group_settings(&self, group: &str) -> Arc<GroupSettings> {
-        self.all_group_settings(group).released
-    }
-
-    pub(crate) fn all_group_settings(&self, group: &str) -> AllGroupSettings {
         let (view, mut known) = (self.view.borrow(), self.group_settings.borrow_mut());
         let read = |own| {
             let sources = GroupSources {
@@ -127,11 +101,7 @@ impl<H: Host> Context<H> {
                 node: self.shared.node_id,
                 own,
             };
-            AllGroupSettings {
-                released: Arc::new(sources.settings()),
-                waits: sources.waits(),
-                streams: Arc::new(sources.streams()),
-            }
+            Arc::new(sources.settings())
         };
         let Some(own) = view.image.group_configs(group) else {
             return known.defaults.get_or_insert_with(|| read(None)).clone();
@@ -147,25 +117,23 @@ impl<H: Host> Context<H> {
     /// Whether a topic is compacted, once the feature level allows compaction.
     #[must_use]
     pub fn is_compact(&self, topic: &TopicImage) -> bool {
+        let settings = self.topic_settings(topic);
         !is_internal(&topic.name)
-            && self
-                .topic_settings(topic)
-                .cleanup_policy
-                .contains(&CleanupPolicy::Compact)
+            && settings.cleanup_policy.contains(&CleanupPolicy::Compact)
             // One broker may have been started with `compact` as its default.
-            && !self.all_topic_settings(topic).added.remote_storage_enable
+            && !settings.remote_storage_enable
     }
 
     /// Whether `remote.storage.backup` asks for a backup of a topic. A tiered topic needs none.
     pub(crate) fn wants_backup(&self, topic: &TopicImage) -> bool {
         !is_internal(&topic.name)
-            && !self.all_topic_settings(topic).added.remote_storage_enable
+            && !self.topic_settings(topic).remote_storage_enable
             && backs_up(&self.view().image, &topic.name, self.is_compact(topic))
     }
 
     /// A topic's settings for its uploads. Those of a deleted topic are not delayed.
     pub(crate) fn topic_tiering(&self, topic: &TopicImage) -> TopicTiering {
-        let mut tiering = self.all_topic_settings(topic).tiering();
+        let mut tiering = self.topic_settings(topic).tiering();
         if self.is_closed(&topic.id) {
             tiering.copy_lag = Some(Duration::ZERO);
         }
@@ -174,7 +142,7 @@ impl<H: Host> Context<H> {
 
     /// What a topic's settings ask of the object store.
     pub(crate) fn tiering_role(&self, topic: &TopicImage) -> Role {
-        if self.all_topic_settings(topic).added.remote_storage_enable {
+        if self.topic_settings(topic).remote_storage_enable {
             Role::Tier
         } else if self.wants_backup(topic) {
             Role::Backup
@@ -187,7 +155,7 @@ impl<H: Host> Context<H> {
     pub(super) fn log_config(&self, topic: &TopicImage) -> LogConfig {
         let mut config = self.untiered_log_config(topic);
         // Tiering applies the retention, because records must not go before their upload.
-        if self.all_topic_settings(topic).added.remote_storage_enable {
+        if self.topic_settings(topic).remote_storage_enable {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
         config
@@ -211,7 +179,7 @@ impl<H: Host> Context<H> {
                 .filter(|_| has_retention)
                 .map_or(-1, |size| size.0 as i64),
             // `replication/default_retention.rs` goes as far as share groups have finished.
-            expires_below: if has_retention && !self.all_topic_settings(topic).is_retention_set {
+            expires_below: if has_retention && !settings.chosen.retention {
                 Offset(0)
             } else {
                 Offset::MAX
@@ -248,9 +216,8 @@ impl<H: Host> Context<H> {
         }
         let (given, node) = (&self.shared.static_settings, self.shared.node_id);
         *self.settings.borrow_mut() = Rc::new(given.broker(|name| given.in_cluster(new, node, name)));
-        *self.added_settings.borrow_mut() = Rc::new(given.added(|name| given.in_cluster(new, node, name)));
         self.group_settings.take();
-        let defaults = given.all_topic_defaults(new, node);
+        let defaults = given.topic_defaults(new, node);
         let has_changed = defaults != *self.topic_defaults.borrow();
         if has_changed {
             *self.topic_defaults.borrow_mut() = defaults;

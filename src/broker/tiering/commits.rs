@@ -139,7 +139,7 @@ pub(crate) async fn wait_for_upload<P: NodePlatform>(node: &Node<P>, slot: &Slot
             return;
         }
         context
-            .sleep(context.added_settings().tiering_task_interval.min(POLL_MAX))
+            .sleep(context.settings().tiering_task_interval.min(POLL_MAX))
             .await;
     }
 }

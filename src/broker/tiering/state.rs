@@ -17,7 +17,7 @@ use millrace_engine::{
 
 use super::{backup::Stamp, commits::Queue, error::TierError, scrub::Scrub, survey::Session};
 use crate::{
-    config::AddedSettings,
+    config::BrokerSettings,
     node::{Node, services::NodePlatform},
     remote::{Counters, MEMORY_DIVISOR, Remote, rate::RateLimit},
     shard::context::Context,
@@ -31,7 +31,7 @@ pub struct Tiering<P: NodePlatform> {
     pub(super) node: Rc<Node<P>>,
     pub(super) context: Rc<Context<P::Host>>,
     pub(super) remote: Rc<Remote<P::Host>>,
-    pub(super) settings: Rc<AddedSettings>,
+    pub(super) settings: Rc<BrokerSettings>,
     /// Most bytes of an object, unless one batch is larger.
     pub(super) object_bytes: u64,
     /// Memory of objects that are being uploaded or read back.
@@ -184,12 +184,12 @@ impl<P: NodePlatform> Tiering<P> {
             node: Rc::clone(node),
             context: Rc::clone(context),
             remote: Rc::clone(&node.replication.remote),
-            settings: context.added_settings(),
+            settings: context.settings(),
             // One object is read from the log while another is uploaded.
             object_bytes: most.min(bytes / 2),
             memory: Budget::new(bytes),
             scrubbing: Budget::new(1),
-            rate_limit: RateLimit::new(&context.pools.upload_rate, &context.host),
+            rate_limit: RateLimit::new(&context.shared.pools.upload_rate, &context.host),
             commits: Queue::default(),
             led: RefCell::default(),
             checking: Budget::new(1),

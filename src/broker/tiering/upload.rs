@@ -424,7 +424,7 @@ impl<P: NodePlatform> Led<P> {
         let (tiering, (sender, result)) = (Rc::clone(&self.tiering), flume::bounded(1));
         let context = &self.tiering.context;
         let bytes: u64 = content.iter().map(|piece| piece.len() as u64).sum();
-        let rate = || context.added_settings().upload_rate;
+        let rate = || context.settings().upload_rate;
         tiering.rate_limit.turn().await.pay(&context.host, bytes, rate).await;
         self.progress.has_strays.set(true);
         let name = names::object(&context.view().image, &self.slot.key, id);

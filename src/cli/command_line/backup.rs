@@ -40,6 +40,9 @@ pub enum Backup {
         /// The cluster.
         #[command(flatten)]
         at: At,
+        /// List only the deleted topics of this name.
+        #[arg(long, value_name = "NAME")]
+        topic: Option<String>,
     },
     /// Downloads and checks all that a restore needs. Exits with 3 if anything is missing or altered, or if there
     /// is no restore point.
@@ -84,16 +87,16 @@ impl Backup {
     /// # Errors
     /// The cluster cannot be reached, or cannot use the store.
     pub fn run(self) -> Result<(String, u8), ClientError> {
-        self.run_with(None)
-    }
-
-    /// With a `topic`, a list has only the deleted topics of that name and their restore points.
-    pub(super) fn run_with(self, topic: Option<&str>) -> Result<(String, u8), ClientError> {
         match self {
-            Self::List { cluster_id, output, at } => {
+            Self::List {
+                cluster_id,
+                output,
+                at,
+                topic,
+            } => {
                 let mut session = Session::new(&at, "reading the backup")?;
                 let mut points: Points = session.step(&Command::List { cluster_id })?;
-                if let Some(name) = topic {
+                if let Some(name) = &topic {
                     keep_topic(&mut points, name);
                 }
                 let waits = problem(&mut session).map(|problem| format!("The next point waits, because {problem}."));

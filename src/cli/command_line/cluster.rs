@@ -16,7 +16,7 @@ use millrace_cluster::metadata::NodeId;
 use rustix::event::{self, PollFd, PollFlags, Timespec};
 use serde_json::json;
 
-use super::{At, arguments::topic_and_partition, cert::written};
+use super::{At, arguments::topic_and_partition, cert::written, cluster_restore::Restore, cluster_wait::Wait};
 use crate::{
     admin::{
         nodes, placement,
@@ -99,6 +99,9 @@ pub enum Cluster {
         /// The cluster.
         #[command(flatten)]
         at: At,
+        /// Also exit with 3 if a drain is unfinished, or the loss of a node or rack can interrupt the cluster.
+        #[arg(long, conflicts_with = "watch")]
+        strict: bool,
     },
     /// Makes a node a voter of the metadata quorum. It joins by itself before, when it is started
     /// with --peers.
@@ -195,6 +198,12 @@ pub enum Cluster {
         #[command(flatten)]
         at: At,
     },
+    /// Waits until the metadata quorum has a leader, all nodes are up, and all replicas are in sync,
+    /// for example between the steps of a rolling restart. The exit code is 3 if the time runs out.
+    Wait(Wait),
+    /// Fills a new cluster from the backup of a lost one: topics, records, settings, users, ACLs and
+    /// the offsets of groups. It can be repeated after an interruption.
+    Restore(Restore),
 }
 
 /// Why a `cluster` command failed.
@@ -215,16 +224,25 @@ impl Cluster {
     /// [`ClusterError`].
     pub fn run(self) -> Result<(String, u8), ClusterError> {
         let text = match self {
-            Self::Status { output, watch, at } => {
+            Self::Status {
+                output,
+                watch,
+                at,
+                strict,
+            } => {
                 let target = at.target()?;
                 if watch {
                     watch_status(output, &target);
                     return Ok((String::new(), 0));
                 }
                 let status = Status::of(&target)?;
-                let code = if status.is_degraded() { DEGRADED } else { 0 };
+                let unknown = "--strict needs Describe on the cluster, and a Millrace broker that is newer than 0.3";
+                let is_unsafe = strict && !status.is_safe().ok_or_else(|| ClientError::Refused(unknown.into()))?;
+                let code = if is_unsafe || status.is_degraded() { DEGRADED } else { 0 };
                 return Ok((show(output, &status, ToString::to_string), code));
             }
+            Self::Wait(wait) => return Ok(wait.run()?),
+            Self::Restore(restore) => restore.run()?,
             Self::Upgrade {
                 to,
                 dry_run,

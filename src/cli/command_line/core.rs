@@ -30,6 +30,7 @@ use super::{
     At,
     arguments::topic_and_partition,
     brokers::{ask_all, complete},
+    core_pins::Pins,
 };
 use crate::{
     admin::replicas::ids,
@@ -75,6 +76,8 @@ pub enum Core {
         #[command(flatten)]
         at: At,
     },
+    #[command(flatten)]
+    Pins(Pins),
 }
 
 /// A core of a broker.
@@ -143,6 +146,7 @@ impl Core {
     /// [`ClientError`].
     pub fn run(self) -> Result<String, ClientError> {
         match self {
+            Self::Pins(pins) => pins.run(),
             Self::List { output, at } => {
                 let (cores, missing) = list(&mut Cluster::connect(&at.target()?)?)?;
                 let text = show(output, &cores, |all| {

@@ -39,6 +39,7 @@ use super::{
     partitions::tell_of_missing_offsets,
     place::place,
     question,
+    topic_restore::TopicRestore,
 };
 use crate::{
     admin::replicas::{self, ids},
@@ -70,6 +71,9 @@ pub enum Topic {
         /// The cluster.
         #[command(flatten)]
         at: At,
+        /// Succeed if the topic exists, and leave it as it is.
+        #[arg(long)]
+        if_not_exists: bool,
     },
     /// Lists all topics.
     List {
@@ -172,6 +176,9 @@ pub enum Topic {
         #[command(flatten)]
         at: At,
     },
+    /// Brings a topic back from a restore point, such as one that was deleted. It needs
+    /// remote.storage.backup.retention.ms, overwrites nothing, and can be repeated after an interruption.
+    Restore(TopicRestore),
 }
 
 /// A line of `topic list`.
@@ -237,12 +244,8 @@ impl Topic {
     /// # Errors
     /// [`ClientError`].
     pub fn run(self) -> Result<String, ClientError> {
-        self.run_with(false)
-    }
-
-    /// With `may_exist`, it is no error to create a topic that exists.
-    pub(crate) fn run_with(self, may_exist: bool) -> Result<String, ClientError> {
         match self {
+            Self::Restore(restore) => restore.run(),
             Self::Create {
                 name,
                 partitions,
@@ -250,6 +253,7 @@ impl Topic {
                 configs,
                 output,
                 at,
+                if_not_exists,
             } => {
                 let topic = CreatableTopic {
                     name: ByteString::from(name.as_str()),
@@ -258,7 +262,7 @@ impl Topic {
                     configs: creatable_configs(configs)?,
                     ..Default::default()
                 };
-                let Some(created) = create(&mut Cluster::connect(&at.target()?)?, topic, may_exist)? else {
+                let Some(created) = create(&mut Cluster::connect(&at.target()?)?, topic, if_not_exists)? else {
                     let facts = json!({ "name": name, "partitions": null, "replicas": null, "existed": true });
                     return Ok(report(
                         output,

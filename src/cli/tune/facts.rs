@@ -28,7 +28,7 @@ impl Broker {
     }
 
     pub(super) fn has_listed_cpus(&self) -> bool {
-        !self.settings.added(|_| None).shard_cpus.0.is_empty()
+        !self.settings.broker(|_| None).shard_cpus.0.is_empty()
     }
 }
 
@@ -156,7 +156,7 @@ impl Facts {
 
     /// The facts for a broker that follows this plan.
     pub(super) fn with_plan(tree: &Tree, broker: &Broker, topology: &Topology, plan: &CpuPlan) -> Self {
-        let journal_dir = broker.settings.added(|_| None).journal_dir;
+        let journal_dir = broker.settings.broker(|_| None).journal_dir;
         let journal = journal_dir.map(|dir| folder(tree, &path::absolute(&dir).unwrap_or(dir)));
         let (folder, device) = folder(tree, &broker.data_dir);
         let (journal_folder, journal_device) = journal.filter(|(other, _)| other.mount != folder.mount).unzip();

@@ -134,8 +134,7 @@ impl Console {
         if !self.lookups.has_built_in() {
             return Err(Failure::not_found(MailboxError::Off));
         }
-        let find =
-            |service: Rc<Service>| async move { service.schemas.mailbox(&service.context.added_settings()).cloned() };
+        let find = |service: Rc<Service>| async move { service.schemas.mailbox(&service.context.settings()).cloned() };
         let mailbox = self.on_shard(0, find).await?.map_err(Failure::unavailable)?;
         Ok(self.registry.get_or_init(|| mailbox))
     }

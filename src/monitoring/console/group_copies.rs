@@ -227,7 +227,7 @@ impl Draft {
         let mut draft = Self {
             copy: GroupCopy {
                 id: group.id.clone(),
-                group_type: group.kind().name().into(),
+                group_type: group.group_type().name().into(),
                 protocol_type: group.protocol_type.clone(),
                 state: group.state_name().into(),
                 member_count: group.member_count(),

@@ -35,7 +35,7 @@ pub(super) struct Lookups {
 
 impl Lookups {
     pub(super) fn new(settings: &StaticSettings) -> Self {
-        let added = settings.added(|_| None);
+        let added = settings.broker(|_| None);
         let login = Login {
             user_info: added
                 .schema_registry_basic_auth_user_info

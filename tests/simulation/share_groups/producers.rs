@@ -119,7 +119,8 @@ async fn write_transactions(shared: Rc<Shared>) {
         };
         let mark = move |member: Member| async move {
             let (epoch, patience) = (leader_epoch(&member, key), Duration::from_millis(PATIENCE_MS));
-            let appended = partition_operations::append_marker(&member.replication, key, epoch, marker, MIN_INSYNC);
+            let request = partition_operations::AppendRequest::marker(key, epoch, marker, MIN_INSYNC);
+            let appended = request.submit(&member.replication);
             appended.await?.committed_within(&member.context.host, patience).await
         };
         while !matches!(wire.inside(To::Leader(key), PATIENCE_MS, mark).await, Some(Ok(()))) {

@@ -12,7 +12,7 @@ use super::{
         classic::{Group, GroupState, group_bytes, parse_subscription},
         error::GroupError,
         member::{Member, member_bytes},
-        modern::GroupKind,
+        modern::GroupType,
     },
     Caller, Coordinator, Join, Joined, Output, Purpose, ReplyId, Synced, persist,
 };
@@ -54,9 +54,9 @@ impl Coordinator {
         }
         match self
             .modern(&join.group)
-            .map(|modern| (modern.kind(), modern.is_empty()))
+            .map(|modern| (modern.group_type(), modern.is_empty()))
         {
-            Some((GroupKind::Share, _) | (GroupKind::Streams, false)) => {
+            Some((GroupType::Share, _) | (GroupType::Streams, false)) => {
                 return refuse(GroupError::InconsistentProtocol);
             }
             Some((_, false)) => return self.join_consumer_group(reply, join, now),

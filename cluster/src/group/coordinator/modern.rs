@@ -13,9 +13,9 @@ use super::{
         classic::{Group, GroupState, group_bytes},
         error::GroupError,
         modern::{
-            Assigned, ChangeContext, ClassicGroup, Effects, Environment, GroupKind, GroupType, Heartbeat,
-            HeartbeatError, HeartbeatResult, Job, MayDescribe, MemoryNeed, ModernGroup, Resolved, ShareChange,
-            ShareWork, records::Entry,
+            Assigned, ChangeContext, ClassicGroup, Effects, Environment, GroupType, Heartbeat, HeartbeatError,
+            HeartbeatResult, Job, MayDescribe, MemoryNeed, ModernGroup, Resolved, ShareChange, ShareWork,
+            records::Entry,
         },
         records,
         settings::GroupSettings,
@@ -82,7 +82,7 @@ impl Coordinator {
             return Some(Err(error));
         }
         let modern = self.groups.get_mut(&heartbeat.group)?.modern.as_mut();
-        let modern = modern.filter(|modern| modern.kind() == heartbeat.group_type().into())?;
+        let modern = modern.filter(|modern| modern.group_type() == heartbeat.group_type())?;
         modern.quick_heartbeat(&self.modern.environment, heartbeat, now).map(Ok)
     }
 
@@ -117,15 +117,15 @@ impl Coordinator {
         let act = |modern: &mut ModernGroup, context: &mut ChangeContext<'_>| {
             modern.heartbeat(context, heartbeat, may_describe)
         };
-        let classic = match self.groups.get(id).map(|group| (group, group.kind().group_type())) {
-            Some((_, Some(found))) if found == wanted => return self.change(id, now, act).expect("it has that type"),
-            Some((group, Some(GroupType::Classic))) if joins && wanted == GroupType::Consumer => Some(group),
-            Some((_, Some(found))) => return Err(HeartbeatError::OtherType { wanted, found }),
-            Some((_, None)) => return Err(GroupError::GroupNotFound.into()),
+        let classic = match self.groups.get(id).map(|group| (group, group.group_type())) {
+            Some((_, found)) if found == wanted => return self.change(id, now, act).expect("it has that type"),
+            Some((group, GroupType::Classic)) if joins && wanted == GroupType::Consumer => Some(group),
+            Some((_, GroupType::Streams)) => return Err(GroupError::GroupNotFound.into()),
+            Some((_, found)) => return Err(HeartbeatError::OtherType { wanted, found }),
             None if joins => None,
             None => return Err(GroupError::GroupNotFound.into()),
         };
-        let mut modern = ModernGroup::new(id, wanted.into(), self.modern.created + 1, now);
+        let mut modern = ModernGroup::new(id, wanted, self.modern.created + 1, now);
         if let Some(classic) = classic {
             let classic = ClassicGroup {
                 generation: classic.generation,
@@ -151,7 +151,7 @@ impl Coordinator {
         let counted = self.accounts.of_group(id).map_or(0, |memory| memory.members);
         let uncounted = (group_bytes(id) + modern.members_bytes()).saturating_sub(counted);
         // A share group stays after its members, with the list of its topics.
-        if modern.kind() == GroupKind::Share && !self.has_room_to(id, MemoryNeed::ShareTopics, uncounted) {
+        if modern.group_type() == GroupType::Share && !self.has_room_to(id, MemoryNeed::ShareTopics, uncounted) {
             return Err(GroupError::NoRoomForOffsets.into());
         }
         if !self.has_room_to(id, MemoryNeed::Growth, uncounted) {
@@ -160,7 +160,7 @@ impl Coordinator {
         let (result, effects) = self.run(id, &mut modern, uncounted, now, act);
         let result = result?;
         self.modern.created += 1;
-        let classic = self.replace_type(id, modern.kind().name(), now);
+        let classic = self.replace_type(id, modern.group_type().name(), now);
         for member in classic.iter().flat_map(|group| group.members.iter()) {
             self.refuse_waiting(id, member, GroupError::RebalanceInProgress);
         }
@@ -369,12 +369,12 @@ impl Coordinator {
     ) -> Result<ShareWork, GroupError> {
         let act =
             |modern: &mut ModernGroup, context: &mut ChangeContext<'_>| modern.begin_share_change(context, change);
-        match (self.groups.get(group).map(Group::kind), change) {
+        match (self.groups.get(group).map(Group::group_type), change) {
             _ if group.is_empty() || i16::try_from(group.len()).is_err() => Err(GroupError::InvalidGroupId),
-            (Some(GroupKind::Share), _) => self.change(group, now, act).expect("it has that type"),
+            (Some(GroupType::Share), _) => self.change(group, now, act).expect("it has that type"),
             (None, ShareChange::Alter(_)) => {
                 self.accounts.set_user(group, user);
-                let modern = ModernGroup::new(group, GroupKind::Share, self.modern.created + 1, now);
+                let modern = ModernGroup::new(group, GroupType::Share, self.modern.created + 1, now);
                 self.create(group, modern, now, act).inspect_err(|_| self.count(group))
             }
             _ => Err(GroupError::GroupNotFound),
@@ -384,8 +384,8 @@ impl Coordinator {
     /// Loads a record of a consumer or share group. If no group of that type exists or is being
     /// loaded whole, the record is ignored: a snapshot has replaced it, or the log refused the
     /// group's creation.
-    pub(super) fn load_modern(&mut self, id: String, kind: GroupKind, entry: Entry, now: i64) {
-        let has_type = |modern: &ModernGroup| modern.kind() == kind;
+    pub(super) fn load_modern(&mut self, id: String, kind: GroupType, entry: Entry, now: i64) {
+        let has_type = |modern: &ModernGroup| modern.group_type() == kind;
         let group = self.groups.get_mut(&id);
         if let Some(modern) = group
             .and_then(|group| group.modern.as_deref_mut())

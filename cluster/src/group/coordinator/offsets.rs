@@ -8,7 +8,7 @@ use super::{
     super::{
         classic::{Group, GroupState},
         error::GroupError,
-        modern::{GroupKind, ModernGroup},
+        modern::{GroupType, ModernGroup},
         offsets::{Committed, MARK},
         records,
     },
@@ -185,7 +185,10 @@ impl Coordinator {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
-        let group = self.groups.get_mut(id).filter(|group| group.kind() != GroupKind::Share);
+        let group = self
+            .groups
+            .get_mut(id)
+            .filter(|group| group.group_type() != GroupType::Share);
         let group = group.ok_or(GroupError::GroupNotFound)?;
         let subscribed = group.subscribed_topics();
         if group.state != GroupState::Empty && subscribed.is_none() {

@@ -6,7 +6,7 @@ use super::{
     super::{
         error::GroupError,
         modern::{
-            ChangeContext, GroupKind, HeartbeatError, HeartbeatResponse, ModernGroup, StreamsError, StreamsHeartbeat,
+            ChangeContext, GroupType, HeartbeatError, HeartbeatResponse, ModernGroup, StreamsError, StreamsHeartbeat,
             StreamsResponse,
         },
         settings::StreamsSettings,
@@ -29,7 +29,7 @@ impl Coordinator {
     pub fn quick_streams_heartbeat(&mut self, heartbeat: &StreamsHeartbeat, now: i64) -> Option<StreamsResponse> {
         heartbeat.check().ok()?;
         let modern = self.groups.get_mut(&heartbeat.member.group)?.modern.as_mut();
-        let modern = modern.filter(|modern| modern.kind() == GroupKind::Streams)?;
+        let modern = modern.filter(|modern| modern.group_type() == GroupType::Streams)?;
         modern.quick_streams_heartbeat(&self.modern.environment, heartbeat, now)
     }
 
@@ -80,10 +80,10 @@ impl Coordinator {
         let act =
             |modern: &mut ModernGroup, context: &mut ChangeContext<'_>| modern.streams_heartbeat(context, heartbeat);
         if let Some(group) = self.groups.get(id) {
-            match group.kind() {
-                GroupKind::Streams => return self.change(id, now, act).expect("it is of that kind"),
-                GroupKind::Classic if group.members.is_empty() => {}
-                GroupKind::Classic => return Err(StreamsError::ClassicMembers),
+            match group.group_type() {
+                GroupType::Streams => return self.change(id, now, act).expect("it is of that kind"),
+                GroupType::Classic if group.members.is_empty() => {}
+                GroupType::Classic => return Err(StreamsError::ClassicMembers),
                 found => return Err(StreamsError::OtherKind { found }),
             }
         }

@@ -11,7 +11,7 @@
 use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 
 use super::{
-    ChangeContext, GroupKind, LONG_AGO, ModernMember, records::Keys, roster::Roster, share::ShareTopics,
+    ChangeContext, GroupType, LONG_AGO, ModernMember, records::Keys, roster::Roster, share::ShareTopics,
     storage::Written, streams::StreamsState, target::Planning,
 };
 use crate::group::{
@@ -60,7 +60,7 @@ impl ModernGroup {
     pub(crate) const BYTES_MAX: usize = 128 << 20;
 
     /// A group without members. Its epochs begin at 1, since a member that states 0 is joining.
-    pub(crate) fn new(id: &str, kind: GroupKind, incarnation: u64, now: i64) -> Self {
+    pub(crate) fn new(id: &str, kind: GroupType, incarnation: u64, now: i64) -> Self {
         Self {
             keys: Keys::new(id, kind),
             incarnation,
@@ -70,10 +70,10 @@ impl ModernGroup {
             assigned_ms: now,
             topics_hash: 0,
             changed_ms: LONG_AGO,
-            roster: Roster::new(kind != GroupKind::Share),
+            roster: Roster::new(kind != GroupType::Share),
             planning: Planning::default(),
             share: ShareTopics::default(),
-            streams: (kind == GroupKind::Streams).then(|| StreamsState::new(now)),
+            streams: (kind == GroupType::Streams).then(|| StreamsState::new(now)),
             written: Written::default(),
         }
     }
@@ -107,12 +107,12 @@ impl ModernGroup {
         self.roster.get(id)
     }
 
-    pub(crate) fn kind(&self) -> GroupKind {
-        self.keys.kind()
+    pub(crate) fn group_type(&self) -> GroupType {
+        self.keys.group_type()
     }
 
     pub(super) fn is_share(&self) -> bool {
-        self.kind() == GroupKind::Share
+        self.group_type() == GroupType::Share
     }
 
     pub(crate) fn member_count(&self) -> usize {

@@ -45,9 +45,9 @@ pub use self::{
 };
 pub use super::assignors::Assignment;
 
-/// The protocol of a group. An id has one kind at a time.
+/// The protocol of a group. An id has one type at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum GroupKind {
+pub enum GroupType {
     /// JoinGroup and SyncGroup, or offsets alone.
     Classic,
     /// ConsumerGroupHeartbeat.
@@ -58,45 +58,6 @@ pub enum GroupKind {
     Streams,
 }
 
-impl GroupKind {
-    /// As ListGroups spells it.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        self.group_type().map_or("streams", GroupType::name)
-    }
-
-    /// The same as a [`GroupType`], if that has it.
-    pub(crate) fn group_type(self) -> Option<GroupType> {
-        match self {
-            Self::Classic => Some(GroupType::Classic),
-            Self::Consumer => Some(GroupType::Consumer),
-            Self::Share => Some(GroupType::Share),
-            Self::Streams => None,
-        }
-    }
-}
-
-impl From<GroupType> for GroupKind {
-    fn from(group_type: GroupType) -> Self {
-        match group_type {
-            GroupType::Classic => Self::Classic,
-            GroupType::Consumer => Self::Consumer,
-            GroupType::Share => Self::Share,
-        }
-    }
-}
-
-/// A [`GroupKind`] other than streams.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum GroupType {
-    /// JoinGroup and SyncGroup, or offsets alone.
-    Classic,
-    /// ConsumerGroupHeartbeat.
-    Consumer,
-    /// ShareGroupHeartbeat.
-    Share,
-}
-
 impl GroupType {
     /// As ListGroups spells it.
     #[must_use]
@@ -105,6 +66,7 @@ impl GroupType {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
             Self::Share => "share",
+            Self::Streams => "streams",
         }
     }
 }

@@ -25,7 +25,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::{
-    Assignment, GroupKind, ModernMember, Profile,
+    Assignment, GroupType, ModernMember, Profile,
     context::Record,
     member::{Classic, Held, Phase, sorted},
     patterns::ResolvedTopics,
@@ -182,11 +182,11 @@ fn classic_field(classic: Option<&Classic>) -> Vec<u8> {
 }
 
 impl Keys {
-    pub(super) fn new(group: &str, kind: GroupKind) -> Self {
+    pub(super) fn new(group: &str, kind: GroupType) -> Self {
         Self {
             group: group.to_owned(),
-            is_share: kind == GroupKind::Share,
-            topology: (kind == GroupKind::Streams).then(Arc::default),
+            is_share: kind == GroupType::Share,
+            topology: (kind == GroupType::Streams).then(Arc::default),
         }
     }
 
@@ -194,11 +194,11 @@ impl Keys {
         &self.group
     }
 
-    pub(super) fn kind(&self) -> GroupKind {
+    pub(super) fn group_type(&self) -> GroupType {
         match self.topology {
-            Some(_) => GroupKind::Streams,
-            None if self.is_share => GroupKind::Share,
-            None => GroupKind::Consumer,
+            Some(_) => GroupType::Streams,
+            None if self.is_share => GroupType::Share,
+            None => GroupType::Consumer,
         }
     }
 
@@ -217,10 +217,10 @@ impl Keys {
 
     fn key(&self, [consumer, share, streams]: Types, name: Option<&str>) -> Bytes {
         let mut out = BytesMut::with_capacity(6 + self.group.len() + name.map_or(0, str::len));
-        out.put_i16(match self.kind() {
-            GroupKind::Streams => streams,
-            GroupKind::Share => share,
-            GroupKind::Classic | GroupKind::Consumer => consumer,
+        out.put_i16(match self.group_type() {
+            GroupType::Streams => streams,
+            GroupType::Share => share,
+            GroupType::Classic | GroupType::Consumer => consumer,
         });
         put_string(&mut out, &self.group);
         if let Some(name) = name {
@@ -230,7 +230,7 @@ impl Keys {
     }
 
     pub(super) fn group_epoch(&self, state: Option<(i32, i64)>) -> Record {
-        let is_hash_tagged = self.kind() == GroupKind::Consumer;
+        let is_hash_tagged = self.group_type() == GroupType::Consumer;
         let fields = |(epoch, hash): (i32, i64)| {
             value(|out| {
                 out.put_i32(epoch);
@@ -362,18 +362,18 @@ impl Keys {
 }
 
 /// The group id, the group's kind and the content of a record. `None` if it is no such record.
-pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupKind, Entry)> {
+pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupType, Entry)> {
     let mut key = Reader(key);
     let record_type = key.i16()?;
     let kind = match record_type {
-        3 | 5..=8 | PATTERN => GroupKind::Consumer,
-        10..=SHARE_TOPICS => GroupKind::Share,
-        17 | 19..=TOPOLOGY => GroupKind::Streams,
+        3 | 5..=8 | PATTERN => GroupType::Consumer,
+        10..=SHARE_TOPICS => GroupType::Share,
+        17 | 19..=TOPOLOGY => GroupType::Streams,
         _ => return None,
     };
     let group = key.string()?;
-    let is_share = kind == GroupKind::Share;
-    let is_streams = kind == GroupKind::Streams;
+    let is_share = kind == GroupType::Share;
+    let is_streams = kind == GroupType::Streams;
     let is = |types: Types| types.contains(&record_type);
     let entry = if is(GROUP) {
         Entry::Group(fields(value, |from| {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use thiserror::Error;
 
 use super::{
-    Assignment, GroupKind, GroupType,
+    Assignment, GroupType,
     member::{AWAY, Partition, partitions_of},
 };
 use crate::group::{GroupError, assignors::Assignor, pattern::PatternError, settings::GroupSettings};
@@ -132,7 +132,7 @@ impl Heartbeat {
     }
 
     pub(crate) fn check(&self) -> Result<(), HeartbeatError> {
-        if let Some(reason) = self.invalid_reason(self.group_type().into()) {
+        if let Some(reason) = self.invalid_reason(self.group_type()) {
             return Err(HeartbeatError::Invalid { reason });
         }
         let supported = &self.settings.consumer.assignors;
@@ -148,9 +148,9 @@ impl Heartbeat {
         }
     }
 
-    pub(super) fn invalid_reason(&self, kind: GroupKind) -> Option<&'static str> {
+    pub(super) fn invalid_reason(&self, kind: GroupType) -> Option<&'static str> {
         let is_blank = |text: &str| text.trim().is_empty();
-        let joins_consumers = self.member_epoch == 0 && kind == GroupKind::Consumer;
+        let joins_consumers = self.member_epoch == 0 && kind == GroupType::Consumer;
         let lowest_epoch = if self.is_share { -1 } else { AWAY };
         let owns_nothing = || {
             self.owned

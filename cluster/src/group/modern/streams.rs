@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use super::{
-    Assignment, ChangeContext, EndpointPartitions, Environment, GroupKind, Heartbeat, HeartbeatResponse, LONG_AGO,
+    Assignment, ChangeContext, EndpointPartitions, Environment, GroupType, Heartbeat, HeartbeatResponse, LONG_AGO,
     MemberStatus, MemoryNeed, ModernGroup, ModernMember, StreamsError, StreamsGroup, StreamsHeartbeat, StreamsResponse,
     member::{AWAY, partitions_of},
 };
@@ -97,7 +97,7 @@ impl StreamsState {
 
 impl ModernGroup {
     pub(crate) fn new_streams(id: &str, topology: Arc<Topology>, incarnation: u64, now: i64) -> Self {
-        let mut group = Self::new(id, GroupKind::Streams, incarnation, now);
+        let mut group = Self::new(id, GroupType::Streams, incarnation, now);
         group.keys.set_topology(topology);
         group
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use thiserror::Error;
 
-use super::{GroupKind, Heartbeat, HeartbeatError};
+use super::{GroupType, Heartbeat, HeartbeatError};
 use crate::{
     controller::topics::NewTopic,
     group::{
@@ -113,7 +113,7 @@ pub enum StreamsError {
     #[error("the member lists a task of subtopology {subtopology:?} that the group's topology lacks")]
     UnknownTask { subtopology: String },
     #[error("the group is a {} group: stop its members and delete it, or use another application.id", found.name())]
-    OtherKind { found: GroupKind },
+    OtherKind { found: GroupType },
     #[error("the group has members with group.protocol=classic: stop them all first, which keeps the offsets")]
     ClassicMembers,
     #[error(
@@ -145,7 +145,7 @@ impl StreamsHeartbeat {
         } else {
             None
         };
-        let reason = self.member.invalid_reason(GroupKind::Streams).or(own_reason);
+        let reason = self.member.invalid_reason(GroupType::Streams).or(own_reason);
         reason.map_or(Ok(()), |reason| Err(HeartbeatError::Invalid { reason }))
     }
 

@@ -26,7 +26,8 @@ impl<P: Platform> GroupsDriver<P> {
     /// level is still too low after catching up with the quorum.
     pub async fn check_enabled(&self, replication: &Replication<P>, of_type: GroupType) -> Result<(), GroupError> {
         let (level, error) = match of_type {
-            GroupType::Classic => return Ok(()),
+            // Heartbeats of streams groups have their own error.
+            GroupType::Classic | GroupType::Streams => return Ok(()),
             GroupType::Consumer => (CONSUMER_GROUPS_LEVEL, GroupError::ConsumerGroupsNotEnabled),
             GroupType::Share => (SHARE_GROUPS_LEVEL, GroupError::ShareGroupsNotEnabled),
         };
@@ -101,7 +102,7 @@ impl<P: Platform> GroupsDriver<P> {
     ) -> Result<T, GroupError> {
         let groups = self.find(replication, group).await?.ok_or(GroupError::GroupNotFound)?;
         let look = |state: &Coordinator| {
-            let found = state.group(group).filter(|found| found.kind() == of_type.into())?;
+            let found = state.group(group).filter(|found| found.group_type() == of_type)?;
             Some(look(found, found.modern()?))
         };
         let seen = groups.read(group, look).await?.ok_or(GroupError::GroupNotFound)?;

@@ -173,7 +173,8 @@ impl<P: Platform> GroupsDriver<P> {
                 let topics = groups.look(|state| state.committed_topics(|_| true));
                 let deleted = offsets::deleted_among(&shard, &*metadata, topics, &before).await;
                 groups.with(|state, _| state.configure(|group| shard.group_settings(group)));
-                groups.with(|state, _| state.configure_streams(|group| shard.all_group_settings(group).streams));
+                groups
+                    .with(|state, _| state.configure_streams(|group| Arc::clone(&shard.group_settings(group).streams)));
                 let wall_ms = shard.wall_ms();
                 move |state: &mut Coordinator| state.topics_deleted(|_| true, &deleted, wall_ms)
             };

@@ -42,7 +42,7 @@ impl<P: Platform> GroupsDriver<P> {
             self.hold_join(replication, &heartbeat.member.group, hangup).await?;
         }
         let groups = self.find_or_create(replication, &heartbeat.member.group).await?;
-        heartbeat.settings = context.all_group_settings(&heartbeat.member.group).streams;
+        heartbeat.settings = Arc::clone(&context.group_settings(&heartbeat.member.group).streams);
         if let Some(response) = groups.with(|state, now| state.quick_streams_heartbeat(&heartbeat, now)) {
             return Ok(response);
         }

@@ -148,7 +148,7 @@ impl<P: Platform> Transactions<P> {
 
     /// Loads the partitions that the shard has begun to lead, and drops those of others.
     fn follow(self: &Rc<Self>) {
-        let steps = &self.replication.context.pools.clock_steps;
+        let steps = &self.replication.context.shared.pools.clock_steps;
         let empty = || Machine::new(self.empty.sibling(), steps.get());
         for ids in self.runtime.follow(&self.replication, empty) {
             let this = Rc::clone(self);

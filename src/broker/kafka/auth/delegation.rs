@@ -16,7 +16,7 @@ const LOGIN_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// The secret of all tokens; `None` if tokens are off.
 pub(in crate::kafka) fn secret(context: &Context<impl Host>) -> Option<TokenSecret> {
-    let settings = context.added_settings();
+    let settings = context.settings();
     settings
         .token_secret
         .as_ref()

@@ -131,7 +131,7 @@ pub async fn automatically(service: &Rc<Service<impl NodePlatform>>, mut names: 
     names.dedup();
     let mut refused = Vec::new();
     // The registry creates its topic with its first change. It would take an ordinary one for another registry's.
-    if service.context.added_settings().registry_listen.is_some()
+    if service.context.settings().registry_listen.is_some()
         && let Some(index) = names.iter().position(|name| name == registry_topic::TOPIC)
     {
         refused.push((

@@ -31,7 +31,7 @@ pub(in crate::kafka) fn user_of(peer: &Peer) -> String {
 }
 
 pub(in crate::kafka) fn lifetimes(service: &Service<impl NodePlatform>) -> TokenLifetimes {
-    let settings = service.context.added_settings();
+    let settings = service.context.settings();
     TokenLifetimes::new(settings.token_lifetime_max_ms, settings.token_renewal_ms)
 }
 

@@ -9,7 +9,7 @@ use millrace_cluster::{
         GroupError,
         assignors::Assignment,
         classic::Group,
-        modern::{GroupKind, GroupType, Heartbeat, HeartbeatError, HeartbeatResponse, ModernGroup},
+        modern::{GroupType, Heartbeat, HeartbeatError, HeartbeatResponse, ModernGroup},
     },
     metadata::Image,
 };
@@ -113,7 +113,7 @@ pub(in crate::kafka) async fn describe<T: Send + 'static>(
                 Ok(()) => groups.read_modern(replication, &id, of_type, look).await,
                 Err(error) => Err(error),
             };
-            found.push(read.unwrap_or_else(|error| Err(refusal(error, &id, of_type.into()))));
+            found.push(read.unwrap_or_else(|error| Err(refusal(error, &id, of_type))));
         }
         found
     });
@@ -137,7 +137,7 @@ fn too_large() -> Failure {
     Failure::new(ResponseError::PolicyViolation, message)
 }
 
-pub(in crate::kafka) fn refusal(error: GroupError, id: &str, kind: GroupKind) -> Failure {
+pub(in crate::kafka) fn refusal(error: GroupError, id: &str, kind: GroupType) -> Failure {
     match error {
         GroupError::GroupNotFound => Failure::new(
             ResponseError::GroupIdNotFound,

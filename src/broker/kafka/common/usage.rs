@@ -257,7 +257,7 @@ fn of_disk(service: &Service<impl NodePlatform>) -> Option<LimitUsage> {
 fn of_set_aside(service: &Service<impl NodePlatform>) -> Option<LimitUsage> {
     let shared = &service.context.shared;
     let used = set_aside::bytes(&set_aside::list(&service.context.host, &shared.data_dir).ok()?);
-    let limit = service.context.added_settings().set_aside_max_bytes.0;
+    let limit = service.context.settings().set_aside_max_bytes.0;
     let advice = "save and delete entries of the folder set-aside, or raise set.aside.max.bytes";
     Some(LimitUsage::new("set_aside_bytes", Usage { used, limit }, advice))
 }

@@ -131,10 +131,7 @@ async fn run<P: NodePlatform>(
                 reason: error.to_string(),
                 is_passing: !matches!(error, MailboxError::Off),
             };
-            let mailbox = service
-                .schemas
-                .mailbox(&service.context.added_settings())
-                .map_err(refused)?;
+            let mailbox = service.schemas.mailbox(&service.context.settings()).map_err(refused)?;
             let response = mailbox
                 .call(request, peer.access.copy().into())
                 .await

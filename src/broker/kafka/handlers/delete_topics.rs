@@ -51,7 +51,7 @@ pub async fn handle(
             .collect()
     };
     // A topic, or a retention of restore points, may be newer than this node's metadata.
-    let has_store = service.context.added_settings().remote_storage_url.is_some();
+    let has_store = service.context.settings().remote_storage_url.is_some();
     let is_current = !has_store || service.node.share_store.catch_up().await.is_ok();
     let known = service.context.view();
     let its_partitions = |(name, id): &(Option<String>, Uuid)| {

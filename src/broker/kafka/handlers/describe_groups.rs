@@ -7,7 +7,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_cluster::group::{
     classic::{Group, GroupState},
-    modern::GroupKind,
+    modern::GroupType,
 };
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -44,7 +44,7 @@ pub async fn handle(
             for id in asked {
                 let coordinator = service.node.coordinator();
                 let look = coordinator.groups.read(&service.replication, &id, |group| {
-                    group.filter(|g| g.kind() == GroupKind::Classic).cloned()
+                    group.filter(|g| g.group_type() == GroupType::Classic).cloned()
                 });
                 found.push(look.await.map_err(Failure::from));
             }

@@ -28,7 +28,7 @@ pub async fn handle(
     }
     let describe = |group: &Group| {
         let state = group.state_name();
-        let of_type = group.kind().name();
+        let of_type = group.group_type().name();
         (group.id.clone(), group.protocol_type.clone(), state, of_type)
     };
     let groups = service

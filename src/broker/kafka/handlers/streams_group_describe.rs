@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use millrace_cluster::{
     group::{
         classic::Group,
-        modern::{GroupKind, StreamsGroup, StreamsMember},
+        modern::{GroupType, StreamsGroup, StreamsMember},
         streams::{Layout, TaskIds, TaskOffset, Tasks, TopicSpec, Topology},
     },
     metadata::Image,
@@ -59,7 +59,7 @@ pub(crate) async fn handle(
                 Ok(describe(group, streams, &service.context.view().image))
             };
             let read = groups.read_streams(&service.replication, &id, look).await;
-            found.push(read.unwrap_or_else(|error| Err(members::refusal(error, &id, GroupKind::Streams))));
+            found.push(read.unwrap_or_else(|error| Err(members::refusal(error, &id, GroupType::Streams))));
         }
         found
     });

@@ -48,7 +48,7 @@ pub(crate) async fn handle(
             };
         }
     };
-    let settings = service.context.all_group_settings(&group).streams;
+    let settings = Arc::clone(&service.context.group_settings(&group).streams);
     if !response.to_create.is_empty() {
         create_topics(service, peer, group, std::mem::take(&mut response.to_create));
     }

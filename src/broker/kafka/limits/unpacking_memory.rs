@@ -52,7 +52,7 @@ impl Default for UnpackingMemory {
 impl UnpackingMemory {
     pub(crate) fn new(context: &Context<impl Host>) -> Self {
         let of_shard = context.settings().memory.0 / context.shared.shards as u64;
-        Self::within(of_shard, context.pools.decompression.clone())
+        Self::within(of_shard, context.shared.pools.decompression.clone())
     }
 
     fn within(of_shard: u64, large: DecompressionMemory) -> Self {

@@ -14,7 +14,7 @@ use super::{
     batch_ids::{BatchIds, IDS_MAX, PARTS},
     mailbox::{Mailbox, MailboxError},
 };
-use crate::config::AddedSettings;
+use crate::config::BrokerSettings;
 
 /// Ids that a shard remembers. With more it forgets all of them.
 const CONFIRMED_MAX: usize = 20_000;
@@ -53,7 +53,7 @@ impl Schemas {
         assert!(self.mailbox.set(mailbox).is_ok(), "a node has one registry");
     }
 
-    pub fn mailbox(&self, settings: &AddedSettings) -> Result<&Mailbox, MailboxError> {
+    pub fn mailbox(&self, settings: &BrokerSettings) -> Result<&Mailbox, MailboxError> {
         self.mailbox.get().ok_or(match settings.registry_listen {
             Some(_) => MailboxError::Busy,
             None => MailboxError::Off,

@@ -24,7 +24,8 @@ impl Lasting {
     /// check that for its partition.
     pub(crate) fn renew(&mut self, context: &Context<impl Host>) -> bool {
         let (view, now) = (context.view(), context.now());
-        let is_leading = context.has_lease() && !context.is_stop_wanted() && !context.disk_health.is_handing_over();
+        let is_leading =
+            context.has_lease() && !context.is_stop_wanted() && !context.shared.disk_health.is_handing_over();
         let is_current = |(seen, since): &(Weak<View>, Instant)| {
             std::ptr::eq(seen.as_ptr(), Arc::as_ptr(&view)) && now < *since + LASTING_MAX
         };

@@ -150,7 +150,13 @@ impl Local {
     pub(super) fn new(context: &Context<impl Host>) -> Self {
         Self {
             offer: OnceCell::new(),
-            rings: Budget::of(context.pools.rings.allowance(context.settings().memory.0 / RING_SHARE)),
+            rings: Budget::of(
+                context
+                    .shared
+                    .pools
+                    .rings
+                    .allowance(context.settings().memory.0 / RING_SHARE),
+            ),
             connections: Cell::new(0),
         }
     }

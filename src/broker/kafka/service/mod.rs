@@ -209,7 +209,7 @@ impl<P: NodePlatform> Service<P> {
     #[must_use]
     pub fn new(node: Rc<Node<P>>, router: Router<Self>, clients: Arc<Clients>, buffers: Buffers) -> Rc<Self> {
         let context = Rc::clone(&node.context);
-        let (pools, shards) = (&context.pools, context.shared.shards as u64);
+        let (pools, shards) = (&context.shared.pools, context.shared.shards as u64);
         let slots = context.settings().max_incremental_fetch_session_cache_slots;
         let sessions = Sessions::of(
             pools.fetch_session_slots.allowance(slots as u64),
@@ -296,7 +296,7 @@ impl<P: NodePlatform> Service<P> {
     /// The allowance for the settings of topics and brokers in one response. Keep it until the
     /// response is built.
     pub(crate) fn settings_room(&self) -> Allowance {
-        let pool = &self.context.pools.settings;
+        let pool = &self.context.shared.pools.settings;
         pool.allowance(self.settings_told_max as u64 * pool.shards())
     }
 

@@ -98,7 +98,7 @@ pub(in crate::mirror) async fn compare(
     // Both batches of a pair are held at once.
     limits.memory_bytes /= 2;
     let need = pairs.iter().map(|pair| pair.need(limits)).max().unwrap_or(0);
-    let memory = context.pools.decompression.reserve(need).await;
+    let memory = context.shared.pools.decompression.reserve(need).await;
     let verdict = move |pair: &Pair| pair.verdict(limits).map_err(|error| (pair.base_offset, error));
     let verdicts = context.host.spawn_blocking(move || {
         let _memory = memory;

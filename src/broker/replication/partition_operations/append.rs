@@ -18,8 +18,6 @@ use millrace_engine::{
     sync::concurrently,
 };
 
-#[cfg(not(test))]
-pub use super::compat::*;
 use crate::{
     error::BrokerError,
     replication::{
@@ -128,7 +126,7 @@ pub trait Client {
 }
 
 /// The broker itself, or a client of which nothing is known.
-pub(crate) struct Nobody;
+pub struct Nobody;
 
 impl Client for Nobody {
     fn user(&self) -> Option<&str> {
@@ -152,7 +150,7 @@ pub enum Origin {
 /// An append to a partition that this shard leads. It begins with [`batches`](Self::batches) or
 /// [`marker`](Self::marker), takes options, and runs with [`submit`](Self::submit).
 #[must_use]
-pub(crate) struct AppendRequest<'a, C = Nobody, F = fn() -> Result<(), BrokerError>> {
+pub struct AppendRequest<'a, C = Nobody, F = fn() -> Result<(), BrokerError>> {
     target: Target,
     content: Content,
     client: &'a C,
@@ -226,13 +224,13 @@ pub(crate) fn is_marker_needless<P: Platform>(
 
 impl AppendRequest<'static> {
     /// An append of batches of records.
-    pub(crate) fn batches(append: Append, origin: Origin) -> Self {
+    pub fn batches(append: Append, origin: Origin) -> Self {
         let content = Content::Batches(append.batches, origin);
         Self::new(append.key, append.epoch, content, append.min_insync)
     }
 
     /// An append of a transaction's marker.
-    pub(crate) fn marker(key: PartitionKey, epoch: LeaderEpoch, marker: Marker, min_insync: usize) -> Self {
+    pub fn marker(key: PartitionKey, epoch: LeaderEpoch, marker: Marker, min_insync: usize) -> Self {
         Self::new(key, epoch, Content::Marker(marker), min_insync)
     }
 
@@ -289,7 +287,7 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
     /// # Errors
     /// This node does not lead the partition, too few replicas are in sync, the check of
     /// [`only_if`](Self::only_if) fails, or the log refuses the batches or the marker.
-    pub(crate) async fn submit<P: Platform>(self, replication: &Replication<P>) -> Result<Appended, BrokerError> {
+    pub async fn submit<P: Platform>(self, replication: &Replication<P>) -> Result<Appended, BrokerError> {
         let (engine, client) = (&replication.context.engine, self.client);
         let bytes = match &self.content {
             Content::Batches(batches, _) => batches.iter().map(|(_, batch)| batch.len()).sum(),

@@ -2,26 +2,21 @@
 //! and results move between shards.
 
 pub mod append;
-#[cfg(not(test))]
-mod compat;
 mod lookup;
 mod read;
 mod sharing;
 mod wait;
 
-#[cfg(not(test))]
-pub use self::compat::{append, append_if, append_marker, append_own};
 pub use self::read::read_waiting;
+pub use self::{
+    append::{Acked, Append, AppendRequest, Appended, Wait},
+    lookup::{Looked, Lookup, lookup, lookup_isolated},
+    read::{Given, Isolation, More, Read, read, read_isolated},
+    wait::{Together, Waiting, wait_for_bytes, wait_for_news},
+};
 pub(crate) use self::{
-    append::AppendRequest,
     lookup::{Tier, lookup_tier},
     read::{is_missing, read_for, read_waiting_for},
     sharing::{SHARE_MIN, Sharing},
     wait::{leave_mark, wait_for_news_as},
-};
-pub use self::{
-    append::{Acked, Append, Appended, Wait},
-    lookup::{Looked, Lookup, lookup, lookup_isolated},
-    read::{Given, Isolation, More, Read, read, read_isolated},
-    wait::{Together, Waiting, wait_for_bytes, wait_for_news},
 };

@@ -150,7 +150,7 @@ impl<'a, P: Platform> Source<'a, P> {
         };
         let limits = BatchLimits::of(context);
         let need = limits.need(info.compression(), &packed, Holds::Record);
-        let memory = context.pools.decompression.reserve(need).await;
+        let memory = context.shared.pools.decompression.reserve(need).await;
         let from_delta = offset - batch.base_offset;
         let work = move || (Excerpt::of(&info, &packed, from_delta, limits), memory);
         let (excerpt, mut memory) = context.host.spawn_blocking(work).await;

@@ -341,7 +341,7 @@ impl<P: Platform> Fetching<'_, P> {
             if instance.waits.get().delay_ms > 0 {
                 // This clock ignores a step forward, which would end all delays at once.
                 let wall_ms = replication.context.engine.settled_ms();
-                let steps = replication.context.pools.clock_steps.get();
+                let steps = replication.context.shared.pools.clock_steps.get();
                 let age_ms = |timestamp| wall_ms - steps.carry_forward(timestamp, wall_ms);
                 let ages_ms = batches.timestamps().map(|timestamp| timestamp.map(age_ms));
                 batches.supply.offsets.end = state.due_end(now_ms, &batches.supply, ages_ms, instance.visible_end());

@@ -156,8 +156,8 @@ impl<P: Platform> Instance<P> {
 
     /// Applies the group's current settings.
     pub(super) fn refresh_limits(&self) -> Limits {
-        let settings = self.replication.context.all_group_settings(&self.group);
-        let share = &settings.released.share;
+        let settings = self.replication.context.group_settings(&self.group);
+        let share = &settings.share;
         self.waits.set(settings.waits);
         self.names_letter_topic.set(share.dead_letters.is_some());
         self.isolation.set(match share.isolation_level {

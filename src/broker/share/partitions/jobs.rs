@@ -284,8 +284,8 @@ impl<P: Platform> SharePartitions<P> {
 
     fn waits_exceed_retention(&self, instance: &Instance<P>) -> bool {
         let context = &self.replication.context;
-        let settings = context.all_group_settings(&instance.group);
-        let total_ms = settings.waits.total_ms(settings.released.share.delivery_count_limit);
+        let settings = context.group_settings(&instance.group);
+        let total_ms = settings.waits.total_ms(settings.share.delivery_count_limit);
         let view = context.view();
         let topic = view.image.topic_by_id(&instance.slot.key.topic);
         let config = topic.map(|topic| context.untiered_log_config(topic));

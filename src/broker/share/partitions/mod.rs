@@ -162,8 +162,8 @@ impl<P: Platform> SharePartitions<P> {
             dead_letters: Rc::clone(dead_letters),
             by_group: RefCell::default(),
             memory: Rc::new(Memory {
-                ordinary: Budget::of(context.pools.share_partitions.coarse_allowance(memory_bytes)),
-                waiting: Budget::of(context.pools.share_waiting.coarse_allowance(memory_bytes)),
+                ordinary: Budget::of(context.shared.pools.share_partitions.coarse_allowance(memory_bytes)),
+                waiting: Budget::of(context.shared.pools.share_waiting.coarse_allowance(memory_bytes)),
             }),
             time_lookup: Budget::new(1),
             fetches: Cell::new(0),

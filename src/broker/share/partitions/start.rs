@@ -36,9 +36,9 @@ pub(super) async fn find<P: Platform>(
     let latest = *first_end.get_or_insert(look_up(Lookup::Latest).await?);
     // Another node may have just confirmed a change of the setting.
     shares.store.catch_up().await?;
-    let settings = context.all_group_settings(&of.group);
+    let settings = context.group_settings(&of.group);
     let delay_ms = settings.waits.delay_ms;
-    let age_max_ms = match settings.released.share.auto_offset_reset {
+    let age_max_ms = match settings.share.auto_offset_reset {
         OffsetReset::Latest if delay_ms == 0 => return Ok(latest),
         OffsetReset::Latest => delay_ms,
         OffsetReset::Earliest => return look_up(Lookup::Earliest).await,
@@ -66,7 +66,7 @@ impl<H: Host> RecordTimes for Decompressed<'_, H> {
         visit: &mut dyn FnMut(i32, i64) -> bool,
     ) -> Result<(), BatchError> {
         let need = BatchLimits::of(self.0).need(info.compression(), &packed, Holds::Nothing);
-        let _memory = self.0.pools.decompression.reserve(need).await;
+        let _memory = self.0.shared.pools.decompression.reserve(need).await;
         decompression::record_times(self.0, &mut Unpacker::default(), info, &packed, visit).await
     }
 }

@@ -34,8 +34,8 @@ const POLL: Duration = Duration::from_millis(20);
 /// Whether a topic's deletion waits for a restore point.
 pub(crate) fn needs_point(context: &Context<impl Host>, image: &Image, topic: &TopicImage) -> bool {
     image.feature_level >= UPKEEP_LEVEL
-        && !context.added_settings().backup_retention.is_zero()
-        && (image.has_row(&rows::CLAIM) || context.added_settings().remote_storage_url.is_some())
+        && !context.settings().backup_retention.is_zero()
+        && (image.has_row(&rows::CLAIM) || context.settings().remote_storage_url.is_some())
         && !image.has_row(&rows::RESTORING)
         && match context.tiering_role(topic) {
             Role::Tier => !context.topic_tiering(topic).is_copy_disabled,

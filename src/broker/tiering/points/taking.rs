@@ -139,7 +139,7 @@ impl Taker {
         if self.pending.is_none() && (is_due || is_wanted) && began >= self.retry_at && may_begin(&context.view().image)
         {
             tiering.check_store().await?;
-            let retention_ms = context.added_settings().backup_retention.as_millis() as u64;
+            let retention_ms = context.settings().backup_retention.as_millis() as u64;
             let cut = make_cut(tiering, is_wanted || began >= self.upload_due).await?;
             self.pending = Some(Pending {
                 cut,

@@ -1,7 +1,7 @@
 //! Tasks and how they move, endpoints, commits, and changes from and to the classic protocol.
 
 use millrace_cluster::group::{
-    modern::GroupKind,
+    modern::GroupType,
     offsets::Committed,
     streams::{Endpoint, TaskOffset},
 };
@@ -254,14 +254,14 @@ fn an_empty_group_changes_between_classic_and_streams_and_keeps_its_offsets() {
             }
             app.fail_over();
             assert_eq!(
-                (app.story.group().kind(), app.story.group().offsets.iter().count()),
+                (app.story.group().group_type(), app.story.group().offsets.iter().count()),
                 (kind, 1)
             );
         };
         for _ in 0..2 {
             let mut a = app.thread("a", "a");
             app.beat(&mut a);
-            reload(&mut app, GroupKind::Streams);
+            reload(&mut app, GroupType::Streams);
             assert!(app.story.group().modern().is_none(), "tasks are no partitions");
             assert_eq!(
                 app.story.join("", &[], |_| ()).expect_err("refused"),
@@ -275,7 +275,7 @@ fn an_empty_group_changes_between_classic_and_streams_and_keeps_its_offsets() {
 
             let classic = app.story.join("", &[], |_| ()).expect("joined");
             app.story.sync(&classic, &[0, 1]).expect("synced");
-            reload(&mut app, GroupKind::Classic);
+            reload(&mut app, GroupType::Classic);
             assert_eq!(app.send(a.at(0)).expect_err("refused"), StreamsError::ClassicMembers);
             app.story
                 .groups

@@ -27,7 +27,7 @@ use millrace_net::kafka::{
 
 pub use self::burst::append;
 use crate::{
-    config::{AllTopicSettings, TimestampType},
+    config::{TimestampType, TopicSettings},
     error::BrokerError,
     kafka::{
         access,
@@ -127,7 +127,7 @@ pub async fn prepare(
     let mut named_left = check::NAMED_MAX;
     for topic in request.topic_data {
         let found = find(&view, &topic.name, topic.topic_id, version >= 13);
-        let found = found.map(|topic| (topic, service.context.all_topic_settings(topic)));
+        let found = found.map(|topic| (topic, service.context.topic_settings(topic)));
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let result = match (&refused, &found) {
@@ -148,7 +148,7 @@ pub async fn prepare(
                     if let Ok((image, settings)) = &found {
                         let partition = image.partitions.get(data.index as usize);
                         is_replicated |= partition.is_some_and(|p| p.replicas.len() > 1);
-                        if settings.released.message_timestamp_type == TimestampType::LogAppendTime {
+                        if settings.message_timestamp_type == TimestampType::LogAppendTime {
                             response.log_append_time_ms = now;
                         }
                     }
@@ -373,7 +373,7 @@ async fn prepare_one(
     view: &View,
     (topic, partition): (&TopicImage, i32),
     records: Option<Bytes>,
-    settings: &AllTopicSettings,
+    settings: &TopicSettings,
     asked: &Asked,
 ) -> Result<(usize, Append), Refused> {
     let resolved = view.resolve_leader(topic, partition)?;
@@ -407,14 +407,14 @@ async fn prepare_one(
         )));
     }
     let image = &topic.partitions[resolved.key.partition as usize];
-    let (info, batch) = if settings.added.validates_keys || settings.added.validates_values {
+    let (info, batch) = if settings.validates_keys || settings.validates_values {
         // In a box, so that the requests of other topics stay small.
         Box::pin(schema_ids::check(
             service, topic, &resolved, info, batch, settings, asked.now,
         ))
         .await?
     } else {
-        check::batch(service, info, batch, &settings.released, asked.now).await?
+        check::batch(service, info, batch, settings, asked.now).await?
     };
     check::fits_followers(batch.len())?;
     batches.push((info, batch));
@@ -424,7 +424,7 @@ async fn prepare_one(
             key: resolved.key,
             epoch: resolved.leader_epoch,
             batches,
-            min_insync: leadership::cap_min_insync(settings.released.min_insync_replicas, image),
+            min_insync: leadership::cap_min_insync(settings.min_insync_replicas, image),
         },
     ))
 }

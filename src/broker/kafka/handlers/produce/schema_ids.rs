@@ -8,7 +8,7 @@ use millrace_engine::kafka_batch::BatchInfo;
 use millrace_net::kafka::errors::ResponseError;
 
 use crate::{
-    config::AllTopicSettings,
+    config::TopicSettings,
     kafka::{
         common::check::{self, Refused},
         errors::Failure,
@@ -26,12 +26,12 @@ pub(super) async fn check<P: NodePlatform>(
     partition: &Resolved,
     info: BatchInfo,
     batch: Bytes,
-    settings: &AllTopicSettings,
+    settings: &TopicSettings,
     now: i64,
 ) -> Result<(BatchInfo, Bytes), Refused> {
-    let mut ids = BatchIds::new(settings.added.validates_keys, settings.added.validates_values);
-    let checked = check::batch_with_ids(service, info, batch, &settings.released, now, Some(&mut ids)).await?;
-    let confirmed = match service.schemas.mailbox(&service.context.added_settings()) {
+    let mut ids = BatchIds::new(settings.validates_keys, settings.validates_values);
+    let checked = check::batch_with_ids(service, info, batch, settings, now, Some(&mut ids)).await?;
+    let confirmed = match service.schemas.mailbox(&service.context.settings()) {
         Ok(mailbox) => service.schemas.check(mailbox, topic, ids, check::NAMED_MAX).await,
         Err(error) => Err(Rejection::Unchecked(error)),
     };
