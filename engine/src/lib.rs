@@ -38,12 +38,3 @@ pub mod watch;
 pub use error::{AppendError, BatchError, ReadError, StorageError};
 pub use millrace_records::{checksum, record_walk};
 pub use types::{LeaderEpoch, Offset, PartitionKey, PartitionMap, PartitionSet, ProducerEpoch, ProducerId, ShardId};
-
-// Shorter paths, which are part of the public interface.
-pub use self::{
-    collections::{cow_vec, paged, slab},
-    format::{batch, layout},
-    log::retention,
-    recovery::{checkpoint, high_watermark_checkpoint, salvage},
-    segment::{cache, index, index_cache},
-};

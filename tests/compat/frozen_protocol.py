@@ -1,4 +1,4 @@
-"""A broker that clients take for one of release 0.2, so that they send it commands in DescribeConfigs."""
+"""A broker that offers no AdminCommand, like Apache Kafka."""
 
 import contextlib
 import select

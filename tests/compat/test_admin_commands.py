@@ -1,19 +1,15 @@
-"""Administrative commands in AdminCommand and in the DescribeConfigs of release 0.2: rights, audit, metrics,
-and commands and brokers of different releases."""
+"""Administrative commands in AdminCommand: rights, audit, metrics, and commands and brokers of different releases."""
 
 import contextlib
-import functools
 import json
 import pathlib
-import re
 import subprocess
 
 import pytest
 from acls import ADMIN, CLUSTER_DENIED, TOPIC_DENIED, Secured, wait_for_audit
 from conftest import BINARY, clean_environment, free_port
 from frozen_folders import PREVIOUS, needs_previous
-from frozen_protocol import broker_without_admin_command
-from group_requests import APIS, GroupClient
+from group_requests import GroupClient
 from kafka_messages import ALL, Api, Field
 from monitoring import samples
 from share_requests import RELEASE, Queue
@@ -63,7 +59,6 @@ COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
     "topic t": ("tier_status", {"topic": "t"}),
     "topic secret": ("tier_status", {"topic": "secret"}),
 }
-RELEASED = {label: COMMANDS[label] for label in [*CHANGES, "mirror.status", "limits", "store", "topic t", "topic secret"]}
 # One ACL, and the commands that it allows. Alter implies Describe.
 GRANTS = {
     "describe-configs --cluster": {"mirror.status", "limits", "set_aside", "set_aside.list"},
@@ -72,16 +67,6 @@ GRANTS = {
     "describe --topic t": {"topic t"},
 }
 MIXED = pytest.mark.parametrize(("ours", "theirs"), [(BINARY, PREVIOUS), (PREVIOUS, BINARY)], ids=["new-to-old", "old-to-new"])
-
-
-@pytest.fixture(params=["AdminCommand", "DescribeConfigs"])
-def make_in_form(request, make_broker):
-    """Makes brokers to which commands and other brokers send this form."""
-    with contextlib.ExitStack() as stack:
-        def make_relayed(**options):
-            return stack.enter_context(broker_without_admin_command(**options))
-
-        yield make_broker if request.param == "AdminCommand" else make_relayed
 
 
 def connect(broker, login=None):
@@ -94,29 +79,8 @@ def send(client, name, arguments):
     return ERRORS[client.ask_any(ADMIN_COMMAND, 0, Name=name, Arguments=text).ErrorCode]
 
 
-def send_released(client, name, arguments):
-    """The result in the response to a command as release 0.2 sends it."""
-    node = client.ask_any(APIS["Metadata"], 12, Topics=[]).Brokers[0].NodeId
-    kind, resource, keys = {
-        "mirror": (100, "", [json.dumps(arguments)]),
-        "restore": (101, json.dumps(arguments), []),
-        "tier_status": (102, arguments.get("topic"), None),
-        "limits": (4, str(node), ["millrace.limits"]),
-    }[name]
-    resources = [{"ResourceType": kind, "ResourceName": resource, "ConfigurationKeys": keys}]
-    (result,) = client.ask_any(APIS["DescribeConfigs"], 4, Resources=resources).Results
-    return result
-
-
 def allowed(client):
     return {label for label, command in COMMANDS.items() if send(client, *command) not in (CLUSTER_DENIED, TOPIC_DENIED)}
-
-
-def allowed_released(client):
-    def is_denied(result):
-        return ERRORS[result.ErrorCode] in (CLUSTER_DENIED, TOPIC_DENIED) or "Cluster authorization failed" in str(result.Configs)
-
-    return {label for label, command in RELEASED.items() if not is_denied(send_released(client, *command))}
 
 
 def run(binary, broker, *arguments, code=0):
@@ -127,13 +91,12 @@ def run(binary, broker, *arguments, code=0):
 
 
 @pytest.mark.parametrize("grant", GRANTS)
-def test_each_command_takes_its_right_in_both_forms(make_broker, tmp_path, grant):
+def test_each_command_takes_its_right(make_broker, tmp_path, grant):
     secured = Secured(make_broker, tmp_path)
     with connect(secured.broker, ("alice", "a")) as alice:
-        assert allowed(alice) == allowed_released(alice) == set()
+        assert allowed(alice) == set()
         secured.allow(*grant.split())
         assert allowed(alice) == GRANTS[grant]
-        assert allowed_released(alice) == GRANTS[grant] & RELEASED.keys()
     wait_for_audit(secured.audit, principal="User:alice", operation="ALTER", resource="MIRROR", name="dr", allowed=False)
     for resource in ("SET_ASIDE", "SET_ASIDE_READ"):
         wait_for_audit(secured.audit, principal="User:alice", resource=resource, allowed=False)
@@ -150,18 +113,16 @@ def test_the_cause_of_a_problem_of_the_store_takes_describe_on_the_cluster(make_
             return json.loads(bytes(alice.response.Result))["store_problem"]
 
         assert "private-name" not in wait("the store has a problem", problem)
-        assert "private-name" not in str(send_released(alice, *COMMANDS["topic t"]).Configs)
         secured.allow("describe", "--cluster")
         assert "private-name" in problem()
 
 
-@pytest.mark.parametrize("form", [send, send_released])
-def test_commands_are_audited_without_acls_and_counted(make_broker, tmp_path, form):
+def test_commands_are_audited_without_acls_and_counted(make_broker, tmp_path):
     port, audit, store = free_port(), tmp_path / "audit", Store(tmp_path / "store")
     broker = make_broker(settings=store.settings({"admin.listen": f"127.0.0.1:{port}", "audit.log.path": audit}))
     with connect(broker) as client:
         for label in ("mirror.pause", "mirror.status", "restore.check", "limits", "limits", "store"):
-            form(client, *COMMANDS[label])
+            send(client, *COMMANDS[label])
     wait_for_audit(audit, operation="ALTER", resource="MIRROR", name="dr", allowed=True)
     wait_for_audit(audit, operation="ALTER", resource="RESTORE", name=store.url, allowed=True)
     counts = {(key[1][1], key[2][1]): count for key, count in samples(port).items() if key[0] == "millrace_admin_commands_total"}
@@ -197,25 +158,9 @@ def test_long_arguments_are_read_only_for_who_may_alter_and_not_repeated(make_br
 
 
 @needs_previous
-def test_the_released_form_gets_the_responses_of_the_release(make_broker, tmp_path):
-    def responses(binary, folder):
-        folder.mkdir()
-        secured = Secured(functools.partial(make_broker, executable=binary), folder)
-        # These two have a node's own numbers, and try to connect.
-        commands = [command for label, command in RELEASED.items() if label not in ("limits", "mirror.create")]
-        commands += [("tier_status", {"topic": "none"}), ("mirror", {"name": "dr", "action": "rewind"})]
-        with connect(secured.broker, ("alice", "a")) as alice, connect(secured.broker, secured.admin.login) as admin:
-            told = [str(send_released(client, *command)) for client in (alice, admin) for command in commands]
-        # The refusal of an unknown action lists the known ones, and later releases add some.
-        return [re.sub(r", `(\w+)`", lambda found: found[0] * (f"mirror.{found[1]}" in RELEASED), text) for text in told]
-
-    assert responses(BINARY, tmp_path / "new") == responses(PREVIOUS, tmp_path / "old")
-
-
-@needs_previous
 @MIXED
-def test_commands_and_mirrors_reach_a_cluster_of_the_other_release(make_in_form, ours, theirs):
-    source, standby = make_in_form(executable=ours), make_in_form(executable=theirs)
+def test_commands_and_mirrors_reach_a_cluster_of_the_other_release(make_broker, ours, theirs):
+    source, standby = make_broker(executable=ours), make_broker(executable=theirs)
     Topic.create(source, {"retention.ms": -1}, name="orders").add(3)
     run(ours, standby, "mirror", "create", "dr", "--from", source.bootstrap, "--topic", "orders")
     assert "there is no mirror other" in run(ours, standby, "mirror", "pause", "other", code=1)
@@ -225,9 +170,9 @@ def test_commands_and_mirrors_reach_a_cluster_of_the_other_release(make_in_form,
 
 @needs_previous
 @MIXED
-def test_commands_show_and_restore_tiered_topics_of_the_other_release(make_in_form, tmp_path, ours, theirs):
+def test_commands_show_and_restore_tiered_topics_of_the_other_release(make_broker, tmp_path, ours, theirs):
     store = Store(tmp_path / "store")
-    old = make_in_form(settings=store.settings(), executable=theirs)
+    old = make_broker(settings=store.settings(), executable=theirs)
     Topic.create(old, TIERED, name="orders").add_objects(1)
     tiering = run(ours, old, "topic", "describe", "orders")["tiering"]
     assert ([partition["uploaded_end_offset"] for partition in tiering["partitions"]], tiering["problems"]) == ([10], [])
@@ -236,16 +181,16 @@ def test_commands_show_and_restore_tiered_topics_of_the_other_release(make_in_fo
         known = set(store.files(backups))
         wait("there is another backup", lambda known=known: set(store.files(backups)) - known)
     old.kill()
-    new = make_in_form(settings=store.settings(), executable=theirs)
+    new = make_broker(settings=store.settings(), executable=theirs)
     report = run(ours, new, "cluster", "restore", "--from", store.url)
     assert (report["state"], [topic["name"] for topic in report["topics"]]) == ("restored", ["orders"])
 
 
 @needs_previous
 @MIXED
-def test_the_status_has_the_limits_of_the_other_release(make_in_form, ours, theirs):
+def test_the_status_has_the_limits_of_the_other_release(make_broker, ours, theirs):
     settings = {"cores": "1", "transaction.state.log.num.partitions": "3"}
-    broker = make_in_form(settings=settings, args=["--memory", "64MiB"], executable=theirs)
+    broker = make_broker(settings=settings, args=["--memory", "64MiB"], executable=theirs)
     with connect(broker) as client:
         # One user has room for 206 such ids.
         for number in range(180):

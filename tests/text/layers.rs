@@ -60,7 +60,6 @@ const LINUX_ONLY: &[&str] = &[
     "kafka/auth/audit.rs",
     "kafka/auth/provider_keys.rs",
     "kafka/auth/token_keys.rs",
-    "kafka/compat.rs",
     "kafka/connection/local.rs",
     "kafka/limits/long_responses.rs",
     "kafka/listen.rs",
@@ -241,12 +240,12 @@ fn home<'a>(used: &BTreeMap<Names<'a>, Vec<Names<'a>>>, path: &[&'a str]) -> Nam
 
 /// Cycles among the entries of a folder that include a subfolder, each as the imports that form it.
 /// A subfolder counts as a whole, so two folders may not use each other even through different
-/// files. Unit tests and the re-exports of `lib.rs` and `compat.rs` do not count.
+/// files. Unit tests and the re-exports of `lib.rs` do not count.
 fn cycles(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Vec<String> {
     let mut used = BTreeMap::new();
     for (file, code) in files {
         let module = module_of(file.as_ref());
-        if !module.contains(&"tests") && !file.as_ref().ends_with("/compat.rs") {
+        if !module.contains(&"tests") {
             used.insert(module.clone(), paths(&module, without_tests(code.as_ref())));
         }
     }
@@ -341,9 +340,7 @@ fn no_layer_uses_one_above_it() {
     let root = repository().join(BROKER);
     let files = read_crate(&root);
     assert!(files.len() > 50, "the sources are in {}", root.display());
-    // Released paths lead to modules that have moved to higher layers.
-    let own = files.iter().filter(|(file, _)| !file.ends_with("/compat.rs"));
-    let wrong: Vec<String> = own.flat_map(|(file, code)| upward(file, code)).collect();
+    let wrong: Vec<String> = files.iter().flat_map(|(file, code)| upward(file, code)).collect();
     assert!(
         wrong.is_empty(),
         "the layers are {LAYERS:?}, and each may use only those before it:\n{}",

@@ -3,7 +3,7 @@
 use std::io;
 
 use millrace_cluster::access::acl::Operation;
-use millrace_net::kafka::errors::ResponseError;
+use millrace_net::kafka::{errors::ResponseError, messages::AdminCommandRequest};
 use thiserror::Error;
 
 use super::ARGUMENTS_BYTES_MAX;
@@ -47,7 +47,6 @@ impl CommandError {
 pub struct CommandFailure {
     /// Kafka's error code.
     pub code: i16,
-    /// It may be empty if the broker is of release 0.2.
     pub reason: String,
     /// The same command may succeed soon.
     pub is_passing: bool,
@@ -60,6 +59,15 @@ impl CommandFailure {
             reason: reason.into(),
             is_passing: false,
         }
+    }
+
+    /// The failure of a command for a broker that lacks the API AdminCommand.
+    pub fn unserved(command: &AdminCommandRequest) -> Self {
+        let reason = format!(
+            "that broker has no command {:?}: it is not Millrace, or an older version. In that case, upgrade it",
+            &*command.name
+        );
+        Self::lasting(ResponseError::UnsupportedVersion, reason)
     }
 
     /// Whether the broker does not have the command.

@@ -1,11 +1,10 @@
 //! Administrative commands as they travel in the API AdminCommand: a name with [`Arguments`] one way,
 //! and an [`Outcome`] back. Arguments and results are JSON, which other versions read, so fields are
-//! only added. [`released`] converts both to and from the requests of release 0.2.
+//! only added.
 //!
 //! `src/broker/kafka/common/commands.rs` lists the commands that a broker has.
 
 mod error;
-pub mod released;
 
 use bytes::Bytes;
 use millrace_net::kafka::{

@@ -27,8 +27,3 @@ pub(crate) mod local_sockets;
 pub mod schemas;
 pub mod service;
 pub mod share;
-
-#[cfg(not(test))]
-mod compat;
-#[cfg(not(test))]
-pub use compat::*;

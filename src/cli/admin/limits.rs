@@ -83,22 +83,21 @@ fn ask(
 ) -> Result<(Vec<LimitUsage>, Listing, Option<String>), ClientError> {
     let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
     let mut connection = Connection::open(&address, &target.security)?;
-    let table = or_default(&mut connection, broker.node_id, &LimitsQuery {})?;
-    let listing = or_default(&mut connection, broker.node_id, &SetAsideQuery {})?;
+    let table = or_default(&mut connection, &LimitsQuery {})?;
+    let listing = or_default(&mut connection, &SetAsideQuery {})?;
     if !may_have_store {
         return Ok((table, listing, None));
     }
-    let status: TierStatus = or_default(&mut connection, broker.node_id, &TierQuery { topic: String::new() })?;
+    let status: TierStatus = or_default(&mut connection, &TierQuery { topic: String::new() })?;
     Ok((table, listing, status.store_problem))
 }
 
 /// Apache Kafka and older versions lack these commands, and have nothing to report.
 fn or_default<T: DeserializeOwned + Default>(
     connection: &mut Connection,
-    broker: i32,
     command: &impl Arguments,
 ) -> Result<T, ClientError> {
-    match admin_command::send(connection, Some(broker), command)? {
+    match admin_command::send(connection, command)? {
         Err(failure) if failure.is_unknown() => Ok(T::default()),
         outcome => outcome.map_err(refused),
     }

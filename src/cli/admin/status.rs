@@ -185,7 +185,7 @@ impl Status {
         let may_have_store = features.as_ref().is_some_and(|step| step.level >= TIERING_LEVEL);
         // A node that does not respond costs its timeout only once.
         let (damage, limits, survives) = thread::scope(|scope| {
-            let survives = scope.spawn(|| admin_command::send(&mut client, None, &SurvivalQuery {}));
+            let survives = scope.spawn(|| admin_command::send(&mut client, &SurvivalQuery {}));
             let limits = scope.spawn(|| limits::find(target, &metadata.brokers, may_have_store));
             let damage = damage::find(target, &metadata.brokers);
             let limits = limits.join().expect("asking does not panic");

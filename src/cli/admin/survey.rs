@@ -177,7 +177,7 @@ fn outdated(cause: &str) -> ClientError {
 pub(super) fn usage(client: &mut Connection) -> Result<Usage, ClientError> {
     let began = Instant::now();
     loop {
-        match admin_command::send(client, None, &UsageQuery {})? {
+        match admin_command::send(client, &UsageQuery {})? {
             Err(failure) if failure.is_unknown() => return Ok(Usage::default()),
             Err(failure) if failure.is_passing && began.elapsed() < PATIENCE => thread::sleep(POLL),
             outcome => return outcome.map_err(admin_command::refused),

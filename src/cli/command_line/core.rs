@@ -211,7 +211,7 @@ fn list(cluster: &mut Cluster) -> Result<(Vec<CoreOfBroker>, Vec<String>), Clien
         let dirs = log_dirs(connection, broker, None)?.results;
         // With `core.endpoints` each core is a broker, and the first one reports for all.
         let report = match node_of(broker, &dirs) == broker {
-            true => report_of(connection, broker, true)?,
+            true => report_of(connection, true)?,
             false => None,
         };
         Ok((dirs, report))
@@ -274,12 +274,8 @@ fn owner(report: &NodeCores, core: usize) -> Option<&str> {
 }
 
 /// What a node says of its cores; `None` if it is too old for that.
-pub(super) fn report_of(
-    connection: &mut Connection,
-    node: i32,
-    has_load: bool,
-) -> Result<Option<NodeCores>, ClientError> {
-    match admin_command::send(connection, Some(node), &CoresQuery { has_load })? {
+pub(super) fn report_of(connection: &mut Connection, has_load: bool) -> Result<Option<NodeCores>, ClientError> {
+    match admin_command::send(connection, &CoresQuery { has_load })? {
         Ok(report) => Ok(Some(report)),
         Err(failure) if failure.is_unknown() => Ok(None),
         Err(failure) => Err(admin_command::refused(failure)),
@@ -349,7 +345,7 @@ fn transfer(
             .find(|dir| core_of(&dir.log_dir) == to);
         dir.ok_or_else(no_core)
     };
-    if let Some(report) = report_of(cluster.broker(broker)?, node, false)? {
+    if let Some(report) = report_of(cluster.broker(broker)?, false)? {
         check_pins(&report, node, topic, to)?;
     }
     let wanted = AlterReplicaLogDir {
@@ -370,7 +366,7 @@ fn transfer(
     loop {
         let dir = dir_of_core(cluster)?;
         if dir.topics.iter().flat_map(|t| &t.partitions).any(|p| !p.is_future_key) {
-            let report = report_of(cluster.broker(broker)?, node, false)?.filter(|report| report.cores.len() > 1);
+            let report = report_of(cluster.broker(broker)?, false)?.filter(|report| report.cores.len() > 1);
             let Some(report) = report else { return Ok(node) };
             if report.cores.get(to).is_some_and(|core| core.kept.contains(&kept)) {
                 if !report.stores_moves {

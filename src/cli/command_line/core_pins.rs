@@ -120,7 +120,7 @@ impl Pins {
 
 fn change(connection: &mut Connection, topic: &str, action: Action) -> Result<Changed, ClientError> {
     let topic = topic.to_owned();
-    admin_command::send(connection, None, &CoresChange { topic, action })?.map_err(admin_command::refused)
+    admin_command::send(connection, &CoresChange { topic, action })?.map_err(admin_command::refused)
 }
 
 /// Pins a topic, and returns the cores of each node once they are cleared.
@@ -166,7 +166,7 @@ fn wait_until_cleared(cluster: &Cluster, node: i32, version: u64) -> Result<Node
     let (mut least, mut since) = (usize::MAX, Instant::now());
     loop {
         // The node closes the connections that were on a core before it was reserved.
-        let ask = || report_of(&mut cluster.open(node)?, node, false);
+        let ask = || report_of(&mut cluster.open(node)?, false);
         let report = ask().or_else(|error| if error.passes() { ask() } else { Err(error) })?;
         let report = report.ok_or_else(|| ClientError::Refused("it is too old for pins".into()))?;
         let strays: usize = report.cores.iter().map(|core| core.strays).sum();

@@ -172,7 +172,7 @@ impl Options {
 }
 
 fn send(connection: &mut Connection, request: &ApiRequest) -> Result<ApiResponse, ClientError> {
-    admin_command::send(connection, None, request)?.map_err(admin_command::refused)
+    admin_command::send(connection, request)?.map_err(admin_command::refused)
 }
 
 fn ask<T: DeserializeOwned>(connection: &mut Connection, request: &ApiRequest) -> Result<T, ClientError> {

@@ -97,18 +97,18 @@ impl Session {
 
     /// Sends a step to any broker once.
     pub(super) fn ask<T: DeserializeOwned>(&mut self, command: &impl Arguments) -> Result<T, Failure> {
-        Ok(admin_command::send(self.cluster.any(), None, command)??)
+        Ok(admin_command::send(self.cluster.any(), command)??)
     }
 
     pub(super) fn ask_each<T: DeserializeOwned>(&mut self, command: &impl Arguments) -> Result<Vec<T>, Failure> {
-        let ask = |id| Ok(admin_command::send(&mut self.cluster.open(id)?, Some(id), command)??);
+        let ask = |id| Ok(admin_command::send(&mut self.cluster.open(id)?, command)??);
         self.cluster.brokers().into_iter().map(ask).collect()
     }
 
     /// Whether the brokers have a command. It is sent to one of them.
     pub(super) fn knows(&mut self, command: &impl Arguments) -> Result<bool, ClientError> {
         self.repeat(|session| {
-            let outcome = admin_command::send::<serde_json::Value>(session.cluster.any(), None, command)?;
+            let outcome = admin_command::send::<serde_json::Value>(session.cluster.any(), command)?;
             Ok(Ok(!outcome.is_err_and(|failure| failure.is_unknown())))
         })
     }

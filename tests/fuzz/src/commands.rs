@@ -1,14 +1,8 @@
-//! Administrative commands, as AdminCommand has them and as DescribeConfigs did, and their responses.
+//! Administrative commands, and their results.
 
 use bytes::Bytes;
-use millrace_broker::{
-    commands::{self, released},
-    kafka::common::commands::AdminCommand,
-};
-use millrace_net::kafka::messages::{
-    AdminCommandRequest, DescribeConfigsResponse,
-    describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResult},
-};
+use millrace_broker::{commands, kafka::common::commands::AdminCommand};
+use millrace_net::kafka::messages::AdminCommandRequest;
 use serde_json::Value;
 
 /// The input is a name, a space and the arguments.
@@ -22,25 +16,8 @@ fn request(data: &[u8]) -> AdminCommandRequest {
 
 pub(crate) fn run(data: &[u8]) {
     let request = request(data);
-    let label = |request: &AdminCommandRequest| AdminCommand::decode(request).ok().map(|command| command.label());
-    let old = released::request(&request, Some(1)).ok();
-    let converted = old.as_ref().and_then(released::command_in).map(|again| label(&again));
-    if let (Some(direct), Some(converted)) = (label(&request), converted) {
-        assert_eq!(Some(direct), converted);
-    }
-    let config = DescribeConfigsResourceResult {
-        value: Some((&*String::from_utf8_lossy(&request.arguments)).into()),
-        ..Default::default()
-    };
-    let result = DescribeConfigsResult {
-        configs: vec![config],
-        ..Default::default()
-    };
-    let response = DescribeConfigsResponse {
-        results: vec![result],
-        ..Default::default()
-    };
-    let _ = commands::result::<Value>(released::outcome(&request, &response));
+    let _ = AdminCommand::decode(&request).map(|command| command.label());
+    let _ = commands::result::<Value>(Ok(request.arguments));
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
@@ -63,9 +40,5 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     for seed in sound {
         AdminCommand::decode(&request(seed.as_bytes())).expect("a sound command");
     }
-    let responses = [
-        r#"mirror {"Ok":[1]}"#,
-        r#"restore {"Err":{"reason":"why","is_passing":true}}"#,
-    ];
-    sound.into_iter().chain(responses).map(Vec::from).collect()
+    sound.map(Vec::from).into()
 }

@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
+use millrace_broker::commands;
 use millrace_cluster::metadata::MetadataRecord;
 use millrace_engine::{PartitionKey, host::Host};
-use millrace_net::kafka::messages::{DescribeConfigsRequest, describe_configs::DescribeConfigsResource};
+use millrace_net::kafka::messages::AdminCommandRequest;
 use serde_json::{Value, json};
 
 use crate::{
@@ -21,8 +22,6 @@ use crate::{
 };
 
 const MIRROR: &str = "move";
-/// The resource type of a DescribeConfigs request that carries a command.
-const COMMAND: i8 = 100;
 /// Time after which the operator repeats a command that has no response, ms.
 const COMMAND_MS: u64 = 1_500;
 /// Mean time for which a cluster has faults, or has none, ms. A command needs both clusters to be whole.
@@ -71,28 +70,21 @@ impl Pending {
     }
 
     async fn ask(&self, wire: &Wire, command: &Value) -> Option<Outcome> {
-        let resource = DescribeConfigsResource {
-            resource_type: COMMAND,
-            configuration_keys: Some(vec![command.to_string().into()]),
-            ..Default::default()
-        };
-        let request = DescribeConfigsRequest {
-            resources: vec![resource],
-            ..Default::default()
+        let request = AdminCommandRequest {
+            name: "mirror".into(),
+            arguments: command.to_string().into(),
         };
         let response = wire
-            .request(To::Node(wire.any_node()).within(COMMAND_MS), 4, &request)
+            .request(To::Node(wire.any_node()).within(COMMAND_MS), 0, &request)
             .await?;
-        let pieces = response.results[0].configs.iter();
-        let text: String = pieces.filter_map(|piece| piece.value.as_deref()).collect();
-        tracing::info!(%command, response = text, "the operator has a response");
-        let refusal = match serde_json::from_str::<Result<Value, Value>>(&text).expect("a response") {
-            Ok(result) => return Some(Ok(result)),
-            Err(refusal) => refusal,
+        let outcome = commands::outcome(response);
+        tracing::info!(%command, ?outcome, "the operator has a response");
+        let failure = match outcome {
+            Ok(result) => return Some(Ok(serde_json::from_slice(&result).expect("a result"))),
+            Err(failure) => failure,
         };
-        let reason = refusal["reason"].as_str().expect("a reason").to_owned();
-        self.progress.replace(reason.clone());
-        (refusal["is_passing"] == false).then_some(Err(reason))
+        self.progress.replace(failure.reason.clone());
+        (!failure.is_passing).then_some(Err(failure.reason))
     }
 }
 

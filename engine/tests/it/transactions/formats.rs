@@ -3,13 +3,15 @@
 use std::{path::Path, sync::Arc};
 
 use millrace_engine::{
-    batch::{BatchHeader, PayloadFormat},
-    checkpoint::{self, Captured, Name},
     disk::sim::Fault,
-    index::SegmentIndex,
+    format::{
+        batch::{BatchHeader, PayloadFormat},
+        layout::BLOCK,
+    },
     journal::Position,
     kafka_batch::Outcome::{Abort, Commit},
-    layout::BLOCK,
+    recovery::checkpoint::{self, Captured, Name},
+    segment::index::SegmentIndex,
 };
 
 use super::*;

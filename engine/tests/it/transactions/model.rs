@@ -179,7 +179,7 @@ fn consumers_see_exactly_the_committed_records_after_any_power_cut() {
         let mut markers = Vec::new();
         let salvaged = host.run(async {
             let salvage = Salvage::open(host.clone(), &config(0, 0).dir).await?;
-            let note = |batch: &millrace_engine::batch::Batch| {
+            let note = |batch: &millrace_engine::format::batch::Batch| {
                 markers.push(batch.header.is_marker());
                 Ok::<_, millrace_engine::StorageError>(())
             };

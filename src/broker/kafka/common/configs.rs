@@ -344,12 +344,6 @@ pub fn resource(kind: i8, name: &ByteString, service: &Service<impl NodePlatform
     }
 }
 
-/// Whether the name of a broker's resource stands for this node.
-pub(crate) fn is_this_node(service: &Service<impl NodePlatform>, name: &ByteString) -> bool {
-    let me = ConfigResource::Broker(Some(service.context.shared.node_id));
-    resource(BROKER, name, service).is_ok_and(|named| named == me)
-}
-
 #[cfg(test)]
 mod tests {
     use millrace_cluster::metadata::MetadataRecord;

@@ -101,7 +101,7 @@ async fn run(
             request.id,
             request.prepared.finish(&mut results),
         );
-        request.stages.finish_at(now, service, Api::Produce, peer);
+        request.stages.finish(now, service, Api::Produce, peer);
         responses.fill(&request.slot, reply);
         service.admission.complete(request.admitted);
     }

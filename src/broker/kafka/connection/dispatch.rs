@@ -12,10 +12,10 @@ use millrace_net::kafka::{
 use super::watches::Watches;
 use super::workarounds;
 use crate::{
-    commands::{self, released},
+    commands,
     kafka::{
         access,
-        common::{configs, topics},
+        common::topics,
         errors::Failure,
         handlers::{self as h, produce::Prepared},
         limits::request_memory::RequestPermit,
@@ -267,20 +267,7 @@ async fn respond(
             let response = commands::response(Box::pin(h::admin_command::handle(service, peer, r)).await);
             Reply::encoded(service, api, encode(&response, version, id), Reply::Bytes)
         }
-        Body::DescribeConfigs(mut r) => match released::command_in(&r) {
-            Some(command) => {
-                let result = Box::pin(h::admin_command::handle(service, peer, command)).await;
-                let response = released::response(&r, result);
-                Reply::encoded(service, api, encoder(&r)(&response, version, id), Reply::Bytes)
-            }
-            None => answer!(r, {
-                let mut response = h::describe_configs::handle(service, version, &r).await;
-                let is_this_node = |name: &_| configs::is_this_node(service, name);
-                let run = async |command| h::admin_command::handle(service, peer, command).await;
-                released::add_limits((&r, &mut response), is_this_node, run).await;
-                response
-            }),
-        },
+        Body::DescribeConfigs(mut r) => answer!(r, h::describe_configs::handle(service, version, &r).await),
         Body::AlterConfigs(mut r) => answer!(r, h::alter_configs::handle(service, r).await),
         Body::IncrementalAlterConfigs(mut r) => {
             answer!(r, h::incremental_alter_configs::handle(service, r).await)

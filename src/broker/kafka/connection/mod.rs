@@ -242,7 +242,7 @@ async fn converse(
 ) -> io::Result<()> {
     service
         .connections
-        .add_at(service.context.now(), peer.address, reader.traffic());
+        .add(service.context.now(), peer.address, reader.traffic());
     if let Some(watch) = &watch {
         peer.hangup = Arc::clone(&watch.hangup);
     }

@@ -127,13 +127,13 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
             if (is_dismissed || self.has_given_up) && has_response {
                 continue;
             }
-            received.stages.receive_at(context.host.turn_time());
+            received.stages.receive(context.host.turn_time());
             self.workarounds.note(&received.request.body, self.peer);
             let slot = self.wait_for_earlier(received.request.api).await;
             if self.screen(&received.request, &slot).await?
                 && let Some(admitted) = self.admit(&received, &slot).await?
             {
-                received.stages.admit_at(context.host.turn_time());
+                received.stages.admit(context.host.turn_time());
                 self.start(received, admitted, slot).await?;
             }
         }
@@ -178,7 +178,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
         let service = self.service;
         let responses = self.responses;
         self.login.check_length(length)?;
-        let stages = Stages::begin_at(service.context.host.turn_time());
+        let stages = Stages::begin(service.context.host.turn_time());
         let mut held = service.requests.begin(length);
         let is_trusted = !self.login.is_awaited();
         let grow = async |needed, useful| held.grow(needed, useful).await;
@@ -313,7 +313,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
             if self.workarounds.is_librdkafka() {
                 prepared.forgive_reused_sequences();
             }
-            stages.check_at(context.host.turn_time());
+            stages.check(context.host.turn_time());
             self.was_handled_here = false;
             let checked = bursts::Checked {
                 prepared,
@@ -339,7 +339,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
                 _ => dispatch::start(service, request, held, self.peer, &mut self.watches, is_librdkafka),
             };
             let reply = self.peer.quotas.timed(service, handling).await;
-            stages.finish_at(context.now(), service, api, self.peer.address);
+            stages.finish(context.now(), service, api, self.peer.address);
             self.ticket.charge(&reply);
             // A fetch waits, and may have got records that were written after the revocation. Other requests keep
             // their responses: one of them may be the user's own change of its password.

@@ -23,7 +23,7 @@ pub struct Stages {
 
 impl Stages {
     /// The request begins.
-    pub(crate) fn begin_at(now: Instant) -> Self {
+    pub(crate) fn begin(now: Instant) -> Self {
         Self {
             began: now,
             received: now,
@@ -33,23 +33,23 @@ impl Stages {
     }
 
     /// The request is complete.
-    pub(crate) fn receive_at(&mut self, now: Instant) {
+    pub(crate) fn receive(&mut self, now: Instant) {
         self.received = now;
     }
 
     /// It is handled now.
-    pub(crate) fn admit_at(&mut self, now: Instant) {
+    pub(crate) fn admit(&mut self, now: Instant) {
         self.admitted = now;
     }
 
     /// Its batches are valid, and are appended now.
-    pub(crate) fn check_at(&mut self, now: Instant) {
+    pub(crate) fn check(&mut self, now: Instant) {
         self.checked = Some(now);
     }
 
     /// The response is ready: notes its latency, and writes a line if the request was slow.
     /// Requests that wait for records or for members of a group are as slow as their clients want.
-    pub(crate) fn finish_at(self, now: Instant, service: &Service<impl NodePlatform>, api: Api, peer: SocketAddr) {
+    pub(crate) fn finish(self, now: Instant, service: &Service<impl NodePlatform>, api: Api, peer: SocketAddr) {
         service.stats.count(api, now - self.admitted);
         let limit = service.context.settings().slow_request_log;
         let waits = matches!(api, Api::Fetch | Api::ShareFetch | Api::JoinGroup | Api::SyncGroup);

@@ -118,7 +118,7 @@ pub struct Connections {
 
 impl Connections {
     /// Watches a connection until it ends.
-    pub(crate) fn add_at(&self, now: Instant, peer: SocketAddr, traffic: &Rc<Traffic>) {
+    pub(crate) fn add(&self, now: Instant, peer: SocketAddr, traffic: &Rc<Traffic>) {
         self.watched.borrow_mut().push(Watched {
             peer,
             traffic: Rc::downgrade(traffic),
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn a_connection_without_traffic_is_closed_after_the_idle_time() {
         let (connections, traffic) = (Connections::default(), Rc::new(Traffic::default()));
-        connections.add_at(Instant::now(), SocketAddr::from(([127, 0, 0, 1], 1)), &traffic);
+        connections.add(Instant::now(), SocketAddr::from(([127, 0, 0, 1], 1)), &traffic);
         let watched = |after: u64, idle_max: Option<u64>| {
             let patience = Patience::new(STUCK, false, 1);
             let now = Instant::now() + Duration::from_secs(after);

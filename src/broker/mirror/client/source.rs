@@ -32,7 +32,7 @@ use super::{
     session::{self, Entry},
 };
 use crate::{
-    commands::{self, Arguments, CommandFailure, released},
+    commands::{self, Arguments, CommandFailure},
     mirror::model::{
         api::{Action, Command, Refusal, Spec},
         error::MirrorError,
@@ -515,13 +515,7 @@ impl Source {
         let request = command.request();
         let outcome = match self.ask(None, 0..=0, request.clone()).await {
             // Nothing was sent.
-            Err(MirrorError::Lacks { .. }) => {
-                let old = released::request(&request, None).map_err(refused)?;
-                released::outcome(
-                    &request,
-                    &self.ask(None, released::VERSION..=released::VERSION, old).await?,
-                )
-            }
+            Err(MirrorError::Lacks { .. }) => Err(CommandFailure::unserved(&request)),
             response => commands::outcome(response?),
         };
         commands::result(outcome).map_err(refused)

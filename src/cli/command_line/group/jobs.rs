@@ -18,8 +18,8 @@ pub(super) fn ask(cluster: &Cluster, group: &str) -> Result<Option<Jobs>, Client
 
 /// The brokers' reports. `None` as for [`ask`].
 pub(super) fn by_topic(cluster: &Cluster, group: &str) -> Result<Option<Vec<TopicJobs>>, ClientError> {
-    let answers = ask_all(cluster, |broker, connection| {
-        match admin_command::send::<Vec<TopicJobs>>(connection, Some(broker), &JobsQuery::of(group))? {
+    let answers = ask_all(cluster, |_, connection| {
+        match admin_command::send::<Vec<TopicJobs>>(connection, &JobsQuery::of(group))? {
             Err(failure) if failure.is_unknown() => Ok(None),
             outcome => outcome.map(Some).map_err(admin_command::refused),
         }

@@ -81,7 +81,7 @@ impl Session {
     fn attempt<T: DeserializeOwned>(&mut self, command: &Command) -> Result<Result<T, CommandFailure>, ClientError> {
         // This learns of the other brokers, and turns to one of them if the first is gone.
         self.cluster.metadata(Some(&[]))?;
-        admin_command::send(self.cluster.any(), None, command)
+        admin_command::send(self.cluster.any(), command)
     }
 }
 

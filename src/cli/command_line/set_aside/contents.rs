@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use crate::admin_command;
 
 pub(super) fn send<T: DeserializeOwned>(connection: &mut Connection, command: &Command) -> Result<T, ClientError> {
-    admin_command::send(connection, None, command)?.map_err(admin_command::refused)
+    admin_command::send(connection, command)?.map_err(admin_command::refused)
 }
 
 /// Calls `take` with the path and the bytes of each chunk of an entry's files, in order.

@@ -21,7 +21,7 @@ pub(super) struct Tiering {
 
 fn ask(cluster: &mut Cluster, node: i32, topic: &str) -> Result<TierStatus, ClientError> {
     let query = TierQuery { topic: topic.into() };
-    admin_command::send(cluster.broker(node)?, Some(node), &query)?.map_err(admin_command::refused)
+    admin_command::send(cluster.broker(node)?, &query)?.map_err(admin_command::refused)
 }
 
 impl Tiering {
