@@ -11,19 +11,11 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::metadata::NodeId;
 
-/// Smallest and largest version of the protocol between nodes that this build speaks.
-pub const VERSIONS: (u16, u16) = (1, 6);
-/// From this version on followers answer with their log start offset.
-pub const LOG_START_VERSION: u16 = 2;
-/// From this version on there are streams of [`StreamKind::Calls`].
-pub const CALLS_VERSION: u16 = 3;
-/// From this version on a follower sends an empty frame to say that its shard is busy.
-pub const BUSY_VERSION: u16 = 4;
-/// From this version on the partitions of a replica stream share frames.
-pub(crate) const SHARED_FRAMES_VERSION: u16 = 5;
-/// From this version on a node that asks for an [`Introduction`] first sends a frame of one byte: 1 if all its
-/// listeners require a login, and otherwise 0.
-pub const LOGINS_VERSION: u16 = 6;
+/// Smallest and largest version of the protocol between nodes that this build speaks: those of the previous release and
+/// of this one.
+pub const VERSIONS: (u16, u16) = (6, 6);
+/// The first release that speaks the smallest of [`VERSIONS`]. Older nodes are upgraded to it first.
+pub const OLDEST_RELEASE: &str = "0.5";
 
 /// What a stream is for.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,7 +25,8 @@ pub enum StreamKind {
     /// Requests of a leader and answers of a follower.
     Replica,
     /// One [`Introduction`], sent to a node with a new data folder. A node that names its cluster in
-    /// [`Hello`] has lost only its metadata log.
+    /// [`Hello`] has lost only its metadata log. The node that asks first sends a frame of one byte: 1 if all its
+    /// listeners require a login, and otherwise 0.
     Introduce,
     /// [Calls](crate::replica::call) to the leaders of partitions, and their replies.
     Calls,

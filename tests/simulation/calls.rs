@@ -19,9 +19,8 @@ use millrace_broker::{
     },
     shard::{context::Context, install::Roles, view::View},
 };
-use millrace_cluster::{
-    metadata::{CLUSTER_WIDE_LEVEL, Delta, Image, MetadataRecord, NodeId, PartitionImage, Registration},
-    peer::VERSIONS,
+use millrace_cluster::metadata::{
+    CLUSTER_WIDE_LEVEL, Delta, Image, MetadataRecord, NodeId, PartitionImage, Registration,
 };
 use millrace_engine::{
     LeaderEpoch, PartitionKey, ShardId,
@@ -81,7 +80,6 @@ impl Connector<Simulated> for Wires {
                 connection,
                 tx: ours.0,
                 rx: ours.1,
-                version: VERSIONS.1,
             }
         });
         Box::pin(future::ready(opened))

@@ -29,10 +29,7 @@ use millrace_client::{
     Config, Error,
     network::{Machine, Network},
 };
-use millrace_cluster::{
-    metadata::{NodeId, Registration},
-    peer::VERSIONS,
-};
+use millrace_cluster::metadata::{NodeId, Registration};
 use millrace_engine::{ShardId, disk::sim::SimHost, host::Host};
 use millrace_net::quic::LinkError;
 
@@ -77,12 +74,7 @@ impl Dialer {
             .ok_or_else(|| LinkError::Lost("nobody answers".into()))?;
         let (connection, (tx, rx), theirs) = cluster.network.connect(self.from, to)?;
         (peer.context.host.clone()).spawn(serve(peer, NodeId(self.from as i32), theirs));
-        Ok(Stream {
-            connection,
-            tx,
-            rx,
-            version: VERSIONS.1,
-        })
+        Ok(Stream { connection, tx, rx })
     }
 
     /// What can be seen of another machine from here.
@@ -107,7 +99,7 @@ impl Connector<Simulated> for Dialer {
         let dialer = self.clone();
         let serve = |peer: Broker, from, (tx, rx): Ends| async move {
             // Why it ended is the leader's to tell.
-            let _ = following::serve(&peer, from, VERSIONS.1, tx, rx).await;
+            let _ = following::serve(&peer, from, tx, rx).await;
         };
         Box::pin(async move { dialer.open((follower, shard), serve).await })
     }

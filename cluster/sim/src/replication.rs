@@ -133,7 +133,6 @@ impl World {
         let mut requests = Vec::new();
         let followers: Vec<NodeId> = leader.followers().collect();
         for follower in followers {
-            leader.connected(follower, true);
             leader.schedule_note(follower);
             while let Some(next) = leader.next(follower) {
                 let (round, order, batch) = match next {

@@ -1,5 +1,4 @@
-//! Puts the requests and responses of a link's partitions into frames. From [`SHARED_FRAMES_VERSION`] on they share
-//! frames. Earlier versions have [one in each](super::message).
+//! Puts the requests and responses of a link's partitions into frames, which they share.
 //!
 //! ```text
 //! requests:  length, 4 B │ archive of all requests, each with its count of batches │ header, payload, header, …
@@ -9,15 +8,12 @@
 // A length or count that is sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
-use bytes::{Bytes, BytesMut};
-use millrace_engine::format::batch::{Batch, HEADER_LEN};
+use bytes::{Buf, Bytes, BytesMut};
+use millrace_engine::format::batch::{Batch, BatchHeader, HEADER_LEN};
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::message::{self, Answer, Request};
-use crate::{
-    metadata::record::{self, DecodeError},
-    peer::SHARED_FRAMES_VERSION,
-};
+use super::message::{Answer, Request};
+use crate::metadata::record::{self, DecodeError};
 
 /// Most bytes of the requests that share a frame. A follower begins with none before it has all, and a batch that it
 /// keeps holds the memory of the whole frame.
@@ -61,11 +57,7 @@ struct Head {
 
 /// The frames of a leader's requests, each in parts.
 #[must_use]
-pub fn encode_requests(version: u16, mut shipments: &[Shipment]) -> Vec<Vec<Bytes>> {
-    if version < SHARED_FRAMES_VERSION {
-        let alone = |one: &Shipment| message::encode_request(&one.request, &one.batches);
-        return shipments.iter().map(alone).collect();
-    }
+pub fn encode_requests(mut shipments: &[Shipment]) -> Vec<Vec<Bytes>> {
     let mut frames = Vec::new();
     while !shipments.is_empty() {
         let mut bytes = 0;
@@ -80,10 +72,10 @@ pub fn encode_requests(version: u16, mut shipments: &[Shipment]) -> Vec<Vec<Byte
     frames
 }
 
-/// A frame without requests, which gets no response. Earlier versions have none, and their connections are never silent.
+/// A frame without requests, which gets no response.
 #[must_use]
-pub fn encode_heartbeat(version: u16) -> Vec<Vec<Bytes>> {
-    Vec::from_iter((version >= SHARED_FRAMES_VERSION).then(|| encode_shared(&[])))
+pub fn encode_heartbeat() -> Vec<Vec<Bytes>> {
+    vec![encode_shared(&[])]
 }
 
 fn encode_shared(shipments: &[Shipment]) -> Vec<Bytes> {
@@ -118,15 +110,12 @@ fn encode_shared(shipments: &[Shipment]) -> Vec<Bytes> {
 ///
 /// # Errors
 /// [`DecodeError`] for anything that is not such a frame.
-pub fn decode_requests(version: u16, frame: &Bytes) -> Result<Vec<Shipment>, DecodeError> {
-    if version < SHARED_FRAMES_VERSION {
-        return message::decode_request(frame).map(|(request, batches)| vec![Shipment { request, batches }]);
-    }
+pub fn decode_requests(frame: &Bytes) -> Result<Vec<Shipment>, DecodeError> {
     let mut rest = frame.clone();
-    let heads: Vec<Head> = record::decode(bounded(&message::take_archive(&mut rest)?)?)?;
+    let heads: Vec<Head> = record::decode(bounded(&take_archive(&mut rest)?)?)?;
     let mut shipments = Vec::with_capacity(heads.len());
     for head in heads {
-        let batches = (0..head.batch_count).map(|_| message::take_batch(&mut rest));
+        let batches = (0..head.batch_count).map(|_| take_batch(&mut rest));
         shipments.push(Shipment::new(head.request, batches.collect::<Result<_, _>>()?));
     }
     if !rest.is_empty() {
@@ -137,11 +126,8 @@ pub fn decode_requests(version: u16, frame: &Bytes) -> Result<Vec<Shipment>, Dec
 
 /// The frames of a follower's responses, each in one part.
 #[must_use]
-pub fn encode_responses(version: u16, responses: &[Answer]) -> Vec<Vec<Bytes>> {
+pub fn encode_responses(responses: &[Answer]) -> Vec<Vec<Bytes>> {
     let frame = |archive: Vec<u8>| vec![Bytes::from(archive)];
-    if version < SHARED_FRAMES_VERSION {
-        return responses.iter().map(record::encode).map(frame).collect();
-    }
     let shared = |some: &[Answer]| record::encode(&some.to_vec());
     responses.chunks(RESPONSES_MAX).map(shared).map(frame).collect()
 }
@@ -150,10 +136,7 @@ pub fn encode_responses(version: u16, responses: &[Answer]) -> Vec<Vec<Bytes>> {
 ///
 /// # Errors
 /// [`DecodeError`] for anything that is not such a frame.
-pub fn decode_responses(version: u16, frame: &[u8]) -> Result<Vec<Answer>, DecodeError> {
-    if version < SHARED_FRAMES_VERSION {
-        return Ok(vec![record::decode(frame)?]);
-    }
+pub fn decode_responses(frame: &[u8]) -> Result<Vec<Answer>, DecodeError> {
     record::decode(bounded(frame)?)
 }
 
@@ -162,4 +145,27 @@ fn bounded(archive: &[u8]) -> Result<&[u8], DecodeError> {
         return Err(DecodeError::new("a frame with too many requests or responses"));
     }
     Ok(archive)
+}
+
+fn short() -> DecodeError {
+    DecodeError::new("a request that ends too early")
+}
+
+fn take(rest: &mut Bytes, len: u32) -> Result<Bytes, DecodeError> {
+    let len = len as usize;
+    (len <= rest.len()).then(|| rest.split_to(len)).ok_or_else(short)
+}
+
+/// Takes a length and so many bytes from the front of a frame.
+fn take_archive(rest: &mut Bytes) -> Result<Bytes, DecodeError> {
+    let len = rest.try_get_u32_le().map_err(|_| short())?;
+    take(rest, len)
+}
+
+fn take_batch(rest: &mut Bytes) -> Result<Batch, DecodeError> {
+    let header = rest.first_chunk::<HEADER_LEN>().ok_or_else(short)?;
+    let header = BatchHeader::decode(header).map_err(|_| DecodeError::new("a batch header that is none"))?;
+    rest.advance(HEADER_LEN);
+    let payload = take(rest, header.payload_len)?;
+    Ok(Batch { header, payload })
 }

@@ -130,8 +130,6 @@ struct Follower {
     log_end_to_reach: (Offset, i64),
     /// Its durable log start offset is this or later.
     log_start: Offset,
-    /// Its stream speaks a version in which followers answer with their log start offset.
-    answers_log_start: bool,
     /// The high watermark in the last request to it.
     told_high_watermark: Offset,
     /// It is to be sent an [`Order::Note`].
@@ -285,7 +283,6 @@ impl Leader {
                 caught_up_ms: now_ms,
                 log_end_to_reach: (self.log_end, now_ms),
                 log_start: Offset(0),
-                answers_log_start: false,
                 told_high_watermark: Offset(-1),
                 owes_note: false,
                 refused_ms: None,
@@ -461,14 +458,6 @@ impl Leader {
         self.is_removal_held = is_held;
     }
 
-    /// Notes whether the stream to a follower speaks a version in which it answers with its log
-    /// start offset.
-    pub fn connected(&mut self, node: NodeId, answers_log_start: bool) {
-        if let Some(follower) = self.followers.get_mut(&node) {
-            follower.answers_log_start = answers_log_start;
-        }
-    }
-
     /// Whether time alone changes nothing: until something else happens,
     /// [`isr_proposal`](Self::isr_proposal) and [`schedule_note`](Self::schedule_note) have
     /// nothing to do and need not be called.
@@ -522,7 +511,7 @@ impl Follower {
     /// Whether it is being sent batches and has yet to answer that its log starts at `log_start` or
     /// later.
     fn lacks_log_start(&self, log_start: Offset) -> bool {
-        self.answers_log_start && self.log_start < log_start && matches!(self.progress, Progress::Following { .. })
+        self.log_start < log_start && matches!(self.progress, Progress::Following { .. })
     }
 
     fn probe_again(&mut self) {

@@ -1,25 +1,11 @@
-//! Frames between a leader and its followers. Every value is an rkyv archive, validated when it is
-//! received. This is the layout before version 5, from which [partitions share frames](super::frames):
-//!
-//! ```text
-//! frame of a replica stream: ┌─────────────┬─────────────────┬──────────────────────────────────────────┐
-//!                            │ length, 4 B │ Request archive │ batches: header of 128 B, payload, …      │
-//!                            └─────────────┴─────────────────┴──────────────────────────────────────────┘
-//! ```
+//! Messages between a leader and its followers, which [`frames`](super::frames) puts into frames. Every value is an
+//! rkyv archive, validated when it is received.
 
-// A length or count that is stored or sent must not wrap.
-#![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
-
-use bytes::{Buf, Bytes};
-use millrace_engine::{
-    LeaderEpoch, Offset, PartitionKey, ShardId,
-    format::batch::{Batch, BatchHeader, HEADER_LEN},
-};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::majority::Doubt;
-use crate::metadata::record::{self, DecodeError};
 
 /// A partition, as it stands in a frame.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -176,68 +162,8 @@ pub enum FollowerStatus {
     },
     /// The log is offline or the disk is full; ask again later.
     Failed,
-    /// The durable log start offset: the answer to a note of the leader's, from version
-    /// [`LOG_START_VERSION`](crate::peer::LOG_START_VERSION) on.
+    /// The durable log start offset: the answer to a note of the leader's.
     LogStart(Offset),
-}
-
-/// A request's frame, in parts.
-#[must_use]
-pub fn encode_request(request: &Request, batches: &[Batch]) -> Vec<Bytes> {
-    let head = record::encode(request);
-    let mut parts = Vec::with_capacity(1 + 2 * batches.len());
-    let mut first = Vec::with_capacity(4 + head.len() + HEADER_LEN);
-    let head_len = u32::try_from(head.len()).expect("a request names at most as many partitions as there are");
-    first.extend_from_slice(&head_len.to_le_bytes());
-    first.extend_from_slice(&head);
-    for batch in batches {
-        let mut header = [0; HEADER_LEN];
-        batch.header.encode(&mut header);
-        first.extend_from_slice(&header);
-        parts.push(Bytes::from(std::mem::take(&mut first)));
-        parts.push(batch.payload.clone());
-    }
-    if batches.is_empty() {
-        parts.push(first.into());
-    }
-    parts
-}
-
-/// A request's frame, read back.
-///
-/// # Errors
-/// [`DecodeError`] for anything that is not one.
-pub fn decode_request(frame: &Bytes) -> Result<(Request, Vec<Batch>), DecodeError> {
-    let mut rest = frame.clone();
-    let request: Request = record::decode(&take_archive(&mut rest)?)?;
-    let mut batches = Vec::new();
-    while !rest.is_empty() {
-        batches.push(take_batch(&mut rest)?);
-    }
-    Ok((request, batches))
-}
-
-fn short() -> DecodeError {
-    DecodeError::new("a request that ends too early")
-}
-
-fn take(rest: &mut Bytes, len: u32) -> Result<Bytes, DecodeError> {
-    let len = len as usize;
-    (len <= rest.len()).then(|| rest.split_to(len)).ok_or_else(short)
-}
-
-/// Takes a length and so many bytes from the front of a frame.
-pub(super) fn take_archive(rest: &mut Bytes) -> Result<Bytes, DecodeError> {
-    let len = rest.try_get_u32_le().map_err(|_| short())?;
-    take(rest, len)
-}
-
-pub(super) fn take_batch(rest: &mut Bytes) -> Result<Batch, DecodeError> {
-    let header = rest.first_chunk::<HEADER_LEN>().ok_or_else(short)?;
-    let header = BatchHeader::decode(header).map_err(|_| DecodeError::new("a batch header that is none"))?;
-    rest.advance(HEADER_LEN);
-    let payload = take(rest, header.payload_len)?;
-    Ok(Batch { header, payload })
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::{cell::Cell, future::poll_fn, net::SocketAddr, rc::Rc, sync::atomic::Or
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
     metadata::{NodeId, record},
-    peer::{Hello, HelloAnswer, StreamKind, VERSIONS},
+    peer::{Hello, HelloAnswer, OLDEST_RELEASE, StreamKind, VERSIONS},
     replica::call,
 };
 use millrace_engine::{ShardId, host::Host};
@@ -23,6 +23,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const LOOKUP_PATIENCE: Duration = Duration::from_millis(100);
 /// Longest pause before the next address of a name is tried (RFC 8305, 5).
 const NEXT_ADDRESS: Duration = Duration::from_millis(250);
+/// How the releases before [`OLDEST_RELEASE`] begin their refusal of this build's versions. They send only text.
+const REFUSAL_BY_OLD_RELEASE: &str = "it speaks versions ";
 
 /// What an address is needed for.
 #[derive(Clone, Copy)]
@@ -108,6 +110,14 @@ async fn open_at(
     futures_lite::future::or(open_now(peers, hello, &addresses, reached), patience).await
 }
 
+/// Says what to do about a node that speaks none of [`VERSIONS`].
+pub(super) fn too_old(node: NodeId) -> String {
+    format!(
+        "node {node} runs a release before {OLDEST_RELEASE}: install {OLDEST_RELEASE} on all such nodes first, and \
+         only then a later release"
+    )
+}
+
 /// The error for a node that has not responded in time, with the likely causes.
 fn no_response(to: NodeId, dialed: &str, addresses: &[SocketAddr]) -> LinkError {
     let advice = match addresses.iter().find_map(|address| quic::check_mtu(*address).err()) {
@@ -175,12 +185,11 @@ async fn open_now(
     let garbage = || LinkError::Garbage("no answer to the first frame".into());
     let frame = rx.next().await?.ok_or_else(garbage)?;
     match record::decode::<HelloAnswer>(&frame).map_err(|_| garbage())? {
-        HelloAnswer::Welcome { version } => Ok(Stream {
-            connection,
-            tx,
-            rx,
-            version,
-        }),
+        HelloAnswer::Welcome { .. } => Ok(Stream { connection, tx, rx }),
+        HelloAnswer::Refused { reason } if reason.starts_with(REFUSAL_BY_OLD_RELEASE) => {
+            connection.close("refused");
+            Err(LinkError::Lost(too_old(to)))
+        }
         HelloAnswer::Refused { reason } => {
             connection.close("refused");
             Err(LinkError::Lost(format!("node {to} refuses this node: {reason}")))

@@ -6,7 +6,7 @@ use std::{cell::RefCell, collections::BTreeMap, env, io::ErrorKind, rc::Rc, sync
 use bytes::Bytes;
 use millrace_cluster::{
     metadata::{NodeId, record},
-    peer::{Arrival, Heard, Hello, Introduction, LOGINS_VERSION, StreamKind, arrive},
+    peer::{Arrival, Heard, Hello, Introduction, StreamKind, arrive},
 };
 use millrace_engine::{ShardId, sync::WaitList};
 use millrace_net::quic::{FrameReceiver, LinkError};
@@ -37,8 +37,6 @@ const GUARD_VARIABLE: &str = "REFUSE_NODES_WITHOUT_LOGINS";
 pub(super) enum Logins {
     Required,
     NotRequired,
-    /// Its version is below [`LOGINS_VERSION`].
-    Unknown,
 }
 
 /// Finds the cluster that this node is to join or found. `None` if the broker is told to stop;
@@ -152,10 +150,8 @@ async fn ask_on(
 ) -> Result<Introduction, LinkError> {
     let asked = async {
         let mut stream = opening.await?;
-        if stream.version >= LOGINS_VERSION {
-            let logins = Bytes::from(vec![u8::from(requires_logins(peers))]);
-            stream.tx.send([vec![logins]]).await?;
-        }
+        let logins = Bytes::from(vec![u8::from(requires_logins(peers))]);
+        stream.tx.send([vec![logins]]).await?;
         let garbage = || LinkError::Garbage("no introduction".into());
         let frame = stream.rx.next().await?.ok_or_else(garbage)?;
         let said = record::decode(&frame).map_err(|_| garbage());
@@ -200,10 +196,7 @@ pub async fn is_refused(peers: &Peers, address: &str) -> bool {
 }
 
 /// Reads what [`ask`] sends after the handshake.
-pub(super) async fn read_logins(rx: &mut FrameReceiver, version: u16) -> Result<Logins, LinkError> {
-    if version < LOGINS_VERSION {
-        return Ok(Logins::Unknown);
-    }
+pub(super) async fn read_logins(rx: &mut FrameReceiver) -> Result<Logins, LinkError> {
     match rx.next().await?.as_deref() {
         Some([0]) => Ok(Logins::NotRequired),
         Some([1]) => Ok(Logins::Required),
@@ -221,10 +214,6 @@ fn guard_logins(hello: &Hello, logins: Logins) -> Option<&'static str> {
         Logins::NotRequired => Some(
             "the cluster requires logins, and the new node would let anyone in: set secrets.tls and secrets.users, or \
              see \"Turning logins on or off\" in docs/kubernetes.md",
-        ),
-        Logins::Unknown => Some(
-            "the cluster requires logins, and a node of version 0.4 cannot tell whether it does too: let the node \
-             join with version 0.5 or later",
         ),
     }
 }

@@ -8,12 +8,12 @@ use std::{
 use futures_lite::future;
 use millrace_cluster::{
     metadata::{Image, NodeId, Registration, record},
-    peer::{CALLS_VERSION, Hello, HelloAnswer, StreamKind, VERSIONS, common_version},
+    peer::{Hello, HelloAnswer, StreamKind, VERSIONS, common_version},
     replica::call,
 };
 use millrace_net::quic::{Connection, Endpoint, FrameReceiver, FrameSender, LinkError};
 
-use super::{FRAME_MAX, Peers, QuorumMember, introduce, is_lasting};
+use super::{FRAME_MAX, Peers, QuorumMember, dial, introduce, is_lasting};
 use crate::replication::{calls, following};
 
 /// Time for a handshake. There is a limit for those at once, and somebody without a certificate
@@ -96,13 +96,13 @@ async fn stream(
         Err(reason) => HelloAnswer::Refused { reason },
     };
     tx.send([vec![record::encode(&answer).into()]]).await?;
-    let HelloAnswer::Welcome { version } = answer else {
+    if !matches!(answer, HelloAnswer::Welcome { .. }) {
         if let Some(before) = peers.refused_handshakes.note() {
             tracing::warn!(peer = %hello.node, address = %connection.address(), ?answer, before, "refused a node");
         }
         tx.finish();
         return Ok(());
-    };
+    }
     if hello.kind != StreamKind::Introduce {
         let caller = connection.address().ip();
         peers.contacts.borrow_mut().hear(hello.node, &hello.address, caller);
@@ -116,7 +116,7 @@ async fn stream(
             millrace_runtime::spawn_urgent(receive_quorum(Rc::clone(peers), connection.clone(), hello.node, rx)).await
         }
         StreamKind::Introduce => {
-            let logins = introduce::read_logins(&mut rx, version).await?;
+            let logins = introduce::read_logins(&mut rx).await?;
             let said = introduce::answer(peers, hello, logins).await;
             tx.send([vec![record::encode(&said).into()]]).await?;
             tx.finish();
@@ -124,7 +124,7 @@ async fn stream(
             let _ = rx.next().await;
             Ok(())
         }
-        StreamKind::Replica => following::serve(&peers.replication, hello.node, version, tx, rx).await,
+        StreamKind::Replica => following::serve(&peers.replication, hello.node, tx, rx).await,
         StreamKind::Calls => {
             rx.set_frame_max(call::FRAME_MAX);
             Err(calls::serve_stream(&peers.replication, tx, rx).await)
@@ -191,16 +191,14 @@ async fn latest_objection(quorum: &dyn QuorumMember, hello: &Hello) -> Option<He
 /// Checks a handshake. Returns the protocol version to use, or why the node is refused.
 fn check(peers: &Rc<Peers>, connection: &Connection, hello: &Hello) -> Result<u16, String> {
     let me = peers.context.shared.node_id;
-    let version = common_version(VERSIONS, hello.versions).ok_or_else(|| {
-        format!(
-            "it speaks versions {} to {} between nodes, this one {} to {}: upgrade the older one first to a release \
-             that speaks both",
-            hello.versions.0, hello.versions.1, VERSIONS.0, VERSIONS.1
-        )
+    let version = common_version(VERSIONS, hello.versions).ok_or_else(|| match hello.versions.1 < VERSIONS.0 {
+        true => dial::too_old(hello.node),
+        false => format!(
+            "node {me} runs {}, which is too old for node {}: upgrade it one release at a time",
+            env!("CARGO_PKG_VERSION"),
+            hello.node
+        ),
     })?;
-    if hello.kind == StreamKind::Calls && version < CALLS_VERSION {
-        return Err(format!("version {version} between nodes has no calls"));
-    }
     if !connection.is_node(hello.node.0) {
         return Err(format!(
             "it says that it is node {}, and its certificate says otherwise",

@@ -50,19 +50,17 @@ const SILENT_WAIT: Duration = Duration::from_secs(3);
 pub async fn serve<P: Platform>(
     replication: &Rc<Replication<P>>,
     from: NodeId,
-    version: u16,
     tx: P::Sender,
     mut rx: P::Receiver,
 ) -> Result<(), LinkError> {
-    let outbox = Rc::new(Outbox::new(version));
+    let outbox = Rc::new(Outbox::default());
     let handling = async {
         let mut streak = Streak::default();
         loop {
             let next = streak.next(replication, rx.next()).await;
             outbox.tell_if_busy(replication);
             let frame = next?.ok_or_else(|| LinkError::Lost("the leader has closed it".into()))?;
-            let mut shipments =
-                frames::decode_requests(version, &frame).map_err(|e| LinkError::Garbage(e.to_string()))?;
+            let mut shipments = frames::decode_requests(&frame).map_err(|e| LinkError::Garbage(e.to_string()))?;
             leave_frame(&replication.context.host, frame.len(), &mut shipments);
             streak.count(shipments.len());
             for Shipment { request, batches, .. } in shipments {
@@ -199,7 +197,7 @@ async fn carry_out<P: Platform>(
     match decision {
         Decision::Answer(status) => Ok(Some(status)),
         Decision::Note => {
-            follow_log_start(replication, slot, request, outbox.reports_log_start().then_some(outbox));
+            follow_log_start(replication, slot, request, Some(outbox));
             Ok(None)
         }
         Decision::Truncate { to } => {

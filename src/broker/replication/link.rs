@@ -17,7 +17,6 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::{
     metadata::NodeId,
-    peer::{BUSY_VERSION, LOG_START_VERSION},
     replica::{
         Answer, Next, Request,
         frames::{self, Shipment},
@@ -112,8 +111,6 @@ pub(super) struct Link<P: Platform> {
     /// The [`Host::uptime`] since which the stream has had nothing to send.
     unused_since: Cell<Option<Duration>>,
     owes_heartbeat: Cell<bool>,
-    /// Protocol version of the stream.
-    version: Cell<u16>,
     /// What the stream runs on, while it is open.
     connection: RefCell<Option<P::Connection>>,
     /// The last attempt to open the stream has failed.
@@ -180,7 +177,6 @@ pub(super) fn to<P: Platform>(replication: &Rc<Replication<P>>, slot: &Slot, fol
         restarts: Cell::new(0),
         unused_since: Cell::default(),
         owes_heartbeat: Cell::new(false),
-        version: Cell::new(0),
         connection: RefCell::default(),
         is_down: Cell::new(false),
         packets_before: Cell::default(),
@@ -279,7 +275,6 @@ impl<P: Platform> Link<P> {
                     tracing::debug!(%follower, %shard, "connected to a follower");
                     pause = RETRY_MIN;
                     logged.clear();
-                    self.version.set(stream.version);
                     self.connection.replace(Some(stream.connection));
                     let receiving = self.receive(replication, stream.rx);
                     let carrying = futures_lite::future::or(self.send(replication, stream.tx), receiving);
@@ -425,12 +420,7 @@ impl<P: Platform> Link<P> {
             }
             if self.owes_heartbeat.take() && !due() {
                 if let Err(error) = self
-                    .write(
-                        replication,
-                        &mut tx,
-                        frames::encode_heartbeat(self.version.get()),
-                        restarts,
-                    )
+                    .write(replication, &mut tx, frames::encode_heartbeat(), restarts)
                     .await
                 {
                     return Ended::Failed(error);
@@ -442,7 +432,7 @@ impl<P: Platform> Link<P> {
             if !is_light(shipments.iter().map(Shipment::bytes).sum::<usize>() as u64) {
                 self.fit_buffer();
             }
-            let frames = frames::encode_requests(self.version.get(), &shipments);
+            let frames = frames::encode_requests(&shipments);
             shipments.clear();
             if !frames.is_empty()
                 && let Err(error) = self.write(replication, &mut tx, frames, restarts).await
@@ -518,7 +508,6 @@ impl<P: Platform> Link<P> {
         }
         let status = slot.partition.status();
         let (next, epoch, high_watermark) = slot.update_leader(replication, |leader| {
-            leader.connected(follower, self.version.get() >= LOG_START_VERSION);
             (leader.next(follower), leader.epoch(), leader.high_watermark())
         })?;
         let request = |round, order| Request {
@@ -607,11 +596,11 @@ impl<P: Platform> Link<P> {
                 Ok(None) => return lost("the follower has closed it"),
                 Err(error) => return Ended::Failed(error),
             };
-            if frame.is_empty() && self.version.get() >= BUSY_VERSION {
+            if frame.is_empty() {
                 stragglers::note_report(replication, follower);
                 continue;
             }
-            let Ok(responses) = frames::decode_responses(self.version.get(), &frame) else {
+            let Ok(responses) = frames::decode_responses(&frame) else {
                 return Ended::Failed(LinkError::Garbage("the answer of a follower does not decode".into()));
             };
             streak.count(responses.len());

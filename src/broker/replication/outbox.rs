@@ -6,10 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace_cluster::{
-    peer::{BUSY_VERSION, LOG_START_VERSION},
-    replica::{Answer, Request, frames, message::FollowerStatus},
-};
+use millrace_cluster::replica::{Answer, Request, frames, message::FollowerStatus};
 use millrace_engine::{Offset, sync::WaitList};
 use millrace_net::quic::LinkError;
 
@@ -53,8 +50,6 @@ impl LastRequest {
 
 #[derive(Default)]
 pub(super) struct Outbox {
-    /// The protocol version of the stream.
-    version: u16,
     /// The leader is not told before this time that the shard is busy.
     next_notice_ms: Cell<i64>,
     has_notice: Cell<bool>,
@@ -65,19 +60,6 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn new(version: u16) -> Self {
-        Self {
-            version,
-            next_notice_ms: Cell::new(if version >= BUSY_VERSION { i64::MIN } else { i64::MAX }),
-            ..Self::default()
-        }
-    }
-
-    /// Whether the leader knows [`FollowerStatus::LogStart`].
-    pub(super) fn reports_log_start(&self) -> bool {
-        self.version >= LOG_START_VERSION
-    }
-
     pub(super) fn push(&self, request: &Request, status: FollowerStatus) {
         self.responses.borrow_mut().push(Answer {
             key: request.key,
@@ -116,7 +98,7 @@ impl Outbox {
         loop {
             let is_due = || self.has_notice.get() || !self.responses.borrow().is_empty();
             self.wake.wait(|| is_due().then_some(())).await;
-            let mut frames = frames::encode_responses(self.version, &self.responses.borrow());
+            let mut frames = frames::encode_responses(&self.responses.borrow());
             self.responses.borrow_mut().clear();
             if self.has_notice.take() {
                 frames.insert(0, vec![Bytes::new()]);

@@ -98,8 +98,6 @@ pub struct Stream<P: Platform = LinuxQuic> {
     pub tx: P::Sender,
     /// Frames from it.
     pub rx: P::Receiver,
-    /// Version of the protocol between nodes that both speak.
-    pub version: u16,
 }
 
 /// Connects to other nodes.

@@ -489,14 +489,15 @@ fn metadata_record(data: &[u8]) {
 
 /// What other nodes send: frames of replication, first frames, messages of the metadata quorum.
 fn peer(data: &[u8]) {
-    if let Ok((request, batches)) = replica::message::decode_request(&Bytes::copy_from_slice(data)) {
-        let parts = replica::message::encode_request(&request, &batches);
-        let again = replica::message::decode_request(&parts.concat().into()).expect("what was read can be written");
-        assert_eq!((again.0, again.1.len()), (request, batches.len()));
+    for shipment in replica::frames::decode_requests(&Bytes::copy_from_slice(data)).unwrap_or_default() {
+        let parts = replica::frames::encode_requests(std::slice::from_ref(&shipment)).concat();
+        let again = replica::frames::decode_requests(&parts.concat().into()).expect("what was read can be written");
+        assert_eq!(
+            (&again[0].request, again[0].batches.len()),
+            (&shipment.request, shipment.batches.len())
+        );
     }
-    let _ = replica::frames::decode_requests(peer::VERSIONS.1, &Bytes::copy_from_slice(data));
-    let _ = replica::frames::decode_responses(peer::VERSIONS.1, data);
-    let _ = metadata::record::decode::<replica::Answer>(data);
+    let _ = replica::frames::decode_responses(data);
     let _ = metadata::record::decode::<peer::Hello>(data);
     let _ = metadata::record::decode::<peer::HelloAnswer>(data);
     let _ = metadata::record::decode::<peer::Introduction>(data);
@@ -821,9 +822,7 @@ fn peer_seeds() -> Vec<Vec<u8>> {
         to_shard: ShardId::FIRST,
     };
     vec![
-        replica::message::encode_request(&request, &[]).concat(),
-        replica::frames::encode_requests(peer::VERSIONS.1, &[replica::frames::Shipment::new(request, Vec::new())])[0]
-            .concat(),
+        replica::frames::encode_requests(&[replica::frames::Shipment::new(request, Vec::new())])[0].concat(),
         metadata::record::encode(&hello),
     ]
 }

@@ -10,16 +10,16 @@ use millrace_cluster::{
     replica::{
         call::{Call, CallKind, Refusal, Reply},
         frames::{Shipment, decode_requests, decode_responses, encode_requests, encode_responses},
-        message::{Answer, FollowerStatus, LogEnds, Order, Request, decode_request, encode_request},
+        message::{Answer, FollowerStatus, LogEnds, Order, Request},
     },
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ShardId,
-    format::batch::{Batch, BatchHeader, PayloadFormat, RecordKind},
+    format::batch::{Batch, BatchHeader, HEADER_LEN, PayloadFormat, RecordKind},
 };
 use uuid::Uuid;
 
-use super::check;
+use super::{check, stored};
 
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qk";
 const KEY: PartitionKey = PartitionKey {
@@ -113,6 +113,7 @@ fn batch(base_offset: i64, payload: &'static [u8]) -> (BatchHeader, Bytes) {
     (header, Bytes::from_static(payload))
 }
 
+/// Each sample is a length, the archive of a request, and its batches. Frames have the same archives and headers.
 #[test]
 fn replica_request_1() {
     let request = |order| Request {
@@ -135,21 +136,21 @@ fn replica_request_1() {
         ("append", (request(Order::Append), batches)),
         ("note", (request(Order::Note), Vec::new())),
     ];
-    check(
-        "replica-request-1",
-        &requests,
-        |(request, batches)| {
-            let batches = batches
-                .iter()
-                .cloned()
-                .map(|(header, payload)| Batch { header, payload });
-            encode_request(request, &batches.collect::<Vec<_>>()).concat()
-        },
-        |bytes| {
-            let (request, batches) = decode_request(&Bytes::copy_from_slice(bytes))?;
-            Ok((request, batches.into_iter().map(|b| (b.header, b.payload)).collect()))
-        },
-    );
+    let written = requests.map(|(name, (request, batches))| {
+        let archive = encode(&request);
+        let mut bytes = [
+            &u32::try_from(archive.len()).expect("short").to_le_bytes(),
+            &archive[..],
+        ]
+        .concat();
+        for (header, payload) in batches {
+            let mut encoded = [0; HEADER_LEN];
+            header.encode(&mut encoded);
+            bytes.extend(encoded.into_iter().chain(payload));
+        }
+        (name.to_owned(), bytes)
+    });
+    assert_eq!(stored("replica-request-1", || written.to_vec()), written);
 }
 
 #[test]
@@ -200,70 +201,63 @@ fn durable(round: u32) -> Answer {
     }
 }
 
-fn frames_of(version: u16, requests: &[Parts]) -> Vec<Vec<u8>> {
+fn frames_of(requests: &[Parts]) -> Vec<Vec<u8>> {
     let shipments = requests.iter().cloned().map(|(request, batches)| {
         let batches = batches.into_iter().map(|(header, payload)| Batch { header, payload });
         Shipment::new(request, batches.collect())
     });
-    let frames = encode_requests(version, &Vec::from_iter(shipments));
+    let frames = encode_requests(&Vec::from_iter(shipments));
     frames.iter().map(|parts| parts.concat()).collect()
 }
 
-fn requests_in(version: u16, frame: &[u8]) -> Result<Vec<Parts>, DecodeError> {
+fn requests_in(frame: &[u8]) -> Result<Vec<Parts>, DecodeError> {
     let parts = |one: Shipment| {
         (
             one.request,
             one.batches.into_iter().map(|b| (b.header, b.payload)).collect(),
         )
     };
-    let shipments = decode_requests(version, &Bytes::copy_from_slice(frame))?;
+    let shipments = decode_requests(&Bytes::copy_from_slice(frame))?;
     Ok(shipments.into_iter().map(parts).collect())
 }
 
 #[test]
 fn replica_frames_5() {
     let requests = vec![append(1, &[b"not aligned", b""]), append(2, &[]), append(3, &[b"last"])];
-    let frame = frames_of(5, &requests).concat();
-    assert!((0..frame.len()).all(|len| requests_in(5, &frame[..len]).is_err()));
-    assert!(requests_in(5, &[&frame[..], &[0]].concat()).is_err());
+    let frame = frames_of(&requests).concat();
+    assert!((0..frame.len()).all(|len| requests_in(&frame[..len]).is_err()));
+    assert!(requests_in(&[&frame[..], &[0]].concat()).is_err());
     check(
         "replica-requests-5",
         &[("three", requests)],
-        |all| frames_of(5, all).concat(),
-        |frame| requests_in(5, frame),
+        |all| frames_of(all).concat(),
+        requests_in,
     );
     check(
         "replica-responses-5",
         &[("two", vec![durable(1), durable(2)])],
-        |all| encode_responses(5, all)[0].concat(),
-        |frame| decode_responses(5, frame),
+        |all| encode_responses(all)[0].concat(),
+        decode_responses,
     );
 }
 
 #[test]
-fn only_small_requests_share_a_frame_and_only_from_version_5() {
+fn only_small_requests_share_a_frame() {
     let mut requests = Vec::from_iter((0..1_000).map(|round| append(round, &[])));
     requests[0] = append(0, &[b"a", &[1; 5_000], b"b"]);
     requests[2] = append(2, &[&[2; 40_000]]);
     let responses = Vec::from_iter((0..2_000).map(durable));
-    for version in [3, 4, 5] {
-        let frames = frames_of(version, &requests);
-        let read = Vec::from_iter(
-            frames
-                .iter()
-                .map(|frame| requests_in(version, frame).expect("requests")),
-        );
-        assert_eq!(read.concat(), requests);
-        assert_eq!(read[1].len(), 1);
-        assert_eq!(frames.len(), if version == 5 { 5 } else { requests.len() });
-        let frames = encode_responses(version, &responses);
-        let read = frames
-            .iter()
-            .flat_map(|parts| decode_responses(version, &parts[0]).expect("responses"));
-        assert_eq!(Vec::from_iter(read), responses);
-        assert_eq!(frames[0][0] == encode(&responses[0]), version < 5);
-    }
-    assert!(decode_responses(5, &encode(&responses)).is_err());
+    let frames = frames_of(&requests);
+    let read = Vec::from_iter(frames.iter().map(|frame| requests_in(frame).expect("requests")));
+    assert_eq!(read.concat(), requests);
+    assert_eq!(read[1].len(), 1);
+    assert_eq!(frames.len(), 5);
+    let frames = encode_responses(&responses);
+    let read = frames
+        .iter()
+        .flat_map(|parts| decode_responses(&parts[0]).expect("responses"));
+    assert_eq!(Vec::from_iter(read), responses);
+    assert!(decode_responses(&encode(&responses)).is_err());
 }
 
 #[test]

@@ -119,7 +119,6 @@ impl QuorumLink {
             connection,
             mut tx,
             mut rx,
-            ..
         } = stream;
         let restarts = self.restarts.get();
         let sending = async {
