@@ -28,7 +28,7 @@ RELEASE = pathlib.Path(__file__).with_name("upgrade-from").read_text().strip()
 PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
 needs_previous = pytest.mark.runs("release")
 PREVIOUS_LEVEL = 24
-NEWEST_LEVEL = int(re.search(r"FEATURE_LEVELS: .* = \(1, (\d+)\)", (ROOT / "cluster/src/metadata/mod.rs").read_text())[1])
+NEWEST_LEVEL = int(re.search(r"FEATURE_LEVELS: .* = \(\d+, (\d+)\)", (ROOT / "cluster/src/metadata/mod.rs").read_text())[1])
 # No build founds a cluster below its own level, so tests of lower levels begin with these archives.
 ONE_NODE_AT_LEVEL_2 = "2f02460-one-node.tar.xz"
 THREE_NODES_AT_LEVEL_2 = "2f02460-three-nodes.tar.xz"

@@ -38,8 +38,9 @@ pub use record::{
 
 /// Smallest and largest feature level that this build acts on: what may stand in the metadata, in
 /// batches between nodes, and in shared topics. A new cluster begins at the largest; an old one is
-/// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures).
-pub const FEATURE_LEVELS: (u16, u16) = (1, 25);
+/// raised to it by hand, once every node runs a build that knows it (Kafka's UpdateFeatures). The
+/// smallest is the previous release's largest. A node raises a lower level to it before it registers.
+pub const FEATURE_LEVELS: (u16, u16) = (24, 25);
 /// Since this level there are users and ACLs.
 pub const ACCESS_LEVEL: u16 = 2;
 /// Since this level there are transactions, and calls between nodes.

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, io, path::Path, rc::Rc, time::Duration};
 
-use millrace_cluster::{clocks::TrustedTime, metadata::PROOF_LEVEL};
+use millrace_cluster::clocks::TrustedTime;
 use millrace_engine::{
     host::{Host, OpenMode},
     late_writes,
@@ -60,7 +60,7 @@ pub(crate) enum ClockError {
 /// Fails unless the quorum confirms this node's clock, or cannot check clocks. The result is the skew, ms.
 fn check<P: NodePlatform>(node: &Node<P>) -> Result<i64, ClockError> {
     let quorum = &node.coordinator().controller.quorum;
-    if quorum.with(|q| q.is_alone() || q.image().feature_level < PROOF_LEVEL) {
+    if quorum.with(|q| q.is_alone()) {
         return Ok(0);
     }
     let skew_ms = quorum.skew_ms().ok_or(ClockError::Unconfirmed)?;

@@ -34,6 +34,7 @@ mod linux;
 pub mod liveness;
 mod load;
 pub mod member;
+mod migration;
 mod pins;
 mod positions;
 pub mod producer_ids;

@@ -10,13 +10,14 @@ use millrace_cluster::{
         members::{self, Joining},
         safe_defaults, size,
     },
-    metadata::{ACCESS_LEVEL, ConfigResource, Image, MetadataRecord, NodeId, Registration, TopicImage},
+    metadata::{ConfigResource, Image, MetadataRecord, NodeId, Registration, TopicImage},
+    peer::OLDEST_RELEASE,
 };
 use millrace_engine::{StorageError, host::Host, memory_journal::Lost, sync::concurrently};
 use millrace_net::quic::LinkError;
 
 use super::{
-    clock,
+    clock, migration,
     services::{NodePlatform, Surroundings},
     state::Node,
 };
@@ -24,10 +25,7 @@ use crate::{
     config::TopicSettings,
     data_dir::power_loss::PowerLoss,
     error::MetadataError,
-    shard::{
-        context::{Context, Shared},
-        durability::Level,
-    },
+    shard::{context::Context, durability::Level},
 };
 
 /// Time between two checks whether enough clocks have been compared with this node's.
@@ -43,25 +41,6 @@ const REPLICAS_PATIENCE: Duration = Duration::from_secs(5);
 /// Time since the host had this uptime.
 pub(super) fn elapsed(context: &Context<impl Host>, since: Duration) -> Duration {
     context.host.uptime() - since
-}
-
-/// The record of this node's listeners, which brokers of feature level 1 do not know.
-fn listeners(image: &Image, shared: &Shared) -> Result<Option<MetadataRecord>, ControllerError> {
-    let listeners = shared.client_listeners.clone();
-    if image.feature_level < ACCESS_LEVEL {
-        if listeners.len() <= 1 {
-            return Ok(None);
-        }
-        return Err(ControllerError::UnsupportedVersion {
-            reason: format!(
-                "several listeners need feature level {ACCESS_LEVEL}, and the cluster has {}: upgrade all brokers, \
-                 raise millrace.version with `millrace cluster upgrade`, and add the listeners then",
-                image.feature_level
-            ),
-        });
-    }
-    let node = shared.node_id;
-    Ok(Some(MetadataRecord::Listeners { node, listeners }))
 }
 
 /// Why this node may lack records that it has acknowledged.
@@ -117,7 +96,7 @@ async fn wait_caught_up<P: NodePlatform>(node: &Node<P>) -> Result<(), MetadataE
 }
 
 /// The other nodes that can be reached.
-async fn answering<P: NodePlatform>(node: &Rc<Node<P>>) -> BTreeSet<NodeId> {
+pub(super) async fn answering<P: NodePlatform>(node: &Rc<Node<P>>) -> BTreeSet<NodeId> {
     let me = node.context.shared.node_id;
     let image = node.coordinator().controller.quorum.image();
     let others: Vec<NodeId> = image.members().map(|m| m.node).filter(|n| *n != me).collect();
@@ -131,6 +110,8 @@ async fn answering<P: NodePlatform>(node: &Rc<Node<P>>) -> BTreeSet<NodeId> {
 
 /// What a change has done of a registration.
 enum Progress {
+    /// These records of the [`migration`] came first.
+    Migrated(Vec<MetadataRecord>),
     /// The node is not trusted with topics of which it may lack records.
     Doubted,
     /// No change: other replicas may have the missing records, but cannot lead yet.
@@ -180,6 +161,7 @@ pub async fn register<P: NodePlatform>(
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
     let mut has_logged_no_quorum = false;
     let mut has_logged_wait = false;
+    let mut has_logged_old_broker = false;
     // A new member first has to receive the metadata.
     let knows = || {
         quorum
@@ -203,6 +185,16 @@ pub async fn register<P: NodePlatform>(
                 continue;
             }
             Ok(()) => {
+                if let Some(old) = migration::awaited_broker(node).await {
+                    if !std::mem::replace(&mut has_logged_old_broker, true) {
+                        tracing::warn!(
+                            "the start waits for node {old}, which has registered with a release before \
+                             {OLDEST_RELEASE}: install {OLDEST_RELEASE} on it first, or stop it"
+                        );
+                    }
+                    node.context.host.sleep(RETRY).await;
+                    continue;
+                }
                 let earlier = match &earlier {
                     Some(earlier) => earlier,
                     None => earlier.insert(node.peers.begin_registration(registration)?),
@@ -223,6 +215,10 @@ pub async fn register<P: NodePlatform>(
                     (node.context.engine.forget_lost_memory().await).map_err(MetadataError::from)?;
                 }
                 return Ok(());
+            }
+            Ok(Ok(Progress::Migrated(records))) => {
+                migration::log(&records);
+                continue;
             }
             Ok(Ok(Progress::Doubted)) => continue,
             Ok(Ok(Progress::Waits)) => {
@@ -285,6 +281,16 @@ async fn register_once<P: NodePlatform>(
         // A single node has no other metadata than its folder's.
         let earlier = earlier.filter(|_| !quorum.with(|q| q.is_alone()));
         let is_known = brokers::check_earlier(image, registration, earlier);
+        if is_known.is_ok() && migration::is_due(image) {
+            let defaults = shared.static_settings.topic_defaults(image, shared.node_id);
+            let mut records = migration::records(image, shared.node_id, &defaults);
+            // A start that is refused changes nothing.
+            if let Err(refused) = brokers::register(&image.apply(&records), registration) {
+                return (Vec::new(), Err(refused));
+            }
+            _ = size::take_part(&mut records);
+            return (records.clone(), Ok(Progress::Migrated(records)));
+        }
         let decided = is_known.and_then(|()| brokers::register(image, registration));
         let decided = decided.and_then(|mut records| {
             if let Some((loss, answering)) = answering {
@@ -303,7 +309,10 @@ async fn register_once<P: NodePlatform>(
             let is_part = size::take_part(&mut records);
             // The node's address may have changed.
             records.extend(members::join(image, &at)?);
-            records.extend(listeners(image, shared)?);
+            records.push(MetadataRecord::Listeners {
+                node: shared.node_id,
+                listeners: shared.client_listeners.clone(),
+            });
             records.extend(safe_defaults::after_growth(image));
             Ok((records, Progress::Registered { is_part }))
         });
