@@ -29,10 +29,9 @@ PREVIOUS = os.environ.get("MILLRACE_TEST_PREVIOUS")
 needs_previous = pytest.mark.runs("release")
 PREVIOUS_LEVEL = 24
 NEWEST_LEVEL = int(re.search(r"FEATURE_LEVELS: .* = \(\d+, (\d+)\)", (ROOT / "cluster/src/metadata/mod.rs").read_text())[1])
-# No build founds a cluster below its own level, so tests of lower levels begin with these archives.
+# No build founds a cluster below its own level, so tests of the raise from lower levels begin with these archives.
 ONE_NODE_AT_LEVEL_2 = "2f02460-one-node.tar.xz"
 THREE_NODES_AT_LEVEL_2 = "2f02460-three-nodes.tar.xz"
-ONE_NODE_AT_LEVEL_8 = "346af391-one-node.tar.xz"
 THREE_NODES_AT_LEVEL_8 = "346af391-three-nodes.tar.xz"
 ONE_NODE_AT_LEVEL_12 = "751083c9-one-node.tar.xz"
 THREE_NODES_AT_LEVEL_12 = "751083c9-three-nodes.tar.xz"

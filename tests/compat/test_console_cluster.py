@@ -12,7 +12,7 @@ from cluster import free_ports
 from commands import run
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import NewTopic
-from frozen_folders import PREVIOUS, SETTINGS, THREE_NODES_AT_LEVEL_2, needs_previous, unpack
+from frozen_folders import PREVIOUS, needs_previous
 from logins import ADMIN, AUTHORIZER, client, command_config, start
 from monitoring import get, get_by_tls
 from timing import wait
@@ -206,17 +206,6 @@ def test_the_consoles_of_two_releases_show_each_other(make_cluster):
     for port in ports:
         for route in routes:
             cluster.wait(f"both nodes contribute to {route[0]}", functools.partial(is_complete, port, *route), 60)
-
-
-def test_a_node_of_a_version_without_calls_is_named(make_cluster):
-    # Node 1 does not start. Until its session ends, the metadata has it as the old release registered it.
-    cluster, (port,) = make_cluster(settings={**SETTINGS, "broker.session.timeout.ms": 60_000}, racks=True, start=False), free_ports(1)
-    unpack(THREE_NODES_AT_LEVEL_2, cluster.dir)
-    cluster.node(2).settings["admin.listen"] = f"127.0.0.1:{port}"
-    for node in cluster.nodes[1:]:
-        node.launch()
-    cluster.node(2).wait_ready()
-    cluster.wait("it is named", lambda: "node 1 runs an older version" in json.loads(get(port, "/console/overview")[1])["problems"])
 
 
 def test_a_connection_in_use_ends_with_a_response_that_says_so(console_cluster):

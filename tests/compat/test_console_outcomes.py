@@ -2,7 +2,6 @@
 
 import time
 
-import frozen_folders
 import pytest
 from browser import console_tab, needs_chromium
 from commands import millrace
@@ -52,16 +51,6 @@ def cluster():
     cluster.cleanup()
 
 
-@pytest.fixture
-def cluster_at_level_8():
-    cluster = ConsoleCluster(frozen_folders.SETTINGS)
-    try:
-        frozen_folders.start_on_folders(cluster, frozen_folders.THREE_NODES_AT_LEVEL_8)
-        yield cluster
-    finally:
-        cluster.cleanup()
-
-
 def create_and_write(cluster):
     """Node 1 leads the topic."""
     admin = cluster.admin()
@@ -85,14 +74,6 @@ def test_every_route_marks_them_on_the_leader_and_on_another_node(cluster):
         assert marks(cluster.get("browse", at, topic="t", isolation="read_committed")) == [("done", None)]
     slow.abort_transaction(60)
     cluster.until("browse", lambda page: ("pending", "aborted") in marks(page), topic="t")
-
-
-def test_records_of_an_older_leader_do_not_pass_for_committed(cluster_at_level_8):
-    # Below feature level 9 a leader sends no marks to other nodes, like a build that has none.
-    cluster = cluster_at_level_8
-    _producers = create_and_write(cluster)
-    wait_for(cluster, 2, [(value, "unknown") for value, _ in EXPECTED])
-    assert marks(cluster.get("browse", 2, topic="t", isolation="read_committed")) == [("done", None)]
 
 
 @needs_chromium

@@ -9,7 +9,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 from conftest import BINARY, clean_environment, free_port
 from frames import answer, connect, request
-from frozen_folders import ONE_NODE_AT_LEVEL_12, PREVIOUS, needs_previous, open_broker
+from frozen_folders import PREVIOUS, needs_previous
 from frozen_protocol import broker_without_admin_command
 from monitoring import get
 from raw_requests import produce
@@ -197,17 +197,3 @@ def test_a_broker_without_the_commands_of_cores_is_listed():
         run(broker, "core", "move", "t-0", "--to", 1)
         assert [(core["leaders"], len(core["partitions"])) for core in shown(broker, "core", "list")] == [(None, 0), (None, 1)]
         assert "upgrade it" in run(broker, "core", "pin", "t", code=1).stderr
-
-
-def test_below_the_level_of_pins_moves_are_kept_in_memory(make_broker, tmp_path):
-    broker, _ = open_broker(make_broker, ONE_NODE_AT_LEVEL_12, tmp_path)
-    run(broker, "topic", "create", "t", "--partitions", 1)
-    run(broker, "core", "move", "t-0", "--to", 1)
-    restart(broker, 2)
-    assert kept(broker) == {}
-    assert "run `millrace cluster upgrade`" in run(broker, "core", "pin", "t", code=1).stderr
-    assert "level 15" in run(broker, "config", "set", "broker", "default", "auto.core.rebalance.enable=false", code=1).stderr
-    assert "may move it after a restart" in run(broker, "core", "move", "t-0", "--to", 0).stderr
-    assert kept(broker) == {("t", 0): 0}
-    run(broker, "core", "release", "t")
-    assert kept(broker) == {}

@@ -10,9 +10,7 @@ import time
 
 import pytest
 from commands import run
-from confluent_kafka import ConsumerGroupType
 from conftest import SOAK, Broker
-from frozen_folders import THREE_NODES_AT_LEVEL_2, open_cluster
 from group_requests import APIS, JOIN, LEAVE, LEAVE_FOR_NOW, GroupClient, Member, ShareMember, settle
 from kafka.protocol.consumer import OffsetDeleteRequest
 from kafka_tools import apache_kafka
@@ -367,22 +365,3 @@ def test_a_new_coordinator_has_all_groups_as_their_members_know_them(make_cluste
     assert [member.beat() for member in members] == [OK] * len(members)
     assert [(member.epoch, member.owned) for member in members] == known
     settle([members[0], Member(client, members[0].group, SubscribedTopicNames=[topic])], [2, 2])
-
-
-def test_each_type_waits_for_its_feature_level(make_cluster):
-    cluster, _ = open_cluster(make_cluster, THREE_NODES_AT_LEVEL_2)
-    client = GroupClient(cluster.bootstrap)
-    cluster.clients.append(client)
-    topic = client.create(4)
-    assert client.commit("classic", topic, 1) == OK
-    for level, kind in [(6, Member), (7, ShareMember)]:
-        cluster.command("upgrade", "--to", level - 1)
-        assert kind(client, kind.API, SubscribedTopicNames=[topic]).beat() == "UNSUPPORTED_VERSION"
-        assert f"level {level}" in client.response.ErrorMessage and "millrace cluster upgrade" in client.response.ErrorMessage
-        assert client.described(kind.API, DESCRIBE[kind]) == "UNSUPPORTED_VERSION"
-        assert kind.API not in client.listed()
-        # It asks with ConsumerGroupDescribe first.
-        admin = cluster.admin()
-        assert admin.describe_consumer_groups(["classic"])["classic"].result(30).type == ConsumerGroupType.CLASSIC
-        cluster.command("upgrade", "--to", level)
-        alone(kind, client, kind.API, topic)

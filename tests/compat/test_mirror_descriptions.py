@@ -132,8 +132,9 @@ def switch_and_switch_back(main, standby):
     assert [topic["name"] for topic in mirror(main, "promote", "dr")["topics"]] == ["logs", "orders"]
 
 
+@needs_previous
 def test_an_old_source_at_level_12_switches_back_without_the_descriptions(make_broker, tmp_path):
-    main, expected = open_broker(make_broker, ONE_NODE_AT_LEVEL_12, tmp_path, settings=SMALL)
+    main, expected = open_broker(make_broker, ONE_NODE_AT_LEVEL_12, tmp_path, settings=SMALL, executable=PREVIOUS)
     for topic in expected["topics"]:
         run(main, "topic", "delete", topic, "--yes")
     switch_and_switch_back(main, make_broker(settings=SMALL))

@@ -17,7 +17,6 @@ from cluster import PARTITIONS, Load, read_all
 from commands import BOM, millrace
 from conftest import clean_environment, free_port
 from disks import KEPT_FREE, fill, loop_mounts_can_be_made
-from frozen_folders import ONE_NODE_AT_LEVEL_8, open_broker
 from group_requests import LEAVE, Member
 from mirror_sites import (
     FROZEN, HOUR_MS, PASSWORD, READ_ONLY, SMALL, WITH_ACLS, Site, add_user, allow, ends, has_all, with_logins,
@@ -552,16 +551,6 @@ def test_a_mirror_waits_for_room_on_a_full_disk(small_disk, main, make_site):
     for filler in small_disk.glob("filler-*"):
         filler.unlink()
     standby.wait_for(main, "orders")
-
-
-def test_mirrors_wait_for_their_feature_level(main, make_broker, tmp_path):
-    main.fill("mirrored")
-    old = Site(open_broker(make_broker, ONE_NODE_AT_LEVEL_8, tmp_path)[0])
-    said = old.refusal("create", "dr", "--from", main.bootstrap, "--all")
-    assert has_all(said, "level 11", "has 8", "millrace cluster upgrade"), said
-    old.run("cluster", "upgrade")
-    old.follow(main)
-    old.wait_for(main, "mirrored")
 
 
 def test_an_empty_client_file_for_a_source_with_logins_is_named(make_broker, standby, tmp_path):

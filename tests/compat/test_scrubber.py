@@ -265,7 +265,7 @@ def test_a_pass_keeps_to_its_rate_and_goes_on_after_a_restart(make_broker):
 
 
 @needs_previous
-def test_below_its_level_it_only_reports_and_the_previous_build_still_starts(make_broker, tmp_path):
+def test_a_lost_place_is_reported_and_the_previous_build_still_starts(make_broker, tmp_path):
     broker, _ = open_broker(make_broker, ONE_NODE_AT_LEVEL_2, tmp_path, settings={**OPEN_TO_ALL, "cores": 1})
     folder = pathlib.Path(broker.data_dir)
     assert millrace("topic", "create", "t", "--partitions", 1, "--bootstrap", broker.bootstrap).returncode == 0
@@ -275,8 +275,8 @@ def test_below_its_level_it_only_reports_and_the_previous_build_still_starts(mak
     (folder / "scrubber-0.json").write_bytes(b'{"next": \xff')
     broker.settings["log.scrubber.interval.ms"] = 100
     broker.start()
-    wait("a report", lambda: "repairs need feature level 8" in broker.log_text())
-    assert status(broker.bootstrap)[0] == 3 and "the scrubber's place is lost" in broker.log_text()
+    wait("a report", lambda: status(broker.bootstrap)[0] == 3)
+    assert "the scrubber's place is lost" in broker.log_text()
     assert millrace("topic", "trim", "t", "--partition", 0, "--before", 6, "--bootstrap", broker.bootstrap).returncode == 0
     wait("its end", lambda: status(broker.bootstrap)[0] == 0)
     assert broker.stop() == 0

@@ -1,4 +1,4 @@
-"""Streams groups (KIP-1071): an application of Kafka Streams under faults, rights, feature levels and tools."""
+"""Streams groups (KIP-1071): an application of Kafka Streams under faults, rights and tools."""
 
 import json
 
@@ -7,7 +7,6 @@ from acls import GROUP_DENIED, TOPIC_DENIED, Secured
 from commands import run
 from conftest import SOAK, free_port
 from faults import ROUNDS, Faults, start_cluster
-from frozen_folders import THREE_NODES_AT_LEVEL_2, open_cluster
 from group_requests import APIS, JOIN, GroupClient, Member
 from kafka_tools import TOOLS, needs_java
 from kafka_tools import run as run_tool
@@ -156,15 +155,3 @@ def test_the_command_the_console_and_the_metrics_show_tasks_and_why_there_are_no
     assert "stop" in run(broker, "group", "seek", "app", "--topic", "input", "--to", "end", code=1)
     assert Member(client, "app", SubscribedTopicNames=["input"]).beat() == "GROUP_ID_NOT_FOUND"
     assert "is a streams group" in client.response.ErrorMessage
-
-
-def test_streams_groups_wait_for_their_feature_level(make_cluster):
-    cluster, _ = open_cluster(make_cluster, THREE_NODES_AT_LEVEL_2)
-    client = GroupClient(cluster.bootstrap)
-    cluster.clients.append(client)
-    member = Thread(client, "app", client.create(1))
-    cluster.command("upgrade", "--to", 21)
-    assert member.beat() == "UNSUPPORTED_VERSION" and "level 22" in client.response.ErrorMessage
-    assert "app" not in client.listed()
-    cluster.command("upgrade", "--to", 22)
-    assert member.beat() == OK
