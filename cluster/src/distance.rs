@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::metadata::{Image, MetadataRecord, NodeId, PROOF_LEVEL, rows};
+use crate::metadata::{Image, MetadataRecord, NodeId, rows};
 
 /// A response is slow if it takes more than this part of a short lease, and quick if it takes less than half of that.
 const SLOW_DIVISOR: u32 = 3;
@@ -77,7 +77,7 @@ impl Distance {
     pub fn due(&self, image: &Image, now: Duration) -> Option<(bool, MetadataRecord)> {
         let is_distant = self.slow_at.is_some();
         let is_due = match is_distant {
-            true => !self.is_marked && image.feature_level >= PROOF_LEVEL,
+            true => !self.is_marked,
             false => image.is_distant(self.me) && now >= self.long_until,
         };
         is_due.then(|| (is_distant, rows::DISTANT.at(self.me).set(is_distant)))
@@ -98,19 +98,14 @@ mod tests {
     const SLOW: Duration = Duration::from_millis(201);
     const QUICK: Duration = Duration::from_millis(100);
 
-    fn at_level(level: u16) -> Image {
-        Image::default().apply(&[MetadataRecord::FeatureLevel { level }])
-    }
-
     #[test]
     fn long_leases_last_only_while_the_mark_is_committed() {
         let (mut distance, s) = (Distance::new(NodeId(1), SHORT, LONG), Duration::from_secs);
-        let image = at_level(PROOF_LEVEL);
+        let image = Image::default();
         for took in [&[SLOW; 7][..], &[QUICK], &[SLOW; 8]].concat() {
             assert_eq!(distance.due(&image, s(1)), None);
             distance.observe(took, s(1));
         }
-        assert_eq!(distance.due(&at_level(PROOF_LEVEL - 1), s(1)), None);
         let (is_distant, record) = distance.due(&image, s(1)).expect("eight responses were slow");
         let image = image.apply(&[record]);
         assert_eq!((is_distant, distance.next_length(s(1))), (true, SHORT));

@@ -19,9 +19,7 @@ use millrace_broker::{
     },
     shard::{context::Context, install::Roles, view::View},
 };
-use millrace_cluster::metadata::{
-    CLUSTER_WIDE_LEVEL, Delta, Image, MetadataRecord, NodeId, PartitionImage, Registration,
-};
+use millrace_cluster::metadata::{Delta, FEATURE_LEVELS, Image, MetadataRecord, NodeId, PartitionImage, Registration};
 use millrace_engine::{
     LeaderEpoch, PartitionKey, ShardId,
     disk::sim::{Process, SimHost},
@@ -326,9 +324,9 @@ fn calls_are_bounded_for_each_kind() {
 }
 
 #[test]
-fn a_call_to_a_node_needs_it_up_and_new_enough() {
+fn a_call_to_a_node_needs_it_up() {
     check(async |bench| {
-        let register = async |level| {
+        let register = async || {
             bench.commit(&[MetadataRecord::Broker(Registration {
                 node: NodeId(1),
                 incarnation: [1; 16],
@@ -338,7 +336,7 @@ fn a_call_to_a_node_needs_it_up_and_new_enough() {
                 rack: None,
                 min_insync: 1,
                 start: 1,
-                levels: (1, level),
+                levels: FEATURE_LEVELS,
             })]);
             bench.install(0..4).await;
         };
@@ -349,10 +347,8 @@ fn a_call_to_a_node_needs_it_up_and_new_enough() {
         };
         assert_eq!(ask(0, 0).await, Ok(0));
         assert_eq!(ask(1, 0).await, Err(NodeCallError::Down));
-        register(CLUSTER_WIDE_LEVEL - 1).await;
-        assert_eq!(ask(1, 0).await, Err(NodeCallError::OlderVersion));
         assert!(bench.opened.borrow().is_empty());
-        register(CLUSTER_WIDE_LEVEL).await;
+        register().await;
         assert_eq!(ask(1, 0).await, Ok(2));
         assert_eq!(ask(1, 6_000).await, Err(NodeCallError::TimedOut));
         let fence = async {

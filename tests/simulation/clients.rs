@@ -10,7 +10,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace_cluster::metadata::PROOF_LEVEL;
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     host::Host,
@@ -273,13 +272,9 @@ impl Clients {
             known.deleted_below = to;
             to
         };
-        // Below this level a crash can bring deleted records back.
-        let is_final = self.wire.cluster.image().feature_level >= PROOF_LEVEL;
         let start = requests::delete_records(&self.wire, To::Node(node), (PLAIN_NAME, key.partition), to).await?;
         let mut known = self.known(key);
-        if is_final {
-            known.confirmed_start = known.confirmed_start.max(to);
-        }
+        known.confirmed_start = known.confirmed_start.max(to);
         Some(start)
     }
 

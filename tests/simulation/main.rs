@@ -67,8 +67,6 @@ mod world;
 
 use std::{fmt::Debug, panic, rc::Rc, thread};
 
-use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
-
 use self::{
     plan::Plan,
     tally::{Histories, Tally, assert_happened},
@@ -249,8 +247,9 @@ fn nothing_is_lost_while_cores_are_pinned_and_balanced() {
 #[test]
 fn nothing_is_lost_while_the_feature_level_is_raised() {
     let run = |seed| {
-        // Only the highest level promises to survive a bad disk.
-        let (level, bad_disk) = (CLUSTER_WIDE_LEVEL + (seed % 5) as u16, None);
+        // The first start raises it to 24, and the operator once more. Only the highest level promises to survive a
+        // bad disk.
+        let (level, bad_disk) = ([24, 8, 12, 19, 17][(seed % 5) as usize], None);
         run_workload(
             Plan {
                 level,
@@ -262,7 +261,7 @@ fn nothing_is_lost_while_the_feature_level_is_raised() {
         )
     };
     if let Some(tallies) = histories(SHAPE_SEEDS, run) {
-        assert_happened(&tallies, &[("attempts to raise the level", 20)]);
+        assert_happened(&tallies, &[("attempts to raise the level", 4)]);
     }
 }
 

@@ -60,7 +60,6 @@ pub(crate) struct Folder {
     generation: Option<u32>,
     /// A broker has registered with this folder, and has not stopped in order.
     is_unclean: bool,
-    has_dropped_write: bool,
     /// The machine has lost power while the folder was unclean, and no broker has registered since.
     has_lost_power: bool,
 }
@@ -77,7 +76,6 @@ impl Folder {
             directory: Uuid::from_u128(id),
             generation: None,
             is_unclean: false,
-            has_dropped_write: false,
             has_lost_power: false,
         }
     }
@@ -190,7 +188,6 @@ pub(crate) async fn run(cluster: Rc<Cluster>, node: usize, host: SimHost, folder
         None if setup.has_unchecked_logs() || folder.get().has_lost_power => {}
         None => folder.update(|folder| Folder {
             is_unclean: false,
-            has_dropped_write: false,
             ..folder
         }),
     }
@@ -275,13 +272,7 @@ impl Steps {
 }
 
 impl Startup<Simulated> for Steps {
-    fn note_recovery(&mut self, _start: u64, dropped_write: bool) -> bool {
-        self.folder.update(|folder| Folder {
-            has_dropped_write: folder.has_dropped_write || dropped_write,
-            ..folder
-        });
-        self.folder.get().has_dropped_write
-    }
+    fn note_recovery(&mut self, _start: u64, _dropped_write: bool) {}
 
     async fn join(&mut self, node: &Member, metadata: Option<LogState>) -> Result<bool, ServeError> {
         let (engine, folder) = (&node.context.engine, self.folder.get());

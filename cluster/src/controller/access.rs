@@ -7,7 +7,7 @@ use crate::{
         quota::{QuotaEntity, QuotaKey, QuotaName},
         scram::{ITERATIONS, ScramCredential, ScramMechanism},
     },
-    metadata::{ACCESS_LEVEL, Image, MetadataRecord},
+    metadata::{Image, MetadataRecord},
 };
 
 /// Entries of a cluster.
@@ -19,19 +19,6 @@ pub const QUOTAS_MAX: usize = 100_000;
 /// Bytes of a name.
 const NAME_MAX: usize = 1_000;
 
-fn check_level(image: &Image) -> Result<(), ControllerError> {
-    if image.feature_level >= ACCESS_LEVEL {
-        return Ok(());
-    }
-    Err(ControllerError::UnsupportedVersion {
-        reason: format!(
-            "users and ACLs need feature level {ACCESS_LEVEL}, and the cluster has {}: upgrade all brokers, then raise \
-             millrace.version with `millrace cluster upgrade`",
-            image.feature_level
-        ),
-    })
-}
-
 fn invalid<T>(reason: impl Into<String>) -> Result<T, ControllerError> {
     Err(ControllerError::InvalidRequest { reason: reason.into() })
 }
@@ -41,7 +28,6 @@ fn invalid<T>(reason: impl Into<String>) -> Result<T, ControllerError> {
 /// # Errors
 /// [`ControllerError`].
 pub fn create_acl(image: &Image, acl: &Acl) -> Result<Vec<MetadataRecord>, ControllerError> {
-    check_level(image)?;
     if !acl.principal.contains(':') {
         return invalid("Invalid principal: write it as User:NAME");
     }
@@ -82,7 +68,6 @@ pub fn set_credential(
     credential: ScramCredential,
     secret: [u8; 32],
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
-    check_level(image)?;
     let refused = |reason: String| Err(ControllerError::UnacceptableCredential { reason });
     if user.is_empty() || user.len() > NAME_MAX {
         return refused(format!("Username must have from 1 to {NAME_MAX} bytes"));
@@ -143,7 +128,6 @@ pub fn set_quota(
     key: QuotaKey,
     limit: Option<f64>,
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
-    check_level(image)?;
     let names = [&entity.user, &entity.client_id, &entity.ip].into_iter().flatten();
     if names
         .into_iter()
@@ -159,9 +143,7 @@ pub fn set_quota(
         };
         return invalid(format!("{} is not a quota of {whose}", key.name()));
     }
-    let exact = image
-        .request_time_record(entity, limit)
-        .filter(|_| key == QuotaKey::RequestPercentage);
+    let exact = (key == QuotaKey::RequestPercentage).then(|| Image::request_time_record(entity, limit));
     let limit = match limit {
         None => None,
         Some(percent) if exact.is_some() && percent > 0.0 && percent < u64::MAX as f64 => Some(percent.ceil() as u64),
@@ -195,7 +177,7 @@ mod tests {
     use crate::access::acl::{Operation, Permission};
 
     fn image() -> Image {
-        Image::default().apply(&[MetadataRecord::FeatureLevel { level: ACCESS_LEVEL }])
+        Image::default()
     }
 
     fn acl(resource: ResourceType, name: &str) -> Acl {
@@ -229,8 +211,6 @@ mod tests {
         assert!(create_acl(&image(), &acl(ResourceType::Cluster, CLUSTER)).is_ok());
         assert!(create_acl(&image(), &acl(ResourceType::Cluster, "other")).is_err());
         assert!(create_acl(&image(), &acl(ResourceType::Topic, "")).is_err());
-        let refused = create_acl(&Image::default(), &acl(ResourceType::Topic, "t"));
-        assert!(matches!(refused, Err(ControllerError::UnsupportedVersion { .. })));
     }
 
     #[test]
@@ -255,16 +235,13 @@ mod tests {
     }
 
     #[test]
-    fn a_percentage_keeps_its_fraction_once_all_nodes_can_read_it() {
+    fn a_percentage_keeps_its_fraction() {
         let key = QuotaKey::RequestPercentage;
         let entity = QuotaEntity {
             user: Some(QuotaName::Default),
             ..QuotaEntity::default()
         };
-        assert!(set_quota(&image(), &entity, key, Some(0.5)).is_err());
-        let mut image = image().apply(&[MetadataRecord::FeatureLevel {
-            level: crate::metadata::UPKEEP_LEVEL,
-        }]);
+        let mut image = image();
         for (percent, time_us) in [(0.5, 5_000), (1.0, 10_000), (1e-9, 1)] {
             image = image.apply(&set_quota(&image, &entity, key, Some(percent)).expect("valid"));
             assert_eq!(

@@ -14,8 +14,8 @@ use uuid::Uuid;
 use super::{ControllerError, leadership::Change, size, slow_disks, unproven};
 use crate::{
     metadata::{
-        HELD_NAMES_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeId, NodeState, PartitionImage, PartitionOf,
-        Registration, TopicImage, rows, unclean,
+        Image, MAJORITY_LEVEL, MetadataRecord, NodeId, NodeState, PartitionImage, PartitionOf, Registration,
+        TopicImage, rows, unclean,
     },
     replica::IsrProposal,
 };
@@ -121,7 +121,7 @@ pub fn fence(image: &Image, node: NodeId) -> Vec<MetadataRecord> {
 #[must_use]
 pub fn stop(image: &Image, node: NodeId) -> Vec<MetadataRecord> {
     let mut records = fence(image, node);
-    if image.feature_level >= HELD_NAMES_LEVEL && image.broker(node).is_some() {
+    if image.broker(node).is_some() {
         records.extend(NodeState::Stopped.change(image, node, true));
     }
     records

@@ -2,11 +2,8 @@
 
 use std::{collections::HashSet, fmt};
 
-use super::{ControllerError, brokers, cluster_defaults, fixed_placement, registry_topic, size};
-use crate::metadata::{
-    CONSUMER_GROUPS_LEVEL, ConfigResource, DURABILITY_LEVEL, HELD_NAMES_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord,
-    NodeState, POINTS_LEVEL, REGISTRY_LEVEL, SHARE_GROUPS_LEVEL, STREAMS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
-};
+use super::{ControllerError, brokers, cluster_defaults, size};
+use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeState};
 
 /// The topic setting that says when a record is acknowledged.
 pub const DURABILITY: &str = "durability";
@@ -26,10 +23,6 @@ pub trait Registry {
     /// [`ControllerError::InvalidConfig`] for a name or value that cannot be changed on a running
     /// broker.
     fn read_broker(&self, name: &str, value: &str) -> Result<String, ControllerError>;
-    /// The feature level from which all brokers act on a change of this broker setting.
-    fn broker_level(&self, _name: &str) -> u16 {
-        0
-    }
     /// Whether brokers must not differ in this setting, so that only its default can be changed.
     fn is_cluster_wide(&self, _name: &str) -> bool {
         false
@@ -80,52 +73,23 @@ fn check_resource(image: &Image, resource: &ConfigResource) -> Result<(), Contro
 
 /// Checks a setting's value, and returns it as it is kept.
 pub(super) fn read_value(
-    image: &Image,
     registry: &dyn Registry,
     resource: &ConfigResource,
     name: &str,
     value: &str,
 ) -> Result<String, ControllerError> {
     size::check_value(name, value)?;
-    let (value, level) = match resource {
-        ConfigResource::Topic(_) if name == DURABILITY => (registry.read_topic(name, value)?, DURABILITY_LEVEL),
-        ConfigResource::Topic(_) if name == COMMIT_QUORUM => (registry.read_topic(name, value)?, MAJORITY_LEVEL),
-        ConfigResource::Topic(_) => match registry.read_topic(name, value)? {
-            value if name == "remote.storage.enable" && value == "true" => (value, TIERING_LEVEL),
-            value if name == "remote.storage.backup" => (value, POINTS_LEVEL),
-            value if name == fixed_placement::SETTING && value == "true" => (value, HELD_NAMES_LEVEL),
-            value if registry_topic::needs_level(name, &value) => (value, REGISTRY_LEVEL),
-            value => return Ok(value),
-        },
-        ConfigResource::Broker(Some(_)) if registry.is_cluster_wide(name) => {
-            return Err(ControllerError::InvalidConfig {
-                reason: format!(
-                    "{name} cannot be changed for one broker, because the replicas of a partition must agree on it: \
-                     change it for all, with `millrace config set broker default` or `kafka-configs --entity-default`"
-                ),
-            });
-        }
-        ConfigResource::Broker(_) => (registry.read_broker(name, value)?, registry.broker_level(name)),
-        ConfigResource::Group(_) if name.starts_with("consumer.") => {
-            (registry.read_group(name, value)?, CONSUMER_GROUPS_LEVEL)
-        }
-        ConfigResource::Group(_) if name.starts_with("streams.") => (registry.read_group(name, value)?, STREAMS_LEVEL),
-        // An older leader would deliver the records early.
-        ConfigResource::Group(_) if name.starts_with("share.retry.") || name == "share.delivery.delay.ms" => {
-            (registry.read_group(name, value)?, UPKEEP_LEVEL)
-        }
-        ConfigResource::Group(_) => (registry.read_group(name, value)?, SHARE_GROUPS_LEVEL),
-    };
-    if image.feature_level >= level {
-        return Ok(value);
+    match resource {
+        ConfigResource::Topic(_) => registry.read_topic(name, value),
+        ConfigResource::Broker(Some(_)) if registry.is_cluster_wide(name) => Err(ControllerError::InvalidConfig {
+            reason: format!(
+                "{name} cannot be changed for one broker, because the replicas of a partition must agree on it: \
+                 change it for all, with `millrace config set broker default` or `kafka-configs --entity-default`"
+            ),
+        }),
+        ConfigResource::Broker(_) => registry.read_broker(name, value),
+        ConfigResource::Group(_) => registry.read_group(name, value),
     }
-    Err(ControllerError::InvalidConfig {
-        reason: format!(
-            "{name} needs feature level {level}, and the cluster has {}: upgrade all brokers, and raise \
-             millrace.version with `millrace cluster upgrade`",
-            image.feature_level
-        ),
-    })
 }
 
 /// The record of an entry; none takes back what is not there, whatever its name.
@@ -242,9 +206,7 @@ pub fn alter_incrementally(
                 Some(list.join(","))
             }
         };
-        let value = value
-            .map(|v| read_value(image, registry, resource, name, &v))
-            .transpose()?;
+        let value = value.map(|v| read_value(registry, resource, name, &v)).transpose()?;
         records.extend(entry(image, resource, name, value));
     }
     check_node_states(image, &records)?;
@@ -284,7 +246,7 @@ pub fn replace(
         .collect();
     for (name, value) in entries {
         let value = (value.as_ref())
-            .map(|v| read_value(image, registry, resource, name, v))
+            .map(|v| read_value(registry, resource, name, v))
             .transpose()?;
         records.extend(entry(image, resource, name, value));
     }

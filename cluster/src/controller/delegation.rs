@@ -4,14 +4,13 @@
 //!
 //! - A token expires no later than its end, which never changes.
 //! - A token that has expired never becomes valid again.
-//! - No token is stored below its feature level.
 
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use ring::hmac;
 use thiserror::Error;
 
 use crate::metadata::{
-    DELEGATION_LEVEL, Image, MetadataRecord,
+    Image, MetadataRecord,
     delegation_token::DelegationToken,
     rows::{Codec, DELEGATION_TOKEN},
 };
@@ -31,8 +30,6 @@ const REMOVED_AT_ONCE: usize = 500;
 pub enum DelegationError {
     #[error("delegation tokens are off: set delegation.token.secret.key to the same value on all brokers")]
     Disabled,
-    #[error("delegation tokens need feature level {DELEGATION_LEVEL}: run `millrace cluster upgrade`")]
-    LowLevel,
     #[error("the owner and the renewers of a token must be of the type User, and have names")]
     NoUser,
     #[error("the token takes {bytes} bytes, and {TOKEN_BYTES_MAX} are allowed: name fewer renewers")]
@@ -146,16 +143,13 @@ impl TokenSurvey {
 /// The records that store a new token and remove expired ones. `survey` may be of an earlier image.
 ///
 /// # Errors
-/// The feature level is too low, or a limit is reached.
+/// A limit is reached.
 pub fn create(
     image: &Image,
     id: &str,
     token: &DelegationToken,
     survey: &TokenSurvey,
 ) -> Result<Vec<MetadataRecord>, DelegationError> {
-    if image.feature_level < DELEGATION_LEVEL {
-        return Err(DelegationError::LowLevel);
-    }
     if token.owner.is_empty() || token.renewers.iter().any(String::is_empty) {
         return Err(DelegationError::NoUser);
     }

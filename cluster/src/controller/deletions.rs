@@ -4,7 +4,7 @@
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey};
 
 use super::size::RECORDS_MAX;
-use crate::metadata::{Facts, Image, MetadataRecord, PRESUMPTION_LEVEL};
+use crate::metadata::{Facts, Image, MetadataRecord};
 
 /// The records that delete a partition's records below `to`, for its leader in `epoch`. `None` if that epoch
 /// is over: a later leader may already have served them.
@@ -20,7 +20,7 @@ pub fn delete_below(image: &Image, key: PartitionKey, epoch: LeaderEpoch, to: Of
 #[must_use]
 pub fn keep_tombstones_from(image: &Image, key: &PartitionKey) -> Offset {
     let is_sole = (image.partition(&key.topic, key.partition)).is_none_or(|partition| partition.replicas.len() == 1);
-    match is_sole || image.feature_level < PRESUMPTION_LEVEL {
+    match is_sole {
         true => Offset::MAX,
         false => image.facts(key).cleaned,
     }

@@ -5,8 +5,7 @@
 
 use crate::metadata::{ConfigResource, Image};
 
-/// The topic setting. `true` needs [`HELD_NAMES_LEVEL`](crate::metadata::HELD_NAMES_LEVEL), because an older leader of
-/// the quorum would move the replicas.
+/// The topic setting.
 pub const SETTING: &str = "replica.placement.fixed";
 
 #[must_use]

@@ -10,7 +10,7 @@ use millrace_engine::{LeaderEpoch, Offset, PartitionKey, log::EpochCache};
 
 use super::size::ROWS_BYTES_MAX;
 use crate::metadata::{
-    Image, MetadataRecord, NodeId, UPKEEP_LEVEL,
+    Image, MetadataRecord, NodeId,
     rows::{CONFIRMED, PURGED},
 };
 use crate::replica::cuts::EpochEnds;
@@ -46,7 +46,7 @@ pub fn confirmed(image: &Image, key: PartitionKey) -> Option<EpochEnds> {
 
 /// Tiered and mirrored topics need rows too, and cannot do without them.
 fn has_room(image: &Image) -> bool {
-    image.feature_level >= UPKEEP_LEVEL && image.row_bytes() < ROWS_BYTES_MAX / 2
+    image.row_bytes() < ROWS_BYTES_MAX / 2
 }
 
 /// The record that goes with a deletion of the records with these ends.

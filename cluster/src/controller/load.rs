@@ -2,7 +2,7 @@
 
 use crate::{
     metadata::{
-        Image, MetadataRecord, NodeId, UPKEEP_LEVEL,
+        Image, MetadataRecord, NodeId,
         load::Load,
         rows::{CROWDED, LOAD},
     },
@@ -20,7 +20,7 @@ pub fn publish(image: &Image, node: NodeId, load: Load) -> Vec<MetadataRecord> {
     let is_due = load.free_percent.abs_diff(known.free_percent) >= PERCENT_STEP
         || load.free_percent < CROWDED_BELOW && known.free_percent >= CROWDED_BELOW
         || load.rate.abs_diff(known.rate) > QUIET_RATE.max(known.rate / 4);
-    Vec::from_iter((is_due && image.feature_level >= UPKEEP_LEVEL).then(|| LOAD.at(node).set(load)))
+    Vec::from_iter(is_due.then(|| LOAD.at(node).set(load)))
 }
 
 /// The records that remove the load of a node that leaves the cluster.

@@ -44,8 +44,3 @@ pub fn skip_ids(image: &Image, now_ms: i64) -> Option<MetadataRecord> {
 /// What a report says of [`skip_ids`].
 pub const SKIPPED_NOTE: &str =
     "_schemas may lack its last schemas, so new ones get much higher ids: see its setting registry.id.min";
-
-/// Whether a topic setting needs [`REGISTRY_LEVEL`](crate::metadata::REGISTRY_LEVEL).
-pub(super) fn needs_level(name: &str, value: &str) -> bool {
-    name == ID_MIN || value == "true" && (name == MANAGED || VALIDATIONS.contains(&name))
-}

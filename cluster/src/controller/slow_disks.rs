@@ -3,7 +3,7 @@
 //! Invariant: this never takes an ISR below `min.insync.replicas`, and elects only in-sync replicas.
 
 use super::{brokers::changes_of, size};
-use crate::metadata::{Image, MetadataRecord, NodeId, NodeState, RECOVERY_LEVEL};
+use crate::metadata::{Image, MetadataRecord, NodeId, NodeState};
 
 /// The broker setting that is `true` while the broker's disk is slow.
 pub const SLOW_DISK: &str = NodeState::SlowDisk.setting();
@@ -26,11 +26,10 @@ pub fn is_healthy(image: &Image, node: NodeId) -> bool {
     image.is_active(node) && !is_slow(image, node)
 }
 
-/// Records the state of a broker's disk, if that has changed and the feature level allows it.
+/// Records the state of a broker's disk, if that has changed.
 #[must_use]
 pub fn report(image: &Image, node: NodeId, is_slow_now: bool) -> Vec<MetadataRecord> {
-    let change = NodeState::SlowDisk.change(image, node, is_slow_now);
-    Vec::from_iter(change.filter(|_| image.feature_level >= RECOVERY_LEVEL))
+    Vec::from_iter(NodeState::SlowDisk.change(image, node, is_slow_now))
 }
 
 /// Healthy replicas take over what a slow broker leads, and it leaves each ISR that can do without it.
@@ -66,8 +65,9 @@ mod tests {
     };
 
     fn with_slow(image: &Image, slow: &[i32]) -> Image {
-        let image = image.apply(&[MetadataRecord::FeatureLevel { level: RECOVERY_LEVEL }]);
-        (slow.iter()).fold(image, |image, node| image.apply(&report(&image, NodeId(*node), true)))
+        (slow.iter()).fold(image.clone(), |image, node| {
+            image.apply(&report(&image, NodeId(*node), true))
+        })
     }
 
     #[test]
@@ -91,10 +91,5 @@ mod tests {
             assert!(hand_over(&after, node).is_empty(), "once");
             assert!(elect_preferred(&after, after.partitions()).is_empty());
         }
-    }
-
-    #[test]
-    fn nothing_is_reported_below_the_feature_level() {
-        assert!(report(&cluster(&[1]), NodeId(1), true).is_empty());
     }
 }

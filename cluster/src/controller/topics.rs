@@ -258,7 +258,7 @@ pub fn create(
             });
         };
         let resource = ConfigResource::Topic(topic.name.clone());
-        let value = read_value(image, registry, &resource, name, value)?;
+        let value = read_value(registry, &resource, name, value)?;
         records.push(MetadataRecord::Config {
             resource,
             name: name.clone(),

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! - From [`PROOF_LEVEL`] on, such a leader serves only in an epoch that is marked as unproven or presumed.
+//! - Such a leader serves only in an epoch that is marked as unproven or presumed.
 //! - A mark comes with a new epoch, so a follower that obeys the leader has the mark too.
 //! - A partition whose leader waits for proof counts as offline.
 
@@ -34,7 +34,6 @@ impl Report {
         let facts = image.facts(key);
         let is_offline = facts.waiting == Some(epoch);
         match verdict {
-            _ if image.feature_level < PROOF_LEVEL => None,
             Verdict::LeadWithout(_) if facts.unproven != Some(epoch) => Some(Self::LacksProof),
             Verdict::Presume if facts.doubted() != Some(epoch) => Some(Self::Presumes),
             Verdict::WaitFor(_) if !is_offline => Some(Self::Waits),
@@ -91,7 +90,8 @@ pub(super) fn end_wait(image: &Image, key: PartitionKey, partition: &PartitionIm
     .collect()
 }
 
-/// The record that marks an epoch as unproven. It must come before the record that begins the epoch.
+/// The record that marks an epoch as unproven. It must come before the record that begins the epoch. A node may be
+/// admitted with an emptied folder before the level is raised.
 pub(super) fn mark(image: &Image, key: PartitionKey, epoch: LeaderEpoch) -> Option<MetadataRecord> {
     let facts = Facts {
         unproven: Some(epoch),

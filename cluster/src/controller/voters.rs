@@ -5,14 +5,14 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use super::{ControllerError, placement::places, racks::Racks, safe_defaults::NODES_MIN};
-use crate::metadata::{Image, Member, MetadataRecord, NodeId, NodeState, UPKEEP_LEVEL, rows::CHOSEN_VOTE};
+use crate::metadata::{Image, Member, MetadataRecord, NodeId, NodeState, rows::CHOSEN_VOTE};
 
 /// The record of an operator's choice. A vote that a drain takes may return when the drain is undone.
 #[must_use]
 pub fn choice(image: &Image, node: NodeId, votes: bool) -> Option<MetadataRecord> {
     let row = CHOSEN_VOTE.at(node);
     let choice = (votes || !NodeState::Draining.holds(image, node)).then_some(votes);
-    (image.feature_level >= UPKEEP_LEVEL && image.row(&row) != choice).then(|| row.set_or_remove(choice))
+    (image.row(&row) != choice).then(|| row.set_or_remove(choice))
 }
 
 /// The records that give the cluster three voters. There are none if it can have only two, which fail more often than

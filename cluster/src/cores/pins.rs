@@ -15,7 +15,7 @@ use millrace_engine::PartitionKey;
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::metadata::{Image, MetadataRecord, NodeId, PINS_LEVEL, TopicImage, rows};
+use crate::metadata::{Image, MetadataRecord, NodeId, TopicImage, rows};
 
 /// A pinned topic's cores on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -147,9 +147,6 @@ impl Reserved {
 /// Why a topic cannot be pinned.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum PinError {
-    /// Older builds cannot read a pin.
-    #[error("pins need feature level {PINS_LEVEL}, and the cluster has {level}: run `millrace cluster upgrade`")]
-    Level { level: u16 },
     /// A reserved core would be idle.
     #[error("a partition uses one core, and the topic has {partitions}: ask for 1 to {partitions} cores")]
     Count { partitions: usize },
@@ -183,10 +180,7 @@ pub fn pin(
     cores: usize,
     shards_of: impl Fn(NodeId) -> usize,
 ) -> Result<Vec<MetadataRecord>, PinError> {
-    let (level, partitions) = (image.feature_level, topic.partitions.len());
-    if level < PINS_LEVEL {
-        return Err(PinError::Level { level });
-    }
+    let partitions = topic.partitions.len();
     if !(1..=partitions).contains(&cores) {
         return Err(PinError::Count { partitions });
     }
@@ -221,11 +215,10 @@ pub fn kept_on(image: &Image, key: PartitionKey, node: NodeId) -> Option<usize> 
     image.row(&rows::KEPT.of(key).at(node))
 }
 
-/// The records that keep a node's replica on a core, or with `None` hand it back to the balancer. There are none
-/// below [`PINS_LEVEL`].
+/// The records that keep a node's replica on a core, or with `None` hand it back to the balancer.
 #[must_use]
 pub fn keep(image: &Image, key: PartitionKey, node: NodeId, core: Option<usize>) -> Vec<MetadataRecord> {
-    let can_store = image.feature_level >= PINS_LEVEL && image.partition(&key.topic, key.partition).is_some();
+    let can_store = image.partition(&key.topic, key.partition).is_some();
     let is_new = can_store && kept_on(image, key, node) != core;
     Vec::from_iter(is_new.then(|| rows::KEPT.of(key).at(node).set_or_remove(core)))
 }

@@ -74,15 +74,6 @@ pub enum GroupError {
     /// A share group cannot be deleted before its share state.
     #[error("the share group still has state, which has to be deleted first")]
     HasShareState,
-    /// The cluster's feature level is too low for the consumer protocol.
-    #[error(
-        "the consumer group protocol needs feature level 6: run `millrace cluster upgrade` once all brokers have this \
-         build, or set group.protocol=classic"
-    )]
-    ConsumerGroupsNotEnabled,
-    /// The cluster's feature level is too low for share groups.
-    #[error("share groups need feature level 7: run `millrace cluster upgrade` once all brokers have this build")]
-    ShareGroupsNotEnabled,
     /// Another broker coordinates the group.
     #[error("another broker coordinates the group")]
     NotCoordinator,

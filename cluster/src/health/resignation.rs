@@ -12,15 +12,12 @@ use std::time::Duration;
 
 use millrace_load::{Health, Watch, WatchLimits};
 
-use crate::metadata::{Image, NodeId, PROOF_LEVEL};
+use crate::metadata::{Image, NodeId};
 
 /// Whether the cluster can go on without broker `me`. A majority of the brokers stays, because appends need no lease.
-/// Below the level of long leases, a long link would be enough to fence a broker.
 #[must_use]
 pub fn can_resign(image: &Image, me: NodeId) -> bool {
-    image.feature_level >= PROOF_LEVEL
-        && image.is_active(me)
-        && 2 * (image.active().count() - 1) > image.brokers().count()
+    image.is_active(me) && 2 * (image.active().count() - 1) > image.brokers().count()
 }
 
 /// What a broker knows of itself at one look.

@@ -28,8 +28,7 @@ pub enum ConfigResource {
     Topic(String),
     /// A broker, by node id; `None` is the default of all.
     Broker(Option<NodeId>),
-    /// A group, by id. It need not exist. This needs
-    /// [`CONSUMER_GROUPS_LEVEL`](super::CONSUMER_GROUPS_LEVEL).
+    /// A group, by id. It need not exist.
     Group(String),
 }
 
@@ -237,8 +236,7 @@ pub enum MetadataRecord {
     },
     /// Removes everything. The rest of the batch is a whole image.
     Snapshot,
-    /// Adds an access control entry. This and what follows needs
-    /// [`ACCESS_LEVEL`](super::ACCESS_LEVEL).
+    /// Adds an access control entry.
     Acl(Acl),
     /// Removes an access control entry.
     RemoveAcl(Acl),

@@ -1,7 +1,7 @@
 //! The exact value of a `request_percentage`. A quota's record holds a whole number, so a value with a fraction is
 //! rounded up there, and has a row beside the record.
 
-use super::{Image, MetadataRecord, UPKEEP_LEVEL, rows::REQUEST_TIME};
+use super::{Image, MetadataRecord, rows::REQUEST_TIME};
 use crate::access::quota::{QuotaEntity, QuotaKey};
 
 /// One percent of a second, µs.
@@ -30,10 +30,10 @@ impl Image {
         ))
     }
 
-    /// The record that sets or clears the row for a percentage. Older builds know no such row.
-    pub(crate) fn request_time_record(&self, entity: &QuotaEntity, percent: Option<f64>) -> Option<MetadataRecord> {
+    /// The record that sets or clears the row for a percentage.
+    pub(crate) fn request_time_record(entity: &QuotaEntity, percent: Option<f64>) -> MetadataRecord {
         let with_fraction = percent.filter(|percent| percent.fract() > 0.0);
         let time_us = with_fraction.map(|percent| ((percent * PERCENT_US as f64).round() as u64).max(1));
-        (self.feature_level >= UPKEEP_LEVEL).then(|| REQUEST_TIME.at(entity.clone()).set_or_remove(time_us))
+        REQUEST_TIME.at(entity.clone()).set_or_remove(time_us)
     }
 }

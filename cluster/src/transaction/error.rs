@@ -4,7 +4,6 @@ use rkyv::{Archive, Deserialize, Serialize};
 use thiserror::Error;
 
 use super::PARTITIONS_MAX;
-use crate::metadata::TRANSACTIONS_LEVEL;
 
 /// Why a request is refused. It is sent between nodes, so new variants go last.
 #[derive(Archive, Serialize, Deserialize, Debug, Error, Clone, Copy, PartialEq, Eq)]
@@ -18,8 +17,8 @@ pub enum TransactionError {
     /// The markers of the previous transaction were not written in time.
     #[error("the previous transaction is still being completed: try again")]
     Concurrent,
-    /// The cluster's feature level is too low.
-    #[error("transactions need feature level {TRANSACTIONS_LEVEL}: run `millrace cluster upgrade`")]
+    /// Nodes of the previous release send it until they hear that the feature level has been raised.
+    #[error("a node has yet to enable transactions: try again")]
     NotEnabled,
     /// The transactional id is the empty string.
     #[error("a transactional id must not be empty")]

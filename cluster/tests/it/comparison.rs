@@ -342,8 +342,6 @@ fn a_leader_without_proof_serves_only_in_a_new_epoch_that_is_marked() {
     assert_eq!((epoch, image.last_unproven_election(&KEY)), (EPOCH.next(), Some(epoch)));
     assert_eq!(Report::due(&image, &KEY, epoch, &verdict), None);
     assert_eq!(unproven::store(&image, NodeId(0), &reports), [], "that epoch is over");
-    let older = cluster(PROOF_LEVEL - 1, partition(&[0], &[2]));
-    assert_eq!(Report::due(&older, &KEY, EPOCH, &verdict), None);
 }
 
 #[test]

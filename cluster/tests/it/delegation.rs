@@ -5,19 +5,13 @@ use millrace_cluster::{
         delegation::{self, DelegationError, TOKENS_MAX, TOKENS_OF_ONE_MAX, TokenLifetimes, TokenSecret, TokenSurvey},
         size,
     },
-    metadata::{DELEGATION_LEVEL, Image, delegation_token::DelegationToken, rows::DELEGATION_TOKEN},
+    metadata::{Image, delegation_token::DelegationToken, rows::DELEGATION_TOKEN},
 };
 
 fn token(requester: &str, wanted_ms: i64, now_ms: i64) -> DelegationToken {
     let mut token = DelegationToken::default();
     (token.owner, token.requester, token.renewers) = ("owner".into(), requester.into(), vec!["renewer".into()]);
     TokenLifetimes::new(700, 100).issue(token, wanted_ms, now_ms)
-}
-
-fn empty() -> Image {
-    let mut image = Image::default();
-    image.feature_level = DELEGATION_LEVEL;
-    image
 }
 
 fn create(image: &Image, id: &str, token: &DelegationToken) -> Result<Image, DelegationError> {
@@ -31,7 +25,7 @@ fn a_token_is_renewed_up_to_its_end_and_never_after_it_has_expired() {
         .map(|wanted_ms| token("a", wanted_ms, 0))
         .map(|t| [t.expires_ms, t.ends_ms]);
     assert_eq!(times, [[100, 700], [50, 50], [100, 700]]);
-    let image = create(&empty(), "id", &token("a", -1, 0)).expect("created");
+    let image = create(&Image::default(), "id", &token("a", -1, 0)).expect("created");
     let set = |user, period_ms, now_ms| delegation::set_expiry(&image, "id", user, period_ms, now_ms);
     for user in ["owner", "a", "renewer"] {
         assert_eq!(set(user, 100, 99).expect("renewed").expires_ms, 199);
@@ -46,7 +40,7 @@ fn a_token_is_renewed_up_to_its_end_and_never_after_it_has_expired() {
 
 #[test]
 fn only_the_right_secret_finds_a_token() {
-    let image = create(&empty(), "what do ya want for nothing?", &token("a", -1, 0)).expect("created");
+    let image = create(&Image::default(), "what do ya want for nothing?", &token("a", -1, 0)).expect("created");
     let secret = TokenSecret::new("Jefe");
     let hmac = secret.hmac("what do ya want for nothing?");
     // Test case 2 of RFC 4231.
@@ -68,7 +62,7 @@ fn limits_refuse_a_token_until_others_have_expired() {
             .at(n.to_string())
             .set(token(&(n / TOKENS_OF_ONE_MAX).to_string(), -1, 0))
     };
-    let full = empty().apply(&Vec::from_iter((0..TOKENS_MAX).map(stored)));
+    let full = Image::default().apply(&Vec::from_iter((0..TOKENS_MAX).map(stored)));
     assert_eq!(
         create(&full, "id", &token("0", -1, 99)).err(),
         Some(DelegationError::TooManyOfOne)
@@ -86,13 +80,9 @@ fn limits_refuse_a_token_until_others_have_expired() {
 
     let long = token(&"x".repeat(1_024), -1, 0);
     assert!(matches!(
-        create(&empty(), "id", &long),
+        create(&Image::default(), "id", &long),
         Err(DelegationError::LongNames { .. })
     ));
-    assert_eq!(
-        create(&Image::default(), "id", &token("a", -1, 0)).err(),
-        Some(DelegationError::LowLevel)
-    );
 }
 
 #[test]
@@ -101,7 +91,7 @@ fn one_change_removes_all_tokens_that_a_user_can_own() {
     let stored = |n: usize| DELEGATION_TOKEN.at(format!("{n:036}")).set(token("a", -1, 0));
     let records = Vec::from_iter((0..TOKENS_MAX).map(stored));
     assert!(size::check(&records[..=size::RECORDS_MAX]).is_err());
-    let full = empty().apply(&records);
+    let full = Image::default().apply(&records);
     let removals = delegation::revoke_all_of(&full, "owner");
     size::check(&removals).expect("they fit");
     assert_eq!(full.apply(&removals).token_count(), 0);

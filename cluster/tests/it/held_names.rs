@@ -198,7 +198,6 @@ fn an_active_broker_cannot_be_declared_stopped() {
 fn no_name_is_held_below_the_level_or_by_a_single_broker() {
     let older = brokers_at(HELD_NAMES_LEVEL - 1, 2).apply(&topic(ID, NAME, &[&[1]]));
     assert_eq!(refusal(&deleted(&fenced(&older, &[1]))), None);
-    assert_eq!(brokers::stop(&older, NodeId(1)), brokers::fence(&older, NodeId(1)));
     let single = brokers_at(HELD_NAMES_LEVEL, 1).apply(&topic(ID, NAME, &[&[0]]));
     assert_eq!(refusal(&deleted(&single)), None);
 }

@@ -6,7 +6,7 @@ use millrace_cluster::{
     controller::{ControllerError, size},
     cores::pins::{self, Reserved},
     metadata::{
-        ConfigResource, Image, MetadataRecord, NodeId, PINS_LEVEL, PartitionImage,
+        ConfigResource, Image, MetadataRecord, NodeId, PartitionImage,
         delegation_token::DelegationToken,
         link::{Link, Phase, Spec},
         load::Load,
@@ -265,7 +265,7 @@ fn the_rows_of_restore_points_keep_the_text_of_level_16() {
 
 #[test]
 fn pins_and_manual_moves_keep_their_text_and_go_with_their_topic() {
-    let image = with_topic(&[]).apply(&[MetadataRecord::FeatureLevel { level: PINS_LEVEL }]);
+    let image = with_topic(&[]);
     let topic = image.topic("orders").expect("it exists");
     let mut records = pins::keep(&image, topic.key(0), NodeId(1), Some(2));
     records.extend(pins::pin(&image, topic, 1, |_| 4).expect("it fits"));

@@ -300,8 +300,6 @@ fn a_state_that_exceeds_a_call_is_written_and_read_in_parts() {
     };
     let parts = Vec::from_iter(whole.clone().into_parts().into_iter().map(Operation::Write));
     logged.run(&parts[2]).expect("it fits a call");
-    assert_eq!(logged.run(&parts[0]), Err(StateError::NoRoom));
-    logged.state.allow_large_states();
     logged.run(&parts[0]).expect("written");
     logged.run(&parts[1]).expect("written");
     logged.state = load(&snapshot(&logged.state));

@@ -2,7 +2,7 @@
 //!
 //! `schedule.rs` and [`horizon`] decide, without I/O. `passes.rs` runs the engine's passes with the
 //! codecs of `codecs.rs`, `reports.rs` connects the replicas of a partition, and `replicas.rs` has
-//! the state that both share. Nothing is cleaned or sent below compaction's feature level.
+//! the state that both share.
 
 mod codecs;
 pub mod horizon;

@@ -4,7 +4,7 @@ use std::{cell::RefCell, rc::Rc};
 
 use millrace_cluster::{
     controller::deletions,
-    metadata::{COMPACTION_LEVEL, Image, NodeId, PartitionImage},
+    metadata::{Image, NodeId, PartitionImage},
 };
 use millrace_engine::{Offset, PartitionKey, PartitionMap, host::Host};
 
@@ -58,7 +58,7 @@ impl<P: Platform> Replicas<P> {
         let context = &self.replication.context;
         let view = context.view();
         let topic = view.image.topic_by_id(&key.topic)?;
-        if view.image.feature_level < COMPACTION_LEVEL || !context.is_compact(topic) {
+        if !context.is_compact(topic) {
             return None;
         }
         Some((self.replication.slot(key)?, context.topic_settings(topic)))

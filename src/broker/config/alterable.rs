@@ -7,10 +7,7 @@ use millrace_cluster::{
         leadership::{MIN_INSYNC, UNCLEAN},
         safe_defaults::AUTO_VOTERS,
     },
-    metadata::{
-        CLUSTER_WIDE_LEVEL, ConfigResource, HELD_NAMES_LEVEL, Image, MAJORITY_LEVEL, MetadataRecord, NodeState,
-        PINS_LEVEL, POINTS_LEVEL, STREAMS_LEVEL, TIERING_LEVEL, UPKEEP_LEVEL,
-    },
+    metadata::{ConfigResource, Image, MetadataRecord},
 };
 
 use super::{
@@ -21,21 +18,6 @@ use super::{
     tiering::DEFAULT_BACKUP,
     tiering_rules,
 };
-
-/// Prefixes of the dynamic settings that need no feature level: every build that has such a setting
-/// acts on its changes. An older build would ignore a change of any other.
-const OF_ALL_LEVELS: &[&str] = &[
-    "broker.draining",
-    "broker.replaceable",
-    "follower.replication.throttled.rate",
-    "group.consumer.assignment.interval.ms",
-    "group.share.assignment.interval.ms",
-    "leader.replication.throttled.rate",
-    "log.cleaner.",
-    "logging.level",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-    "slow.request.log.ms",
-];
 
 /// Dynamic settings that cannot be set for one broker. Elections rely on the first two, and a
 /// replica that alone is compacted lacks records when it becomes the leader. The others must
@@ -117,21 +99,6 @@ impl Registry for Alterable {
         entry.check(value).map_err(invalid)
     }
 
-    fn broker_level(&self, name: &str) -> u16 {
-        match OF_ALL_LEVELS.iter().any(|known| name.starts_with(known)) {
-            true => 0,
-            false if name == "auto.core.rebalance.enable" => PINS_LEVEL,
-            false if name == BACKUP_RETENTION => POINTS_LEVEL,
-            false if [AUTO_VOTERS, AUTO_REBALANCE, REPLACEMENT_TIMEOUT, DEFAULT_BACKUP].contains(&name) => UPKEEP_LEVEL,
-            false if name == NodeState::Stopped.setting() => HELD_NAMES_LEVEL,
-            false if name.starts_with("group.streams.") => STREAMS_LEVEL,
-            false if name == COMMIT_QUORUM => MAJORITY_LEVEL,
-            false if name.starts_with("log.local.") || name.starts_with("log.remote.") => TIERING_LEVEL,
-            false if name.starts_with("remote.log.manager.") => POINTS_LEVEL,
-            false => CLUSTER_WIDE_LEVEL,
-        }
-    }
-
     fn is_cluster_wide(&self, name: &str) -> bool {
         CLUSTER_WIDE.contains(&name)
     }
@@ -164,10 +131,6 @@ impl Registry for AlterableWith<'_> {
 
     fn read_broker(&self, name: &str, value: &str) -> Result<String, ControllerError> {
         Alterable.read_broker(name, value)
-    }
-
-    fn broker_level(&self, name: &str) -> u16 {
-        Alterable.broker_level(name)
     }
 
     fn is_cluster_wide(&self, name: &str) -> bool {
@@ -293,11 +256,10 @@ mod tests {
     }
 
     #[test]
-    fn the_rates_of_the_store_change_from_the_level_whose_builds_all_follow_them() {
+    fn the_rates_of_the_store_change_at_run_time() {
         for way in ["copy", "fetch"] {
             let name = format!("remote.log.manager.{way}.max.bytes.per.second");
             assert!(Alterable.read_broker(&name, "5").is_ok());
-            assert_eq!(Alterable.broker_level(&name), POINTS_LEVEL);
         }
     }
 

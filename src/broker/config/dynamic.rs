@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use millrace_cluster::{
     controller::safe_defaults,
-    metadata::{ConfigResource, Image, MAJORITY_LEVEL, NodeId},
+    metadata::{ConfigResource, Image, NodeId},
 };
 
 use super::{
@@ -78,9 +78,9 @@ impl TopicSettings {
         shared
     }
 
-    /// Whether the topic commits at a majority, in a cluster with this feature level.
-    pub(crate) fn commits_at_majority(&self, level: u16) -> bool {
-        level >= MAJORITY_LEVEL && self.commit_quorum == CommitQuorum::Majority
+    /// Whether the topic commits at a majority.
+    pub(crate) fn commits_at_majority(&self) -> bool {
+        self.commit_quorum == CommitQuorum::Majority
     }
 }
 
@@ -136,16 +136,15 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_commits_at_a_majority_by_the_closest_value_and_only_from_its_level_on() {
+    fn a_topic_commits_at_a_majority_by_the_closest_value() {
         let mut sources = Sources::default();
         sources.set("--set", "commit.quorum", "majority").expect("a word");
         let given = sources.finish().expect("valid");
-        for (of_cluster, own, level, expected) in [
-            (None, None, MAJORITY_LEVEL, true),
-            (None, None, MAJORITY_LEVEL - 1, false),
-            (Some("isr"), None, MAJORITY_LEVEL, false),
-            (Some("isr"), Some("majority"), MAJORITY_LEVEL, true),
-            (None, Some("isr"), MAJORITY_LEVEL, false),
+        for (of_cluster, own, expected) in [
+            (None, None, true),
+            (Some("isr"), None, false),
+            (Some("isr"), Some("majority"), true),
+            (None, Some("isr"), false),
         ] {
             let image = Image::default().apply(&[MetadataRecord::Config {
                 resource: ConfigResource::Broker(None),
@@ -154,7 +153,7 @@ mod tests {
             }]);
             let entries = own.map(|value| ("commit.quorum", value)).into_iter();
             let settings = given.topic_defaults(&image, NodeId(1)).with_own(entries);
-            assert_eq!(settings.commits_at_majority(level), expected, "{of_cluster:?} {own:?}");
+            assert_eq!(settings.commits_at_majority(), expected, "{of_cluster:?} {own:?}");
         }
     }
 }

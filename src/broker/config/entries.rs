@@ -516,10 +516,10 @@ define_broker_settings! {
         }
         "Voters and balancing" {
             /// Makes nodes voters until there are three, and moves votes to racks that lack one. Votes that you
-            /// give or take stay as they are. A new cluster of three or more nodes uses true. Needs feature level 19.
+            /// give or take stay as they are. A new cluster of three or more nodes uses true.
             auto_voters_enable: bool = "controller.quorum.auto.voters.enable", Bool, "false", dynamic;
             /// Lets the cluster move replicas by itself: off nodes that are drained or have been down for long, and
-            /// as `millrace cluster rebalance` does. Needs feature level 19.
+            /// as `millrace cluster rebalance` does.
             auto_replica_rebalance_enable: bool = "auto.replica.rebalance.enable", Bool, "false", dynamic;
             /// With `auto.replica.rebalance.enable`, other nodes take over the replicas of a node that has been down
             /// for this long, and with `controller.quorum.auto.voters.enable` also its vote, unless `cluster add-node`
@@ -587,8 +587,7 @@ define_broker_settings! {
         }
         "Delegation tokens" {
             /// Turns delegation tokens on. Their passwords follow from this secret, so use the same long
-            /// random text on all brokers. Another value changes the password of every token. Needs
-            /// feature level 23.
+            /// random text on all brokers. Another value changes the password of every token.
             token_secret: Option<Secret> = "delegation.token.secret.key", Password, "";
             /// A token cannot be renewed beyond this time after its creation.
             token_lifetime_max_ms: i64 = "delegation.token.max.lifetime.ms", Long(1, MAX), "604800000";
@@ -597,7 +596,7 @@ define_broker_settings! {
         }
         "Schema registry" {
             /// HTTP address of the built-in schema registry, such as `0.0.0.0:8081`. If empty, the
-            /// registry is off. Set it on all nodes. Needs feature level 21.
+            /// registry is off. Set it on all nodes.
             registry_listen: Option<String> = "registry.listen", Text, "";
             /// Protection of `registry.listen`. `SSL` uses HTTPS. `SASL_SSL` also requires a password
             /// (HTTP Basic) or a token. The default is the protocol of the listener that asks most of
@@ -727,7 +726,7 @@ define_broker_settings! {
             "broker.replaceable", Bool, "false", dynamic;
             /// The broker is not running, so it keeps no deleted topic's name from being used again. An orderly stop
             /// sets it, and the next start clears it. Set it yourself only for a fenced broker whose process has
-            /// ended. Needs feature level 20.
+            /// ended.
             "broker.stopped", Bool, "false", dynamic;
         }
         "Accepted without effect" {

@@ -38,7 +38,7 @@ macro_rules! entries {
 }
 
 pub(super) const GROUP: &[Entry] = entries! {
-    "Consumer protocol (feature level 6)" {
+    "Consumer protocol" {
         /// A member that sends no heartbeat for this long is removed.
         "consumer.session.timeout.ms", Int(1, INT), "45000", default in "group.consumer.session.timeout.ms";
         /// Time between heartbeats. It must be less than the session timeout. While the group
@@ -48,7 +48,7 @@ pub(super) const GROUP: &[Entry] = entries! {
         /// together.
         "consumer.assignment.interval.ms", Int(0, INT), "1000", default in "group.consumer.assignment.interval.ms";
     }
-    "Share groups (feature level 7)" {
+    "Share groups" {
         /// Where the group begins to read a topic: `earliest`, `latest`, or an age such as
         /// `by_duration:P1DT12H` (ISO 8601). Kafka's default is `latest`.
         "share.auto.offset.reset", Text, "earliest";
@@ -82,7 +82,7 @@ pub(super) const GROUP: &[Entry] = entries! {
         /// together.
         "share.assignment.interval.ms", Int(0, INT), "1000", default in "group.share.assignment.interval.ms";
     }
-    "Retries and delays of share groups (feature level 19)" {
+    "Retries and delays of share groups" {
         /// Time that a record waits after its first failed delivery. The wait doubles with each
         /// further failure. With 0, a record is delivered again at once.
         "share.retry.backoff.ms", Long(0, WAIT_MS_MAX), "0";
@@ -93,7 +93,7 @@ pub(super) const GROUP: &[Entry] = entries! {
         /// of the group's topics.
         "share.delivery.delay.ms", Long(0, WAIT_MS_MAX), "0";
     }
-    "Streams groups (feature level 22)" {
+    "Streams groups" {
         /// Standby tasks for each task that has state, up to the broker's
         /// `group.streams.max.standby.replicas`. Each needs another instance of the application.
         "streams.num.standby.replicas", Int(0, INT), "0", default in "group.streams.num.standby.replicas";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use millrace_cluster::metadata::{ConfigResource, Image, POINTS_LEVEL, SAFE_DEFAULTS_LEVEL};
+use millrace_cluster::metadata::{ConfigResource, Image, SAFE_DEFAULTS_LEVEL};
 
 use super::topic_entries::TopicSettings;
 
@@ -56,7 +56,7 @@ pub(crate) fn backs_up(image: &Image, topic: &str, is_compacted: bool) -> bool {
         Some("false") => false,
         _ if image.feature_level >= SAFE_DEFAULTS_LEVEL => true,
         // A leader of an older build would delete the backup of any other topic.
-        _ => is_compacted || image.feature_level >= POINTS_LEVEL && is_in_transit(topic),
+        _ => is_compacted || is_in_transit(topic),
     }
 }
 
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn beside_older_builds_the_default_covers_compacted_topics_and_the_records_in_transit_of_streams() {
-        let [before, after] = [POINTS_LEVEL - 1, POINTS_LEVEL].map(|level| image(level, None, None));
+        let image = image(SAFE_DEFAULTS_LEVEL - 1, None, None);
         for (topic, is_in_transit) in [
             ("app-counts-repartition", true),
             ("app-join-subscription-registration-topic", true),
@@ -138,8 +138,8 @@ mod tests {
             ("orders-topic", false),
             ("repartition", false),
         ] {
-            assert_eq!(backs_up(&after, topic, false), is_in_transit, "{topic}");
-            assert!(!backs_up(&before, topic, false) && backs_up(&before, topic, true));
+            assert_eq!(backs_up(&image, topic, false), is_in_transit, "{topic}");
+            assert!(backs_up(&image, topic, true));
         }
     }
 

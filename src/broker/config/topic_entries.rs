@@ -61,7 +61,6 @@ define_topic_settings! {
             /// survives a power failure. `written` waits for the write. `memory` does not wait for
             /// the disk, and keeps a copy in `memory.journal.dir`. Both survive the death of the
             /// process. If empty, it is `flushed`, or `written` with `flush.messages` above 1.
-            /// Needs feature level 5.
             durability: Durability = "durability", OneOf(Durability::WORDS), "";
             /// Number of records after which the log is flushed to disk. 1 flushes before each
             /// acknowledgement. With a higher value the broker still waits for the write, but a
@@ -132,13 +131,13 @@ define_topic_settings! {
             /// The replicas that a record waits for before it is acknowledged under acks=all, and
             /// visible. `isr` waits for all in-sync replicas. `majority` waits for a majority of
             /// the replicas and for `min.insync.replicas` of them, or for the whole ISR if that is
-            /// smaller. Needs feature level 10.
+            /// smaller.
             commit_quorum: CommitQuorum =
                 "commit.quorum", OneOf(CommitQuorum::WORDS), "isr", default in "commit.quorum";
         }
         "Schemas" {
             /// Rejects a batch with INVALID_RECORD unless each key is null or has the id of a schema in the subject
-            /// `TOPIC-key` of the built-in registry. Needs feature level 21.
+            /// `TOPIC-key` of the built-in registry.
             validates_keys: bool = "confluent.key.schema.validation", Bool, "false";
             /// The same for values and the subject `TOPIC-value`.
             validates_values: bool = "confluent.value.schema.validation", Bool, "false";
@@ -146,11 +145,10 @@ define_topic_settings! {
         "Tiered storage" {
             /// Uploads the topic's records to the object store of `remote.storage.url`. `retention.ms` and
             /// `retention.bytes` then apply to the whole log, and `local.retention.ms` and
-            /// `local.retention.bytes` to the brokers' disks. Not for compacted or internal topics. Needs
-            /// feature level 12.
+            /// `local.retention.bytes` to the brokers' disks. Not for compacted or internal topics.
             remote_storage_enable: bool = "remote.storage.enable", Bool, "false";
             /// Whether a topic that is not tiered is backed up to the object store, for a restore. `false` also
-            /// deletes an existing backup. Needs feature level 16. Below level 25 the default covers only compacted
+            /// deletes an existing backup. Below level 25 the default covers only compacted
             /// topics, and the repartition and subscription topics of Kafka Streams.
             remote_storage_backup: bool = "remote.storage.backup", Bool, "true", default in "log.remote.storage.backup";
             /// Uploaded segments are deleted from the brokers' disks when their latest record is older than
@@ -190,16 +188,16 @@ define_topic_settings! {
         "Placement of replicas" {
             /// Keeps automatic balancing and `millrace cluster rebalance` from changing the topic's replicas and
             /// preferred leaders. A replica is still replaced if its node is drained, or has been down for
-            /// `broker.replacement.timeout.ms`. Needs feature level 20.
+            /// `broker.replacement.timeout.ms`.
             "replica.placement.fixed", Bool, "false";
         }
         "The topic of the schema registry" {
             /// Leaves the topic `_schemas` to the built-in schema registry, which sets this when it creates the topic.
             /// Clients can then neither write to the topic nor delete it. It is compacted, keeps its tombstones, is
-            /// flushed, and has no unclean elections. Needs feature level 21.
+            /// flushed, and has no unclean elections.
             "registry.managed", Bool, "false";
             /// The lowest id that the registry gives to a new schema. A failover and a restore raise it above the ids
-            /// that they may have lost. Needs feature level 21.
+            /// that they may have lost.
             "registry.id.min", Int(0, INT), "0";
         }
         "Subjects of schemas" {

@@ -127,7 +127,6 @@ impl From<DelegationError> for Failure {
     fn from(error: DelegationError) -> Self {
         let code = match error {
             DelegationError::Disabled => ResponseError::DelegationTokenAuthDisabled,
-            DelegationError::LowLevel => ResponseError::UnsupportedVersion,
             DelegationError::NoUser => ResponseError::InvalidPrincipalType,
             DelegationError::NotFound => ResponseError::DelegationTokenNotFound,
             DelegationError::Expired => ResponseError::DelegationTokenExpired,
@@ -213,7 +212,6 @@ pub(crate) fn of_streams(error: StreamsError) -> Failure {
         StreamsError::Heartbeat(error) => return of_heartbeat(error),
         StreamsError::Topology(_) => ResponseError::StreamsInvalidTopology,
         StreamsError::OtherKind { .. } | StreamsError::ClassicMembers => ResponseError::GroupIdNotFound,
-        StreamsError::NotEnabled => ResponseError::UnsupportedVersion,
         _ => ResponseError::InvalidRequest,
     };
     Failure::new(code, error.to_string())
@@ -349,9 +347,7 @@ fn group_code(e: GroupError) -> ResponseError {
         GroupError::FencedMemberEpoch => ResponseError::FencedMemberEpoch,
         GroupError::StaleMemberEpoch => ResponseError::StaleMemberEpoch,
         GroupError::UnreleasedInstance => ResponseError::UnreleasedInstanceId,
-        GroupError::CommitVersion | GroupError::ConsumerGroupsNotEnabled | GroupError::ShareGroupsNotEnabled => {
-            ResponseError::UnsupportedVersion
-        }
+        GroupError::CommitVersion => ResponseError::UnsupportedVersion,
         GroupError::HasShareState => ResponseError::CoordinatorNotAvailable,
         GroupError::NotCoordinator => ResponseError::NotCoordinator,
         GroupError::Loading => ResponseError::CoordinatorLoadInProgress,
@@ -718,8 +714,6 @@ mod tests {
             (GroupError::StaleMemberEpoch, ResponseError::StaleMemberEpoch),
             (GroupError::UnreleasedInstance, ResponseError::UnreleasedInstanceId),
             (GroupError::CommitVersion, ResponseError::UnsupportedVersion),
-            (GroupError::ConsumerGroupsNotEnabled, ResponseError::UnsupportedVersion),
-            (GroupError::ShareGroupsNotEnabled, ResponseError::UnsupportedVersion),
             (GroupError::HasShareState, ResponseError::CoordinatorNotAvailable),
             (GroupError::NotCoordinator, ResponseError::NotCoordinator),
             (GroupError::Loading, ResponseError::CoordinatorLoadInProgress),

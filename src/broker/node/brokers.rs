@@ -41,8 +41,7 @@ const ASK_WHY: Duration = Duration::from_secs(1);
 async fn widen_all<P: NodePlatform>(node: &Rc<Node<P>>) {
     let settings = node.context.settings();
     for internal in INTERNAL_TOPICS {
-        let is_in_use = |image: &Image| image.feature_level >= internal.level;
-        widen(node, internal.name, internal.replication_factor(&settings), &is_in_use).await;
+        widen(node, internal.name, internal.replication_factor(&settings), &|_| true).await;
     }
     let view = node.context.view();
     let of_letters = view

@@ -6,7 +6,7 @@ use std::{rc::Rc, time::Duration};
 use bytes::Bytes;
 use futures_lite::future;
 use millrace_cluster::{
-    metadata::{HELD_NAMES_LEVEL, Image, NodeId, UPKEEP_LEVEL},
+    metadata::{Image, NodeId},
     survival::{Condition, Conditions},
 };
 use millrace_engine::sync::concurrently;
@@ -32,7 +32,7 @@ const RETRY: Duration = Duration::from_millis(200);
 
 pub(crate) async fn collect(me: &Node<impl NodePlatform>, image: &Image) -> Conditions {
     let ask = async |node: NodeId| {
-        let attempt = async || ask(me, node, highest_level(image, node)).await;
+        let attempt = async || ask(me, node).await;
         (node, persist(me, node, TIMEOUT, attempt).await)
     };
     concurrently(usize::MAX, image.active().map(ask))
@@ -41,20 +41,9 @@ pub(crate) async fn collect(me: &Node<impl NodePlatform>, image: &Image) -> Cond
         .collect()
 }
 
-fn highest_level(image: &Image, node: NodeId) -> u16 {
-    image.broker(node).map_or(0, |broker| broker.registration.levels.1)
-}
-
-async fn ask(me: &Node<impl NodePlatform>, node: NodeId, highest_level: u16) -> Option<Condition> {
-    if highest_level >= HELD_NAMES_LEVEL {
-        let response = call_node(&me.replication, Channel::Condition, node, Bytes::new()).await;
-        return serde_json::from_slice(&response.ok()?).ok();
-    }
-    let condition = Condition {
-        is_disk_full: highest_level >= UPKEEP_LEVEL && usage::free_bytes(me, node).await.ok()? == 0,
-        ..Condition::default()
-    };
-    Some(condition)
+async fn ask(me: &Node<impl NodePlatform>, node: NodeId) -> Option<Condition> {
+    let response = call_node(&me.replication, Channel::Condition, node, Bytes::new()).await;
+    serde_json::from_slice(&response.ok()?).ok()
 }
 
 /// Repeats an attempt until it succeeds, `node` is fenced, or the time is over.
@@ -93,7 +82,7 @@ pub(super) fn serve<P: NodePlatform>(node: &Rc<Node<P>>) {
 
 async fn of_this_node(me: &Node<impl NodePlatform>) -> Condition {
     let view = me.context.view();
-    let may_probe = |node: &NodeId| *node != view.me && highest_level(&view.image, *node) >= UPKEEP_LEVEL;
+    let may_probe = |node: &NodeId| *node != view.me;
     let probe = async |node: NodeId| {
         // A refusal has crossed the network too.
         let attempt = async || match usage::free_bytes(me, node).await {

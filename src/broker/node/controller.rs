@@ -18,7 +18,7 @@ use millrace_cluster::{
         topics::{self, Defaults, NewTopic},
     },
     cores::Homes,
-    metadata::{Delta, Image, MetadataRecord, NodeId, NodeState, PROOF_LEVEL, TopicImage},
+    metadata::{Delta, Image, MetadataRecord, NodeId, NodeState, TopicImage},
     promises::{self, Given},
     raft::quorum::Urgency,
 };
@@ -436,9 +436,7 @@ async fn last_copy<P: NodePlatform>(
 /// snapshot of a quorum that has lost committed entries does that, or one after very many deletions.
 fn is_lost(before: &View, image: &Image, topic: &Uuid) -> bool {
     let is_here = |topic: &Arc<TopicImage>| topic.partitions.iter().any(|p| p.replicas.contains(&before.me));
-    before.image.feature_level >= PROOF_LEVEL
-        && !image.is_deleted(topic)
-        && before.image.topic_by_id(topic).is_some_and(is_here)
+    !image.is_deleted(topic) && before.image.topic_by_id(topic).is_some_and(is_here)
 }
 
 /// Installs a view on every shard.

@@ -36,8 +36,7 @@ const LEADING_STEP: Duration = Duration::from_millis(1);
 #[derive(Default)]
 pub struct CoreTransfers {
     wanted: RefCell<BTreeMap<PartitionKey, usize>>,
-    /// The cores that an operator has chosen, until the metadata has them. Below the feature level of pins it never
-    /// does.
+    /// The cores that an operator has chosen, until the metadata has them.
     kept: RefCell<BTreeMap<PartitionKey, usize>>,
     wake: WaitList,
 }

@@ -5,7 +5,7 @@ use std::{cell::RefCell, rc::Rc, time::Duration};
 use millrace_cluster::{
     controller::brokers,
     health::{Contact, Fencing},
-    metadata::{Image, NodeId, RECOVERY_LEVEL},
+    metadata::{Image, NodeId},
     raft::Quorum,
 };
 
@@ -68,8 +68,7 @@ impl<'a, P: NodePlatform> FencingDriver<'a, P> {
         let contact = Contact {
             silence,
             has_died,
-            // Older builds take their leases from the session timeout, too.
-            has_long_lease: quorum.with(|q| q.image().feature_level < RECOVERY_LEVEL || q.image().is_distant(broker)),
+            has_long_lease: quorum.with(|q| q.image().is_distant(broker)),
         };
         let led_for = quorum.led_for().filter(|_| quorum.is_leader());
         let is_overloaded = quorum.is_overloaded(context);

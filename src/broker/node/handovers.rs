@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_lite::future;
 use millrace_cluster::{
     controller::brokers,
-    metadata::{Image, MetadataRecord, NodeId, UPKEEP_LEVEL, record},
+    metadata::{Image, MetadataRecord, NodeId, record},
     replica::message::Key,
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, sync::concurrently};
@@ -75,8 +75,7 @@ pub(super) async fn prepare<P: NodePlatform>(
 }
 
 async fn ask<P: NodePlatform>(node: &Node<P>, leader: NodeId, mut led: Vec<EndingLeadership>) -> Vec<EndingLeadership> {
-    // Older builds would take the call for one of another channel.
-    if (node.context.view().image.broker(leader)).is_none_or(|broker| broker.registration.levels.1 < UPKEEP_LEVEL) {
+    if node.context.view().image.broker(leader).is_none() {
         return led;
     }
     let mut are_ready = Vec::new();

@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes};
 use futures_lite::future;
 use millrace_cluster::{
     controller::held_names,
-    metadata::{HELD_NAMES_LEVEL, Image, NodeId, NodeState},
+    metadata::{Image, NodeId, NodeState},
 };
 use millrace_engine::sync::concurrently;
 
@@ -84,10 +84,6 @@ pub(crate) async fn confirm<P: NodePlatform>(node: &Node<P>) -> Result<Image, Un
     let until = context.now() + PATIENCE;
     loop {
         let image = context.view().image.clone();
-        // Older builds would take the call for one of another channel.
-        if image.feature_level < HELD_NAMES_LEVEL {
-            return Ok(image);
-        }
         let version = image.version;
         let ask = |broker| async move {
             let late = async {
@@ -117,8 +113,7 @@ pub(crate) async fn unconfirmed<P: NodePlatform>(node: &Node<P>) -> Vec<NodeId> 
     let image = &image;
     let ask = |broker: NodeId| async move {
         let confirming = async {
-            // Older builds would take the call for one of another channel.
-            while image.feature_level >= HELD_NAMES_LEVEL && !confirms(node, broker, image.version).await {
+            while !confirms(node, broker, image.version).await {
                 context.sleep(RETRY).await;
             }
             true

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millrace_cluster::{
     controller::load,
-    metadata::{Image, UPKEEP_LEVEL, load::Load},
+    metadata::{Image, load::Load},
     planner::Usage,
 };
 use millrace_engine::host::Host;
@@ -21,7 +21,7 @@ impl LoadMeter {
     pub(super) async fn publish(&mut self, node: &Rc<Node<impl NodePlatform>>, image: &Image) {
         let shared = &node.context.shared;
         let host = &node.context.host;
-        if image.feature_level < UPKEEP_LEVEL || image.brokers().count() < 2 {
+        if image.brokers().count() < 2 {
             return;
         }
         let Ok(total) = host.total_space(&shared.data_dir) else {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use futures_lite::future;
 use millrace_cluster::{
-    metadata::{NodeId, STAGES_LEVEL},
+    metadata::NodeId,
     promises::{self, Received, Request},
 };
 use millrace_engine::{host::Host, sync::concurrently};
@@ -54,8 +54,7 @@ pub(super) async fn collect<P: NodePlatform>(node: &Rc<Node<P>>) {
     while !context.is_stopping() {
         context.sleep(interval).await;
         let view = context.view();
-        // Older builds would take the call for one of another channel.
-        if !may_ask() || view.image.feature_level < STAGES_LEVEL {
+        if !may_ask() {
             continue;
         }
         let followers = followers(&view);

@@ -5,10 +5,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use millrace_cluster::{
-    controller::slow_disks,
-    metadata::{Image, RECOVERY_LEVEL},
-};
+use millrace_cluster::{controller::slow_disks, metadata::Image};
 use millrace_engine::host::Host;
 use millrace_load::{Watch, WatchLimits};
 
@@ -74,8 +71,7 @@ async fn stay_in_quorum<P: NodePlatform>(node: &Node<P>) {
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
     while !node.context.is_stopping() {
         node.context.sleep(INTERVAL).await;
-        let can_hand_over = node.context.has_lease() && quorum.with(|q| q.image().feature_level) >= RECOVERY_LEVEL;
-        if can_hand_over && node.context.shared.disk_health.is_slow() {
+        if node.context.has_lease() && node.context.shared.disk_health.is_slow() {
             quorum.excuse_disk();
         }
     }

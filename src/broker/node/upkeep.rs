@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millrace_cluster::{
     controller::{balancer::Absences, voters},
-    metadata::{Image, MetadataRecord, NodeId, UPKEEP_LEVEL},
+    metadata::{Image, MetadataRecord, NodeId},
 };
 use millrace_engine::host::Host;
 
@@ -37,7 +37,7 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
             load_measured = context.host.uptime();
             load_meter.publish(node, &image).await;
         }
-        let is_automatic = settings.auto_replica_rebalance_enable && image.feature_level >= UPKEEP_LEVEL;
+        let is_automatic = settings.auto_replica_rebalance_enable;
         let timeout = if is_automatic {
             settings.replacement_timeout
         } else {
@@ -53,16 +53,12 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>) {
     }
 }
 
-pub(crate) fn keeps_voters(node: &Node<impl NodePlatform>, image: &Image) -> bool {
-    image.feature_level >= UPKEEP_LEVEL && node.context.settings().auto_voters_enable
-}
-
 async fn keep_voters(node: &Rc<Node<impl NodePlatform>>, gone: &BTreeSet<NodeId>) -> Result<(), MetadataError> {
     let controller = &node.coordinator().controller;
     let image = controller.quorum.image();
     let (in_effect, _) = controller.quorum.with(|quorum| quorum.members());
     if !controller.quorum.is_leader()
-        || !keeps_voters(node, &image)
+        || !node.context.settings().auto_voters_enable
         || voters::next_change(&image, &in_effect, gone).is_empty()
     {
         return Ok(());

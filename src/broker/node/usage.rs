@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, rc::Rc};
 use bytes::Bytes;
 use millrace_cluster::{
     controller::fixed_placement,
-    metadata::{Image, NodeId, UPKEEP_LEVEL, record},
+    metadata::{Image, NodeId, record},
     planner::{Log, Usage},
     replica::message::Key,
 };
@@ -60,14 +60,10 @@ pub(super) async fn collect_from(
     leaders: Vec<NodeId>,
 ) -> Result<Usage, UsageError> {
     let host = &node.context.host;
-    let mut usage = Usage::default();
-    if image
-        .brokers()
-        .any(|broker| !broker.fenced && broker.registration.levels.1 < UPKEEP_LEVEL)
-    {
-        return Ok(usage);
-    }
-    usage.at_ms = host.uptime().as_millis() as u64;
+    let mut usage = Usage {
+        at_ms: host.uptime().as_millis() as u64,
+        ..Usage::default()
+    };
     let copy = image.clone();
     let led = host.spawn_blocking(move || by_leader(&copy, leaders)).await;
     let reports = concurrently(NODES_AT_ONCE, led.iter().map(|(leader, keys)| ask(node, *leader, keys))).await;

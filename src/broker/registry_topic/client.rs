@@ -9,7 +9,7 @@ use millrace_cluster::{
         topics::NewTopic,
     },
     metadata::{
-        Image, REGISTRY_LEVEL,
+        Image,
         mirror::WriteGuard,
         record::{decode, encode},
     },
@@ -77,11 +77,6 @@ pub enum Found {
 /// Why the topic was not read, or a batch is not known to be committed.
 #[derive(Debug, Error)]
 pub enum TopicError {
-    #[error(
-        "the registry needs feature level {REGISTRY_LEVEL}, and the cluster has {level}: upgrade all brokers, and run \
-         `millrace cluster upgrade`"
-    )]
-    Level { level: u16 },
     #[error("the topic {TOPIC} has {count} partitions, and a registry needs one: delete that topic if it is unused")]
     Partitions { count: usize },
     #[error(
@@ -126,9 +121,7 @@ fn error_of(response: Response) -> TopicError {
 
 /// `None` if there is no topic.
 fn partition_in(image: &Image) -> Result<Option<PartitionKey>, TopicError> {
-    let level = image.feature_level;
     match image.topic(TOPIC) {
-        _ if level < REGISTRY_LEVEL => Err(TopicError::Level { level }),
         Some(topic) if topic.partitions.len() != 1 => Err(TopicError::Partitions {
             count: topic.partitions.len(),
         }),

@@ -36,11 +36,6 @@ impl<P: Platform> Replication<P> {
         self.trusts_logs.set(are_trusted);
     }
 
-    /// Notes that recovery dropped a write that may have been acknowledged.
-    pub(crate) fn note_dropped_write(&self) {
-        self.has_dropped_write.set(true);
-    }
-
     /// Whether a log from before an unclean stop has yet to be compared with another replica's.
     pub(crate) fn has_unchecked_logs(&self) -> bool {
         !self.trusts_logs.get() || self.all().iter().any(|slot| !slot.replica().is_log_trusted())

@@ -374,8 +374,7 @@ async fn may_be_emptied<P: Platform>(replication: &Rc<Replication<P>>, slot: &Rc
             }
             return false;
         }
-        // A leader of an older version repairs nothing.
-        Ok(repair_call::SOUND) | Err(NodeCallError::OlderVersion) => {
+        Ok(repair_call::SOUND) => {
             if replication.controller().is_spare(slot.key, leader).await {
                 return true;
             }

@@ -56,7 +56,7 @@ use std::{
 
 use millrace_cluster::{
     controller::{leadership, slow_disks},
-    metadata::{NodeId, PROOF_LEVEL, PartitionImage},
+    metadata::{NodeId, PartitionImage},
     replica::{Assignment, CommitRule, Rebuilds, Stragglers, ThrottledReplicas},
 };
 use millrace_engine::{
@@ -119,8 +119,6 @@ pub struct Replication<P: Platform = LinuxQuic> {
     isrs_may_change: Cell<bool>,
     /// See [`set_logs_trusted`](Self::set_logs_trusted).
     trusts_logs: Cell<bool>,
-    /// See [`note_dropped_write`](Self::note_dropped_write).
-    has_dropped_write: Cell<bool>,
     /// The uptime of the last warning that partitions wait for a comparison of logs.
     warned_of_waits: Cell<Option<Duration>>,
 }
@@ -163,7 +161,6 @@ impl<P: Platform> Replication<P> {
             isr_news: WaitList::default(),
             isrs_may_change: Cell::new(false),
             trusts_logs: Cell::new(true),
-            has_dropped_write: Cell::new(false),
             warned_of_waits: Cell::new(None),
         });
         let weak = Rc::downgrade(&replication);
@@ -290,10 +287,6 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
     let assignment = slot.update(replication, |replica, _| {
         if !replication.trusts_logs.get() && replica.epoch() == LeaderEpoch::NONE {
             replica.distrust_log();
-            // From this level on, what a wrong election would drop is set aside.
-            if replication.has_dropped_write.get() && replication.context.view().image.feature_level < PROOF_LEVEL {
-                replica.note_dropped_write();
-            }
         }
         let now_ms = replication.context.monotonic_ms();
         if must_change_log && image.replicas.len() == 1 {
@@ -381,7 +374,7 @@ fn replicas_needed<H: Host>(context: &Context<H>, slot: &Slot, image: &Partition
     let Some(topic) = view.image.topic_by_id(&slot.key.topic) else {
         return (usize::MAX, CommitRule::default());
     };
-    let at_majority = (context.topic_settings(topic)).commits_at_majority(view.image.feature_level);
+    let at_majority = (context.topic_settings(topic)).commits_at_majority();
     let rule = CommitRule::new(view.image.slack(&slot.key), at_majority).at_level(view.image.feature_level);
     (leadership::min_insync(&view.image, topic, image), rule)
 }

@@ -6,7 +6,7 @@ use std::{ops::Range, rc::Rc};
 use bytes::Bytes;
 use futures_lite::future;
 use millrace_cluster::{
-    metadata::{CLUSTER_WIDE_LEVEL, NodeId, record},
+    metadata::{NodeId, record},
     replica::repair_call::{Assembly, RepairRequest},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, scrub::SoundBatches};
@@ -25,9 +25,6 @@ pub enum NodeCallError {
     /// The node is fenced, or not registered.
     #[error("is down")]
     Down,
-    /// The node's version does not support calls to nodes.
-    #[error("runs an older version")]
-    OlderVersion,
     /// There is no connection to the node.
     #[error("cannot be reached: {reason}")]
     Unreachable {
@@ -63,8 +60,7 @@ impl From<CallError> for NodeCallError {
     }
 }
 
-/// Calls the handler of `kind` on the first shard of `node`, which may be this node. It works at any
-/// feature level of the cluster, because the node's own registration says whether it knows the kind.
+/// Calls the handler of `kind` on the first shard of `node`, which may be this node.
 ///
 /// # Errors
 /// The node is down, unreachable, busy or too old, or has not responded in time, or a payload is
@@ -86,10 +82,7 @@ pub async fn call_node<P: Platform>(
     let context = &replication.context;
     let obstacle = || match context.view().image.broker(node) {
         _ if node == context.shared.node_id => None,
-        // An unknown kind would end the stream, and with it the calls of transactions.
-        Some(broker) if !broker.fenced => {
-            (broker.registration.levels.1 < CLUSTER_WIDE_LEVEL).then_some(Err(NodeCallError::OlderVersion))
-        }
+        Some(broker) if !broker.fenced => None,
         _ => Some(Err(NodeCallError::Down)),
     };
     let request = Request {

@@ -204,8 +204,7 @@ pub(super) async fn meet_catalog<P: Platform>(
                     tracing::warn!(
                         partition = %slot.key, log_end = %slot.partition.status().log_end, end = %catalog.end,
                         "the log of a new leader lacks records of its backup, and is refilled before it serves. To \
-                         give the backup up, set remote.storage.backup=false, or below feature level 16 \
-                         cleanup.policy=delete with retention.ms=-1"
+                         give the backup up, set remote.storage.backup=false"
                     );
                 }
                 refill(replication, slot, epoch, (&catalog, None)).await

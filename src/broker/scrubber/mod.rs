@@ -4,8 +4,8 @@
 //! `passes.rs` verifies all replicas at the set rate. `repairs.rs` repairs what passes and readers
 //! have found, with batches that `copies.rs` gets from other nodes. `bookmark.rs` keeps the
 //! position of both across a restart, after which `recall.rs` marks the damaged segments again.
-//! Nothing is repaired below the scrubber's feature level. `proofs.rs` verifies a leader's log
-//! before a failed follower is emptied, and `metadata_log.rs` verifies the metadata log.
+//! `proofs.rs` verifies a leader's log before a failed follower is emptied, and `metadata_log.rs`
+//! verifies the metadata log.
 
 mod bookmark;
 mod copies;
@@ -17,13 +17,12 @@ mod repairs;
 
 use std::rc::Rc;
 
-use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
 use millrace_engine::{host::Host, sync::WaitList};
 
 use self::bookmark::BookmarkFile;
 use crate::{
     node::{Node, services::NodePlatform},
-    shard::{context::Context, scrubber_stats::ScrubberStats, view::View},
+    shard::{context::Context, scrubber_stats::ScrubberStats},
 };
 
 /// Starts a shard's scrubber, which runs until the broker stops. Call it once.
@@ -33,12 +32,9 @@ pub fn start(node: &Rc<Node<impl NodePlatform>>) {
         copies::serve(node);
     }
     let views = Rc::new(WaitList::default());
-    let (woken, engine) = (Rc::clone(&views), context.engine.clone());
-    engine.set_repairing(may_repair(&context.view()));
-    context.on_new_view(move |_, view| {
-        engine.set_repairing(may_repair(view));
-        woken.wake_all();
-    });
+    let woken = Rc::clone(&views);
+    context.engine.set_repairing(true);
+    context.on_new_view(move |_, _| woken.wake_all());
     if context.shard == 0 {
         let (node, views) = (Rc::clone(node), Rc::clone(&views));
         (context.host).spawn_background(async move { metadata_log::run(&node, &views).await });
@@ -54,10 +50,6 @@ pub fn start(node: &Rc<Node<impl NodePlatform>>) {
         )
         .await;
     });
-}
-
-fn may_repair(view: &View) -> bool {
-    view.image.feature_level >= CLUSTER_WIDE_LEVEL
 }
 
 fn count(context: &Context<impl Host>, change: impl FnOnce(&mut ScrubberStats)) {

@@ -3,13 +3,12 @@
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use futures_lite::future;
-use millrace_cluster::metadata::CLUSTER_WIDE_LEVEL;
 use millrace_engine::{Offset, PartitionKey, host::Host, scrub::ScrubError, shard::Partition};
 
 use super::{
     bookmark::{BookmarkFile, DAMAGED_MAX, Place},
     copies::OtherNodes,
-    count, may_repair,
+    count,
 };
 use crate::{
     node::{Node, services::NodePlatform},
@@ -96,9 +95,6 @@ pub(super) async fn run(node: &Rc<Node<impl NodePlatform>>, bookmark_file: &Book
             .into_iter()
             .filter(|p| p.key != METADATA_KEY)
         {
-            if !may_repair(&context.view()) {
-                partition.forget_deleted_damage();
-            }
             for damaged in partition.damage() {
                 context.host.yield_now().await;
                 let place = Place::new(partition.key, damaged.base);
@@ -193,19 +189,16 @@ async fn attempt(
         attempts.is_announced = true;
     }
     let (others, is_wanted) = (OtherNodes::of(&node.replication, key), || !context.is_stopping());
-    let error = match may_repair(&context.view()) {
-        true => match context.engine.repair(partition, base, &others, &is_wanted).await {
-            Ok(()) => {
-                count(context, |stats| stats.repaired_segments += 1);
-                tracing::info!(partition = %key, segment = %base, offsets, "a damaged segment was repaired");
-                return true;
-            }
-            Err(error) => Some(error),
-        },
-        false => None,
+    let error = match context.engine.repair(partition, base, &others, &is_wanted).await {
+        Ok(()) => {
+            count(context, |stats| stats.repaired_segments += 1);
+            tracing::info!(partition = %key, segment = %base, offsets, "a damaged segment was repaired");
+            return true;
+        }
+        Err(error) => error,
     };
     let now = context.host.uptime();
-    let may_have_passed = !matches!(error, Some(ScrubError::Interrupted | ScrubError::Storage(_)));
+    let may_have_passed = !matches!(error, ScrubError::Interrupted | ScrubError::Storage(_));
     if may_have_passed && now >= attempts.next_reread {
         attempts.next_reread = attempts.first + (now - attempts.first) * REREAD_FACTOR;
         _ = locate(node, partition, base).await;
@@ -214,12 +207,12 @@ async fn attempt(
             return true;
         }
     }
-    let has_written = matches!(error, Some(ScrubError::Storage(_))) && partition.check_healthy().is_ok();
+    let has_written = matches!(error, ScrubError::Storage(_)) && partition.check_healthy().is_ok();
     match error {
-        Some(ScrubError::NoFittingCopy { .. } | ScrubError::UnknownStart { .. }) => {
+        ScrubError::NoFittingCopy { .. } | ScrubError::UnknownStart { .. } => {
             _ = attempts.misfit_since.get_or_insert(now)
         }
-        Some(ScrubError::Interrupted) => {}
+        ScrubError::Interrupted => {}
         _ => attempts.misfit_since = None,
     }
     attempts.back_off(now);
@@ -227,13 +220,13 @@ async fn attempt(
         attempts.next = now + RETRY_WRITE;
     }
     let is_lasting = has_written || now - attempts.first >= PATIENCE;
-    if matches!(error, Some(ScrubError::Interrupted)) || matches!(error, Some(ScrubError::Uncommitted)) && !is_lasting {
+    if matches!(error, ScrubError::Interrupted) || matches!(error, ScrubError::Uncommitted) && !is_lasting {
         return false;
     }
     if attempts.has_given_up {
         following::rebuild_if_failed(&node.replication, key);
     }
-    let failure = describe(error.as_ref());
+    let failure = describe(&error);
     if attempts.is_news(&failure, now) {
         tracing::error!(
             partition = %key, node = %context.shared.node_id, offsets,
@@ -253,13 +246,12 @@ async fn attempt(
         return false;
     }
     let others_can_serve = match error {
-        None => false,
         // A coordinator serves nothing until it has read its log, and another replica may have replaced these
         // records by a snapshot.
-        Some(ScrubError::NoSoundCopy { .. }) => {
+        ScrubError::NoSoundCopy { .. } => {
             (context.view().image.topic_by_id(&key.topic)).is_some_and(|topic| is_internal(&topic.name))
         }
-        Some(_) => true,
+        _ => true,
     };
     let is_in_the_way = partition
         .damaged_segment(base)
@@ -274,12 +266,8 @@ async fn attempt(
     false
 }
 
-/// Why a repair has failed, and what to do. `error` is `None` if the feature level allows no
-/// repairs.
-fn describe(error: Option<&ScrubError>) -> String {
-    let Some(error) = error else {
-        return format!("repairs need feature level {CLUSTER_WIDE_LEVEL}. Run `millrace cluster upgrade`");
-    };
+/// Why a repair has failed, and what to do.
+fn describe(error: &ScrubError) -> String {
     let remedy = match error {
         ScrubError::NoSoundCopy { .. } => {
             "Start the replicas that are down. If none has the records, save those before them (`millrace log \

@@ -72,9 +72,8 @@ pub trait Transport<P: NodePlatform> {
 
 /// The steps of the first shard that use sockets or the data folder's own files, in their order.
 pub trait Startup<P: NodePlatform> {
-    /// Notes the number of this start, and whether its recovery dropped a write. Returns whether
-    /// any recovery since the last orderly stop did.
-    fn note_recovery(&mut self, start: u64, dropped_write: bool) -> bool;
+    /// Notes the number of this start, and whether its recovery dropped a write.
+    fn note_recovery(&mut self, start: u64, dropped_write: bool);
 
     /// Makes the node a member of the metadata quorum. `metadata` is the recovered metadata log.
     /// False if the node is told to stop first.
@@ -153,7 +152,6 @@ pub struct OtherShard<P: NodePlatform> {
 
 /// What the first shard gives another one after recovery.
 struct Handover {
-    has_dropped_write: bool,
     start: u64,
     logs: HashMap<PartitionKey, LogState>,
     high_watermarks: PartitionMap<HighWatermarkCheckpoint>,
@@ -259,8 +257,8 @@ impl<P: NodePlatform> FirstShard<P> {
             );
         }
         let start = recovered.incarnation;
-        let has_dropped_write = startup.note_recovery(start, !recovered.torn.is_empty());
-        let service = self.shard.open(host, transport, start, has_dropped_write).await?;
+        startup.note_recovery(start, !recovered.torn.is_empty());
+        let service = self.shard.open(host, transport, start).await?;
         let (context, node) = (&service.context, &service.node);
         let high_watermarks = high_watermark_checkpoints::find(&service.replication).await?;
         high_watermark_checkpoints::remember(&service.replication, high_watermarks.clone());
@@ -289,7 +287,6 @@ impl<P: NodePlatform> FirstShard<P> {
         let own_logs = by_shard.remove(0);
         for (sender, logs) in self.handovers.iter().zip(by_shard) {
             let handover = Handover {
-                has_dropped_write,
                 start,
                 logs,
                 high_watermarks: high_watermarks.clone(),
@@ -329,9 +326,7 @@ impl<P: NodePlatform> OtherShard<P> {
             let is_told = setup.shared.stop_wanted.load(Ordering::Acquire);
             return if is_told { Ok(()) } else { Err(ServeError::Other) };
         };
-        let opening = self
-            .shard
-            .open(host, transport, handover.start, handover.has_dropped_write);
+        let opening = self.shard.open(host, transport, handover.start);
         let service = opening.await?;
         let expected_ms = handover.time.1 + (service.context.now() - handover.time.0).as_millis() as i64;
         clock::check_not_set(&service.node, expected_ms).map_err(|error| JoinError::Refused(error.to_string()))?;
@@ -359,16 +354,12 @@ impl<P: NodePlatform> NewShard<P> {
         host: P::Host,
         transport: &impl Transport<P>,
         start: u64,
-        has_dropped_write: bool,
     ) -> Result<Rc<Service<P>>, StorageError> {
         let (setup, shard) = (self.setup, self.number);
         let engine = Shard::open_on(host.clone(), setup.storage(shard, start), setup.device.clone()).await?;
         let context = Context::new(shard, Arc::clone(&setup.shared), engine, host.clone(), start);
         let replication = Replication::new(context);
         replication.set_logs_trusted(!setup.was_unclean);
-        if has_dropped_write {
-            replication.note_dropped_write();
-        }
         if shard == 0 {
             configure_logging(&replication.context);
         }

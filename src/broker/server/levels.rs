@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use millrace_cluster::metadata::{COMPACTION_LEVEL, FEATURE_LEVELS, Image};
+use millrace_cluster::metadata::{FEATURE_LEVELS, Image};
 
 use crate::{
     data_dir::identity,
@@ -19,8 +19,7 @@ pub(super) fn announce(context: &Context) {
             tracing::info!("the feature level is now {to}: {}", levels::describe(from, to));
         }
     });
-    let view = context.view();
-    let level = view.image.feature_level;
+    let level = context.view().image.feature_level;
     if level >= FEATURE_LEVELS.1 {
         return;
     }
@@ -28,11 +27,6 @@ pub(super) fn announce(context: &Context) {
         "the feature level is {level}. Once all nodes are upgraded, `millrace cluster upgrade` enables {}",
         levels::describe(level, FEATURE_LEVELS.1)
     );
-    let compact = view.image.topics().filter(|topic| context.is_compact(topic));
-    let compact: Vec<String> = compact.map(|topic| topic.name.clone()).collect();
-    if level < COMPACTION_LEVEL && !compact.is_empty() {
-        tracing::warn!("{}", levels::compaction_warning(&compact));
-    }
 }
 
 /// Marks the data folder once a group has settings. The mark only gives older builds a clear

@@ -94,10 +94,10 @@ pub(super) struct LinuxStartup {
 }
 
 impl Startup<LinuxQuic> for LinuxStartup {
-    fn note_recovery(&mut self, start: u64, dropped_write: bool) -> bool {
-        let has_dropped_write = power_loss::has_dropped_write(&self.shared.data_dir, dropped_write);
+    fn note_recovery(&mut self, start: u64, dropped_write: bool) {
+        // The previous release needs the note if it takes the folder back before the feature level is raised.
+        power_loss::has_dropped_write(&self.shared.data_dir, dropped_write);
         self.identity.note_start(start);
-        has_dropped_write
     }
 
     async fn join(&mut self, node: &Rc<Node>, metadata: Option<LogState>) -> Result<bool, ServeError> {

@@ -3,9 +3,7 @@
 
 use std::{collections::HashMap, rc::Rc, sync::Arc};
 
-use millrace_cluster::metadata::{
-    COMPACTION_LEVEL, Delta, Image, PartitionImage, RECOVERY_LEVEL, RUNS_LEVEL, SAFE_DEFAULTS_LEVEL, TopicImage,
-};
+use millrace_cluster::metadata::{Delta, Image, PartitionImage, SAFE_DEFAULTS_LEVEL};
 use millrace_engine::{
     PartitionKey,
     device::Runs,
@@ -52,14 +50,9 @@ impl<H: Host> Context<H> {
             old.image.version
         );
         let changed = changed.since(old.image.version);
-        let at_majority = |view: &View| (self.topic_defaults.borrow()).commits_at_majority(view.image.feature_level);
-        // A default that was given earlier takes effect once the feature level allows it.
-        let has_new_defaults =
-            self.update_settings(&old.image, &view.image, changed) || at_majority(&old) != at_majority(&view);
+        let has_new_defaults = self.update_settings(&old.image, &view.image, changed);
         self.update_reserved(&view, changed);
-        if view.image.feature_level >= RUNS_LEVEL {
-            self.engine.set_runs(Runs::UnderPressure);
-        }
+        self.engine.set_runs(Runs::UnderPressure);
         if view.image.feature_level >= SAFE_DEFAULTS_LEVEL {
             self.engine.note_append_times();
         }
@@ -97,34 +90,9 @@ impl<H: Host> Context<H> {
                     _ => self.log_config(topic),
                 };
                 last = Some((topic.id, config));
-                if self.may_lack_removals(key, (topic, image), &old, &view) {
-                    recovered.remove(key);
-                    self.forget(key, &view.image, roles);
-                }
                 self.install_partition(*key, image, config, recovered.remove(key), roles);
             }
         }
-    }
-
-    /// Whether this node's old log of a compacted partition must be copied again. The node is being
-    /// added as a replica, and may have been removed earlier without its knowledge. The cleaner may
-    /// then have dropped tombstones and markers that it never got. Only a leader of an older build
-    /// leaves this check to the follower.
-    fn may_lack_removals(
-        &self,
-        key: &PartitionKey,
-        (topic, image): (&TopicImage, &PartitionImage),
-        old: &View,
-        view: &View,
-    ) -> bool {
-        let is_added = |partition: &PartitionImage| partition.adding.contains(&view.me);
-        let is_older = |node| (view.image.broker(node)).is_some_and(|b| b.registration.levels.1 < RECOVERY_LEVEL);
-        is_added(image)
-            && !old.image.partition(&key.topic, key.partition).is_some_and(is_added)
-            && !(image.isr.contains(&view.me) || image.elr.contains(&view.me))
-            && image.leader.is_some_and(is_older)
-            && view.image.feature_level >= COMPACTION_LEVEL
-            && self.is_compact(topic)
     }
 
     fn install_partition(

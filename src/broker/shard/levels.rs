@@ -1,55 +1,23 @@
 //! What each feature level enables, in words for operators.
 
-use millrace_cluster::metadata::{
-    ACCESS_LEVEL, CLUSTER_WIDE_LEVEL, COMPACTION_LEVEL, CONSUMER_GROUPS_LEVEL, DELEGATION_LEVEL, DURABILITY_LEVEL,
-    HELD_NAMES_LEVEL, LARGE_SHARE_STATE_LEVEL, MAJORITY_LEVEL, MIRROR_LEVEL, PINS_LEVEL, POINTS_LEVEL,
-    PRESUMPTION_LEVEL, PROOF_LEVEL, RECOVERY_LEVEL, REGISTRY_LEVEL, RUNS_LEVEL, SAFE_DEFAULTS_LEVEL,
-    SHARE_GROUPS_LEVEL, STAGES_LEVEL, STREAMS_LEVEL, TIERING_LEVEL, TRANSACTIONS_LEVEL, UPKEEP_LEVEL,
-};
+use std::iter;
 
-/// Each level above the first, with what it enables.
-const CAPABILITIES: &[(u16, &str)] = &[
-    (ACCESS_LEVEL, "users, ACLs and quotas"),
-    (TRANSACTIONS_LEVEL, "transactions"),
-    (COMPACTION_LEVEL, "compaction"),
-    (DURABILITY_LEVEL, "the topic setting durability"),
-    (CONSUMER_GROUPS_LEVEL, "the consumer group protocol"),
-    (SHARE_GROUPS_LEVEL, "share groups"),
-    (CLUSTER_WIDE_LEVEL, "cluster-wide defaults"),
-    (RECOVERY_LEVEL, "checks for lost records"),
-    (MAJORITY_LEVEL, "commits at a majority"),
-    (MIRROR_LEVEL, "mirrors"),
-    (TIERING_LEVEL, "tiered storage"),
-    (PROOF_LEVEL, "proofs before deletions"),
-    (PRESUMPTION_LEVEL, "checks for two bad disks and lost metadata"),
-    (PINS_LEVEL, "topics with cores to themselves"),
-    (POINTS_LEVEL, "restore points"),
-    (STAGES_LEVEL, "mirrors in stages"),
-    (RUNS_LEVEL, "single writes of small batches"),
-    (
-        UPKEEP_LEVEL,
-        "automatic voters and balancing, and waits in share groups",
-    ),
-    (
-        HELD_NAMES_LEVEL,
-        "safe reuse of topic names, fixed placements, and restores of very wide topics",
-    ),
-    (REGISTRY_LEVEL, "the schema registry"),
-    (STREAMS_LEVEL, "streams groups"),
-    (DELEGATION_LEVEL, "delegation tokens"),
-    (LARGE_SHARE_STATE_LEVEL, "more jobs in backoff"),
-    (SAFE_DEFAULTS_LEVEL, "defaults that lose and skip nothing"),
-];
+use millrace_cluster::metadata::{COMPACTION_LEVEL, FEATURE_LEVELS, SAFE_DEFAULTS_LEVEL};
+
+/// Each level above the lowest of this build, with what it enables.
+const CAPABILITIES: &[(u16, &str)] = &[(SAFE_DEFAULTS_LEVEL, "defaults that lose and skip nothing")];
 
 /// Maximum number of topics that a message names.
 const NAMED_MAX: usize = 20;
 
 /// The levels above `from`, up to and including `to`, with what they enable.
 pub fn enabled_between(from: u16, to: u16) -> impl Iterator<Item = (u16, &'static str)> {
-    (CAPABILITIES.iter().copied()).filter(move |(level, _)| from < *level && *level <= to)
+    // Commands also talk to the previous release, whose clusters may be at any lower level.
+    let earlier = (to.min(FEATURE_LEVELS.0), "features of earlier releases");
+    (iter::once(earlier).chain(CAPABILITIES.iter().copied())).filter(move |(level, _)| from < *level && *level <= to)
 }
 
-/// A list such as "transactions (level 3), compaction (level 4)".
+/// A list such as "defaults that lose and skip nothing (level 25)".
 #[must_use]
 pub fn describe(from: u16, to: u16) -> String {
     let each = enabled_between(from, to).map(|(level, what)| format!("{what} (level {level})"));
@@ -78,7 +46,6 @@ pub fn compaction_warning(topics: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use millrace_cluster::metadata::FEATURE_LEVELS;
 
     use super::*;
 
@@ -87,7 +54,7 @@ mod tests {
         let (lowest, highest) = FEATURE_LEVELS;
         let levels: Vec<u16> = enabled_between(lowest, highest).map(|(level, _)| level).collect();
         assert_eq!(levels, (lowest + 1..=highest).collect::<Vec<_>>());
-        assert_eq!(describe(2, 3), "transactions (level 3)");
+        assert_eq!(describe(2, 3), "features of earlier releases (level 3)");
     }
 
     #[test]

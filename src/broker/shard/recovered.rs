@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use millrace_cluster::{
     controller::{history, leadership},
-    metadata::{Image, PROOF_LEVEL},
+    metadata::Image,
     replica::cuts::{has_missed_election, shared_end},
 };
 use millrace_engine::{
@@ -44,7 +44,7 @@ pub(crate) fn may_be_last_copy(image: &Image, log: &LogState) -> bool {
             Some((topic, _)) => {
                 image.facts(&log.key).doubted() > log.epochs.latest() && !leadership::unclean_allowed(image, topic)
             }
-            None => image.feature_level >= PROOF_LEVEL && !image.is_deleted(&log.key.topic),
+            None => !image.is_deleted(&log.key.topic),
         }
 }
 

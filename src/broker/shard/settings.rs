@@ -114,7 +114,7 @@ impl<H: Host> Context<H> {
         settings
     }
 
-    /// Whether a topic is compacted, once the feature level allows compaction.
+    /// Whether a topic is compacted.
     #[must_use]
     pub fn is_compact(&self, topic: &TopicImage) -> bool {
         let settings = self.topic_settings(topic);

@@ -6,7 +6,6 @@ use millrace_cluster::{
         leadership::{MIN_INSYNC, UNCLEAN},
         topics::NewTopic,
     },
-    metadata::{FEATURE_LEVELS, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL},
     share::dead_letters::ACCEPTS,
 };
 use millrace_engine::PartitionKey;
@@ -30,8 +29,6 @@ pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 pub struct InternalTopic {
     /// Its name.
     pub name: &'static str,
-    /// Feature level from which its coordinator runs.
-    pub level: u16,
     shape: fn(&BrokerSettings) -> Shape,
 }
 
@@ -47,7 +44,6 @@ struct Shape {
 /// The entry of [`OFFSETS_TOPIC`].
 pub const OFFSETS: InternalTopic = InternalTopic {
     name: OFFSETS_TOPIC,
-    level: FEATURE_LEVELS.0,
     shape: |settings| Shape {
         partitions: settings.offsets_topic_num_partitions,
         replication_factor: settings.offsets_topic_replication_factor,
@@ -59,7 +55,6 @@ pub const OFFSETS: InternalTopic = InternalTopic {
 /// The entry of [`TRANSACTIONS_TOPIC`].
 pub const TRANSACTIONS: InternalTopic = InternalTopic {
     name: TRANSACTIONS_TOPIC,
-    level: TRANSACTIONS_LEVEL,
     shape: |settings| Shape {
         partitions: settings.transaction_state_log_num_partitions,
         replication_factor: settings.transaction_state_log_replication_factor,
@@ -71,7 +66,6 @@ pub const TRANSACTIONS: InternalTopic = InternalTopic {
 /// The entry of [`SHARE_STATE_TOPIC`].
 pub const SHARE_STATE: InternalTopic = InternalTopic {
     name: SHARE_STATE_TOPIC,
-    level: SHARE_GROUPS_LEVEL,
     shape: |settings| Shape {
         partitions: settings.share_coordinator_state_topic_num_partitions,
         replication_factor: settings.share_coordinator_state_topic_replication_factor,

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use millrace_cluster::metadata::{
-    FEATURE_LEVELS, Image, PROOF_LEVEL, Snapshot,
+    FEATURE_LEVELS, Image, Snapshot,
     record::{decode, encode},
     restore::Access,
     rows,
@@ -125,7 +125,7 @@ pub(super) fn with_static_rows<P: NodePlatform>(tiering: &Tiering<P>, image: &Im
         rows::STATIC_DEFAULT.at(name).set(value.to_owned())
     };
     let mut records = DELETION_SETTINGS.map(entry).to_vec();
-    records.extend((image.feature_level >= PROOF_LEVEL).then(|| rows::ACCESS.set(access_of(&context.settings()))));
+    records.push(rows::ACCESS.set(access_of(&context.settings())));
     image.apply(&records)
 }
 

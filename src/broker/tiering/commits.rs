@@ -4,7 +4,7 @@
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use millrace_cluster::metadata::{
-    Image, MetadataRecord, POINTS_LEVEL, rows,
+    Image, MetadataRecord, rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, sync::Budget};
@@ -72,9 +72,6 @@ fn decide(image: &Image, Proposal { key, epoch, change }: &Proposal) -> Option<V
             let is_wanted = (next.role == Role::Tier) == config::is_tiered(image, &topic.name);
             let mut next = (next.generation == current.generation && is_wanted).then(|| next.clone())?;
             next.generation += 1;
-            if image.feature_level < POINTS_LEVEL {
-                (next.transactional_end, next.cleaned_end) = Default::default();
-            }
             if (current.role, next.role) == (Role::Tier, Role::Tier) {
                 next.delete_below(current.start);
                 assert!(

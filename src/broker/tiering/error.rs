@@ -82,8 +82,7 @@ pub(crate) enum TierError {
     #[error(
         "the log has other records than its backup, which ends at offset {end}, so the backup is kept as it is. \
          `millrace cluster restore` into a new cluster gets them. To give them up and back up this log, set \
-         remote.storage.backup=false, or below feature level 16 cleanup.policy=delete with retention.ms=-1, and then \
-         undo that"
+         remote.storage.backup=false, and then undo that"
     )]
     BesideBackup { end: Offset },
     #[error("the backup {name} has {bytes} bytes, and the limit is {limit}")]

@@ -131,12 +131,7 @@ impl<P: NodePlatform> Tiering<P> {
 
     async fn is_own(&self, folder: &str, stamp: Stamp) -> Result<bool, TierError> {
         let compared = self.compared.get();
-        let is_known = |image: &Image| {
-            // Only the steward deletes, so the other shards save themselves a download of each backup.
-            let is_trusted = image.feature_level < PROOF_LEVEL && !self.is_steward.get() && stamp.0 <= image.version;
-            is_announced(image, stamp)
-                || compared.is_some_and(|(known, is_own)| is_own && (known == stamp || is_trusted))
-        };
+        let is_known = |image: &Image| is_announced(image, stamp) || compared == Some((stamp, true));
         if is_known(&self.context.view().image) {
             return Ok(true);
         }
@@ -159,7 +154,7 @@ impl<P: NodePlatform> Tiering<P> {
         Ok(is_own)
     }
 
-    /// The latest metadata and the stamp of its backup, which is announced if the feature level allows it.
+    /// The latest metadata and the stamp of its backup, which is announced.
     /// `listed` has passed [`check_history`](Self::check_history). Runs on the first shard.
     pub(super) async fn announce(&self, listed: &[Listed]) -> Result<(Image, Stamp), TierError> {
         let (node, context) = (&self.node, &self.context);
@@ -170,9 +165,6 @@ impl<P: NodePlatform> Tiering<P> {
         let stamped = |image: &Image| (image.clone(), (image.version, context.wall_ms().max(0).unsigned_abs()));
         if controller.catch_up(node).await != CaughtUp::Yes {
             return Err(TierError::Superseded);
-        }
-        if context.view().image.feature_level < PROOF_LEVEL {
-            return Ok(stamped(&context.view().image));
         }
         let decide = |image: &Image| {
             let (latest, stamp) = stamped(image);

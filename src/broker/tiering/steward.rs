@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use millrace_cluster::metadata::{Image, TIERING_LEVEL, points::PointId, rows};
+use millrace_cluster::metadata::{Image, points::PointId, rows};
 use millrace_engine::host::Host;
 
 use super::{
@@ -77,7 +77,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
             tiering.note_point(None, false);
             tiering.note_deletions(Ok(()));
         }
-        if leads && context.view().image.feature_level >= TIERING_LEVEL {
+        if leads {
             steward.get_or_insert_with(|| Steward::new(term)).step(&tiering).await;
         }
         let view = context.view();

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use millrace_cluster::metadata::{
-    TIERING_LEVEL, rows,
+    rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::{Offset, host::Host, log::LogConfig};
@@ -48,9 +48,6 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
     while !context.is_stopping() {
         context.sleep(tiering.settings.tiering_task_interval).await;
         let (view, mut led, mut roles) = (context.view(), BTreeMap::new(), BTreeMap::new());
-        if view.image.feature_level < TIERING_LEVEL {
-            continue;
-        }
         let claim = view.image.row(&rows::CLAIM).map(Arc::from);
         let mut damaged_pages = tiering.remote.take_damaged_pages();
         for slots in tiering.node.replication.all().chunks(TURN) {

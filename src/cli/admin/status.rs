@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, thread};
 
 use millrace_broker::kafka::common::survival::SurvivalQuery;
 use millrace_client::requests::{ClientError, Connection, Target, terminal};
-use millrace_cluster::{controller::slow_disks::SLOW_DISK, metadata::TIERING_LEVEL, survival::Survival};
+use millrace_cluster::{controller::slow_disks::SLOW_DISK, survival::Survival};
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use serde::Serialize;
 
@@ -182,7 +182,7 @@ impl Status {
         }
         let Snapshot { quorum, mut metadata } = snapshot;
         (metadata.brokers).retain(|broker| places.iter().any(|p| p.active && p.node.0 == broker.node_id));
-        let may_have_store = features.as_ref().is_some_and(|step| step.level >= TIERING_LEVEL);
+        let may_have_store = features.is_some();
         // A node that does not respond costs its timeout only once.
         let (damage, limits, survives) = thread::scope(|scope| {
             let survives = scope.spawn(|| admin_command::send(&mut client, &SurvivalQuery {}));

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, rc::Rc};
 
-use millrace_cluster::{group::modern::Heartbeat, metadata::STREAMS_LEVEL};
+use millrace_cluster::group::modern::Heartbeat;
 use millrace_engine::PartitionKey;
 use millrace_net::kafka::errors::ResponseError;
 
@@ -105,7 +105,6 @@ impl Consumer {
             request.owned = Some(assignment_of(&owned));
         }
         let sent = shared.wire.now();
-        let is_too_early = group == STREAMS && shared.wire.cluster.feature_level() < STREAMS_LEVEL;
         match self.send(request).await {
             Some(Ok(response)) => {
                 self.reported = Some((self.interest, owned));
@@ -123,7 +122,6 @@ impl Consumer {
             Some(Err(ResponseError::FencedInstanceId)) => self.start_over(),
             Some(Err(ResponseError::UnreleasedInstanceId)) => shared.count("unreleased instances"),
             Some(Err(ResponseError::CoordinatorLoadInProgress)) => shared.count("heartbeats put off"),
-            Some(Err(ResponseError::UnsupportedVersion)) if is_too_early => {}
             Some(Err(ResponseError::NotCoordinator)) | None => {}
             Some(Err(error)) => shared
                 .wire

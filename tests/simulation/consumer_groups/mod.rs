@@ -34,7 +34,7 @@ use millrace_broker::coordinator::groups::partition_of;
 use millrace_client::assignors::Assignor;
 use millrace_cluster::{
     group::{classic::Group, modern::GroupType},
-    metadata::{MetadataRecord, STREAMS_LEVEL},
+    metadata::MetadataRecord,
 };
 use millrace_engine::{Offset, PartitionKey};
 use uuid::Uuid;
@@ -269,25 +269,9 @@ async fn unrest(shared: Rc<Shared>, group: usize) -> Option<String> {
     }
 }
 
-/// Finishes an upgrade that has not reached the level of streams groups.
-fn allow_streams(stage: &mut Stage) -> Result<(), String> {
-    let began = stage.world.now;
-    while stage.wire.cluster.feature_level() < STREAMS_LEVEL {
-        if stage.world.now > began + STABLE_MS {
-            return Err(format!("the feature level does not rise; {}", stage.world.state()));
-        }
-        if let Some(member) = stage.wire.cluster.serving(stage.wire.any_node()) {
-            stage.world.admin.raise_level(&member);
-        }
-        stage.step_for(20)?;
-    }
-    Ok(())
-}
-
 fn wait_until_stable(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), String> {
     // A leader with damage takes seconds to hand over.
     stage.world.wait_for_repairs()?;
-    allow_streams(stage)?;
     let began = stage.world.now;
     stage.step_for(shared.stalls_end.get() - shared.wire.now())?;
     for group in 0..GROUPS.len() {

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, rc::Rc};
 
 use millrace_cluster::{
-    metadata::{ConfigResource, LARGE_SHARE_STATE_LEVEL, MetadataRecord},
+    metadata::{ConfigResource, MetadataRecord},
     share::{
         partition::{Holder, RUNS_MAX, Verdict},
         state::{DeliveryState, StateBatch, Update},
@@ -351,24 +351,6 @@ fn waiting_jobs_leave_memory_for_other_groups() {
     assert_eq!(queue.scene.logged(0, "gets no new jobs").len(), 1);
     let mut other = Worker::start(&mut queue.scene, "others", JOBS);
     assert_eq!(other.take(&mut queue.scene).len(), 1_000);
-}
-
-#[test]
-fn a_partition_that_is_full_below_the_feature_level_goes_on_after_the_upgrade() {
-    let level = LARGE_SHARE_STATE_LEVEL;
-    let mut queue = Queue::without_workers(Plan {
-        level: level - 1,
-        ..plan()
-    });
-    queue.set(BACKOFF, 3_600_000);
-    queue.start_worker(|_| true);
-    (0..34).for_each(|_| _ = queue.add(1_000));
-    queue.scene.wait(3_000);
-    assert_eq!(queue.deliveries.borrow().len(), RUNS_MAX);
-    let upgrade = vec![MetadataRecord::FeatureLevel { level }];
-    queue.scene.stage.apply(0, upgrade).expect("there is a quorum");
-    queue.scene.wait(1_500);
-    assert_eq!(queue.deliveries.borrow().len(), 34_000);
 }
 
 #[test]

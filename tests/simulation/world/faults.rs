@@ -3,7 +3,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use millrace_cluster::metadata::{ConfigResource, PROOF_LEVEL};
+use millrace_cluster::metadata::ConfigResource;
 use millrace_engine::{PartitionKey, disk::sim::Fault, host::Host};
 
 use super::{TURNS_MAX, World};
@@ -146,8 +146,8 @@ impl World {
                     .delay(node, self.rng.below(SESSION_MS as u64 / 2) as i64);
                 "slow links"
             }
-            // A single broker has nothing to compare its clock with, and neither has one below this level.
-            18 if self.cluster.plan.nodes > 1 && self.cluster.plan.level >= PROOF_LEVEL => {
+            // A single broker has nothing to compare its clock with.
+            18 if self.cluster.plan.nodes > 1 => {
                 // Only one machine of a history has a wrong clock.
                 let (node, months) = (
                     self.cluster.plan.seed as usize % self.cluster.plan.nodes,

@@ -116,11 +116,6 @@ pub enum StreamsError {
     OtherKind { found: GroupType },
     #[error("the group has members with group.protocol=classic: stop them all first, which keeps the offsets")]
     ClassicMembers,
-    #[error(
-        "streams groups need feature level 22: run `millrace cluster upgrade` once all brokers have this build, or \
-         set group.protocol=classic"
-    )]
-    NotEnabled,
 }
 
 impl From<GroupError> for StreamsError {

@@ -45,8 +45,7 @@ use super::{
 
 /// The highest [`Limits::runs_max`] for a state that fits one call. A moving log start may add one more run.
 pub const RUNS_MAX: usize = BATCHES_MAX - 1;
-/// The highest [`Limits::runs_max`] from [`LARGE_SHARE_STATE_LEVEL`](crate::metadata::LARGE_SHARE_STATE_LEVEL) on. A
-/// waiting record between finished ones takes two runs.
+/// The highest [`Limits::runs_max`] for a larger state. A waiting record between finished ones takes two runs.
 pub const LARGE_RUNS_MAX: usize = 300_000;
 // The stored state lags behind the leader's, and may have finished batches that the leader has joined.
 const _: () = assert!(LARGE_RUNS_MAX < LARGE_BATCHES_MAX * 15 / 16);

@@ -9,10 +9,9 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::share::pages::{Item, Pages, Rewrite, items_of};
 
-/// Most batches of one call, and of a state below
-/// [`LARGE_SHARE_STATE_LEVEL`](crate::metadata::LARGE_SHARE_STATE_LEVEL).
+/// Most batches of one call.
 pub const BATCHES_MAX: usize = 32_768;
-/// Most batches of a state from that level on. Its snapshot is one record of 6.6 MB.
+/// Most batches of a state. Its snapshot is one record of 6.6 MB.
 pub(crate) const LARGE_BATCHES_MAX: usize = 10 * BATCHES_MAX;
 /// Number of batches above which adjacent finished batches are joined.
 pub(crate) const DETAILED_MAX: usize = 1024;

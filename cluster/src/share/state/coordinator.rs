@@ -56,8 +56,6 @@ pub struct Coordinator {
     /// The part of `bytes` that batches take.
     batch_bytes: Rc<Cell<usize>>,
     bytes_max: Rc<Cell<usize>>,
-    /// Most batches of one state.
-    batches_max: Rc<Cell<usize>>,
 }
 
 fn bytes_of(key: &ShareKey, batch_count: usize) -> usize {
@@ -96,7 +94,6 @@ impl Coordinator {
             bytes: Rc::default(),
             batch_bytes: Rc::default(),
             bytes_max: Rc::new(Cell::new(bytes_max)),
-            batches_max: Rc::new(Cell::new(BATCHES_MAX)),
         }
     }
 
@@ -108,7 +105,6 @@ impl Coordinator {
             bytes: Rc::clone(&self.bytes),
             batch_bytes: Rc::clone(&self.batch_bytes),
             bytes_max: Rc::clone(&self.bytes_max),
-            batches_max: Rc::clone(&self.batches_max),
         }
     }
 
@@ -139,11 +135,6 @@ impl Coordinator {
     pub fn memory_percent(&self) -> u8 {
         let used = self.bytes() as u64;
         used_percent(Usage { used, ..self.usage() })
-    }
-
-    /// Lets the states of all siblings grow beyond one call. Every node must be able to read them in parts.
-    pub fn allow_large_states(&self) {
-        self.batches_max.set(LARGE_BATCHES_MAX);
     }
 
     /// Drops all states.
@@ -267,7 +258,7 @@ impl Coordinator {
         let state = self.state_of(key, update)?;
         let merged = state.merged(Some(update.start_offset), &update.batches);
         let growth = merged.len.saturating_sub(state.batches.len()) * size_of::<StateBatch>();
-        if growth > 0 && (merged.len > self.batches_max.get() || self.bytes() + growth > self.bytes_max.get()) {
+        if growth > 0 && (merged.len > LARGE_BATCHES_MAX || self.bytes() + growth > self.bytes_max.get()) {
             return Err(StateError::NoRoom);
         }
         Ok(Change::Update(Fields {

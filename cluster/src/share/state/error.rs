@@ -3,14 +3,12 @@
 use rkyv::{Archive, Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::metadata::SHARE_GROUPS_LEVEL;
-
 /// Why a share partition's state was not read or changed. It is sent between nodes, so new variants
 /// go last.
 #[derive(Archive, Serialize, Deserialize, Error, Clone, PartialEq, Eq, Debug)]
 pub enum StateError {
-    /// The cluster's feature level is too low.
-    #[error("share groups need feature level {SHARE_GROUPS_LEVEL}: run `millrace cluster upgrade`")]
+    /// Nodes of the previous release send it until they hear that the feature level has been raised.
+    #[error("a node has yet to enable share groups: try again")]
     NotEnabled,
     /// The state was never initialized, or is deleted.
     #[error("the share group has no state for this partition")]

@@ -1,5 +1,4 @@
-//! The calls of a partition's leader for a state that may be larger than one call. The coordinator serves them from
-//! [`LARGE_SHARE_STATE_LEVEL`](crate::metadata::LARGE_SHARE_STATE_LEVEL) on.
+//! The calls of a partition's leader for a state that may be larger than one call.
 
 use millrace_engine::sync::Usage;
 use rkyv::{Archive, Deserialize, Serialize};

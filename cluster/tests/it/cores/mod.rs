@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use millrace_cluster::{
     controller::placement::{Place, spread},
     cores::{Homes, Placement},
-    metadata::{Delta, Image, MetadataRecord, NodeId, PINS_LEVEL, PartitionImage},
+    metadata::{Delta, Image, MetadataRecord, NodeId, PartitionImage},
 };
 use millrace_engine::{PartitionKey, ShardId};
 use uuid::Uuid;
@@ -35,7 +35,7 @@ impl Node {
         Self {
             nodes,
             shards,
-            image: Image::default().apply(&[MetadataRecord::FeatureLevel { level: PINS_LEVEL }]),
+            image: Image::default(),
             homes: Homes::new(ME, shards, "offsets"),
             placement: Placement::default(),
         }

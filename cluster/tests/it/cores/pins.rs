@@ -7,7 +7,7 @@ use millrace_cluster::{
         Homes,
         pins::{self, PinError, Reserved},
     },
-    metadata::{Delta, Image, MetadataRecord, NodeId, PartitionImage},
+    metadata::{Delta, MetadataRecord, NodeId, PartitionImage},
 };
 use millrace_engine::ShardId;
 use proptest::{collection::vec, prelude::*};
@@ -64,8 +64,6 @@ fn a_pin_that_cannot_be_met_is_refused_with_the_cause() {
     let topic = node.image.topic("t1").expect("it exists");
     let refused = pins::pin(&node.image, topic, 1, |node| if node == NodeId(2) { 1 } else { 4 });
     assert!(matches!(refused, Err(PinError::NoFreeCore { node: NodeId(2), .. })));
-    let old = Image::default().apply(&[MetadataRecord::FeatureLevel { level: 14 }]);
-    assert_eq!(pins::pin(&old, topic, 1, |_| 4), Err(PinError::Level { level: 14 }));
 }
 
 #[test]

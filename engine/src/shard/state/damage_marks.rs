@@ -86,16 +86,6 @@ impl Partition {
         read
     }
 
-    /// Removes the marks whose damaged offsets are all below the log start, because no repair will
-    /// clear them.
-    pub fn forget_deleted_damage(&self) {
-        let log_start = self.status().log_start;
-        self.marks.borrow_mut().retain(|_, mark| {
-            let last = mark.offsets.as_ref().and_then(|offsets| offsets.last());
-            last.is_none_or(|last| last.end > log_start)
-        });
-    }
-
     /// The first offset of its first damaged segment.
     pub(in crate::shard) fn damaged_from(&self) -> Option<Offset> {
         self.forget_replaced_marks();

@@ -3,13 +3,10 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use millrace_cluster::{
-    group::{
-        Coordinator, GroupError,
-        classic::Group,
-        modern::{GroupType, Heartbeat, HeartbeatError, HeartbeatResult, MayDescribe, ModernGroup},
-    },
-    metadata::{CONSUMER_GROUPS_LEVEL, SHARE_GROUPS_LEVEL},
+use millrace_cluster::group::{
+    Coordinator, GroupError,
+    classic::Group,
+    modern::{GroupType, Heartbeat, HeartbeatError, HeartbeatResult, MayDescribe, ModernGroup},
 };
 
 use super::{Groups, GroupsDriver, machine::Response};
@@ -19,33 +16,11 @@ use crate::{
 };
 
 impl<P: Platform> GroupsDriver<P> {
-    /// Fails if the cluster's feature level is too low for groups of this type.
-    ///
-    /// # Errors
-    /// [`GroupError::ConsumerGroupsNotEnabled`] or [`GroupError::ShareGroupsNotEnabled`], if the
-    /// level is still too low after catching up with the quorum.
-    pub async fn check_enabled(&self, replication: &Replication<P>, of_type: GroupType) -> Result<(), GroupError> {
-        let (level, error) = match of_type {
-            // Heartbeats of streams groups have their own error.
-            GroupType::Classic | GroupType::Streams => return Ok(()),
-            GroupType::Consumer => (CONSUMER_GROUPS_LEVEL, GroupError::ConsumerGroupsNotEnabled),
-            GroupType::Share => (SHARE_GROUPS_LEVEL, GroupError::ShareGroupsNotEnabled),
-        };
-        self.has_level(replication, level).await.then_some(()).ok_or(error)
-    }
-
-    pub(super) async fn has_level(&self, replication: &Replication<P>, level: u16) -> bool {
-        let has_level = || replication.context.view().image.feature_level >= level;
-        // Clients give up if it is too low, and another node may have just raised it.
-        has_level() || (self.metadata().catch_up().await && has_level())
-    }
-
     /// Handles ConsumerGroupHeartbeat and ShareGroupHeartbeat, within the memory share of `user`.
     /// It sets the heartbeat's `settings`, and returns once the state in the response is committed.
     ///
     /// # Errors
-    /// The group type is not enabled, the coordinator is unavailable, the pattern is invalid, or
-    /// the group refuses the heartbeat.
+    /// The coordinator is unavailable, the pattern is invalid, or the group refuses the heartbeat.
     pub async fn member_heartbeat(
         &self,
         replication: &Rc<Replication<P>>,
@@ -53,11 +28,6 @@ impl<P: Platform> GroupsDriver<P> {
         may_describe: &MayDescribe,
         mut heartbeat: Heartbeat,
     ) -> HeartbeatResult {
-        let of_type = match heartbeat.is_share {
-            true => GroupType::Share,
-            false => GroupType::Consumer,
-        };
-        self.check_enabled(replication, of_type).await?;
         let mut groups = self.find_or_create(replication, &heartbeat.group).await?;
         if let Some(text) = &heartbeat.pattern
             && heartbeat.member_epoch >= 0

@@ -30,7 +30,6 @@ impl<P: Platform> GroupsDriver<P> {
         replication: &Rc<Replication<P>>,
         group: &str,
     ) -> Result<Vec<(Uuid, Vec<i32>)>, GroupError> {
-        self.check_enabled(replication, GroupType::Share).await?;
         let read = self.read_modern(replication, group, GroupType::Share, |_, share| {
             let view = replication.context.view();
             let existing = (share.initialized_topics()).filter(|(id, ..)| view.image.topic_by_id(id).is_some());
@@ -52,7 +51,6 @@ impl<P: Platform> GroupsDriver<P> {
         group: &str,
         starts: Vec<(PartitionKey, Offset)>,
     ) -> Result<Vec<Result<(), StateError>>, GroupError> {
-        self.check_enabled(replication, GroupType::Share).await?;
         let mut topics: Vec<Uuid> = starts.iter().map(|(key, _)| key.topic).collect();
         topics.sort_unstable();
         topics.dedup();

@@ -2,14 +2,11 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use millrace_cluster::{
-    group::{
-        Coordinator, GroupError,
-        classic::Group,
-        modern::{HeartbeatError, StreamsError, StreamsGroup, StreamsHeartbeat, StreamsResponse},
-        streams::{Layout, NotReady},
-    },
-    metadata::STREAMS_LEVEL,
+use millrace_cluster::group::{
+    Coordinator, GroupError,
+    classic::Group,
+    modern::{HeartbeatError, StreamsError, StreamsGroup, StreamsHeartbeat, StreamsResponse},
+    streams::{Layout, NotReady},
 };
 
 use super::{GroupsDriver, machine::Response, members::written};
@@ -29,9 +26,6 @@ impl<P: Platform> GroupsDriver<P> {
         hangup: &Hangup,
     ) -> Result<StreamsResponse, StreamsError> {
         let context = &replication.context;
-        if !self.has_level(replication, STREAMS_LEVEL).await {
-            return Err(StreamsError::NotEnabled);
-        }
         if let Some(topology) = &heartbeat.topology {
             // An application fails after these statuses, and another node may have just created its topics.
             let layout = Layout::of(topology, &context.view().image);

@@ -4,7 +4,6 @@
 
 use std::rc::Rc;
 
-use millrace_cluster::metadata::TRANSACTIONS_LEVEL;
 use millrace_engine::{Offset, host::Host, shard::Partition};
 
 use super::{Instance, PATIENCE, Record, StateMachine, log::is_refusal};
@@ -124,10 +123,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             self.key
         );
         self.context().engine.delete_records(log, start).await?;
-        // Followers of older builds do not report their log start offset.
-        if self.snapshot_due.get() == SnapshotDue::Now
-            && self.context().view().image.feature_level >= TRANSACTIONS_LEVEL
-        {
+        if self.snapshot_due.get() == SnapshotDue::Now {
             self.wait_deleted(start).await?;
         }
         Ok(())

@@ -17,10 +17,7 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::{
     group::positions::Tally,
-    metadata::{
-        LARGE_SHARE_STATE_LEVEL,
-        record::{decode, encode},
-    },
+    metadata::record::{decode, encode},
     share::state::{
         Coordinator, ShareKey, StateError, Summary,
         calls::{Operation, Request, Response},
@@ -42,7 +39,6 @@ use crate::{
         calls::Channel,
         services::{LinuxQuic, Platform},
     },
-    share::store::check_enabled,
 };
 
 /// The state of share partitions may take a node's memory divided by this.
@@ -85,12 +81,9 @@ impl<P: Platform> ShareCoordinator<P> {
         });
         let weak = Rc::downgrade(&coordinator);
         context.on_new_view(move |_, view| {
-            if let (Some(coordinator), Ok(())) = (weak.upgrade(), check_enabled(&view.image)) {
+            if let Some(coordinator) = weak.upgrade() {
                 let shard = coordinator.replication.context.shard;
                 (coordinator.empty).set_bytes_max(memory_of_shard(view, shard, Machine::TOPIC, of_node));
-                if view.image.feature_level >= LARGE_SHARE_STATE_LEVEL {
-                    coordinator.empty.allow_large_states();
-                }
                 coordinator.follow();
                 coordinator.sweep_soon();
             }

@@ -181,7 +181,7 @@ impl<P: Platform> Transactions<P> {
         let find = || coordinating(&self.replication.context.view().image, &call.transactional_id);
         let coordinator = match find() {
             Ok(coordinator) => coordinator,
-            // Another node may have just created the topic, or raised the feature level.
+            // Another node may have just created the topic.
             Err(_) if self.first_shard().catch_up().await => find().map_err(|error| match error {
                 TransactionError::NotCoordinator => TransactionError::UnknownProducer,
                 other => other,

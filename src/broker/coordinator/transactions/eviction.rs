@@ -9,10 +9,7 @@ use std::{
     time::Duration,
 };
 
-use millrace_cluster::{
-    metadata::RECOVERY_LEVEL,
-    transaction::{TransactionError, records},
-};
+use millrace_cluster::transaction::{TransactionError, records};
 use millrace_engine::{
     host::Host,
     kafka_batch::NewRecord,
@@ -47,17 +44,8 @@ impl Default for Evictions {
 }
 
 impl<P: Platform> Transactions<P> {
-    /// Whether the feature level allows evictions. An older coordinator would not fence the
-    /// producers of evicted ids.
-    fn may_evict(&self) -> bool {
-        self.replication.context.view().image.feature_level >= RECOVERY_LEVEL
-    }
-
     /// Evicts ids until the new `id` of `user` fits in memory. Gives up at the uptime `until`.
     pub(super) async fn make_room(&self, id: &str, user: &Arc<str>, until: Duration) -> Result<(), TransactionError> {
-        if !self.may_evict() {
-            return Err(TransactionError::NoRoom);
-        }
         let context = &self.replication.context;
         let _turn = self.evictions.turn.acquire(1).await;
         let (mut bytes, mut failed) = (ROUND_BYTES_MIN, BTreeSet::new());
@@ -135,10 +123,7 @@ impl<P: Platform> Transactions<P> {
     /// The memory of the ids that cannot be evicted and that of the partitions in transactions,
     /// each with the limit at which requests may be refused.
     pub(crate) fn usage(&self) -> [Usage; 2] {
-        let mut ids = self.empty.id_usage(self.replication.context.monotonic_ms());
-        if !self.may_evict() {
-            ids.used = self.totals().bytes as u64;
-        }
+        let ids = self.empty.id_usage(self.replication.context.monotonic_ms());
         [ids, self.empty.partition_usage()]
     }
 }

@@ -16,7 +16,7 @@ use millrace_engine::{
     sync::concurrently,
 };
 
-use super::{Ids, Machine, Transactions, check_enabled, pause::Running};
+use super::{Ids, Machine, Transactions, pause::Running};
 use crate::replication::partition_operations::append;
 use crate::{
     error::BrokerError,
@@ -60,7 +60,6 @@ impl<P: Platform> Transactions<P> {
     /// The marker cannot be appended, or is not committed in time. It may still be committed.
     pub async fn write_marker(&self, key: PartitionKey, marker: Marker) -> Result<(), BrokerError> {
         let (replication, view) = (&self.replication, self.replication.context.view());
-        check_enabled(&view.image)?;
         let (topic, partition) = (view.image.find(&key.topic, key.partition)).ok_or(BrokerError::UnknownPartition)?;
         self.gates.note_marker(key, &marker);
         if topic.name == OFFSETS_TOPIC {

@@ -19,7 +19,7 @@ use std::{cell::OnceCell, rc::Rc};
 
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
-    metadata::{Image, TRANSACTIONS_LEVEL},
+    metadata::Image,
     transaction::{Coordinator, Filter, Producer, Request, Totals, Transaction, TransactionConfig, TransactionError},
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, ProducerId, host::Host, kafka_batch::Marker};
@@ -77,22 +77,11 @@ pub struct Transactions<P: Platform = LinuxQuic> {
     late_markers: LogRateLimiter,
 }
 
-/// Fails below the feature level of transactions.
-///
-/// # Errors
-/// [`TransactionError::NotEnabled`] if the level in `image` is too low.
-pub fn check_enabled(image: &Image) -> Result<(), TransactionError> {
-    (image.feature_level >= TRANSACTIONS_LEVEL)
-        .then_some(())
-        .ok_or(TransactionError::NotEnabled)
-}
-
 /// The partition whose leader coordinates a transactional id.
 ///
 /// # Errors
-/// Transactions are not enabled, or their topic is not in this metadata.
+/// Their topic is not in this metadata.
 pub fn coordinating(image: &Image, id: &str) -> Result<PartitionKey, TransactionError> {
-    check_enabled(image)?;
     let topic = (image.topic(TRANSACTIONS_TOPIC)).ok_or(TransactionError::NotCoordinator)?;
     Ok(topic.key(partition_of(id, topic.partitions.len())))
 }
@@ -121,7 +110,7 @@ impl<P: Platform> Transactions<P> {
         });
         let weak = Rc::downgrade(&transactions);
         context.on_new_view(move |_, view| {
-            if let (Some(transactions), Ok(())) = (weak.upgrade(), check_enabled(&view.image)) {
+            if let Some(transactions) = weak.upgrade() {
                 let shard = transactions.replication.context.shard;
                 (transactions.empty).set_memory_max(memory_of_shard(view, shard, TRANSACTIONS_TOPIC, of_node));
                 transactions.follow();
@@ -203,9 +192,6 @@ impl<P: Platform> Transactions<P> {
         describe: impl Fn(&str, &Transaction) -> T,
     ) -> Result<Vec<T>, TransactionError> {
         let mut listed = Vec::new();
-        if check_enabled(&self.replication.context.view().image).is_err() {
-            return Ok(listed);
-        }
         let all = self.runtime.get_all(&self.replication).await;
         for ids in all.map_err(|_| TransactionError::Loading)? {
             let note = |id: &str, transaction: &Transaction| {

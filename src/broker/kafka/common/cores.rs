@@ -1,10 +1,10 @@
 //! The administrative commands about cores: what each core of a node does, pins, and the end of manual moves.
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 use millrace_cluster::{
     cores::pins,
-    metadata::{Image, MetadataRecord, NodeId, PINS_LEVEL, TopicImage},
+    metadata::{Image, MetadataRecord, NodeId, TopicImage},
 };
 use millrace_engine::{PartitionKey, host::Host};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ impl Arguments for CoresQuery {
 pub struct NodeCores {
     /// The version of the metadata that all cores have.
     pub version: u64,
-    /// Manual moves outlast a restart.
+    /// Manual moves outlast a restart. Only the previous release can say no.
     pub stores_moves: bool,
     /// Clients can connect to a core of their choice.
     pub has_endpoints: bool,
@@ -111,13 +111,9 @@ pub struct Changed {
 
 impl NodeCores {
     pub(crate) async fn of<P: NodePlatform>(node: &Rc<Node<P>>, query: CoresQuery) -> Result<Self, Stopping> {
-        let kept = |n: Rc<Node<P>>| async move { n.coordinator().core_transfers.kept_in_memory() };
-        let kept = Arc::new(node.router.call(node, 0, kept).await?);
         let (view, reserved) = (node.context.view(), node.context.reserved());
-        let ask = move |n: Rc<Node<P>>, _: Vec<()>| {
-            let kept = Arc::clone(&kept);
-            async move { vec![CoreState::of(&n.context, &kept, query.has_load).await] }
-        };
+        let ask =
+            move |n: Rc<Node<P>>, _: Vec<()>| async move { vec![CoreState::of(&n.context, query.has_load).await] };
         let shards = (0..node.router.shards()).map(|shard| (shard, ())).collect();
         let states = node.router.scatter(node, shards, ask).await;
         let states: Vec<_> = states.into_iter().collect::<Result<_, _>>()?;
@@ -131,7 +127,7 @@ impl NodeCores {
                 .iter()
                 .map(|(version, _)| *version)
                 .fold(view.image.version, u64::min),
-            stores_moves: view.image.feature_level >= PINS_LEVEL,
+            stores_moves: true,
             has_endpoints: node.context.settings().core_endpoints,
             pins: pins.collect(),
             cores: states.into_iter().map(|(_, state)| state).collect(),
@@ -145,7 +141,7 @@ fn name_of(image: &Image, topic: &Uuid) -> String {
 
 impl CoreState {
     /// That of this shard, with the version of its metadata.
-    async fn of(context: &Context<impl Host>, kept: &BTreeMap<PartitionKey, usize>, has_load: bool) -> (u64, Self) {
+    async fn of(context: &Context<impl Host>, has_load: bool) -> (u64, Self) {
         let mut state = Self::default();
         if has_load {
             state.load = Some(CoreLoad::measure(context).await);
@@ -162,11 +158,7 @@ impl CoreState {
                 };
                 state.leaders += usize::from(partition.leader == Some(view.me));
                 state.strays += usize::from(!reserved.permits(&key.topic, here));
-                let kept_on = match view.image.feature_level >= PINS_LEVEL {
-                    true => pins::kept_on(&view.image, key, view.me),
-                    false => kept.get(&key).copied(),
-                };
-                if kept_on == Some(here) {
+                if pins::kept_on(&view.image, key, view.me) == Some(here) {
                     state.kept.push((topic.name.clone(), key.partition));
                 }
             }

@@ -102,17 +102,13 @@ pub(in crate::kafka) async fn describe<T: Send + 'static>(
     let asked = ids.clone();
     let found = service.router.call(service, 0, move |service| async move {
         let (groups, replication) = (&service.node.coordinator().groups, &service.replication);
-        let enabled = groups.check_enabled(replication, of_type).await;
         let (mut found, mut bytes_left) = (Vec::with_capacity(asked.len()), SUBSCRIPTION_BYTES_MAX);
         for id in asked {
             let look = |group: &Group, modern: &ModernGroup| {
                 bytes_left = without_subscriptions(bytes_left, modern).ok_or_else(too_large)?;
                 Ok(describe(group, modern, &service.context.view().image))
             };
-            let read = match enabled {
-                Ok(()) => groups.read_modern(replication, &id, of_type, look).await,
-                Err(error) => Err(error),
-            };
+            let read = groups.read_modern(replication, &id, of_type, look).await;
             found.push(read.unwrap_or_else(|error| Err(refusal(error, &id, of_type))));
         }
         found

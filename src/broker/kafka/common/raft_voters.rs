@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::{
     kafka::{errors::Failure, service::Service},
-    node::{controller::propose_on, services::NodePlatform, upkeep},
+    node::{controller::propose_on, services::NodePlatform},
 };
 
 /// Time between two looks at Raft's voters.
@@ -44,7 +44,7 @@ pub async fn record(
     propose_on(&service.node, false, move |node, image| {
         let mut records = members::set_voter(image, voter, directory, votes)?;
         records.extend(voters::choice(image, voter, votes));
-        if !votes && upkeep::keeps_voters(node, image) {
+        if !votes && node.context.settings().auto_voters_enable {
             records.extend(voters::fill(&image.apply(&records)));
         }
         if !votes {

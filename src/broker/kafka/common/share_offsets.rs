@@ -1,36 +1,19 @@
 //! Common code of the APIs for the offsets of share groups.
 
-use std::rc::Rc;
-
 use millrace_cluster::group::GroupError;
 use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
-use super::topics::catch_up;
-use crate::{
-    kafka::{errors::Failure, service::Service},
-    node::services::NodePlatform,
-    shard::view::View,
-    share::store::check_enabled,
-};
+use crate::{kafka::errors::Failure, shard::view::View};
 
-/// Fails unless the cluster has share groups, and `group` can be the id of one.
+/// Fails unless `group` can be the id of a share group.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION if the feature level is too low, or INVALID_GROUP_ID if the id is empty.
-pub fn check(view: &View, group: &str) -> Result<(), Failure> {
-    check_enabled(&view.image)?;
+/// INVALID_GROUP_ID if the id is empty.
+pub fn check(group: &str) -> Result<(), Failure> {
     match group.is_empty() {
         true => Err(GroupError::InvalidGroupId.into()),
         false => Ok(()),
-    }
-}
-
-/// Catches up with the quorum if this node's metadata has share groups disabled, because another
-/// node may have just raised the feature level.
-pub async fn learn_level(service: &Rc<Service<impl NodePlatform>>) {
-    if check_enabled(&service.context.view().image).is_err() {
-        catch_up(service).await;
     }
 }
 

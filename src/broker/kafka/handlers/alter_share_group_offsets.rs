@@ -60,8 +60,7 @@ async fn alter(
     user: Arc<str>,
     mut request: AlterShareGroupOffsetsRequest,
 ) -> Result<Vec<AlterShareGroupOffsetsResponseTopic>, Failure> {
-    share_offsets::learn_level(service).await;
-    share_offsets::check(&service.context.view(), &request.group_id)?;
+    share_offsets::check(&request.group_id)?;
     repeats::keep_last(
         &mut request.topics,
         |t| &mut t.partitions,

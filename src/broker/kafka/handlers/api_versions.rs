@@ -88,7 +88,7 @@ pub fn handle(
             max_version,
         });
     let finalized = std::iter::once((LEVEL, level as i16))
-        .chain(DERIVED.iter().filter(|d| level >= d.level).map(|d| (d.name, d.version)))
+        .chain(DERIVED.iter().map(|d| (d.name, d.version)))
         .map(|(name, version)| FinalizedFeatureKey {
             name: ByteString::from_static(name),
             min_version_level: version,

@@ -9,7 +9,7 @@ use std::{
 
 use millrace_cluster::{
     controller::{deletions, history},
-    metadata::{Image, PROOF_LEVEL},
+    metadata::Image,
     replica::cuts::EpochEnds,
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
@@ -158,9 +158,6 @@ fn check(
 
 /// Stores the offsets in the metadata, in as few changes as possible. A deletion that is not stored fails.
 async fn decide(node: &Rc<Node<impl NodePlatform>>, wanted: &mut [Result<Deletion, Failure>]) {
-    if node.context.view().image.feature_level < PROOF_LEVEL {
-        return;
-    }
     let (mut results, mut items) = (Vec::new(), Vec::new());
     for result in wanted {
         // The catalog of a tiered partition has its log start.

@@ -39,8 +39,7 @@ async fn delete(
     service: &Rc<Service<impl NodePlatform>>,
     mut request: DeleteShareGroupOffsetsRequest,
 ) -> Result<Vec<DeleteShareGroupOffsetsResponseTopic>, Failure> {
-    share_offsets::learn_level(service).await;
-    share_offsets::check(&service.context.view(), &request.group_id)?;
+    share_offsets::check(&request.group_id)?;
     if request.topics.is_empty() {
         return Ok(Vec::new());
     }

@@ -34,7 +34,6 @@ pub async fn handle(
     mut request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
     repeats::leave_out(&mut request.groups, |group| group.group_id.clone());
-    share_offsets::learn_level(service).await;
     let mut groups = Vec::with_capacity(request.groups.len());
     for wanted in request.groups {
         let mut group = DescribeShareGroupOffsetsResponseGroup::default();
@@ -84,7 +83,7 @@ async fn describe(
     named: Option<Vec<Wanted>>,
     has_lag: bool,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Failure> {
-    share_offsets::check(&service.context.view(), group)?;
+    share_offsets::check(group)?;
     let (view, wanted) = match named {
         Some(named) => {
             let topics = named.iter().map(|topic| (&*topic.topic_name, Uuid::nil()));

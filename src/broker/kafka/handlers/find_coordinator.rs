@@ -9,39 +9,24 @@ use millrace_net::kafka::{
     errors::ResponseError,
     messages::{FindCoordinatorRequest, FindCoordinatorResponse, find_coordinator::Coordinator},
 };
-use uuid::Uuid;
 
 use crate::{
-    coordinator::{groups::partition_of, transactions::check_enabled},
+    coordinator::groups::partition_of,
     kafka::{
-        common::{create, repeats, topics::view_for},
+        common::{create, repeats},
         errors::Failure,
         service::{Peer, Service, endpoints::Endpoint},
     },
     node::services::NodePlatform,
     shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC},
-    share::store,
 };
 
 /// The topic of a type of coordinator.
-async fn topic_of(
-    service: &Rc<Service<impl NodePlatform>>,
-    version: i16,
-    key_type: i8,
-) -> Result<&'static str, Failure> {
+fn topic_of(version: i16, key_type: i8) -> Result<&'static str, Failure> {
     match key_type {
         0 => Ok(OFFSETS_TOPIC),
-        1 => {
-            // Another node may have just raised the feature level.
-            let view = view_for(service, [(TRANSACTIONS_TOPIC, Uuid::nil())].into_iter()).await;
-            check_enabled(&view.image)?;
-            Ok(TRANSACTIONS_TOPIC)
-        }
-        2 if version >= 6 => {
-            let view = view_for(service, [(SHARE_STATE_TOPIC, Uuid::nil())].into_iter()).await;
-            store::check_enabled(&view.image)?;
-            Ok(SHARE_STATE_TOPIC)
-        }
+        1 => Ok(TRANSACTIONS_TOPIC),
+        2 if version >= 6 => Ok(SHARE_STATE_TOPIC),
         _ => Err(Failure::new(
             ResponseError::InvalidRequest,
             format!("version {version} of FindCoordinator has no coordinators of type {key_type}"),
@@ -83,7 +68,7 @@ pub async fn handle(
     peer: &Peer,
     mut request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let topic = topic_of(service, version, request.key_type).await;
+    let topic = topic_of(version, request.key_type);
     if version >= 4 {
         repeats::leave_out(&mut request.coordinator_keys, Clone::clone);
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());

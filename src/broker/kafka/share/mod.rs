@@ -10,11 +10,7 @@ pub(crate) mod watch;
 use std::{rc::Rc, sync::Arc};
 
 use bytestring::ByteString;
-use millrace_cluster::{
-    group::GroupError,
-    metadata::SHARE_GROUPS_LEVEL,
-    share::partition::{AcknowledgeError, Holder},
-};
+use millrace_cluster::share::partition::{AcknowledgeError, Holder};
 use millrace_engine::PartitionKey;
 use millrace_net::kafka::errors::ResponseError;
 use uuid::Uuid;
@@ -33,16 +29,13 @@ use crate::{
 /// The session that a request names.
 ///
 /// # Errors
-/// Share groups are not enabled, or an id is missing.
+/// An id is missing.
 pub fn identify(
     service: &Service<impl NodePlatform>,
     peer: &Peer,
     group: Option<&ByteString>,
     member: Option<&ByteString>,
 ) -> Result<SessionKey, Failure> {
-    if service.context.view().image.feature_level < SHARE_GROUPS_LEVEL {
-        return Err(GroupError::ShareGroupsNotEnabled.into());
-    }
     let id = |id: Option<&ByteString>, what| match id {
         Some(id) if !id.is_empty() => Ok(Arc::from(&**id)),
         _ => Err(invalid(format!("the request has no {what} id"))),

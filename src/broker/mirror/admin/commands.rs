@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, rc::Rc};
 
 use millrace_cluster::{
     controller::{held_names::release_one, topics},
-    metadata::{MIRROR_LEVEL, STAGES_LEVEL, rows},
+    metadata::rows,
 };
 use millrace_engine::host::Host;
 use serde::Serialize;
@@ -45,11 +45,10 @@ fn json(response: impl Serialize) -> Value {
 
 async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, command: Command) -> Result<Value, MirrorError> {
     let caught_up = mirrors.node.coordinator().controller.catch_up(&mirrors.node).await;
-    let (name, level) = (&*command.name, mirrors.context.view().image.feature_level);
+    let name = &*command.name;
     match command.action {
         Action::Status => status::of(mirrors, name).await.map(json),
         _ if caught_up != CaughtUp::Yes => Err(MirrorError::not_yet("the metadata quorum does not respond")),
-        _ if let Err(error) = MirrorError::check_level(level, MIRROR_LEVEL, "mirrors") => Err(error),
         Action::Create { spec, is_dry_run } => create::create(mirrors, name, spec, is_dry_run).await.map(json),
         Action::Pause => pause(mirrors, name).await.map(|_| Value::Null),
         Action::Resume => resume(mirrors, name).await.map(json),
@@ -79,13 +78,10 @@ async fn run<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, command: Command) -> Res
             cluster_id,
             topics,
             version,
-        } => {
-            MirrorError::check_level(level, STAGES_LEVEL, "stages")?;
-            match topics.is_empty() {
-                true => Ok(json(topics)),
-                false => (freeze::freeze(mirrors, (name, &cluster_id, version), topics, None).await).map(json),
-            }
-        }
+        } => match topics.is_empty() {
+            true => Ok(json(topics)),
+            false => (freeze::freeze(mirrors, (name, &cluster_id, version), topics, None).await).map(json),
+        },
         Action::Thaw {
             cluster_id,
             kept,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_client::ResponseError;
 use millrace_cluster::{
     controller::topics::Defaults,
-    metadata::{Image, MetadataRecord, SAFE_DEFAULTS_LEVEL, STAGES_LEVEL, rows},
+    metadata::{Image, MetadataRecord, SAFE_DEFAULTS_LEVEL, rows},
 };
 use millrace_engine::host::Host;
 use millrace_net::kafka::messages::DescribeClientQuotasRequest;
@@ -57,13 +57,6 @@ pub(in crate::mirror) async fn create<P: NodePlatform>(
     is_dry_run: bool,
 ) -> Result<Plan, MirrorError> {
     check_spec(&spec)?;
-    if !spec.excluded_groups.is_empty() {
-        MirrorError::check_level(
-            mirrors.context.view().image.feature_level,
-            STAGES_LEVEL,
-            "excluded groups",
-        )?;
-    }
     let before = mirrors.link(name).ok();
     match &before {
         Some(link) if matches!(link.phase, Phase::Copying | Phase::Paused) => {}
@@ -97,7 +90,7 @@ pub(in crate::mirror) async fn create<P: NodePlatform>(
         None => {
             let (own, source) = (spec.keep_ms, None);
             let link = Link::new(spec, plan.cluster_id.clone(), Phase::Copying);
-            Keeps { own, source }.store(&mirrors.context.view().image, link)
+            Keeps { own, source }.store(link)
         }
     };
     mirrors.replace(name, before.as_deref(), Some(&link)).await?;
@@ -150,7 +143,7 @@ async fn plan<P: NodePlatform>(
 ) -> Result<Plan, MirrorError> {
     let view = mirrors.context.view();
     let selection = Selection::of(spec)?.without(stored::moved_names(&view.image, name));
-    let selection = selection.without_descriptions(&view.image);
+    let selection = selection.without_descriptions();
     let survey = Survey::take(source, (name, known_id), &selection, &Copied::all(&view.image, name)).await?;
     check_other_cluster(&view.image, &survey.cluster_id)?;
     source.check_apis().await?;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use millrace_cluster::metadata::{Image, STAGES_LEVEL, mirror::WriteGuard, rows};
+use millrace_cluster::metadata::{Image, mirror::WriteGuard, rows};
 use uuid::Uuid;
 
 use super::{
@@ -36,7 +36,7 @@ pub(super) fn admit(image: &Image, (name, cluster_id, version): Sender<'_>) -> R
         return Err(MirrorError::Overtaken { name: name.into() });
     }
     Ok(Link {
-        peer_version: version.or(latest).filter(|_| image.feature_level >= STAGES_LEVEL),
+        peer_version: version.or(latest),
         ..Link::new(Spec::default(), cluster_id.into(), Phase::Frozen)
     })
 }

@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
 };
 
-use millrace_cluster::metadata::{Image, MetadataRecord, STAGES_LEVEL, rows};
+use millrace_cluster::metadata::{Image, MetadataRecord, rows};
 use millrace_layout::TOPIC as DESCRIPTIONS;
 use uuid::Uuid;
 
@@ -79,7 +79,7 @@ pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Resu
             .topic(topic)
             .is_some_and(|topic| image.mirrored().mirror_of(&topic.id).is_none())
     };
-    let adds_descriptions = image.feature_level >= STAGES_LEVEL && is_own(DESCRIPTIONS);
+    let adds_descriptions = is_own(DESCRIPTIONS);
     Ok(History {
         adds_descriptions,
         current_ms: topics
@@ -137,7 +137,7 @@ pub(super) async fn reverse<P: NodePlatform>(
         )));
     }
     let promoted = BTreeSet::from_iter(history.topics.iter().map(|(ends, ..)| ends.name.clone()));
-    let selection = Selection::of(&history.spec)?.without_descriptions(&view.image);
+    let selection = Selection::of(&history.spec)?.without_descriptions();
     let is_reversed = mirrors
         .link(name)
         .is_ok_and(|link| link.phase.has_copies() && link.cluster_id == cluster_id);
@@ -156,11 +156,7 @@ pub(super) async fn reverse<P: NodePlatform>(
             since_ms: None,
             ..history.spec
         };
-        let level = view.image.feature_level;
-        if !spec.excluded_groups.is_empty() {
-            MirrorError::check_level(level, STAGES_LEVEL, "excluded groups")?;
-        }
-        if history.adds_descriptions && level >= STAGES_LEVEL {
+        if history.adds_descriptions {
             spec.excluded.pop();
         }
         let mut frozen = BTreeSet::from_iter(
@@ -178,7 +174,7 @@ pub(super) async fn reverse<P: NodePlatform>(
         let mut link = Link::new(spec, cluster_id.into(), Phase::Copying);
         if let Some(theirs) = history.keeps {
             let (own, source) = (theirs.source, theirs.own);
-            link = Keeps { own, source }.store(&view.image, link);
+            link = Keeps { own, source }.store(link);
         }
         turn(
             mirrors,
@@ -203,7 +199,7 @@ pub(super) async fn reverse<P: NodePlatform>(
         topic.failed.iter().map(note).collect::<Vec<_>>()
     };
     let mut notes = Vec::from_iter(Copied::all(image, name).into_iter().flat_map(failed));
-    notes.extend(keep::note(image, &link));
+    notes.extend(keep::note(&link));
     notes.extend(left_behind((&view.image, image), name, &selection));
     Ok(switch_of(mirrors, (name, None), notes))
 }
@@ -327,11 +323,9 @@ async fn turn<P: NodePlatform>(
         records.push(rows::SWITCH_OFFSETS.of(topic.id).set(&switch.end_offsets));
         let own_ends = ours.get(&switch.name).ok_or_else(deleted)?.iter();
         let ends = own_ends.zip(switch.end_offsets.iter().chain(std::iter::repeat(&0)));
-        if image.feature_level >= STAGES_LEVEL {
-            let checked_ends = ends.clone().map(|(end, shared)| *end.max(shared));
-            records.push(Reversal::record(topic, checked_ends));
-            records.push(rows::REVERSED_MS.of(topic.id).set(wall_ms));
-        }
+        let checked_ends = ends.clone().map(|(end, shared)| *end.max(shared));
+        records.push(Reversal::record(topic, checked_ends));
+        records.push(rows::REVERSED_MS.of(topic.id).set(wall_ms));
         for (index, (end, shared)) in (0_u32..).zip(ends) {
             if end > shared {
                 let extra = *shared..*end;

@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 
 use millrace_cluster::{
     access::acl::Acl,
-    metadata::{
-        STAGES_LEVEL,
-        rows::{self, Codec, True},
-    },
+    metadata::rows::{self, Codec, True},
 };
 
 use crate::{
@@ -49,7 +46,7 @@ pub(super) async fn settle<P: NodePlatform>(
         moving.readers = readers;
     }
     let view = mirrors.context.view();
-    if mirrors.access.is_on && view.image.feature_level >= STAGES_LEVEL {
+    if mirrors.access.is_on {
         let changes = moving.rows(&view.image, mirrors.access.allows_without_acl);
         let stored = mirrors.change_each(name, link, changes, |_, image, (id, right, is_held)| {
             let row = (rows::MOVED_RIGHT.of(*id).at(right.clone())).set_or_remove(is_held.then_some(True));
@@ -76,9 +73,6 @@ pub(super) async fn adopt<P: NodePlatform>(
     copied: &[String],
 ) -> Result<(), MirrorError> {
     let view = mirrors.context.view();
-    if view.image.feature_level < STAGES_LEVEL {
-        return Ok(());
-    }
     let copied = copied.iter().filter_map(|text| <Acl as Codec>::read(text)).collect();
     let changes = steward::site(mirrors, &view.image, name).adoptions(&copied);
     MirrorError::all(&steward::change_acls(mirrors, (name, link), &view.image, changes).await)

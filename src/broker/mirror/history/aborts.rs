@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use millrace_cluster::metadata::{Image, MetadataRecord, STAGES_LEVEL, rows};
+use millrace_cluster::metadata::{Image, MetadataRecord, rows};
 use millrace_engine::PartitionKey;
 
 /// Failovers of a partition whose markers are remembered. `verify` reports those of earlier ones as a difference.
@@ -28,11 +28,9 @@ pub(in crate::mirror) fn end_after(image: &Image, key: PartitionKey, switch: i64
     (last.start == switch).then_some(last.end)
 }
 
-/// The record that adds a range, if the feature level has a row for it.
+/// The record that adds a range, if the topic exists.
 pub(in crate::mirror) fn add(image: &Image, key: PartitionKey, range: Range<i64>) -> Option<MetadataRecord> {
-    image
-        .topic_by_id(&key.topic)
-        .filter(|_| image.feature_level >= STAGES_LEVEL)?;
+    image.topic_by_id(&key.topic)?;
     let mut all = ranges(image, key);
     all.retain(|earlier| earlier.end <= range.start);
     all.push(range);

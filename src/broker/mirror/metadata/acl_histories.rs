@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 use millrace_cluster::{
     access::acl::{ANY, Acl, Acls, Decision, Operation, PatternType, Permission, ResourceType, Subject},
-    metadata::{Image, MetadataRecord, NodeId, PartitionImage, STAGES_LEVEL, rows},
+    metadata::{Image, MetadataRecord, NodeId, PartitionImage, rows},
 };
 use uuid::Uuid;
 
@@ -94,7 +94,7 @@ struct Cluster {
 
 impl Cluster {
     fn new(is_open: bool) -> Self {
-        let image = Image::default().apply(&[MetadataRecord::FeatureLevel { level: STAGES_LEVEL }]);
+        let image = Image::default();
         Self { image, is_open }
     }
 

@@ -325,8 +325,6 @@ mod tests {
     use Permission::{Allow, Deny};
     use ResourceType::{Cluster, Group, Topic};
 
-    use millrace_cluster::metadata::MIRROR_LEVEL;
-
     use super::*;
 
     /// A name that ends with `+` is a prefix.
@@ -405,7 +403,7 @@ mod tests {
             image.apply(&change.records(image, "dr", is_open).expect("it is valid"))
         };
         let all = |image: &Image| Vec::from_iter(image.acls().iter().cloned());
-        let empty = Image::default().apply(&[MetadataRecord::FeatureLevel { level: MIRROR_LEVEL }]);
+        let empty = Image::default();
         let (last, stand_in) = (
             acl(Allow, "ann", Group, "app+"),
             placeholder(Group, PatternType::Prefixed, "app"),

@@ -15,7 +15,6 @@ use millrace_client::ResponseError;
 use millrace_cluster::{
     access::acl::{ANY, ANYONE, AclFilter, Operation, PatternFilter, Permission, ResourceType},
     controller::topics::{self, NewTopic},
-    metadata::STAGES_LEVEL,
 };
 use millrace_engine::{PartitionKey, host::Host};
 use millrace_layout::{DESCRIPTION_BYTES_MAX, LayoutId, TOPIC};
@@ -157,7 +156,7 @@ async fn original<P: NodePlatform>(
         Some(topic) => view.image.mirrored().mirror_of(&topic.id) == Some(name),
         None => selection.named.contains(TOPIC),
     };
-    if is_copy || selection.excludes(TOPIC) || view.image.feature_level < STAGES_LEVEL {
+    if is_copy || selection.excludes(TOPIC) {
         return Ok(Found::Nothing);
     }
     let topics = source.metadata(Some(cluster_id), Some(vec![TOPIC])).await?.topics;

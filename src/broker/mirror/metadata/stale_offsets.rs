@@ -10,7 +10,7 @@ use std::{
 
 use millrace_cluster::{
     group::{GroupError, classic::Group, coordinator::Coordinator},
-    metadata::{Image, STAGES_LEVEL, rows},
+    metadata::{Image, rows},
 };
 use millrace_engine::sync::concurrently;
 use millrace_net::kafka::messages::{FindCoordinatorRequest, list_groups::ListedGroup};
@@ -126,7 +126,7 @@ pub(in crate::mirror) async fn remove<P: NodePlatform>(
     (part, readers): (Part<'_>, &Readers),
 ) -> Result<Vec<String>, MirrorError> {
     let (view, selection) = (mirrors.context.view(), Selection::of(&link.spec)?);
-    let Some(offsets) = (view.image.topic(OFFSETS_TOPIC)).filter(|_| view.image.feature_level >= STAGES_LEVEL) else {
+    let Some(offsets) = view.image.topic(OFFSETS_TOPIC) else {
         return Ok(Vec::new());
     };
     let (subject, count) = ((name, Some(link.phase)), offsets.partitions.len());

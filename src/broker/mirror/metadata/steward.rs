@@ -350,7 +350,7 @@ pub(in crate::mirror) async fn follow<P: NodePlatform>(
         Some(_) => Selection::of(&Spec::default())?,
         None => Selection::of(&link.spec)?.without(stored::moved_names(&view.image, name)),
     };
-    let selection = selection.without_descriptions(&view.image);
+    let selection = selection.without_descriptions();
     let followed = Copied::of_part(&view.image, name, part);
     let mut survey = Survey::take(source, (name, Some(&link.cluster_id)), &selection, &followed).await?;
     let originals: BTreeSet<String> = survey.topics.iter().map(|topic| topic.name.clone()).collect();

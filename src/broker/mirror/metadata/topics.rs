@@ -9,7 +9,7 @@ use millrace_cluster::{
         size,
         topics::{self, Defaults, NewTopic},
     },
-    metadata::{ConfigResource, Image, MetadataRecord, STAGES_LEVEL},
+    metadata::{ConfigResource, Image, MetadataRecord},
 };
 use millrace_engine::host::Host;
 use millrace_net::kafka::messages::{
@@ -275,10 +275,6 @@ impl Original {
         mirror: &str,
         (id, now_ms): (Uuid, i64),
     ) -> Result<Vec<MetadataRecord>, MirrorError> {
-        if self.id.is_nil() {
-            // An older leader would append without a proof of continuity.
-            MirrorError::check_level(image.feature_level, STAGES_LEVEL, "sources without topic ids")?;
-        }
         let brokers = defaults.brokers.len() + awaited_founders(image).count();
         let replicas = i16::try_from(self.replicas.min(brokers)).unwrap_or(1);
         let topic = NewTopic {
@@ -354,7 +350,7 @@ impl Original {
         if self.partitions > copy.partitions.len() {
             let count = i32::try_from(self.partitions).unwrap_or(i32::MAX);
             records.extend(topics::grow(image, defaults, name, count, None).map_err(|e| about(e.into()))?);
-            records.extend(missing::due_all(image, copy.id, copy.partitions.len()..self.partitions));
+            records.push(missing::due_all(image, copy.id, copy.partitions.len()..self.partitions));
         }
         Ok(records)
     }

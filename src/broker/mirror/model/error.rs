@@ -18,15 +18,6 @@ const LISTED_MAX: usize = 20;
 
 #[derive(Clone, Debug, Error)]
 pub(in crate::mirror) enum MirrorError {
-    #[error(
-        "{what} need feature level {needed}, and the cluster has {level}: upgrade all brokers, and run \
-         `millrace cluster upgrade`"
-    )]
-    Level {
-        what: &'static str,
-        needed: u16,
-        level: u16,
-    },
     #[error("there is no mirror {name}: `millrace mirror status` lists all")]
     Unknown { name: String },
     #[error("mirror {name} is {phase}: {next}")]
@@ -135,13 +126,6 @@ impl MirrorError {
     pub(in crate::mirror) fn refused(reason: impl ToString) -> Self {
         let reason = reason.to_string();
         Self::Refused { reason }
-    }
-
-    /// Fails if the cluster's feature `level` is below the one that `what` needs, which is a plural.
-    pub(in crate::mirror) fn check_level(level: u16, needed: u16, what: &'static str) -> Result<(), Self> {
-        (level >= needed)
-            .then_some(())
-            .ok_or(Self::Level { what, needed, level })
     }
 
     /// The error of a command that does not fit a mirror's phase.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_cluster::metadata::{ConfigResource, Image, STAGES_LEVEL, rows};
+use millrace_cluster::metadata::{ConfigResource, rows};
 use millrace_engine::host::Host;
 use serde::{Deserialize, Serialize};
 
@@ -29,12 +29,10 @@ impl Keeps {
         })
     }
 
-    /// Puts them into a link. Below their feature level both clusters get the longer one, which deletes nothing.
-    pub(in crate::mirror) fn store(self, image: &Image, mut link: Link) -> Link {
-        (link.spec.keep_ms, link.source_keep_ms) = match image.feature_level >= STAGES_LEVEL {
-            true => (self.own, Some(self.source.unwrap_or(-1))),
-            false => (self.own.max(self.source), None),
-        };
+    /// Puts them into a link.
+    pub(in crate::mirror) fn store(self, mut link: Link) -> Link {
+        link.spec.keep_ms = self.own;
+        link.source_keep_ms = Some(self.source.unwrap_or(-1));
         link
     }
 }
@@ -94,18 +92,12 @@ pub(in crate::mirror) fn adjust<H: Host>(
 }
 
 /// What `--keep` means for a cluster that has just become the copy.
-pub(in crate::mirror) fn note(image: &Image, link: &Link) -> Option<String> {
+pub(in crate::mirror) fn note(link: &Link) -> Option<String> {
     let keep_ms = Keeps::of(link).map_or(link.spec.keep_ms, |keeps| keeps.source)?;
-    Some(match image.feature_level >= STAGES_LEVEL {
-        true => format!(
-            "the source has a --keep of {keep_ms} ms, and the copies hold all that it holds: check the room on the \
-             disks. Their own retention applies again after a promotion"
-        ),
-        false => format!(
-            "the copies get a retention.ms of at least {keep_ms} and no retention.bytes, because of --keep: set their \
-             retention again after a promotion. From feature level {STAGES_LEVEL} on it stays as it is"
-        ),
-    })
+    Some(format!(
+        "the source has a --keep of {keep_ms} ms, and the copies hold all that it holds: check the room on the disks. \
+         Their own retention applies again after a promotion"
+    ))
 }
 
 #[cfg(test)]

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use millrace_cluster::{
-    access::letter_topics::own_topic,
-    metadata::{Image, STAGES_LEVEL},
-};
+use millrace_cluster::access::letter_topics::own_topic;
 use regex_lite::{Regex, RegexBuilder};
 
 use super::{error::MirrorError, stored::Spec};
@@ -67,8 +64,8 @@ impl Selection {
     }
 
     /// Leaves out the topic of [descriptions](crate::mirror::metadata::descriptions), unless it is named. Call it last.
-    pub(in crate::mirror) fn without_descriptions(mut self, image: &Image) -> Self {
-        (self.moved).extend((image.feature_level >= STAGES_LEVEL).then(|| millrace_layout::TOPIC.to_owned()));
+    pub(in crate::mirror) fn without_descriptions(mut self) -> Self {
+        self.moved.insert(millrace_layout::TOPIC.to_owned());
         self
     }
 

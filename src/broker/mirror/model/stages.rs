@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_cluster::{
     access::letter_topics::own_topic,
-    metadata::{Image, MetadataRecord, STAGES_LEVEL, rows},
+    metadata::{Image, MetadataRecord, rows},
 };
 use uuid::Uuid;
 
@@ -56,7 +56,6 @@ pub(in crate::mirror) fn bundles(topics: &BTreeSet<String>, readers: &Readers) -
 
 /// The topics of a stage that are still in the mirror, with their dead letters.
 pub(in crate::mirror) fn unmoved(image: &Image, mirror: &str, stage: &Stage) -> Result<BTreeSet<String>, MirrorError> {
-    MirrorError::check_level(image.feature_level, STAGES_LEVEL, "stages")?;
     if !(1..=TOPICS_MAX).contains(&stage.topics.len()) {
         return Err(MirrorError::refused(format!(
             "a stage has from 1 to {TOPICS_MAX} topics: divide it, or promote all that is left without --topic"

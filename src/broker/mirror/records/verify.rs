@@ -131,7 +131,7 @@ pub(in crate::mirror) async fn uncopied<P: NodePlatform>(
     let metadata = source.metadata(Some(&link.cluster_id), None).await?;
     let view = mirrors.context.view();
     let selection = Selection::of(&link.spec)?.without(stored::moved_names(&view.image, name));
-    let selection = selection.without_descriptions(&view.image);
+    let selection = selection.without_descriptions();
     let found = source::by_name(&metadata.topics);
     let copied = |topic: &str| Copied::named(&view.image, name, topic).map_or(0, |copy| copy.image.partitions.len());
     let chosen = found.iter().filter(|(topic, original)| {

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use millrace_cluster::metadata::{
-    Image, MetadataRecord, SAFE_DEFAULTS_LEVEL, STAGES_LEVEL,
+    Image, MetadataRecord, SAFE_DEFAULTS_LEVEL,
     link::{Holes, Missing},
     rows,
 };
@@ -37,11 +37,11 @@ pub(in crate::mirror) fn of(image: &Image, topic: Uuid) -> Missing {
     image.row(&rows::MISSING.of(topic)).unwrap_or_default()
 }
 
-/// The record that makes the copies of new partitions due all offsets, if the feature level has a row for that.
-pub(in crate::mirror) fn due_all(image: &Image, topic: Uuid, partitions: Range<usize>) -> Option<MetadataRecord> {
+/// The record that makes the copies of new partitions due all offsets.
+pub(in crate::mirror) fn due_all(image: &Image, topic: Uuid, partitions: Range<usize>) -> MetadataRecord {
     let mut missing = of(image, topic);
     missing.found_empty.extend(partitions.map(|index| index as u32));
-    (image.feature_level >= STAGES_LEVEL).then(|| rows::MISSING.of(topic).set(missing))
+    rows::MISSING.of(topic).set(missing)
 }
 
 /// The key of a topic of the source in [`rows::SOURCE_STARTS`].
@@ -143,7 +143,7 @@ fn updated(image: &Image, topic: Uuid, findings: &[(u32, Finding)]) -> Option<Mi
     (after != before).then_some(after)
 }
 
-/// Stores findings, if the feature level has a row for them.
+/// Stores findings.
 pub(in crate::mirror) async fn record<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
@@ -154,7 +154,7 @@ pub(in crate::mirror) async fn record<P: NodePlatform>(
         by_topic.entry(key.topic).or_default().push((key.partition, finding));
     }
     by_topic.retain(|topic, findings| updated(&view.image, *topic, findings).is_some());
-    if by_topic.is_empty() || view.image.feature_level < STAGES_LEVEL {
+    if by_topic.is_empty() {
         return Ok(());
     }
     let stored = mirrors.change_each(name, link, Vec::from_iter(by_topic), |_, image, (topic, findings)| {

@@ -36,7 +36,6 @@ use super::{
 use crate::{
     error::BrokerError,
     replication::{Replication, partition_operations::Isolation, services::Platform, slot::Slot},
-    share::store::allows_large_states,
 };
 
 /// Why an instance has stopped serving.
@@ -164,15 +163,11 @@ impl<P: Platform> Instance<P> {
             IsolationLevel::ReadUncommitted => Isolation::Uncommitted,
             IsolationLevel::ReadCommitted => Isolation::Committed,
         });
-        let allows_large_states = allows_large_states(&self.replication.context.view().image);
         Limits {
             lock_ms: share.record_lock_duration_ms.into(),
             deliveries_max: share.delivery_count_limit,
             locks_max: share.partition_max_record_locks,
-            runs_max: self
-                .room
-                .borrow()
-                .runs_max(share.partition_max_record_locks, allows_large_states),
+            runs_max: self.room.borrow().runs_max(share.partition_max_record_locks),
             may_renew: share.renew_acknowledge_enable,
         }
     }

@@ -77,13 +77,12 @@ impl Room {
     }
 
     /// The partition's `Limits::runs_max`.
-    pub(super) fn runs_max(&self, locks_max: usize, allows_large_states: bool) -> usize {
+    pub(super) fn runs_max(&self, locks_max: usize) -> usize {
         match self.used_percent() {
             _ if self.memory.ordinary.free() == 0 => RUNS_WHEN_FULL,
             FULL_PERCENT.. if self.in_backoff >= RUNS_WHEN_FULL => RUNS_WHEN_FULL,
             SCARCE_PERCENT.. => runs_when_scarce(locks_max),
-            _ if allows_large_states => LARGE_RUNS_MAX,
-            _ => RUNS_MAX,
+            _ => LARGE_RUNS_MAX,
         }
     }
 

@@ -2,13 +2,9 @@
 
 use bytes::Bytes;
 use millrace_cluster::{
-    metadata::{
-        Image, LARGE_SHARE_STATE_LEVEL,
-        record::{decode, encode},
-    },
+    metadata::record::{decode, encode},
     share::state::{
         StateError, Stored, Update,
-        calls::Operation,
         large_calls::{LargeAnswer, LargeOperation, LargeRequest, LargeResponse},
     },
 };
@@ -17,15 +13,7 @@ use millrace_engine::PartitionKey;
 use super::{Store, unexpected};
 use crate::replication::{calls::Channel, services::Platform};
 
-pub(crate) fn allows_large_states(image: &Image) -> bool {
-    image.feature_level >= LARGE_SHARE_STATE_LEVEL
-}
-
 impl<P: Platform> Store<P> {
-    fn has_large_states(&self) -> bool {
-        allows_large_states(&self.replication.context.view().image)
-    }
-
     /// Completes a state whose first part a read has returned.
     pub(super) async fn read_rest(
         &self,
@@ -35,11 +23,7 @@ impl<P: Platform> Store<P> {
         mut stored: Stored,
     ) -> Result<Stored, StateError> {
         let mut next = stored.continued_at();
-        if next.is_some() && !self.has_large_states() {
-            // Only the quorum can say that the state has no further part.
-            self.catch_up().await.map_err(StateError::unavailable)?;
-        }
-        while let Some(offset) = next.filter(|_| self.has_large_states()) {
+        while let Some(offset) = next {
             let read = LargeOperation::ReadFrom { leader_epoch, offset };
             let LargeAnswer::Part(part) = self.call_large(group, key, read).await? else {
                 return Err(unexpected());
@@ -50,8 +34,8 @@ impl<P: Platform> Store<P> {
         Ok(stored)
     }
 
-    /// As [`write`](Self::write). Returns the use of the coordinator's memory in percent, or 0 if the feature level
-    /// does not report it. After an error, some parts of the update may be stored.
+    /// As [`write`](Self::write). Returns the use of the coordinator's memory in percent. After an error, some parts of
+    /// the update may be stored.
     pub(crate) async fn write_in_parts(
         &self,
         group: &str,
@@ -60,10 +44,6 @@ impl<P: Platform> Store<P> {
     ) -> Result<u8, StateError> {
         let mut used_percent = 0;
         for part in update.into_parts() {
-            if !self.has_large_states() {
-                self.run_one(group, key, Operation::Write(part)).await?;
-                continue;
-            }
             used_percent = match self.call_large(group, key, LargeOperation::Write(part)).await? {
                 LargeAnswer::Written { memory_percent } => memory_percent,
                 _ => return Err(unexpected()),

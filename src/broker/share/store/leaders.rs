@@ -12,7 +12,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, sync::concurrently};
 
-use super::{AT_ONCE, Store, check_enabled, retry, unexpected};
+use super::{AT_ONCE, Store, retry, unexpected};
 use crate::{
     error::BrokerError,
     replication::{
@@ -61,7 +61,6 @@ impl<P: Platform> Store<P> {
     }
 
     async fn ask_leader(&self, key: PartitionKey, request: &LeaderRequest) -> Result<LeaderResponse, StateError> {
-        check_enabled(&self.replication.context.view().image)?;
         let response = calls::call(&self.replication, Channel::ShareLeader, key, encode(request).into()).await;
         let response = response.map_err(|error| error.to_string());
         match response.and_then(|response| decode(&response).map_err(|error| error.to_string())) {

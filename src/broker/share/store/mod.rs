@@ -14,10 +14,7 @@ use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
     controller::topics::NewTopic,
-    metadata::{
-        Image, SHARE_GROUPS_LEVEL,
-        record::{decode, encode},
-    },
+    metadata::record::{decode, encode},
     share::state::{
         ShareKey, StateError, Stored, Summary, Update,
         calls::{Answer, Operation, Request, Response},
@@ -29,7 +26,6 @@ use millrace_engine::{
     sync::{Budget, concurrently},
 };
 
-pub(crate) use self::large::allows_large_states;
 use crate::{
     error::{BrokerError, MetadataError},
     replication::{
@@ -74,16 +70,6 @@ pub struct Store<P: Platform = LinuxQuic> {
     metadata: Box<dyn Metadata>,
     creating: Rc<Budget>,
     forget: OnceCell<Forget>,
-}
-
-/// Fails below the feature level of share groups.
-///
-/// # Errors
-/// [`StateError::NotEnabled`] until the cluster is upgraded to that level.
-pub fn check_enabled(image: &Image) -> Result<(), StateError> {
-    (image.feature_level >= SHARE_GROUPS_LEVEL)
-        .then_some(())
-        .ok_or(StateError::NotEnabled)
 }
 
 /// Repeats an attempt while its error `is_passing`, for about `patience`.
@@ -281,7 +267,6 @@ impl<P: Platform> Store<P> {
 
     async fn create_topic(&self) -> Result<(), StateError> {
         let context = &self.replication.context;
-        check_enabled(&context.view().image)?;
         let _turn = self.creating.acquire(1).await;
         if context.view().image.topic(SHARE_STATE_TOPIC).is_none() {
             let created = self.metadata.create(SHARE_STATE.new_topic(&context.settings())).await;
@@ -294,7 +279,6 @@ impl<P: Platform> Store<P> {
     /// The partition of `__share_group_state` that stores a share partition's state.
     fn coordinating(&self, group: &str, key: PartitionKey) -> Result<PartitionKey, StateError> {
         let view = self.replication.context.view();
-        check_enabled(&view.image)?;
         let topic = view.image.topic(SHARE_STATE_TOPIC).ok_or(StateError::NotInitialized)?;
         Ok(topic.key(ShareKey::new(group, key).place(topic.partitions.len())))
     }

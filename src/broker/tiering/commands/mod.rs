@@ -4,7 +4,7 @@ pub mod api;
 mod offsets;
 mod topic;
 
-use millrace_cluster::metadata::{Image, POINTS_LEVEL, rows, tier::Role};
+use millrace_cluster::metadata::{Image, rows, tier::Role};
 use millrace_engine::PartitionKey;
 use serde_json::Value;
 
@@ -40,13 +40,6 @@ pub(crate) async fn run<P: NodePlatform>(tiering: &Tiering<P>, command: Command)
         Command::Await { version } => taken(tiering, version).await.map(json),
         Command::Problems => Ok(json(problems(tiering))),
         Command::Topic { name, new_name, step } => topic::run(tiering, name, new_name, step).await,
-    }
-}
-
-fn check_level(image: &Image) -> Result<(), RestoreError> {
-    match image.feature_level {
-        level @ ..POINTS_LEVEL => Err(RestoreError::NoPointsAtLevel { level }),
-        _ => Ok(()),
     }
 }
 
@@ -139,12 +132,9 @@ async fn request<P: NodePlatform>(tiering: &Tiering<P>) -> Result<u64, RestoreEr
         .await
         .map_err(RestoreError::not_yet)?;
     let version = tiering.context.view().image.version;
-    let decide = move |_: &_, image: &Image| {
-        check_level(image)?;
-        match image.has_row(&rows::RESTORING) {
-            true => Err(RestoreError::Incomplete),
-            false => Ok(vec![rows::POINT_WANTED.set(image.version)]),
-        }
+    let decide = move |_: &_, image: &Image| match image.has_row(&rows::RESTORING) {
+        true => Err(RestoreError::Incomplete),
+        false => Ok(vec![rows::POINT_WANTED.set(image.version)]),
     };
     controller::propose_on(&tiering.node, false, decide).await?;
     Ok(version)

@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use super::{
     api::{ChosenPoint, Extent, FoundTopic, GroupOffset, OFFSETS_MAX, Search, TopicOrigin, TopicStep},
-    check_level, offsets,
+    offsets,
 };
 use crate::{
     config::{self, Alterable, units::exact_time_text},
@@ -71,7 +71,6 @@ pub(super) async fn run<P: NodePlatform>(
         .await
         .map_err(RestoreError::not_yet)?;
     let here = tiering.context.view().image.clone();
-    check_level(&here)?;
     if let Some(topic) = [&name, &new_name].into_iter().find(|name| is_internal(name)) {
         return Err(RestoreError::Internal { topic: topic.clone() });
     }

@@ -13,7 +13,7 @@ use millrace_cluster::{
     access::letter_topics,
     controller::topics,
     metadata::{
-        Image, MetadataRecord, TopicImage, UPKEEP_LEVEL,
+        Image, MetadataRecord, TopicImage,
         points::{DeletedTopic, PointId},
         rows::{self, True},
         tier::Role,
@@ -33,8 +33,7 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// Whether a topic's deletion waits for a restore point.
 pub(crate) fn needs_point(context: &Context<impl Host>, image: &Image, topic: &TopicImage) -> bool {
-    image.feature_level >= UPKEEP_LEVEL
-        && !context.settings().backup_retention.is_zero()
+    !context.settings().backup_retention.is_zero()
         && (image.has_row(&rows::CLAIM) || context.settings().remote_storage_url.is_some())
         && !image.has_row(&rows::RESTORING)
         && match context.tiering_role(topic) {
@@ -74,11 +73,10 @@ pub(crate) async fn wait(context: &Context<impl Host>, topics: &BTreeSet<Uuid>, 
 pub(crate) fn at_once(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> {
     let mut records = topics::delete(topic.id);
     records.extend(consequences(image, topic));
-    if image.feature_level >= UPKEEP_LEVEL
-        && image
-            .catalogs()
-            .get(&topic.key(0))
-            .is_some_and(|catalog| catalog.role != Role::Off)
+    if image
+        .catalogs()
+        .get(&topic.key(0))
+        .is_some_and(|catalog| catalog.role != Role::Off)
         && let Some((point, _)) = expiry::points(image).pop().filter(|(_, point)| point.is_kept())
     {
         records.push(rows::DELETED_TOPIC.at(topic.id).set(describe(image, topic, point)));

@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use futures_lite::future;
 use millrace_cluster::metadata::{
-    ConfigResource, Image, NodeId, POINTS_LEVEL, TopicImage,
+    ConfigResource, Image, NodeId, TopicImage,
     points::{PointId, StoredPoint},
     record::decode,
     rows,
@@ -135,7 +135,7 @@ impl Taker {
         is_wanted: bool,
     ) -> Result<Option<Duration>, TierError> {
         let (context, began) = (&tiering.context, tiering.context.host.uptime());
-        let may_begin = |image: &Image| image.feature_level >= POINTS_LEVEL && !image.has_row(&rows::RESTORING);
+        let may_begin = |image: &Image| !image.has_row(&rows::RESTORING);
         if self.pending.is_none() && (is_due || is_wanted) && began >= self.retry_at && may_begin(&context.view().image)
         {
             tiering.check_store().await?;

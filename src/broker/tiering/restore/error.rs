@@ -1,9 +1,6 @@
 //! Why a step of a restore fails. Each message names the cause and what to do.
 
-use millrace_cluster::{
-    controller::ControllerError,
-    metadata::{HELD_NAMES_LEVEL, NodeId, POINTS_LEVEL, TIERING_LEVEL},
-};
+use millrace_cluster::{controller::ControllerError, metadata::NodeId};
 use thiserror::Error;
 
 use crate::{config::units::exact_time_text, error::BrokerError, remote::RemoteError, store::StoreError};
@@ -20,11 +17,6 @@ pub(crate) enum RestoreError {
          backup's URL as remote.storage.url"
     )]
     OtherStore { node: NodeId, url: String },
-    #[error(
-        "a restore needs feature level {TIERING_LEVEL}, and the cluster has {level}: upgrade all brokers, and run \
-         `millrace cluster upgrade`"
-    )]
-    Level { level: u16 },
     #[error("a restore needs a cluster without topics, and this one has {topics}: start a new cluster")]
     NotEmpty { topics: String },
     #[error("the store has no backup of another cluster: check remote.storage.url, also its prefix")]
@@ -75,20 +67,6 @@ pub(crate) enum RestoreError {
     NoStoreSetting { node: NodeId },
     #[error("the store has no backup yet: `millrace cluster status` shows whether the brokers can write to it")]
     NoBackupAtAll,
-    #[error(
-        "restore points need feature level {POINTS_LEVEL}, and the cluster has {level}: upgrade all brokers, and run \
-         `millrace cluster upgrade`"
-    )]
-    NoPointsAtLevel { level: u16 },
-    #[error(
-        "topic {topic} has {partitions} partitions, so its restore needs feature level {HELD_NAMES_LEVEL}, and the \
-         cluster has {level}: upgrade all brokers, and run `millrace cluster upgrade`"
-    )]
-    TooWideAtLevel {
-        topic: String,
-        partitions: usize,
-        level: u16,
-    },
     #[error("the backup of cluster {cluster} has no restore point: restore it without --at")]
     NoPoint { cluster: String },
     #[error("the oldest restore point is from {}: choose a later time", exact_time_text(*oldest_ms))]

@@ -25,7 +25,7 @@ mod take_over;
 use millrace_cluster::{
     access::acl::Acls,
     controller::registry_topic,
-    metadata::{Image, POINTS_LEVEL, SAFE_DEFAULTS_LEVEL, TIERING_LEVEL, restore::Extent, rows},
+    metadata::{Image, SAFE_DEFAULTS_LEVEL, restore::Extent, rows},
 };
 use millrace_engine::host::Host;
 use serde::Serialize;
@@ -77,16 +77,7 @@ async fn check<P: NodePlatform>(tiering: &Tiering<P>, url: &str) -> Result<(), R
     if own.trim_end_matches('/') != url.trim_end_matches('/') {
         return Err(RestoreError::OtherStore { node, url: own.into() });
     }
-    tiering
-        .node
-        .share_store
-        .catch_up()
-        .await
-        .map_err(RestoreError::not_yet)?;
-    match tiering.context.view().image.feature_level {
-        level @ ..TIERING_LEVEL => Err(RestoreError::Level { level }),
-        _ => Ok(()),
-    }
+    tiering.node.share_store.catch_up().await.map_err(RestoreError::not_yet)
 }
 
 /// Fails if a repeated command asks for another restore than the one that has begun.
@@ -127,10 +118,6 @@ async fn metadata<P: NodePlatform>(
             sources::select(tiering, &sources::choose(tiering, wanted).await?, &choice).await?
         }
     };
-    if here.feature_level < POINTS_LEVEL && (source.newest.image.feature_level >= POINTS_LEVEL || choice.skips_damage) {
-        let level = here.feature_level;
-        return Err(RestoreError::NoPointsAtLevel { level });
-    }
     let given = &tiering.context.shared.static_settings;
     let mut old = Chosen {
         image: plan::keep_retention(&source.chosen.image, &here, given, &mut source.notes),

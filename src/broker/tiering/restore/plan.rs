@@ -15,7 +15,7 @@ use millrace_cluster::{
         topics::Defaults,
     },
     metadata::{
-        ConfigResource, HELD_NAMES_LEVEL, Image, MetadataRecord, NodeState, PartitionImage, TopicImage, UPKEEP_LEVEL,
+        ConfigResource, Image, MetadataRecord, NodeState, PartitionImage, TopicImage,
         points::Tail,
         restore::{Access, Extent},
         rows,
@@ -376,27 +376,8 @@ pub(super) fn rehearse(defaults: &Defaults, here: &Image, old: &Chosen, origin: 
     }
     for topic in topics(&old.image).filter(|topic| !progress::has_topic(here, &topic.name)) {
         held_names::check(here, &topic.name)?;
-        check_width(defaults, here, old, topic)?;
     }
     Ok(())
-}
-
-/// Older builds would take a further row of an outcome for another topic. So below their level, the whole outcome must
-/// fit into the change with the topic's last partitions.
-fn check_width(defaults: &Defaults, here: &Image, old: &Chosen, topic: &TopicImage) -> Result<(), RestoreError> {
-    let count = topic.partitions.len();
-    if here.feature_level >= HELD_NAMES_LEVEL || count <= PARTITIONS_PER_ROW {
-        return Ok(());
-    }
-    let last_step = (count - 1) / PARTITIONS_AT_ONCE * PARTITIONS_AT_ONCE..count;
-    if size::Room::default().take(&partitions(defaults, (here, old), topic, last_step)?) {
-        return Ok(());
-    }
-    Err(RestoreError::TooWideAtLevel {
-        topic: topic.name.clone(),
-        partitions: count,
-        level: here.feature_level,
-    })
 }
 
 /// The first partition of each further row of a topic's outcome.
@@ -484,7 +465,7 @@ impl Step {
             Self::Acl(acl) => access::create_acl(here, acl)?,
             Self::Quotas(entity, records) if !here.quotas().has(entity) => {
                 let row = rows::REQUEST_TIME.at(entity.clone());
-                let exact_us = old.row(&row).filter(|_| here.feature_level >= UPKEEP_LEVEL);
+                let exact_us = old.row(&row);
                 records
                     .iter()
                     .cloned()
@@ -510,9 +491,7 @@ impl Step {
             Self::Before(topic, index, record) if next_partition(here, topic)?.is_some_and(|next| next <= *index) => {
                 vec![record.clone()]
             }
-            Self::Outcome(topic, first)
-                if here.feature_level >= HELD_NAMES_LEVEL && next_partition(here, topic)?.is_some() =>
-            {
+            Self::Outcome(topic, first) if next_partition(here, topic)?.is_some() => {
                 let part = outcome_of(
                     chosen,
                     topic,
@@ -587,7 +566,7 @@ mod tests {
     use millrace_cluster::{
         access::acl::PatternType,
         controller::placement::Place,
-        metadata::{Member, NodeId, Registration, TIERING_LEVEL},
+        metadata::{Member, NodeId, Registration},
     };
     use millrace_engine::{Offset, PartitionKey};
     use uuid::Uuid;
@@ -599,11 +578,7 @@ mod tests {
     const PARTITIONS: u32 = PARTITIONS_AT_ONCE as u32 + 1;
 
     fn cluster(id: &str) -> Image {
-        let level = TIERING_LEVEL;
-        Image::default().apply(&[
-            MetadataRecord::Cluster { id: id.into() },
-            MetadataRecord::FeatureLevel { level },
-        ])
+        Image::default().apply(&[MetadataRecord::Cluster { id: id.into() }])
     }
 
     fn key(partition: u32) -> PartitionKey {
@@ -740,36 +715,24 @@ mod tests {
         cluster("old").apply(&records)
     }
 
-    fn at_level(image: &Image, level: u16) -> Image {
-        image.apply(&[MetadataRecord::FeatureLevel { level }])
-    }
-
     #[test]
-    fn below_level_20_an_outcome_takes_one_row_or_stops_the_restore_before_its_first_change() {
-        let here = at_level(&cluster("new"), HELD_NAMES_LEVEL - 1);
-        let refusal = rehearse_on(&here, &wide(110_000)).expect_err("one change cannot take the outcome");
-        assert!(refusal.to_string().contains("needs feature level 20"), "{refusal}");
-
+    fn a_restore_that_began_with_one_row_for_each_outcome_ends_with_one() {
         let old = wide(PARTITIONS_PER_ROW as u32 + 1);
-        assert_eq!(rehearse_on(&here, &old), Ok(()));
-        let steps = Step::of_topics(&old);
-        let (last, others) = steps.split_last().expect("there are steps");
-        let part = take(&at_level(&begun(&old), here.feature_level), &old, others).expect("each step fits a change");
-        for level in [here.feature_level, HELD_NAMES_LEVEL] {
-            let whole = take(&at_level(&part, level), &old, std::slice::from_ref(last)).expect("it fits a change");
-            assert_eq!(whole.row_keys(&rows::RESTORED), ["orders"]);
-            assert_eq!(progress::topics(&whole)[0].partitions.len(), PARTITIONS_PER_ROW + 1);
-        }
+        let mut steps = Step::of_topics(&old);
+        steps.retain(|step| !matches!(step, Step::Outcome(..)));
+        let whole = take(&begun(&old), &old, &steps).expect("each step fits a change");
+        assert_eq!(whole.row_keys(&rows::RESTORED), ["orders"]);
+        assert_eq!(progress::topics(&whole)[0].partitions.len(), PARTITIONS_PER_ROW + 1);
     }
 
     #[test]
     fn a_topic_whose_outcome_exceeds_one_change_is_restored_and_reported_whole() {
         const WIDE: u32 = 110_000;
         let old = wide(WIDE);
-        assert_eq!(rehearse_on(&at_level(&cluster("new"), HELD_NAMES_LEVEL), &old), Ok(()));
+        assert_eq!(rehearse_on(&cluster("new"), &old), Ok(()));
         let steps = Step::of_topics(&old);
         let (last, others) = steps.split_last().expect("there are steps");
-        let here = at_level(&begun(&cluster("old")), HELD_NAMES_LEVEL);
+        let here = begun(&cluster("old"));
         let part = take(&here, &old, others).expect("each step fits a change");
         assert!(progress::topics(&part).is_empty());
         let whole = take(&part, &old, std::slice::from_ref(last)).expect("the last step fits a change");

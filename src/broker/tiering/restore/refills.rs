@@ -1,7 +1,7 @@
 //! The restored partitions whose leaders still copy records from the store to the disks.
 
 use millrace_cluster::metadata::{
-    Image, MetadataRecord, POINTS_LEVEL, rows,
+    Image, MetadataRecord, rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::PartitionKey;
@@ -35,10 +35,7 @@ pub(in crate::tiering) async fn skip_damage<P: NodePlatform>(
     topic: Option<Uuid>,
 ) -> Result<(), RestoreError> {
     let keys = Vec::from_iter(keys(&tiering.context.view().image, topic));
-    let decide = |_: &_, image: &Image, key: &PartitionKey| match image.feature_level {
-        level @ ..POINTS_LEVEL => Err(RestoreError::NoPointsAtLevel { level }),
-        _ => Ok((skipping(image, *key), ())),
-    };
+    let decide = |_: &_, image: &Image, key: &PartitionKey| Ok((skipping(image, *key), ()));
     let outcomes = controller::propose_each(&tiering.node, keys, false, decide).await;
     outcomes.into_iter().collect()
 }

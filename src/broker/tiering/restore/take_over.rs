@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use millrace_cluster::metadata::{Image, POINTS_LEVEL, rows};
+use millrace_cluster::metadata::{Image, rows};
 
 use super::{
     api::{Origin, Waiting},
@@ -107,13 +107,11 @@ async fn has_own_backups<P: NodePlatform>(tiering: &Tiering<P>, here: &Image) ->
         return Ok(false);
     };
     // The records of tails are in this cluster's own objects once it has a restore point.
-    if here.feature_level >= POINTS_LEVEL {
-        let Some((id, stored)) = expiry::points(&image).pop() else {
-            return Ok(false);
-        };
-        if !is_restored(&format::read(tiering, &here.cluster_id, id, stored.bytes).await?.image) {
-            return Ok(false);
-        }
+    let Some((id, stored)) = expiry::points(&image).pop() else {
+        return Ok(false);
+    };
+    if !is_restored(&format::read(tiering, &here.cluster_id, id, stored.bytes).await?.image) {
+        return Ok(false);
     }
     for kind in Kind::ALL {
         for index in 0..here.topic(kind.topic()).map_or(0, |topic| topic.partitions.len()) {

@@ -19,7 +19,7 @@ use millrace_broker::{
 };
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
-    metadata::{NodeId, RECOVERY_LEVEL, TopicImage},
+    metadata::{NodeId, TopicImage},
 };
 use millrace_engine::sync::concurrently;
 use millrace_layout::TOPIC;
@@ -132,8 +132,7 @@ async fn pass(
         }
     }
     marked.answer.bytes = reading.bytes;
-    let may_mark = NodeId(question.reader.node) == view.me || view.image.feature_level >= RECOVERY_LEVEL;
-    marked.uncommitted = may_mark.then(|| outcomes::marks(&marked.answer, &reading.uncommitted));
+    marked.uncommitted = Some(outcomes::marks(&marked.answer, &reading.uncommitted));
     let missing = decoding.map(|decoding| decoding.missing());
     Ok((json(&marked)?, missing.unwrap_or_default()))
 }

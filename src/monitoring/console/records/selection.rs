@@ -11,7 +11,7 @@ use millrace_broker::{
 use millrace_client::consumer::Isolation;
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
-    metadata::{NodeId, PartitionImage, RECOVERY_LEVEL, TopicImage},
+    metadata::{NodeId, PartitionImage, TopicImage},
 };
 use millrace_engine::sync::{Permit, concurrently};
 use millrace_layout::{self as layout, LayoutId};
@@ -182,7 +182,7 @@ impl<'a> Selection<'a> {
         let (task, limit) = task(by_leader.len().max(1));
         let may_read_layouts = self.viewer.may(Operation::Read, ResourceType::Topic, layout::TOPIC);
         let asked = by_leader.iter().map(|(node, partitions)| {
-            let decode = (self.decodes && self.can_decode(*node)).then_some(Decode::Records { may_read_layouts });
+            let decode = self.decodes.then_some(Decode::Records { may_read_layouts });
             self.ask_node(*node, self.question(task.clone(), limit, partitions.clone()), decode)
         });
         for (answered, partitions) in (concurrently(by_leader.len(), asked).await.into_iter()).zip(by_leader.values()) {
@@ -234,19 +234,12 @@ impl<'a> Selection<'a> {
         let (topic, partition) = (&self.topic.name, &self.topic.partitions[0]);
         let leader = partition.leader;
         let leader = leader.ok_or_else(|| format!("{topic} has no leader: {}", self.why_leaderless(partition)))?;
-        if !self.can_decode(leader) {
-            return Err("descriptions on other nodes need `millrace cluster upgrade`".to_owned());
-        }
         let question = self.question(Task::Forward, 1, vec![(0, Start::Offset(0))]);
         let (mut found, _memory) = (self.ask_node(leader, question, Some(Decode::Description(id.to_string())))).await?;
         found.description.ok_or_else(|| match found.answer.problems.pop() {
             Some((_, reason)) => format!("{topic} cannot be read: {reason}"),
             None => format!("{topic} has no valid description of it"),
         })
-    }
-
-    fn can_decode(&self, node: NodeId) -> bool {
-        node == self.view.me || self.view.image.feature_level >= RECOVERY_LEVEL
     }
 
     fn question(&self, task: Task, limit: usize, partitions: Vec<(u32, Start)>) -> Question {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, rc::Rc};
 use millrace_broker::tiering::restore::api::Choice;
 use millrace_cluster::{
     controller::topics,
-    metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, UPKEEP_LEVEL, rows, tier::Part},
+    metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, rows, tier::Part},
 };
 use millrace_engine::Offset;
 
@@ -417,27 +417,5 @@ fn the_deletion_of_an_object_that_only_a_point_needs_is_found() {
         let found = site.step().expect_err("a point needs it");
         assert!(found.contains("which needs it"), "{found}");
         Ok(())
-    });
-}
-
-#[test]
-fn a_setting_above_the_feature_level_stops_a_dry_run_and_a_restore_before_any_change() {
-    expect(|| {
-        let setting = node::setting(ConfigResource::Group("workers".into()), "share.retry.backoff.ms", 1_000);
-        let mut new = Site::busy(plan().with(vec![setting]), 300)?.lose_to_level(UPKEEP_LEVEL - 1)?;
-        for is_dry_run in [true, false] {
-            let outcome = new.finish("the step ends", async move |clients| {
-                operator::restore_metadata(&clients.wire, Choice::default(), is_dry_run).await
-            })?;
-            let refusal = outcome.map(drop).expect_err("the level is too low");
-            assert!(
-                refusal.contains("share.retry.backoff.ms needs feature level"),
-                "{refusal}"
-            );
-            assert!(!new.cluster.image().has_row(&rows::ORIGIN));
-        }
-        new.stage
-            .apply(0, vec![MetadataRecord::FeatureLevel { level: UPKEEP_LEVEL }])?;
-        new.restore().map(drop)
     });
 }

@@ -56,9 +56,8 @@ impl Site {
     }
 
     /// A cluster without topics on the same store, which starts so long after now.
-    fn successor(&self, later_ms: i64, level: u16) -> Self {
+    fn successor(&self, later_ms: i64) -> Self {
         let plan = Plan {
-            level,
             seed: self.cluster.plan.seed ^ 0x7e57_0000,
             cluster_id: "restored",
             founding: vec![MetadataRecord::ProducerIds { next: 1_000 }],
@@ -74,18 +73,12 @@ impl Site {
     }
 
     /// Loses this cluster, and starts a new one. The store still carries out the requests that are on their way.
-    pub(super) fn lose(self) -> Outcome<Self> {
-        let level = self.cluster.plan.level;
-        self.lose_to_level(level)
-    }
-
-    /// As [`lose`](Self::lose), with another feature level in the new cluster.
-    pub(super) fn lose_to_level(mut self, level: u16) -> Outcome<Self> {
+    pub(super) fn lose(mut self) -> Outcome<Self> {
         for ms in 0..=2 * LATE_MS as i64 {
             self.cluster.bucket.advance(self.stage.world.now + ms);
             self.audits.iter_mut().try_for_each(Audit::step)?;
         }
-        let mut new = self.successor(OUTAGE_MS, level);
+        let mut new = self.successor(OUTAGE_MS);
         new.audits.append(&mut self.audits);
         new.heal()?;
         Ok(new)
@@ -93,7 +86,7 @@ impl Site {
 
     /// Starts a new cluster beside this one. Its points may lose the objects that this one deletes.
     pub(super) fn rehearsal(self) -> Outcome<Self> {
-        let mut new = self.successor(0, self.cluster.plan.level);
+        let mut new = self.successor(0);
         (new.audits, new.beside) = (Vec::new(), Some(Box::new(self)));
         new.heal()?;
         Ok(new)
