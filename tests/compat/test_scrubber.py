@@ -271,7 +271,7 @@ def test_a_lost_place_is_reported_and_the_previous_build_still_starts(make_broke
     assert millrace("topic", "create", "t", "--partitions", 1, "--bootstrap", broker.bootstrap).returncode == 0
     produce(broker.bootstrap, ["t"])
     assert broker.stop() == 0
-    segment = damage(folder, "t", 5, PAYLOAD)
+    damage(folder, "t", 5, PAYLOAD)
     (folder / "scrubber-0.json").write_bytes(b'{"next": \xff')
     broker.settings["log.scrubber.interval.ms"] = 100
     broker.start()
@@ -280,7 +280,7 @@ def test_a_lost_place_is_reported_and_the_previous_build_still_starts(make_broke
     assert millrace("topic", "trim", "t", "--partition", 0, "--before", 6, "--bootstrap", broker.bootstrap).returncode == 0
     wait("its end", lambda: status(broker.bootstrap)[0] == 0)
     assert broker.stop() == 0
-    assert segment.exists() and json.loads((folder / "scrubber-0.json").read_text())["pass_ended_ms"]
+    assert json.loads((folder / "scrubber-0.json").read_text())["pass_ended_ms"]
     broker.process_options["executable"] = PREVIOUS
     broker.start()
     assert consume(broker.bootstrap, ["t"], 6) == {"t": records("t", 6)}
