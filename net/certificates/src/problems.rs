@@ -181,7 +181,7 @@ impl Problem {
 
     /// For files that have no setting for a password.
     #[must_use]
-    pub fn without_settings(self) -> Self {
+    pub(crate) fn without_settings(self) -> Self {
         match self {
             Self::NoPassword { setting: KEY_PASSWORD } => Self::EncryptedKey,
             Self::NoPassword { .. } => Self::ProtectedStore,

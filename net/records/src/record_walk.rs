@@ -80,7 +80,6 @@ pub struct RecordWalk {
     bits: u32,
     headers: i64,
     times: Times,
-    first_without_key: Option<i32>,
 }
 
 impl RecordWalk {
@@ -100,7 +99,6 @@ impl RecordWalk {
             bits: 0,
             headers: 0,
             times: Times::default(),
-            first_without_key: None,
         }
     }
 
@@ -117,12 +115,6 @@ impl RecordWalk {
     #[must_use]
     pub fn records(&self) -> i32 {
         self.records
-    }
-
-    /// Offset (less the base offset) of the first record so far that has no key.
-    #[must_use]
-    pub fn first_without_key(&self) -> Option<i32> {
-        self.first_without_key
     }
 
     /// Takes the next bytes. `visit` is given the offset (less the base offset) and the timestamp of
@@ -205,7 +197,7 @@ impl RecordWalk {
         self.offset_delta = self.next_offset_delta(offset_delta).ok()?;
         self.timestamp = timestamp;
         self.times.note(timestamp);
-        self.show(key.is_some(), visit);
+        visit(self.offset_delta, self.timestamp, key.is_some());
         self.records += 1;
         Some(bytes)
     }
@@ -216,13 +208,6 @@ impl RecordWalk {
             Some(last) => stored::next_offset_delta(stated, self.offset_delta, last),
             None if stated == i64::from(self.records) => Ok(self.records),
             None => Err(invalid("record offsets are not consecutive")),
-        }
-    }
-
-    fn show(&mut self, has_key: bool, visit: &mut impl FnMut(i32, i64, bool)) {
-        visit(self.offset_delta, self.timestamp, has_key);
-        if !has_key {
-            self.first_without_key.get_or_insert(self.offset_delta);
         }
     }
 
@@ -273,7 +258,7 @@ impl RecordWalk {
                 Field::KeyLength
             }
             Field::KeyLength => {
-                self.show(number != -1, visit);
+                visit(self.offset_delta, self.timestamp, number != -1);
                 self.pass_over_nullable(number)?;
                 Field::ValueLength
             }

@@ -4,13 +4,13 @@
 //! and connects, [`silence`] finds that a peer is gone, and [`stream`] carries frames. What the frames
 //! say is none of this module's business.
 
-pub mod endpoint;
+mod endpoint;
 mod mtu;
 mod reassembly;
 mod runtime;
 mod send_buffer;
 mod silence;
-pub mod stream;
+mod stream;
 pub mod tls;
 
 pub use endpoint::{Connection, Endpoint, Handshake, LinkError, PathStats, SOCKET_BUFFER, bind};

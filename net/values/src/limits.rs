@@ -10,6 +10,6 @@ pub const SCHEMA_DEPTH_MAX: usize = 32;
 /// Bytes of a name in a schema.
 pub const NAME_BYTES_MAX: usize = 255;
 /// Estimated bytes of memory that the parsers may take for one schema and its references.
-pub const SCHEMA_MEMORY_MAX: usize = 16 << 20;
+pub(crate) const SCHEMA_MEMORY_MAX: usize = 16 << 20;
 /// Levels of records, messages, arrays and maps in a value.
-pub const VALUE_DEPTH_MAX: usize = 64;
+pub(crate) const VALUE_DEPTH_MAX: usize = 64;

@@ -88,7 +88,7 @@ impl Network {
     }
 
     /// Keeps a topic's metadata up to date from now on.
-    pub fn want_topic(&mut self, name: &str) {
+    pub(crate) fn want_topic(&mut self, name: &str) {
         if !self.metadata.topics.contains_key(name) {
             self.metadata.topics.insert(name.to_owned(), None);
             self.lookups.metadata.not_before = None;
@@ -97,12 +97,12 @@ impl Network {
     }
 
     /// Undoes [`Self::want_topic`].
-    pub fn forget_topic(&mut self, name: &str) {
+    pub(crate) fn forget_topic(&mut self, name: &str) {
         self.metadata.topics.remove(name);
     }
 
     /// Whether the broker may create wanted topics that do not exist. Default: no.
-    pub fn allow_topic_creation(&mut self, is_allowed: bool) {
+    pub(crate) fn allow_topic_creation(&mut self, is_allowed: bool) {
         self.lookups.creates_topics = is_allowed;
     }
 
@@ -120,7 +120,7 @@ impl Network {
 
     /// Increases with each metadata response.
     #[must_use]
-    pub fn metadata_version(&self) -> u64 {
+    pub(crate) fn metadata_version(&self) -> u64 {
         self.metadata.version
     }
 

@@ -338,7 +338,7 @@ impl Network {
     }
 
     /// Ends an [`Expect::Stream`] after its last frame. A further one is a protocol error.
-    pub fn end_stream(&mut self, id: RequestId) {
+    pub(crate) fn end_stream(&mut self, id: RequestId) {
         for connection in self.slots.iter_mut().filter_map(|slot| slot.connection.as_mut()) {
             connection.end_stream(id);
         }

@@ -276,7 +276,7 @@ impl Cluster {
     /// # Errors
     /// [`ClientError`]. Error codes of the response are left to the caller, except those that stand
     /// for [`ClientError::NoCoordinator`].
-    pub fn try_coordinator<Q: ApiRequest>(
+    fn try_coordinator<Q: ApiRequest>(
         &mut self,
         group: &ByteString,
         highest: i16,

@@ -111,7 +111,7 @@ impl Store {
     ///
     /// # Panics
     /// If `offset` is below [`Self::log_end`].
-    pub fn advance_to(&mut self, offset: i64) {
+    pub(crate) fn advance_to(&mut self, offset: i64) {
         assert!(offset >= self.log_end, "offset {offset} after {}", self.log_end);
         self.log_end = offset;
     }
