@@ -176,7 +176,7 @@ impl Parser {
         });
         let body = match keyword {
             "enum" => self.parse_enum(attributes, &name)?,
-            "fixed" => parse_fixed(attributes, &name)?,
+            "fixed" => parse_fixed(attributes, &name, self.strictness)?,
             _ => Body::Record {
                 is_error: keyword == "error",
                 fields: self.parse_fields(attributes, &name)?,
@@ -285,9 +285,15 @@ impl Parser {
     }
 }
 
-fn parse_fixed(attributes: &Members, name: &Name) -> Result<Body, ParseError> {
-    let size = attributes.get("size").and_then(Json::as_number::<i32>);
-    match size.and_then(|size| u32::try_from(size).ok()) {
+fn parse_fixed(attributes: &Members, name: &Name, strictness: Strictness) -> Result<Body, ParseError> {
+    let size = attributes.get("size").and_then(|size| match (size, strictness) {
+        // Java's library takes only an `int`.
+        (_, Strictness::New) => u32::try_from(size.as_number::<i32>()?).ok(),
+        // Some tools put their numbers in quotes.
+        (Json::String(digits), Strictness::Stored) => digits.parse().ok(),
+        (_, Strictness::Stored) => size.as_number(),
+    });
+    match size {
         Some(size) => Ok(Body::Fixed { size }),
         None => refuse!("the fixed type `{name}` needs a `size`, as a whole number of bytes"),
     }

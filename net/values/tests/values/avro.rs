@@ -37,7 +37,7 @@ fn each_type_has_its_json() {
             r#""YWJj""#,
         ),
         (
-            r#"{"type": "fixed", "name": "D", "size": 1, "logicalType": "decimal", "precision": 2}"#,
+            r#"{"type": "fixed", "name": "D", "size": "1", "logicalType": "decimal", "precision": 2}"#,
             &[7],
             r#"D "7""#,
         ),
