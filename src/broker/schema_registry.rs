@@ -16,9 +16,9 @@ use percent_encoding::percent_decode_str;
 use thiserror::Error;
 use ureq::Agent;
 
-use crate::kafka::{
-    auth::provider_keys::tls_config,
-    schemas::mailbox::{ApiRequest, ApiResponse},
+use crate::{
+    host::https,
+    kafka::schemas::mailbox::{ApiRequest, ApiResponse},
 };
 
 /// Time for all requests for one schema and its references.
@@ -122,10 +122,9 @@ impl Registry {
                 headers.push((header, word(value, setting(name))?.to_owned()));
             }
         }
-        let mut config = Agent::config_builder().max_redirects(0).http_status_as_error(false);
-        if instances.iter().any(|instance| instance.url.starts_with("https:")) {
-            config = config.tls_config(tls_config().map_err(|reason| AddressError::Tls { reason })?);
-        }
+        let urls = instances.iter().map(|instance| instance.url.as_str());
+        let config = https::agent_for(urls).map_err(|reason| AddressError::Tls { reason })?;
+        let config = config.max_redirects(0).http_status_as_error(false);
         Ok(Self {
             agent: config.build().into(),
             instances,

@@ -12,7 +12,7 @@ pub mod container;
 pub mod cpu_plan;
 pub mod cpus;
 pub mod doctor;
-pub(crate) mod https;
+pub mod https;
 pub(crate) mod huge_pages;
 pub mod io_driver;
 pub(crate) mod leftovers;

@@ -83,8 +83,9 @@ impl Tokens {
 impl Provider {
     /// `tls` is `None` for an `http:` URL.
     pub(super) fn new(url: &str, tls: Option<TlsConfig>, (id, secret): (&str, &str), scope: Option<&str>) -> Self {
-        let config = Agent::config_builder().max_redirects(0).http_status_as_error(false);
-        let config = tls.into_iter().fold(config, |config, tls| config.tls_config(tls));
+        let config = super::https::agent_with(tls)
+            .max_redirects(0)
+            .http_status_as_error(false);
         Self {
             agent: config.timeout_global(Some(REQUEST)).build().into(),
             url: url.into(),

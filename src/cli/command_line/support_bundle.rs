@@ -8,7 +8,9 @@ use std::{
 };
 
 use millrace_broker::{
-    config::StaticSettings, host::doctor, kafka::auth::provider_keys::tls_config, server::journal_folder,
+    config::StaticSettings,
+    host::{doctor, https},
+    server::journal_folder,
 };
 use millrace_client::requests::terminal::escaped_lines;
 use serde_json::json;
@@ -76,11 +78,7 @@ impl Bundle {
 
 /// Asks the broker at this URL.
 fn agent(url: &str) -> Result<Agent, String> {
-    let config = Agent::config_builder().timeout_global(Some(PAGE));
-    Ok(match url.starts_with("https:") {
-        true => config.tls_config(tls_config()?).build().into(),
-        false => config.build().into(),
-    })
+    Ok(https::agent_for([url])?.timeout_global(Some(PAGE)).build().into())
 }
 
 impl SupportBundle {

@@ -12,7 +12,7 @@ use millrace_cluster::access::token::KeySet;
 use millrace_net::text;
 use ureq::Agent;
 
-pub use crate::host::https::tls_config;
+use crate::host::https::{agent_with, tls_config};
 
 /// Time for one request.
 const REQUEST: Duration = Duration::from_secs(5);
@@ -80,10 +80,9 @@ pub(super) fn log_left_out(keys: &KeySet) {
 }
 
 fn agent() -> Result<Agent, String> {
-    let config = Agent::config_builder()
+    let config = agent_with(Some(tls_config()?))
         .https_only(true)
         .timeout_global(Some(REQUEST))
-        .tls_config(tls_config()?)
         .build();
     Ok(config.into())
 }
