@@ -379,6 +379,13 @@ mod tests {
     }
 
     #[test]
+    fn the_word_that_earlier_releases_stored_for_backups_is_read() {
+        let auto = |name: &str| name.ends_with("remote.storage.backup").then_some("auto");
+        let _ = set(&[]).topic_with_defaults(auto, |_| None);
+        let _ = set(&[]).topic_with_defaults(|_| None, auto);
+    }
+
+    #[test]
     fn defaults_of_topics_change_while_the_broker_runs() {
         let broker = set(&[("log.cleaner.delete.retention.ms", "5")]);
         let topic = broker.topic_with_defaults(

@@ -150,7 +150,9 @@ define_topic_settings! {
             /// Whether a topic that is not tiered is backed up to the object store, for a restore. `false` also
             /// deletes an existing backup. Below level 25 the default covers only compacted
             /// topics, and the repartition and subscription topics of Kafka Streams.
-            remote_storage_backup: bool = "remote.storage.backup", Bool, "true", default in "log.remote.storage.backup";
+            // No `bool`: the metadata and older brokers also have the word `auto`.
+            remote_storage_backup: String =
+                "remote.storage.backup", Bool, "true", default in "log.remote.storage.backup";
             /// Uploaded segments are deleted from the brokers' disks when their latest record is older than
             /// this. -2 uses `retention.ms`, which is also the maximum; -1 disables the limit.
             local_retention_ms: i64 =
