@@ -306,7 +306,7 @@ fn main() -> ExitCode {
             };
             let dir = data_dir.unwrap_or_else(|| settings.broker(|_| None).data_dir);
             let node_id = node_id_of(&settings, &dir).unwrap_or_default();
-            let mut findings = doctor::examine_node(&dir, &settings, node_id);
+            let mut findings = doctor::examine(&dir, &settings, node_id);
             findings.extend(journal_folder::examine(&settings, &dir));
             findings.extend(exposure::examine(&settings));
             findings.extend(exposure::find_unusable(&settings));
@@ -319,7 +319,7 @@ fn main() -> ExitCode {
                 if fatal { ExitCode::FAILURE } else { ExitCode::SUCCESS },
             )
         }
-        Command::Tune(tune) => match tune.execute() {
+        Command::Tune(tune) => match tune.run() {
             Ok((text, exit_code)) => print(&text, exit_code),
             Err(error) => fail(error),
         },

@@ -9,9 +9,11 @@
 use std::{error::Error, time::Instant};
 
 use millrace_cluster::{
-    controller::placement::{Place, spread},
     metadata::NodeId,
-    planner::{Log, Partition, Plan, Topics, Usage},
+    planner::{
+        Log, Partition, Plan, Topics, Usage,
+        placement::{Place, spread},
+    },
 };
 
 const NODES: usize = 12;

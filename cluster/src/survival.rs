@@ -20,12 +20,14 @@ use crate::{
     controller::{
         fixed_placement,
         leadership::{cap_min_insync, min_insync_of_broker, min_insync_of_topic},
-        placement::{Place, places},
-        racks::Racks,
         reassign,
         safe_defaults::NODES_MIN,
     },
     metadata::{Image, NodeId, NodeState, PartitionOf, TopicImage},
+    planner::{
+        placement::{Place, places},
+        racks::Racks,
+    },
     replica::ThrottledReplicas,
 };
 
@@ -58,14 +60,9 @@ pub struct Obstacle {
 
 impl Survival {
     /// By the metadata alone. `voters` are Raft's, or none if the quorum has no leader.
+    /// `conditions` are what the nodes report.
     #[must_use]
-    pub fn of(image: &Image, voters: &[NodeId]) -> Self {
-        Self::with_conditions(image, voters, &Conditions::new())
-    }
-
-    /// As [`of`](Self::of), and by what the nodes report.
-    #[must_use]
-    pub fn with_conditions(image: &Image, voters: &[NodeId], conditions: &Conditions) -> Self {
+    pub fn of(image: &Image, voters: &[NodeId], conditions: &Conditions) -> Self {
         let mut check = Check::new(image, conditions);
         check.voters(voters);
         image.topics().for_each(|topic| check.topic(topic));

@@ -129,9 +129,6 @@ impl fmt::Debug for ShardId {
     }
 }
 
-/// "No producer id" as a Kafka record batch writes it.
-pub const NO_PRODUCER_ID: ProducerId = -1;
-
 /// A partition, by the id of its topic: names can be used again, ids never are.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionKey {

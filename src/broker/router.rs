@@ -292,14 +292,7 @@ pub fn by_shard<T>(items: impl Iterator<Item = (usize, usize, T)>) -> Vec<Part<T
 }
 
 /// Runs the jobs that a shard receives, each in a task of its own.
-pub async fn run<S: 'static>(mailbox: flume::Receiver<Job<S>>, state: Rc<S>) {
-    while let Ok(job) = mailbox.recv_async().await {
-        millrace_runtime::spawn(job(Rc::clone(&state))).detach();
-    }
-}
-
-/// As [`run`], with the tasks of `host`.
-pub(crate) async fn run_on<S: 'static>(host: impl Host, mailbox: flume::Receiver<Job<S>>, state: Rc<S>) {
+pub(crate) async fn run<S: 'static>(host: impl Host, mailbox: flume::Receiver<Job<S>>, state: Rc<S>) {
     while let Ok(job) = mailbox.recv_async().await {
         host.spawn(job(Rc::clone(&state)));
     }

@@ -17,4 +17,4 @@ pub mod tune;
 pub use millrace_cli_common::output;
 use millrace_cli_common::progress;
 pub use millrace_cli_records::offline;
-pub use settings::{node_id_of, settings_of, surroundings_of};
+pub use settings::{node_id_of, surroundings_of};

@@ -9,15 +9,7 @@ use millrace_broker::{
 use millrace_cli_common::at::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};
 use millrace_cluster::metadata::NodeId;
 
-/// Settings from a file, the environment, and options.
-///
-/// # Errors
-/// The file cannot be read, or a setting is unknown or invalid.
-pub fn settings_of(file: Option<&Path>, sets: &[(String, String)]) -> Result<Sources, ConfigError> {
-    Ok(surroundings_of(file, sets)?.sources)
-}
-
-/// As [`settings_of`], with what a container's image adds.
+/// Settings from a file, the environment and options, with what a container's image adds.
 ///
 /// # Errors
 /// The file cannot be read, or a setting is unknown or invalid.

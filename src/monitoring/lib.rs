@@ -87,16 +87,6 @@ pub fn bind(given: &StaticSettings, settings: &BrokerSettings) -> Result<Option<
     Ok(Port::of_admin(given)?.map(|port| Bound { port, follows_clients }))
 }
 
-impl Bound {
-    /// Starts the thread, on one of the given cores.
-    ///
-    /// # Errors
-    /// The system gives no thread.
-    pub fn serve(self, monitor: Monitor, cores: &[usize]) -> io::Result<()> {
-        start(Some(self), monitor, cores)
-    }
-}
-
 /// Starts the thread, on one of the given cores. Without a socket it only responds to other nodes.
 ///
 /// # Errors

@@ -11,8 +11,8 @@ use millrace_broker::{
     config::StaticSettings, host::clock::now_ms, host::io_driver, kafka::limits::connection_counts::ConnectionCounts,
     shard::view::View,
 };
-use millrace_cluster::metadata::NodeId;
 use millrace_cluster::survival::Survival;
+use millrace_cluster::{metadata::NodeId, survival::Conditions};
 use millrace_engine::{PartitionMap, format::layout, shard::Traffic};
 use millrace_net::{kafka::errors::ResponseError, quic::PathStats};
 use prometheus_client::registry::Unit;
@@ -289,7 +289,7 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
     let brokers = [("active", active), ("fenced", all - active)];
     let brokers = brokers.map(|(state, count)| (vec![("state", state.to_owned())], count as f64));
     page.gauges("millrace_cluster_brokers", "Brokers of the cluster.", None, brokers);
-    let survival = Survival::of(&view.image, &coordinator.voters);
+    let survival = Survival::of(&view.image, &coordinator.voters, &Conditions::new());
     let losses = [("node", Some(survival.any_node)), ("rack", survival.any_rack)].into_iter();
     page.gauges(
         "millrace_cluster_survives_loss",

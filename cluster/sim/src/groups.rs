@@ -178,7 +178,7 @@ impl World {
                 coordinating.state.load(record, now);
             }
         }
-        coordinating.state.loaded(|_| true, now);
+        coordinating.state.loaded(now);
         coordinating.loaded = true;
         for (partition, at) in &self.groups.acknowledged {
             if is_latest && last.get(partition) < Some(at) {

@@ -112,7 +112,7 @@ impl World {
             }
             let followed = (n.replica.following(), n.epoch());
             n.image = image.clone();
-            match n.replica.assign_with(&image, min_insync, rule, now) {
+            match n.replica.assign(&image, min_insync, rule, now) {
                 Assignment::Leads | Assignment::Sole => {}
                 Assignment::Elected => {
                     // What was appended as a follower is made durable first.

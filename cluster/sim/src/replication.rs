@@ -10,7 +10,7 @@ use millrace_cluster::{
     controller::brokers::{self, IsrChange},
     metadata::NodeId,
     replica::{
-        Answer, Next, Request,
+        Answer, Next, Request, Stragglers,
         follower::{self, Decision, LastStatus},
         message::{FollowerStatus, Order},
     },
@@ -94,7 +94,7 @@ impl World {
         };
         leader.local(log_start, log_end, durable);
         let is_settled = leader.is_settled();
-        let proposal = leader.isr_proposal(now, |other| brokers::incarnation(image, other));
+        let proposal = leader.isr_proposal(&Stragglers::default(), now, |other| brokers::incarnation(image, other));
         let slack = leader.proposed_slack();
         n.publish();
         if bug == Bug::HighWatermarkEarly {
@@ -107,7 +107,7 @@ impl World {
             return Err(self.fail(format!("leader {node} is settled, and proposes {proposal:?}")));
         }
         let change = IsrChange::new((TOPIC, 0), epoch, proposal);
-        let records = brokers::alter_isr_and_slack(&self.image, NodeId(node as i32), [(&change, slack)].into_iter());
+        let records = brokers::alter_isr(&self.image, NodeId(node as i32), [(&change, slack)]);
         let refused = records.is_empty();
         let answered = self.ask(records);
         let n = &mut self.nodes[node];

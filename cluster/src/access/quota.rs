@@ -141,16 +141,10 @@ impl Quotas {
 
     /// The limit of a user with a client id, and who shares it: a quota for a user is for all its
     /// client ids together. A quota for a client id with its user counts first, then one for the
-    /// user, then one for the client id alone; in each case a named one before the default.
+    /// user, then one for the client id alone; in each case a named one before the default. A user
+    /// may have several names. Among equally specific quotas, the first name's applies.
     #[must_use]
-    pub fn find(&self, key: QuotaKey, user: &str, client_id: &str) -> Option<(QuotaEntity, u64)> {
-        self.find_for_names(key, &[user], client_id)
-    }
-
-    /// As [`find`](Self::find), for a user with several names. Among equally specific quotas, the
-    /// first name's applies.
-    #[must_use]
-    pub fn find_for_names(&self, key: QuotaKey, names: &[&str], client_id: &str) -> Option<(QuotaEntity, u64)> {
+    pub fn find(&self, key: QuotaKey, names: &[&str], client_id: &str) -> Option<(QuotaEntity, u64)> {
         self.closest_for_names(key, names, client_id)
             .map(|found| (found.sharing, found.limit))
     }
@@ -238,7 +232,7 @@ mod tests {
             (is("u"), is("c"), is("u"), is("c")),
         ];
         let key = QuotaKey::ProducerByteRate;
-        assert_eq!(quotas.find(key, "u", "c"), None);
+        assert_eq!(quotas.find(key, &["u"], "c"), None);
         for (limit, (user, client_id, shared_user, shared_client)) in (1..).zip(order) {
             let entity = QuotaEntity {
                 user,
@@ -251,10 +245,10 @@ mod tests {
                 client_id: shared_client,
                 ip: None,
             };
-            assert_eq!(quotas.find(key, "u", "c"), Some((sharing, limit)));
+            assert_eq!(quotas.find(key, &["u"], "c"), Some((sharing, limit)));
         }
-        assert_eq!(quotas.find(QuotaKey::ConsumerByteRate, "u", "c"), None);
-        assert_eq!(quotas.find(key, "other", "x").map(|(_, limit)| limit), Some(4));
+        assert_eq!(quotas.find(QuotaKey::ConsumerByteRate, &["u"], "c"), None);
+        assert_eq!(quotas.find(key, &["other"], "x").map(|(_, limit)| limit), Some(4));
     }
     #[test]
     fn an_address_has_its_own_rate_or_the_default() {
@@ -270,6 +264,6 @@ mod tests {
         set(QuotaName::Default, 7);
         let rates = ["10.0.0.1", "10.0.0.2"].map(|ip| quotas.connection_rate(ip));
         assert_eq!(rates, [Some(5), Some(7)]);
-        assert_eq!(quotas.find(QuotaKey::ConnectionCreationRate, "u", "c"), None);
+        assert_eq!(quotas.find(QuotaKey::ConnectionCreationRate, &["u"], "c"), None);
     }
 }

@@ -248,7 +248,7 @@ mod tests {
                 image.request_time_us(&["alice"], "").map(|found| found.1),
                 Some(time_us)
             );
-            assert_eq!(image.quotas().find(key, "alice", "").map(|found| found.1), Some(1));
+            assert_eq!(image.quotas().find(key, &["alice"], "").map(|found| found.1), Some(1));
         }
         for percent in [0.0, -0.5, f64::NAN, f64::INFINITY] {
             assert!(set_quota(&image, &entity, key, Some(percent)).is_err());

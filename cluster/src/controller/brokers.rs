@@ -211,19 +211,13 @@ pub fn incarnation(image: &Image, node: NodeId) -> Option<[u8; 16]> {
 }
 
 /// The changes of `leader` that hold: those of partitions that it leads under the epochs it says,
-/// to replicas that take part. A proposal also confirms that no replica to be removed still serves as
-/// the leader.
+/// to replicas that take part. A proposal also confirms that no replica to be removed still serves
+/// as the leader. A change may come with the [slack](Image::slack) of its ISR.
 #[must_use]
-pub fn alter_isr(image: &Image, leader: NodeId, changes: &[IsrChange]) -> Vec<MetadataRecord> {
-    alter_isr_and_slack(image, leader, changes.iter().map(|change| (change, None)))
-}
-
-/// As [`alter_isr`], where a change may come with the [slack](Image::slack) of its ISR.
-#[must_use]
-pub fn alter_isr_and_slack<'a>(
+pub fn alter_isr<'a>(
     image: &Image,
     leader: NodeId,
-    changes: impl Iterator<Item = (&'a IsrChange, Option<usize>)>,
+    changes: impl IntoIterator<Item = (&'a IsrChange, Option<usize>)>,
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for (wish, new_slack) in changes {
@@ -499,7 +493,7 @@ pub(super) mod tests {
         // Once enough are in sync again nobody else is eligible.
         let p = partition(&alone);
         let grown = isr_change(&alone, p.leader_epoch, p.partition_epoch, &[2, 3]);
-        let p = partition(&alone.apply(&alter_isr(&alone, NodeId(2), &[grown])));
+        let p = partition(&alone.apply(&alter_isr(&alone, NodeId(2), [(&grown, None)])));
         assert_eq!((p.isr, p.elr), (nodes([2, 3]), vec![]));
         // A smaller minimum lets the high watermark go on without those that were eligible.
         let lower = image.apply(&[MetadataRecord::Config {
@@ -602,10 +596,10 @@ pub(super) mod tests {
         let change =
             |leader_epoch, partition_epoch, isr: &[i32]| isr_change(&image, leader_epoch, partition_epoch, isr);
         let good = change(LeaderEpoch(5), 7, &[1, 2, 3]);
-        let next = image.apply(&alter_isr(&image, NodeId(1), std::slice::from_ref(&good)));
+        let next = image.apply(&alter_isr(&image, NodeId(1), [(&good, None)]));
         assert_eq!(partition(&next).isr, nodes([1, 2, 3]));
         assert!(
-            alter_isr(&next, NodeId(1), std::slice::from_ref(&good)).is_empty(),
+            alter_isr(&next, NodeId(1), [(&good, None)]).is_empty(),
             "the partition epoch has moved"
         );
         for (leader, change) in [
@@ -614,10 +608,10 @@ pub(super) mod tests {
             (1, change(LeaderEpoch(5), 7, &[2, 3])),
             (1, change(LeaderEpoch(5), 7, &[1, 4])),
         ] {
-            assert!(alter_isr(&image, NodeId(leader), &[change]).is_empty());
+            assert!(alter_isr(&image, NodeId(leader), [(&change, None)]).is_empty());
         }
         let fenced = image.apply(&fence(&image, NodeId(3)));
-        let refused = |image: &Image| alter_isr(image, NodeId(1), std::slice::from_ref(&good)).is_empty();
+        let refused = |image: &Image| alter_isr(image, NodeId(1), [(&good, None)]).is_empty();
         assert!(refused(&fenced), "a fenced broker joins no ISR");
         let restarted = fenced.apply(&[MetadataRecord::Broker(Registration {
             incarnation: [9; 16],
@@ -634,7 +628,7 @@ pub(super) mod tests {
         assert!(elect_preferred(&image, image.partitions()).is_empty(), "not in sync");
         let p = partition(&image);
         let change = isr_change(&image, p.leader_epoch, p.partition_epoch, &[2, 1]);
-        let image = image.apply(&alter_isr(&image, NodeId(2), &[change]));
+        let image = image.apply(&alter_isr(&image, NodeId(2), [(&change, None)]));
         let image = image.apply(&elect_preferred(&image, image.partitions()));
         assert_eq!(partition(&image).leader, Some(NodeId(1)));
     }

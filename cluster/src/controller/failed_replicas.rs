@@ -242,7 +242,7 @@ mod tests {
         let (records, is_spare) = make_spare(&image, NodeId(3), NodeId(1), (TOPIC, 0));
         assert!(is_spare);
         let emptied = image.apply(&records);
-        assert!(alter_isr(&emptied, NodeId(1), &[proposed]).is_empty());
+        assert!(alter_isr(&emptied, NodeId(1), [(&proposed, None)]).is_empty());
         let p = partition(&emptied);
         assert_eq!((p.leader, p.leader_epoch), (Some(NodeId(1)), LeaderEpoch(6)));
 
@@ -261,7 +261,7 @@ mod tests {
         let all = at_least_two(&cluster(&[1, 2, 3]));
         let p = partition(&all);
         let alone = isr_change(&all, p.leader_epoch, p.partition_epoch, &[1]);
-        let eligible = all.apply(&alter_isr(&all, NodeId(1), &[alone]));
+        let eligible = all.apply(&alter_isr(&all, NodeId(1), [(&alone, None)]));
         assert_eq!(partition(&eligible).elr, nodes([2, 3]));
         for image in [cluster(&[1]), eligible] {
             assert!(may_be_emptied(&image, 2), "they do not wait for each other");

@@ -1,8 +1,8 @@
 //! The controller: `(image, request) → (records, response)`. It changes nothing: records are
 //! committed to the metadata log, and make the next image.
 //!
-//! [`topics`] and [`configs`] are created and altered, [`access`] has users and ACLs, [`placement`]
-//! spreads replicas over brokers and racks, [`reassign`] exchanges them. [`brokers`] are registered
+//! [`topics`] and [`configs`] are created and altered, [`access`] has users and ACLs, and
+//! [`reassign`] exchanges replicas. [`brokers`] are registered
 //! and fenced, upon which [`leadership`] chooses leaders and the ISR; [`failed_replicas`] are led by
 //! others and filled again. [`cluster_defaults`] apply to all topics at once. [`members`] says who
 //! is in the metadata quorum, and [`size`] limits one change. Brokers with [`slow_disks`] hand over.
@@ -36,8 +36,6 @@ pub mod yielding;
 use thiserror::Error;
 
 use crate::metadata::NodeId;
-#[doc(inline)]
-pub use crate::planner::{placement, racks};
 
 /// Why a request changes nothing. One table maps these to Kafka's codes.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]

@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::{
-    ControllerError,
-    brokers::record,
-    leadership::Change,
-    placement::{Place, substitute},
+use super::{ControllerError, brokers::record, leadership::Change};
+use crate::{
+    metadata::{Image, MetadataRecord, NodeId, PartitionImage, TopicImage},
+    planner::placement::{Place, substitute},
 };
-use crate::metadata::{Image, MetadataRecord, NodeId, PartitionImage, TopicImage};
 
 /// What a partition's replicas are to be: `None` calls off what is being exchanged.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -165,7 +163,11 @@ mod tests {
     fn in_sync(image: &Image, isr: &[i32]) -> Image {
         let p = partition(image);
         let change = isr_change(image, p.leader_epoch, p.partition_epoch, isr);
-        image.apply(&brokers::alter_isr(image, p.leader.expect("it has one"), &[change]))
+        image.apply(&brokers::alter_isr(
+            image,
+            p.leader.expect("it has one"),
+            [(&change, None)],
+        ))
     }
 
     #[test]

@@ -6,12 +6,13 @@ use uuid::Uuid;
 use super::{
     ControllerError, PARTITIONS_MAX,
     configs::{Registry, read_value},
-    held_names, load,
-    placement::Place,
-    size,
+    held_names, load, size,
 };
-use crate::metadata::{
-    ConfigResource, Facts, Image, MetadataRecord, NodeId, PartitionImage, SAFE_DEFAULTS_LEVEL, TopicImage, rows,
+use crate::{
+    metadata::{
+        ConfigResource, Facts, Image, MetadataRecord, NodeId, PartitionImage, SAFE_DEFAULTS_LEVEL, TopicImage, rows,
+    },
+    planner::placement::Place,
 };
 
 /// A topic to be created.

@@ -4,8 +4,11 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use super::{ControllerError, placement::places, racks::Racks, safe_defaults::NODES_MIN};
-use crate::metadata::{Image, Member, MetadataRecord, NodeId, NodeState, rows::CHOSEN_VOTE};
+use super::{ControllerError, safe_defaults::NODES_MIN};
+use crate::{
+    metadata::{Image, Member, MetadataRecord, NodeId, NodeState, rows::CHOSEN_VOTE},
+    planner::{placement::places, racks::Racks},
+};
 
 /// The record of an operator's choice. A vote that a drain takes may return when the drain is undone.
 #[must_use]

@@ -1,6 +1,6 @@
 //! What the committed records add up to. Nobody edits an image: records make the next one.
 
-use std::{collections::BTreeMap, ops::Bound, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::{GenericHashMap, OrdMap, OrdSet, shared_ptr::DefaultSharedPtr};
 use millrace_engine::{LeaderEpoch, PartitionKey, collections::cow_vec::CowVec};
@@ -159,12 +159,6 @@ impl Image {
     /// All topics by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.names.values().map(|id| &self.by_id[id])
-    }
-
-    /// Topics from `name` on, in order.
-    pub fn topics_from<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
-        let range = (Bound::Included(name), Bound::Unbounded);
-        self.names.range::<_, str>(range).map(|(_, id)| &self.by_id[id])
     }
 
     /// The topic whose name is the same as this one in metric names, if there is one.

@@ -106,111 +106,6 @@ pub fn substitute(
     best.active.then_some(best.node)
 }
 
-/// Moves replicas that share a rack to active brokers in the racks that their partition lacks.
-/// `load` has the number of replicas of each broker, and is kept up to date.
-pub fn spread_over_racks(places: &[Place], replicas: &mut [NodeId], load: &mut BTreeMap<NodeId, usize>) {
-    let racks = Racks::of(places);
-    loop {
-        let load_of = |node: NodeId| load.get(&node).copied().unwrap_or(0);
-        // Of the replicas that share a rack, a fenced one moves first and the preferred leader
-        // last.
-        let is_fenced = |node| places.iter().any(|p| p.node == node && !p.active);
-        let spare = (0..replicas.len()).filter(|at| racks.is_shared(replicas, replicas[*at]));
-        let Some(at) = spare.max_by_key(|at| (is_fenced(replicas[*at]), *at > 0, load_of(replicas[*at]))) else {
-            return;
-        };
-        let elsewhere = substitute(places, replicas, None, load_of).filter(|to| !racks.is_shared(replicas, *to));
-        let Some(to) = elsewhere else { return };
-        let from = std::mem::replace(&mut replicas[at], to);
-        load.entry(from).and_modify(|count| *count -= 1);
-        *load.entry(to).or_default() += 1;
-    }
-}
-
-/// Evens out the replicas of brokers, and then their preferred leaderships, with few moves: first
-/// those of each topic, then those of all topics together. `topics` has the replicas of each
-/// partition, preferred leaders first. Before that, partitions are spread over the racks that they
-/// lack. Otherwise replicas stay on brokers that are fenced or not in `places`, and no partition
-/// gets into fewer racks.
-pub fn even_out(places: &[Place], topics: &mut [Vec<Vec<NodeId>>]) {
-    let mut load = BTreeMap::new();
-    for node in topics.iter().flatten().flatten() {
-        *load.entry(*node).or_default() += 1;
-    }
-    let racks = Racks::of(places);
-    for replicas in topics
-        .iter_mut()
-        .flatten()
-        .filter(|replicas| racks.are_too_few(replicas))
-    {
-        spread_over_racks(places, replicas, &mut load);
-    }
-    even_out_by(topics, Vec::len, |replicas, at, counts| {
-        let from = replicas[at];
-        let to = better_place(places, &racks, replicas, from, counts)?;
-        replicas[at] = to;
-        Some((from, to))
-    });
-    // Only the order of replicas changes.
-    let leader = |replicas: &Vec<NodeId>| replicas.len().min(1);
-    even_out_by(topics, leader, |replicas, _, counts| {
-        let least = (0..replicas.len()).min_by_key(|at| counts.of(replicas[*at]))?;
-        let (from, to) = (replicas[0], replicas[least]);
-        if !counts.is_worth_a_move(from, to) {
-            return None;
-        }
-        replicas.swap(0, least);
-        Some((from, to))
-    });
-}
-
-/// The broker that should have the replica of `from` in its stead, if there is one.
-fn better_place(places: &[Place], racks: &Racks, replicas: &[NodeId], from: NodeId, counts: &Counts) -> Option<NodeId> {
-    let active = || places.iter().filter(|p| p.active).map(|p| p.node);
-    if !active().any(|node| node == from) {
-        return None;
-    }
-    let keeps_racks =
-        |to| racks.is_shared(replicas, from) || !racks.is_shared(replicas, to) || racks.are_together(from, to);
-    let to = active()
-        .filter(|n| !replicas.contains(n) && keeps_racks(*n))
-        .min_by_key(|n| (counts.of(*n), *n))?;
-    counts.is_worth_a_move(from, to).then_some(to)
-}
-
-/// Calls `step` for the replicas that count, the first `counted` of each partition, until it moves
-/// none any more. It returns from where to where it has moved one.
-fn even_out_by(
-    topics: &mut [Vec<Vec<NodeId>>],
-    counted: impl Fn(&Vec<NodeId>) -> usize,
-    mut step: impl FnMut(&mut [NodeId], usize, &Counts) -> Option<(NodeId, NodeId)>,
-) {
-    let count = |partitions: &[Vec<NodeId>], into: &mut BTreeMap<NodeId, usize>| {
-        for node in partitions.iter().flat_map(|replicas| &replicas[..counted(replicas)]) {
-            *into.entry(*node).or_default() += 1;
-        }
-    };
-    let mut counts = Counts::default();
-    topics.iter().for_each(|topic| count(topic, &mut counts.all));
-    // Each move lowers the sum of the squares of a topic's counts, or keeps it and lowers that of
-    // all counts: so there is an end.
-    let mut is_changed = true;
-    while std::mem::take(&mut is_changed) {
-        for topic in topics.iter_mut() {
-            counts.here.clear();
-            count(topic, &mut counts.here);
-            for replicas in topic {
-                for at in 0..counted(replicas) {
-                    if let Some((from, to)) = step(replicas, at, &counts) {
-                        counts.note_move(from, to);
-                        is_changed = true;
-                    }
-                }
-            }
-        }
-    }
-}
-
 /// How much brokers have of one topic, and of all.
 #[derive(Default)]
 pub(crate) struct Counts {
@@ -336,16 +231,8 @@ mod tests {
             };
             let some: Vec<Place> = (1..).zip(&brokers).map(place).collect();
             let factor = factor.min(some.len());
-            let mut created = vec![spread(&some, 0, 12, factor)];
-            assert!(created[0].iter().all(|r| r.len() == factor && spans_racks(&some, r)), "{created:?}");
-            even_out(&some, &mut created);
-            assert!(created[0].iter().all(|r| spans_racks(&some, r)), "{created:?}");
-
-            // Placed without regard to racks, and repaired when all brokers are up.
-            let up: Vec<Place> = some.iter().map(|p| Place { active: true, ..p.clone() }).collect();
-            let mut repaired = vec![spread(&places(&vec![None; up.len()]), 0, 12, factor)];
-            even_out(&up, &mut repaired);
-            assert!(repaired[0].iter().all(|r| spans_racks(&up, r)), "{repaired:?}");
+            let created = spread(&some, 0, 12, factor);
+            assert!(created.iter().all(|r| r.len() == factor && spans_racks(&some, r)), "{created:?}");
         }
     }
 
@@ -355,57 +242,6 @@ mod tests {
         brokers[2].active = false;
         assert_eq!(substitute(&brokers, &nodes([1]), None, |_| 0), None);
         assert_eq!(substitute(&brokers, &nodes([1, 3]), None, |_| 0), Some(NodeId(2)));
-    }
-
-    #[test]
-    fn a_new_broker_gets_its_share_of_each_topic_with_few_moves() {
-        let three = places(&[Some("a"), Some("b"), Some("c")]);
-        let before: Vec<_> = [12, 7, 1, 1, 1].map(|n| spread(&three, 0, n, 2)).into();
-        let mut even = vec![before[0].clone()];
-        even_out(&three, &mut even);
-        assert_eq!(even[0], before[0]);
-        let four = places(&[Some("a"), Some("b"), Some("c"), Some("c")]);
-        let mut after = before.clone();
-        even_out(&four, &mut after);
-        let all = counts(&after.concat(), |r| r.clone());
-        assert!(
-            all.values().max() <= all.values().min().map(|n| n + 1).as_ref(),
-            "{all:?}"
-        );
-        for topic in &after {
-            for of in [|r: &Vec<NodeId>| r.clone(), |r: &Vec<NodeId>| vec![r[0]]] {
-                let counts = counts(topic, of);
-                let least = if counts.len() < 4 {
-                    0
-                } else {
-                    *counts.values().min().expect("four")
-                };
-                assert!(*counts.values().max().expect("some") <= least + 1, "{topic:?}");
-            }
-            // 3 and 4 stand in one rack.
-            assert!(
-                topic.iter().all(|r| *r != nodes([3, 4]) && *r != nodes([4, 3])),
-                "{topic:?}"
-            );
-        }
-        let leaders = counts(&after.concat(), |r| vec![r[0]]);
-        assert!(leaders.values().all(|n| (5..=6).contains(n)), "{leaders:?}");
-        let copied = |(old, new): (&Vec<NodeId>, &Vec<NodeId>)| new.iter().filter(|n| !old.contains(n)).count();
-        let moves: usize = before.concat().iter().zip(&after.concat()).map(copied).sum();
-        // The three others were not even, either.
-        assert!(moves <= all[&NodeId(4)] + 3, "{moves} moves for {all:?}");
-    }
-
-    #[test]
-    fn leaderships_of_many_small_topics_are_even() {
-        let four = places(&[None; 4]);
-        let mut topics: Vec<_> = (0..300).map(|first| spread(&four[..3], first, 1, 3)).collect();
-        even_out(&four, &mut topics);
-        for of in [|r: &Vec<NodeId>| r.clone(), |r: &Vec<NodeId>| vec![r[0]]] {
-            let counts = counts(&topics.concat(), of);
-            let (least, most) = (counts.values().min(), counts.values().max());
-            assert!(counts.len() == 4 && most <= least.map(|n| n + 2).as_ref(), "{counts:?}");
-        }
     }
 
     #[test]

@@ -239,19 +239,8 @@ impl Replica {
     }
 
     /// Takes in committed metadata. `min_insync` is how many replicas must be in sync for the high
-    /// watermark to move.
-    pub fn assign(&mut self, image: &PartitionImage, min_insync: usize, now_ms: i64) -> Assignment {
-        self.assign_with(image, min_insync, CommitRule::default(), now_ms)
-    }
-
-    /// As [`assign`](Self::assign), for a partition that may commit at a majority.
-    pub fn assign_with(
-        &mut self,
-        image: &PartitionImage,
-        min_insync: usize,
-        rule: CommitRule,
-        now_ms: i64,
-    ) -> Assignment {
+    /// watermark to move. `rule` says whether the partition commits at a majority.
+    pub fn assign(&mut self, image: &PartitionImage, min_insync: usize, rule: CommitRule, now_ms: i64) -> Assignment {
         self.trust = self.trust.under(self.node, image);
         self.rule = rule;
         self.leads_on = image.leader_epoch <= self.epoch.next()

@@ -11,7 +11,7 @@ use millrace_cluster::{
         Registration,
     },
     replica::{
-        Next, Replica, Request, Timing, Verdict, Wait,
+        CommitRule, Next, Replica, Request, Timing, Verdict, Wait,
         follower::{self, Decision, Log},
         message::{FollowerStatus, LogEnds, Order},
     },
@@ -70,7 +70,7 @@ fn elected(image: &PartitionImage, is_unclean: bool) -> Replica {
     if is_unclean {
         replica.distrust_log();
     }
-    replica.assign(image, 2, 0);
+    replica.assign(image, 2, CommitRule::default(), 0);
     assert!(replica.begin_leading(EPOCH, log(&epochs()), Offset(0), 0));
     replica
 }
@@ -193,7 +193,7 @@ fn no_timer_ends_the_wait_of_a_leader_that_has_dropped_a_write() {
     let (image, mut replica) = (partition(&[0], &[2]), Replica::new(NodeId(0), TIMING));
     replica.distrust_log();
     replica.note_dropped_write();
-    replica.assign(&image, 2, 0);
+    replica.assign(&image, 2, CommitRule::default(), 0);
     assert!(replica.begin_leading(EPOCH, log(&epochs()), Offset(0), 0));
     respond(&mut replica, 1, (3, 100));
     let verdict = replica.compare(&image, |node| node.0 != 2, Wait::Briefly, LATE_MS);
@@ -209,7 +209,9 @@ fn a_follower_is_trusted_once_it_has_all_that_may_be_committed() {
     let follower = |images: &[PartitionImage]| {
         let mut replica = Replica::new(NodeId(0), TIMING);
         replica.distrust_log();
-        images.iter().for_each(|image| _ = replica.assign(image, 2, 0));
+        images
+            .iter()
+            .for_each(|image| _ = replica.assign(image, 2, CommitRule::default(), 0));
         replica
     };
     assert!(

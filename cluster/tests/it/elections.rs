@@ -61,7 +61,7 @@ fn verdict(copies: &[Disk], slack: usize, wait: Wait) -> Verdict {
     if copies[0].state == State::Restarted {
         replica.distrust_log();
     }
-    replica.assign_with(
+    replica.assign(
         &image,
         2,
         CommitRule::new(slack, slack > 0).at_level(PRESUMPTION_LEVEL),

@@ -69,7 +69,7 @@ impl Story {
                 Entry::Marker(producer_id, outcome) => groups.load_marker(*producer_id, *outcome),
             }
         }
-        groups.loaded(|_| true, 0);
+        groups.loaded(0);
         let log = log.to_vec();
         Self { groups, log }
     }
@@ -126,7 +126,7 @@ impl Story {
 
     fn expire(&mut self, now: i64) {
         let expiring = self.groups.expiring(&self.groups.ids(), now);
-        self.groups.expire_offsets(|_| true, &expiring, now);
+        self.groups.expire_offsets(&expiring, now);
         self.drain();
     }
 }
@@ -164,9 +164,9 @@ fn a_deleted_topic_takes_its_pending_offsets_but_not_those_of_its_successor() {
     story.write(Some(7), "g", 0, at(1));
     story.write(None, "g", 1, at(1));
     story.write(Some(7), "g", 1, successor);
-    assert!(story.groups.committed_topics(|_| true)["t"].contains(&TOPIC));
+    assert!(story.groups.committed_topics()["t"].contains(&TOPIC));
     let deleted = HashMap::from([("t".to_owned(), HashSet::from([TOPIC]))]);
-    story.groups.topics_deleted(|_| true, &deleted, 0);
+    story.groups.topics_deleted(&deleted, 0);
     story.drain();
     for mut story in [Story::loaded(&story.log), story] {
         story.end(7, Outcome::Commit);
@@ -217,7 +217,7 @@ fn a_producer_that_names_a_member_commits_only_in_its_generation() {
         instance_id,
         generation,
     };
-    let check = Coordinator::check_transactional_commit;
+    let check = |groups: &Coordinator, id: &str, caller: Caller<'_>| groups.check_transactional_commit(id, caller, &[]);
     assert_eq!(check(&groups, "", NOBODY), Err(GroupError::InvalidGroupId));
     assert_eq!(check(&groups, "g", NOBODY), Ok(()));
     assert_eq!(

@@ -4,10 +4,11 @@ use millrace_cluster::{
     controller::{
         ControllerError, brokers,
         configs::{self, Operation, Registry},
-        held_names, placement,
+        held_names,
         topics::{self, Defaults, NewTopic},
     },
     metadata::{ConfigResource, HELD_NAMES_LEVEL, Image, MetadataRecord, NodeId, PartitionImage, Registration},
+    planner::placement,
 };
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@ use millrace_cluster::{
     },
     metadata::{Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage, record},
     replica::{
-        CommitRule, Leader, Next, Replica, Request, Timing, Verdict, Wait,
+        CommitRule, Leader, Next, Replica, Request, Stragglers, Timing, Verdict, Wait,
         follower::{Decision, Log},
         message::{FollowerStatus, LogEnds, Order},
     },
@@ -70,7 +70,7 @@ struct Elected(Replica, [u32; 5]);
 impl Elected {
     fn new(image: &PartitionImage, rule: CommitRule) -> Self {
         let mut replica = Replica::new(NodeId(0), TIMING);
-        replica.assign_with(image, MIN_INSYNC, rule, 0);
+        replica.assign(image, MIN_INSYNC, rule, 0);
         assert!(replica.begin_leading(EPOCH, log(&epochs()), Offset(0), 0));
         Self(replica, [0; 5])
     }
@@ -124,7 +124,9 @@ impl Elected {
     }
 
     fn propose(&mut self) -> Option<(Vec<NodeId>, Option<usize>)> {
-        let proposal = self.leader().isr_proposal(0, |_| Some([0; 16]))?;
+        let proposal = self
+            .leader()
+            .isr_proposal(&Stragglers::default(), 0, |_| Some([0; 16]))?;
         Some((proposal.nodes(), self.leader().proposed_slack()))
     }
 }
@@ -280,7 +282,7 @@ fn a_leader_compares_again_only_if_another_may_have_led_meanwhile() {
         let (mut image, rule) = (partition(ALL, &[]), CommitRule::new(2, true));
         let Elected(mut replica, _) = Elected::serving(&image, rule, &[(1, END), (2, END)]);
         image.leader_epoch = LeaderEpoch(epoch);
-        replica.assign_with(&image, MIN_INSYNC, rule, 0);
+        replica.assign(&image, MIN_INSYNC, rule, 0);
         assert!(replica.begin_leading(image.leader_epoch, log(&epochs()), Offset(0), 0));
         assert_eq!(replica.is_comparing(), compares);
     }
@@ -299,7 +301,7 @@ fn a_follower_states_its_doubt_only_while_there_is_slack() {
         if has_dropped_write {
             replica.note_dropped_write();
         }
-        replica.assign_with(&partition(ALL, &[]), MIN_INSYNC, CommitRule::new(slack, true), 0);
+        replica.assign(&partition(ALL, &[]), MIN_INSYNC, CommitRule::new(slack, true), 0);
         let probe = Request {
             key: KEY.into(),
             epoch: EPOCH,
@@ -348,7 +350,7 @@ fn proposal(image: &Image, isr: &[i32], slack: Option<usize>) -> Vec<MetadataRec
         partition_epoch: partition.partition_epoch,
         isr: nodes(isr).into_iter().map(|node| (node, [0; 16])).collect(),
     };
-    brokers::alter_isr_and_slack(image, NodeId(0), [(&change, slack)].into_iter())
+    brokers::alter_isr(image, NodeId(0), [(&change, slack)])
 }
 
 #[test]

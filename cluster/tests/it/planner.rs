@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use millrace_cluster::{
-    controller::{
+    metadata::NodeId,
+    planner::{
+        Log, Move, Obstacle, Partition, Plan, Usage, Window,
         placement::{Place, spread},
         racks::Racks,
     },
-    metadata::NodeId,
-    planner::{Log, Move, Obstacle, Partition, Plan, Usage, Window},
 };
 use proptest::{collection::vec, prelude::*};
 

@@ -6,7 +6,7 @@ use millrace_cluster::{
         reassign::{self, Reassignment},
     },
     metadata::{Image, MetadataRecord, NodeId, PartitionImage, RECOVERY_LEVEL, Registration},
-    replica::{Leader, LogEnds, Next, message::FollowerStatus},
+    replica::{Leader, LogEnds, Next, Stragglers, message::FollowerStatus},
 };
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 use uuid::Uuid;
@@ -82,13 +82,19 @@ fn the_old_leader_is_removed_only_after_it_has_responded_to_the_new_one() {
         leader.committed(p, 1, 0);
         let incarnation = |node| brokers::incarnation(&image, node);
         respond(&mut leader, THIRD);
-        assert_eq!(leader.isr_proposal(0, incarnation), None, "{isr:?}");
+        assert_eq!(
+            leader.isr_proposal(&Stragglers::default(), 0, incarnation),
+            None,
+            "{isr:?}"
+        );
         respond(&mut leader, OLD);
         assert!(!leader.is_settled());
-        let proposal = leader.isr_proposal(0, incarnation).expect("a confirmation");
+        let proposal = leader
+            .isr_proposal(&Stragglers::default(), 0, incarnation)
+            .expect("a confirmation");
 
         let change = IsrChange::new((TOPIC, 0), p.leader_epoch, proposal);
-        let after = image.apply(&brokers::alter_isr(&image, NEW, &[change]));
+        let after = image.apply(&brokers::alter_isr(&image, NEW, [(&change, None)]));
         let p = partition(&after);
         assert_eq!((p.leader, &p.replicas[..]), (Some(NEW), &[NEW, THIRD][..]));
     }

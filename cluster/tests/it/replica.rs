@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use millrace_cluster::{
     metadata::{NodeId, PartitionImage},
     replica::{
-        Assignment, Leader, Next, Replica, ReplicaError, Timing,
+        Assignment, CommitRule, Leader, Next, Replica, ReplicaError, Stragglers, Timing,
         follower::Log,
         message::{FollowerStatus, LogEnds, Order},
     },
@@ -56,7 +56,7 @@ fn a_follower_far_away_stays_in_sync_with_a_leader_that_is_never_idle() {
         while let Some((_, round, status)) = on_the_way.pop_front_if(|(at, _, _)| *at <= now) {
             leader.answered(NodeId(1), round, status, &epochs, Offset(0), now);
         }
-        let proposal = leader.isr_proposal(now, takes_part);
+        let proposal = leader.isr_proposal(&Stragglers::default(), now, takes_part);
         assert!(proposal.is_none(), "{proposal:?} after {now} ms");
     }
 
@@ -65,7 +65,9 @@ fn a_follower_far_away_stays_in_sync_with_a_leader_that_is_never_idle() {
     let proposal = (gone..).find_map(|now| {
         let end = Offset(now + 1);
         leader.local(Offset(0), end, end);
-        leader.isr_proposal(now, takes_part).map(|proposal| (now, proposal))
+        leader
+            .isr_proposal(&Stragglers::default(), now, takes_part)
+            .map(|proposal| (now, proposal))
     });
     let (at, proposal) = proposal.expect("a silent follower leaves the ISR");
     assert_eq!(proposal.nodes(), [NodeId(0)]);
@@ -160,11 +162,13 @@ fn a_follower_that_joins_the_isr_has_the_whole_lag_time_to_reach_the_log_end() {
     let propose = |replica: &mut Replica, now| {
         let leader = replica.leader_mut().expect("it leads");
         leader.local(Offset(0), Offset(20), Offset(20));
-        let proposal = leader.isr_proposal(now, |node| takes_part(node).filter(|_| node == NodeId(1)));
+        let proposal = leader.isr_proposal(&Stragglers::default(), now, |node| {
+            takes_part(node).filter(|_| node == NodeId(1))
+        });
         proposal.map(|p| p.nodes())
     };
     assert_eq!(propose(&mut replica, joined), Some([0, 1].map(NodeId).to_vec()));
-    replica.assign(&image(1, 2, &[0, 1]), 2, joined);
+    replica.assign(&image(1, 2, &[0, 1]), 2, CommitRule::default(), joined);
     assert_eq!(propose(&mut replica, joined + LAG_MS), None);
     assert_eq!(propose(&mut replica, joined + LAG_MS + 1), Some(vec![NodeId(0)]));
 }
@@ -184,7 +188,11 @@ fn the_lag_of_a_follower_begins_with_a_burst_and_not_with_the_pause_before_it() 
         leader.sent(NodeId(1), round, from..Offset(20), 1);
         let status = FollowerStatus::Durable(Offset(durable_end));
         leader.answered(NodeId(1), round, status, &EpochCache::default(), Offset(0), burst_ms);
-        let mut proposed = |now_ms| leader.isr_proposal(now_ms, takes_part).map(|p| p.nodes());
+        let mut proposed = |now_ms| {
+            leader
+                .isr_proposal(&Stragglers::default(), now_ms, takes_part)
+                .map(|p| p.nodes())
+        };
         assert_eq!(proposed(burst_ms + LAG_MS), None);
         assert_eq!(proposed(burst_ms + LAG_MS + 1), Some(vec![NodeId(0)]));
     }
@@ -211,7 +219,11 @@ fn a_probe_does_not_turn_the_quiet_time_before_it_into_lag() {
         with_log(log_end, |log| {
             leader.answered(NodeId(1), round, status, log.epochs, Offset(0), probed_ms)
         });
-        let mut proposed = |now_ms| leader.isr_proposal(now_ms, takes_part).map(|p| p.nodes());
+        let mut proposed = |now_ms| {
+            leader
+                .isr_proposal(&Stragglers::default(), now_ms, takes_part)
+                .map(|p| p.nodes())
+        };
         assert_eq!(proposed(probed_ms + LAG_MS), None);
         assert_eq!(proposed(probed_ms + LAG_MS + 1), Some(vec![NodeId(0)]));
     }
@@ -246,7 +258,10 @@ fn image(leader_epoch: i32, partition_epoch: i32, isr: &[i32]) -> PartitionImage
 /// Node 0, which leads under epoch 1 with a log that ends at `end`.
 fn leading(end: i64, isr: &[i32]) -> Replica {
     let mut replica = Replica::new(NodeId(0), TIMING);
-    assert_eq!(replica.assign(&image(1, 1, isr), 2, 0), Assignment::Elected);
+    assert_eq!(
+        replica.assign(&image(1, 1, isr), 2, CommitRule::default(), 0),
+        Assignment::Elected
+    );
     assert_eq!(
         replica.check_leads(LeaderEpoch(1)),
         Err(ReplicaError::NotLeader),
@@ -293,13 +308,13 @@ fn an_append_is_acknowledged_once_all_replicas_in_sync_hold_it() {
     hold(&mut replica, NodeId(1), 11);
     assert_eq!(acknowledged(&replica), Some(Ok(())));
 
-    replica.assign(&image(1, 2, &[0]), 2, 0);
+    replica.assign(&image(1, 2, &[0]), 2, CommitRule::default(), 0);
     let too_few = ReplicaError::NotEnoughReplicasAfterAppend {
         in_sync: 1,
         min_insync: 2,
     };
     assert_eq!(acknowledged(&replica), Some(Err(too_few)));
-    replica.assign(&image(2, 3, &[0, 1]), 2, 0);
+    replica.assign(&image(2, 3, &[0, 1]), 2, CommitRule::default(), 0);
     assert_eq!(
         replica.acknowledged(LeaderEpoch(1), Offset(11), 2, Offset(11)),
         Some(Err(ReplicaError::NotLeader))
@@ -309,8 +324,11 @@ fn an_append_is_acknowledged_once_all_replicas_in_sync_hold_it() {
 #[test]
 fn metadata_that_comes_before_a_leadership_begins_counts() {
     let mut replica = Replica::new(NodeId(0), TIMING);
-    replica.assign(&image(1, 1, &[0, 1, 2]), 2, 0);
-    assert_eq!(replica.assign(&image(1, 2, &[0, 1]), 2, 0), Assignment::Elected);
+    replica.assign(&image(1, 1, &[0, 1, 2]), 2, CommitRule::default(), 0);
+    assert_eq!(
+        replica.assign(&image(1, 2, &[0, 1]), 2, CommitRule::default(), 0),
+        Assignment::Elected
+    );
     with_log(5, |log| {
         assert!(
             !replica.begin_leading(LeaderEpoch(2), log, Offset(5), 0),
@@ -323,7 +341,10 @@ fn metadata_that_comes_before_a_leadership_begins_counts() {
         );
     });
     assert_eq!(replica.leader().expect("it leads").isr(), [0, 1].map(NodeId));
-    assert_eq!(replica.assign(&image(1, 3, &[0, 1, 2]), 2, 0), Assignment::Leads);
+    assert_eq!(
+        replica.assign(&image(1, 3, &[0, 1, 2]), 2, CommitRule::default(), 0),
+        Assignment::Leads
+    );
 }
 
 /// Checks a batch of a producer that the log does not know.
@@ -351,14 +372,14 @@ fn a_producer_is_asked_to_retry_what_may_follow_batches_in_flight() {
     assert_eq!(check(&mut replica, 500), Ok(()), "the log decides from now on");
 
     // So is one that follows a refused batch.
-    replica.assign(&image(1, 2, &[0]), 2, 600);
+    replica.assign(&image(1, 2, &[0]), 2, CommitRule::default(), 600);
     replica.check_in_sync(2, 600).expect_err("one replica is in sync");
     assert_eq!(check(&mut replica, 1_099), Err(ReplicaError::SequenceGap));
     assert_eq!(check(&mut replica, 1_100), Ok(()));
 
     // Under a partition's first leadership only batches refused before it began can be missing.
     let mut first = Replica::new(NodeId(0), TIMING);
-    first.assign(&image(0, 0, &[0, 1, 2]), 2, 0);
+    first.assign(&image(0, 0, &[0, 1, 2]), 2, CommitRule::default(), 0);
     assert!(with_log(0, |log| first.begin_leading(
         LeaderEpoch(0),
         log,
@@ -407,12 +428,18 @@ fn a_leader_is_settled_until_a_follower_lags_or_lacks_the_high_watermark() {
     }
     assert!(leader.is_settled());
     assert!(
-        leader.isr_proposal(100 * LAG_MS, takes_part).is_none(),
+        leader
+            .isr_proposal(&Stragglers::default(), 100 * LAG_MS, takes_part)
+            .is_none(),
         "time changes nothing"
     );
     leader.local(Offset(0), Offset(11), Offset(11));
     assert!(!leader.is_settled());
-    let mut proposed = |now| leader.isr_proposal(now, takes_part).map(|p| p.nodes());
+    let mut proposed = |now| {
+        leader
+            .isr_proposal(&Stragglers::default(), now, takes_part)
+            .map(|p| p.nodes())
+    };
     assert_eq!(proposed(100 * LAG_MS), None, "they held everything until now");
     assert_eq!(proposed(101 * LAG_MS), None);
     assert_eq!(proposed(101 * LAG_MS + 1), Some(vec![NodeId(0)]), "both lag");
@@ -439,7 +466,10 @@ fn consumers_are_sent_only_to_followers_that_have_their_position() {
 fn a_follower_that_lost_its_log_does_not_join_the_isr_by_what_it_held_before() {
     let mut replica = leading(10, &[0, 1]);
     let proposed = |replica: &mut Replica| {
-        let proposal = replica.leader_mut().expect("it leads").isr_proposal(0, takes_part);
+        let proposal = replica
+            .leader_mut()
+            .expect("it leads")
+            .isr_proposal(&Stragglers::default(), 0, takes_part);
         proposal.map(|p| p.nodes())
     };
     hold(&mut replica, NodeId(1), 10);
@@ -459,12 +489,15 @@ fn a_proposal_without_an_answer_is_repeated_for_the_brokers_it_was_decided_on() 
     hold(&mut replica, NodeId(1), 10);
     hold(&mut replica, NodeId(2), 10);
     let leader = replica.leader_mut().expect("it leads");
-    let proposal = leader.isr_proposal(0, takes_part);
+    let proposal = leader.isr_proposal(&Stragglers::default(), 0, takes_part);
     assert!(proposal.is_some(), "node 2 holds everything");
     leader.proposal_unanswered();
     // Its broker has started again since, and may hold nothing.
     leader.lost(NodeId(2));
-    assert_eq!(leader.isr_proposal(0, |_| Some([2; 16])), proposal);
+    assert_eq!(
+        leader.isr_proposal(&Stragglers::default(), 0, |_| Some([2; 16])),
+        proposal
+    );
 }
 
 #[test]
@@ -474,9 +507,15 @@ fn a_follower_that_becomes_the_only_replica_leads_once_its_log_is_at_rest() {
         ..PartitionImage::new(vec![NodeId(1)])
     };
     let mut replica = Replica::new(NodeId(1), TIMING);
-    assert_eq!(replica.assign(&image(1, 1, &[0, 1]), 2, 0), Assignment::Follows);
+    assert_eq!(
+        replica.assign(&image(1, 1, &[0, 1]), 2, CommitRule::default(), 0),
+        Assignment::Follows
+    );
     // Its log may be being truncated.
-    assert_eq!(replica.assign(&only(2), 1, 0), Assignment::Elected);
+    assert_eq!(
+        replica.assign(&only(2), 1, CommitRule::default(), 0),
+        Assignment::Elected
+    );
     assert_eq!(replica.check_leads(LeaderEpoch(2)), Err(ReplicaError::NotLeader));
     assert!(with_log(10, |log| replica.begin_leading(
         LeaderEpoch(2),
@@ -487,10 +526,14 @@ fn a_follower_that_becomes_the_only_replica_leads_once_its_log_is_at_rest() {
     assert!(replica.is_sole());
     assert_eq!(replica.check_leads(LeaderEpoch(2)), Ok(()));
     // Nothing changes its log.
-    assert_eq!(replica.assign(&only(3), 1, 0), Assignment::Sole);
+    assert_eq!(replica.assign(&only(3), 1, CommitRule::default(), 0), Assignment::Sole);
 
     let mut new = Replica::new(NodeId(1), TIMING);
-    assert_eq!(new.assign(&only(0), 1, 0), Assignment::Sole, "its log is new, too");
+    assert_eq!(
+        new.assign(&only(0), 1, CommitRule::default(), 0),
+        Assignment::Sole,
+        "its log is new, too"
+    );
 }
 
 #[test]

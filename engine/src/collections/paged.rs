@@ -32,12 +32,6 @@ impl<T> PagedDeque<T> {
         }
     }
 
-    /// Whether there is no value.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.pages.is_empty()
-    }
-
     /// The first value.
     #[must_use]
     pub fn front(&self) -> Option<&T> {
@@ -144,7 +138,6 @@ mod tests {
                     }
                 }
                 prop_assert_eq!(paged.len(), model.len());
-                prop_assert_eq!(paged.is_empty(), model.is_empty());
                 prop_assert_eq!(paged.front(), model.front());
                 let below = model.front().copied().unwrap_or(0) + count;
                 let point = model.partition_point(|n| *n < below);

@@ -32,7 +32,7 @@ use std::{
 use uuid::Uuid;
 
 use crate::{
-    device::{IN_USE_MS, Lane, Share},
+    device::{Lane, Share},
     error::StorageError,
     format::{
         batch::Batch,
@@ -346,17 +346,13 @@ impl<H: Host, C> Journal<H, C> {
     }
 
     /// Adds the next missing file, if it takes no more than `room` bytes. To be called in the
-    /// background after [`open`](Self::open), until all are there.
+    /// background after [`open`](Self::open), until all are there. It stays within the budget of a
+    /// disk.
     ///
     /// # Errors
     /// Any failure of the disk. The journal continues with the files it has; with only one it stops
     /// when that is full.
-    pub async fn grow(&self, room: u64) -> Result<Grown, StorageError> {
-        self.grow_on(Share::Whole, room).await
-    }
-
-    /// As [`grow`](Self::grow), within the budget of a disk.
-    pub(crate) async fn grow_on(&self, share: Share<'_>, room: u64) -> Result<Grown, StorageError> {
+    pub(crate) async fn grow(&self, share: Share<'_>, room: u64) -> Result<Grown, StorageError> {
         let slot = self.files.borrow().len() as u32;
         if slot < self.config.slots && !self.add_slot(share, slot, room).await? {
             return Ok(Grown::DiskFull);
@@ -514,12 +510,6 @@ impl<H: Host, C> Journal<H, C> {
 
     fn behind_bytes(&self) -> u64 {
         (2 * WRITE_BACK_BYTES).min(self.ring.borrow().capacity_bytes() / 2)
-    }
-
-    /// Whether a group was written in the last 50 ms: others are likely to follow.
-    #[must_use]
-    pub fn is_in_use(&self) -> bool {
-        self.host.now_ms().abs_diff(self.used_ms.get()) < IN_USE_MS
     }
 
     /// When a group was last written, ms.

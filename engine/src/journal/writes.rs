@@ -21,12 +21,6 @@ use crate::{
 };
 
 impl<H: Host, C> Journal<H, C> {
-    /// Waits for entries and takes as many as one group holds.
-    pub async fn next_group(&self) -> Group<C> {
-        let last = self.queued.wait(|| self.due()).await;
-        self.take_group(last)
-    }
-
     fn has_room_for_appends(&self) -> bool {
         let group_max = GroupHeader::group_len(self.config.group_bytes_max);
         self.ring.borrow().has_room_for_appends(group_max)

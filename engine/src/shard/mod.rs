@@ -167,7 +167,7 @@ impl<H: Host> Shard<H> {
             };
             // A journal that lacks files is soon full, as one whose write-back lags.
             let share = Share::Journals(&inner.disk, Flow::WriteBack);
-            let reason = match inner.journal.grow_on(share, room).await {
+            let reason = match inner.journal.grow(share, room).await {
                 Ok(Grown::Complete) => return,
                 Ok(Grown::Partly) => continue,
                 Ok(Grown::DiskFull) => "the disk has no room for more".to_owned(),

@@ -77,14 +77,6 @@ fn line_at(text: &str, position: usize) -> usize {
     text.bytes().take(position).filter(|byte| *byte == b'\n').count() + 1
 }
 
-/// Reads a file of Java properties, whatever it is called: names and values.
-///
-/// # Errors
-/// [`ConfigError::File`].
-pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
-    properties::read_file(path).map_err(|e| failed(path, e))
-}
-
 fn flatten(prefix: &str, table: &DeTable<'_>, text: &str, lines: &mut Vec<Line>) -> Result<(), String> {
     for (key, value) in table {
         let name = match prefix {

@@ -63,7 +63,6 @@ pub(crate) use cpu_list::SHARD_CPUS;
 pub(crate) use dynamic::dynamic_value;
 pub use entries::{BrokerSettings, MEMORY_MIN};
 pub use errors::{ConfigError, Origin};
-pub use files::read_properties;
 pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 pub use groups::GroupSources;
 pub use image::Surroundings;

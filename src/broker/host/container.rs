@@ -28,12 +28,6 @@ impl fmt::Display for Limit {
 }
 
 impl Limit {
-    /// Default of the setting `memory` for up to four shards: at most half of the limit.
-    #[must_use]
-    pub fn default_memory(&self) -> u64 {
-        self.safe_memory().min(MEMORY_DEFAULT)
-    }
-
     /// Half of the limit, in whole MiB. The rest is for the program, the kernel's memory for its
     /// sockets and files, and free memory of the allocator, which the setting `memory` does not count.
     pub(crate) fn safe_memory(&self) -> u64 {
@@ -395,7 +389,11 @@ mod tests {
             by: String::new(),
         };
         for (mib, taken) in [(65_536, 1024), (2_048, 1024), (512, 256), (100, 64), (32, 64)] {
-            assert_eq!(limit(mib).default_memory() >> 20, taken, "of {mib} MiB");
+            assert_eq!(
+                limit(mib).safe_memory().min(MEMORY_DEFAULT) >> 20,
+                taken,
+                "of {mib} MiB"
+            );
         }
         assert!(limit(512).is_exceeded_by((512 << 20) + 1) && !limit(512).is_exceeded_by(512 << 20));
         assert!(limit(512).is_tight_for(400 << 20) && !limit(512).is_tight_for(384 << 20));

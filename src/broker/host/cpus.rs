@@ -14,14 +14,6 @@ pub fn allowed() -> Vec<usize> {
     }
 }
 
-/// Cores whose time this process gets: fewer than [`allowed`] under a CPU quota.
-#[must_use]
-pub fn usable() -> usize {
-    std::thread::available_parallelism()
-        .map_or(1, usize::from)
-        .min(allowed().len())
-}
-
 /// Number of shards: `wanted`, or for 0 one less than the `usable` cores.
 #[must_use]
 pub fn shards(usable: usize, wanted: usize) -> usize {

@@ -88,16 +88,6 @@ pub fn finding(what: &'static str, level: Level, text: impl Into<String>) -> Fin
     }
 }
 
-/// Runs all checks, the most important ones first. `dir` is the data folder; if it does not exist,
-/// the nearest parent that does is checked.
-///
-/// It tries only one io_uring, so a broker may start right after it: the kernel releases the locked
-/// memory of closed ones late.
-#[must_use]
-pub fn examine(dir: &Path) -> Vec<Finding> {
-    run_checks(dir, &StaticSettings::default(), NodeId::default(), |_| 1)
-}
-
 /// The checks before a start. The start itself checks the settings of cores and memory.
 pub(crate) fn examine_for_start(dir: &Path, settings: &StaticSettings) -> Vec<Finding> {
     let mut with_driver = StaticSettings::default();
@@ -105,20 +95,17 @@ pub(crate) fn examine_for_start(dir: &Path, settings: &StaticSettings) -> Vec<Fi
     run_checks(dir, &with_driver, NodeId::default(), |_| 1)
 }
 
-/// As [`examine`], for a broker with these settings. It tries an io_uring for each shard.
+/// Runs all checks, the most important ones first. `dir` is the data folder; if it does not exist,
+/// the nearest parent that does is checked. It tries an io_uring for each shard.
 #[must_use]
-pub fn examine_for(dir: &Path, settings: &StaticSettings) -> Vec<Finding> {
-    examine_node(dir, settings, NodeId(settings.broker(|_| None).node_id))
-}
-
-/// As [`examine_for`], for a node whose id may come from its data folder.
-#[must_use]
-pub fn examine_node(dir: &Path, settings: &StaticSettings, node_id: NodeId) -> Vec<Finding> {
+pub fn examine(dir: &Path, settings: &StaticSettings, node_id: NodeId) -> Vec<Finding> {
     let mut findings = run_checks(dir, settings, node_id, |shards| shards);
     findings.push(pages(huge_pages::allowed(settings)));
     findings
 }
 
+/// `rings_for` gives the io_urings to try for a number of shards. The kernel releases the locked
+/// memory of closed ones late.
 fn run_checks(dir: &Path, settings: &StaticSettings, node_id: NodeId, rings_for: fn(usize) -> usize) -> Vec<Finding> {
     let limit = container::memory(Path::new("/"));
     let topology = Topology::read(Path::new("/"));
@@ -490,7 +477,7 @@ mod tests {
     #[test]
     fn this_host_is_fit_for_the_tests() {
         let dir = tempfile::tempdir().expect("temporary folder");
-        for found in examine(dir.path()) {
+        for found in run_checks(dir.path(), &StaticSettings::default(), NodeId::default(), |_| 1) {
             assert_ne!(found.level, Level::Fatal, "{found}");
         }
         assert_eq!(

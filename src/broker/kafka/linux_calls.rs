@@ -16,6 +16,7 @@ use crate::{
     mirror::api::{Command, Refusal},
     node::controller::CaughtUp,
     registry_topic::client::{self as registry_topic, Found, Position, TopicError},
+    remote::reader::Reader,
     replication::{
         calls::Channel,
         node_calls::{self, NodeCallError},
@@ -53,6 +54,7 @@ pub fn read_waiting<'a>(
 ) -> Boxed<'a, Result<Given, BrokerError>> {
     Box::pin(partition_operations::read_waiting(
         &service.replication,
+        &Reader::Broker,
         read,
         Isolation::Committed,
         patience,

@@ -19,7 +19,7 @@ use super::{
     state::Node,
 };
 pub use super::{
-    leader_requests::{alter_isr, give_up, is_spare, lead_anew},
+    leader_requests::{give_up, is_spare, lead_anew},
     registration::{Cause, RegisterError, register},
 };
 use crate::{

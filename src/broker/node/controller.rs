@@ -12,13 +12,13 @@ use std::{
 
 use millrace_cluster::{
     controller::{
-        placement::{self, Place},
         safe_defaults::REPLICATION_FACTOR,
         size::{self, Room},
         topics::{self, Defaults, NewTopic},
     },
     cores::Homes,
     metadata::{Delta, Image, MetadataRecord, NodeId, NodeState, TopicImage},
+    planner::placement::{self, Place},
     promises::{self, Given},
     raft::quorum::Urgency,
 };
@@ -453,16 +453,7 @@ async fn hand_out<P: NodePlatform>(node: &Rc<Node<P>>, view: Arc<View>, changed:
 ///
 /// # Errors
 /// What `decide` says, or why the metadata cannot be changed.
-pub async fn propose<E, F>(node: &Rc<Node>, validate_only: bool, decide: F) -> Result<(), E>
-where
-    E: From<BrokerError> + Send + 'static,
-    F: Fn(&Node, &Image) -> Result<Vec<MetadataRecord>, E> + Send + 'static,
-{
-    propose_on(node, validate_only, decide).await
-}
-
-/// As [`propose`], on any platform.
-pub(crate) async fn propose_on<P: NodePlatform, E: From<BrokerError> + Send + 'static>(
+pub(crate) async fn propose<P: NodePlatform, E: From<BrokerError> + Send + 'static>(
     node: &Rc<Node<P>>,
     validate_only: bool,
     decide: impl Fn(&Node<P>, &Image) -> Result<Vec<MetadataRecord>, E> + Send + 'static,

@@ -40,7 +40,7 @@ use crate::{
         ports::{self, Ports, PortsError},
         rejoin,
     },
-    shard::{context::Context, view::View},
+    shard::context::Context,
 };
 
 /// Time between two attempts to note the flush policy in the data folder.
@@ -318,10 +318,4 @@ async fn become_member(
             Ok(Some(stored))
         }
     }
-}
-
-/// Starts the tasks of the coordinator; `view` is what the shards have installed.
-pub fn coordinate(node: &Rc<Node>, registration: Registration, view: &Arc<View>) {
-    member::coordinate(node, registration, view);
-    member::balance_cores(node);
 }

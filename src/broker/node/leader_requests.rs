@@ -41,23 +41,18 @@ pub async fn lead_anew<P: NodePlatform>(
     change(node, move |image| brokers::lead_anew(image, me, topic, partition)).await
 }
 
-/// Proposes ISRs of partitions that this node leads. May be called on any shard.
+/// Proposes ISRs of partitions that this node leads, each with the slack that it is to have. May be
+/// called on any shard.
 ///
 /// # Errors
 /// [`BrokerError`]; the change may still be committed.
-pub async fn alter_isr<P: NodePlatform>(node: &Rc<Node<P>>, changes: Vec<IsrChange>) -> Result<(), BrokerError> {
-    let me = node.context.shared.node_id;
-    change(node, move |image| brokers::alter_isr(image, me, &changes)).await
-}
-
-/// As [`alter_isr`], with the slack that each ISR is to have.
-pub(super) async fn alter_isr_and_slack<P: NodePlatform>(
+pub(super) async fn alter_isr<P: NodePlatform>(
     node: &Rc<Node<P>>,
     changes: Vec<(IsrChange, Option<usize>)>,
 ) -> Result<(), BrokerError> {
     let me = node.context.shared.node_id;
     change(node, move |image| {
-        brokers::alter_isr_and_slack(image, me, changes.iter().map(|(change, slack)| (change, *slack)))
+        brokers::alter_isr(image, me, changes.iter().map(|(change, slack)| (change, *slack)))
     })
     .await
 }

@@ -58,11 +58,11 @@ pub fn start<P: NodePlatform>(
 ) -> Result<(), MetadataError> {
     let (context, settings) = (&node.context, node.context.settings());
     let election_ms = settings.controller_quorum_election_timeout.as_millis() as i64;
-    let member = (context.shared.node_id, generation);
-    let quorum = Rc::new(QuorumDriver::on_host(
+    let quorum = Rc::new(QuorumDriver::new(
         &context.host,
         stored,
-        member,
+        context.shared.node_id,
+        generation,
         election_ms,
         context.start,
     )?);
@@ -74,7 +74,7 @@ pub fn start<P: NodePlatform>(
     }
     node.coordinate(Coordinator {
         controller: ControllerDriver::new(Rc::clone(&quorum), context.shared.shards),
-        groups: GroupsDriver::on_platform(&settings, groups_memory),
+        groups: GroupsDriver::new(&settings, groups_memory),
         producer_ids: ProducerIds::default(),
         core_transfers: CoreTransfers::default(),
     });

@@ -19,7 +19,6 @@ use super::{
 };
 use crate::{
     coordinator::{groups::GroupsDriver, share::ShareCoordinator, transactions::Transactions},
-    peers::Peers,
     replication::{Replication, services::LinuxQuic},
     router::Router,
     shard::{context::Context, view::registered_anew},
@@ -70,18 +69,10 @@ pub struct Coordinator<P: NodePlatform = LinuxQuic> {
     pub core_transfers: CoreTransfers,
 }
 
-impl Node {
+impl<P: NodePlatform> Node<P> {
     /// A shard without a coordinator.
     #[must_use]
-    pub fn new(peers: Rc<Peers>, router: Router<Self>) -> Rc<Self> {
-        Self::on_platform(peers, router)
-    }
-}
-
-impl<P: NodePlatform> Node<P> {
-    /// As [`new`](Node::new), on any platform.
-    #[must_use]
-    pub fn on_platform(peers: Rc<P::Peers>, router: Router<Self>) -> Rc<Self> {
+    pub fn new(peers: Rc<P::Peers>, router: Router<Self>) -> Rc<Self> {
         let replication = Rc::clone(peers.replication());
         let node = Rc::new_cyclic(|node| {
             let handle = || Handle(Weak::clone(node));

@@ -58,14 +58,9 @@ pub(super) fn connect_groups<P: NodePlatform>(node: &Rc<Node<P>>, groups: &Group
 }
 
 impl<P: NodePlatform> Controller for Rc<Node<P>> {
-    fn alter_isr(&self, changes: Vec<IsrChange>) -> BoxedLocal<Result<(), BrokerError>> {
+    fn alter_isr(&self, changes: Vec<(IsrChange, Option<usize>)>) -> BoxedLocal<Result<(), BrokerError>> {
         let node = Rc::clone(self);
         Box::pin(async move { leader_requests::alter_isr(&node, changes).await })
-    }
-
-    fn alter_isr_and_slack(&self, changes: Vec<(IsrChange, Option<usize>)>) -> BoxedLocal<Result<(), BrokerError>> {
-        let node = Rc::clone(self);
-        Box::pin(async move { leader_requests::alter_isr_and_slack(&node, changes).await })
     }
 
     fn give_up(&self, partitions: Vec<(Uuid, u32)>) -> BoxedLocal<Result<(), BrokerError>> {
@@ -106,12 +101,8 @@ impl<P: NodePlatform> Handle<P> {
 }
 
 impl<P: NodePlatform> Controller for Handle<P> {
-    fn alter_isr(&self, changes: Vec<IsrChange>) -> BoxedLocal<Result<(), BrokerError>> {
+    fn alter_isr(&self, changes: Vec<(IsrChange, Option<usize>)>) -> BoxedLocal<Result<(), BrokerError>> {
         self.node().alter_isr(changes)
-    }
-
-    fn alter_isr_and_slack(&self, changes: Vec<(IsrChange, Option<usize>)>) -> BoxedLocal<Result<(), BrokerError>> {
-        self.node().alter_isr_and_slack(changes)
     }
 
     fn give_up(&self, partitions: Vec<(Uuid, u32)>) -> BoxedLocal<Result<(), BrokerError>> {

@@ -1,7 +1,6 @@
 //! TLS credentials of this node: from files, or on one machine from a development CA of the user.
 
 use std::{
-    collections::BTreeSet,
     ffi::OsString,
     fs,
     io::Write,
@@ -14,7 +13,7 @@ use std::{
 
 use millrace_cluster::metadata::NodeId;
 use millrace_net::{
-    certificates::{Contents, KeyStore, Problem, Source},
+    certificates::{Contents, KeyStore, Problem},
     quic::{Credentials, Endpoint},
     reloaded::Reloaded,
     text,
@@ -316,17 +315,6 @@ impl Expiry {
             );
         }
     }
-}
-
-/// [`remind_of_certificates`] for files without passwords.
-pub async fn remind_of_keystores(paths: BTreeSet<PathBuf>, sleep: impl AsyncFn(Duration)) {
-    let store = |path| KeyStore {
-        certificates: Source::File(path),
-        key: None,
-        password: None,
-        key_password: None,
-    };
-    remind_of_certificates(paths.into_iter().map(store).collect(), sleep).await;
 }
 
 /// Warns once a day when a certificate that clients are shown expires soon or is not valid, as long

@@ -241,15 +241,7 @@ fn address(peers: &Rc<Peers>, to: NodeId, shard: ShardId) -> Result<String, Link
     found.ok_or_else(|| LinkError::Lost(format!("the address of shard {shard} of node {to} is not known yet")))
 }
 
-/// The address at which a node's first shard is tried next.
-///
-/// # Errors
-/// [`LinkError`]: no address is known, or its name cannot be resolved.
-pub async fn first_shard(peers: &Rc<Peers>, to: NodeId) -> Result<SocketAddr, LinkError> {
-    Ok(first_shard_addresses(peers, to).await?[0])
-}
-
-/// As [`first_shard`], with all addresses of the name.
+/// The addresses at which a node's first shard is tried next.
 pub(crate) async fn first_shard_addresses(peers: &Rc<Peers>, to: NodeId) -> Result<Vec<SocketAddr>, LinkError> {
     resolve(peers, &address(peers, to, ShardId::FIRST)?, Purpose::Probe).await
 }

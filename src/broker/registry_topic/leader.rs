@@ -18,6 +18,7 @@ use millrace_records::fetched;
 use super::messages::{BATCH_BYTES_MAX, End, Piece, Request, Response};
 use crate::{
     error::BrokerError,
+    remote::reader::Reader,
     replication::{
         Replication,
         calls::Channel,
@@ -127,8 +128,14 @@ impl<P: Platform> Leader<'_, P> {
             last_fetched_epoch: LeaderEpoch::NONE,
         };
         // As Confluent's registry reads it. No registry writes in transactions.
-        let given =
-            partition_operations::read_waiting(self.replication, &read, Isolation::Uncommitted, PATIENCE).await?;
+        let given = partition_operations::read_waiting(
+            self.replication,
+            &Reader::Broker,
+            &read,
+            Isolation::Uncommitted,
+            PATIENCE,
+        )
+        .await?;
         self.slot.check_leads(self.epoch)?;
         let end = match fetched::next_offset(&given.bytes) {
             Some(offset) => self.end_at(Offset(offset)),

@@ -395,7 +395,7 @@ fn look_at_leaderships<P: Platform>(
                 return None;
             }
             let incarnation = |node| brokers::incarnation(&view.image, node);
-            let proposal = leader.isr_proposal_without(&replication.stragglers.borrow(), now, incarnation);
+            let proposal = leader.isr_proposal(&replication.stragglers.borrow(), now, incarnation);
             let change = proposal.map(|proposal| {
                 let (to, slack) = (proposal.nodes(), leader.proposed_slack());
                 if to != leader.isr() || slack.is_none() {
@@ -436,12 +436,7 @@ async fn propose<P: Platform>(replication: &Rc<Replication<P>>, proposals: Propo
         partition.is_some_and(|p| p.removing.contains(&view.me))
     };
     let leaving: Vec<Rc<Slot>> = slots.iter().filter(is_removed).cloned().collect();
-    let result = hand_over(
-        replication,
-        &leaving,
-        replication.controller().alter_isr_and_slack(changes),
-    )
-    .await;
+    let result = hand_over(replication, &leaving, replication.controller().alter_isr(changes)).await;
     if let Err(error) = &result {
         tracing::warn!(
             %error,

@@ -295,9 +295,9 @@ pub fn assign<P: Platform>(replication: &Rc<Replication<P>>, partition: &Rc<Part
                 leader: None,
                 ..image.clone()
             };
-            replica.assign_with(&leaderless, min_insync, rule, now_ms);
+            replica.assign(&leaderless, min_insync, rule, now_ms);
         }
-        replica.assign_with(image, min_insync, rule, now_ms)
+        replica.assign(image, min_insync, rule, now_ms)
     });
     replication
         .context

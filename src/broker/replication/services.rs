@@ -115,14 +115,9 @@ pub trait Connector<P: Platform = LinuxQuic> {
 
 /// The controller, as it is reached from any shard.
 pub trait Controller {
-    /// Proposes other ISRs for partitions that this node leads.
-    fn alter_isr(&self, changes: Vec<IsrChange>) -> BoxedLocal<Result<(), BrokerError>>;
-
-    /// As [`alter_isr`](Self::alter_isr), with the slack that each ISR is to have. The default leaves the
-    /// slack as it is.
-    fn alter_isr_and_slack(&self, changes: Vec<(IsrChange, Option<usize>)>) -> BoxedLocal<Result<(), BrokerError>> {
-        self.alter_isr(changes.into_iter().map(|(change, _)| change).collect())
-    }
+    /// Proposes other ISRs for partitions that this node leads, each with the slack that it is to
+    /// have.
+    fn alter_isr(&self, changes: Vec<(IsrChange, Option<usize>)>) -> BoxedLocal<Result<(), BrokerError>>;
 
     /// Reports partitions, by topic id and index, whose replica here has failed: others are to lead
     /// them.

@@ -363,7 +363,7 @@ impl<P: NodePlatform> NewShard<P> {
         if shard == 0 {
             configure_logging(&replication.context);
         }
-        let node = Node::on_platform(transport.peers(replication), setup.nodes.on(shard));
+        let node = Node::new(transport.peers(replication), setup.nodes.on(shard));
         node.urgent_router.get_or_init(|| setup.urgent.on(shard));
         if let Some(store) = node.peers.object_store() {
             node.replication.remote.connect(store);
@@ -382,9 +382,9 @@ impl<P: NodePlatform> NewShard<P> {
             s.context.shared.is_offline[shard].store(true, Ordering::Relaxed);
         });
         host.spawn_urgent(router::run_inline(self.urgent_mailbox, Rc::clone(&node)));
-        host.spawn(router::run_on(host.clone(), self.node_mailbox, node));
-        host.spawn(router::run_on(host.clone(), self.service_mailbox, Rc::clone(&service)));
-        host.spawn(router::run_on(host.clone(), self.mirror_mailbox, mirrors));
+        host.spawn(router::run(host.clone(), self.node_mailbox, node));
+        host.spawn(router::run(host.clone(), self.service_mailbox, Rc::clone(&service)));
+        host.spawn(router::run(host.clone(), self.mirror_mailbox, mirrors));
         let s = Rc::clone(&service);
         host.spawn_background(async move { s.context.engine.run_housekeeping().await });
         let s = Rc::clone(&service);

@@ -154,7 +154,7 @@ pub(crate) async fn delete_records<P: NodePlatform>(
         let (key, change) = (slot.key, Change::DeleteBelow(to));
         let proposal = Proposal { key, epoch, change };
         let decide = move |_: &_, image: &Image| decide(image, &proposal).ok_or(BrokerError::NotLeader);
-        controller::propose_on(node, false, decide).await?;
+        controller::propose(node, false, decide).await?;
     }
     node.context.engine.delete_records(&slot.partition, to).await?;
     Ok(slot.log_start())

@@ -207,7 +207,7 @@ pub(super) fn explain(kept: &[Refusal]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use millrace_cluster::{controller::placement::Place, planner::Usage};
+    use millrace_cluster::planner::{Usage, placement::Place};
     use millrace_net::kafka::messages::{
         MetadataResponse,
         metadata::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use millrace_client::requests::Connection;
-use millrace_cluster::controller::{placement::Place, racks::Racks};
+use millrace_cluster::planner::{placement::Place, racks::Racks};
 use serde::Serialize;
 
 use super::{

@@ -7,9 +7,9 @@ use millrace_broker::{
 };
 use millrace_client::requests::{ClientError, Cluster, Connection, Target, tell};
 use millrace_cluster::{
-    controller::{members::REPLACEABLE, placement::Place, safe_defaults::NODES_MIN},
+    controller::{members::REPLACEABLE, safe_defaults::NODES_MIN},
     metadata::NodeId,
-    planner::Obstacle,
+    planner::{Obstacle, placement::Place},
 };
 use millrace_net::kafka::messages::{
     AddRaftVoterRequest, DescribeClusterRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest,
@@ -166,18 +166,13 @@ fn remove_voter(client: &mut Connection, cluster: &Snapshot, node: i32) -> Resul
 }
 
 /// Moves all replicas of a node to others, waits until that is done, and removes the node from the
-/// voters.
+/// voters. Returns the number of replicas that were moved, and what to print.
 ///
 /// # Errors
 /// [`ClientError`]. Replicas that have moved stay where they are. If some replicas cannot move, the
 /// others do, and [`ClientError::Refused`] names the rest. Its text says whether the node is still
 /// being drained.
-pub fn drain(target: &Target, node: i32) -> Result<String, ClientError> {
-    Ok(drain_counting(target, node)?.1)
-}
-
-/// As [`drain`], with the number of replicas that were moved.
-pub(crate) fn drain_counting(target: &Target, node: i32) -> Result<(usize, String), ClientError> {
+pub(crate) fn drain(target: &Target, node: i32) -> Result<(usize, String), ClientError> {
     let mut brokers = Cluster::connect(target)?;
     let mut survey = Survey::first(&mut brokers)?;
     let cluster = &survey.cluster;

@@ -7,10 +7,7 @@ use std::{thread, time::Duration};
 use bytestring::ByteString;
 use millrace_broker::kafka::service::endpoints::node_of;
 use millrace_client::requests::{ClientError, Cluster, Connection, Target, tell};
-use millrace_cluster::{
-    controller::racks::Racks,
-    planner::{Move, Obstacle},
-};
+use millrace_cluster::planner::{Move, Obstacle, racks::Racks};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{ElectLeadersRequest, elect_leaders::TopicPartitions, metadata::MetadataResponsePartition},
@@ -68,16 +65,7 @@ pub fn reassign(target: &Target, topic: &str, partition: i32, replicas: Vec<i32>
     Ok(format!("{} is on nodes {}\n", wanted.name(), ids(&now)))
 }
 
-/// Moves replicas to racks that their partitions lack, and from nodes that have more than others, of
-/// a topic or in all, and waits until they are in sync. With `dry_run` it only says which.
-///
-/// # Errors
-/// [`ClientError`].
-pub fn rebalance(target: &Target, dry_run: bool) -> Result<String, ClientError> {
-    Ok(Rebalanced::run(target, dry_run)?.to_text())
-}
-
-/// What [`rebalance`] has done, or would do.
+/// What `millrace cluster rebalance` has done, or would do.
 #[derive(Serialize)]
 pub(crate) struct Rebalanced {
     dry_run: bool,

@@ -8,7 +8,7 @@ use millrace_broker::{
     node::controller::DRAINING,
 };
 use millrace_client::requests::{ClientError, Connection};
-use millrace_cluster::{controller::placement::Place, metadata::NodeId};
+use millrace_cluster::{metadata::NodeId, planner::placement::Place};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{

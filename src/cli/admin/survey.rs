@@ -9,9 +9,8 @@ use std::{
 use millrace_broker::node::usage::UsageQuery;
 use millrace_client::requests::{ClientError, Cluster, Connection, tell};
 use millrace_cluster::{
-    controller::placement::Place,
     metadata::NodeId,
-    planner::{Move, Partition, Plan, Usage, Window},
+    planner::{Move, Partition, Plan, Usage, Window, placement::Place},
 };
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 

@@ -265,7 +265,7 @@ impl Cluster {
             Self::Drain { node, undo, output, at } => {
                 let (moved, text) = match undo {
                     true => (0, nodes::undrain(&at.target()?, node)?),
-                    false => nodes::drain_counting(&at.target()?, node)?,
+                    false => nodes::drain(&at.target()?, node)?,
                 };
                 report(
                     output,

@@ -94,7 +94,7 @@ impl SupportBundle {
         bundle.add("version", ok(env!("CARGO_PKG_VERSION").to_owned()));
         let data_dir = self.data_dir.unwrap_or_else(|| settings.broker(|_| None).data_dir);
         let node_id = node_id_of(settings, &data_dir).unwrap_or_default();
-        let findings = doctor::examine_node(&data_dir, settings, node_id)
+        let findings = doctor::examine(&data_dir, settings, node_id)
             .into_iter()
             .chain(journal_folder::examine(settings, &data_dir))
             .chain(exposure::examine(settings));

@@ -7,7 +7,6 @@ use std::{
 
 use bytes::Bytes;
 use millrace_client::requests::terminal::escaped;
-use millrace_records::Record;
 use thiserror::Error;
 
 /// What is wrong with a text.
@@ -170,32 +169,6 @@ pub(crate) struct Fields<'a, H> {
 }
 
 impl Format {
-    /// Prints a record. Nothing stands for null.
-    ///
-    /// # Errors
-    /// Those of `out`.
-    pub fn write(
-        &self,
-        out: &mut impl Write,
-        topic: &str,
-        partition: i32,
-        offset: i64,
-        record: &Record,
-    ) -> io::Result<()> {
-        let fields = Fields {
-            topic,
-            partition,
-            offset,
-            timestamp: record.timestamp,
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            key_type: &[],
-            value_type: &[],
-            headers: (record.headers.iter()).map(|(name, value)| (&name[..], value.as_deref())),
-        };
-        self.write_fields(out, &fields, Encoding::Raw)
-    }
-
     /// Whether it prints the key or its type.
     pub(crate) fn has_key(&self) -> bool {
         self.0.iter().any(|piece| matches!(piece, Piece::Key | Piece::KeyType))
@@ -215,7 +188,7 @@ impl Format {
             .any(|piece| matches!(piece, Piece::KeyType | Piece::ValueType))
     }
 
-    pub(crate) fn write_fields<'a, H>(
+    pub(crate) fn write<'a, H>(
         &self,
         out: &mut impl Write,
         record: &Fields<'a, H>,
@@ -279,16 +252,21 @@ mod tests {
 
     #[test]
     fn a_format_has_fields_and_other_text() {
-        let record = Record {
+        let record = Fields {
+            topic: "t",
+            partition: 1,
+            offset: 2,
             timestamp: 5,
             key: None,
-            value: Some(Bytes::from_static(b"\xffv")),
-            headers: Vec::new(),
+            value: Some(b"\xffv"),
+            key_type: &[],
+            value_type: &[],
+            headers: std::iter::empty(),
         };
         let printed = |format: &str| {
             let mut out = Vec::new();
             let format: Format = format.parse()?;
-            format.write(&mut out, "t", 1, 2, &record).expect("memory");
+            format.write(&mut out, &record, Encoding::Raw).expect("memory");
             Ok(out)
         };
         assert_eq!(

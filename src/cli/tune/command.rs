@@ -139,39 +139,11 @@ struct Changed<'a> {
 }
 
 impl Tune {
-    /// `check` for a broker with this data folder.
-    #[must_use]
-    pub fn check(data_dir: PathBuf) -> Self {
-        Self::Check {
-            host: Host {
-                config: None,
-                sets: Vec::new(),
-                data_dir: Some(data_dir),
-                node_id: None,
-                output: Output::Text,
-                root: PathBuf::from("/"),
-            },
-            shards: Shards { cores: None },
-        }
-    }
-
-    /// As [`execute`](Self::execute), except that invalid settings of the broker give their error
-    /// as the output, with the exit code 1.
-    ///
-    /// # Errors
-    /// Nothing was changed: see [`TuneError`].
-    pub fn run(self) -> Result<(String, ExitCode), TuneError> {
-        self.execute().or_else(|failure| match failure {
-            TuneFailure::Config(error) => Ok((format!("{error}\n"), ExitCode::FAILURE)),
-            TuneFailure::Host(error) => Err(error),
-        })
-    }
-
     /// Runs the command. Returns its output and exit code.
     ///
     /// # Errors
     /// Nothing was changed: see [`TuneFailure`].
-    pub fn execute(self) -> Result<(String, ExitCode), TuneFailure> {
+    pub fn run(self) -> Result<(String, ExitCode), TuneFailure> {
         match self {
             Self::Check { host, shards } => {
                 let checked = check(&Tree::new(&host.root), &host.broker(shards.cores)?)?;

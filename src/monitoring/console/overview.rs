@@ -388,7 +388,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         (*node, Some(condition))
     };
     let conditions = summaries.iter().map(condition).collect();
-    let mut survives = Survival::with_conditions(&view.image, &voters.await?, &conditions);
+    let mut survives = Survival::of(&view.image, &voters.await?, &conditions);
     let is_visible = |name: &String| viewer.topics().any(|topic| topic.name == *name);
     survives
         .obstacles

@@ -281,7 +281,7 @@ fn settings(console: &Console, viewer: &Viewer, name: &str) -> Result<Vec<Settin
         &console.monitor.shared.static_settings,
         ConfigResource::Topic(name.to_owned()),
     );
-    let entries = configs::topic_entries_on(given, &viewer.view.image, &topic, Some(console.me));
+    let entries = configs::topic_entries(given, &viewer.view.image, &topic, Some(console.me));
     Ok(entries.into_iter().map(Setting::from).collect())
 }
 

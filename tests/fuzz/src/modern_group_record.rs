@@ -37,7 +37,7 @@ fn loaded(records: &Records) -> Records {
     for (key, value) in records {
         _ = groups.load_stored(None, key, value.as_deref(), NOW_MS);
     }
-    groups.loaded(|_| true, NOW_MS);
+    groups.loaded(NOW_MS);
     groups.snapshot(&groups.ids())
 }
 

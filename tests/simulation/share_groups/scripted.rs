@@ -3,6 +3,7 @@
 use std::{rc::Rc, time::Duration};
 
 use millrace_broker::share::partitions::Fetch;
+use millrace_broker::share::partitions::Retry;
 use millrace_cluster::{
     controller::reassign::{self, Reassignment},
     group::modern::Heartbeat,
@@ -184,7 +185,7 @@ impl Script {
         self.at(node, async move |member| {
             member
                 .shares
-                .acknowledge(GROUP, key(0), HOLDER, &accepted)
+                .acknowledge(GROUP, key(0), HOLDER, &accepted, Retry::AfterBackoff)
                 .await
                 .is_ok()
         })

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use millrace_broker::hangups::Hangup;
+use millrace_broker::{coordinator::groups::NO_USER, hangups::Hangup};
 use millrace_client::assignors::{self, Partitions};
 use millrace_cluster::{
     group::{
@@ -171,7 +171,10 @@ async fn join_classically(member: Member) {
         knows_skip_assignment: true,
         new_member_id: "classic".into(),
     };
-    let joined = groups.join(&member.replication, join, &hangup).await.expect("it joins");
+    let joined = groups
+        .join(&member.replication, &NO_USER.into(), join, &hangup)
+        .await
+        .expect("it joins");
     let caller = Caller {
         member_id: &joined.member_id,
         instance_id: None,
@@ -201,7 +204,8 @@ async fn commit_offsets(member: Member) {
     for group in [CONSUMERS, UPGRADED] {
         let offsets = (0..2).map(|index| (TOPIC_NAME.to_owned(), index as i32, committed(index)));
         let groups = &member.coordinator().groups;
-        let commit = groups.commit(&member.replication, group, NO_MEMBER, offsets.collect());
+        let user = NO_USER.into();
+        let commit = groups.commit(&member.replication, &user, group, NO_MEMBER, offsets.collect());
         commit.await.expect("the group has no members");
     }
 }

@@ -34,15 +34,6 @@ pub struct Input {
     pub members: Vec<Member>,
 }
 
-impl Input {
-    /// A measure of the work that an assignment takes: partitions, members and their topics.
-    #[must_use]
-    pub fn cost(&self) -> usize {
-        let partitions: usize = self.topics.iter().map(Topic::partition_count).sum();
-        partitions + self.members.iter().map(|m| 1 + m.topics.len()).sum::<usize>()
-    }
-}
-
 /// A subscribed topic.
 #[derive(Clone, Debug)]
 pub struct Topic {

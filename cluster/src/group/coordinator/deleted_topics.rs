@@ -25,12 +25,11 @@ use crate::{
 pub(super) const MARK_RETENTION_MS: i64 = 7 * 86_400_000;
 
 impl Coordinator {
-    /// The topics that these groups have committed or pending offsets of.
+    /// The topics that the groups have committed or pending offsets of.
     #[must_use]
-    pub fn committed_topics(&self, of: impl Fn(&str) -> bool) -> TopicIds {
+    pub fn committed_topics(&self) -> TopicIds {
         let mut topics = TopicIds::new();
-        let groups = self.groups.values().filter(|group| of(&group.id));
-        for (topic, _, committed) in groups.flat_map(all_offsets) {
+        for (topic, _, committed) in self.groups.values().flat_map(all_offsets) {
             match topics.get_mut(topic) {
                 Some(ids) => _ = ids.insert(committed.topic_id),
                 None => _ = topics.insert(topic.to_owned(), HashSet::from([committed.topic_id])),
@@ -39,14 +38,14 @@ impl Coordinator {
         topics
     }
 
-    /// Replaces the offsets that these groups have in deleted topics with marks. `wall_ms` is the present time.
-    pub fn topics_deleted(&mut self, of: impl Fn(&str) -> bool, topics: &TopicIds, wall_ms: i64) {
+    /// Replaces the offsets that the groups have in deleted topics with marks. `wall_ms` is the present time.
+    pub fn topics_deleted(&mut self, topics: &TopicIds, wall_ms: i64) {
         if topics.is_empty() {
             return;
         }
         self.modern.environment.names_changed();
         let mut changed = Vec::new();
-        let groups = self.groups.values_mut().filter(|group| of(&group.id));
+        let groups = self.groups.values_mut();
         for group in groups.filter(|group| group.offsets.are_of_any(topics) || !group.pending_offsets.is_empty()) {
             let gone: BTreeSet<_> = all_offsets(group)
                 .filter(|(topic, _, offset)| topics.get(*topic).is_some_and(|ids| ids.contains(&offset.topic_id)))

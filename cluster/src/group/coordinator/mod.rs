@@ -191,21 +191,6 @@ impl Coordinator {
         }
     }
 
-    /// A coordinator with this one's settings, these groups, and memory of its own.
-    #[must_use]
-    pub fn copy_with(&self, groups: Vec<Group>) -> Self {
-        let mut copy = Self::new(self.config.clone());
-        for group in groups {
-            let id = group.id.clone();
-            let producer_ids = group.pending_offsets.producer_ids();
-            copy.transactions
-                .extend(producer_ids.map(|producer| (producer, id.clone())));
-            copy.groups.insert(id.clone(), group);
-            copy.arm(&id);
-        }
-        copy
-    }
-
     /// Replaces the settings. They hold from the next request on.
     pub fn set_config(&mut self, config: GroupConfig) {
         self.config = config;
@@ -346,18 +331,15 @@ impl Coordinator {
         Some(group)
     }
 
-    /// Removes groups that another node coordinates now. Waiting requests are told so; nothing is
+    /// Removes all groups, which another node coordinates. Waiting requests are told so; nothing is
     /// written to the log.
-    pub fn unload(&mut self, of: impl Fn(&str) -> bool) {
-        let gone: Vec<Group> = self.groups.extract_if(.., |id, _| of(id)).map(|(_, g)| g).collect();
-        self.transactions.retain(|(_, id)| !of(id));
-        self.modern.drop_partial(&of);
+    pub fn unload(&mut self) {
+        self.transactions.clear();
+        self.modern.drop_partial();
         // The next coordinator will not have these records, so no client may learn of them.
-        self.outputs
-            .retain(|output| !matches!(output, Output::Persist { group, .. } if of(group)));
-        let responses = self.outputs.iter_mut().filter(|output| of(output.group()));
-        responses.for_each(Output::revoke);
-        for group in gone {
+        self.outputs.retain(|output| !matches!(output, Output::Persist { .. }));
+        self.outputs.iter_mut().for_each(Output::revoke);
+        for group in std::mem::take(&mut self.groups).into_values() {
             self.count(&group.id);
             for member in group.members.iter() {
                 self.refuse_waiting(&group.id, member, GroupError::NotCoordinator);
@@ -378,9 +360,9 @@ impl Coordinator {
 
     /// Ends loading. The sessions of the loaded members begin now, and so do the rebalances of
     /// groups that were written during one.
-    pub fn loaded(&mut self, of: impl Fn(&str) -> bool, now: i64) {
-        let ids: Vec<String> = self.groups.keys().filter(|id| of(id)).cloned().collect();
-        self.modern.drop_partial(&of);
+    pub fn loaded(&mut self, now: i64) {
+        let ids: Vec<String> = self.groups.keys().cloned().collect();
+        self.modern.drop_partial();
         for id in ids {
             self.modern_loaded(&id, now);
             if let Some(group) = self.groups.get_mut(&id) {

@@ -47,8 +47,8 @@ impl Modern {
         }
     }
 
-    pub(super) fn drop_partial(&mut self, of: impl Fn(&str) -> bool) {
-        self.partial.retain(|id, _| !of(id));
+    pub(super) fn drop_partial(&mut self) {
+        self.partial.clear();
     }
 }
 

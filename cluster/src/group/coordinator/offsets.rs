@@ -82,20 +82,12 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Whether there is memory for a commit, beside what the group has committed before.
-    ///
-    /// # Errors
-    /// [`GroupError::NoRoomForOffsets`].
-    pub fn check_room(&self, id: &str, offsets: &[(String, i32, Committed)]) -> Result<(), GroupError> {
-        self.check_room_of(self.accounts.user_of(id), id, offsets)
-    }
-
-    /// As [`check_room`](Self::check_room), within the share of memory of `user`.
-    /// [`charge`](Self::charge) is called when the commit is stored.
+    /// Whether there is memory for a commit, beside what the group has committed before. It counts
+    /// against the share of `user`. [`charge`](Self::charge) is called when the commit is stored.
     ///
     /// # Errors
     /// [`GroupError::NoRoomForOffsets`] if the commit would exceed the user's share of memory.
-    pub fn check_room_of(
+    pub fn check_room(
         &self,
         user: Option<&str>,
         id: &str,
@@ -241,9 +233,9 @@ impl Coordinator {
 
     /// Removes expired offsets of these groups, and groups that have nothing left. The caller names
     /// some groups at a time, because all of them may take long.
-    pub fn expire_offsets(&mut self, of: impl Fn(&str) -> bool, ids: &[String], now: i64) {
+    pub fn expire_offsets(&mut self, ids: &[String], now: i64) {
         let retention = self.config.offsets_retention_ms;
-        for id in ids.iter().filter(|id| of(id)) {
+        for id in ids {
             let Some(group) = self.groups.get_mut(id) else { continue };
             let expired = expired_partitions(group, retention, now);
             let expired = expired

@@ -24,35 +24,16 @@ impl Coordinator {
     /// Whether a caller may commit in a transaction; [`pend`](Self::pend) is called when the
     /// records are durable. A producer that names no member is not checked, since versions 0 to 2
     /// of TxnOffsetCommit cannot name one. A rebalance does not stop a member of the current
-    /// generation.
-    ///
-    /// # Errors
-    /// The caller is not a member, or states a wrong generation. [`GroupError::GroupNotFound`] if
-    /// it states a generation and the group does not exist.
-    pub fn check_transactional_commit(&self, id: &str, caller: Caller<'_>) -> Result<(), GroupError> {
-        self.check_producer(id, caller, None)
-    }
-
-    /// As [`check_transactional_commit`](Self::check_transactional_commit), for these offsets: see
-    /// [`check_commit_of`](Self::check_commit_of).
+    /// generation. For `offsets`, see [`check_commit_of`](Self::check_commit_of).
     ///
     /// # Errors
     /// The caller is not a member, or states a wrong generation or epoch. A stale member epoch is
     /// reported as [`GroupError::IllegalGeneration`], which producers can handle.
-    pub fn check_transactional_commit_of(
+    pub fn check_transactional_commit(
         &self,
         id: &str,
         caller: Caller<'_>,
         offsets: &[(String, i32, Committed)],
-    ) -> Result<(), GroupError> {
-        self.check_producer(id, caller, Some(offsets))
-    }
-
-    fn check_producer(
-        &self,
-        id: &str,
-        caller: Caller<'_>,
-        offsets: Option<&[(String, i32, Committed)]>,
     ) -> Result<(), GroupError> {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
@@ -60,7 +41,7 @@ impl Coordinator {
         let has_generation = caller.generation >= 0;
         let is_named = !caller.member_id.is_empty() || caller.instance_id.is_some();
         if let Some(modern) = self.modern(id) {
-            return match modern.check_commit(caller, true, offsets) {
+            return match modern.check_commit(caller, true, Some(offsets)) {
                 Err(GroupError::UnknownMember) if !has_generation && !is_named => Ok(()),
                 Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
                 checked => checked,

@@ -94,19 +94,12 @@ impl Leader {
         self.proposed.as_ref()?.slack
     }
 
-    /// An ISR to propose to the controller, if it or its slack should change or a reassignment can end.
-    /// `incarnation` gives that of a node's broker if the controller would let it join. The proposal
-    /// is given once, and the same one again after [`proposal_unanswered`](Self::proposal_unanswered).
+    /// An ISR to propose to the controller, if it or its slack should change or a reassignment can
+    /// end. `incarnation` gives that of a node's broker if the controller would let it join. The
+    /// proposal is given once, and the same one again after
+    /// [`proposal_unanswered`](Self::proposal_unanswered). It leaves out the stragglers that the
+    /// ISR does not need.
     pub fn isr_proposal(
-        &mut self,
-        now_ms: i64,
-        incarnation: impl Fn(NodeId) -> Option<[u8; 16]>,
-    ) -> Option<IsrProposal> {
-        self.isr_proposal_without(&Stragglers::default(), now_ms, incarnation)
-    }
-
-    /// As [`isr_proposal`](Self::isr_proposal), without the stragglers that the ISR does not need.
-    pub fn isr_proposal_without(
         &mut self,
         stragglers: &Stragglers,
         now_ms: i64,

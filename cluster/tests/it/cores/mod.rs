@@ -7,9 +7,9 @@ mod placement;
 use std::collections::BTreeSet;
 
 use millrace_cluster::{
-    controller::placement::{Place, spread},
     cores::{Homes, Placement},
     metadata::{Delta, Image, MetadataRecord, NodeId, PartitionImage},
+    planner::placement::{Place, spread},
 };
 use millrace_engine::{PartitionKey, ShardId};
 use uuid::Uuid;

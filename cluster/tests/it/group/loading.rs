@@ -12,16 +12,14 @@ fn nothing_is_granted_that_was_not_written_when_the_coordinator_changed() {
     let one = story.answer(first).member_id;
     let written = story.log.len();
     let synced = story.send_sync(&one, 1, &[(&one, b"a")]);
-    story.groups.unload(|group| group == "g");
+    story.groups.unload();
     story.drain();
     assert_eq!(story.synced.remove(&synced), Some(Err(GroupError::NotCoordinator)));
 
     let joined = story.send_join("", Some("i"), |_| {});
-    let other = story.send_join("", None, |join| join.group = "other".into());
-    story.groups.unload(|group| group == "g");
+    story.groups.unload();
     story.drain();
     assert_eq!(story.refused(joined), GroupError::NotCoordinator);
-    assert_eq!(story.answer(other).generation, 1, "this coordinator still has it");
     assert_eq!(story.log.len(), written);
 }
 
@@ -50,7 +48,7 @@ fn what_was_persisted_brings_the_group_back() {
     after.pass(60_000);
     assert_eq!(after.state(), GroupState::Empty);
     after.now += 100_001;
-    after.expire(|_| true, after.now);
+    after.expire(after.now);
     after.drain();
     assert!(after.groups.group("g").is_none(), "nothing is left of it");
     assert!(

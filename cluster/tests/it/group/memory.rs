@@ -73,7 +73,7 @@ fn members_take_no_more_memory_than_they_may() {
     s.pass(11_000);
     let third = s.join_with("", None, saying("i", 50 * KIB));
     s.answer(third);
-    s.groups.unload(|_| true);
+    s.groups.unload();
     assert_eq!(s.groups.taken().members, 0);
 }
 
@@ -122,7 +122,7 @@ fn what_is_in_the_log_is_loaded_however_much_it_is() {
         let record = records::decode(&key, value.as_deref(), next.now).expect("decodes");
         next.groups.load(record, next.now);
     }
-    next.groups.loaded(|_| true, next.now);
+    next.groups.loaded(next.now);
     next.drain();
     assert!(next.groups.taken().members > 2 * MEMBER_LEAST);
     assert_eq!(next.heartbeat(&one, generation), Ok(()));
@@ -136,12 +136,12 @@ fn what_is_in_the_log_is_loaded_however_much_it_is() {
     // All leave, their offsets are forgotten, and so are the groups: nothing is counted any more.
     next.pass(70_000);
     next.pass(70_000);
-    let topics = next.groups.committed_topics(|_| true);
-    next.groups.topics_deleted(|_| true, &topics, next.now);
+    let topics = next.groups.committed_topics();
+    next.groups.topics_deleted(&topics, next.now);
     next.drain();
     let ids = next.groups.ids();
     // The marks of deleted topics stay for a week at most.
-    next.groups.expire_offsets(|_| true, &ids, next.now + 7 * 86_400_000);
+    next.groups.expire_offsets(&ids, next.now + 7 * 86_400_000);
     next.drain();
     assert_eq!(
         (next.groups.ids().len(), next.groups.taken()),
@@ -167,7 +167,7 @@ fn committed_offsets_take_no_more_memory_than_they_may() {
     });
     let commit = |s: &mut Story, group: &str, partition, metadata| {
         let offsets = [("t".to_owned(), partition, committed(metadata))];
-        let room = s.groups.check_room(group, &offsets);
+        let room = s.groups.check_room(None, group, &offsets);
         if room.is_ok() {
             s.groups.committed(group, "t", partition, committed(metadata), s.now);
         }
@@ -202,7 +202,7 @@ fn a_user_who_takes_all_it_can_leaves_room_for_the_offsets_of_others() {
             topic_id: None,
         };
         let offsets = [("t".to_owned(), partition, committed.clone())];
-        s.groups.check_room_of(Some(user), group, &offsets)?;
+        s.groups.check_room(Some(user), group, &offsets)?;
         s.groups.committed(group, "t", partition, committed, s.now);
         s.groups.charge(group, &user.into());
         s.drain();

@@ -92,9 +92,9 @@ impl Story {
         self.drain();
     }
 
-    fn expire(&mut self, of: impl Fn(&str) -> bool, now: i64) {
+    fn expire(&mut self, now: i64) {
         let expiring = self.groups.expiring(&self.groups.ids(), now);
-        self.groups.expire_offsets(of, &expiring, now);
+        self.groups.expire_offsets(&expiring, now);
     }
 
     fn join(&mut self, member: &str, instance: Option<&str>) -> ReplyId {
@@ -182,7 +182,7 @@ impl Story {
             let record = records::decode(key, value.as_deref(), after.now).expect("decodes");
             after.groups.load(record, after.now);
         }
-        after.groups.loaded(|_| true, after.now);
+        after.groups.loaded(after.now);
         after
     }
 

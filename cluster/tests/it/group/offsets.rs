@@ -24,10 +24,10 @@ fn offsets_of_a_deleted_topic_do_not_count_for_a_new_one_of_its_name() {
     }
     // As a snapshot has them.
     let mut after = Story::after(&story.groups.snapshot(&story.groups.ids()));
-    let mut topics = after.groups.committed_topics(|_| true);
+    let mut topics = after.groups.committed_topics();
     assert_eq!(topics["t"], HashSet::from([old, new, None]));
     topics.insert("t".into(), [old, None].into());
-    after.groups.topics_deleted(|_| true, &topics, after.now);
+    after.groups.topics_deleted(&topics, after.now);
     after.drain();
     let group = after.groups.group("g").expect("it has an offset left");
     let left: Vec<i32> = group.offsets.iter().map(|(_, partition, _)| partition).collect();
@@ -41,8 +41,8 @@ fn the_mark_of_a_deleted_topic_is_stored_and_goes_with_a_deleted_offset_or_its_r
         let committed = Committed::at_start(Uuid::from_u128(1), story.now);
         story.groups.committed(group, "t", 3, committed, story.now);
     }
-    let topics = story.groups.committed_topics(|_| true);
-    story.groups.topics_deleted(|_| true, &topics, story.now);
+    let topics = story.groups.committed_topics();
+    story.groups.topics_deleted(&topics, story.now);
     story.drain();
     let (key, value) = story.log[0].clone();
     let written = vec![
@@ -57,12 +57,12 @@ fn the_mark_of_a_deleted_topic_is_stored_and_goes_with_a_deleted_offset_or_its_r
     for log in [story.log.clone(), story.groups.snapshot(&story.groups.ids())] {
         let mut after = Story::after(&log);
         assert!(has_mark(&after, "expires") && has_mark(&after, "forgets"));
-        assert!(after.groups.committed_topics(|_| true).is_empty());
+        assert!(after.groups.committed_topics().is_empty());
         assert!(after.groups.delete_offsets("forgets", &[("t".into(), 0)]).is_ok());
         let end_ms = story.now + config().offsets_retention_ms;
-        after.expire(|_| true, end_ms - 1);
+        after.expire(end_ms - 1);
         assert!(has_mark(&after, "expires") && !has_mark(&after, "forgets"));
-        after.expire(|_| true, end_ms);
+        after.expire(end_ms);
         assert!(!has_mark(&after, "expires"));
     }
 }
@@ -102,42 +102,39 @@ fn whoever_states_no_generation_commits_for_a_group_without_members() {
 }
 
 #[test]
-fn offsets_of_deleted_topics_and_expired_ones_are_removed_from_the_groups_that_were_loaded() {
-    let is_loaded = |group: &str| group == "loaded";
+fn offsets_of_deleted_topics_and_expired_ones_are_removed() {
     for expire in [false, true] {
         let mut story = Story::new(config());
-        for group in ["loaded", "other"] {
+        for (group, topic, age_ms) in [("old", "t", 1), ("other", "u", 0)] {
+            let commit_ms = story.now - age_ms;
             let committed = Committed {
                 offset: Offset(5),
                 leader_epoch: LeaderEpoch(1),
                 metadata: String::new(),
-                commit_ms: story.now,
+                commit_ms,
                 topic_id: None,
             };
-            story.groups.committed(group, "t", 0, committed, story.now);
+            story.groups.committed(group, topic, 0, committed, commit_ms);
         }
-        let topics = story.groups.committed_topics(is_loaded);
+        let mut topics = story.groups.committed_topics();
+        assert!(topics.remove("u").is_some());
         assert!(topics.len() == 1 && topics.contains_key("t"));
         if expire {
-            story.expire(is_loaded, story.now + config().offsets_retention_ms);
+            story.expire(story.now - 1 + config().offsets_retention_ms);
         } else {
-            story.groups.topics_deleted(is_loaded, &topics, story.now);
+            story.groups.topics_deleted(&topics, story.now);
         }
         story.drain();
-        let committed = |group| {
+        let committed = |group, topic| {
             let group = story.groups.group(group);
-            group.is_some_and(|g| g.offsets.get("t", 0).is_some())
+            group.is_some_and(|g| g.offsets.get(topic, 0).is_some())
         };
-        assert!(!committed("loaded") && committed("other"));
-        let mut removed = vec![(records::offset_key("loaded", "t", 0), None)];
+        assert!(!committed("old", "t") && committed("other", "u"));
+        let mut removed = vec![(records::offset_key("old", "t", 0), None)];
         if expire {
-            removed.push((records::group_key("loaded"), None));
+            removed.push((records::group_key("old"), None));
         } else {
-            assert_eq!(
-                story.log.remove(0).0,
-                records::offset_key("loaded", "t", -1),
-                "the mark"
-            );
+            assert_eq!(story.log.remove(0).0, records::offset_key("old", "t", -1), "the mark");
         }
         assert_eq!(story.log, removed);
     }
@@ -165,9 +162,9 @@ fn offsets_of_topics_that_nobody_subscribes_to_any_more_expire() {
         assert_eq!(story.heartbeat(&one, generation), Ok(()));
         assert_eq!(story.heartbeat(&two, generation), Ok(()));
         assert_eq!(topics(&story), ["old", "t"], "not before the time is up");
-        story.expire(|_| true, story.now - 1);
+        story.expire(story.now - 1);
     }
-    story.expire(|_| true, story.now);
+    story.expire(story.now);
     story.drain();
     assert_eq!(topics(&story), ["t"]);
     let key = records::offset_key("g", "old", 0);

@@ -194,7 +194,7 @@ impl Story {
 
     /// A new coordinator loads the log.
     pub(crate) fn fail_over(&mut self) {
-        self.groups.unload(|_| true);
+        self.groups.unload();
         assert_eq!(self.groups.taken(), GroupMemory::default());
         self.drain();
         self.groups = self.groups.sibling();
@@ -202,7 +202,7 @@ impl Story {
             assert!(self.groups.load_stored(None, key, value.as_deref(), self.now));
         }
         self.groups.configure(|_| Arc::clone(&self.settings));
-        self.groups.loaded(|_| true, self.now);
+        self.groups.loaded(self.now);
         self.drain();
     }
 

@@ -55,7 +55,7 @@ fn an_earlier_epoch_commits_only_partitions_that_the_member_has_held_since() {
             expected
         };
         assert_eq!(
-            story.groups.check_transactional_commit_of("g", caller, &offsets),
+            story.groups.check_transactional_commit("g", caller, &offsets),
             in_transaction
         );
     }
@@ -73,7 +73,7 @@ fn callers_without_a_membership_commit_to_an_empty_group_and_fetch_from_any() {
         story.groups.check_commit("g", nobody, story.now),
         Err(GroupError::UnknownMember)
     );
-    assert_eq!(story.groups.check_transactional_commit("g", nobody), Ok(()));
+    assert_eq!(story.groups.check_transactional_commit("g", nobody, &[]), Ok(()));
     for (member, epoch, expected) in [
         (None, -1, Ok(())),
         (Some("a"), a.epoch(), Ok(())),
@@ -105,7 +105,7 @@ fn offsets_stay_while_a_member_subscribes_and_for_the_retention_after_the_last()
         story.pass(ms);
         story.fail_over();
         let expiring = story.groups.expiring(&story.groups.ids(), story.now);
-        story.groups.expire_offsets(|_| true, &expiring, story.now);
+        story.groups.expire_offsets(&expiring, story.now);
         story.drain();
         story.groups.group("g").map(|group| group.offsets.iter().count())
     };

@@ -90,7 +90,10 @@ fn workers_share_partitions_and_never_wait_for_each_other() {
         story.groups.check_commit("g", caller("v", v.epoch()), story.now),
         not_found
     );
-    assert_eq!(story.groups.check_transactional_commit("g", caller("", -1)), not_found);
+    assert_eq!(
+        story.groups.check_transactional_commit("g", caller("", -1), &[]),
+        not_found
+    );
     assert_eq!(story.group().check_fetch(None, -1), not_found);
     assert_eq!(
         story.groups.leave("g", "v", None, story.now),

@@ -116,12 +116,6 @@ impl Watch {
         self.report_until_ms = now_ms + BUSY_MS;
     }
 
-    /// When the last report expires.
-    #[must_use]
-    pub fn report_until_ms(&self) -> i64 {
-        self.report_until_ms
-    }
-
     /// Judges the subject. `age_ms` is the real age of its oldest debt, or 0. Call it every [`WatchLimits::look_ms`].
     pub fn look(&mut self, age_ms: i64, is_observer_busy: bool, now_ms: i64) -> Health {
         let age_ms = age_ms.max(0);

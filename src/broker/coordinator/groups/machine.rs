@@ -51,15 +51,15 @@ impl StateMachine for Coordinator {
     }
 
     fn load_again(&mut self) {
-        Self::unload(self, |_| true);
+        Self::unload(self);
     }
 
     fn loaded(&mut self, now: i64) {
-        Self::loaded(self, |_| true, now);
+        Self::loaded(self, now);
     }
 
     fn unload(&mut self) {
-        Self::unload(self, |_| true);
+        Self::unload(self);
     }
 
     fn poll_output(&mut self) -> Option<Output<Response>> {

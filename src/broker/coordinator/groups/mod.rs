@@ -51,7 +51,7 @@ use crate::{
 };
 
 /// The user that is charged for the memory of a call without a user. No principal is empty.
-const NO_USER: &str = "";
+pub const NO_USER: &str = "";
 
 /// Bytes of all members of a group are one record at times, which must be far below 2 GiB.
 const MEMBERS_BYTES_MAX: usize = 1 << 30;
@@ -115,18 +115,10 @@ pub fn partition_of(group: &str, partitions: usize) -> u32 {
     (java_hash(group) & i32::MAX) as u32 % partitions.max(1) as u32
 }
 
-impl GroupsDriver {
+impl<P: Platform> GroupsDriver<P> {
     /// A coordinator without groups.
     #[must_use]
     pub fn new(settings: &BrokerSettings, memory_max: GroupMemory) -> Self {
-        Self::on_platform(settings, memory_max)
-    }
-}
-
-impl<P: Platform> GroupsDriver<P> {
-    /// As [`new`](GroupsDriver::new), on any platform.
-    #[must_use]
-    pub fn on_platform(settings: &BrokerSettings, memory_max: GroupMemory) -> Self {
         Self {
             runtime: Runtime::default(),
             empty: Coordinator::new(config(settings, memory_max)),
@@ -170,13 +162,13 @@ impl<P: Platform> GroupsDriver<P> {
             // The previous coordinator may not have removed the offsets of a deleted topic. No
             // commit is in flight that could bring them back: it would have been refused.
             let prepare = async move |groups: &Instance<Coordinator, P>| {
-                let topics = groups.look(|state| state.committed_topics(|_| true));
+                let topics = groups.look(|state| state.committed_topics());
                 let deleted = offsets::deleted_among(&shard, &*metadata, topics, &before).await;
                 groups.with(|state, _| state.configure(|group| shard.group_settings(group)));
                 groups
                     .with(|state, _| state.configure_streams(|group| Arc::clone(&shard.group_settings(group).streams)));
                 let wall_ms = shard.wall_ms();
-                move |state: &mut Coordinator| state.topics_deleted(|_| true, &deleted, wall_ms)
+                move |state: &mut Coordinator| state.topics_deleted(&deleted, wall_ms)
             };
             context.host.spawn(async move { groups.run(prepare).await });
         }
@@ -250,25 +242,11 @@ impl<P: Platform> GroupsDriver<P> {
         Ok(())
     }
 
-    /// Handles JoinGroup.
-    ///
-    /// # Errors
-    /// The error, and the member id for the response. A client that hangs up while it waits stays a
-    /// member until its session expires.
-    pub async fn join(
-        &self,
-        replication: &Rc<Replication<P>>,
-        join: Join,
-        hangup: &Hangup,
-    ) -> Result<Joined, (GroupError, String)> {
-        self.join_as(replication, &NO_USER.into(), join, hangup).await
-    }
-
-    /// As [`join`](Self::join), within the memory share of `user`.
+    /// Handles JoinGroup. The member takes memory from the share of `user`.
     ///
     /// # Errors
     /// The error, and the member id for the response.
-    pub async fn join_as(
+    pub async fn join(
         &self,
         replication: &Rc<Replication<P>>,
         user: &Arc<str>,
@@ -443,26 +421,6 @@ impl<P: Platform> GroupsDriver<P> {
         look: impl FnOnce(&Coordinator) -> T,
     ) -> Result<T, GroupError> {
         Ok(self.runtime.get(replication, partition).await?.look(look))
-    }
-
-    /// Reads a copy of all groups in one state. [`for_each`](Self::for_each) copies nothing.
-    pub fn look<T>(&self, look: impl FnOnce(&Coordinator) -> T) -> T {
-        let mut all = Vec::new();
-        self.for_each(|group| all.push(group.clone()));
-        look(&self.empty.copy_with(all))
-    }
-
-    /// Reads a copy of all groups in one state, once they are loaded. [`list`](Self::list) copies
-    /// nothing.
-    ///
-    /// # Errors
-    /// [`GroupError::Loading`], after a while.
-    pub async fn look_at_all<T>(
-        &self,
-        replication: &Rc<Replication<P>>,
-        look: impl FnOnce(&Coordinator) -> T,
-    ) -> Result<T, GroupError> {
-        Ok(look(&self.empty.copy_with(self.list(replication, Group::clone).await?)))
     }
 
     /// Replaces the logs of all partitions that this shard leads by snapshots.

@@ -14,7 +14,7 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, host::Host, kafka_batch::NewRecord, sync::concurrently};
 use uuid::Uuid;
 
-use super::{Groups, GroupsDriver, Metadata, NO_USER, added_partitions, offsets_retention_ms};
+use super::{Groups, GroupsDriver, Metadata, added_partitions, offsets_retention_ms};
 use crate::{
     coordinator::runtime::Instance,
     error::BrokerError,
@@ -177,27 +177,12 @@ impl<P: Platform> GroupsDriver<P> {
     }
 
     /// Commits offsets, given with topic and partition, durably, if the member may still do so when
-    /// they are appended.
+    /// they are appended. They take memory from the share of `user`.
     ///
     /// # Errors
     /// The group's error; [`GroupError::NotCoordinator`] or [`GroupError::Loading`] if the log
     /// takes no records.
     pub async fn commit(
-        &self,
-        replication: &Rc<Replication<P>>,
-        group: &str,
-        caller: Caller<'_>,
-        offsets: Vec<(String, i32, Committed)>,
-    ) -> Result<(), GroupError> {
-        self.commit_as(replication, &NO_USER.into(), group, caller, offsets)
-            .await
-    }
-
-    /// As [`commit`](Self::commit), within the memory share of `user`.
-    ///
-    /// # Errors
-    /// As [`commit`](Self::commit).
-    pub async fn commit_as(
         &self,
         replication: &Rc<Replication<P>>,
         user: &Arc<str>,
@@ -213,7 +198,7 @@ impl<P: Platform> GroupsDriver<P> {
         let check = |state: &mut Coordinator, now| {
             check_topics(context, &offsets)?;
             state.check_commit_of(group, caller, true, &offsets, now)?;
-            state.check_room_of(Some(user), group, &offsets)
+            state.check_room(Some(user), group, &offsets)
         };
         let apply = |state: &mut Coordinator, now| {
             for (topic, partition, committed) in &offsets {
@@ -262,7 +247,7 @@ impl<P: Platform> GroupsDriver<P> {
             // metadata.
             context.host.spawn(async move {
                 groups
-                    .change_as_on_load(|state| state.topics_deleted(|_| true, &removed, wall_ms))
+                    .change_as_on_load(|state| state.topics_deleted(&removed, wall_ms))
                     .await;
             });
         }
@@ -295,7 +280,7 @@ async fn expire<P: Platform>(context: &Context<P::Host>, groups: &Instance<Coord
     let now = context.monotonic_ms().min(context.engine.expiry_time_ms(retention_ms));
     for some in groups.look(Coordinator::ids).chunks(EXPIRED_AT_ONCE) {
         let expiring = groups.look(|state| state.expiring(some, now));
-        let expire = |state: &mut Coordinator| state.expire_offsets(|_| true, &expiring, now);
+        let expire = |state: &mut Coordinator| state.expire_offsets(&expiring, now);
         if !expiring.is_empty()
             && (groups.check_takes_records().await.is_err() || groups.change_exclusively(expire).await.is_err())
         {

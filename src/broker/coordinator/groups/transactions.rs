@@ -67,7 +67,7 @@ impl<P: Platform> GroupsDriver<P> {
         let check = |state: &mut Coordinator, _| {
             check_admitted()?;
             check_topics(context, &offsets)?;
-            state.check_transactional_commit_of(group, caller, &offsets)?;
+            state.check_transactional_commit(group, caller, &offsets)?;
             let has_room = state.check_room_to_pend(Some(user), group, producer.0, &offsets);
             Ok(has_room.inspect_err(|error| self.log_if_no_room(*error))?)
         };

@@ -164,24 +164,6 @@ impl<P: Platform> ShareCoordinator<P> {
         Ok(answers)
     }
 
-    /// Group, partition and summary of the states that this shard coordinates, for metrics.
-    #[must_use]
-    pub fn summaries(&self) -> Vec<(String, PartitionKey, Summary)> {
-        let mut all = Vec::new();
-        for states in self
-            .runtime
-            .instances()
-            .iter()
-            .filter(|states| states.check_active().is_ok())
-        {
-            states.look(|machine| {
-                let summaries = machine.state.summaries();
-                all.extend(summaries.map(|(key, summary)| (key.group.clone(), key.partition, summary)));
-            });
-        }
-        all
-    }
-
     /// The partitions of `__share_group_state` that this shard serves now, with their leader epochs.
     pub(crate) fn serving(&self) -> Vec<(u32, LeaderEpoch)> {
         let serving = self.runtime.serving().into_iter();

@@ -77,15 +77,9 @@ fn dynamic_values(image: &Image, node: Option<NodeId>, name: &'static str) -> Ve
     scopes.filter_map(value).collect()
 }
 
-/// All settings of a topic, with the dynamic defaults of the whole cluster.
-#[must_use]
-pub fn topic_entries(settings: &StaticSettings, image: &Image, resource: &ConfigResource) -> Vec<Effective> {
-    topic_entries_on(settings, image, resource, None)
-}
-
 /// All settings of a topic, with the dynamic defaults of `node` and of the whole cluster.
 #[must_use]
-pub fn topic_entries_on(
+pub fn topic_entries(
     settings: &StaticSettings,
     image: &Image,
     resource: &ConfigResource,
@@ -392,7 +386,7 @@ mod tests {
         let topic = ConfigResource::Topic("t".into());
         let settings = StaticSettings::default();
         let retention = |settings: &StaticSettings, image: &Image| {
-            let all = topic_entries(settings, image, &topic);
+            let all = topic_entries(settings, image, &topic, None);
             let found = all.into_iter().find(|e| e.entry.name == "retention.ms");
             let found = found.expect("a topic setting");
             (found.value, found.source, found.synonyms.len())

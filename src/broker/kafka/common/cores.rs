@@ -201,7 +201,7 @@ impl From<BrokerError> for CommandError {
 impl CoresChange {
     pub(crate) async fn run<P: NodePlatform>(self, node: &Rc<Node<P>>) -> Result<Changed, CommandError> {
         let (name, action) = (self.topic.clone(), self.action);
-        controller::propose_on(node, false, move |node, image| self.decide(node, image)).await?;
+        controller::propose(node, false, move |node, image| self.decide(node, image)).await?;
         let view = node.context.view();
         let topic = view.image.topic(&name).ok_or(CommandError::UnknownTopic)?;
         if let Action::Release { partition } = action {

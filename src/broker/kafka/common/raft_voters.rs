@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::{
     kafka::{errors::Failure, service::Service},
-    node::{controller::propose_on, services::NodePlatform},
+    node::{controller::propose, services::NodePlatform},
 };
 
 /// Time between two looks at Raft's voters.
@@ -41,7 +41,7 @@ pub async fn record(
             format!("this is cluster {own_id}"),
         ));
     }
-    propose_on(&service.node, false, move |node, image| {
+    propose(&service.node, false, move |node, image| {
         let mut records = members::set_voter(image, voter, directory, votes)?;
         records.extend(voters::choice(image, voter, votes));
         if !votes && node.context.settings().auto_voters_enable {

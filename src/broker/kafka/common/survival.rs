@@ -41,6 +41,6 @@ pub async fn of_cluster(node: &Rc<Node<impl NodePlatform>>) -> Result<Survival, 
         false => condition::collect(node, &node.context.view().image).await,
     };
     let view = node.context.view();
-    let judge = move || Survival::with_conditions(&view.image, &voters, &conditions);
+    let judge = move || Survival::of(&view.image, &voters, &conditions);
     Ok(node.context.host.spawn_blocking(judge).await)
 }

@@ -29,16 +29,7 @@ use crate::{
 ///
 /// # Errors
 /// `work` fails, or this node is not the coordinator.
-pub async fn on_coordinator<T: Send + 'static>(
-    service: &Rc<Service>,
-    id: ByteString,
-    work: impl AsyncFnOnce(&Rc<Transactions>, &str) -> Result<T, TransactionError> + Send + 'static,
-) -> Result<T, TransactionError> {
-    with_coordinator(service, id, work).await
-}
-
-/// As [`on_coordinator`], on any platform.
-pub(crate) async fn with_coordinator<P: NodePlatform, T: Send + 'static>(
+pub(crate) async fn on_coordinator<P: NodePlatform, T: Send + 'static>(
     service: &Rc<Service<P>>,
     id: ByteString,
     work: impl AsyncFnOnce(&Rc<Transactions<P>>, &str) -> Result<T, TransactionError> + Send + 'static,
@@ -67,7 +58,7 @@ pub async fn handle(
     request: Request,
     knows_fenced: bool,
 ) -> Result<Producer, ResponseError> {
-    let handled = with_coordinator(service, id, async move |transactions, id| {
+    let handled = on_coordinator(service, id, async move |transactions, id| {
         transactions.handle(id, &request).await
     });
     handled.await.map_err(|error| match error {

@@ -138,7 +138,7 @@ async fn respond(
             Box::pin(produce(service, version, id, prepared, held)).await
         }
         Body::Fetch(r) => {
-            let fetching = Box::pin(h::fetch::handle_next(
+            let fetching = Box::pin(h::fetch::handle(
                 service,
                 version,
                 id,
@@ -152,7 +152,7 @@ async fn respond(
             reply
         }
         Body::ShareFetch(r) => {
-            let fetching = Box::pin(h::share_fetch::handle_next(
+            let fetching = Box::pin(h::share_fetch::handle(
                 service,
                 (version, id),
                 peer,
@@ -169,7 +169,7 @@ async fn respond(
         Body::Metadata(mut r) => answer!(r, h::metadata::handle(service, version, peer, r).await),
         Body::OffsetCommit(mut r) => answer!(
             r,
-            h::offset_commit::handle_as(service, version, peer.access.principal(), r).await
+            h::offset_commit::handle(service, version, peer.access.principal(), r).await
         ),
         Body::OffsetFetch(mut r) => answer!(r, h::offset_fetch::handle(service, version, r).await),
         Body::FindCoordinator(mut r) => answer!(r, h::find_coordinator::handle(service, version, peer, r).await),
@@ -210,7 +210,7 @@ async fn respond(
         Body::DeleteRecords(mut r) => answer!(r, h::delete_records::handle(service, r).await),
         Body::InitProducerId(mut r) => answer!(
             r,
-            h::init_producer_id::handle_as(service, version, peer.access.principal(), r).await
+            h::init_producer_id::handle(service, version, peer.access.principal(), r).await
         ),
         Body::AddPartitionsToTxn(mut r) => {
             answer!(r, h::add_partitions_to_txn::handle(service, version, r).await)

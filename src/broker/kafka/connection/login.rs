@@ -168,12 +168,6 @@ impl From<KerberosError> for Refused {
 }
 
 impl Login {
-    /// Before anything was received on a listener without Kerberos.
-    #[must_use]
-    pub fn new(security: &Security) -> Self {
-        Self::offering(security, None)
-    }
-
     /// Before anything was received on the listener with this index.
     pub(super) fn at_listener(service: &Service<impl NodePlatform>, listener: usize) -> Self {
         let shared = &service.context.shared;

@@ -5,7 +5,6 @@ use std::{net::SocketAddr, time::Instant};
 use millrace_engine::host::Host;
 use millrace_net::kafka::apis::Api;
 
-pub use crate::kafka::service::probe::run as watch_pauses;
 use crate::{kafka::service::Service, node::services::NodePlatform};
 
 /// When a request ended its stages.

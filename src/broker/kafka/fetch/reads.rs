@@ -288,7 +288,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             for (read, mark) in reads.iter().zip(places.iter().filter_map(|place| marks.get(*place))) {
                 partition_operations::leave_mark(&service.replication, &read.key, mark.clone());
             }
-            partition_operations::read_for(
+            partition_operations::read(
                 &service.replication,
                 &reader,
                 &reads,

@@ -21,7 +21,7 @@ use crate::{
         errors::Failure,
         service::{Peer, Service},
     },
-    node::{controller::propose_on, services::NodePlatform},
+    node::{controller::propose, services::NodePlatform},
 };
 
 /// Handles a request.
@@ -90,7 +90,7 @@ async fn create(
     let secret = secret(&service.context).ok_or(DelegationError::Disabled)?;
     response.hmac = secret.hmac(&id).into();
     let password = peer.access.password();
-    propose_on(&service.node, false, move |_, image| {
+    propose(&service.node, false, move |_, image| {
         // The token would outlive a revocation that has overtaken this request.
         if password.as_ref().is_some_and(|password| !password.is_in(image)) {
             let reason = "the client's password was replaced or deleted: log in again";

@@ -103,7 +103,7 @@ pub async fn handle(
                     };
                     let (shared, resource) = (&service.context.shared, ConfigResource::Topic(new.name.clone()));
                     let entries =
-                        configs::topic_entries_on(&shared.static_settings, &image, &resource, Some(shared.node_id));
+                        configs::topic_entries(&shared.static_settings, &image, &resource, Some(shared.node_id));
                     if !room.try_use_more(entries.len() as u64) {
                         topic.configs = None;
                         topic.topic_config_error_code = ResponseError::PolicyViolation.code();

@@ -102,7 +102,7 @@ fn entries(
                 lookup.certainty.clone()?;
                 return Err(Failure::unknown_partition());
             }
-            Ok(configs::topic_entries_on(
+            Ok(configs::topic_entries(
                 &context.shared.static_settings,
                 &view.image,
                 &named,

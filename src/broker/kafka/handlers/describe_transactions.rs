@@ -14,7 +14,7 @@ use millrace_net::kafka::{
 
 use crate::{
     kafka::{
-        common::{repeats, transactions::with_coordinator},
+        common::{repeats, transactions::on_coordinator},
         errors::Failure,
         service::Service,
     },
@@ -46,7 +46,7 @@ async fn describe(
     service: &Rc<Service<impl NodePlatform>>,
     transactional_id: ByteString,
 ) -> Result<TransactionState, Failure> {
-    let found = with_coordinator(service, transactional_id.clone(), async |transactions, id| {
+    let found = on_coordinator(service, transactional_id.clone(), async |transactions, id| {
         transactions.describe(id).await
     });
     let transaction = found.await?.ok_or(ResponseError::TransactionalIdNotFound)?;

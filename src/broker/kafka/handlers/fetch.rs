@@ -47,30 +47,8 @@ use crate::{
 };
 
 /// Handles a request and returns the encoded response, which refers to large record batches instead
-/// of copying them. It knows nothing of the connection's earlier fetches, so the response to an
-/// incremental fetch has all partitions of its session.
-pub async fn handle(
-    service: &Rc<Service<impl NodePlatform>>,
-    version: i16,
-    correlation_id: i32,
-    peer: &Peer,
-    held: RequestPermit,
-    request: FetchRequest,
-) -> Reply {
-    handle_next(
-        service,
-        version,
-        correlation_id,
-        peer,
-        held,
-        request,
-        &mut FetchWatch::default(),
-    )
-    .await
-}
-
-/// As [`handle`], with what the connection's earlier fetches have found.
-pub(crate) async fn handle_next(
+/// of copying them. `watch` has what the connection's earlier fetches have found.
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     correlation_id: i32,

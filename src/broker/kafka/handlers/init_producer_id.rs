@@ -16,16 +16,8 @@ use crate::{
     node::services::NodePlatform,
 };
 
-/// Handles a request of the first version, from a client that has not logged in.
-pub async fn handle(
-    service: &Rc<Service<impl NodePlatform>>,
-    request: InitProducerIdRequest,
-) -> InitProducerIdResponse {
-    handle_as(service, 0, ANONYMOUS.into(), request).await
-}
-
 /// Handles a request. A new transactional id takes memory from the share of `user`.
-pub async fn handle_as(
+pub async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: Arc<str>,

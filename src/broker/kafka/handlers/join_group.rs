@@ -71,7 +71,7 @@ pub async fn handle(
                 .node
                 .coordinator()
                 .groups
-                .join_as(&service.replication, &user, join, &hangup)
+                .join(&service.replication, &user, join, &hangup)
                 .await
         })
         .await;

@@ -83,7 +83,7 @@ pub async fn handle(
                 let (replication, times) = (&service.replication, Unpacked(&service));
                 out.push(match lookup {
                     Wanted::Log(lookup) => {
-                        partition_operations::lookup_isolated(replication, key, epoch, lookup, isolation, &times).await
+                        partition_operations::lookup(replication, key, epoch, lookup, isolation, &times).await
                     }
                     Wanted::Tier(tier) => partition_operations::lookup_tier(replication, key, epoch, tier),
                 });

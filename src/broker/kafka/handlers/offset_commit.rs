@@ -11,7 +11,6 @@ use millrace_net::kafka::{
 
 use crate::{
     kafka::{
-        auth::authorizer::ANONYMOUS,
         common::commits::{self, Commit},
         errors::Failure,
         service::Service,
@@ -19,17 +18,8 @@ use crate::{
     node::services::NodePlatform,
 };
 
-/// Handles a request of a client that has not logged in.
-pub async fn handle(
-    service: &Rc<Service<impl NodePlatform>>,
-    version: i16,
-    request: OffsetCommitRequest,
-) -> OffsetCommitResponse {
-    handle_as(service, version, ANONYMOUS.into(), request).await
-}
-
 /// Handles a request of `user`.
-pub async fn handle_as(
+pub async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: Arc<str>,
@@ -66,6 +56,6 @@ async fn commit(
         state.check_commit_of(group, caller, version >= 9, &offsets, now)
     });
     may_commit.await?;
-    groups.commit_as(replication, user, group, caller, offsets).await?;
+    groups.commit(replication, user, group, caller, offsets).await?;
     Ok(codes)
 }

@@ -71,7 +71,7 @@ async fn serve(
     let refused = RefusedTopics::among(service, peer, all.keys());
     all.extend((acknowledgements.confirm(service, &id.group, holder, |key| refused.failure(key))).await);
     if epoch == CLOSING {
-        share::release_with(service, Arc::clone(&id.group), holder, Retry::AtOnce).await;
+        share::release(service, Arc::clone(&id.group), holder, Retry::AtOnce).await;
     }
     Ok(ShareAcknowledgeResponse {
         acquisition_lock_timeout_ms: share::lock_duration_ms(service, &id.group),

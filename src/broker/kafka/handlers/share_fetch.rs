@@ -59,28 +59,8 @@ struct Outcome {
 }
 
 /// Handles a request and returns the encoded response, which refers to large record batches instead
-/// of copying them.
-pub async fn handle(
-    service: &Rc<Service<impl NodePlatform>>,
-    version: i16,
-    correlation_id: i32,
-    peer: &Peer,
-    held: RequestPermit,
-    request: ShareFetchRequest,
-) -> Reply {
-    handle_next(
-        service,
-        (version, correlation_id),
-        peer,
-        held,
-        request,
-        &mut ShareWatch::default(),
-    )
-    .await
-}
-
-/// As [`handle`], with what the connection's earlier share fetches have found.
-pub(crate) async fn handle_next(
+/// of copying them. `watch` has what the connection's earlier fetches have found.
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     (version, correlation_id): (i16, i32),
     peer: &Peer,
@@ -154,7 +134,7 @@ async fn serve(
 
     let mut permit = service.answers.nothing();
     if epoch == CLOSING {
-        share::release_with(service, Arc::clone(&id.group), session.holder, Retry::AtOnce).await;
+        share::release(service, Arc::clone(&id.group), session.holder, Retry::AtOnce).await;
     } else if fetch.max_records > 0 && has_no_room {
         // Clients repeat an empty fetch at once.
         future::or(service.context.sleep(fetch.wait), peer.hangup.wait()).await;
@@ -166,7 +146,7 @@ async fn serve(
             }
         }
         let fetched;
-        (fetched, permit) = deliveries::acquire_next(service, fetch, &peer.hangup, watch).await;
+        (fetched, permit) = deliveries::acquire(service, fetch, &peer.hangup, watch).await;
         // While the fetch waited, ACLs may have changed, or another connection may have closed the
         // session.
         let sessions = &service.clients.share_sessions;
@@ -175,7 +155,7 @@ async fn serve(
             _ = sessions.advance(&id, CLOSING, Change::default());
         }
         if !sessions.is_open(&id, session.holder) {
-            share::release_with(service, Arc::clone(&id.group), session.holder, Retry::AtOnce).await;
+            share::release(service, Arc::clone(&id.group), session.holder, Retry::AtOnce).await;
             return Err(ShareSessionError::NotFound.into());
         }
         for (key, delivery) in fetched {

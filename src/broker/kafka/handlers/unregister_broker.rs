@@ -7,7 +7,7 @@ use millrace_net::kafka::messages::{UnregisterBrokerRequest, UnregisterBrokerRes
 
 use crate::{
     kafka::{errors::Failure, service::Service},
-    node::{controller::propose_on, services::NodePlatform},
+    node::{controller::propose, services::NodePlatform},
 };
 
 /// Handles a request.
@@ -16,7 +16,7 @@ pub async fn handle(
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
     let broker = NodeId(request.broker_id);
-    let done = propose_on(&service.node, false, move |_, image| {
+    let done = propose(&service.node, false, move |_, image| {
         brokers::unregister(image, broker).map_err(Failure::from)
     });
     match done.await {

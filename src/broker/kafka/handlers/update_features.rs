@@ -11,7 +11,7 @@ use millrace_net::kafka::{
 
 use crate::{
     kafka::{common::features, errors::Failure, service::Service},
-    node::{controller::propose_on, services::NodePlatform},
+    node::{controller::propose, services::NodePlatform},
 };
 
 /// Handles a request.
@@ -23,7 +23,7 @@ pub async fn handle(
     let mut response = UpdateFeaturesResponse::default();
     for update in request.feature_updates {
         let (feature, wanted) = (update.feature.clone(), update.max_version_level);
-        let raised = propose_on(&service.node, request.validate_only, move |_, image| {
+        let raised = propose(&service.node, request.validate_only, move |_, image| {
             let level = features::level_for(&feature, wanted, image.feature_level)
                 .map_err(|reason| Failure::new(ResponseError::InvalidUpdateVersion, reason))?;
             members::raise_level(image, level).map_err(Failure::from)

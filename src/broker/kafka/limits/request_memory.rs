@@ -56,8 +56,8 @@ pub struct RequestPermit {
 
 impl RequestMemory {
     /// A share of `bytes`.
-    #[must_use]
-    pub fn new(bytes: u64) -> Self {
+    #[cfg(test)]
+    pub(crate) fn new(bytes: u64) -> Self {
         Self::shared(&SIZES.map(|_| Pool::new(1)), bytes)
     }
 

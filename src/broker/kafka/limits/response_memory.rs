@@ -45,8 +45,8 @@ pub struct UnreadResponses {
 
 impl UnreadResponses {
     /// A limit of `bytes_max` bytes.
-    #[must_use]
-    pub fn new(bytes_max: usize) -> Rc<Self> {
+    #[cfg(test)]
+    pub(crate) fn new(bytes_max: usize) -> Rc<Self> {
         Self::of(Allowance::fixed(bytes_max as u64))
     }
 

@@ -172,7 +172,7 @@ impl ClientQuotas {
         let names: Vec<&str> = principals.map(|p| p.strip_prefix("User:").unwrap_or(p)).collect();
         let find = |key| match key {
             QuotaKey::RequestPercentage => view.image.request_time_us(&names, &client.1),
-            _ => quotas.find_for_names(key, &names, &client.1),
+            _ => quotas.find(key, &names, &client.1),
         };
         let keys = [
             QuotaKey::ProducerByteRate,

@@ -43,17 +43,6 @@ pub struct Wanted {
 /// Partitions in the order of the fetch.
 pub type Partitions = Rc<Vec<(SessionPartition, Wanted)>>;
 
-/// Result of a partition, as the client was told.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Told {
-    /// High watermark; -1 after an error.
-    pub high_watermark: Offset,
-    /// Log start offset; -1 after an error.
-    pub log_start: Offset,
-    /// There were records.
-    pub gave: bool,
-}
-
 #[derive(Debug)]
 struct Session {
     /// Epoch of the next request.
@@ -104,14 +93,14 @@ pub struct Sessions {
 impl std::panic::RefUnwindSafe for Sessions {}
 
 impl Sessions {
-    /// At most `slots` sessions of together `bytes_max`. The least recently used one is evicted for
-    /// a new one, unless it is in use.
-    #[must_use]
-    pub fn new(slots: usize, bytes_max: usize) -> Self {
+    /// With fixed limits.
+    #[cfg(test)]
+    pub(crate) fn new(slots: usize, bytes_max: usize) -> Self {
         Self::of(Allowance::fixed(slots as u64), Allowance::fixed(bytes_max as u64))
     }
 
-    /// As [`new`](Self::new), with limits that may be shared with other shards.
+    /// At most `slots` sessions of together `bytes_max`, which may be shared with other shards. The
+    /// least recently used one is evicted for a new one, unless it is in use.
     pub(crate) fn of(slots: Allowance, bytes_max: Allowance) -> Self {
         Self {
             slots,
@@ -270,36 +259,6 @@ impl Sessions {
         }
         Ok(partitions)
     }
-
-    /// Stores what the client was told, and moves partitions that returned records to the end.
-    /// The broker's connections keep both in tables of their own instead.
-    pub fn told(&mut self, id: i32, partitions: Partitions, told: &[Told]) {
-        let Some(session) = self.by_id.get_mut(&id) else { return };
-        // Another request has changed the session in the meantime.
-        if !Rc::ptr_eq(&session.partitions, &partitions) {
-            return;
-        }
-        drop(partitions);
-        let news = |((_, w), t): (&(SessionPartition, Wanted), &Told)| {
-            t.gave || w.told_high_watermark != t.high_watermark || w.told_log_start != t.log_start
-        };
-        if !session.partitions.iter().zip(told).any(news) {
-            return;
-        }
-        let partitions = Rc::make_mut(&mut session.partitions);
-        for ((_, wanted), told) in partitions.iter_mut().zip(told) {
-            wanted.told_high_watermark = told.high_watermark;
-            wanted.told_log_start = told.log_start;
-        }
-        if told.iter().any(|t| t.gave) {
-            let (mut front, mut back) = (Vec::with_capacity(partitions.len()), Vec::new());
-            for (partition, told) in partitions.drain(..).zip(told) {
-                if told.gave { &mut back } else { &mut front }.push(partition);
-            }
-            front.append(&mut back);
-            *partitions = front;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -375,53 +334,6 @@ mod tests {
                 .update(id, &Owner::default(), 2, vec![], &HashSet::new(), Instant::now())
                 .is_ok()
         );
-    }
-
-    #[test]
-    fn who_gave_records_is_asked_last() {
-        let mut sessions = Sessions::new(1, BYTES);
-        let id = sessions.create(
-            Owner::default(),
-            Rc::new((0..4).map(|n| (partition(n), WANTED)).collect()),
-            Instant::now(),
-        );
-        let order = |sessions: &mut Sessions, epoch| {
-            let now = sessions
-                .update(id, &Owner::default(), epoch, vec![], &HashSet::new(), Instant::now())
-                .expect("in step");
-            let order: Vec<i32> = now.iter().map(|(p, _)| p.partition).collect();
-            (now, order)
-        };
-        let told = |gave| Told {
-            high_watermark: Offset(7),
-            log_start: Offset(3),
-            gave,
-        };
-        let (now, _) = order(&mut sessions, 1);
-        sessions.told(id, now, &[told(true), told(false), told(true), told(false)]);
-        let (now, found) = order(&mut sessions, 2);
-        assert_eq!(found, [1, 3, 0, 2]);
-        assert!(
-            now.iter()
-                .all(|(_, w)| (w.told_high_watermark, w.told_log_start) == (Offset(7), Offset(3)))
-        );
-        // Results of an older list of partitions are ignored.
-        let changed = vec![(partition(9), WANTED)];
-        let (late, later) = (
-            now,
-            sessions.update(
-                id,
-                &Owner::default(),
-                3,
-                changed,
-                &HashSet::from([partition(1)]),
-                Instant::now(),
-            ),
-        );
-        sessions.told(id, late, &[told(true); 4]);
-        let (now, found) = order(&mut sessions, 4);
-        assert_eq!(found, [3, 0, 2, 9]);
-        assert_eq!(Ok(now), later);
     }
 
     #[test]

@@ -99,7 +99,7 @@ impl Acknowledgements {
                 let shares = &service.node.shares;
                 let each = items
                     .iter()
-                    .map(|(key, all)| shares.acknowledge_with(&group, *key, holder, all, retry));
+                    .map(|(key, all)| shares.acknowledge(&group, *key, holder, all, retry));
                 concurrently(CONCURRENT_MAX, each).await
             }
         };

@@ -38,12 +38,8 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 pub type Outcomes = BTreeMap<PartitionKey, Result<Delivery, ShareError>>;
 
 /// Acquires records of the partitions of `fetch`, on any shards. Returns them with their memory.
-pub async fn acquire(service: &Rc<Service<impl NodePlatform>>, fetch: Fetch, hangup: &Hangup) -> (Outcomes, Permit) {
-    acquire_next(service, fetch, hangup, &mut ShareWatch::default()).await
-}
-
-/// As [`acquire`], with what the connection's earlier fetches have found.
-pub(crate) async fn acquire_next(
+/// `watch` has what the connection's earlier fetches have found.
+pub(crate) async fn acquire(
     service: &Rc<Service<impl NodePlatform>>,
     fetch: Fetch,
     hangup: &Hangup,

@@ -81,18 +81,9 @@ pub fn lock_duration_ms(service: &Service<impl NodePlatform>, group: &str) -> i3
 
 /// Releases the records of a session that has ended. It may hold locks in partitions that it has
 /// forgotten, so every shard is asked.
-pub async fn release(service: &Rc<Service<impl NodePlatform>>, group: Arc<str>, holder: Holder) {
-    release_with(service, group, holder, Retry::AfterBackoff).await;
-}
-
-pub(crate) async fn release_with(
-    service: &Rc<Service<impl NodePlatform>>,
-    group: Arc<str>,
-    holder: Holder,
-    retry: Retry,
-) {
+pub(crate) async fn release(service: &Rc<Service<impl NodePlatform>>, group: Arc<str>, holder: Holder, retry: Retry) {
     let release = move |service: Rc<Service<_>>| {
-        service.node.shares.release_with(&group, holder, retry);
+        service.node.shares.release(&group, holder, retry);
         async {}
     };
     // The locks end with a broker that is stopping.
@@ -102,7 +93,7 @@ pub(crate) async fn release_with(
 /// Ends the sessions of a connection that was closed.
 pub async fn close_sessions(service: &Rc<Service<impl NodePlatform>>, peer: &Peer) {
     for (group, holder) in service.clients.share_sessions.close_all(&peer.hangup) {
-        release(service, group, holder).await;
+        release(service, group, holder, Retry::AfterBackoff).await;
     }
 }
 

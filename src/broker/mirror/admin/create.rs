@@ -80,7 +80,7 @@ pub(in crate::mirror) async fn create<P: NodePlatform>(
     }
     let leave_low_ids =
         |_: &_, image: &Image| Ok::<Vec<MetadataRecord>, MirrorError>(producer_ids::leave_low_ids(image));
-    controller::propose_on(&mirrors.node, false, leave_low_ids).await?;
+    controller::propose(&mirrors.node, false, leave_low_ids).await?;
     store_starts(mirrors, name, &source, &plan).await?;
     let link = match &before {
         Some(link) => Link {

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::group_settings;
 use crate::{
-    coordinator::groups::{RequestedOffset, partition_of},
+    coordinator::groups::{NO_USER, RequestedOffset, partition_of},
     mirror::{
         client::source::{Named, Source},
         model::{
@@ -505,7 +505,7 @@ async fn commit_group<P: NodePlatform>(
         generation: -1,
     };
     groups
-        .commit(replication, group, nobody, accepted)
+        .commit(replication, &NO_USER.into(), group, nobody, accepted)
         .await
         .map_err(refusal)?;
     Ok(outcomes)

@@ -359,8 +359,8 @@ impl Original {
 #[cfg(test)]
 mod tests {
     use millrace_cluster::{
-        controller::placement::Place,
         metadata::{Member, NodeId, rows},
+        planner::placement::Place,
     };
 
     use super::*;

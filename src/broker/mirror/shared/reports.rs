@@ -25,6 +25,7 @@ use crate::{
         },
     },
     node::services::NodePlatform,
+    remote::reader::Reader,
     replication::{
         partition_operations::{self, Isolation, Read, append::AppendRequest},
         slot::Slot,
@@ -140,8 +141,14 @@ pub(in crate::mirror) async fn read<P: NodePlatform>(
         max_bytes,
         last_fetched_epoch: LeaderEpoch::NONE,
     };
-    let given =
-        partition_operations::read_waiting(&mirrors.node.replication, &read, Isolation::Uncommitted, patience).await?;
+    let given = partition_operations::read_waiting(
+        &mirrors.node.replication,
+        &Reader::Broker,
+        &read,
+        Isolation::Uncommitted,
+        patience,
+    )
+    .await?;
     match given.bytes.is_empty() {
         true => Err(MirrorError::not_yet(
             "the copy's records have not arrived from the object store yet",

@@ -223,7 +223,7 @@ impl<P: NodePlatform> Mirrors<P> {
                 Ok(stored::records(&name, to.as_ref()))
             }
         };
-        controller::propose_on(&self.node, false, decide).await
+        controller::propose(&self.node, false, decide).await
     }
 
     /// Moves a mirror to another phase, and returns it.

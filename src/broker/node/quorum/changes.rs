@@ -200,9 +200,9 @@ mod tests {
             voter: true,
         };
         let log = [Bytes::from(raft::found("c", vec![founder], 1, Vec::new()))];
-        let driver = QuorumDriver::new(&log, NodeId(1), 0, 1_000, 1).expect("a sound log");
         let test = async move {
             let host = LinuxHost::new(std::path::Path::new(".")).expect("a folder");
+            let driver = QuorumDriver::new(&host, &log, NodeId(1), 0, 1_000, 1).expect("a sound log");
             let step = || {
                 while driver.quorum.borrow_mut().begin().is_some() {
                     driver.finish().expect("sound entries");

@@ -11,19 +11,9 @@ use millrace_engine::{
 
 use crate::{error::MetadataError, shard::topics::METADATA_KEY};
 
-/// Opens the metadata log and reads its records.
-///
-/// # Errors
-/// The log cannot be read, or is damaged.
-pub async fn open_log<H: Host>(engine: &Shard<H>, recovered: Option<LogState>) -> Result<Vec<Bytes>, MetadataError> {
-    match read_log(engine, recovered).await? {
-        (stored, None) => Ok(stored),
-        (_, Some(damage)) => Err(damage.into()),
-    }
-}
-
-/// As [`open_log`]. For a damaged log it returns the records before the damage and the error, and
-/// the log can still be [cleared](clear_log). Call it before the shard has other partitions.
+/// Opens the metadata log and reads its records. For a damaged log it returns the records before
+/// the damage and the error, and the log can still be [cleared](clear_log). Call it before the
+/// shard has other partitions.
 pub async fn read_log<H: Host>(
     engine: &Shard<H>,
     recovered: Option<LogState>,

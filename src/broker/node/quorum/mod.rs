@@ -13,7 +13,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet, HashMap},
     rc::Rc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -25,10 +25,7 @@ use millrace_engine::{host::Host, sync::WaitList};
 
 pub(crate) use self::changes::Decide;
 pub use self::log::{clear_log, read_log};
-pub use self::{
-    link::QuorumLink,
-    log::{begin_log, open_log},
-};
+pub use self::{link::QuorumLink, log::begin_log};
 use crate::{error::MetadataError, shard::context::Context};
 
 /// Interval of the Raft clock.
@@ -79,50 +76,22 @@ pub struct QuorumDriver {
 
 impl QuorumDriver {
     /// Restores the member from the records of its log. `start` is larger than at any earlier start
-    /// of the data folder.
+    /// of the data folder. It has the clock and the randomness of `host`.
     ///
     /// # Errors
-    /// [`MetadataError`].
-    pub fn new(
+    /// The stored records cannot be decoded.
+    pub fn new<H: Host>(
+        host: &H,
         stored: &[Bytes],
         node_id: NodeId,
         generation: u32,
         election_ms: i64,
         start: u64,
     ) -> Result<Self, MetadataError> {
-        let began = Instant::now(); // Linux only: brokers call `on_host`.
-        let (clock, seed) = (Box::new(move || began.elapsed()), u64::from(std::process::id()));
-        Self::restore(stored, (node_id, generation), election_ms, start, (clock, seed))
-    }
-
-    /// As [`new`](Self::new), with the clock and the randomness of a host.
-    ///
-    /// # Errors
-    /// The stored records cannot be decoded.
-    pub fn on_host<H: Host>(
-        host: &H,
-        stored: &[Bytes],
-        member: (NodeId, u32),
-        election_ms: i64,
-        start: u64,
-    ) -> Result<Self, MetadataError> {
-        let (seed, began, host) = (host.random_id().as_u64_pair().0, host.uptime(), host.clone());
-        Self::restore(
-            stored,
-            member,
-            election_ms,
-            start,
-            (Box::new(move || host.uptime() - began), seed),
-        )
-    }
-
-    fn restore(
-        stored: &[Bytes],
-        (node_id, generation): (NodeId, u32),
-        election_ms: i64,
-        start: u64,
-        (clock, seed): (Box<dyn Fn() -> Duration>, u64),
-    ) -> Result<Self, MetadataError> {
+        let seed = host.random_id().as_u64_pair().0;
+        let began = host.uptime();
+        let host = host.clone();
+        let clock = Box::new(move || host.uptime() - began);
         let tick_ms = TICK.as_millis() as i64;
         let config = QuorumConfig {
             node: node_id,

@@ -90,28 +90,13 @@ pub(crate) fn lookup_tier<P: Platform>(
 }
 
 /// Looks up an offset of a partition that this node leads under `epoch`. `times` reads the
-/// timestamps in compressed batches.
-///
-/// # Errors
-/// This node does not lead the partition in the given epoch, does not know the high watermark yet,
-/// or cannot read the log.
-pub async fn lookup<P: Platform>(
-    replication: &Replication<P>,
-    key: PartitionKey,
-    epoch: LeaderEpoch,
-    lookup: Lookup,
-    times: &impl RecordTimes,
-) -> Result<Looked, BrokerError> {
-    lookup_isolated(replication, key, epoch, lookup, Isolation::Uncommitted, times).await
-}
-
-/// As [`lookup`], at an isolation level. As in Kafka, a record that `read_committed` consumers cannot
+/// timestamps in compressed batches. As in Kafka, a record that `read_committed` consumers cannot
 /// see yet counts as not found, also the one with the largest timestamp.
 ///
 /// # Errors
 /// This node does not lead the partition in the given epoch, does not know the high watermark yet,
 /// or cannot read the log.
-pub async fn lookup_isolated<P: Platform>(
+pub async fn lookup<P: Platform>(
     replication: &Replication<P>,
     key: PartitionKey,
     epoch: LeaderEpoch,

@@ -7,16 +7,15 @@ mod read;
 mod sharing;
 mod wait;
 
-pub use self::read::read_waiting;
 pub use self::{
     append::{Acked, Append, AppendRequest, Appended, Wait},
-    lookup::{Looked, Lookup, lookup, lookup_isolated},
-    read::{Given, Isolation, More, Read, read, read_isolated},
-    wait::{Together, Waiting, wait_for_bytes, wait_for_news},
+    lookup::{Looked, Lookup, lookup},
+    read::{Given, Isolation, More, Read},
+    wait::{Together, Waiting, wait_for_bytes},
 };
 pub(crate) use self::{
     lookup::{Tier, lookup_tier},
-    read::{is_missing, read_for, read_waiting_for},
+    read::{is_missing, read, read_waiting},
     sharing::{SHARE_MIN, Sharing},
-    wait::{leave_mark, wait_for_news_as},
+    wait::{leave_mark, wait_for_news},
 };

@@ -163,48 +163,10 @@ impl Given<Served> {
     }
 }
 
-impl Given {
-    /// Bytes of memory that the batches and the aborted transactions take.
-    #[must_use]
-    pub fn memory(&self) -> usize {
-        self.bytes.len() + size_of_val(&self.aborted[..])
-    }
-}
-
 /// Reads partitions of this shard in order, at most `room` bytes together. With `at_least_one` the
-/// first batch is returned even if it is larger.
-pub async fn read<P: Platform>(
-    replication: &Rc<Replication<P>>,
-    reads: &[Read],
-    room: usize,
-    at_least_one: bool,
-) -> Vec<Result<Given, BrokerError>> {
-    read_isolated(replication, reads, Isolation::Uncommitted, room, at_least_one).await
-}
-
-/// As [`read`], at an isolation level. Lists of aborted transactions use up `room`, too.
-pub async fn read_isolated<P: Platform>(
-    replication: &Rc<Replication<P>>,
-    reads: &[Read],
-    isolation: Isolation,
-    room: usize,
-    at_least_one: bool,
-) -> Vec<Result<Given, BrokerError>> {
-    let given = read_for(
-        replication,
-        &Reader::Broker,
-        reads,
-        isolation,
-        Sharing::InOrder,
-        room,
-        at_least_one,
-    )
-    .await;
-    given.into_iter().map(|given| given.map(Given::joined)).collect()
-}
-
-/// As [`read_isolated`], with the share of the object store that `reader` has.
-pub(crate) async fn read_for<P: Platform>(
+/// first batch is returned even if it is larger. Lists of aborted transactions use up `room`, too.
+/// Downloads count against the share of the object store that `reader` has.
+pub(crate) async fn read<P: Platform>(
     replication: &Rc<Replication<P>>,
     reader: &Reader,
     reads: &[Read],
@@ -396,19 +358,10 @@ pub(crate) fn is_missing<P: Platform>(replication: &Replication<P>, slot: &Slot,
     is_uploaded(slot, offset) && offset >= slot.log_start() && replication.remote.is_missing(slot.key, offset)
 }
 
-/// Reads at least one batch, for a reader that cannot wait for records as a fetch does. It waits for a
-/// download from the object store, for at most `patience`, and then returns no records.
-pub async fn read_waiting<P: Platform>(
-    replication: &Rc<Replication<P>>,
-    read: &Read,
-    isolation: Isolation,
-    patience: Duration,
-) -> Result<Given, BrokerError> {
-    read_waiting_for(replication, &Reader::Broker, read, isolation, patience).await
-}
-
-/// As [`read_waiting`], with the share of the object store that `reader` has.
-pub(crate) async fn read_waiting_for<P: Platform>(
+/// Reads at least one batch, for a reader that cannot wait for records as a fetch does. It waits
+/// for a download from the object store, for at most `patience`, and then returns no records.
+/// Downloads count against the share of the object store that `reader` has.
+pub(crate) async fn read_waiting<P: Platform>(
     replication: &Rc<Replication<P>>,
     reader: &Reader,
     read: &Read,

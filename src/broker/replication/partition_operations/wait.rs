@@ -179,17 +179,9 @@ pub(crate) fn leave_mark<P: Platform>(replication: &Replication<P>, key: &Partit
 }
 
 /// Waits until some partitions have records at or after the given offsets, or can no longer be read
-/// there. Returns their positions in `reads`, ascending.
-pub async fn wait_for_news<P: Platform>(
-    replication: &Replication<P>,
-    reads: &[Read],
-    isolation: Isolation,
-) -> Vec<usize> {
-    wait_for_news_as(replication, &Reader::Broker, reads, isolation).await
-}
-
-/// As [`wait_for_news`], with the share of the object store that `reader` has.
-pub(crate) async fn wait_for_news_as<P: Platform>(
+/// there. Returns their positions in `reads`, ascending. Downloads count against the share of the
+/// object store that `reader` has.
+pub(crate) async fn wait_for_news<P: Platform>(
     replication: &Replication<P>,
     reader: &Reader,
     reads: &[Read],

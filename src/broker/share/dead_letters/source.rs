@@ -16,9 +16,10 @@ use millrace_records::fetched;
 
 use crate::{
     error::BrokerError,
+    remote::reader::Reader,
     replication::{
         Replication,
-        partition_operations::{self, Read},
+        partition_operations::{self, Given, Isolation, Read, Sharing},
         services::Platform,
     },
     shard::decompression::{self, BatchLimits, DecompressionError, Holds, Reservation},
@@ -119,10 +120,18 @@ impl<'a, P: Platform> Source<'a, P> {
             max_bytes: 1,
             last_fetched_epoch: LeaderEpoch::NONE,
         };
-        let given = partition_operations::read(self.replication, &[read], 1, true)
-            .await
-            .pop();
-        Ok(match given.expect("a result for each read") {
+        let given = partition_operations::read(
+            self.replication,
+            &Reader::Broker,
+            &[read],
+            Isolation::Uncommitted,
+            Sharing::InOrder,
+            1,
+            true,
+        )
+        .await
+        .pop();
+        Ok(match given.expect("a result for each read").map(Given::joined) {
             Ok(given) if given.bytes.is_empty() => {
                 let slot = self.replication.slot(&self.key).ok_or(Outage::NotLeader)?;
                 if Offset(offset) < slot.partition.status().log_end {

@@ -295,7 +295,7 @@ impl<P: Platform> Fetching<'_, P> {
             false => DOWNLOAD_PATIENCE,
         };
         let reader = Reader::Worker(self.fetch.holder.0);
-        let reading = partition_operations::read_waiting_for(replication, &reader, &read, isolation, patience);
+        let reading = partition_operations::read_waiting(replication, &reader, &read, isolation, patience);
         // The worker's earlier downloads may have the room that this one waits for.
         let overtaken = async {
             match is_missing {

@@ -115,7 +115,7 @@ pub struct Totals {
 
 /// When released records are delivered again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Retry {
+pub enum Retry {
     /// The worker has failed at them, or has gone without a word.
     AfterBackoff,
     /// The worker has closed its session, and has probably not seen them.
@@ -235,22 +235,11 @@ impl<P: Platform> SharePartitions<P> {
     }
 
     /// Applies a worker's acknowledgements for one partition, and waits until they are committed.
+    /// `retry` applies to the records that are released.
     ///
     /// # Errors
     /// [`ShareError::Acknowledge`] if none has had an effect. After other errors all of them may have.
     pub async fn acknowledge(
-        &self,
-        group: &str,
-        key: PartitionKey,
-        holder: Holder,
-        all: &[Acknowledgement],
-    ) -> Result<(), ShareError> {
-        self.acknowledge_with(group, key, holder, all, Retry::AfterBackoff)
-            .await
-    }
-
-    /// As [`acknowledge`](Self::acknowledge). `retry` applies to the records that are released.
-    pub(crate) async fn acknowledge_with(
         &self,
         group: &str,
         key: PartitionKey,
@@ -307,11 +296,7 @@ impl<P: Platform> SharePartitions<P> {
     }
 
     /// Releases the records that a session holds in this shard's partitions.
-    pub fn release(&self, group: &str, holder: Holder) {
-        self.release_with(group, holder, Retry::AfterBackoff);
-    }
-
-    pub(crate) fn release_with(&self, group: &str, holder: Holder, retry: Retry) {
+    pub(crate) fn release(&self, group: &str, holder: Holder, retry: Retry) {
         let context = &self.replication.context;
         // A broker that stops ends the sessions itself. As after a failover, their deliveries do not count.
         if context.is_stopping() {

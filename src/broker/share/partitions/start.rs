@@ -10,7 +10,7 @@ use super::{SharePartitions, instance::Instance};
 use crate::{
     error::BrokerError,
     replication::{
-        partition_operations::{self, Lookup},
+        partition_operations::{self, Isolation, Lookup},
         services::Platform,
     },
     shard::{
@@ -30,7 +30,15 @@ pub(super) async fn find<P: Platform>(
     of.slot.wait_end_known(of.epoch).await?;
     let times = Decompressed(context);
     let look_up = async |lookup| {
-        let looked = partition_operations::lookup(replication, of.slot.key, of.epoch, lookup, &times).await;
+        let looked = partition_operations::lookup(
+            replication,
+            of.slot.key,
+            of.epoch,
+            lookup,
+            Isolation::Uncommitted,
+            &times,
+        )
+        .await;
         looked.map(|looked| looked.offset)
     };
     let latest = *first_end.get_or_insert(look_up(Lookup::Latest).await?);

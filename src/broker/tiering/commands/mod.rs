@@ -136,7 +136,7 @@ async fn request<P: NodePlatform>(tiering: &Tiering<P>) -> Result<u64, RestoreEr
         true => Err(RestoreError::Incomplete),
         false => Ok(vec![rows::POINT_WANTED.set(image.version)]),
     };
-    controller::propose_on(&tiering.node, false, decide).await?;
+    controller::propose(&tiering.node, false, decide).await?;
     Ok(version)
 }
 

@@ -371,7 +371,7 @@ async fn propose<P: NodePlatform>(
         )?;
         Ok(records)
     };
-    controller::propose_on(&tiering.node, is_dry_run, decide).await
+    controller::propose(&tiering.node, is_dry_run, decide).await
 }
 
 /// The records that create the topic. It does no I/O.

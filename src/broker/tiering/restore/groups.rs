@@ -19,7 +19,7 @@ use super::{
     sources::{self, Source},
 };
 use crate::{
-    coordinator::groups::{RequestedOffset, partition_of},
+    coordinator::groups::{NO_USER, RequestedOffset, partition_of},
     node::{Node, services::NodePlatform},
     shard::topics::OFFSETS_TOPIC,
     tiering::{
@@ -233,5 +233,8 @@ async fn commit<P: NodePlatform>(
         instance_id: None,
         generation: -1,
     };
-    (groups.commit(replication, group, nobody, accepted).await).map_err(|error| refusal(group, error))
+    (groups
+        .commit(replication, &NO_USER.into(), group, nobody, accepted)
+        .await)
+        .map_err(|error| refusal(group, error))
 }

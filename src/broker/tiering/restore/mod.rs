@@ -180,7 +180,7 @@ async fn metadata<P: NodePlatform>(
         written.map_err(RestoreError::not_yet)?;
     }
     let (newest, skips_damage) = (old.newest.clone(), choice.skips_damage || origin.skips_damage);
-    controller::propose_on(node, false, move |_, image| plan::begin(image, &newest, &origin)).await?;
+    controller::propose(node, false, move |_, image| plan::begin(image, &newest, &origin)).await?;
     let stages: [fn(&Chosen) -> Vec<Step>; 2] = [
         |old| Step::before_topics(&old.newest),
         |old| Step::of_topics(&old.image),
@@ -209,7 +209,7 @@ async fn finish<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Waiting, Restor
         let record = progress::is_running(image).then(|| rows::RESTORING.remove());
         Ok::<_, RestoreError>(Vec::from_iter(record))
     };
-    controller::propose_on(&tiering.node, false, end).await?;
+    controller::propose(&tiering.node, false, end).await?;
     // The restore is complete even if the store refuses this deletion.
     if let Ok(plans) = backup::list(tiering, &sources::plan_folder(&view.image.cluster_id)).await {
         _ = backup::remove(tiering, plans.iter()).await;

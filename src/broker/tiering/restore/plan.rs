@@ -11,7 +11,7 @@ use millrace_cluster::{
     controller::{
         access,
         configs::{self, Operation},
-        held_names, placement, reassign, size,
+        held_names, reassign, size,
         topics::Defaults,
     },
     metadata::{
@@ -21,6 +21,7 @@ use millrace_cluster::{
         rows,
         tier::{Catalog, Role},
     },
+    planner::placement,
 };
 use millrace_engine::LeaderEpoch;
 
@@ -565,8 +566,8 @@ fn partitions(
 mod tests {
     use millrace_cluster::{
         access::acl::PatternType,
-        controller::placement::Place,
         metadata::{Member, NodeId, Registration},
+        planner::placement::Place,
     };
     use millrace_engine::{Offset, PartitionKey};
     use uuid::Uuid;

@@ -40,7 +40,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: &Tiering<P>, discards_later: b
             return Ok(Some(reason.into()));
         }
         let own = |_: &_, _: &_| Ok::<_, RestoreError>(vec![rows::OWNS_ANCESTORS.set(rows::True)]);
-        controller::propose_on(&tiering.node, false, own).await?;
+        controller::propose(&tiering.node, false, own).await?;
     }
     for ancestor in names::lineage(&here).iter().filter(|id| **id != here.cluster_id) {
         // Without its claim, an ancestor that comes back neither uploads nor deletes.

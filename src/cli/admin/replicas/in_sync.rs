@@ -2,7 +2,7 @@
 
 use millrace_broker::address;
 use millrace_client::requests::{ClientError, Connection, Target};
-use millrace_cluster::controller::placement::Place;
+use millrace_cluster::planner::placement::Place;
 use thiserror::Error;
 
 use super::ids;

@@ -130,7 +130,7 @@ impl Printer {
             value_type: &self.value.label,
             headers: record.headers(),
         };
-        format.write_fields(&mut self.out, &fields, self.encoding)
+        format.write(&mut self.out, &fields, self.encoding)
     }
 
     /// Decodes only the parts that are printed.

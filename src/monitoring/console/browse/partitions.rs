@@ -9,7 +9,7 @@ use millrace_broker::{
     kafka::{linux_calls, service::Service},
     remote::RemoteError,
     replication::{
-        partition_operations::{self, Lookup, Read},
+        partition_operations::{self, Isolation, Lookup, Read},
         slot::Slot,
     },
 };
@@ -100,7 +100,15 @@ impl RecordTimes for Unopened {
 /// This node no longer leads the partition in this epoch, or the log cannot be read.
 pub async fn batch_at(service: Rc<Service>, led: Led, time_ms: i64) -> Result<Option<i64>, BrokerError> {
     let lookup = Lookup::Time(time_ms);
-    let found = partition_operations::lookup(&service.replication, led.key, led.epoch, lookup, &Unopened).await?;
+    let found = partition_operations::lookup(
+        &service.replication,
+        led.key,
+        led.epoch,
+        lookup,
+        Isolation::Uncommitted,
+        &Unopened,
+    )
+    .await?;
     Ok(Some(found.offset.0).filter(|offset| *offset >= 0))
 }
 

@@ -7,7 +7,7 @@ use millrace_broker::{
 use millrace_cluster::{
     controller::{fixed_placement, safe_defaults::AUTO_VOTERS},
     metadata::{ConfigResource, MetadataRecord, NodeId},
-    survival::Survival,
+    survival::{Conditions, Survival},
 };
 use millrace_engine::{PartitionKey, disk::sim::Fault};
 use uuid::Uuid;
@@ -167,10 +167,14 @@ fn a_node_without_a_rack_counts_as_one() {
     let scene = &mut Scene::new(plan(1, "aaa", 3));
     let image = scene.cluster.image();
     let voters = [0, 1, 2].map(NodeId);
-    assert_eq!(Survival::of(&image, &voters).any_rack, None);
+    assert_eq!(Survival::of(&image, &voters, &Conditions::new()).any_rack, None);
     let mut registration = image.broker(NodeId(2)).expect("it is registered").registration.clone();
     registration.rack = None;
-    let said = Survival::of(&image.apply(&[MetadataRecord::Broker(registration)]), &voters);
+    let said = Survival::of(
+        &image.apply(&[MetadataRecord::Broker(registration)]),
+        &voters,
+        &Conditions::new(),
+    );
     assert!(said.any_node && said.any_rack == Some(false), "{said:?}");
     assert_eq!(said.obstacles[0].remedy, "start a node in another rack");
 }
