@@ -90,7 +90,7 @@ impl Allowance {
 
     /// Whether the limit depends on other shards.
     #[must_use]
-    pub fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         self.pool.is_some()
     }
 

@@ -164,7 +164,7 @@ pub const BLOCK: u64 = 4096;
 
 /// `n` rounded up to a multiple of `to`, a power of two.
 #[must_use]
-pub const fn align_up(n: u64, to: u64) -> u64 {
+pub(crate) const fn align_up(n: u64, to: u64) -> u64 {
     debug_assert!(to.is_power_of_two());
     (n + to - 1) & !(to - 1)
 }

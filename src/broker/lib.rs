@@ -36,7 +36,7 @@ pub mod remote;
 pub mod replication;
 pub mod router;
 pub mod schema_registry;
-pub mod scrubber;
+mod scrubber;
 pub mod server;
 pub mod shard;
 pub mod share;

@@ -33,7 +33,7 @@ use crate::{
 const LINES_MAX: usize = 8192;
 
 /// Module whose lines say who did what. On `debug` it has data access, too.
-pub const AUDIT: &str = "audit";
+pub(crate) const AUDIT: &str = "audit";
 
 /// What changes the levels, and the levels in force.
 static LEVELS: OnceLock<(reload::Handle<Levels, Registry>, Mutex<String>)> = OnceLock::new();
@@ -132,7 +132,7 @@ pub fn set_levels(levels: &str) {
 }
 
 /// Names topics as `image` does from here on.
-pub fn name_topics(image: &Image) {
+pub(crate) fn name_topics(image: &Image) {
     *TOPICS.write().unwrap_or_else(PoisonError::into_inner) = Some(image.clone());
 }
 

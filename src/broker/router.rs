@@ -211,7 +211,12 @@ impl<S: 'static> Router<S> {
     ///
     /// # Errors
     /// [`Stopping`] for each item whose shard has stopped.
-    pub async fn scatter<T, R, F, W>(&self, from: &Rc<S>, items: Vec<(usize, T)>, work: W) -> Vec<Result<R, Stopping>>
+    pub(crate) async fn scatter<T, R, F, W>(
+        &self,
+        from: &Rc<S>,
+        items: Vec<(usize, T)>,
+        work: W,
+    ) -> Vec<Result<R, Stopping>>
     where
         T: Send + 'static,
         R: Send + 'static,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, env, ffi::OsString, path::Path};
 
 use millrace_broker::{
-    config::{ConfigError, Sources, StaticSettings, Surroundings},
+    config::{ConfigError, StaticSettings, Surroundings},
     data_dir::identity,
 };
 use millrace_cli_common::at::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};

@@ -119,7 +119,7 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
     }
 
     /// Another ISR. Who leaves it may have become eligible.
-    pub fn set_isr(&mut self, isr: Vec<NodeId>) {
+    pub(crate) fn set_isr(&mut self, isr: Vec<NodeId>) {
         let before = std::mem::replace(&mut self.next.isr, isr);
         if self.next.isr.len() < self.min_insync() || self.slack > 0 {
             let left = before.iter().filter(|n| !self.next.isr.contains(n));
@@ -165,7 +165,7 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
 
     /// Makes the best replica lead under a new epoch: the first that is in sync, else the first
     /// that is eligible, else, where the topic allows it, any.
-    pub fn elect(&mut self) {
+    pub(crate) fn elect(&mut self) {
         let in_sync = self.first(|p, n| p.isr.contains(&n));
         let eligible = || self.first(|p, n| p.elr.contains(&n));
         let leader = in_sync
@@ -214,7 +214,7 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
     /// the ISR needs. A replica to be removed may still serve as the leader while it is in the ISR.
     /// So it first loses the leadership, and stays until it leaves the ISR or the new leader confirms
     /// that it follows.
-    pub fn complete_reassignment(&mut self) {
+    pub(crate) fn complete_reassignment(&mut self) {
         if self.awaits_confirmation() {
             return;
         }
@@ -258,7 +258,7 @@ impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
 
     /// Removes eligible replicas (ELR, KIP-966) that are not needed: while enough are in sync and
     /// none of them lacks a record, none is.
-    pub fn prune_elr(&mut self) {
+    pub(crate) fn prune_elr(&mut self) {
         let min = self.min_insync();
         let p = &mut self.next;
         if p.leader.is_some() && p.isr.len() >= min && self.slack == 0 {

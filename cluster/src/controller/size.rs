@@ -10,13 +10,13 @@ use crate::metadata::{
 /// Records of one change. Kafka's bound for what one request may change.
 pub const RECORDS_MAX: usize = 10_000;
 /// Bytes of one change, about.
-pub const BYTES_MAX: usize = 4 << 20;
+pub(crate) const BYTES_MAX: usize = 4 << 20;
 /// Bytes of all settings, about.
 pub const CONFIGS_BYTES_MAX: usize = 64 << 20;
 /// Bytes of all [`rows`], about, from which no further topic is tiered, backed up or mirrored.
 pub const ROWS_BYTES_MAX: usize = 64 << 20;
 /// Bytes of a configuration value. Kafka's bound.
-pub const CONFIG_VALUE_MAX: usize = i16::MAX as usize;
+pub(crate) const CONFIG_VALUE_MAX: usize = i16::MAX as usize;
 
 /// What stands beside strings and lists in a record, at the most.
 const FIXED: usize = 128;
@@ -116,7 +116,7 @@ pub fn check(records: &[MetadataRecord]) -> Result<(), ControllerError> {
 ///
 /// # Errors
 /// [`ControllerError::PolicyViolation`].
-pub fn check_configs(image: &Image, records: &[MetadataRecord]) -> Result<(), ControllerError> {
+pub(crate) fn check_configs(image: &Image, records: &[MetadataRecord]) -> Result<(), ControllerError> {
     let (mut more, mut less) = (0, 0);
     for record in records {
         if let MetadataRecord::Config { resource, name, value } = record {
@@ -170,7 +170,7 @@ pub fn take_part(records: &mut Vec<MetadataRecord>) -> bool {
 ///
 /// # Errors
 /// [`ControllerError::InvalidConfig`], as Kafka does.
-pub fn check_value(name: &str, value: &str) -> Result<(), ControllerError> {
+pub(crate) fn check_value(name: &str, value: &str) -> Result<(), ControllerError> {
     if value.len() <= CONFIG_VALUE_MAX {
         return Ok(());
     }

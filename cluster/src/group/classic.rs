@@ -279,7 +279,7 @@ impl Group {
     /// The longest rebalance timeout of its members, at least 1: with 0 from a client a rebalance
     /// would be due again as soon as it has ended.
     #[must_use]
-    pub fn rebalance_timeout_ms(&self) -> i64 {
+    pub(crate) fn rebalance_timeout_ms(&self) -> i64 {
         self.members
             .iter()
             .map(|m| i64::from(m.rebalance_timeout_ms))
@@ -290,13 +290,13 @@ impl Group {
 
     /// Whether every member waits in JoinGroup and no handed-out id is outstanding.
     #[must_use]
-    pub fn all_joined(&self) -> bool {
+    pub(crate) fn all_joined(&self) -> bool {
         self.pending.is_empty() && self.members.iter().all(|m| m.awaiting_join.is_some())
     }
 
     /// Whether all other members support one of these protocols.
     #[must_use]
-    pub fn supports(&self, member_id: &str, protocol_type: &str, protocols: &Protocols) -> bool {
+    pub(crate) fn supports(&self, member_id: &str, protocol_type: &str, protocols: &Protocols) -> bool {
         if !self.members.has_other_than(member_id) {
             return true;
         }
@@ -306,7 +306,7 @@ impl Group {
     /// Topics that members subscribe to. `None` if it is no consumer group, or if a subscription
     /// cannot be parsed or is not resolved yet.
     #[must_use]
-    pub fn subscribed_topics(&self) -> Option<HashSet<String>> {
+    pub(crate) fn subscribed_topics(&self) -> Option<HashSet<String>> {
         if let Some(modern) = self.any_modern() {
             return modern.subscribed_topics();
         }

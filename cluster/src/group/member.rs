@@ -237,7 +237,7 @@ impl Members {
 
     /// The protocol that most members prefer among those that all support.
     #[must_use]
-    pub fn vote(&self) -> Option<String> {
+    pub(crate) fn vote(&self) -> Option<String> {
         let common = |name: &&str| self.protocol_counts.get(*name) == Some(&self.len());
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for name in self.iter().filter_map(|member| member.protocols.names().find(common)) {

@@ -156,7 +156,7 @@ impl Offsets {
 
     /// Whether there is an offset of a topic with one of these names.
     #[must_use]
-    pub fn are_of_any(&self, topics: &TopicIds) -> bool {
+    pub(crate) fn are_of_any(&self, topics: &TopicIds) -> bool {
         if topics.len() < self.by_topic.len() {
             topics.keys().any(|topic| self.by_topic.contains_key(topic))
         } else {

@@ -55,7 +55,7 @@ impl PendingOffsets {
     }
 
     /// The offsets of a partition, in the order of the log.
-    pub fn of_partition(&self, topic: &str, partition: i32) -> impl Iterator<Item = (Producer, &Committed)> {
+    pub(crate) fn of_partition(&self, topic: &str, partition: i32) -> impl Iterator<Item = (Producer, &Committed)> {
         self.writers_of(topic, partition).iter().filter_map(move |id| {
             let transaction = self.transactions.get(id)?;
             let offset = transaction.offsets.get(topic, partition)?;

@@ -69,13 +69,13 @@ pub enum MigrationPolicy {
 impl MigrationPolicy {
     /// Whether a classic group may become a consumer group.
     #[must_use]
-    pub fn allows_upgrade(self) -> bool {
+    pub(crate) fn allows_upgrade(self) -> bool {
         matches!(self, Self::Upgrade | Self::Bidirectional)
     }
 
     /// Whether a consumer group may become a classic group.
     #[must_use]
-    pub fn allows_downgrade(self) -> bool {
+    pub(crate) fn allows_downgrade(self) -> bool {
         matches!(self, Self::Downgrade | Self::Bidirectional)
     }
 }

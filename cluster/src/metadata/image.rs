@@ -69,7 +69,7 @@ pub struct Broker {
 
 /// A topic's name as metric names show it: two topics that are the same there collide.
 #[must_use]
-pub fn folded(name: &str) -> String {
+pub(crate) fn folded(name: &str) -> String {
     name.replace('.', "_")
 }
 

@@ -7,7 +7,7 @@
 
 mod configs;
 pub mod delegation_token;
-pub mod delta;
+pub(crate) mod delta;
 pub(crate) mod facts;
 pub(crate) mod held_name;
 pub mod image;

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use super::racks::Racks;
 use crate::metadata::{Image, NodeId};
 
 /// A broker that can take replicas.
@@ -76,7 +75,7 @@ pub fn spread(places: &[Place], first: usize, count: usize, factor: usize) -> Ve
 /// those one that takes part, and then the one that `load` says has the least. `None` if every
 /// broker has a replica already.
 #[must_use]
-pub fn best_place<'a>(
+pub(crate) fn best_place<'a>(
     places: &'a [Place],
     replicas: &[NodeId],
     leaving: Option<NodeId>,
@@ -96,7 +95,7 @@ pub fn best_place<'a>(
 /// The [`best_place`], if that broker is active. The caller waits for a fenced broker, because any
 /// other broker would leave that rack without a replica.
 #[must_use]
-pub fn substitute(
+pub(crate) fn substitute(
     places: &[Place],
     replicas: &[NodeId],
     leaving: Option<NodeId>,

@@ -50,7 +50,7 @@ impl Racks {
 
     /// Whether a replica on another broker is in the rack of `node`.
     #[must_use]
-    pub fn is_shared(&self, replicas: &[NodeId], node: NodeId) -> bool {
+    pub(crate) fn is_shared(&self, replicas: &[NodeId], node: NodeId) -> bool {
         replicas
             .iter()
             .any(|other| *other != node && self.are_together(*other, node))

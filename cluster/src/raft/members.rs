@@ -22,7 +22,7 @@ pub fn raft_id(node: NodeId, generation: u32) -> u64 {
 
 /// The node of a number of the library's.
 #[must_use]
-pub fn node_of(raft_id: u64) -> NodeId {
+pub(crate) fn node_of(raft_id: u64) -> NodeId {
     NodeId((i64::from(raft_id as u32) - 1) as i32)
 }
 

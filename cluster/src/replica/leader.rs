@@ -51,7 +51,7 @@ const REFUSAL_MS: i64 = 30_000;
 const CUT_OFF_MS: i64 = 2_000;
 /// Bytes of one partition that one follower may be sent before it has answered that earlier ones
 /// are durable.
-pub const IN_FLIGHT_BYTES: usize = 4 << 20;
+pub(crate) const IN_FLIGHT_BYTES: usize = 4 << 20;
 
 /// What a follower is to be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -423,7 +423,7 @@ impl Leader {
     /// Whether the high watermark has reached the log end offset with which this leadership began.
     /// Before that it may be lower than the one that consumers saw under the previous leader.
     #[must_use]
-    pub fn knows_the_end(&self) -> bool {
+    pub(crate) fn knows_the_end(&self) -> bool {
         self.high_watermark >= self.epoch_start
     }
 

@@ -64,7 +64,7 @@ impl SequenceGapGrace {
     /// A leadership begins at `now`. Its grace is `span` ms, or a fifth of that if it is the
     /// partition's first one.
     #[must_use]
-    pub fn of_leadership(is_first: bool, now: i64, span: i64) -> Self {
+    pub(crate) fn of_leadership(is_first: bool, now: i64, span: i64) -> Self {
         let until = now + if is_first { span / FIRST_DIVISOR } else { span };
         Self {
             until,
@@ -74,7 +74,7 @@ impl SequenceGapGrace {
 
     /// Whether `batch` is not what follows, perhaps because batches that its producer sent before
     /// it were kept out.
-    pub fn keeps_out(&mut self, producers: &ProducerStates, batch: &BatchInfo, now: i64) -> bool {
+    pub(crate) fn keeps_out(&mut self, producers: &ProducerStates, batch: &BatchInfo, now: i64) -> bool {
         if now >= self.until_for_unknown {
             self.unknown.clear();
             return false;

@@ -2,5 +2,5 @@
 
 pub mod cow_vec;
 pub(crate) mod lru;
-pub mod paged;
-pub mod slab;
+pub(crate) mod paged;
+pub(crate) mod slab;

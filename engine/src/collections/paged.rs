@@ -8,7 +8,7 @@ const PAGE: usize = 64;
 
 /// A deque whose growth costs the same at any length.
 #[derive(Debug)]
-pub struct PagedDeque<T> {
+pub(crate) struct PagedDeque<T> {
     /// No page is empty; all but the first and the last are full.
     pages: VecDeque<VecDeque<T>>,
 }
@@ -22,7 +22,7 @@ impl<T> Default for PagedDeque<T> {
 impl<T> PagedDeque<T> {
     /// Number of values.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match (self.pages.front(), self.pages.back()) {
             (Some(first), Some(last)) if self.pages.len() > 1 => {
                 first.len() + (self.pages.len() - 2) * PAGE + last.len()
@@ -34,12 +34,12 @@ impl<T> PagedDeque<T> {
 
     /// The first value.
     #[must_use]
-    pub fn front(&self) -> Option<&T> {
+    pub(crate) fn front(&self) -> Option<&T> {
         self.pages.front()?.front()
     }
 
     /// Adds a value at the end.
-    pub fn push_back(&mut self, value: T) {
+    pub(crate) fn push_back(&mut self, value: T) {
         let first = self.pages.is_empty();
         match self.pages.back_mut() {
             Some(page) if page.len() < PAGE => page.push_back(value),
@@ -53,7 +53,7 @@ impl<T> PagedDeque<T> {
     }
 
     /// Removes the first value.
-    pub fn pop_front(&mut self) -> Option<T> {
+    pub(crate) fn pop_front(&mut self) -> Option<T> {
         let first = self.pages.front_mut()?;
         let value = first.pop_front();
         if first.is_empty() {
@@ -64,7 +64,7 @@ impl<T> PagedDeque<T> {
 
     /// The last value.
     #[must_use]
-    pub fn back(&self) -> Option<&T> {
+    pub(crate) fn back(&self) -> Option<&T> {
         self.pages.back()?.back()
     }
 
@@ -73,7 +73,7 @@ impl<T> PagedDeque<T> {
     }
 
     /// Removes the last value.
-    pub fn pop_back(&mut self) -> Option<T> {
+    pub(crate) fn pop_back(&mut self) -> Option<T> {
         let last = self.pages.back_mut()?;
         let value = last.pop_back();
         if last.is_empty() {
@@ -92,7 +92,7 @@ impl<T> PagedDeque<T> {
     }
 
     /// Number of values at the front for which `holds`; it must not hold for any behind them.
-    pub fn partition_point(&self, mut holds: impl FnMut(&T) -> bool) -> usize {
+    pub(crate) fn partition_point(&self, mut holds: impl FnMut(&T) -> bool) -> usize {
         let page = self.pages.partition_point(|p| p.front().is_some_and(&mut holds));
         let Some(page) = page.checked_sub(1) else { return 0 };
         let before: usize = self.pages.iter().take(page.min(1)).map(VecDeque::len).sum();
@@ -100,13 +100,13 @@ impl<T> PagedDeque<T> {
     }
 
     /// Values from index `from` on.
-    pub fn iter_from(&self, from: usize) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter_from(&self, from: usize) -> impl Iterator<Item = &T> {
         let (page, skip) = self.locate(from);
         self.pages.iter().skip(page).flatten().skip(skip)
     }
 
     /// Values from index `from` on.
-    pub fn iter_mut_from(&mut self, from: usize) -> impl Iterator<Item = &mut T> {
+    pub(crate) fn iter_mut_from(&mut self, from: usize) -> impl Iterator<Item = &mut T> {
         let (page, skip) = self.locate(from);
         self.pages.iter_mut().skip(page).flatten().skip(skip)
     }

@@ -4,14 +4,14 @@ use crate::collections::cow_vec::CowVec;
 
 /// Values by index; a value keeps its index until it is removed.
 #[derive(Clone, Debug)]
-pub struct Slab<T> {
+pub(crate) struct Slab<T> {
     values: CowVec<Option<T>>,
     free: Vec<usize>,
 }
 
 /// The values of a slab at one time.
 #[derive(Clone, Debug)]
-pub struct Snapshot<T>(CowVec<Option<T>>);
+pub(crate) struct Snapshot<T>(CowVec<Option<T>>);
 
 impl<T> Default for Slab<T> {
     fn default() -> Self {
@@ -25,19 +25,19 @@ impl<T> Default for Slab<T> {
 impl<T> Snapshot<T> {
     /// Number of values, removed ones included.
     #[must_use]
-    pub fn slots(&self) -> usize {
+    pub(crate) fn slots(&self) -> usize {
         self.0.len()
     }
 
     /// The values, in no order.
-    pub fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().flatten()
     }
 }
 
 impl<T: Clone> Slab<T> {
     /// Adds a value, and returns its index.
-    pub fn insert(&mut self, value: T) -> usize {
+    pub(crate) fn insert(&mut self, value: T) -> usize {
         if let Some(index) = self.free.pop()
             && let Some(slot) = self.values.get_mut(index)
         {
@@ -50,31 +50,31 @@ impl<T: Clone> Slab<T> {
 
     /// The value at an index.
     #[must_use]
-    pub fn get(&self, index: usize) -> Option<&T> {
+    pub(crate) fn get(&self, index: usize) -> Option<&T> {
         self.values.get(index)?.as_ref()
     }
 
     /// The value at an index, mutably.
-    pub fn get_mut(&mut self, index: usize) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut T> {
         self.get(index)?;
         self.values.get_mut(index)?.as_mut()
     }
 
     /// Removes a value.
-    pub fn remove(&mut self, index: usize) -> Option<T> {
+    pub(crate) fn remove(&mut self, index: usize) -> Option<T> {
         self.get(index)?;
         self.free.push(index);
         self.values.get_mut(index)?.take()
     }
 
     /// The values, in no order.
-    pub fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.values.iter().flatten()
     }
 
     /// The values as they are now.
     #[must_use]
-    pub fn snapshot(&self) -> Snapshot<T> {
+    pub(crate) fn snapshot(&self) -> Snapshot<T> {
         Snapshot(self.values.clone())
     }
 }

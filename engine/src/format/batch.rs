@@ -27,7 +27,7 @@ use crate::{
 /// Bytes of an encoded [`BatchHeader`].
 pub const HEADER_LEN: usize = 128;
 /// Alignment of a stored batch.
-pub const BATCH_ALIGN: u64 = 8;
+pub(crate) const BATCH_ALIGN: u64 = 8;
 /// `"MRB1"`, little-endian.
 const MAGIC: u32 = 0x3142_524d;
 /// The bit for [`BatchHeader::is_acked_alone`], in the first byte of a Kafka batch's details. Builds that do not know
@@ -285,7 +285,7 @@ impl BatchHeader {
 
     /// Whether compaction has removed some or all of its records.
     #[must_use]
-    pub fn is_thinned(&self) -> bool {
+    pub(crate) fn is_thinned(&self) -> bool {
         let has_holes = i64::from(self.record_count) <= self.last_offset.0.saturating_sub(self.base_offset.0);
         has_holes && matches!(self.format, PayloadFormat::KafkaV2 | PayloadFormat::Gap)
     }
@@ -293,7 +293,7 @@ impl BatchHeader {
     /// For a thinned batch or gap, the offset below which all records lie that replace its removed
     /// ones. A follower must not truncate its log below this offset.
     #[must_use]
-    pub fn replaced_below(&self) -> Option<Offset> {
+    pub(crate) fn replaced_below(&self) -> Option<Offset> {
         self.is_thinned().then_some(Offset(self.base_timestamp))
     }
 
@@ -348,7 +348,7 @@ impl BatchHeader {
 
     /// Bytes that the record takes in the journal.
     #[must_use]
-    pub fn journal_len(&self) -> u64 {
+    pub(crate) fn journal_len(&self) -> u64 {
         match self.kind {
             RecordKind::Batch => self.stored_len(),
             RecordKind::Extent
@@ -361,7 +361,7 @@ impl BatchHeader {
 
     /// Position after the batch in its segment.
     #[must_use]
-    pub fn segment_end(&self) -> u64 {
+    pub(crate) fn segment_end(&self) -> u64 {
         self.segment_position + self.stored_len()
     }
 

@@ -24,7 +24,7 @@ use crate::error::StorageError;
 pub use crate::types::BLOCK;
 
 /// First bytes of every file.
-pub const MAGIC: [u8; 8] = *b"MILLRACE";
+pub(crate) const MAGIC: [u8; 8] = *b"MILLRACE";
 
 /// Folder of the journals in a data folder.
 #[must_use]
@@ -58,12 +58,12 @@ pub fn folders(data: &Path) -> [PathBuf; 5] {
 
 /// Folder of files that the file reaper has still to delete.
 #[must_use]
-pub fn removed_dir(data: &Path) -> PathBuf {
+pub(crate) fn removed_dir(data: &Path) -> PathBuf {
     data.join("removed")
 }
 
 /// The first version of every kind of file. `tests/golden` has a file of each kind and version.
-pub const FORMAT_VERSION: u16 = 1;
+pub(crate) const FORMAT_VERSION: u16 = 1;
 
 /// Features that a build must know to open a file.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -81,7 +81,7 @@ impl Features {
     /// Pending extents that share a block.
     pub const RUNS: Self = Self(8);
     /// The time of each segment's last append.
-    pub const APPEND_TIMES: Self = Self(16);
+    pub(crate) const APPEND_TIMES: Self = Self(16);
     /// All that this build knows.
     const KNOWN: Self =
         Self(Self::TRANSACTIONS.0 | Self::COMPACTION.0 | Self::MEMORY_JOURNAL.0 | Self::RUNS.0 | Self::APPEND_TIMES.0);
@@ -141,7 +141,7 @@ pub enum FileKind {
 impl FileKind {
     /// The latest version of this kind that this build reads.
     #[must_use]
-    pub fn latest_version(self) -> u16 {
+    pub(crate) fn latest_version(self) -> u16 {
         match self {
             Self::Journal | Self::Segment | Self::HighWatermarks | Self::MemoryJournal | Self::MemoryNote => 1,
             Self::Index | Self::Checkpoint => 2,

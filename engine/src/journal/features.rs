@@ -16,7 +16,7 @@ use crate::{
 
 impl<H: Host, C> Journal<H, C> {
     /// Notes that records with these features are about to be written.
-    pub fn require(&self, features: Features) {
+    pub(crate) fn require(&self, features: Features) {
         self.required.set(self.required.get() | features);
     }
 
@@ -29,7 +29,7 @@ impl<H: Host, C> Journal<H, C> {
     ///
     /// # Errors
     /// A failed write: the journal must not be used any more.
-    pub async fn store_features(&self) -> Result<(), StorageError> {
+    pub(crate) async fn store_features(&self) -> Result<(), StorageError> {
         if self.has_stored_features() {
             return Ok(());
         }

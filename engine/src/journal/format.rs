@@ -77,7 +77,7 @@ struct Aligned([u8; HEADER_LEN]);
 impl GroupHeader {
     /// Bytes of a group with `body` bytes of records: whole blocks.
     #[must_use]
-    pub fn group_len(body: u64) -> u64 {
+    pub(crate) fn group_len(body: u64) -> u64 {
         align_up(HEADER_LEN as u64 + body, BLOCK)
     }
 

@@ -15,7 +15,7 @@ mod backlog;
 mod erasure;
 mod features;
 pub mod format;
-pub mod pending_extents;
+pub(crate) mod pending_extents;
 pub mod replay;
 pub mod ring;
 pub(crate) mod tally;
@@ -178,7 +178,7 @@ pub struct Journal<H: Host, C> {
 }
 
 /// Groups in flight: an append that comes during one write need not wait for its end.
-pub const WRITES_MAX: usize = 2;
+pub(crate) const WRITES_MAX: usize = 2;
 
 /// Bytes in the journal at which write-back begins, unless half of the ring is less.
 const WRITE_BACK_BYTES: u64 = 12 << 20;
@@ -341,7 +341,7 @@ impl<H: Host, C> Journal<H, C> {
 
     /// Number of files so far.
     #[must_use]
-    pub fn files(&self) -> usize {
+    pub(crate) fn files(&self) -> usize {
         self.files.borrow().len()
     }
 
@@ -453,7 +453,7 @@ impl<H: Host, C> Journal<H, C> {
     }
 
     /// Gives up the queued entries of which `is_void` says that nobody waits for them any more.
-    pub fn give_up(&self, is_void: impl Fn(&C) -> bool) {
+    pub(crate) fn give_up(&self, is_void: impl Fn(&C) -> bool) {
         let mut void = Vec::new();
         for queue in &mut *self.queues.borrow_mut() {
             let (some, rest): (Vec<_>, Vec<_>) = queue.drain(..).partition(|entry| is_void(&entry.context));
@@ -488,7 +488,7 @@ impl<H: Host, C> Journal<H, C> {
     /// less than large and rare ones, but every partition costs a flush
     /// (kernel-notes.md#flushing-many-segments).
     #[must_use]
-    pub fn wants_write_back(&self, partitions: usize) -> bool {
+    pub(crate) fn wants_write_back(&self, partitions: usize) -> bool {
         let ring = self.ring.borrow();
         let enough = WRITE_BACK_BYTES.max(partitions as u64 * PARTITION_BYTES);
         let is_half_full = ring.needed_bytes() > 0 && ring.used_bytes() > ring.capacity_for_appends() / 2;
@@ -499,7 +499,7 @@ impl<H: Host, C> Journal<H, C> {
     /// Whether write-back is slower than appends: twice as much waits for it as makes it begin, or
     /// half of the ring is in use.
     #[must_use]
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.needed_bytes() > self.behind_bytes()
     }
 
@@ -520,14 +520,14 @@ impl<H: Host, C> Journal<H, C> {
     /// Whether less than a quarter of what appends may use of the ring is left: they may soon have to
     /// wait.
     #[must_use]
-    pub fn is_tight(&self) -> bool {
+    pub(crate) fn is_tight(&self) -> bool {
         let ring = self.ring.borrow();
         ring.used_bytes() > ring.capacity_for_appends() / 4 * 3
     }
 
     /// Waits until half of the ring is in use and an eighth of it was written since the call, or
     /// until it [is tight](Self::is_tight).
-    pub async fn wait_half_full(&self) {
+    pub(crate) async fn wait_half_full(&self) {
         let before = self.ring.borrow().needed_bytes();
         let is_due = || {
             let ring = self.ring.borrow();
@@ -540,20 +540,20 @@ impl<H: Host, C> Journal<H, C> {
 
     /// Whether a record of so many bytes shares its group with others.
     #[must_use]
-    pub fn fits_group(&self, bytes: u64) -> bool {
+    pub(crate) fn fits_group(&self, bytes: u64) -> bool {
         bytes <= self.config.group_bytes_max
     }
 
     /// Whether at most half of the ring would be in use after a record of so many bytes.
     #[must_use]
-    pub fn has_plenty_of_room(&self, bytes: u64) -> bool {
+    pub(crate) fn has_plenty_of_room(&self, bytes: u64) -> bool {
         let ring = self.ring.borrow();
         ring.used_bytes() + self.queue_bytes.get() + bytes <= ring.capacity_bytes() / 2
     }
 
     /// Where the next group after `position` is or will be.
     #[must_use]
-    pub fn group_after(&self, position: Position) -> Position {
+    pub(crate) fn group_after(&self, position: Position) -> Position {
         self.ring.borrow().group_after(position)
     }
 
@@ -566,7 +566,7 @@ impl<H: Host, C> Journal<H, C> {
 
     /// Bytes that a replay would read now.
     #[must_use]
-    pub fn needed_bytes(&self) -> u64 {
+    pub(crate) fn needed_bytes(&self) -> u64 {
         self.ring.borrow().needed_bytes()
     }
 

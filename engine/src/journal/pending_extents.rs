@@ -28,7 +28,7 @@ const PIECE: u64 = 1 << 20;
 
 /// Records of a journal, of which none is a [`RecordKind::PendingExtent`] any more.
 #[derive(Debug, Default)]
-pub struct Resolved {
+pub(crate) struct Resolved {
     /// Those that count.
     pub records: Vec<Batch>,
     /// Segments in which batches were found. The process before may have been killed before it flushed
@@ -45,7 +45,7 @@ pub struct Resolved {
 /// # Errors
 /// Any failure of the disk, except that what it cannot read counts as written: whoever reads it later
 /// is told.
-pub async fn resolve<H: Host>(
+pub(crate) async fn resolve<H: Host>(
     host: &H,
     logs: &Path,
     records: Vec<Batch>,

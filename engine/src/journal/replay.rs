@@ -237,7 +237,7 @@ fn dropped_write(slots: &[Slot], last: Option<&Slot>, incarnation: u64, end: Pos
 
 /// Removes the truncations that were carried forward, if what they are copies of is there. A copy
 /// counts if an earlier truncation, of which only a copy is there, stands between the two.
-pub fn leave_out_copies(records: &mut Vec<Batch>) {
+pub(crate) fn leave_out_copies(records: &mut Vec<Batch>) {
     let mut last: BTreeMap<PartitionKey, i64> = BTreeMap::new();
     let mut seen = BTreeSet::new();
     records.retain(|record| {
@@ -271,7 +271,7 @@ fn corrupt(slot: &Slot, at: Position, witness: Position) -> StorageError {
 ///
 /// # Errors
 /// [`StorageError::Missing`]; any failure of the disk.
-pub fn check_files<H: Host>(host: &H, dir: &Path, shard: ShardId, must_exist: bool) -> Result<(), StorageError> {
+pub(crate) fn check_files<H: Host>(host: &H, dir: &Path, shard: ShardId, must_exist: bool) -> Result<(), StorageError> {
     check_file_count(host, dir, shard, u32::from(must_exist))
 }
 
@@ -305,7 +305,7 @@ pub(crate) fn check_file_count<H: Host>(host: &H, dir: &Path, shard: ShardId, fi
 ///
 /// # Errors
 /// Any failure of the disk.
-pub async fn empty_unneeded<H: Host>(
+pub(crate) async fn empty_unneeded<H: Host>(
     host: &H,
     dir: &Path,
     shard: ShardId,
@@ -344,7 +344,7 @@ pub struct Salvaged {
 ///
 /// # Errors
 /// Any failure of the disk.
-pub async fn salvage<H: Host>(host: &H, dir: &Path, incarnation: Option<u64>) -> Result<Salvaged, StorageError> {
+pub(crate) async fn salvage<H: Host>(host: &H, dir: &Path, incarnation: Option<u64>) -> Result<Salvaged, StorageError> {
     let mut out = Salvaged::default();
     let slots = read_slots(host, dir, "", Purpose::Salvage).await?;
     let latest = slots.iter().flat_map(Slot::headers).map(|h| h.incarnation).max();

@@ -72,7 +72,7 @@ impl Ring {
     }
 
     /// Adds a prewritten file.
-    pub fn add_slot(&mut self, slot: u32) {
+    pub(crate) fn add_slot(&mut self, slot: u32) {
         self.free.push_back(slot);
         self.slots += 1;
     }
@@ -89,7 +89,7 @@ impl Ring {
 
     /// Whether appends may take `len` bytes, which then [are there](Self::allocate).
     #[must_use]
-    pub fn has_room_for_appends(&self, len: u64) -> bool {
+    pub(crate) fn has_room_for_appends(&self, len: u64) -> bool {
         let fits = !self.live.is_empty() && self.head.offset + len <= self.slot_bytes;
         fits || self.has_spare_file()
     }
@@ -153,7 +153,7 @@ impl Ring {
 
     /// Allocates `len` bytes. `None` while no file is free: until [`release`](Self::release) or
     /// [`add_slot`](Self::add_slot).
-    pub fn allocate(&mut self, len: u64) -> Option<Placement> {
+    pub(crate) fn allocate(&mut self, len: u64) -> Option<Placement> {
         assert!(
             len.is_multiple_of(BLOCK) && len <= self.slot_bytes - BLOCK,
             "a group of {len} bytes does not fit a slot of {}",
@@ -178,7 +178,7 @@ impl Ring {
     /// Where the next group after `position` is or will be. It is in the next file if `position` is
     /// the end of one: a replay from there does not need that file any more.
     #[must_use]
-    pub fn group_after(&self, position: Position) -> Position {
+    pub(crate) fn group_after(&self, position: Position) -> Position {
         let is_end = |file: &Live| (file.seq, file.end) == (position.seq, position.offset);
         if self.live.iter().any(is_end) {
             return Position {
@@ -201,7 +201,7 @@ impl Ring {
 
     /// Bytes of files that are not free.
     #[must_use]
-    pub fn used_bytes(&self) -> u64 {
+    pub(crate) fn used_bytes(&self) -> u64 {
         match self.live.len() as u64 {
             0 => 0,
             n => (n - 1) * self.slot_bytes + self.head.offset,
@@ -210,19 +210,19 @@ impl Ring {
 
     /// Bytes from the tail to the head: what replay would read.
     #[must_use]
-    pub fn needed_bytes(&self) -> u64 {
+    pub(crate) fn needed_bytes(&self) -> u64 {
         (self.head.seq - self.tail.seq) * self.slot_bytes + self.head.offset - self.tail.offset
     }
 
     /// Bytes of the files that appends may use.
     #[must_use]
-    pub fn capacity_for_appends(&self) -> u64 {
+    pub(crate) fn capacity_for_appends(&self) -> u64 {
         (self.slots - self.reserved()) * self.slot_bytes
     }
 
     /// Bytes of all files.
     #[must_use]
-    pub fn capacity_bytes(&self) -> u64 {
+    pub(crate) fn capacity_bytes(&self) -> u64 {
         self.slots * self.slot_bytes
     }
 }

@@ -83,7 +83,7 @@ impl<H: Host, C> Journal<H, C> {
 
     /// How a group would be written now.
     #[must_use]
-    pub fn write_mode(&self, group: &Group<C>) -> WriteMode {
+    pub(crate) fn write_mode(&self, group: &Group<C>) -> WriteMode {
         // In a full ring, positions must be in the order of the queue. A write that stores features may take
         // `flush_turn` twice, and a later write that queued for it in between would not be polled.
         if self.is_full.get() || !self.has_stored_features() {
@@ -245,7 +245,7 @@ impl<H: Host, C> Journal<H, C> {
     ///
     /// # Errors
     /// [`StorageError::Offline`] then.
-    pub fn sync_all_failed(&self, flushed: Position, error: &StorageError) -> Result<(), StorageError> {
+    pub(crate) fn sync_all_failed(&self, flushed: Position, error: &StorageError) -> Result<(), StorageError> {
         if self.unflushed_end.get() > flushed {
             self.failure.replace(Some(error.to_string()));
         }
@@ -284,7 +284,7 @@ impl<H: Host, C> Journal<H, C> {
 
     /// Whether something is not flushed yet, or not even written.
     #[must_use]
-    pub fn has_unflushed(&self) -> bool {
+    pub(crate) fn has_unflushed(&self) -> bool {
         self.queue_bytes.get() > 0 || self.flushed.get() < self.allocated.get()
     }
 

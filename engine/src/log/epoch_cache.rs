@@ -70,7 +70,7 @@ impl EpochCache {
     }
 
     /// Forgets epochs that ended at or before `log_start`; the one that holds it begins there now.
-    pub fn trim_start(&mut self, log_start: Offset) {
+    pub(crate) fn trim_start(&mut self, log_start: Offset) {
         let keep_from = self.entries.partition_point(|e| e.start <= log_start).saturating_sub(1);
         self.entries.drain(..keep_from);
         if let Some(first) = self.entries.first_mut() {

@@ -4,11 +4,11 @@
 //! leader epoch, [`producer_state`] the last batches of idempotent producers, [`transactions`] the
 //! open ones and the last stable offset, [`cleaning`] what compaction has done.
 
-pub mod cleaning;
+pub(crate) mod cleaning;
 mod clock_steps;
 pub mod epoch_cache;
 mod producer_owners;
-pub mod producer_state;
+pub(crate) mod producer_state;
 pub mod retention;
 mod segment_meta;
 pub mod state;

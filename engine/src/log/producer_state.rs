@@ -27,11 +27,11 @@ use crate::{
 pub const IN_FLIGHT: usize = 5;
 /// Batches remembered per producer: those in flight, which a truncation may remove, and as many
 /// before them, whose retries may still come.
-pub const WINDOW: usize = 2 * IN_FLIGHT;
+pub(crate) const WINDOW: usize = 2 * IN_FLIGHT;
 
 /// Producers that a partition remembers. From this limit on, an idle producer of the user with the most producers
 /// makes room for a new one. If there is none, a leader refuses the new producers of a user who has half of all.
-pub const PRODUCERS_MAX: usize = 100_000;
+pub(crate) const PRODUCERS_MAX: usize = 100_000;
 /// From this number on, a leader refuses those of all users.
 const ADMITTED_MAX: usize = PRODUCERS_MAX + PRODUCERS_MAX / 16;
 /// A follower or a replay can refuse nothing, and so forgets any producer here. No leader admits that many.
@@ -333,7 +333,7 @@ impl ProducerStates {
     }
 
     /// Forgets producers that last wrote before the time that `before_ms` gives for their user.
-    pub fn expire_by_user(&mut self, before_ms: impl Fn(Option<User>) -> i64) {
+    pub(crate) fn expire_by_user(&mut self, before_ms: impl Fn(Option<User>) -> i64) {
         let Some(latest) = self.users().map(|(user, _)| before_ms(user)).max() else {
             return;
         };
@@ -369,7 +369,7 @@ impl ProducerStates {
     }
 
     /// As [`forget_idlest_of`](Self::forget_idlest_of) the user with most producers here.
-    pub fn forget_idlest(&mut self, before_ms: i64, must_forget: bool) -> bool {
+    pub(crate) fn forget_idlest(&mut self, before_ms: i64, must_forget: bool) -> bool {
         let largest = self.owners.largest();
         largest.is_some_and(|owner| self.forget_idlest_owned_by(owner, before_ms, must_forget))
     }
@@ -378,7 +378,7 @@ impl ProducerStates {
     /// queue and last wrote before `before_ms`. If not, forgets none, or with `must_forget` one that
     /// has been idle for long. Returns whether one was forgotten. Among producers without a user,
     /// the ids tell which were given to the same user, and the largest such set loses one.
-    pub fn forget_idlest_of(&mut self, user: Option<User>, before_ms: i64, must_forget: bool) -> bool {
+    pub(crate) fn forget_idlest_of(&mut self, user: Option<User>, before_ms: i64, must_forget: bool) -> bool {
         let owner = user.map(ProducerOwner::User).or_else(|| self.owners.largest_tag());
         owner.is_some_and(|owner| self.forget_idlest_owned_by(owner, before_ms, must_forget))
     }
@@ -456,7 +456,7 @@ impl ProducerStates {
 
     /// Number of a user's producers.
     #[must_use]
-    pub fn len_of(&self, user: Option<User>) -> usize {
+    pub(crate) fn len_of(&self, user: Option<User>) -> usize {
         self.owners.len_of(user)
     }
 
@@ -497,7 +497,7 @@ impl ProducerStates {
 
     /// All producers as they are now. Costs microseconds, however many there are.
     #[must_use]
-    pub fn snapshot(&self) -> Snapshot<(ProducerId, ProducerEntry)> {
+    pub(crate) fn snapshot(&self) -> Snapshot<(ProducerId, ProducerEntry)> {
         self.entries.snapshot()
     }
 }

@@ -40,7 +40,7 @@ impl ExpiryClock {
     }
 
     /// The time that records expire by, ms since 1970. To be asked at least once a minute.
-    pub fn now_ms(&mut self, wall_ms: i64, uptime: Duration) -> i64 {
+    pub(crate) fn now_ms(&mut self, wall_ms: i64, uptime: Duration) -> i64 {
         let expected_ms = self.expected_ms(uptime);
         if (wall_ms - expected_ms).abs() < STEP_MS || uptime - self.at > STEP_PATIENCE {
             *self = Self::new(wall_ms, uptime);

@@ -84,7 +84,7 @@ impl Truncation {
 
     /// Whether it removes the batch that begins at `offset`.
     #[must_use]
-    pub fn removes(&self, offset: Offset) -> bool {
+    pub(crate) fn removes(&self, offset: Offset) -> bool {
         match *self {
             Self::Truncate { to, .. } => offset >= to,
             Self::Restart { .. } => true,
@@ -273,7 +273,7 @@ impl LogState {
     }
 
     /// Notes that the last record was appended by `now_ms` at the latest, if no time is known.
-    pub fn wrote_by(&mut self, now_ms: i64) {
+    pub(crate) fn wrote_by(&mut self, now_ms: i64) {
         self.last_append_ms.get_or_insert(now_ms);
     }
 
@@ -286,7 +286,7 @@ impl LogState {
 
     /// Whether nothing was ever appended.
     #[must_use]
-    pub fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.log_end == Offset(0) && self.segments.is_empty()
     }
 
@@ -389,7 +389,7 @@ impl LogState {
     }
 
     /// Leaves the rest of the last block unused, so that the block is not written again.
-    pub fn close_block(&mut self) {
+    pub(crate) fn close_block(&mut self) {
         if let Some(segment) = self.segments.last_mut() {
             segment.end = align_up(segment.end, BLOCK);
         }
@@ -409,7 +409,7 @@ impl LogState {
 
     /// Truncates the log, and returns the segments that hold nothing any more. The next batch
     /// begins a new segment.
-    pub fn truncate(&mut self, truncation: &Truncation, now_ms: i64) -> Vec<SegmentMeta> {
+    pub(crate) fn truncate(&mut self, truncation: &Truncation, now_ms: i64) -> Vec<SegmentMeta> {
         let end = truncation.log_end();
         let keep = match truncation {
             Truncation::Truncate { to, .. } => self.segments.partition_point(|s| s.base < *to),
@@ -477,12 +477,12 @@ impl LogState {
 
     /// Whether the log start may move to `to`.
     #[must_use]
-    pub fn can_start_at(&self, to: Offset) -> bool {
+    pub(crate) fn can_start_at(&self, to: Offset) -> bool {
         to <= self.stored_high_watermark()
     }
 
     /// Moves the log start (never back) and returns the segments that hold nothing any more.
-    pub fn advance_log_start(&mut self, to: Offset) -> Vec<SegmentMeta> {
+    pub(crate) fn advance_log_start(&mut self, to: Offset) -> Vec<SegmentMeta> {
         if to > self.log_start {
             self.log_start = to;
             self.assert_order();

@@ -147,7 +147,7 @@ impl Transactions {
     /// The offset after the last settled marker. The log cannot be truncated below it, because what
     /// that marker replaced is forgotten.
     #[must_use]
-    pub fn settled_end(&self) -> Offset {
+    pub(crate) fn settled_end(&self) -> Offset {
         self.settled_end
     }
 
@@ -326,7 +326,7 @@ impl Transactions {
     /// The first offset from `from` on that may hold the abort marker of a transaction that began
     /// below `until`.
     #[must_use]
-    pub fn next_abort(&self, from: Offset, until: Offset) -> Option<Offset> {
+    pub(crate) fn next_abort(&self, from: Offset, until: Offset) -> Option<Offset> {
         let first = self.aborts.partition_point(|a| a.last_marker < from);
         let aborts = self.aborts.range(first..).find(|a| a.first_offset < until)?;
         Some(aborts.first_marker.max(from))

@@ -65,7 +65,7 @@ pub struct State {
 impl State {
     /// Byte of the file at which the state is stored. The state lies within one page, so a kill
     /// cannot tear a write of it.
-    pub const POSITION: u64 = 64;
+    pub(crate) const POSITION: u64 = 64;
 
     pub(super) fn encode(self) -> [u8; 16] {
         let mut out = [0; 16];
@@ -126,7 +126,7 @@ pub struct Staged {
 impl Staged {
     /// Bytes of a batch's entry.
     #[must_use]
-    pub fn len_of(header: &BatchHeader) -> u64 {
+    pub(crate) fn len_of(header: &BatchHeader) -> u64 {
         PREFIX_LEN as u64 + header.stored_len()
     }
 }

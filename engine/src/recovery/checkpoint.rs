@@ -87,14 +87,14 @@ impl Captured {
 
     /// Base offset and end of the segment that takes appends.
     #[must_use]
-    pub fn active_end(&self) -> Option<(Offset, u64)> {
+    pub(crate) fn active_end(&self) -> Option<(Offset, u64)> {
         self.segments.last().map(|s| (s.base, s.end))
     }
 
     /// The last segment with batches, if the log ended at `end`. `None` for a cleaned one, which no
     /// truncation changes.
     #[must_use]
-    pub fn last_segment_at(&self, end: Offset) -> Option<SegmentMeta> {
+    pub(crate) fn last_segment_at(&self, end: Offset) -> Option<SegmentMeta> {
         let last = self.segments.iter().rfind(|s| s.base < end);
         last.filter(|s| self.log_end == end && self.cleaning.generation_of(s.base) == 0)
             .copied()
@@ -445,7 +445,7 @@ impl Found {
 ///
 /// # Errors
 /// Any failure of the disk.
-pub fn is_there<H: Host>(host: &H, dir: &Path) -> Result<bool, StorageError> {
+pub(crate) fn is_there<H: Host>(host: &H, dir: &Path) -> Result<bool, StorageError> {
     Ok(latest_incarnation(host, dir)?.is_some())
 }
 
@@ -517,7 +517,7 @@ async fn read<H: Host>(host: &H, path: &Path) -> Result<Checkpoint, StorageError
 ///
 /// # Errors
 /// Any failure of the disk.
-pub async fn remove_others<H: Host>(host: &H, dir: &Path, keep: u64) -> Result<(), StorageError> {
+pub(crate) async fn remove_others<H: Host>(host: &H, dir: &Path, keep: u64) -> Result<(), StorageError> {
     for name in host.list(dir).map_err(StorageError::io("list", dir))? {
         if Name::parse(&name).is_none_or(|n| n.incarnation() != keep) {
             let path = dir.join(name);

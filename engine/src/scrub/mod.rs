@@ -17,7 +17,7 @@ use self::patch::Hole;
 use crate::{compaction::CleanError, error::StorageError, format::batch::Batch, types::Offset};
 
 /// Most ranges of offsets that one mark lists. The last one then reaches to the end of the last hole.
-pub const RANGES_MAX: usize = 16;
+pub(crate) const RANGES_MAX: usize = 16;
 
 /// The mark of a damaged segment. It lasts until the segment is repaired or removed, or the broker
 /// stops.

@@ -125,7 +125,7 @@ impl ReadCache {
 
     /// Whether a chunk is being read.
     #[must_use]
-    pub fn is_loading(&self, key: ChunkKey) -> bool {
+    pub(crate) fn is_loading(&self, key: ChunkKey) -> bool {
         self.loading.borrow().contains_key(&key)
     }
 
@@ -156,7 +156,7 @@ impl ReadCache {
     }
 
     /// Drops the chunks of a segment that overlap positions `[from, to)`, which were just written.
-    pub fn invalidate(&self, key: PartitionKey, base: Offset, from: u64, to: u64) {
+    pub(crate) fn invalidate(&self, key: PartitionKey, base: Offset, from: u64, to: u64) {
         let chunk = |index| ChunkKey { key, base, index };
         self.remove(&(chunk(from / CHUNK)..chunk(to.div_ceil(CHUNK))));
     }
@@ -177,7 +177,7 @@ impl ReadCache {
 
     /// Bytes held.
     #[must_use]
-    pub fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.chunks.borrow().held()
     }
 }

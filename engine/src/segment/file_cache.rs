@@ -52,7 +52,7 @@ impl<F: HostFile> SegmentFile<F> {
 
     /// Allocates disk space up to `end` and a quarter more, at most `ahead_max` more, unless it is
     /// there. If that fails, writes allocate it as they come.
-    pub async fn make_room(&self, end: u64, ahead_max: u64) {
+    pub(crate) async fn make_room(&self, end: u64, ahead_max: u64) {
         let len = match self.allocated.get() {
             Some(len) => len,
             None => self.file.size().await.unwrap_or(0),
@@ -75,7 +75,7 @@ impl<F: HostFile> SegmentFile<F> {
 
     /// Whether the file was lengthened beyond `end` since it was opened.
     #[must_use]
-    pub fn has_room_beyond(&self, end: u64) -> bool {
+    pub(crate) fn has_room_beyond(&self, end: u64) -> bool {
         self.allocated.get().is_some_and(|len| len > align_up(end, BLOCK))
     }
 
@@ -281,7 +281,7 @@ impl<H: Host> FileCache<H> {
 
     /// The file of a segment if it is open.
     #[must_use]
-    pub fn opened(&self, key: PartitionKey, base: Offset) -> Option<SharedSegment<H>> {
+    pub(crate) fn opened(&self, key: PartitionKey, base: Offset) -> Option<SharedSegment<H>> {
         self.open.borrow().peek(&(key, SegmentName::first(base))).cloned()
     }
 

@@ -26,7 +26,7 @@ use crate::{
 
 /// Bytes of segment per entry: a look-up reads at most so many too many.
 /// 128 KiB take 0.1 ms to read, and make 8,192 entries (200 KiB) for a segment of 1 GiB.
-pub const INTERVAL: u64 = 128 << 10;
+pub(crate) const INTERVAL: u64 = 128 << 10;
 
 /// An entry: one batch.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,7 +95,7 @@ impl SegmentIndex {
 
     /// Forgets the batches at or after `position`. Batches from the last entry's on must be noted
     /// again before later ones.
-    pub fn forget_from(&mut self, position: u64) {
+    pub(crate) fn forget_from(&mut self, position: u64) {
         self.entries
             .truncate(self.entries.partition_point(|e| e.position < position));
         self.max_timestamp = self.entries.last().map_or(i64::MIN, |e| e.max_timestamp_before);
@@ -121,7 +121,7 @@ impl SegmentIndex {
     }
 
     /// Puts the entries of the batches before [`complete_from`](Self::complete_from) in front.
-    pub fn prepend(&mut self, before: Self) {
+    pub(crate) fn prepend(&mut self, before: Self) {
         let mut entries = before.entries;
         entries.extend(self.entries.iter().map(|e| IndexEntry {
             max_timestamp_before: e.max_timestamp_before.max(before.max_timestamp),
@@ -135,7 +135,7 @@ impl SegmentIndex {
 
     /// The last entry at or before the batch that holds `offset`, if there is one.
     #[must_use]
-    pub fn entry_of(&self, offset: Offset) -> Option<&IndexEntry> {
+    pub(crate) fn entry_of(&self, offset: Offset) -> Option<&IndexEntry> {
         let i = self.entries.partition_point(|e| e.offset <= offset);
         i.checked_sub(1).map(|i| &self.entries[i])
     }

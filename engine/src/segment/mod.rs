@@ -5,7 +5,7 @@ pub mod cache;
 pub(crate) mod cursor;
 mod file_cache;
 pub mod index;
-pub mod index_cache;
+pub(crate) mod index_cache;
 mod name;
 mod pace;
 mod write;

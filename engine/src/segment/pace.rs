@@ -35,7 +35,7 @@ impl Pace {
     }
 
     /// Says whether write-back is slower than appends.
-    pub fn set_behind(&self, is_behind: bool) {
+    pub(crate) fn set_behind(&self, is_behind: bool) {
         self.is_behind.set(is_behind);
     }
 

@@ -34,7 +34,7 @@ impl StaticSettings {
 
     /// The settings that a topic without any of its own has on `node`.
     #[must_use]
-    pub fn topic_defaults(&self, image: &Image, node: NodeId) -> Rc<TopicSettings> {
+    pub(crate) fn topic_defaults(&self, image: &Image, node: NodeId) -> Rc<TopicSettings> {
         let is_set = |name| self.is_set(name) || dynamic_value(image, node, name).is_some();
         let mut defaults = self.topic_with_defaults(|_| None, |name| self.in_cluster(image, node, name));
         defaults.chosen = ChosenRetentions {

@@ -130,7 +130,7 @@ impl<'a> GroupSources<'a> {
     /// The group's own value, brought within this broker's bounds. A value that this version does not
     /// know, as another version on another node may have taken it, counts as not set.
     #[must_use]
-    pub fn own_value(self, entry: &Entry) -> Option<String> {
+    pub(crate) fn own_value(self, entry: &Entry) -> Option<String> {
         let value = entry.check(self.own?.get(entry.name)?).ok()?;
         Some(match (self.bounds(entry), value.parse::<i32>()) {
             (Some(bounds), Ok(number)) => number.max(*bounds.start()).min(*bounds.end()).to_string(),

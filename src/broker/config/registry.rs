@@ -73,7 +73,7 @@ impl Entry {
 
     /// Whether AlterConfigs can change it while the broker runs.
     #[must_use]
-    pub fn is_dynamic(&self) -> bool {
+    pub(crate) fn is_dynamic(&self) -> bool {
         self.scope != Scope::Broker { dynamic: false }
     }
 }
@@ -95,23 +95,23 @@ fn check_registry_url(urls: &str) -> Result<String, String> {
 }
 
 /// All broker settings.
-pub fn broker_settings() -> impl Iterator<Item = &'static Entry> {
+pub(crate) fn broker_settings() -> impl Iterator<Item = &'static Entry> {
     BROKER.iter().chain(TOPIC.iter().filter(|e| is_of_broker(e)))
 }
 
 /// All topic settings.
-pub fn topic_settings() -> impl Iterator<Item = &'static Entry> {
+pub(crate) fn topic_settings() -> impl Iterator<Item = &'static Entry> {
     TOPIC.iter().filter(|e| !is_of_broker(e))
 }
 
 /// All group settings.
-pub fn group_settings() -> impl Iterator<Item = &'static Entry> {
+pub(crate) fn group_settings() -> impl Iterator<Item = &'static Entry> {
     GROUP.iter()
 }
 
 /// A group setting.
 #[must_use]
-pub fn find_group_setting(name: &str) -> Option<&'static Entry> {
+pub(crate) fn find_group_setting(name: &str) -> Option<&'static Entry> {
     group_settings().find(|e| e.name == name)
 }
 
@@ -127,7 +127,7 @@ pub fn find_broker_setting(name: &str) -> Option<&'static Entry> {
 
 /// A topic setting.
 #[must_use]
-pub fn find_topic_setting(name: &str) -> Option<&'static Entry> {
+pub(crate) fn find_topic_setting(name: &str) -> Option<&'static Entry> {
     topic_settings().find(|e| e.name == name)
 }
 

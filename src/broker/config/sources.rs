@@ -84,7 +84,7 @@ impl Sources {
     ///
     /// # Errors
     /// [`ConfigError::Unknown`], [`ConfigError::Invalid`], [`ConfigError::File`].
-    pub fn load_file(&mut self, path: &Path) -> Result<(), ConfigError> {
+    pub(crate) fn load_file(&mut self, path: &Path) -> Result<(), ConfigError> {
         for line in files::read(path)? {
             let origin = Origin::File {
                 path: path.to_owned(),
@@ -99,7 +99,10 @@ impl Sources {
     ///
     /// # Errors
     /// [`ConfigError::Unknown`], [`ConfigError::Invalid`].
-    pub fn load_environment(&mut self, variables: impl Iterator<Item = (String, String)>) -> Result<(), ConfigError> {
+    pub(crate) fn load_environment(
+        &mut self,
+        variables: impl Iterator<Item = (String, String)>,
+    ) -> Result<(), ConfigError> {
         for (variable, value) in variables {
             let Some(rest) = variable.strip_prefix("MILLRACE_") else {
                 continue;

@@ -191,7 +191,7 @@ impl StaticSettings {
 
     /// Kafka's settings that were given and have no effect.
     #[must_use]
-    pub fn ignored(&self) -> &[String] {
+    pub(crate) fn ignored(&self) -> &[String] {
         &self.ignored
     }
 
@@ -204,7 +204,7 @@ impl StaticSettings {
     /// Whether a `log.cleaner.*` value is invalid. The default might remove records that were meant
     /// to stay.
     #[must_use]
-    pub fn stops_cleaner(&self) -> bool {
+    pub(crate) fn stops_cleaner(&self) -> bool {
         self.invalid().iter().any(|reason| reason.contains("log.cleaner."))
     }
 
@@ -217,7 +217,7 @@ impl StaticSettings {
     ///
     /// # Panics
     /// If there is no such broker setting, or it does not take the value.
-    pub fn set_host_default(&mut self, name: &str, value: &str) {
+    pub(crate) fn set_host_default(&mut self, name: &str, value: &str) {
         let entry = entry(name);
         let value = entry
             .check(value)
@@ -243,13 +243,13 @@ impl StaticSettings {
     /// # Panics
     /// If there is no such broker setting.
     #[must_use]
-    pub fn default_of(&self, name: &str) -> &str {
+    pub(crate) fn default_of(&self, name: &str) -> &str {
         (self.host_defaults.get(name)).map_or_else(|| entry(name).default, String::as_str)
     }
 
     /// The driver that the setting `runtime` names; `None` for `auto`.
     #[must_use]
-    pub fn io_driver(&self) -> Option<IoDriver> {
+    pub(crate) fn io_driver(&self) -> Option<IoDriver> {
         IoDriver::ALL
             .iter()
             .copied()
@@ -281,7 +281,7 @@ impl StaticSettings {
     /// As [`topic`](Self::topic), where `dynamic` gives the broker settings that were set at run
     /// time: some are defaults of topic settings.
     #[must_use]
-    pub fn topic_with_defaults<'a>(
+    pub(crate) fn topic_with_defaults<'a>(
         &'a self,
         configured: impl Fn(&str) -> Option<&'a str>,
         dynamic: impl Fn(&str) -> Option<&'a str>,

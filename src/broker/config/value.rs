@@ -58,7 +58,7 @@ impl Kind {
 
     /// Whether IncrementalAlterConfigs may append to values and subtract from them.
     #[must_use]
-    pub fn is_list(self) -> bool {
+    pub(crate) fn is_list(self) -> bool {
         matches!(self, Self::List | Self::ListOf(_) | Self::Replicas)
     }
 
@@ -255,7 +255,7 @@ pub struct ByteSize(pub u64);
 impl ByteSize {
     /// The size as a length of something in memory.
     #[must_use]
-    pub fn as_usize(self) -> usize {
+    pub(crate) fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 }

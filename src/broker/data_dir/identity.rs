@@ -457,7 +457,7 @@ impl Identity {
 
     /// Notes that this incarnation marks the files that it writes, so that the next start need not look
     /// at all of them for writes in flight.
-    pub fn note_start(&self, incarnation: u64) {
+    pub(crate) fn note_start(&self, incarnation: u64) {
         // Without it the next start only takes longer.
         _ = self.lock.write_all_at(format!("{incarnation:020}\n").as_bytes(), 0);
     }
@@ -491,7 +491,7 @@ impl Identity {
     ///
     /// # Errors
     /// [`IdentityError::Cluster`].
-    pub fn check_cluster(&self, cluster_id: &str) -> Result<(), IdentityError> {
+    pub(crate) fn check_cluster(&self, cluster_id: &str) -> Result<(), IdentityError> {
         if self.cluster_id == cluster_id {
             return Ok(());
         }

@@ -6,4 +6,4 @@ pub(crate) mod disks;
 pub mod identity;
 pub mod journal_dir;
 pub mod power_loss;
-pub mod registrations;
+pub(crate) mod registrations;

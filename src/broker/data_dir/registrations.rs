@@ -20,7 +20,7 @@ const IDS_MAX: usize = 4_096;
 ///
 /// # Errors
 /// The system's.
-pub fn begin(data_dir: &Path, start: u64, id: [u8; 16]) -> io::Result<Option<Vec<[u8; 16]>>> {
+pub(crate) fn begin(data_dir: &Path, start: u64, id: [u8; 16]) -> io::Result<Option<Vec<[u8; 16]>>> {
     let Some((_, earlier)) = read(data_dir) else {
         return Ok(None);
     };
@@ -36,7 +36,7 @@ pub fn begin(data_dir: &Path, start: u64, id: [u8; 16]) -> io::Result<Option<Vec
 /// Number of the last start that has registered, or was about to; `None` for folders of a release
 /// without this file, and for new ones.
 #[must_use]
-pub fn last_start(data_dir: &Path) -> Option<u64> {
+pub(crate) fn last_start(data_dir: &Path) -> Option<u64> {
     read(data_dir).map(|(start, _)| start)
 }
 
@@ -44,7 +44,7 @@ pub fn last_start(data_dir: &Path) -> Option<u64> {
 ///
 /// # Errors
 /// The system's.
-pub fn accepted(data_dir: &Path, start: u64, id: [u8; 16]) -> io::Result<()> {
+pub(crate) fn accepted(data_dir: &Path, start: u64, id: [u8; 16]) -> io::Result<()> {
     write(data_dir, start, &[id])
 }
 

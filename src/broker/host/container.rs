@@ -36,13 +36,13 @@ impl Limit {
 
     /// Whether a broker with this value of `memory` would be killed when it uses all of it.
     #[must_use]
-    pub fn is_exceeded_by(&self, memory: u64) -> bool {
+    pub(crate) fn is_exceeded_by(&self, memory: u64) -> bool {
         memory > self.bytes
     }
 
     /// Whether this value of `memory` leaves little for what it does not count.
     #[must_use]
-    pub fn is_tight_for(&self, memory: u64) -> bool {
+    pub(crate) fn is_tight_for(&self, memory: u64) -> bool {
         memory > self.bytes / 4 * 3
     }
 }
@@ -91,7 +91,7 @@ pub fn memory(root: &Path) -> Option<Limit> {
 /// CPU time that cgroups allow this process, in cores; `None` without a quota. `root` is `/` except
 /// in tests.
 #[must_use]
-pub fn cpu_quota(root: &Path) -> Option<f64> {
+pub(crate) fn cpu_quota(root: &Path) -> Option<f64> {
     let cores = limits(root, &CPU).into_iter().filter_map(|(path, text)| {
         // Version 2 has quota and period in one file, version 1 in two. Without a quota it is "max"
         // or -1.

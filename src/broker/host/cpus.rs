@@ -29,7 +29,7 @@ pub fn shards(usable: usize, wanted: usize) -> usize {
 ///
 /// The first core depends on the node's id, so that several nodes on one machine do not all use the
 /// same cores.
-pub fn of_shards(allowed: &[usize], count: usize, node_id: NodeId) -> Vec<usize> {
+pub(crate) fn of_shards(allowed: &[usize], count: usize, node_id: NodeId) -> Vec<usize> {
     let before = i64::from(node_id.0).saturating_sub(1).max(0) as usize;
     let first = before.saturating_mul(count) % allowed.len().max(1);
     allowed.iter().copied().cycle().skip(first).take(count).collect()
@@ -41,7 +41,7 @@ const SHARDS_PER_FREE_CORE: usize = 4;
 
 /// Cores for helper threads and the kernel's workers: those `allowed` without a shard if there are
 /// enough of them, or else all.
-pub fn of_helpers(allowed: &[usize], shards: &[usize]) -> Vec<usize> {
+pub(crate) fn of_helpers(allowed: &[usize], shards: &[usize]) -> Vec<usize> {
     let free: Vec<usize> = allowed.iter().copied().filter(|c| !shards.contains(c)).collect();
     let are_enough = free.len() * SHARDS_PER_FREE_CORE >= allowed.len() - free.len();
     if are_enough { free } else { allowed.to_vec() }

@@ -153,7 +153,7 @@ impl ShardThreads {
     }
 
     /// Takes in the calling thread, a shard that is pinned to `core`.
-    pub fn add_shard(&self, core: usize) {
+    pub(crate) fn add_shard(&self, core: usize) {
         let shard = Shard {
             thread: gettid(),
             core,

@@ -63,20 +63,20 @@ impl Failure {
 
     /// For requests to the controller while this broker is stopping: clients ask another one.
     #[must_use]
-    pub fn controller_stopping(stopping: Stopping) -> Self {
+    pub(crate) fn controller_stopping(stopping: Stopping) -> Self {
         MetadataError::from(stopping).into()
     }
 
     /// For requests to the group coordinator while this broker is stopping: clients look for the
     /// next one.
     #[must_use]
-    pub fn coordinator_stopping(_: Stopping) -> Self {
+    pub(crate) fn coordinator_stopping(_: Stopping) -> Self {
         Self::coordinator_not_available()
     }
 
     /// The group coordinator cannot answer now.
     #[must_use]
-    pub fn coordinator_not_available() -> Self {
+    pub(crate) fn coordinator_not_available() -> Self {
         Self::new(
             ResponseError::CoordinatorNotAvailable,
             "the coordinator is not available",
@@ -95,7 +95,7 @@ impl Failure {
 ///
 /// # Errors
 /// [`Failure`].
-pub fn of_partition<T, E: Into<Failure>>(answer: Result<Result<T, E>, Stopping>) -> Result<T, Failure> {
+pub(crate) fn of_partition<T, E: Into<Failure>>(answer: Result<Result<T, E>, Stopping>) -> Result<T, Failure> {
     answer.map_err(|Stopping| BrokerError::Stopping)?.map_err(E::into)
 }
 
@@ -195,7 +195,7 @@ fn transaction_code(e: TransactionError) -> ResponseError {
 
 /// The error of a ConsumerGroupHeartbeat or ShareGroupHeartbeat response.
 #[must_use]
-pub fn of_heartbeat(error: HeartbeatError) -> Failure {
+pub(crate) fn of_heartbeat(error: HeartbeatError) -> Failure {
     let code = match &error {
         HeartbeatError::Group(e) => group_code(*e),
         HeartbeatError::Invalid { .. } => ResponseError::InvalidRequest,
@@ -219,13 +219,13 @@ pub(crate) fn of_streams(error: StreamsError) -> Failure {
 
 /// The error of a partition in a Produce response of this version.
 #[must_use]
-pub fn of_produce(error: BrokerError, version: i16) -> Failure {
+pub(crate) fn of_produce(error: BrokerError, version: i16) -> Failure {
     of_write(error, version >= 11, ResponseError::NotEnoughReplicas)
 }
 
 /// The error of a TxnOffsetCommit response of this version.
 #[must_use]
-pub fn of_transactional_offsets(error: BrokerError, version: i16) -> Failure {
+pub(crate) fn of_transactional_offsets(error: BrokerError, version: i16) -> Failure {
     of_write(error, version >= 4, ResponseError::CoordinatorLoadInProgress)
 }
 

@@ -143,7 +143,7 @@ impl Bound {
 ///
 /// # Errors
 /// An address is in use, or cannot be bound.
-pub fn bind_all(
+pub(crate) fn bind_all(
     listener: &str,
     settings: &BrokerSettings,
     node_id: NodeId,

@@ -19,7 +19,7 @@ pub mod connection;
 pub mod core_ports;
 pub mod errors;
 pub mod fetch;
-pub mod handlers;
+pub(crate) mod handlers;
 pub mod limits;
 pub mod linux_calls;
 pub mod listen;

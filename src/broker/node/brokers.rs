@@ -171,7 +171,7 @@ pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration
 }
 
 /// Controlled shutdown: other brokers take over the partitions that this one leads.
-pub async fn resign<P: NodePlatform>(node: &Rc<Node<P>>) {
+pub(crate) async fn resign<P: NodePlatform>(node: &Rc<Node<P>>) {
     let me = node.context.shared.node_id;
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
     let alone = quorum.with(|q| q.is_alone() || q.image().active().all(|n| n == me));

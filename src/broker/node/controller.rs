@@ -124,14 +124,14 @@ impl ControllerDriver {
     }
 
     /// Notes on which shard partitions were before this start.
-    pub fn remember(&self, homes: impl IntoIterator<Item = (PartitionKey, ShardId)>) {
+    pub(crate) fn remember(&self, homes: impl IntoIterator<Item = (PartitionKey, ShardId)>) {
         let mut known = self.homes.borrow_mut();
         homes.into_iter().for_each(|(key, shard)| known.note(key, shard));
     }
 
     /// The latest metadata with the placement of its partitions, and the delta since the last call.
     /// New partitions go to shards that are not offline.
-    pub fn next_view(&self, shared: &Shared) -> (Arc<View>, Delta) {
+    pub(crate) fn next_view(&self, shared: &Shared) -> (Arc<View>, Delta) {
         let (image, changed) = self.quorum.take_image();
         let placement = self
             .homes
@@ -168,7 +168,7 @@ impl ControllerDriver {
     }
 
     /// Keeps placement and image from changing while the permit is held.
-    pub async fn placing(&self) -> Permit {
+    pub(crate) async fn placing(&self) -> Permit {
         self.placing.acquire(1).await
     }
 
@@ -251,7 +251,7 @@ impl ControllerDriver {
     ///
     /// # Errors
     /// [`BrokerError`]; unless it was refused, the change may still be committed later.
-    pub async fn change_for_client<P: NodePlatform, T>(
+    pub(crate) async fn change_for_client<P: NodePlatform, T>(
         &self,
         node: &Rc<Node<P>>,
         decide: impl Fn(&Image) -> (Vec<MetadataRecord>, T),
@@ -354,7 +354,7 @@ impl ControllerDriver {
     }
 
     /// Installs every new image on all shards while the broker runs.
-    pub async fn run_installs<P: NodePlatform>(&self, node: &Rc<Node<P>>) {
+    pub(crate) async fn run_installs<P: NodePlatform>(&self, node: &Rc<Node<P>>) {
         self.installed.set(node.context.view().image.version);
         self.installs.wake_all();
         loop {
@@ -482,7 +482,7 @@ pub(crate) fn awaited_founders(image: &Image) -> impl Iterator<Item = NodeId> {
 ///
 /// # Errors
 /// The controller refuses the topic, or the metadata cannot be changed.
-pub async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: NewTopic) -> Result<(), BrokerError> {
+pub(crate) async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: NewTopic) -> Result<(), BrokerError> {
     let created = node.router.call(node, 0, move |n| async move {
         held_names::release_for(&n, [&topic.name]).await;
         let create = |image: &Image| {
@@ -511,7 +511,7 @@ pub async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: NewTopi
 /// Proposes what a request asks for item by item, from any shard, in as few changes as possible.
 /// Each item is decided on the image that those before it make, with the [`defaults`] of the first,
 /// and has its own result. With `validate_only` everything is decided and nothing is committed.
-pub async fn propose_each<I, T, E, F>(
+pub(crate) async fn propose_each<I, T, E, F>(
     node: &Rc<Node<impl NodePlatform>>,
     items: Vec<I>,
     validate_only: bool,

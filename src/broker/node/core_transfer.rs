@@ -43,7 +43,7 @@ pub struct CoreTransfers {
 
 impl CoreTransfers {
     /// Requests a transfer. Naming the partition's present core cancels one that has not begun.
-    pub fn want(&self, key: PartitionKey, to: usize) {
+    pub(crate) fn want(&self, key: PartitionKey, to: usize) {
         self.kept.borrow_mut().remove(&key);
         self.wanted.borrow_mut().insert(key, to);
         self.wake.wake_all();

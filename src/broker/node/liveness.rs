@@ -64,7 +64,7 @@ pub(super) fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 ///
 /// # Errors
 /// There can be no thread.
-pub fn hold(socket: TcpListener) -> std::io::Result<()> {
+pub(crate) fn hold(socket: TcpListener) -> std::io::Result<()> {
     socket.set_nonblocking(true)?;
     std::thread::Builder::new().name("liveness".into()).spawn(move || {
         cpus::leave_shard();
@@ -125,7 +125,7 @@ impl HeldConnection {
 }
 
 /// Watches the member at the other end of a link until the link ends.
-pub async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
+pub(crate) async fn watch(node: Rc<Node>, peer: NodeId, link: Rc<QuorumLink>) {
     let incarnation = || {
         node.context
             .view()

@@ -143,7 +143,7 @@ pub(crate) fn balance_cores<P: NodePlatform>(node: &Rc<Node<P>>) {
 }
 
 /// Starts the tasks of a registered node; `view` is what the shards have installed.
-pub fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration, view: &View) {
+pub(crate) fn coordinate<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration, view: &View) {
     (node.coordinator().groups).metadata_changed(&node.replication, &view.image, HashSet::new());
     spawn(
         node,

@@ -125,7 +125,7 @@ impl<P: NodePlatform> Node<P> {
     }
 
     /// A producer id that nobody has used; `None` if the controller cannot assign one now.
-    pub async fn unused_producer_id(self: &Rc<Self>) -> Option<ProducerId> {
+    pub(crate) async fn unused_producer_id(self: &Rc<Self>) -> Option<ProducerId> {
         let next = |n: Rc<Self>| async move { n.coordinator().producer_ids.next(&n).await };
         self.router.call(self, 0, next).await.ok()?.ok()
     }

@@ -35,13 +35,13 @@ impl Contacts {
     }
 
     /// Notes addresses that another node of the cluster knows.
-    pub fn tell(&mut self, members: Vec<(NodeId, String)>) {
+    pub(crate) fn tell(&mut self, members: Vec<(NodeId, String)>) {
         self.told.extend(members);
     }
 
     /// Notes the address that a node states itself, if it is one, and the IP address that it calls
     /// from. A new one that it states is tried first.
-    pub fn hear(&mut self, node: NodeId, address: &str, caller: IpAddr) {
+    pub(crate) fn hear(&mut self, node: NodeId, address: &str, caller: IpAddr) {
         let Ok((_, port)) = address::split_told(address) else {
             return;
         };
@@ -77,7 +77,7 @@ impl Contacts {
     /// The IP address that a node calls from, if that is where its first shard is tried next: the
     /// names of its other shards are as outdated then.
     #[must_use]
-    pub fn moved_to(&self, node: NodeId, registered: Option<&str>) -> Option<&str> {
+    pub(crate) fn moved_to(&self, node: NodeId, registered: Option<&str>) -> Option<&str> {
         let caller = self.callers.get(&node)?;
         let (host, _) = address::split(caller).ok()?;
         (self.address(node, registered)? == *caller).then_some(host)

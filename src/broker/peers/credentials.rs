@@ -148,7 +148,7 @@ pub fn read_part<T>(path: &Path, take: fn(&Contents) -> Result<T, Problem>) -> R
 ///
 /// # Errors
 /// The system's; also if the file exists.
-pub fn write_new(path: &Path, text: &str) -> Result<(), CredentialsError> {
+pub(crate) fn write_new(path: &Path, text: &str) -> Result<(), CredentialsError> {
     let mut file = fs::OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -276,7 +276,7 @@ impl NodeCredentials {
     }
 
     /// Warns once a day when a certificate expires soon, as long as `sleep` returns.
-    pub async fn remind(self: Arc<Self>, sleep: impl AsyncFn(Duration)) {
+    pub(crate) async fn remind(self: Arc<Self>, sleep: impl AsyncFn(Duration)) {
         loop {
             self.look().await.first_to_end.warn(
                 "other nodes will then refuse this one: issue another with `millrace cluster issue --renew`, and copy \
@@ -320,7 +320,7 @@ impl Expiry {
 /// Warns once a day when a certificate that clients are shown expires soon or is not valid, as long
 /// as `sleep` returns. The stores are read each time, because they are replaced while the broker
 /// runs.
-pub async fn remind_of_certificates(stores: Vec<KeyStore>, sleep: impl AsyncFn(Duration)) {
+pub(crate) async fn remind_of_certificates(stores: Vec<KeyStore>, sleep: impl AsyncFn(Duration)) {
     loop {
         // Listeners may share a store.
         for (_, store) in stores

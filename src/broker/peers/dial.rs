@@ -55,7 +55,7 @@ impl Connector for Rc<Peers> {
 ///
 /// # Errors
 /// [`LinkError`]: the node cannot be reached, or refuses, with its reason.
-pub async fn open(peers: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKind) -> Result<Stream, LinkError> {
+pub(crate) async fn open(peers: &Rc<Peers>, to: NodeId, shard: ShardId, kind: StreamKind) -> Result<Stream, LinkError> {
     let dialed = address(peers, to, shard)?;
     let reached = Cell::new(false);
     let hello = hello(peers, to, shard, kind);

@@ -41,7 +41,7 @@ pub(super) enum Logins {
 
 /// Finds the cluster that this node is to join or found. `None` if the broker is told to stop;
 /// [`Arrival::Wait`] if it must not found one, since it is a member of another.
-pub async fn find_cluster(peers: &Rc<Peers>) -> Option<Arrival> {
+pub(crate) async fn find_cluster(peers: &Rc<Peers>) -> Option<Arrival> {
     let shared = &peers.context.shared;
     let me = shared.node_id;
     let founders: Vec<NodeId> = peers.members.addresses.keys().copied().collect();
@@ -175,7 +175,7 @@ fn requires_logins(peers: &Peers) -> bool {
 /// Whether connections to all addresses of this name are refused, as after the process there has ended
 /// ([`liveness`](crate::node::liveness)): a paused process still accepts connections, and one that
 /// is cut off does not respond. A firewall refuses them too, so this alone proves no death.
-pub async fn is_refused(peers: &Peers, address: &str) -> bool {
+pub(crate) async fn is_refused(peers: &Peers, address: &str) -> bool {
     let Ok(addresses) = dial::resolve(peers, address, dial::Purpose::Probe).await else {
         return false;
     };

@@ -4,12 +4,12 @@
 //! [`replication`](crate::replication) and the [`coordinator`](crate::coordinator).
 
 pub mod ca;
-pub mod contacts;
+pub(crate) mod contacts;
 pub mod credentials;
-pub mod dial;
-pub mod introduce;
+pub(crate) mod dial;
+pub(crate) mod introduce;
 mod names;
-pub mod ports;
+pub(crate) mod ports;
 pub(crate) mod rejoin;
 pub mod serve;
 
@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// Largest frame, bytes: a snapshot of the metadata.
-pub const FRAME_MAX: usize = 256 << 20;
+pub(crate) const FRAME_MAX: usize = 256 << 20;
 
 /// Whether the connection of a stream is nearly silent while it carries nothing. Any two shards may have such streams,
 /// so frequent keep-alives would grow with the square of the shards.
@@ -120,19 +120,19 @@ impl Members {
 
     /// Whether there are, or may be, other nodes.
     #[must_use]
-    pub fn is_cluster(&self) -> bool {
+    pub(crate) fn is_cluster(&self) -> bool {
         !self.addresses.is_empty()
     }
 
     /// Address at which other nodes reach this one; empty without a cluster.
     #[must_use]
-    pub fn own_address(&self, node_id: NodeId) -> String {
+    pub(crate) fn own_address(&self, node_id: NodeId) -> String {
         self.addresses.get(&node_id).cloned().unwrap_or_default()
     }
 
     /// Whether every address is a loopback address. A development CA is enough then.
     #[must_use]
-    pub fn all_loopback(&self) -> bool {
+    pub(crate) fn all_loopback(&self) -> bool {
         self.addresses.values().all(|address| {
             address
                 .to_socket_addrs()
@@ -219,7 +219,7 @@ impl Peers {
     /// The latest metadata that this shard can know: on the first shard the quorum's, which other
     /// shards get later.
     #[must_use]
-    pub fn known_image(&self) -> Image {
+    pub(crate) fn known_image(&self) -> Image {
         match self.quorum() {
             Some(quorum) => quorum.image(),
             None => self.context.view().image.clone(),
@@ -228,7 +228,7 @@ impl Peers {
 
     /// The cluster's id: from the metadata, else from the data folder; empty for a new folder.
     #[must_use]
-    pub fn cluster_id(&self) -> String {
+    pub(crate) fn cluster_id(&self) -> String {
         let agreed = self.known_image().cluster_id;
         if !agreed.is_empty() {
             return agreed;

@@ -40,13 +40,18 @@ pub enum PortsError {
 
 /// The bound UDP socket of each shard, and the address that other nodes are told; empty without a
 /// cluster.
-pub type Ports = Arc<Vec<(UdpSocket, Address)>>;
+pub(crate) type Ports = Arc<Vec<(UdpSocket, Address)>>;
 
 /// Binds a socket for each shard: the first to the configured port, the others to the next ones.
 ///
 /// # Errors
 /// [`PortsError::Bind`].
-pub fn bind(settings: &BrokerSettings, members: &Members, node_id: NodeId, shards: usize) -> Result<Ports, PortsError> {
+pub(crate) fn bind(
+    settings: &BrokerSettings,
+    members: &Members,
+    node_id: NodeId,
+    shards: usize,
+) -> Result<Ports, PortsError> {
     let Some(told) = members.addresses.get(&node_id) else {
         return Ok(Arc::new(Vec::new()));
     };
@@ -82,7 +87,11 @@ pub fn bind(settings: &BrokerSettings, members: &Members, node_id: NodeId, shard
 ///
 /// # Errors
 /// [`PortsError`].
-pub fn open(peers: &Rc<Peers>, ports: &Ports, credentials: Option<&Arc<NodeCredentials>>) -> Result<(), PortsError> {
+pub(crate) fn open(
+    peers: &Rc<Peers>,
+    ports: &Ports,
+    credentials: Option<&Arc<NodeCredentials>>,
+) -> Result<(), PortsError> {
     let (Some((socket, address)), Some(credentials)) = (ports.get(peers.context.shard), credentials) else {
         return Ok(());
     };

@@ -32,7 +32,7 @@ const CHECKS_AT_ONCE: usize = 16;
 impl<P: Platform> Replication<P> {
     /// Says whether the logs of the replicas that this shard opens from now on are complete. Set it
     /// to false after an unclean stop, until the first metadata is installed.
-    pub fn set_logs_trusted(&self, are_trusted: bool) {
+    pub(crate) fn set_logs_trusted(&self, are_trusted: bool) {
         self.trusts_logs.set(are_trusted);
     }
 

@@ -65,7 +65,7 @@ pub async fn find<P: Platform>(
 }
 
 /// Begins with checkpoints that [`find`] has loaded.
-pub fn remember<P: Platform>(replication: &Replication<P>, found: PartitionMap<HighWatermarkCheckpoint>) {
+pub(crate) fn remember<P: Platform>(replication: &Replication<P>, found: PartitionMap<HighWatermarkCheckpoint>) {
     replication.checkpoints.known.replace(found);
 }
 
@@ -84,7 +84,7 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
 }
 
 /// Stores the checkpoints if any high watermark has moved since the last time.
-pub async fn note<P: Platform>(replication: &Replication<P>) {
+pub(crate) async fn note<P: Platform>(replication: &Replication<P>) {
     let checkpoints = &replication.checkpoints;
     let _turn = checkpoints.turn.acquire(1).await;
     let (noted, moved) = gather(replication).await;

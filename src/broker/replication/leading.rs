@@ -307,7 +307,7 @@ pub async fn run<P: Platform>(replication: Rc<Replication<P>>) {
 /// Hands a partition that this replica leads to another replica, if one can lead. This replica
 /// leaves the ISR, keeps its log, and rejoins as a follower. Returns whether the controller has
 /// agreed.
-pub async fn step_down<P: Platform>(replication: &Replication<P>, key: PartitionKey) -> bool {
+pub(crate) async fn step_down<P: Platform>(replication: &Replication<P>, key: PartitionKey) -> bool {
     let can = |slot: &Rc<Slot>| slot.has_followers() && others_can_lead(&replication.context, slot);
     let Some(slot) = replication.slot(&key).filter(can) else {
         return false;

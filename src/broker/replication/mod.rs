@@ -181,7 +181,7 @@ impl<P: Platform> Replication<P> {
     }
 
     /// Sets how the controller is reached. Call it once, before partitions take their roles.
-    pub fn controlled_by(&self, controller: impl Controller + 'static) {
+    pub(crate) fn controlled_by(&self, controller: impl Controller + 'static) {
         let first = self.controller.set(Box::new(controller));
         assert!(first.is_ok(), "there is one controller");
     }
@@ -209,7 +209,7 @@ impl<P: Platform> Replication<P> {
     }
 
     /// The replica of a partition leaves this shard.
-    pub fn removed(&self, key: &PartitionKey) {
+    pub(crate) fn removed(&self, key: &PartitionKey) {
         self.restored_ends.borrow_mut().remove(&key.topic);
         if let Some(slot) = self.slots.borrow_mut().remove(key) {
             slot.update(self, |replica, _| replica.remove());

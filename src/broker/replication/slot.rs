@@ -225,13 +225,13 @@ impl Slot {
 
     /// Whether this replica leads, and an acknowledgement waits for another one.
     #[must_use]
-    pub fn has_others_in_sync(&self) -> bool {
+    pub(crate) fn has_others_in_sync(&self) -> bool {
         self.replica().leader().is_some_and(Leader::has_others_in_sync)
     }
 
     /// Whether no other in-sync replica can still believe that it is the leader.
     #[must_use]
-    pub fn is_followed(&self) -> bool {
+    pub(crate) fn is_followed(&self) -> bool {
         self.replica().leader().is_none_or(Leader::is_followed)
     }
 
@@ -249,7 +249,7 @@ impl Slot {
     ///
     /// # Errors
     /// [`ReplicaError::NotLeader`].
-    pub fn check_readable(&self, epoch: LeaderEpoch, followers: bool) -> Result<(), ReplicaError> {
+    pub(crate) fn check_readable(&self, epoch: LeaderEpoch, followers: bool) -> Result<(), ReplicaError> {
         let followers = followers && self.partition.check_healthy().is_ok();
         self.replica().check_readable(epoch, followers)
     }
@@ -267,7 +267,7 @@ impl Slot {
     ///
     /// # Errors
     /// [`ReplicaError::SequenceGap`].
-    pub fn check_sequence(&self, now_ms: i64, batches: &[(BatchInfo, Bytes)]) -> Result<(), ReplicaError> {
+    pub(crate) fn check_sequence(&self, now_ms: i64, batches: &[(BatchInfo, Bytes)]) -> Result<(), ReplicaError> {
         let infos = batches.iter().map(|(info, _)| info);
         self.partition
             .with_state(|log| (self.replica.borrow_mut()).check_sequence(&log.producers, infos, now_ms))
@@ -286,7 +286,7 @@ impl Slot {
     ///
     /// # Errors
     /// [`AppendError::OutOfOrderSequence`].
-    pub fn check_first_sequence(&self, batches: &[(BatchInfo, Bytes)]) -> Result<(), AppendError> {
+    pub(crate) fn check_first_sequence(&self, batches: &[(BatchInfo, Bytes)]) -> Result<(), AppendError> {
         let is_known = |id| self.partition.with_state(|log| log.producers.knows_last_batch(id));
         match batches.first() {
             Some((info, _)) if info.base_sequence > 0 && !is_known(info.producer_id) => {
@@ -304,7 +304,7 @@ impl Slot {
     ///
     /// # Errors
     /// [`ReplicaError::NotEnoughReplicas`].
-    pub fn check_in_sync(&self, now_ms: i64, min_insync: usize) -> Result<(), ReplicaError> {
+    pub(crate) fn check_in_sync(&self, now_ms: i64, min_insync: usize) -> Result<(), ReplicaError> {
         self.replica.borrow_mut().check_in_sync(min_insync, now_ms)
     }
 
@@ -315,14 +315,14 @@ impl Slot {
 
     /// Whether this replica leads others.
     #[must_use]
-    pub fn has_followers(&self) -> bool {
+    pub(crate) fn has_followers(&self) -> bool {
         self.replica().leader().is_some()
     }
 
     /// A replica in sync in the consumer's rack that can be read at `offset`, if this one leads and
     /// is in another rack (KIP-392).
     #[must_use]
-    pub fn preferred_read_replica<P: Platform>(
+    pub(crate) fn preferred_read_replica<P: Platform>(
         &self,
         replication: &Replication<P>,
         rack: &str,
@@ -335,7 +335,7 @@ impl Slot {
     ///
     /// # Errors
     /// The leadership is over.
-    pub async fn wait_end_known(&self, epoch: LeaderEpoch) -> Result<(), BrokerError> {
+    pub(crate) async fn wait_end_known(&self, epoch: LeaderEpoch) -> Result<(), BrokerError> {
         let end_known = || match self.replica().end_known(epoch) {
             _ if self.partition.is_removed() => ControlFlow::Break(Err(ReplicaError::NotLeader)),
             Some(result) => ControlFlow::Break(result),
@@ -381,7 +381,7 @@ impl Slot {
     ///
     /// # Errors
     /// The leadership is over.
-    pub async fn wait_deleted(&self, epoch: LeaderEpoch, to: Offset) -> Result<(), BrokerError> {
+    pub(crate) async fn wait_deleted(&self, epoch: LeaderEpoch, to: Offset) -> Result<(), BrokerError> {
         let deleted = || self.replica().deleted(epoch, to);
         Ok(self.partition.waits.events.wait(deleted).await?)
     }

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Starts a shard's scrubber, which runs until the broker stops. Call it once.
-pub fn start(node: &Rc<Node<impl NodePlatform>>) {
+pub(crate) fn start(node: &Rc<Node<impl NodePlatform>>) {
     let context = &node.context;
     if context.shard == 0 {
         copies::serve(node);

@@ -23,7 +23,7 @@ const GUARD_VARIABLE: &str = "REFUSE_IF_USER_EXISTS";
 ///
 /// # Errors
 /// [`ConfigError::Invalid`] for a value of another form.
-pub fn from_environment() -> Result<Vec<MetadataRecord>, ConfigError> {
+pub(crate) fn from_environment() -> Result<Vec<MetadataRecord>, ConfigError> {
     match env::var_os(VARIABLE) {
         None => Ok(Vec::new()),
         Some(value) => records(&value).ok_or_else(|| ConfigError::Invalid {
@@ -65,7 +65,7 @@ pub(super) fn all(settings: &StaticSettings) -> Result<Vec<MetadataRecord>, Conf
 
 /// Warns if nobody can log in, or if the user of the environment was not made, because the cluster
 /// was there before.
-pub fn check(image: &Image, settings: &StaticSettings) {
+pub(crate) fn check(image: &Image, settings: &StaticSettings) {
     let value = env::var_os(VARIABLE);
     let name = (value.as_ref()).and_then(|value| value.to_str()?.split_once(':').map(|(name, _)| name));
     let is_known = |name: &str| image.credentials().any(|(user, ..)| user == name);

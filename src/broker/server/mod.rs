@@ -9,7 +9,7 @@ pub mod assemble;
 mod discovery;
 mod error;
 mod first_topics;
-pub mod first_user;
+pub(crate) mod first_user;
 pub mod journal_folder;
 mod levels;
 mod linux;

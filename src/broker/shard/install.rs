@@ -138,14 +138,14 @@ impl<H: Host> Context<H> {
 
     /// Settings of a partition's log.
     #[must_use]
-    pub fn config_of(&self, key: &PartitionKey) -> LogConfig {
+    pub(crate) fn config_of(&self, key: &PartitionKey) -> LogConfig {
         let view = self.view();
         let topic = view.image.topic_by_id(&key.topic);
         topic.map_or_else(LogConfig::default, |topic| self.log_config(topic))
     }
 
     /// Gives a partition that was transferred from another core its role here.
-    pub fn arrived(&self, key: &PartitionKey, roles: &impl Roles) {
+    pub(crate) fn arrived(&self, key: &PartitionKey, roles: &impl Roles) {
         let view = self.view();
         let image = view.image.partition(&key.topic, key.partition);
         if let (Some(image), Some(partition)) = (image, self.engine.partition(key)) {
@@ -155,7 +155,7 @@ impl<H: Host> Context<H> {
     }
 
     /// Replaces a failed replica by an empty one, to which its leader sends everything.
-    pub fn begin_anew(&self, key: PartitionKey, roles: &impl Roles) {
+    pub(crate) fn begin_anew(&self, key: PartitionKey, roles: &impl Roles) {
         let view = self.view();
         let Some((topic, image)) = view.image.find(&key.topic, key.partition) else {
             return;

@@ -13,7 +13,7 @@ const RENEWAL_PATIENCE: Duration = Duration::from_secs(1);
 
 impl<H: Host> Context<H> {
     /// Replaces the lease. The shard must have installed the metadata that the lease covers.
-    pub fn set_lease(&self, lease: Lease) {
+    pub(crate) fn set_lease(&self, lease: Lease) {
         if self.lease.replace(lease) != lease && lease == Lease::Lost {
             self.leases_lost.update(|count| count + 1);
         }
@@ -44,7 +44,7 @@ impl<H: Host> Context<H> {
 
     /// If the lease has just ended, waits for the result of its renewal. So requests that arrived
     /// during a pause are refused only if another node has taken over.
-    pub async fn wait_for_lease(&self) {
+    pub(crate) async fn wait_for_lease(&self) {
         let is_decided = || self.lease.get() == Lease::Lost || self.has_lease();
         if !is_decided() {
             let decided = self.lease_changed.wait(|| is_decided().then_some(()));

@@ -54,7 +54,7 @@ impl<H: Host> Context<H> {
     ///
     /// # Errors
     /// The checkpoint that drops the other logs cannot be written, or a log cannot be set aside.
-    pub async fn keep_assigned(
+    pub(crate) async fn keep_assigned(
         &self,
         config: &ShardConfig,
         view: &View,

@@ -56,7 +56,7 @@ impl<H: Host> Context<H> {
 
     /// Settings of a topic.
     #[must_use]
-    pub fn topic_settings(&self, topic: &TopicImage) -> Rc<TopicSettings> {
+    pub(crate) fn topic_settings(&self, topic: &TopicImage) -> Rc<TopicSettings> {
         if let Some(known) = self.topic_settings.borrow().get(&topic.id) {
             return Rc::clone(&known.settings);
         }
@@ -85,14 +85,14 @@ impl<H: Host> Context<H> {
 
     /// Settings of a topic that has none of its own.
     #[must_use]
-    pub fn topic_defaults(&self) -> Rc<TopicSettings> {
+    pub(crate) fn topic_defaults(&self) -> Rc<TopicSettings> {
         Rc::clone(&self.topic_defaults.borrow())
     }
 
     /// Settings of a group, which need not exist. As long as they do not change this is the same
     /// `Arc`.
     #[must_use]
-    pub fn group_settings(&self, group: &str) -> Arc<GroupSettings> {
+    pub(crate) fn group_settings(&self, group: &str) -> Arc<GroupSettings> {
         let (view, mut known) = (self.view.borrow(), self.group_settings.borrow_mut());
         let read = |own| {
             let sources = GroupSources {
@@ -116,7 +116,7 @@ impl<H: Host> Context<H> {
 
     /// Whether a topic is compacted.
     #[must_use]
-    pub fn is_compact(&self, topic: &TopicImage) -> bool {
+    pub(crate) fn is_compact(&self, topic: &TopicImage) -> bool {
         let settings = self.topic_settings(topic);
         !is_internal(&topic.name)
             && settings.cleanup_policy.contains(&CleanupPolicy::Compact)

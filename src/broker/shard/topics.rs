@@ -42,7 +42,7 @@ struct Shape {
 }
 
 /// The entry of [`OFFSETS_TOPIC`].
-pub const OFFSETS: InternalTopic = InternalTopic {
+pub(crate) const OFFSETS: InternalTopic = InternalTopic {
     name: OFFSETS_TOPIC,
     shape: |settings| Shape {
         partitions: settings.offsets_topic_num_partitions,
@@ -53,7 +53,7 @@ pub const OFFSETS: InternalTopic = InternalTopic {
 };
 
 /// The entry of [`TRANSACTIONS_TOPIC`].
-pub const TRANSACTIONS: InternalTopic = InternalTopic {
+pub(crate) const TRANSACTIONS: InternalTopic = InternalTopic {
     name: TRANSACTIONS_TOPIC,
     shape: |settings| Shape {
         partitions: settings.transaction_state_log_num_partitions,
@@ -64,7 +64,7 @@ pub const TRANSACTIONS: InternalTopic = InternalTopic {
 };
 
 /// The entry of [`SHARE_STATE_TOPIC`].
-pub const SHARE_STATE: InternalTopic = InternalTopic {
+pub(crate) const SHARE_STATE: InternalTopic = InternalTopic {
     name: SHARE_STATE_TOPIC,
     shape: |settings| Shape {
         partitions: settings.share_coordinator_state_topic_num_partitions,
@@ -75,7 +75,7 @@ pub const SHARE_STATE: InternalTopic = InternalTopic {
 };
 
 /// The topics of all coordinators.
-pub const INTERNAL_TOPICS: &[InternalTopic] = &[OFFSETS, TRANSACTIONS, SHARE_STATE];
+pub(crate) const INTERNAL_TOPICS: &[InternalTopic] = &[OFFSETS, TRANSACTIONS, SHARE_STATE];
 
 impl InternalTopic {
     /// The coordinator's topic of this name.
@@ -86,13 +86,13 @@ impl InternalTopic {
 
     /// Number of replicas that it has once there are enough brokers.
     #[must_use]
-    pub fn replication_factor(&self, settings: &BrokerSettings) -> usize {
+    pub(crate) fn replication_factor(&self, settings: &BrokerSettings) -> usize {
         (self.shape)(settings).replication_factor as usize
     }
 
     /// The request that creates it.
     #[must_use]
-    pub fn new_topic(&self, settings: &BrokerSettings) -> NewTopic {
+    pub(crate) fn new_topic(&self, settings: &BrokerSettings) -> NewTopic {
         let shape = (self.shape)(settings);
         let mut configs = vec![
             ("segment.bytes".into(), Some(shape.segment_bytes.0.to_string())),
@@ -156,7 +156,7 @@ pub(crate) const REGISTRY_SETTINGS: [(&str, &str); 4] = [
 ];
 
 /// Topic id of the metadata log, as Kafka's `__cluster_metadata`.
-pub const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
+pub(crate) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 /// The metadata log.
 pub const METADATA_KEY: PartitionKey = PartitionKey {
     topic: METADATA_TOPIC_ID,

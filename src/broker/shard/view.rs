@@ -62,7 +62,7 @@ impl View {
     ///
     /// # Errors
     /// There is no such partition, or this node has no replica of it.
-    pub fn resolve_replica(&self, topic: &TopicImage, partition: i32) -> Result<Resolved, BrokerError> {
+    pub(crate) fn resolve_replica(&self, topic: &TopicImage, partition: i32) -> Result<Resolved, BrokerError> {
         let index = usize::try_from(partition).map_err(|_| BrokerError::UnknownPartition)?;
         let image = topic.partitions.get(index).ok_or(BrokerError::UnknownPartition)?;
         let key = PartitionKey {
@@ -131,7 +131,7 @@ pub(crate) fn check_unguarded(image: &Image, topic: &TopicImage) -> Result<(), G
 ///
 /// # Errors
 /// They differ.
-pub fn check_epoch(clients: LeaderEpoch, ours: LeaderEpoch) -> Result<(), BrokerError> {
+pub(crate) fn check_epoch(clients: LeaderEpoch, ours: LeaderEpoch) -> Result<(), BrokerError> {
     match clients {
         LeaderEpoch::NONE => Ok(()),
         epoch if epoch < ours => Err(BrokerError::FencedLeaderEpoch),
@@ -142,7 +142,7 @@ pub fn check_epoch(clients: LeaderEpoch, ours: LeaderEpoch) -> Result<(), Broker
 
 /// Brokers that have registered since `before`, as they do once when they start.
 #[must_use]
-pub fn registered_anew(before: &Image, after: &Image) -> Vec<NodeId> {
+pub(crate) fn registered_anew(before: &Image, after: &Image) -> Vec<NodeId> {
     let incarnation = |image: &Image, node| image.broker(node).map(|b| b.registration.incarnation);
     (after.brokers())
         .map(|broker| broker.registration.node)

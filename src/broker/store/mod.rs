@@ -92,7 +92,7 @@ pub trait ObjectStore {
 }
 
 /// Objects of one page of a listing, and of one deletion: S3's limit.
-pub const PAGE_OBJECTS: usize = 1000;
+pub(crate) const PAGE_OBJECTS: usize = 1000;
 
 fn page_after(mut objects: Vec<(String, u64)>, after: &str) -> Vec<(String, u64)> {
     objects.retain(|(name, _)| name.as_str() > after);

@@ -105,7 +105,7 @@ pub fn replace(target: &Target, node: i32) -> Result<String, ClientError> {
 ///
 /// # Errors
 /// [`ClientError`].
-pub fn undrain(target: &Target, node: i32) -> Result<String, ClientError> {
+pub(crate) fn undrain(target: &Target, node: i32) -> Result<String, ClientError> {
     let mut client = Connection::to_any(target)?;
     // The right to change a setting is enough for the undo itself.
     let draining = snapshot::quorum(&mut client).and_then(|quorum| quorum.draining(&mut client));

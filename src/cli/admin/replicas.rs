@@ -174,7 +174,7 @@ fn elect_preferred(client: &mut Connection) -> Result<usize, ClientError> {
 ///
 /// # Errors
 /// [`ClientError`].
-pub fn set_count(target: &Target, topic: &str, count: usize) -> Result<String, ClientError> {
+pub(crate) fn set_count(target: &Target, topic: &str, count: usize) -> Result<String, ClientError> {
     let mut cluster = Cluster::connect(target)?;
     cluster.topic(&ByteString::from(topic))?;
     let mut survey = Survey::first(&mut cluster)?;

@@ -240,7 +240,7 @@ impl Status {
     /// Whether the quorum has no leader, a node is down, a partition is offline, a replica is
     /// damaged, or records are set aside.
     #[must_use]
-    pub fn is_degraded(&self) -> bool {
+    pub(crate) fn is_degraded(&self) -> bool {
         !self.has_quorum
             || self.offline > 0
             || !self.damage.damaged.is_empty()

@@ -30,7 +30,7 @@ pub enum TextError {
 ///
 /// # Errors
 /// [`TextError::Escape`].
-pub fn unescape(text: &str) -> Result<Bytes, TextError> {
+pub(crate) fn unescape(text: &str) -> Result<Bytes, TextError> {
     let (mut out, mut rest) = (Vec::new(), text.as_bytes());
     while let Some((first, behind)) = rest.split_first() {
         rest = behind;

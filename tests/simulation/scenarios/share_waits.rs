@@ -3,9 +3,9 @@
 use std::{cell::RefCell, rc::Rc};
 
 use millrace_cluster::{
-    metadata::{ConfigResource, MetadataRecord},
+    metadata::ConfigResource,
     share::{
-        partition::{Holder, RUNS_MAX, Verdict},
+        partition::{Holder, Verdict},
         state::{DeliveryState, StateBatch, Update},
     },
 };

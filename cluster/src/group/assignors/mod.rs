@@ -23,7 +23,7 @@ use crate::metadata::{Image, NodeId, TopicImage};
 pub type Assignment = BTreeMap<Uuid, Vec<i32>>;
 
 /// Name of the share groups' assignor, [`assign_shared`].
-pub const SIMPLE: &str = "simple";
+pub(crate) const SIMPLE: &str = "simple";
 
 /// The input of an assignor.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +58,7 @@ impl Topic {
 
     /// A topic with the racks of its replicas. They matter only if a member has a rack.
     #[must_use]
-    pub fn with_racks(image: &Image, topic: &TopicImage) -> Self {
+    pub(crate) fn with_racks(image: &Image, topic: &TopicImage) -> Self {
         let rack_of = |node: &NodeId| image.broker(*node)?.registration.rack.clone();
         let mut known: BTreeMap<&[NodeId], Arc<[String]>> = BTreeMap::new();
         let racks = topic.partitions.iter().map(|partition| {
@@ -117,7 +117,7 @@ impl Assignor {
 
     /// The assignor of this name.
     #[must_use]
-    pub fn from_name(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         [Self::Uniform, Self::Range].into_iter().find(|a| a.name() == name)
     }
 

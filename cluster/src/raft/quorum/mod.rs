@@ -55,7 +55,7 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// Largest proposal, bytes. `controller::size` keeps changes far below it; one that concerns all
 /// partitions of a large cluster may come near.
-pub const PROPOSAL_BYTES_MAX: usize = 32 << 20;
+pub(crate) const PROPOSAL_BYTES_MAX: usize = 32 << 20;
 /// Bytes of uncommitted proposals that a leader accepts; it drops further ones.
 const UNCOMMITTED_BYTES_MAX: u64 = 2 * PROPOSAL_BYTES_MAX as u64;
 

@@ -20,7 +20,7 @@ const VALUE_VERSION: i16 = 0;
 const DELIVERY_COMPLETE_COUNT: usize = 0;
 
 /// Longest group id that a key can hold, bytes.
-pub const GROUP_BYTES_MAX: usize = i16::MAX as usize;
+pub(crate) const GROUP_BYTES_MAX: usize = i16::MAX as usize;
 
 /// The change that one record makes to a state.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -44,7 +44,7 @@ pub struct QueueKey<F> {
 
 impl<F: Copy> QueueKey<F> {
     /// The item's flow.
-    pub fn flow(&self) -> F {
+    pub(crate) fn flow(&self) -> F {
         self.flow
     }
 }
@@ -352,7 +352,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
     }
 
     /// The cost of the first item of `flow`.
-    pub fn next_cost_of(&self, flow: F) -> Option<u64> {
+    pub(crate) fn next_cost_of(&self, flow: F) -> Option<u64> {
         Some(self.flows.get(&flow)?.items.front()?.cost)
     }
 

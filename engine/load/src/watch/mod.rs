@@ -188,7 +188,7 @@ impl Watch {
     }
 
     /// Begins the quiet period again, as the verdict [`Health::Stopped`] does.
-    pub fn distrust(&mut self, now_ms: i64) {
+    pub(crate) fn distrust(&mut self, now_ms: i64) {
         self.quiet.restart(now_ms);
     }
 

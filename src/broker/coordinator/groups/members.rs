@@ -63,7 +63,7 @@ impl<P: Platform> GroupsDriver<P> {
     /// # Errors
     /// [`GroupError::GroupNotFound`] also for a group of another type;
     /// [`GroupError::NotCoordinator`] or [`GroupError::Loading`].
-    pub async fn read_modern<T>(
+    pub(crate) async fn read_modern<T>(
         &self,
         replication: &Rc<Replication<P>>,
         group: &str,

@@ -131,13 +131,13 @@ impl<P: Platform> GroupsDriver<P> {
     }
 
     /// Sets how the controller is reached. Call it once, before anything else.
-    pub fn controlled_by(&self, metadata: impl Metadata + 'static) {
+    pub(crate) fn controlled_by(&self, metadata: impl Metadata + 'static) {
         let first = self.metadata.set(Rc::new(metadata));
         assert!(first.is_ok(), "there is one controller");
     }
 
     /// Sets how the state of share partitions is reached. Call it once, before the first request.
-    pub fn keep_shares_in(&self, store: Rc<Store<P>>) {
+    pub(crate) fn keep_shares_in(&self, store: Rc<Store<P>>) {
         assert!(self.jobs.store.set(store).is_ok(), "there is one store");
     }
 
@@ -148,7 +148,12 @@ impl<P: Platform> GroupsDriver<P> {
     /// Follows the shard's new view, whose metadata is `image`: loads groups of partitions that it
     /// now leads, drops those of others, and removes offsets of the topics that were `removed`,
     /// given by name and id. Assignments follow at the next heartbeat.
-    pub fn metadata_changed(&self, replication: &Rc<Replication<P>>, image: &Image, removed: HashSet<(String, Uuid)>) {
+    pub(crate) fn metadata_changed(
+        &self,
+        replication: &Rc<Replication<P>>,
+        image: &Image,
+        removed: HashSet<(String, Uuid)>,
+    ) {
         let context = &replication.context;
         let of_shard = |of_node| memory_of_shard(&context.view(), context.shard, OFFSETS_TOPIC, of_node);
         self.empty.set_memory_max(GroupMemory {

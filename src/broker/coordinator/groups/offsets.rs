@@ -254,7 +254,7 @@ impl<P: Platform> GroupsDriver<P> {
     }
 
     /// Runs expiry, and repairs idle logs, while the broker runs.
-    pub async fn run_clock(&self, replication: &Rc<Replication<P>>) {
+    pub(crate) async fn run_clock(&self, replication: &Rc<Replication<P>>) {
         let context = &replication.context;
         while !context.is_stopping() {
             context.sleep(EXPIRY_PAUSE).await;

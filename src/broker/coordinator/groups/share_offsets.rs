@@ -25,7 +25,7 @@ impl<P: Platform> GroupsDriver<P> {
     /// # Errors
     /// [`GroupError::GroupNotFound`] if the group is missing or has another type. The coordinator
     /// may also be unavailable.
-    pub async fn share_partitions(
+    pub(crate) async fn share_partitions(
         &self,
         replication: &Rc<Replication<P>>,
         group: &str,

@@ -41,7 +41,7 @@ impl<P: Platform> GroupsDriver<P> {
     /// # Errors
     /// `admit` or its check fails, the group refuses the commit, or the log refuses the producer.
     /// [`GroupError::NotCoordinator`] or [`GroupError::Loading`] if the log accepts no records.
-    pub async fn commit_in_transaction<C: FnOnce() -> Result<(), BrokerError>>(
+    pub(crate) async fn commit_in_transaction<C: FnOnce() -> Result<(), BrokerError>>(
         &self,
         replication: &Rc<Replication<P>>,
         commit: TransactionalCommit<'_>,
@@ -84,7 +84,7 @@ impl<P: Platform> GroupsDriver<P> {
     /// # Errors
     /// The errors of an append to any partition. [`BrokerError::NotLeader`] while the groups are
     /// being loaded.
-    pub async fn write_marker(
+    pub(crate) async fn write_marker(
         &self,
         replication: &Replication<P>,
         partition: u32,
@@ -101,7 +101,7 @@ impl<P: Platform> GroupsDriver<P> {
     ///
     /// # Errors
     /// [`GroupError::NotCoordinator`] or [`GroupError::Loading`].
-    pub async fn read_stable<T>(
+    pub(crate) async fn read_stable<T>(
         &self,
         replication: &Replication<P>,
         group: &str,

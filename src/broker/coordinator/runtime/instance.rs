@@ -181,7 +181,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// # Errors
     /// [`Unavailable::NotCoordinator`] if this node cannot be sure that it still leads the
     /// partition.
-    pub fn check_not_deposed(&self) -> Result<(), Unavailable> {
+    pub(crate) fn check_not_deposed(&self) -> Result<(), Unavailable> {
         let slot = self.replication.slot(&self.key).ok_or(Unavailable::NotCoordinator)?;
         (slot.check_not_deposed(&self.replication)).map_err(|_| Unavailable::NotCoordinator)
     }
@@ -200,13 +200,13 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     }
 
     /// Whether the leadership has ended or the broker is stopping.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.check_active() == Err(Unavailable::NotCoordinator) || self.context().is_stopping()
     }
 
     /// Waits until the replica is leader in this epoch, which happens after the view has changed.
     /// Returns false if the leadership ends first.
-    pub async fn wait_for_role(&self) -> bool {
+    pub(crate) async fn wait_for_role(&self) -> bool {
         let leads = || (self.replication.slot(&self.key)).is_some_and(|slot| slot.check_leads(self.epoch).is_ok());
         while !leads() {
             if self.is_over() {

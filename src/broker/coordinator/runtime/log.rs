@@ -47,7 +47,7 @@ fn unavailable(error: &BrokerError) -> Unavailable {
 impl Unavailable {
     /// Maps an error of the log for the client. `None` if the request caused the error.
     #[must_use]
-    pub fn of_log(error: &BrokerError) -> Option<Self> {
+    pub(crate) fn of_log(error: &BrokerError) -> Option<Self> {
         let has_failed = matches!(
             error,
             BrokerError::Storage(_) | BrokerError::Append(AppendError::Storage(_))
@@ -172,7 +172,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// # Errors
     /// The leadership has ended, too few replicas are in sync, the disk is full, a repair is due,
     /// or earlier records have timed out.
-    pub async fn check_takes_records(&self) -> Result<(), Unavailable> {
+    pub(crate) async fn check_takes_records(&self) -> Result<(), Unavailable> {
         self.repair().await;
         let context = self.context();
         let (in_sync, min_insync) = self.in_sync().ok_or(Unavailable::NotCoordinator)?;

@@ -88,14 +88,14 @@ impl<M: StateMachine, P: Platform> Runtime<M, P> {
 
     /// All instances, also those that are being loaded.
     #[must_use]
-    pub fn instances(&self) -> Vec<Rc<Instance<M, P>>> {
+    pub(crate) fn instances(&self) -> Vec<Rc<Instance<M, P>>> {
         self.instances.borrow().values().cloned().collect()
     }
 
     /// The instances that would serve a request now: they are loaded, and no other node can have
     /// taken over.
     #[must_use]
-    pub fn serving(&self) -> Vec<Rc<Instance<M, P>>> {
+    pub(crate) fn serving(&self) -> Vec<Rc<Instance<M, P>>> {
         let mut instances = self.instances();
         instances.retain(|instance| instance.check_active().is_ok() && instance.check_not_deposed().is_ok());
         instances
@@ -122,7 +122,7 @@ impl<M: StateMachine, P: Platform> Runtime<M, P> {
     ///
     /// # Errors
     /// This node may be deposed, or a load takes too long.
-    pub async fn get_all(&self, replication: &Replication<P>) -> Result<Vec<Rc<Instance<M, P>>>, Unavailable> {
+    pub(crate) async fn get_all(&self, replication: &Replication<P>) -> Result<Vec<Rc<Instance<M, P>>>, Unavailable> {
         replication.context.wait_for_lease().await;
         let all = || {
             let view = replication.context.view();

@@ -39,13 +39,13 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// # Errors
     /// The instance is not active, or the log refuses the records. If `act` was called, the next
     /// instance may lack the change, and the log may lack it until a snapshot repairs the log.
-    pub async fn change_exclusively<T>(&self, act: impl FnOnce(&mut M) -> T) -> Result<T, Unavailable> {
+    pub(crate) async fn change_exclusively<T>(&self, act: impl FnOnce(&mut M) -> T) -> Result<T, Unavailable> {
         self.change_alone(true, act).await
     }
 
     /// As [`change_exclusively`](Self::change_exclusively), for a change that the next instance
     /// would make, too, when it loads. Reads may therefore see it at once.
-    pub async fn change_as_on_load(&self, act: impl FnOnce(&mut M)) {
+    pub(crate) async fn change_as_on_load(&self, act: impl FnOnce(&mut M)) {
         // After an error, a snapshot writes the change, or the next load repeats it.
         _ = self.change_alone(false, act).await;
     }

@@ -25,7 +25,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     ///
     /// # Errors
     /// `check` fails, or the records cannot be appended or committed. They may still be committed.
-    pub async fn commit_transactional(
+    pub(crate) async fn commit_transactional(
         &self,
         producer: Producer,
         records: &[NewRecord],
@@ -44,7 +44,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     /// # Errors
     /// The marker cannot be appended or committed. It may still be committed, and must be sent
     /// again.
-    pub async fn commit_marker(&self, marker: Marker, apply: impl FnOnce(&mut M)) -> Result<(), BrokerError> {
+    pub(crate) async fn commit_marker(&self, marker: Marker, apply: impl FnOnce(&mut M)) -> Result<(), BrokerError> {
         let turn = self.turn.acquire(1).await;
         self.carry_out_and_trim().await;
         let min_insync = self.begin_append()?;
@@ -71,7 +71,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     ///
     /// # Errors
     /// As [`read`](Self::read), or the earlier records are not committed in time.
-    pub async fn read_stable<T>(
+    pub(crate) async fn read_stable<T>(
         &self,
         entry: &str,
         patience: Duration,

@@ -58,7 +58,7 @@ impl<P: Platform> Transactions<P> {
     ///
     /// # Errors
     /// The marker cannot be appended, or is not committed in time. It may still be committed.
-    pub async fn write_marker(&self, key: PartitionKey, marker: Marker) -> Result<(), BrokerError> {
+    pub(crate) async fn write_marker(&self, key: PartitionKey, marker: Marker) -> Result<(), BrokerError> {
         let (replication, view) = (&self.replication, self.replication.context.view());
         let (topic, partition) = (view.image.find(&key.topic, key.partition)).ok_or(BrokerError::UnknownPartition)?;
         self.gates.note_marker(key, &marker);

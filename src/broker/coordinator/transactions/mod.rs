@@ -81,7 +81,7 @@ pub struct Transactions<P: Platform = LinuxQuic> {
 ///
 /// # Errors
 /// Their topic is not in this metadata.
-pub fn coordinating(image: &Image, id: &str) -> Result<PartitionKey, TransactionError> {
+pub(crate) fn coordinating(image: &Image, id: &str) -> Result<PartitionKey, TransactionError> {
     let topic = (image.topic(TRANSACTIONS_TOPIC)).ok_or(TransactionError::NotCoordinator)?;
     Ok(topic.key(partition_of(id, topic.partitions.len())))
 }
@@ -126,7 +126,7 @@ impl<P: Platform> Transactions<P> {
     }
 
     /// Sets how the first shard is reached. Call it once, before anything else.
-    pub fn served_by(&self, first_shard: impl FirstShard + 'static) {
+    pub(crate) fn served_by(&self, first_shard: impl FirstShard + 'static) {
         let first = self.first_shard.set(Box::new(first_shard));
         assert!(first.is_ok(), "there is one first shard");
     }

@@ -106,7 +106,7 @@ impl Ask {
     /// Whether it may do this to a topic that is named by its id from some version on; true for an
     /// unknown id.
     #[must_use]
-    pub fn topic_or_id(&self, wanted: Operation, name: &str, id: Uuid) -> bool {
+    pub(crate) fn topic_or_id(&self, wanted: Operation, name: &str, id: Uuid) -> bool {
         if id.is_nil() {
             return self.topic(wanted, name);
         }
@@ -122,14 +122,14 @@ impl Ask {
 
     /// The name of the topic with this id.
     #[must_use]
-    pub fn name_of(&self, id: Uuid) -> Option<String> {
+    pub(crate) fn name_of(&self, id: Uuid) -> Option<String> {
         self.shard.view().image.topic_by_id(&id).map(|t| t.name.clone())
     }
 
     /// Whether it may create or delete this topic: the right to do so in the whole cluster is
     /// enough.
     #[must_use]
-    pub fn topic_or_cluster(&self, wanted: Operation, topic: &str) -> bool {
+    pub(crate) fn topic_or_cluster(&self, wanted: Operation, topic: &str) -> bool {
         let of_cluster = self.may_without_audit(wanted, ResourceType::Cluster, CLUSTER);
         let may = of_cluster || self.may_without_audit(wanted, ResourceType::Topic, topic);
         self.access.note(wanted, ResourceType::Topic.name(), topic, may);
@@ -139,7 +139,7 @@ impl Ask {
     /// Whether it may change something that belongs to the cluster as a whole. The audit log names
     /// what: `USER`, `QUOTA` or `BROKER`.
     #[must_use]
-    pub fn part_of_cluster(
+    pub(crate) fn part_of_cluster(
         &self,
         wanted: Operation,
         kind: &'static str,
@@ -172,7 +172,7 @@ impl Ask {
 
     /// Whether it may produce idempotently: to the cluster's right to it, or to any topic.
     #[must_use]
-    pub fn produces(&self) -> bool {
+    pub(crate) fn produces(&self) -> bool {
         let view = self.shard.view();
         let acls = view.image.acls();
         let writes = |user: &str| acls.allows_any(self.access.subject(user), Operation::Write, ResourceType::Topic);
@@ -184,7 +184,7 @@ impl Ask {
 
     /// The operations that it may do, of those in the bit set `all` (KIP-430).
     #[must_use]
-    pub fn operations(&self, resource: ResourceType, name: &str, all: i32) -> i32 {
+    pub(crate) fn operations(&self, resource: ResourceType, name: &str, all: i32) -> i32 {
         let is_in = |o: &&Operation| all & (1 << o.code()) != 0;
         let allowed = Operation::ALL.iter().filter(is_in);
         let allowed = allowed.filter(|o| self.may_without_audit(**o, resource, name));
@@ -218,7 +218,7 @@ impl<R> Guard<R> {
 
     /// The response if nothing remains, else what corrects the handler's.
     #[must_use]
-    pub fn parts(self) -> (Option<R>, Option<Correction<R>>) {
+    pub(crate) fn parts(self) -> (Option<R>, Option<Correction<R>>) {
         match self {
             Self::Open => (None, None),
             Self::Partly(correct) => (None, Some(correct)),
@@ -264,7 +264,7 @@ pub fn may(
 }
 
 /// Takes out of the request what its client may not do.
-pub async fn guard<Q: Restricted>(
+pub(crate) async fn guard<Q: Restricted>(
     service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     version: i16,

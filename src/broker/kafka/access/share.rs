@@ -53,7 +53,7 @@ impl Restricted for ShareAcknowledgeRequest {
 }
 
 /// Whether a client may read these partitions as a member of the group.
-pub fn may_read_all<'a>(
+pub(crate) fn may_read_all<'a>(
     service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     group: &str,
@@ -69,7 +69,7 @@ pub struct RefusedTopics(BTreeMap<Uuid, ResponseError>);
 
 impl RefusedTopics {
     /// Authorizes READ on the topics of these partitions.
-    pub fn among<'a>(
+    pub(crate) fn among<'a>(
         service: &Rc<Service<impl NodePlatform>>,
         peer: &Peer,
         partitions: impl Iterator<Item = &'a PartitionKey>,

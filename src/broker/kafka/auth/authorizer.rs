@@ -192,7 +192,7 @@ impl Access {
 
     /// A second principal whose permissions and quotas the client has.
     #[must_use]
-    pub fn granting_alias(&self) -> Option<String> {
+    pub(crate) fn granting_alias(&self) -> Option<String> {
         let alias = self.alias.borrow();
         alias
             .as_ref()

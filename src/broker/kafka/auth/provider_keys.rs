@@ -36,7 +36,7 @@ impl ProviderKeys {
     ///
     /// # Errors
     /// What is wrong, for users.
-    pub fn fetch_from(url: &str, refresh: Duration) -> Result<Self, String> {
+    pub(crate) fn fetch_from(url: &str, refresh: Duration) -> Result<Self, String> {
         let known = Arc::default();
         let (waiting, asked) = flume::bounded(WAITING_MAX);
         let fetcher = Fetcher {
@@ -60,7 +60,7 @@ impl ProviderKeys {
 
     /// Waits until the keys were fetched again, unless that was just done. Returns false if too
     /// many wait.
-    pub async fn fetch_again(&self) -> bool {
+    pub(crate) async fn fetch_again(&self) -> bool {
         let (done, fetched) = flume::bounded(0);
         if self.waiting.try_send(done).is_err() {
             return false;

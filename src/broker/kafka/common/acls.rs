@@ -20,7 +20,7 @@ const MATCH: i8 = 2;
 ///
 /// # Errors
 /// SECURITY_DISABLED.
-pub fn check_authorizer(service: &Service<impl NodePlatform>) -> Result<(), Failure> {
+pub(crate) fn check_authorizer(service: &Service<impl NodePlatform>) -> Result<(), Failure> {
     if service.clients.authorizer.is_on {
         return Ok(());
     }
@@ -39,7 +39,7 @@ fn unknown(what: &str, code: i8) -> Failure {
 ///
 /// # Errors
 /// INVALID_REQUEST.
-pub fn one<T>(what: &str, code: i8, known: impl Fn(i8) -> Option<T>) -> Result<T, Failure> {
+pub(crate) fn one<T>(what: &str, code: i8, known: impl Fn(i8) -> Option<T>) -> Result<T, Failure> {
     known(code).ok_or_else(|| unknown(what, code))
 }
 
@@ -52,7 +52,7 @@ fn any_or<T>(what: &str, code: i8, known: impl Fn(i8) -> Option<T>) -> Result<Op
 
 /// A filter as requests have it.
 #[derive(Debug)]
-pub struct Given<'a> {
+pub(crate) struct Given<'a> {
     /// Type of the resource.
     pub resource: i8,
     /// Name of the resource.
@@ -74,7 +74,7 @@ impl Given<'_> {
     ///
     /// # Errors
     /// INVALID_REQUEST.
-    pub fn read(&self) -> Result<AclFilter, Failure> {
+    pub(crate) fn read(&self) -> Result<AclFilter, Failure> {
         let text = |t: Option<&ByteString>| t.map(ToString::to_string);
         Ok(AclFilter {
             resource: any_or("resource type", self.resource, ResourceType::from_code)?,

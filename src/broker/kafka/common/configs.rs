@@ -30,14 +30,14 @@ pub const TOPIC: i8 = 2;
 /// Resource type of brokers.
 pub const BROKER: i8 = 4;
 /// Resource type of broker loggers: accepted, and without settings.
-pub const BROKER_LOGGER: i8 = 8;
+pub(crate) const BROKER_LOGGER: i8 = 8;
 /// Resource type of the metrics that clients send: there are none.
-pub const CLIENT_METRICS: i8 = 16;
+pub(crate) const CLIENT_METRICS: i8 = 16;
 /// Resource type of groups.
 pub const GROUP: i8 = 32;
 
 /// Settings of one topic or broker, about.
-pub const SETTINGS_OF_ONE: usize = 40;
+pub(crate) const SETTINGS_OF_ONE: usize = 40;
 
 /// Source in DescribeConfigs: set on the topic.
 pub const SOURCE_TOPIC: i8 = 1;
@@ -48,9 +48,9 @@ pub const SOURCE_DYNAMIC_DEFAULT: i8 = 3;
 /// Source: file, environment or command line.
 pub const SOURCE_STATIC: i8 = 4;
 /// Source: default.
-pub const SOURCE_DEFAULT: i8 = 5;
+pub(crate) const SOURCE_DEFAULT: i8 = 5;
 /// Source: set on the group.
-pub const SOURCE_GROUP: i8 = 8;
+pub(crate) const SOURCE_GROUP: i8 = 8;
 
 /// The effective value of a setting.
 #[derive(Clone, Debug)]
@@ -94,7 +94,7 @@ pub fn topic_entries(
 
 /// All settings of a group.
 #[must_use]
-pub fn group_entries(shared: &Shared, image: &Image, group: &str) -> Vec<Effective> {
+pub(crate) fn group_entries(shared: &Shared, image: &Image, group: &str) -> Vec<Effective> {
     let sources = group_sources(shared, image, group);
     let effective = |entry: &'static Entry| {
         let own = sources.own_value(entry).map(|value| (value, SOURCE_GROUP));
@@ -170,7 +170,7 @@ const fn derived(name: &'static str, doc: &'static str) -> Entry {
 
 /// The values of [`DERIVED`].
 #[must_use]
-pub fn derived_entries(service: &Service<impl NodePlatform>) -> Vec<Effective> {
+pub(crate) fn derived_entries(service: &Service<impl NodePlatform>) -> Vec<Effective> {
     let endpoints = service.endpoints.borrow();
     let advertised = endpoints.iter().flat_map(|listener| {
         let all = listener.all().iter();
@@ -201,7 +201,7 @@ pub fn derived_entries(service: &Service<impl NodePlatform>) -> Vec<Effective> {
 
 /// All settings of this broker, with the dynamic ones of `node` and of the whole cluster.
 #[must_use]
-pub fn broker_entries(settings: &StaticSettings, image: &Image, node: Option<NodeId>) -> Vec<Effective> {
+pub(crate) fn broker_entries(settings: &StaticSettings, image: &Image, node: Option<NodeId>) -> Vec<Effective> {
     broker_settings()
         .map(|entry| {
             let mut synonyms = dynamic_values(image, node, entry.name);
@@ -310,7 +310,11 @@ fn check_group(shared: &Shared, image: &Image, group: &str, records: &[MetadataR
 ///
 /// # Errors
 /// INVALID_REQUEST for an unknown type or broker, or an empty group id.
-pub fn resource(kind: i8, name: &ByteString, service: &Service<impl NodePlatform>) -> Result<ConfigResource, Failure> {
+pub(crate) fn resource(
+    kind: i8,
+    name: &ByteString,
+    service: &Service<impl NodePlatform>,
+) -> Result<ConfigResource, Failure> {
     let invalid = |reason: String| Failure::new(ResponseError::InvalidRequest, reason);
     let is_known = |id: NodeId| service.context.view().image.broker(id).is_some();
     match kind {

@@ -18,7 +18,7 @@ pub const DAMAGED_DIR_SUFFIX: &str = "#damaged";
 /// Name of an additional failed log directory, which lists the replicas in which `offsets` are
 /// damaged.
 #[must_use]
-pub fn damaged_offsets_dir(data: &Path, offsets: &RangeInclusive<i64>) -> String {
+pub(crate) fn damaged_offsets_dir(data: &Path, offsets: &RangeInclusive<i64>) -> String {
     format!(
         "{}{DAMAGED_DIR_SUFFIX}-{}-{}",
         data.display(),

@@ -109,7 +109,7 @@ impl Creation {
 ///
 /// # Errors
 /// [`Failure`]: the metadata cannot be changed, or brokers have no topic of this name.
-pub async fn internal_topic(service: &Rc<Service<impl NodePlatform>>, name: &str) -> Result<(), Failure> {
+pub(crate) async fn internal_topic(service: &Rc<Service<impl NodePlatform>>, name: &str) -> Result<(), Failure> {
     if !is_written_by_brokers(name) {
         return Err(ResponseError::UnknownTopicOrPartition.into());
     }

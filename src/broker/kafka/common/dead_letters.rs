@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Makes a shard's service the validator of the dead letters for its partitions.
-pub fn validate_with(service: &Rc<Service<impl NodePlatform>>) {
+pub(crate) fn validate_with(service: &Rc<Service<impl NodePlatform>>) {
     service.node.dead_letters.validated_by(Rc::downgrade(service));
 }
 

@@ -17,7 +17,7 @@ pub struct Derived {
 }
 
 /// All of Kafka's features that Millrace has.
-pub const DERIVED: &[Derived] = &[
+pub(crate) const DERIVED: &[Derived] = &[
     Derived {
         name: "transaction.version",
         version: 2,
@@ -40,7 +40,7 @@ pub const DERIVED: &[Derived] = &[
 ///
 /// # Errors
 /// A message for users, if the feature is unknown or cannot have that version.
-pub fn level_for(feature: &str, version: i16, current: u16) -> Result<u16, String> {
+pub(crate) fn level_for(feature: &str, version: i16, current: u16) -> Result<u16, String> {
     if feature == LEVEL {
         return Ok(u16::try_from(version).unwrap_or(0));
     }

@@ -1,6 +1,6 @@
 //! What several handlers share, one file for each subject.
 
-pub mod acls;
+pub(crate) mod acls;
 pub mod check;
 pub mod commands;
 pub(super) mod commits;
@@ -12,13 +12,13 @@ pub mod dead_letters;
 pub(super) mod delegation;
 pub mod features;
 pub(super) mod members;
-pub mod operations;
+pub(crate) mod operations;
 pub mod quota_entities;
-pub mod raft_voters;
-pub mod repeats;
+pub(crate) mod raft_voters;
+pub(crate) mod repeats;
 pub mod revocations;
 pub mod set_aside;
-pub mod share_offsets;
+pub(crate) mod share_offsets;
 pub mod survival;
 pub mod tier_status;
 pub mod topics;

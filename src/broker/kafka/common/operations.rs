@@ -13,7 +13,7 @@ const ALTER_CONFIGS: u8 = 11;
 const IDEMPOTENT_WRITE: u8 = 12;
 
 /// On the cluster.
-pub const OF_CLUSTERS: i32 = set(&[
+pub(crate) const OF_CLUSTERS: i32 = set(&[
     CREATE,
     ALTER,
     DESCRIBE,
@@ -23,7 +23,7 @@ pub const OF_CLUSTERS: i32 = set(&[
     IDEMPOTENT_WRITE,
 ]);
 /// On a topic.
-pub const OF_TOPICS: i32 = set(&[
+pub(crate) const OF_TOPICS: i32 = set(&[
     READ,
     WRITE,
     CREATE,
@@ -34,7 +34,7 @@ pub const OF_TOPICS: i32 = set(&[
     ALTER_CONFIGS,
 ]);
 /// On a group.
-pub const OF_GROUPS: i32 = set(&[READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS]);
+pub(crate) const OF_GROUPS: i32 = set(&[READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS]);
 
 const fn set(operations: &[u8]) -> i32 {
     let (mut bits, mut i) = (0, 0);
@@ -47,7 +47,7 @@ const fn set(operations: &[u8]) -> i32 {
 
 /// The field of a response: `all`, or Kafka's value for "not requested".
 #[must_use]
-pub const fn told(asked: bool, all: i32) -> i32 {
+pub(crate) const fn told(asked: bool, all: i32) -> i32 {
     if asked { all } else { i32::MIN }
 }
 

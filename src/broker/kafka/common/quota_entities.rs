@@ -18,7 +18,7 @@ pub const CLIENT_ID: &str = "client-id";
 pub const IP: &str = "ip";
 
 /// The parts of an entity, with their types.
-pub fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &QuotaName)> {
+pub(crate) fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &QuotaName)> {
     let user = entity.user.iter().map(|name| (USER, name));
     let client_id = entity.client_id.iter().map(|name| (CLIENT_ID, name));
     user.chain(client_id).chain(entity.ip.iter().map(|name| (IP, name)))

@@ -25,7 +25,7 @@ const SETTLING_POLLS: usize = 150;
 /// # Errors
 /// `cluster_id` names another cluster, the controller refuses the change, or the metadata cannot be
 /// changed.
-pub async fn record(
+pub(crate) async fn record(
     service: &Rc<Service<impl NodePlatform>>,
     cluster_id: Option<&str>,
     voter: NodeId,
@@ -59,7 +59,7 @@ pub async fn record(
 ///
 /// # Errors
 /// [`Failure`]; REQUEST_TIMED_OUT if the change is committed but not in effect yet.
-pub async fn set(
+pub(crate) async fn set(
     service: &Rc<Service<impl NodePlatform>>,
     cluster_id: Option<&str>,
     voter: NodeId,

@@ -8,7 +8,7 @@ use std::{
 
 /// Occurrence of a name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Named {
+pub(crate) enum Named {
     /// The only one.
     Once,
     /// The first of several.
@@ -18,11 +18,11 @@ pub enum Named {
 }
 
 /// Counts the names of a request, and classifies each in order.
-pub struct Repeats<K>(HashMap<K, (usize, bool)>);
+pub(crate) struct Repeats<K>(HashMap<K, (usize, bool)>);
 
 impl<K: Eq + Hash> Repeats<K> {
     /// Counts these names.
-    pub fn among(names: impl Iterator<Item = K>) -> Self {
+    pub(crate) fn among(names: impl Iterator<Item = K>) -> Self {
         let mut counts: HashMap<K, (usize, bool)> = HashMap::new();
         for name in names {
             counts.entry(name).or_default().0 += 1;
@@ -31,7 +31,7 @@ impl<K: Eq + Hash> Repeats<K> {
     }
 
     /// Classifies the next name.
-    pub fn next(&mut self, name: &K) -> Named {
+    pub(crate) fn next(&mut self, name: &K) -> Named {
         match self.0.get_mut(name) {
             Some((2.., seen)) => {
                 if std::mem::replace(seen, true) {
@@ -46,14 +46,14 @@ impl<K: Eq + Hash> Repeats<K> {
 }
 
 /// Removes repeated items; one result answers all of them.
-pub fn leave_out<T, K: Eq + Hash>(named: &mut Vec<T>, name: impl Fn(&T) -> K) {
+pub(crate) fn leave_out<T, K: Eq + Hash>(named: &mut Vec<T>, name: impl Fn(&T) -> K) {
     let mut seen = HashSet::with_capacity(named.len());
     named.retain(|item| seen.insert(name(item)));
 }
 
 /// Keeps the last entry of each partition that a request names several times, as Kafka does, and
 /// removes topics that have no partition left.
-pub fn keep_last<T, P, K: Eq + Hash>(
+pub(crate) fn keep_last<T, P, K: Eq + Hash>(
     topics: &mut Vec<T>,
     partitions: impl for<'a> Fn(&'a mut T) -> &'a mut Vec<P>,
     name: impl Fn(&T, &P) -> K,

@@ -10,7 +10,7 @@ use crate::{kafka::errors::Failure, shard::view::View};
 ///
 /// # Errors
 /// INVALID_GROUP_ID if the id is empty.
-pub fn check(group: &str) -> Result<(), Failure> {
+pub(crate) fn check(group: &str) -> Result<(), Failure> {
     match group.is_empty() {
         true => Err(GroupError::InvalidGroupId.into()),
         false => Ok(()),
@@ -19,7 +19,7 @@ pub fn check(group: &str) -> Result<(), Failure> {
 
 /// The id of a topic; nil if there is none.
 #[must_use]
-pub fn topic_id(view: &View, name: &str) -> Uuid {
+pub(crate) fn topic_id(view: &View, name: &str) -> Uuid {
     view.image.topic(name).map_or(Uuid::nil(), |topic| topic.id)
 }
 
@@ -27,7 +27,7 @@ pub fn topic_id(view: &View, name: &str) -> Uuid {
 ///
 /// # Errors
 /// UNKNOWN_TOPIC_OR_PARTITION if `view` has no such partition.
-pub fn partition(view: &View, topic: &str, index: i32) -> Result<PartitionKey, Failure> {
+pub(crate) fn partition(view: &View, topic: &str, index: i32) -> Result<PartitionKey, Failure> {
     let found = (view.image.topic(topic).zip(u32::try_from(index).ok()))
         .filter(|(topic, index)| (*index as usize) < topic.partitions.len());
     found

@@ -33,7 +33,7 @@ pub fn voters(node: &Node<impl NodePlatform>) -> Vec<NodeId> {
 ///
 /// # Errors
 /// The broker is stopping.
-pub async fn of_cluster(node: &Rc<Node<impl NodePlatform>>) -> Result<Survival, Stopping> {
+pub(crate) async fn of_cluster(node: &Rc<Node<impl NodePlatform>>) -> Result<Survival, Stopping> {
     let voters = node.router.call(node, 0, |node| async move { voters(&node) }).await?;
     // Without a quorum nobody fences the nodes that are down, and the verdict is certain.
     let conditions = match voters.is_empty() {

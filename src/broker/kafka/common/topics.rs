@@ -59,7 +59,7 @@ pub(in crate::kafka) async fn look_up<'a>(
 }
 
 /// As [`look_up`], for requests whose clients ask for metadata after "unknown topic", and do not believe it yet.
-pub async fn view_for<'a>(
+pub(crate) async fn view_for<'a>(
     service: &Rc<Service<impl NodePlatform>>,
     topics: impl Iterator<Item = (&'a str, Uuid)>,
 ) -> Arc<View> {

@@ -27,14 +27,14 @@ use crate::{
 /// Response to an ApiVersions request of an unknown version: error 35 and the supported versions,
 /// in version 0 (KIP-511).
 #[must_use]
-pub fn unsupported_api_versions(service: &Service<impl NodePlatform>, correlation_id: i32) -> Reply {
+pub(crate) fn unsupported_api_versions(service: &Service<impl NodePlatform>, correlation_id: i32) -> Reply {
     let answer = h::api_versions::unsupported();
     let encoded = envelope::encode::<ApiVersionsRequest>(&answer, 0, correlation_id);
     Reply::encoded(service, Api::ApiVersions, encoded, Reply::Bytes)
 }
 
 /// Handles a Produce request whose batches were checked.
-pub async fn produce(
+pub(crate) async fn produce(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     id: i32,

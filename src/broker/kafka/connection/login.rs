@@ -198,7 +198,7 @@ impl Login {
 
     /// Whether the client has still to log in.
     #[must_use]
-    pub fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         self.user.is_none() && !self.offered.is_empty()
     }
 
@@ -211,7 +211,7 @@ impl Login {
     ///
     /// # Errors
     /// [`io::ErrorKind::PermissionDenied`].
-    pub fn check_length(&self, length: usize) -> io::Result<()> {
+    pub(crate) fn check_length(&self, length: usize) -> io::Result<()> {
         if length <= REQUEST_MAX || !self.is_awaited() {
             return Ok(());
         }
@@ -292,7 +292,7 @@ impl Login {
 
     /// Whether the next frame is a token without a header.
     #[must_use]
-    pub fn awaits_bare_token(&self) -> bool {
+    pub(crate) fn awaits_bare_token(&self) -> bool {
         self.has_bare_tokens && !matches!(self.state, State::Begin)
     }
 
@@ -301,7 +301,7 @@ impl Login {
     ///
     /// # Errors
     /// Why the log-in failed. The client can only be told by closing the connection.
-    pub async fn take_bare_token(
+    pub(crate) async fn take_bare_token(
         &mut self,
         service: &Rc<Service<impl NodePlatform>>,
         token: Bytes,

@@ -14,14 +14,14 @@
 //! broker logs that and closes the connection.
 
 mod bursts;
-pub mod dispatch;
+pub(crate) mod dispatch;
 pub(crate) mod local;
 pub mod login;
 mod pushes;
 mod requests;
 mod responses;
 mod slow_readers;
-pub mod slow_requests;
+pub(crate) mod slow_requests;
 mod watches;
 mod workarounds;
 

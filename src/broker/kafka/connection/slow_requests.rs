@@ -9,7 +9,7 @@ use crate::{kafka::service::Service, node::services::NodePlatform};
 
 /// When a request ended its stages.
 #[derive(Clone, Copy, Debug)]
-pub struct Stages {
+pub(crate) struct Stages {
     /// Its first bytes came.
     began: Instant,
     /// All of it was there, and there was memory for it.

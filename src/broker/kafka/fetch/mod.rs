@@ -8,5 +8,5 @@ mod read_order;
 pub mod reads;
 pub mod response;
 pub(crate) mod table;
-pub mod times;
+pub(crate) mod times;
 pub(crate) mod watch;

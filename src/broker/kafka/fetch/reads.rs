@@ -307,7 +307,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
 
     /// Waits until the partitions together have `min_bytes`, until `time` is over, or until the
     /// client hangs up. Dropping the future ends the wait on the other shards too.
-    pub async fn wait_for_more(&mut self, min_bytes: u64, time: Duration, hangup: &Hangup) {
+    pub(crate) async fn wait_for_more(&mut self, min_bytes: u64, time: Duration, hangup: &Hangup) {
         self.renew();
         if self.parts.is_empty() {
             // None of them can be read here any more.

@@ -10,7 +10,7 @@ use crate::replication::partition_operations::Given;
 
 /// A partition that was read successfully.
 #[must_use]
-pub fn of_read(partition_index: i32, given: Given) -> PartitionData {
+pub(crate) fn of_read(partition_index: i32, given: Given) -> PartitionData {
     let aborted = given.aborted.iter().map(|a| AbortedTransaction {
         producer_id: a.producer_id,
         first_offset: a.first_offset.0,
@@ -41,7 +41,7 @@ pub(crate) fn of_served(index: i32, given: Given<Served>, continuations: &mut Co
 
 /// A partition that cannot be read.
 #[must_use]
-pub fn of_error(partition_index: i32, error_code: i16) -> PartitionData {
+pub(crate) fn of_error(partition_index: i32, error_code: i16) -> PartitionData {
     PartitionData {
         partition_index,
         error_code,

@@ -11,7 +11,7 @@ use crate::{
 
 /// Decompresses with the shard's decompressors, in pieces that are not kept, up to
 /// `decompress.max.bytes`.
-pub struct Unpacked<'a, P: NodePlatform = LinuxQuic>(pub &'a Rc<Service<P>>);
+pub(crate) struct Unpacked<'a, P: NodePlatform = LinuxQuic>(pub &'a Rc<Service<P>>);
 
 impl<P: NodePlatform> RecordTimes for Unpacked<'_, P> {
     async fn each(

@@ -16,7 +16,10 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
+pub(crate) async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: AddRaftVoterRequest,
+) -> AddRaftVoterResponse {
     let patience = Duration::from_millis(request.timeout_ms.max(0) as u64).min(idle::wait_max(service));
     let (id, directory) = (NodeId(request.voter_id), request.voter_directory_id);
     let cluster_id = request.cluster_id.as_deref();

@@ -16,7 +16,10 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub(crate) async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: AlterConfigsRequest,
+) -> AlterConfigsResponse {
     let asked = request.resources.into_iter();
     let asked = asked.map(|r| ((r.resource_type, r.resource_name), r.configs)).collect();
     let decide = |image: &_, resource: &_, asked: &Vec<AlterableConfig>| {

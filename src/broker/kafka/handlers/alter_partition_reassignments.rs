@@ -56,7 +56,7 @@ fn decide(image: &Image, asked: &Asked, may_change_factor: bool) -> Result<Optio
 }
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: AlterPartitionReassignmentsRequest,

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Handles a request. A new group counts against the memory share of `user`.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     user: Arc<str>,
     request: AlterShareGroupOffsetsRequest,

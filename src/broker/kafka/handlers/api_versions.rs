@@ -59,7 +59,7 @@ fn check(
 
 /// Handles a request.
 #[must_use]
-pub fn handle(
+pub(crate) fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: &ApiVersionsRequest,
@@ -105,7 +105,7 @@ pub fn handle(
 
 /// Response to an unsupported version.
 #[must_use]
-pub fn unsupported() -> ApiVersionsResponse {
+pub(crate) fn unsupported() -> ApiVersionsResponse {
     ApiVersionsResponse {
         error_code: ResponseError::UnsupportedVersion.code(),
         api_keys: ranges(SERVED),

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: CreateAclsRequest) -> CreateAclsResponse {
+pub(crate) async fn handle(service: &Rc<Service<impl NodePlatform>>, request: CreateAclsRequest) -> CreateAclsResponse {
     let is_on = check_authorizer(service);
     let read = |asked: &AclCreation| is_on.clone().and_then(|()| read(asked));
     let asked: Vec<Result<Acl, Failure>> = request.creations.iter().map(read).collect();

@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,

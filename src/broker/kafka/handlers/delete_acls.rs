@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: DeleteAclsRequest) -> DeleteAclsResponse {
+pub(crate) async fn handle(service: &Rc<Service<impl NodePlatform>>, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let is_on = check_authorizer(service);
     let read = |asked: &DeleteAclsFilter| is_on.clone().and_then(|()| read(asked));
     let asked: Vec<Result<AclFilter, Failure>> = request.filters.iter().map(read).collect();

@@ -15,7 +15,10 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub(crate) async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: DeleteGroupsRequest,
+) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     let mut repeats = Repeats::among(request.groups_names.iter().cloned());
     for id in request.groups_names {

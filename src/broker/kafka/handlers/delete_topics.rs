@@ -31,7 +31,7 @@ const WAY_OUT: &str = "To give its records up, set remote.storage.backup=false, 
     it is tiered, and delete it again.";
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,

@@ -20,7 +20,7 @@ use crate::{
 
 /// Handles a request.
 #[must_use]
-pub fn handle(service: &Rc<Service<impl NodePlatform>>, request: &DescribeAclsRequest) -> DescribeAclsResponse {
+pub(crate) fn handle(service: &Rc<Service<impl NodePlatform>>, request: &DescribeAclsRequest) -> DescribeAclsResponse {
     match found(service, request) {
         Ok(resources) => DescribeAclsResponse {
             resources,

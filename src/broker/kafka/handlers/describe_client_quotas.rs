@@ -28,7 +28,7 @@ const ANY: i8 = 2;
 
 /// Handles a request.
 #[must_use]
-pub fn handle(
+pub(crate) fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     request: &DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {

@@ -18,7 +18,7 @@ use crate::{
 
 /// Handles a request.
 #[must_use]
-pub fn handle(
+pub(crate) fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,

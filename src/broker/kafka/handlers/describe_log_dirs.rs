@@ -34,7 +34,7 @@ const RANGES_MAX: usize = 16;
 type Topics = BTreeMap<String, Vec<DescribeLogDirsPartition>>;
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     mut request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {

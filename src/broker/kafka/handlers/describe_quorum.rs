@@ -66,7 +66,7 @@ fn look(node: &Node<impl NodePlatform>) -> Seen {
 }
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: DescribeQuorumRequest,

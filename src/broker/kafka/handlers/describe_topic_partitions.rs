@@ -27,7 +27,7 @@ const PARTITIONS_MAX: i32 = 2000;
 
 /// Handles a request.
 #[must_use]
-pub fn handle(
+pub(crate) fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     request: &DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {

@@ -22,7 +22,7 @@ use crate::{
 
 /// Handles a request.
 #[must_use]
-pub fn handle(
+pub(crate) fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {

@@ -64,7 +64,7 @@ fn check(image: &Image, topic: &str, partition: i32, unclean: bool) -> Result<()
 }
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: ElectLeadersRequest,

@@ -13,7 +13,11 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service<impl NodePlatform>>, version: i16, request: EndTxnRequest) -> EndTxnResponse {
+pub(crate) async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    version: i16,
+    request: EndTxnRequest,
+) -> EndTxnResponse {
     let end = Request::End {
         producer: Producer {
             id: request.producer_id,

@@ -62,7 +62,7 @@ async fn coordinator(
 }
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,

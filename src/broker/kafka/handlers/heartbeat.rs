@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: HeartbeatRequest) -> HeartbeatResponse {
+pub(crate) async fn handle(service: &Rc<Service<impl NodePlatform>>, request: HeartbeatRequest) -> HeartbeatResponse {
     let result = service
         .router
         .call(service, 0, move |service| async move {

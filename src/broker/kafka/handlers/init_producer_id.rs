@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Handles a request. A new transactional id takes memory from the share of `user`.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: Arc<str>,

@@ -22,7 +22,7 @@ use crate::{
 const PREFIX_MAX: usize = 1_000;
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     client_id: Option<ByteString>,

@@ -13,7 +13,7 @@ use crate::{kafka::service::Service, node::services::NodePlatform};
 
 /// Handles a request.
 #[must_use]
-pub fn handle(
+pub(crate) fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     request: &ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {

@@ -25,7 +25,7 @@ const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 const MATCHED_AT_ONCE: usize = 32 << 10;
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     request: ListTransactionsRequest,

@@ -60,7 +60,7 @@ const LOOK: Duration = Duration::from_millis(5);
 const PARTITION_BYTES: usize = 32;
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,

@@ -13,7 +13,10 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(service: &Rc<Service<impl NodePlatform>>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+pub(crate) async fn handle(
+    service: &Rc<Service<impl NodePlatform>>,
+    request: OffsetDeleteRequest,
+) -> OffsetDeleteResponse {
     let group = request.group_id.to_string();
     let view = service.context.view();
     let exists = |topic: &str, partition: i32| {

@@ -80,7 +80,7 @@ impl Stored {
 }
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: OffsetFetchRequest,

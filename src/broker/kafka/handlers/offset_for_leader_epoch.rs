@@ -42,7 +42,7 @@ fn end_of_epoch(
 }
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {

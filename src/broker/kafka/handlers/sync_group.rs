@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     peer: &Peer,
     held: RequestPermit,

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Handles a request of `user`.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     user: Arc<str>,

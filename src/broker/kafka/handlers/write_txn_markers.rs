@@ -28,7 +28,7 @@ use crate::{
 const AT_ONCE: usize = 256;
 
 /// Handles a request.
-pub async fn handle(
+pub(crate) async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {

@@ -51,7 +51,7 @@ impl Bucket {
 
     /// Whether the rate is within the limit.
     #[must_use]
-    pub fn is_paid(&self, now: Duration) -> bool {
+    pub(crate) fn is_paid(&self, now: Duration) -> bool {
         self.0.load(Ordering::Relaxed) <= micros(now)
     }
 }

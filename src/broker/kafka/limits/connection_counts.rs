@@ -189,7 +189,7 @@ impl Admitted<'_> {
     /// Counts the connection towards the rate of its address, at the time `now`. If that is too
     /// fast, returns how long the connection is to be held before it is closed.
     #[must_use]
-    pub fn excess(&self, quotas: &Quotas, now: Duration) -> Option<Duration> {
+    pub(crate) fn excess(&self, quotas: &Quotas, now: Duration) -> Option<Duration> {
         if quotas.is_empty() {
             return None;
         }

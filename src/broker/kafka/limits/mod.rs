@@ -5,9 +5,9 @@
 pub(crate) mod append_window;
 pub mod buckets;
 pub mod connection_counts;
-pub mod long_responses;
-pub mod request_memory;
-pub mod response_memory;
+pub(crate) mod long_responses;
+pub(crate) mod request_memory;
+pub(crate) mod response_memory;
 pub(crate) mod rounds;
-pub mod unpacking_memory;
+pub(crate) mod unpacking_memory;
 pub(crate) mod waiting;

@@ -81,7 +81,7 @@ impl RequestMemory {
     }
 
     /// Waits for the memory of a request's decoded array elements.
-    pub async fn for_elements(&self, mut held: RequestPermit, length: usize, elements: usize) -> RequestPermit {
+    pub(crate) async fn for_elements(&self, mut held: RequestPermit, length: usize, elements: usize) -> RequestPermit {
         if elements <= FEW_ELEMENTS {
             return held;
         }
@@ -109,7 +109,7 @@ impl RequestMemory {
 
     /// Whether a request waits for memory.
     #[must_use]
-    pub fn is_waited_for(&self) -> bool {
+    pub(crate) fn is_waited_for(&self) -> bool {
         self.lanes.iter().any(|lane| lane.budget.is_waited_for())
     }
 }

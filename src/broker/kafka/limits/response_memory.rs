@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_millis(200);
 const CROWDED: u64 = 3;
 
 /// Takes memory for a response of up to `wanted` bytes. `pause` sleeps.
-pub async fn take<F: Future<Output = ()>>(
+pub(crate) async fn take<F: Future<Output = ()>>(
     room: &Rc<Budget>,
     wanted: usize,
     pause: impl FnOnce(Duration) -> F,
@@ -70,17 +70,17 @@ impl UnreadResponses {
 
     /// Bytes beyond the limit.
     #[must_use]
-    pub fn excess(&self) -> usize {
+    pub(crate) fn excess(&self) -> usize {
         self.bytes.get().saturating_sub(self.bytes_max.limit() as usize)
     }
 
     /// Waits until the limit is exceeded.
-    pub async fn wait_exceeded(&self) {
+    pub(crate) async fn wait_exceeded(&self) {
         self.changed.wait(|| (self.excess() > 0).then_some(())).await;
     }
 
     /// Waits while clients would have to read [`CROWDED`] times the limit.
-    pub async fn wait_uncrowded(&self) {
+    pub(crate) async fn wait_uncrowded(&self) {
         self.changed.wait(|| (!self.is_crowded()).then_some(())).await;
     }
 
@@ -100,7 +100,7 @@ impl UnreadResponses {
 }
 
 /// Unread responses of one connection.
-pub struct ConnectionUnread {
+pub(crate) struct ConnectionUnread {
     room: Rc<UnreadResponses>,
     traffic: Rc<Traffic>,
 }
@@ -108,7 +108,7 @@ pub struct ConnectionUnread {
 impl ConnectionUnread {
     /// A connection without any.
     #[must_use]
-    pub fn new(room: &Rc<UnreadResponses>, traffic: &Rc<Traffic>) -> Self {
+    pub(crate) fn new(room: &Rc<UnreadResponses>, traffic: &Rc<Traffic>) -> Self {
         Self {
             room: Rc::clone(room),
             traffic: Rc::clone(traffic),
@@ -116,13 +116,13 @@ impl ConnectionUnread {
     }
 
     /// Adds a response of so many bytes.
-    pub fn add(&self, bytes: usize) {
+    pub(crate) fn add(&self, bytes: usize) {
         self.traffic.set_unread(self.traffic.unread() + bytes);
         self.room.set(self.room.bytes.get() + bytes);
     }
 
     /// Removes so many bytes that were sent.
-    pub fn remove(&self, bytes: usize) {
+    pub(crate) fn remove(&self, bytes: usize) {
         self.traffic.set_unread(self.traffic.unread() - bytes);
         self.room.set(self.room.bytes.get() - bytes);
     }

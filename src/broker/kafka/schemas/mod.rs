@@ -3,4 +3,4 @@
 
 pub(crate) mod batch_ids;
 pub mod mailbox;
-pub mod validation;
+pub(crate) mod validation;

@@ -29,7 +29,7 @@ pub fn node_of(id: i32, is_node: impl Fn(NodeId) -> bool) -> NodeId {
 
 /// The nodes that a request names by broker ids.
 #[must_use]
-pub fn nodes_of(image: &Image, ids: &[i32]) -> Vec<NodeId> {
+pub(crate) fn nodes_of(image: &Image, ids: &[i32]) -> Vec<NodeId> {
     let one = |id: &i32| node_of(*id, |n| image.broker(n).is_some());
     ids.iter().map(one).collect()
 }
@@ -69,7 +69,7 @@ impl Endpoints {
 
     /// An endpoint for each core. The first core, which runs the coordinator, has the node's id.
     #[must_use]
-    pub fn per_core(listener: &str, node_id: NodeId, host: &str, ports: &[u16]) -> Self {
+    pub(crate) fn per_core(listener: &str, node_id: NodeId, host: &str, ports: &[u16]) -> Self {
         let endpoint = |(core, port): (usize, &u16)| Endpoint {
             id: node_id.0 + ID_STEP * core as i32,
             host: host.to_owned(),
@@ -84,7 +84,7 @@ impl Endpoints {
 
     /// Why this node's cores cannot have broker ids, if that is so.
     #[must_use]
-    pub fn refuse_ids(node_id: NodeId, cores: usize) -> Option<String> {
+    pub(crate) fn refuse_ids(node_id: NodeId, cores: usize) -> Option<String> {
         let last = i64::from(node_id.0) + i64::from(ID_STEP) * cores as i64;
         (node_id.0 >= ID_STEP || last > i64::from(i32::MAX)).then(|| {
             format!(
@@ -118,7 +118,7 @@ impl Endpoints {
 
     /// Endpoints and racks of this node, and of the other brokers that `tell` selects.
     #[must_use]
-    pub fn of_cluster(&self, image: &Image, tell: impl Fn(&Broker) -> bool) -> Vec<(Endpoint, Option<String>)> {
+    pub(crate) fn of_cluster(&self, image: &Image, tell: impl Fn(&Broker) -> bool) -> Vec<(Endpoint, Option<String>)> {
         let mut all = Vec::new();
         for broker in image.brokers() {
             let registration = &broker.registration;
@@ -134,7 +134,7 @@ impl Endpoints {
 
     /// The first endpoint of a node, unless it is fenced.
     #[must_use]
-    pub fn of_node(&self, image: &Image, node: NodeId) -> Option<Endpoint> {
+    pub(crate) fn of_node(&self, image: &Image, node: NodeId) -> Option<Endpoint> {
         if node == self.node_id {
             return self.list.first().cloned();
         }
@@ -174,7 +174,7 @@ impl Endpoints {
 
     /// Whether a broker id stands for this node or one of its cores.
     #[must_use]
-    pub fn is_ours(&self, id: i32) -> bool {
+    pub(crate) fn is_ours(&self, id: i32) -> bool {
         self.list.iter().any(|e| e.id == id)
     }
 
@@ -182,7 +182,7 @@ impl Endpoints {
     /// partition that `leader` leads. This node has the id of the partition's core if it leads. As
     /// a follower it has its own id, by which leaders name it to consumers in its rack (KIP-392).
     /// Another leader has its own id too, unless the topic is pinned.
-    pub fn naming<'a>(
+    pub(crate) fn naming<'a>(
         &'a self,
         view: &View,
         topic: Uuid,
@@ -246,7 +246,7 @@ pub struct Departures {
 
 impl Departures {
     /// Follows a change of the metadata.
-    pub fn note(&mut self, old: &Image, new: &Image, now: Instant) {
+    pub(crate) fn note(&mut self, old: &Image, new: &Image, now: Instant) {
         self.fenced
             .retain(|id, since| !new.is_active(*id) && now - *since < JUST_LEFT);
         let left = old.active().filter(|id| !new.is_active(*id));
@@ -268,7 +268,7 @@ impl Departures {
 
     /// Whether clients see a broker: it is alive and not fenced, or was fenced a moment ago.
     #[must_use]
-    pub fn tell_of(&self, broker: &Broker, suspects: &BTreeSet<NodeId>, now: Instant) -> bool {
+    pub(crate) fn tell_of(&self, broker: &Broker, suspects: &BTreeSet<NodeId>, now: Instant) -> bool {
         let id = broker.registration.node;
         match self.fenced.get(&id) {
             Some(since) if broker.fenced => now - *since < JUST_LEFT,

@@ -213,7 +213,7 @@ fn idle_max(context: &Context<impl Host>) -> Option<Duration> {
 /// Longest time that a request may wait for data or acknowledgements. The response then shows
 /// whether the client is still there, and a waiting client does not count as idle.
 #[must_use]
-pub fn wait_max(service: &Service<impl NodePlatform>) -> Duration {
+pub(crate) fn wait_max(service: &Service<impl NodePlatform>) -> Duration {
     idle_max(&service.context).map_or(Duration::MAX, |max| max / 2)
 }
 

@@ -17,7 +17,7 @@ mod peer;
 pub(crate) mod probe;
 pub mod quotas;
 mod reply;
-pub mod sessions;
+pub(crate) mod sessions;
 pub mod share_sessions;
 pub mod subscriptions;
 mod unappended;
@@ -302,13 +302,13 @@ impl<P: NodePlatform> Service<P> {
 
     /// Addresses that clients of the first listener are told.
     #[must_use]
-    pub fn endpoints(&self) -> Arc<Endpoints> {
+    pub(crate) fn endpoints(&self) -> Arc<Endpoints> {
         self.endpoints_of(0)
     }
 
     /// Addresses that clients of a listener are told.
     #[must_use]
-    pub fn endpoints_of(&self, listener: usize) -> Arc<Endpoints> {
+    pub(crate) fn endpoints_of(&self, listener: usize) -> Arc<Endpoints> {
         self.endpoints.borrow().get(listener).cloned().unwrap_or_default()
     }
 }

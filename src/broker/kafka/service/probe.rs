@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_millis(130);
 
 /// Notes when the shard's thread did not run its tasks for a while: one of them held it, or the
 /// host ran something else. The admission of appends follows that.
-pub async fn run(service: &Service<impl NodePlatform>) {
+pub(crate) async fn run(service: &Service<impl NodePlatform>) {
     let context = &service.context;
     while !context.is_stopping() {
         let due = context.host.uptime() + INTERVAL;

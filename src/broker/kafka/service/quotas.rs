@@ -37,7 +37,8 @@ const SELDOM: Tolerance = Tolerance {
     debt_max: Duration::MAX,
 };
 /// What a client is told that changes more partitions than it may.
-pub const TOO_MANY_CHANGES: &str = "The controller mutation quota is exceeded: try again after the throttle time";
+pub(crate) const TOO_MANY_CHANGES: &str =
+    "The controller mutation quota is exceeded: try again after the throttle time";
 
 /// Longest throttle time in a response. The fetches under one quota together return at most what
 /// the quota allows in this time.
@@ -247,7 +248,7 @@ impl ClientQuotas {
 
     /// Returns the throttle time in ms if a fetch comes before the connection's turn. Such a fetch
     /// must return no records.
-    pub fn defer_fetch(&self, service: &Service<impl NodePlatform>) -> Option<i32> {
+    pub(crate) fn defer_fetch(&self, service: &Service<impl NodePlatform>) -> Option<i32> {
         let wait = self.limits.borrow().fetch.as_ref()?.until_turn(now(service));
         // Clients recognize such a response by a throttle time above 0.
         (!wait.is_zero()).then(|| self.pause(service, wait.min(PAUSE_MAX)).max(1))
@@ -256,7 +257,7 @@ impl ClientQuotas {
     /// Bytes that one fetch may return: the connection's share of what the quota allows in the
     /// longest throttle time. With many connections, each gets small and frequent responses.
     #[must_use]
-    pub fn fetch_bytes_max(&self) -> usize {
+    pub(crate) fn fetch_bytes_max(&self) -> usize {
         let most = self.limits.borrow().fetch.as_ref().map(|limit| {
             // One reference is that of `Buckets`.
             let connections = (Arc::strong_count(&limit.bucket) as u32).saturating_sub(1).max(1);
@@ -268,7 +269,7 @@ impl ClientQuotas {
     }
 
     /// Counts produced bytes. Returns the pause that the client is told, ms.
-    pub fn produced(&self, service: &Service<impl NodePlatform>, bytes: usize) -> i32 {
+    pub(crate) fn produced(&self, service: &Service<impl NodePlatform>, bytes: usize) -> i32 {
         self.count(service, self.limits.borrow().produce.as_ref(), bytes as u64, &STEADY)
     }
 
@@ -280,7 +281,7 @@ impl ClientQuotas {
     /// Takes out of a request what would create or delete more partitions than the client may
     /// (KIP-599). A client whose version of the request has no error for that, which is not strict,
     /// is made to pause afterwards instead.
-    pub fn take_excess<T>(
+    pub(crate) fn take_excess<T>(
         &self,
         service: &Service<impl NodePlatform>,
         is_strict: bool,

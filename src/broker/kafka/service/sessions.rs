@@ -41,7 +41,7 @@ pub struct Wanted {
 }
 
 /// Partitions in the order of the fetch.
-pub type Partitions = Rc<Vec<(SessionPartition, Wanted)>>;
+pub(crate) type Partitions = Rc<Vec<(SessionPartition, Wanted)>>;
 
 #[derive(Debug)]
 struct Session {

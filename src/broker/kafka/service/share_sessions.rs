@@ -16,9 +16,9 @@ use thiserror::Error;
 use crate::{hangups::Hangup, kafka::errors::Failure};
 
 /// The epoch of a request that opens a session.
-pub const OPENING: i32 = 0;
+pub(crate) const OPENING: i32 = 0;
 /// The epoch of a request that closes it.
-pub const CLOSING: i32 = -1;
+pub(crate) const CLOSING: i32 = -1;
 
 /// Memory of a session without its ids and partitions.
 const SESSION_BYTES: usize = 256;
@@ -267,13 +267,13 @@ impl ShareSessions {
 
     /// Whether the session of this holder is still open.
     #[must_use]
-    pub fn is_open(&self, key: &SessionKey, holder: Holder) -> bool {
+    pub(crate) fn is_open(&self, key: &SessionKey, holder: Holder) -> bool {
         (self.table().entries.get(key)).is_some_and(|entry| entry.session.holder == holder)
     }
 
     /// Closes the sessions that a connection has opened. The caller releases their locks.
     #[must_use]
-    pub fn close_all(&self, connection: &Arc<Hangup>) -> Vec<(Arc<str>, Holder)> {
+    pub(crate) fn close_all(&self, connection: &Arc<Hangup>) -> Vec<(Arc<str>, Holder)> {
         let table = &mut *self.table();
         let closed = (table.entries).extract_if(.., |_, entry| Arc::ptr_eq(&entry.connection, connection));
         let mut holders = Vec::new();

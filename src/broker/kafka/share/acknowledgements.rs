@@ -20,10 +20,10 @@ use crate::{
 const CONCURRENT_MAX: usize = 256;
 
 /// The result for each partition.
-pub type Confirmations = BTreeMap<PartitionKey, Result<(), Failure>>;
+pub(crate) type Confirmations = BTreeMap<PartitionKey, Result<(), Failure>>;
 
 /// The acknowledgements of each partition, or why they are refused.
-pub struct Acknowledgements {
+pub(crate) struct Acknowledgements {
     by_partition: BTreeMap<PartitionKey, Result<Vec<Acknowledgement>, Failure>>,
     may_renew: bool,
     retry: Retry,
@@ -32,7 +32,7 @@ pub struct Acknowledgements {
 impl Acknowledgements {
     /// An empty set. `may_renew` is the request's `IsRenewAck`.
     #[must_use]
-    pub fn new(may_renew: bool) -> Self {
+    pub(crate) fn new(may_renew: bool) -> Self {
         let by_partition = BTreeMap::new();
         Self {
             by_partition,
@@ -55,7 +55,7 @@ impl Acknowledgements {
     }
 
     /// Adds a batch: its offsets, inclusive, and one type for all or for each.
-    pub fn add(&mut self, key: PartitionKey, first: i64, last: i64, types: &[i8]) {
+    pub(crate) fn add(&mut self, key: PartitionKey, first: i64, last: i64, types: &[i8]) {
         let entry = self.by_partition.entry(key).or_insert(Ok(Vec::new()));
         if let Ok(all) = entry
             && let Err(failure) = parse(all, first, last, types, self.may_renew)
@@ -66,13 +66,13 @@ impl Acknowledgements {
 
     /// Whether the request has none.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_partition.is_empty()
     }
 
     /// Applies the acknowledgements, except in partitions for which `refusal` has an error, and
     /// waits until they are committed.
-    pub async fn confirm(
+    pub(crate) async fn confirm(
         self,
         service: &Rc<Service<impl NodePlatform>>,
         group: &Arc<str>,

@@ -27,7 +27,7 @@ use crate::{
 
 /// Most bytes of a response, beyond its first batch. A fetch holds this much while it visits the
 /// shards.
-pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// A waiting fetch is promised the memory that is not promised to others, divided by this.
 const PROMISE_DIVISOR: u64 = 32;
 /// Longest wait of a fetch whose partitions all have lasting errors. Without a wait, Java's
@@ -35,7 +35,7 @@ const PROMISE_DIVISOR: u64 = 32;
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 
 /// Records or an error, for the partitions that have either.
-pub type Outcomes = BTreeMap<PartitionKey, Result<Delivery, ShareError>>;
+pub(crate) type Outcomes = BTreeMap<PartitionKey, Result<Delivery, ShareError>>;
 
 /// Acquires records of the partitions of `fetch`, on any shards. Returns them with their memory.
 /// `watch` has what the connection's earlier fetches have found.

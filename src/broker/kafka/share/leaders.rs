@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Where clients reach a leader.
-pub struct Address {
+pub(crate) struct Address {
     /// Host name or address.
     pub host: ByteString,
     /// Port.
@@ -26,7 +26,7 @@ pub struct Address {
 }
 
 /// The leaders of one response.
-pub struct Leaders<'a, P: NodePlatform = LinuxQuic> {
+pub(crate) struct Leaders<'a, P: NodePlatform = LinuxQuic> {
     service: &'a Service<P>,
     listener: usize,
     /// Those named so far, by broker id.
@@ -36,7 +36,7 @@ pub struct Leaders<'a, P: NodePlatform = LinuxQuic> {
 impl<'a, P: NodePlatform> Leaders<'a, P> {
     /// For a response to this client.
     #[must_use]
-    pub fn new(service: &'a Service<P>, peer: &Peer) -> Self {
+    pub(crate) fn new(service: &'a Service<P>, peer: &Peer) -> Self {
         Self {
             service,
             listener: peer.listener,
@@ -46,7 +46,11 @@ impl<'a, P: NodePlatform> Leaders<'a, P> {
 
     /// The leader's id and epoch if one of the failures is NOT_LEADER_OR_FOLLOWER and the leader is
     /// known. Otherwise -1 for both, after which clients back off and refresh their metadata.
-    pub fn name<'f>(&mut self, key: PartitionKey, failures: impl IntoIterator<Item = &'f Failure>) -> (i32, i32) {
+    pub(crate) fn name<'f>(
+        &mut self,
+        key: PartitionKey,
+        failures: impl IntoIterator<Item = &'f Failure>,
+    ) -> (i32, i32) {
         let is_elsewhere = (failures.into_iter()).any(|failure| failure.error == ResponseError::NotLeaderOrFollower);
         is_elsewhere.then(|| self.find(key)).flatten().unwrap_or((-1, -1))
     }

@@ -2,9 +2,9 @@
 //! the [`deliveries`] of a fetch, and [`leaders`] for clients that asked the wrong broker. The
 //! share partitions are on the shards that lead them (`crate::share`).
 
-pub mod acknowledgements;
-pub mod deliveries;
-pub mod leaders;
+pub(crate) mod acknowledgements;
+pub(crate) mod deliveries;
+pub(crate) mod leaders;
 pub(crate) mod watch;
 
 use std::{rc::Rc, sync::Arc};
@@ -30,7 +30,7 @@ use crate::{
 ///
 /// # Errors
 /// An id is missing.
-pub fn identify(
+pub(crate) fn identify(
     service: &Service<impl NodePlatform>,
     peer: &Peer,
     group: Option<&ByteString>,
@@ -75,7 +75,7 @@ fn shard_of(view: &View, key: PartitionKey) -> Result<usize, BrokerError> {
 
 /// How long the group's locks last, ms.
 #[must_use]
-pub fn lock_duration_ms(service: &Service<impl NodePlatform>, group: &str) -> i32 {
+pub(crate) fn lock_duration_ms(service: &Service<impl NodePlatform>, group: &str) -> i32 {
     service.context.group_settings(group).share.record_lock_duration_ms
 }
 
@@ -91,7 +91,7 @@ pub(crate) async fn release(service: &Rc<Service<impl NodePlatform>>, group: Arc
 }
 
 /// Ends the sessions of a connection that was closed.
-pub async fn close_sessions(service: &Rc<Service<impl NodePlatform>>, peer: &Peer) {
+pub(crate) async fn close_sessions(service: &Rc<Service<impl NodePlatform>>, peer: &Peer) {
     for (group, holder) in service.clients.share_sessions.close_all(&peer.hangup) {
         release(service, group, holder, Retry::AfterBackoff).await;
     }

@@ -132,7 +132,7 @@ impl QuorumDriver {
     ///
     /// # Errors
     /// [`MetadataError`]; some parts may be committed.
-    pub async fn change_in_parts<H: Host>(
+    pub(crate) async fn change_in_parts<H: Host>(
         &self,
         host: &H,
         decide: impl Fn(&Image) -> Vec<MetadataRecord>,

@@ -53,7 +53,7 @@ impl QuorumLink {
     }
 
     /// The member's process seems to have died: connects again.
-    pub fn restart(&self) {
+    pub(crate) fn restart(&self) {
         self.restarts.set(self.restarts.get() + 1);
         self.wake.wake_all();
     }
@@ -75,7 +75,7 @@ impl QuorumLink {
 
     /// Keeps the link connected while the broker runs and the other node is a member. `open` opens
     /// a stream to it.
-    pub async fn keep_connected<P: Platform>(
+    pub(crate) async fn keep_connected<P: Platform>(
         &self,
         context: &Context<P::Host>,
         quorum: &QuorumDriver,

@@ -149,7 +149,7 @@ impl QuorumDriver {
     }
 
     /// Adds the link to another member. False if there is one already.
-    pub fn add_link(&self, node: NodeId, link: &Rc<QuorumLink>) -> bool {
+    pub(crate) fn add_link(&self, node: NodeId, link: &Rc<QuorumLink>) -> bool {
         let mut links = self.links.borrow_mut();
         let new = !links.contains_key(&node);
         links.entry(node).or_insert_with(|| Rc::clone(link));
@@ -157,7 +157,7 @@ impl QuorumDriver {
     }
 
     /// Ends the links to nodes that are no longer members.
-    pub fn keep_links(&self, stays: impl Fn(NodeId) -> bool) {
+    pub(crate) fn keep_links(&self, stays: impl Fn(NodeId) -> bool) {
         self.links.borrow_mut().retain(|node, link| {
             let stays = stays(*node);
             if !stays {
@@ -171,7 +171,7 @@ impl QuorumDriver {
     ///
     /// # Errors
     /// The Raft library's.
-    pub fn reconcile_voters(&self) -> Result<(), QuorumError> {
+    pub(crate) fn reconcile_voters(&self) -> Result<(), QuorumError> {
         let settled = self.quorum.borrow_mut().reconcile_voters();
         self.wake();
         settled
@@ -201,7 +201,7 @@ impl QuorumDriver {
 
     /// This node.
     #[must_use]
-    pub fn node_id(&self) -> NodeId {
+    pub(crate) fn node_id(&self) -> NodeId {
         self.node_id
     }
 
@@ -214,7 +214,7 @@ impl QuorumDriver {
     /// Whether it is useless to wait for the quorum: it has had no leader for longer than an
     /// election takes, or this member has failed.
     #[must_use]
-    pub fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         self.failed.borrow().is_some() || self.leaderless_for() >= ELECTION_PATIENCE
     }
 
@@ -233,7 +233,7 @@ impl QuorumDriver {
 
     /// How long this node has led the quorum; `None` unless it does.
     #[must_use]
-    pub fn led_for(&self) -> Option<Duration> {
+    pub(crate) fn led_for(&self) -> Option<Duration> {
         self.leads.get().map(|since| self.since(since))
     }
 
@@ -276,7 +276,7 @@ impl QuorumDriver {
 
     /// Notes that another member's process seems to have died. If it stays silent and is the
     /// leader, starts an election.
-    pub async fn suspect<H: Host>(&self, host: &H, node: NodeId) {
+    pub(crate) async fn suspect<H: Host>(&self, host: &H, node: NodeId) {
         self.suspected.borrow_mut().insert(node, self.now());
         host.sleep(SUSPECTED_SILENCE).await;
         if !self.is_suspected(node) || self.quorum.borrow().leader() != Some(node) {
@@ -308,7 +308,7 @@ impl QuorumDriver {
 
     /// Whether a member's process seems to have died, with no message from it since.
     #[must_use]
-    pub fn is_suspected(&self, node: NodeId) -> bool {
+    pub(crate) fn is_suspected(&self, node: NodeId) -> bool {
         let Some(since) = self.suspected.borrow().get(&node).copied() else {
             return false;
         };
@@ -374,21 +374,21 @@ impl QuorumDriver {
     /// Nodes that have sent messages without being members in this node's metadata. They joined
     /// while it was down, and may lead the quorum or want its vote: they must be answered.
     #[must_use]
-    pub fn strangers(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn strangers(&self) -> BTreeSet<NodeId> {
         let mut strangers = self.strangers.borrow_mut();
         strangers.retain(|node| self.with(|q| q.image().member(*node).is_none()));
         strangers.clone()
     }
 
     /// Connects again to a member whose process seems to have died.
-    pub fn reconnect(&self, node: NodeId) {
+    pub(crate) fn reconnect(&self, node: NodeId) {
         if let Some(link) = self.links.borrow().get(&node) {
             link.restart();
         }
     }
 
     /// Notes that another member cannot be reached.
-    pub fn unreachable(&self, node: NodeId) {
+    pub(crate) fn unreachable(&self, node: NodeId) {
         self.quorum.borrow_mut().unreachable(node);
     }
 

@@ -115,7 +115,7 @@ impl QuorumDriver {
 
     /// Waits until this member has applied the entries that its log has now. False if they are not
     /// committed in time.
-    pub async fn apply_log<H: Host>(&self, host: &H) -> bool {
+    pub(crate) async fn apply_log<H: Host>(&self, host: &H) -> bool {
         let (last, began) = (self.with(|q| q.matched(self.node_id)), self.now());
         // Entries that change no metadata wake nobody.
         while Some(self.with(Quorum::applied_index)) < last {

@@ -20,7 +20,7 @@ const SNAPSHOT_MARGIN_BYTES: u64 = 64 << 10;
 impl QuorumDriver {
     /// Advances the Raft clock, unless this node is the only member and idle. Ends when the member
     /// has failed: its heartbeats would keep the others from replacing it.
-    pub async fn run_clock<H: Host>(&self, host: &H, stopping: impl Fn() -> bool) {
+    pub(crate) async fn run_clock<H: Host>(&self, host: &H, stopping: impl Fn() -> bool) {
         while !stopping() && self.failed.borrow().is_none() {
             if self.with(|q| q.is_alone() && q.is_leader() && !q.is_turn_taken()) {
                 host.sleep(Duration::from_millis(500)).await;

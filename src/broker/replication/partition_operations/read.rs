@@ -37,7 +37,7 @@ pub enum Isolation {
 impl Isolation {
     /// The `isolation_level` of a request. An unknown level gets the stricter one.
     #[must_use]
-    pub fn of_level(level: i8) -> Self {
+    pub(crate) fn of_level(level: i8) -> Self {
         if level == 0 { Self::Uncommitted } else { Self::Committed }
     }
 

@@ -76,7 +76,7 @@ impl Waiting {
     }
 
     /// Ends the wait on all shards, and wakes this one.
-    pub fn cancel(&self) {
+    pub(crate) fn cancel(&self) {
         self.together.over.store(true, Ordering::Release);
         self.waker.wake();
     }

@@ -54,7 +54,7 @@ impl<P: Platform> DeadLetters<P> {
     ///
     /// # Panics
     /// At the second time.
-    pub fn validated_by(&self, validator: impl Validator + 'static) {
+    pub(crate) fn validated_by(&self, validator: impl Validator + 'static) {
         let first = self.validator.set(Box::new(validator));
         assert!(first.is_ok(), "there is one validator");
     }

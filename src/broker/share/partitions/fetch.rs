@@ -76,7 +76,7 @@ impl Delivery {
     /// What is left of a response's record limit after this delivery. No record may be delivered
     /// together with suspect records, or their failures would use up its delivery count, too.
     #[must_use]
-    pub fn leaves_of(&self, max_records: usize) -> usize {
+    pub(crate) fn leaves_of(&self, max_records: usize) -> usize {
         match self.acquired.iter().any(|run| run.is_suspect) {
             true => 0,
             false => max_records.saturating_sub(self.count()),
@@ -107,7 +107,7 @@ impl Ticket {
     }
 
     /// Ends the wait. The fetch may already have acquired records, so its result still counts.
-    pub fn cancel(&self) {
+    pub(crate) fn cancel(&self) {
         self.is_cancelled.store(true, Ordering::Release);
         self.waker.wake();
     }

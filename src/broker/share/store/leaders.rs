@@ -91,7 +91,7 @@ impl<P: Platform> Store<P> {
 
     /// The high watermark of each partition, from its leader on any node. `None` if the leader does
     /// not respond.
-    pub async fn end_offsets(&self, partitions: &[PartitionKey]) -> Vec<Option<i64>> {
+    pub(crate) async fn end_offsets(&self, partitions: &[PartitionKey]) -> Vec<Option<i64>> {
         let end_offset = async |key: PartitionKey| {
             let has_leader = |_: &StateError| self.leadership(key).is_some_and(|(has_leader, _)| has_leader);
             let attempt = async || match self.ask_leader(key, &LeaderRequest::EndOffset).await? {

@@ -117,7 +117,7 @@ impl<P: Platform> Store<P> {
     ///
     /// # Panics
     /// At the second time.
-    pub fn on_reset(&self, forget: impl Fn(&str, PartitionKey) + 'static) {
+    pub(crate) fn on_reset(&self, forget: impl Fn(&str, PartitionKey) + 'static) {
         let first = self.forget.set(Box::new(forget));
         assert!(first.is_ok(), "a shard has one cache of share state");
     }

@@ -13,7 +13,7 @@ use super::{
 };
 
 /// Most bytes of one batch after decompression.
-pub const DECOMPRESSED_MAX: usize = 16 << 20;
+pub(crate) const DECOMPRESSED_MAX: usize = 16 << 20;
 /// A size that nearly all batches stay below, since clients send up to 1 MiB by default. A walk
 /// ends after the batch that brings it to this many bytes.
 pub const DECOMPRESSED_USUAL: usize = 2 << 20;

@@ -18,7 +18,7 @@ use super::{
 };
 
 /// Most bytes of the entries of a page, unless it has only one.
-pub const PAGE_BYTES: usize = 1 << 20;
+pub(crate) const PAGE_BYTES: usize = 1 << 20;
 
 /// The direction in which a page is read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,14 +93,14 @@ impl Merge {
 
     /// The lowest rank for which there was no room.
     #[must_use]
-    pub fn cutoff(&self) -> Option<Rank> {
+    pub(crate) fn cutoff(&self) -> Option<Rank> {
         self.cutoff
     }
 
     /// Whether a page that is read backward may still want a record of a partition whose timestamps
     /// are at most `max_timestamp`.
     #[must_use]
-    pub fn may_want(&self, partition: u32, max_timestamp: i64) -> bool {
+    pub(crate) fn may_want(&self, partition: u32, max_timestamp: i64) -> bool {
         let best = Rank(!max_timestamp, !partition, i64::MIN);
         self.cutoff.is_none_or(|cutoff| best < cutoff)
     }
@@ -137,7 +137,7 @@ impl Merge {
     }
 
     /// Leaves out everything from a rank on, such as the cutoff of another node's page.
-    pub fn cut_at(&mut self, rank: Rank) {
+    pub(crate) fn cut_at(&mut self, rank: Rank) {
         self.cutoff = Some(self.cutoff.map_or(rank, |cutoff| cutoff.min(rank)));
         for entry in self.entries.split_off(&rank).into_values() {
             self.bytes -= entry.weight();

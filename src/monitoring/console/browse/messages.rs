@@ -10,7 +10,7 @@ use super::{Start, merge::Rank, record::Record};
 /// Most partitions in one request. Their cursor has up to 60,000 characters, and a URL 65,534.
 pub const PARTITIONS_MAX: usize = 5_000;
 /// Most records in one response.
-pub const RECORDS_MAX: usize = 200;
+pub(crate) const RECORDS_MAX: usize = 200;
 
 /// A request for records of the partitions that one node leads.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -130,7 +130,7 @@ pub struct Entry {
 impl Entry {
     /// About the bytes that it takes in memory.
     #[must_use]
-    pub fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         size_of::<Self>() + self.content.as_ref().map_or_else(String::len, Record::text_bytes)
     }
 }

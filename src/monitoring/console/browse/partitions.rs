@@ -45,7 +45,7 @@ pub struct Outline {
 }
 
 /// The outline of each partition.
-pub async fn outlines(service: Rc<Service>, partitions: Vec<Led>) -> Vec<Result<Outline, BrokerError>> {
+pub(crate) async fn outlines(service: Rc<Service>, partitions: Vec<Led>) -> Vec<Result<Outline, BrokerError>> {
     let replication = &service.replication;
     let (mut outlines, mut work) = (Vec::with_capacity(partitions.len()), 0);
     for led in partitions {
@@ -98,7 +98,7 @@ impl RecordTimes for Unopened {
 ///
 /// # Errors
 /// This node no longer leads the partition in this epoch, or the log cannot be read.
-pub async fn batch_at(service: Rc<Service>, led: Led, time_ms: i64) -> Result<Option<i64>, BrokerError> {
+pub(crate) async fn batch_at(service: Rc<Service>, led: Led, time_ms: i64) -> Result<Option<i64>, BrokerError> {
     let lookup = Lookup::Time(time_ms);
     let found = partition_operations::lookup(
         &service.replication,

@@ -170,7 +170,7 @@ impl Matches {
 
     /// Whether it refuses further items.
     #[must_use]
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.entries.len() >= self.limit || self.bytes >= PAGE_BYTES || self.is_stopped
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, rc::Rc};
 use millrace_broker::tiering::restore::api::Choice;
 use millrace_cluster::{
     controller::topics,
-    metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, rows, tier::Part},
+    metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, tier::Part},
 };
 use millrace_engine::Offset;
 

@@ -23,7 +23,11 @@ const FEW_PARTITIONS: usize = 128;
 
 /// Appends the batches, and waits until they are acknowledged. A slow replica must not keep the
 /// memory of the request, `held`, from the requests of others.
-pub async fn append(service: &Rc<Service<impl NodePlatform>>, mut prepared: Prepared, held: RequestPermit) -> Outcome {
+pub(crate) async fn append(
+    service: &Rc<Service<impl NodePlatform>>,
+    mut prepared: Prepared,
+    held: RequestPermit,
+) -> Outcome {
     let mut held = Some(held);
     let results = Burst::of([&mut prepared]).append(service, || drop(held.take())).await;
     prepared.finish(&mut results.into_iter())

@@ -25,7 +25,7 @@ use millrace_net::kafka::{
     },
 };
 
-pub use self::burst::append;
+pub(crate) use self::burst::append;
 use crate::{
     config::{TimestampType, TopicSettings},
     error::BrokerError,
@@ -57,7 +57,7 @@ use crate::{
 const NAMED_MIN: usize = 100;
 
 /// Response to a request.
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// A response.
     Answer(ProduceResponse),
     /// None, for `acks=0`.
@@ -74,7 +74,7 @@ struct Asked {
 }
 
 /// A request whose batches were checked.
-pub struct Prepared {
+pub(crate) struct Prepared {
     version: i16,
     acks: i16,
     wait: Wait,
@@ -94,7 +94,7 @@ pub struct Prepared {
 
 /// Checks the batches of a request, which came in a frame of `frame_len` bytes. Requests of a
 /// connection are to be prepared in order.
-pub async fn prepare(
+pub(crate) async fn prepare(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     peer: &Peer,
