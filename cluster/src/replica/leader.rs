@@ -164,8 +164,8 @@ pub(super) struct Removals {
 /// order:
 ///
 /// - [`local`](Self::local) when the own log has changed;
-/// - [`connected`](Self::connected) and [`lost`](Self::lost) when the stream to a follower begins
-///   and ends; in between [`next`](Self::next) until it returns `None`, with [`sent`](Self::sent)
+/// - [`lost`](Self::lost) when the stream to a follower ends; while it is open,
+///   [`next`](Self::next) until it returns `None`, with [`sent`](Self::sent)
 ///   after batches, and [`answered`](Self::answered) for each answer;
 /// - [`isr_proposal`](Self::isr_proposal) from time to time; a proposal that it returns ends with
 ///   [`proposal_settled`](Self::proposal_settled) or

@@ -380,9 +380,10 @@ mod tests {
 
     #[test]
     fn the_word_that_earlier_releases_stored_for_backups_is_read() {
+        let broker = set(&[]);
         let auto = |name: &str| name.ends_with("remote.storage.backup").then_some("auto");
-        let _ = set(&[]).topic_with_defaults(auto, |_| None);
-        let _ = set(&[]).topic_with_defaults(|_| None, auto);
+        let _ = broker.topic_with_defaults(auto, |_| None);
+        let _ = broker.topic_with_defaults(|_| None, auto);
     }
 
     #[test]

@@ -566,7 +566,7 @@ fn partitions(
 mod tests {
     use millrace_cluster::{
         access::acl::PatternType,
-        metadata::{Member, NodeId, Registration},
+        metadata::{HELD_NAMES_LEVEL, Member, NodeId, Registration},
         planner::placement::Place,
     };
     use millrace_engine::{Offset, PartitionKey};
