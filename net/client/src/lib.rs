@@ -26,7 +26,7 @@
 //! # Internals
 //!
 //! Each client is a state machine without I/O, so a simulation can run it. The feature `internals` shows
-//! the modules `driver`, which has the machines, `network` and `requests` in this reference. Millrace's
+//! the modules `machines`, `driver`, `network` and `requests` in this reference. Millrace's
 //! tests and commands build on them. Applications need none of them.
 
 #![warn(missing_docs)]
@@ -42,6 +42,8 @@ pub mod driver;
 pub mod error;
 pub mod exactly_once;
 mod isolation;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
+pub mod machines;
 mod metrics;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod network;

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, rc::Rc, time::Duration};
 use millrace_client::{
     ConsumerConfig, Delivery, Error, ProducerConfig, Raw,
     consumer::{Batch, Event, Isolation, Reset, Seek, TopicPartition},
-    driver::{ConsumerMachine, ProducerMachine},
+    machines::{ConsumerMachine, ProducerMachine},
     producer::{Record, Recovery},
 };
 

@@ -55,13 +55,6 @@ use crate::{
     error::Error,
     network::{Machine, Network, Route},
 };
-pub use crate::{
-    consumer::{
-        machine::ConsumerMachine,
-        share::{ledger::FlushId, machine::ShareMachine},
-    },
-    producer::machine::{FlushMark, ProducerMachine},
-};
 
 /// A call that does not wait reads at most this often, so that a busy sender spends about 1 % on it.
 const READ_INTERVAL: Duration = Duration::from_micros(50);

@@ -14,7 +14,7 @@ use super::{Described, Fingerprint, Raw, Value};
 pub trait Encode<T> {
     /// The value of the fingerprint header, if records have one.
     const FINGERPRINT: Option<Fingerprint>;
-    #[doc(hidden)]
+    /// The layout of a derived type, which the producer publishes.
     const DESCRIPTION: Described = None;
 
     /// The encoded length, if it is known without encoding.

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use millrace_client::{
     Config, Consumer, ConsumerConfig, ResponseError, Transport,
     consumer::{Event, Seek, TopicPartition},
-    driver::ConsumerMachine,
+    machines::ConsumerMachine,
     network::{Action, ConnectionId, Machine, Network},
 };
 use millrace_records::writer::BatchWriter;

@@ -122,7 +122,7 @@ fn an_unknown_assignor_and_an_invalid_pattern_are_reported() {
 fn settings_of_the_consumer_protocol_need_it() {
     let config = millrace_client::Config::new("127.0.0.1:1");
     let network = || millrace_client::network::Network::new(&config, std::time::Instant::now(), 0).expect("settings");
-    let machine = |settings| millrace_client::driver::ConsumerMachine::new(network(), settings);
+    let machine = |settings| millrace_client::machines::ConsumerMachine::new(network(), settings);
     let refused = [
         machine(member("g").server_assignor("range")).err(),
         machine(ConsumerConfig::new().protocol(GroupProtocol::Consumer)).err(),

@@ -3,7 +3,7 @@
 use millrace_client::{
     Error,
     consumer::{ConsumeError, ConsumerConfig, Event, Isolation, Reset, Seek},
-    driver::ConsumerMachine,
+    machines::ConsumerMachine,
     network::Network,
 };
 use millrace_records::{Marker, Outcome};

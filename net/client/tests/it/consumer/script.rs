@@ -12,7 +12,7 @@ use millrace_client::{
     Config, Error, Transport,
     assignors::{self, Subscription},
     consumer::{Batch, ConsumerConfig, Event, TopicPartition},
-    driver::ConsumerMachine,
+    machines::ConsumerMachine,
     network::{Action, ConnectionId, Endpoint, Machine, Network},
 };
 use millrace_records::{kafka_batch, writer::BatchWriter};

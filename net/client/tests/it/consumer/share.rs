@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_client::{
     Error, ShareConfig, Value,
     consumer::ConsumeError,
-    driver::ShareMachine,
+    machines::ShareMachine,
     network::Machine,
     share::{Lease, ShareBatch},
     typed::{FINGERPRINT_HEADER, Fingerprint, Readable},

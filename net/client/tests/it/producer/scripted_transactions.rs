@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_client::{
     Error, ProduceError, ProducerConfig, ResponseError as E,
     consumer::{GroupMetadata, Offsets, Position, TopicPartition},
-    driver::ProducerMachine,
+    machines::ProducerMachine,
     network::Machine,
     producer::Recovery,
 };

@@ -9,7 +9,7 @@ use std::{
 use bytes::{Buf, Bytes, BytesMut};
 use millrace_client::{
     Config, Delivery, Error, ProducerConfig, Raw, ResponseError as E, Transport,
-    driver::ProducerMachine,
+    machines::ProducerMachine,
     network::{Action, ConnectionId, Endpoint, Machine, Network},
     producer::Record,
 };
