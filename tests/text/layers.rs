@@ -16,6 +16,7 @@ const BASE: &[&str] = &[
     "config",
     "data_dir",
     "error",
+    "backoff",
     "hangups",
     "host",
     "log_rate_limiter",

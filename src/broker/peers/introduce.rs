@@ -13,7 +13,7 @@ use millrace_net::quic::{FrameReceiver, LinkError};
 use millrace_runtime::net::TcpStream;
 
 use super::{Peers, dial};
-use crate::replication::services::Stream;
+use crate::{backoff::Backoff, replication::services::Stream};
 
 /// Pause before a node is asked again.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -71,7 +71,7 @@ pub(crate) async fn find_cluster(peers: &Rc<Peers>) -> Option<Arrival> {
         let (peers, heard, news) = (Rc::clone(peers), Rc::clone(&heard), Rc::clone(&news));
         let failures = Rc::clone(&failures);
         asking.push(millrace_runtime::spawn(async move {
-            let mut pause = AGAIN;
+            let mut backoff = Backoff::new(AGAIN * 2, AGAIN * 10);
             loop {
                 match ask(&peers, peer).await {
                     Ok(said) => {
@@ -86,7 +86,12 @@ pub(crate) async fn find_cluster(peers: &Rc<Peers>) -> Option<Arrival> {
                 let is_refused = matches!(heard.borrow().get(&peer), Some(Introduction::NotNow { .. }));
                 news.wake_all();
                 // It may wait for an operator, and each refusal is work for the peer.
-                pause = if is_refused { (pause * 2).min(AGAIN * 10) } else { AGAIN };
+                let pause = if is_refused {
+                    backoff.next_pause()
+                } else {
+                    backoff.reset();
+                    AGAIN
+                };
                 peers.context.sleep(pause).await;
             }
         }));

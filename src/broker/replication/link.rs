@@ -39,7 +39,7 @@ use super::{
     streak::Streak,
     throttle,
 };
-use crate::shard::context::Context;
+use crate::{backoff::Backoff, shard::context::Context};
 
 /// Bytes of batches in one frame.
 const FRAME_BYTES: usize = 512 << 10;
@@ -263,7 +263,7 @@ impl<P: Platform> Link<P> {
     async fn run(self: &Rc<Self>, replication: &Rc<Replication<P>>) {
         let context = &replication.context;
         let (follower, shard, _) = self.to;
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         let mut logged = String::new();
         while !context.is_stopping() {
             self.wait_until_needed(replication).await;
@@ -273,7 +273,7 @@ impl<P: Platform> Link<P> {
             let ended = match opened {
                 Ok(stream) => {
                     tracing::debug!(%follower, %shard, "connected to a follower");
-                    pause = RETRY_MIN;
+                    backoff.reset();
                     logged.clear();
                     self.connection.replace(Some(stream.connection));
                     let receiving = self.receive(replication, stream.rx);
@@ -310,8 +310,7 @@ impl<P: Platform> Link<P> {
                         context.host.yield_now().await;
                     }
                 }
-                context.sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+                context.sleep(backoff.next_pause()).await;
             }
         }
     }

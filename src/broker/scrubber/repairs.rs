@@ -11,13 +11,14 @@ use super::{
     count,
 };
 use crate::{
+    backoff::Backoff,
     node::{Node, services::NodePlatform},
     replication::{following, leading},
     shard::topics::{METADATA_KEY, is_internal},
 };
 
-/// Least and greatest pause after a failed repair. The pause doubles in between.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// Pauses after failed repairs.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// The pause after a repair could not write its file.
 const RETRY_WRITE: Duration = Duration::from_secs(60);
 /// How long readers fail on a leader before another replica takes over, if that replica has the
@@ -41,7 +42,7 @@ const REMINDER: Duration = Duration::from_secs(3_600);
 struct Attempts {
     first: Duration,
     next: Duration,
-    pause: Duration,
+    backoff: Backoff,
     next_reread: Duration,
     /// Since then other replicas have had the batches, in a form that does not fit.
     misfit_since: Option<Duration>,
@@ -58,7 +59,7 @@ impl Attempts {
         Self {
             first: now,
             next: now,
-            pause: RETRY.0,
+            backoff: RETRY,
             next_reread: now + FIRST_REREAD,
             misfit_since: None,
             has_given_up: false,
@@ -68,8 +69,7 @@ impl Attempts {
     }
 
     fn back_off(&mut self, now: Duration) {
-        self.next = now + self.pause;
-        self.pause = (self.pause * 2).min(RETRY.1);
+        self.next = now + self.backoff.next_pause();
     }
 
     /// Whether a failure is to be logged now.

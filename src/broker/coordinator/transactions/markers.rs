@@ -17,7 +17,7 @@ use millrace_engine::{
 };
 
 use super::{Ids, Machine, Transactions, pause::Running};
-use crate::replication::partition_operations::append;
+use crate::{backoff::Backoff, replication::partition_operations::append};
 use crate::{
     error::BrokerError,
     replication::{
@@ -30,9 +30,8 @@ use crate::{
 
 /// Markers of one transaction that are in flight together.
 const AT_ONCE: usize = 256;
-/// Pause before markers are sent again. It doubles up to [`PAUSE_MAX`], and a new view ends it.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Pauses before markers are sent again. A new view ends one.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 /// Time after which markers that are still missing are logged.
 const LATE: Duration = Duration::from_secs(30);
 /// Longest wait of a leader for its followers. It is below the timeout of a call.
@@ -99,7 +98,9 @@ impl<P: Platform> Transactions<P> {
 
     async fn complete(&self, ids: &Ids<P>, id: &str, marker: Marker, mut missing: Vec<PartitionKey>) {
         let host = &self.replication.context.host;
-        let (call, began, mut pause) = (Bytes::from(encode(&Mark::from(marker))), host.uptime(), PAUSE_MIN);
+        let call = Bytes::from(encode(&Mark::from(marker)));
+        let began = host.uptime();
+        let mut backoff = PAUSES;
         let mut running = (marker.outcome == Outcome::Commit).then(|| self.pause.running());
         while !ids.is_over() {
             let sent = concurrently(AT_ONCE, missing.iter().map(|key| self.send(*key, call.clone()))).await;
@@ -121,8 +122,7 @@ impl<P: Platform> Transactions<P> {
                 );
             }
             missing = failed.into_iter().map(|(key, _)| key).collect();
-            calls::pause(&self.replication, pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            calls::pause(&self.replication, backoff.next_pause()).await;
         }
     }
 

@@ -10,7 +10,7 @@ use millrace_cluster::{
 use millrace_engine::{StorageError, host::Host};
 
 use super::{QuorumDriver, TICK};
-use crate::error::MetadataError;
+use crate::{backoff::Backoff, error::MetadataError};
 
 /// Time for a change while the quorum has a leader, after which the caller gets an error. Shorter
 /// than the request timeout of clients (30 s).
@@ -72,7 +72,7 @@ impl QuorumDriver {
         let begun = self.now();
         // Proposals without a known result, with their answers: each may still take effect.
         let mut proposed = Vec::new();
-        let mut patience = PROPOSAL_TIMEOUT;
+        let mut patience = Backoff::new(PROPOSAL_TIMEOUT, LEADER_TIMEOUT);
         loop {
             if let Some(answer) = self.take_results(&mut proposed) {
                 pending.ids = Vec::from_iter(proposed.iter().map(|(id, _)| *id));
@@ -109,8 +109,7 @@ impl QuorumDriver {
                 let is_over = is_known || self.with(Quorum::term) != term || self.failed.borrow().is_some();
                 is_over.then_some(())
             });
-            futures_lite::future::or(ended, host.sleep(patience)).await;
-            patience = (patience * 2).min(LEADER_TIMEOUT);
+            futures_lite::future::or(ended, host.sleep(patience.next_pause())).await;
         }
     }
 

@@ -14,6 +14,7 @@ use millrace_net::quic::LinkError;
 
 use super::QuorumDriver;
 use crate::{
+    backoff::Backoff,
     replication::services::{Platform, ReceiveFrames, SendFrames, Stream},
     shard::context::Context,
 };
@@ -82,7 +83,7 @@ impl QuorumLink {
         to: NodeId,
         open: impl AsyncFn() -> Result<Stream<P>, LinkError>,
     ) {
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         let mut told = String::new();
         loop {
             // Connects only when there is something to send.
@@ -93,7 +94,7 @@ impl QuorumLink {
             let error = match open().await {
                 Ok(stream) => {
                     tracing::info!(target: LOG_TARGET, peer = %to, "connected to a member of the metadata quorum");
-                    pause = RETRY_MIN;
+                    backoff.reset();
                     told.clear();
                     self.connected.set(true);
                     let ended = self.carry(stream).await;
@@ -109,8 +110,7 @@ impl QuorumLink {
                 tracing::warn!(target: LOG_TARGET, peer = %to, error, "cannot reach a member of the metadata quorum");
                 told = error;
             }
-            context.host.sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            context.host.sleep(backoff.next_pause()).await;
         }
     }
 

@@ -27,6 +27,7 @@ use millrace_engine::{
 };
 
 use crate::{
+    backoff::Backoff,
     error::{BrokerError, MetadataError},
     replication::{
         Replication,
@@ -42,9 +43,8 @@ const AT_ONCE: usize = 64;
 const CALL_BYTES: usize = 256 << 10;
 /// Bytes of a record without its group's id and its batches, at most.
 const RECORD_BYTES: usize = 128;
-/// Pause before another attempt. It doubles up to [`PAUSE_MAX`], and a new view ends it.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Pauses before further attempts. A new view ends one.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 /// How often a reset or deletion looks up the state epoch. It changes if an attempt has succeeded
 /// whose response was lost.
 const REPLACE_ATTEMPTS: usize = 3;
@@ -80,14 +80,14 @@ pub(super) async fn retry<P: Platform, T, E>(
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
 ) -> Result<T, E> {
     let context = &replication.context;
-    let (until, mut pause) = (context.host.uptime() + patience, PAUSE_MIN);
+    let until = context.host.uptime() + patience;
+    let mut backoff = PAUSES;
     loop {
         match attempt().await {
             Err(error) if is_passing(&error) && context.host.uptime() < until && !context.is_stopping() => {}
             result => return result,
         }
-        calls::pause(replication, pause).await;
-        pause = PAUSE_MAX.min(pause * 2);
+        calls::pause(replication, backoff.next_pause()).await;
     }
 }
 
