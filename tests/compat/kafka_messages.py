@@ -1,4 +1,4 @@
-"""Reads the table of Kafka's messages (`net/protocol/messages.txt`, its notation is described there), writes random
+"""Reads the table of Kafka's messages (`net/wire/generator/messages.txt`, its notation is described there), writes random
 requests and decodes responses."""
 
 import dataclasses
@@ -7,7 +7,7 @@ import re
 import struct
 import types
 
-TABLE = pathlib.Path(__file__).resolve().parents[2] / "net/protocol/messages.txt"
+TABLE = pathlib.Path(__file__).resolve().parents[2] / "net/wire/generator/messages.txt"
 WIDTHS = {"bool": 1, "int8": 1, "int16": 2, "uint16": 2, "int32": 4, "int64": 8, "float64": 8}
 
 

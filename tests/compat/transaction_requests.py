@@ -29,7 +29,7 @@ GROUP, TRANSACTION = 0, 1
 OK = "NONE"
 ERRORS = {0: OK} | {
     int(code): re.sub(r"\B([A-Z])", r"_\1", name).upper()
-    for code, name in re.findall(r"(?m)^ *(-?\d+) (\w+)", (ROOT / "net/protocol/errors.txt").read_text())
+    for code, name in re.findall(r"(?m)^ *(-?\d+) (\w+)", (ROOT / "net/wire/generator/errors.txt").read_text())
 }
 # Errors after which a client looks for the leader or coordinator again, and repeats its request.
 MOVED = {

@@ -3,8 +3,8 @@
 
 use millrace_layout::{Description, LayoutId};
 
-const TEXT: &[u8] = include_bytes!("../../../net/layout/tests/everything.description.json");
-const ARCHIVE: &[u8] = include_bytes!("../../../net/layout/tests/everything.rkyv");
+const TEXT: &[u8] = include_bytes!("../../../net/client/layout/tests/everything.description.json");
+const ARCHIVE: &[u8] = include_bytes!("../../../net/client/layout/tests/everything.rkyv");
 /// A list of itself.
 const RECURSIVE: &str = concat!(
     r#"{"name":"R","version":1,"format":{"pointer_bytes":2,"big_endian":true,"aligned":false},"#,

@@ -54,9 +54,9 @@ pub(crate) fn schemas(data: &[u8]) {
 
 pub(crate) fn schema_seeds() -> Vec<Vec<u8>> {
     let goldens = [
-        include_str!("../../../net/schemas/tests/schemas/golden/avro.txt"),
-        include_str!("../../../net/schemas/tests/schemas/golden/json.txt"),
-        include_str!("../../../net/schemas/tests/schemas/golden/protobuf.txt"),
+        include_str!("../../../src/registry/schemas/tests/schemas/golden/avro.txt"),
+        include_str!("../../../src/registry/schemas/tests/schemas/golden/json.txt"),
+        include_str!("../../../src/registry/schemas/tests/schemas/golden/protobuf.txt"),
     ];
     let mut seeds = Vec::new();
     for (format, cases) in (0..).zip(goldens) {
@@ -101,7 +101,7 @@ pub(crate) fn history(data: &[u8]) {
 }
 
 pub(crate) fn history_seeds() -> Vec<Vec<u8>> {
-    let records = include_str!("../../../net/schemas/tests/schemas/golden/records_21.txt");
+    let records = include_str!("../../../src/registry/schemas/tests/schemas/golden/records_21.txt");
     let requests = [
         "GET\t/schemas?deleted=true&offset=1&limit=2",
         "GET\t/subjects/order/versions/1/changes?since=1",

@@ -121,7 +121,7 @@ struct Tree {
 /// Records and their topic keep these bytes for ever.
 #[test]
 fn a_description_and_its_id_have_the_stored_bytes() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../layout/tests");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("layout/tests");
     let description = of::<Everything>();
     let stored = |name| fs::read(folder.join(name)).expect("a golden file");
     assert_eq!(description.text(), stored("everything.description.json"));

@@ -1,5 +1,5 @@
 // @generated
-//! Which APIs are served, in which versions. Made from `net/protocol/messages.txt`.
+//! Which APIs are served, in which versions. Made from `net/wire/generator/messages.txt`.
 
 /// An API that is served, with its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

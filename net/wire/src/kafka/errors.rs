@@ -1,5 +1,5 @@
 // @generated
-//! Kafka's error codes. Made from `net/protocol/errors.txt`.
+//! Kafka's error codes. Made from `net/wire/generator/errors.txt`.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
 // @generated
-//! AddOffsetsToTxn, versions 0–4. Made from `net/protocol/messages.txt`.
+//! AddOffsetsToTxn, versions 0–4. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! AddPartitionsToTxn, versions 0–3. Made from `net/protocol/messages.txt`.
+//! AddPartitionsToTxn, versions 0–3. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! AdminCommand, versions 0. Made from `net/protocol/extensions.txt`.
+//! AdminCommand, versions 0. Made from `net/wire/generator/extensions.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

@@ -1,5 +1,5 @@
 // @generated
-//! AlterPartitionReassignments, versions 0–1. Made from `net/protocol/messages.txt`.
+//! AlterPartitionReassignments, versions 0–1. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! AlterReplicaLogDirs, versions 1–2. Made from `net/protocol/messages.txt`.
+//! AlterReplicaLogDirs, versions 1–2. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! AlterUserScramCredentials, versions 0. Made from `net/protocol/messages.txt`.
+//! AlterUserScramCredentials, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

@@ -1,5 +1,5 @@
 // @generated
-//! ApiVersions, versions 0–5. Made from `net/protocol/messages.txt`.
+//! ApiVersions, versions 0–5. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

@@ -1,5 +1,5 @@
 // @generated
-//! CreateAcls, versions 1–3. Made from `net/protocol/messages.txt`.
+//! CreateAcls, versions 1–3. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! CreateDelegationToken, versions 1–3. Made from `net/protocol/messages.txt`.
+//! CreateDelegationToken, versions 1–3. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

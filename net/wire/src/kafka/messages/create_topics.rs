@@ -1,5 +1,5 @@
 // @generated
-//! CreateTopics, versions 2–7. Made from `net/protocol/messages.txt`.
+//! CreateTopics, versions 2–7. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

@@ -1,5 +1,5 @@
 // @generated
-//! DeleteAcls, versions 1–3. Made from `net/protocol/messages.txt`.
+//! DeleteAcls, versions 1–3. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

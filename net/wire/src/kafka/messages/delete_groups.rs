@@ -1,5 +1,5 @@
 // @generated
-//! DeleteGroups, versions 0–3. Made from `net/protocol/messages.txt`.
+//! DeleteGroups, versions 0–3. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! DeleteShareGroupOffsets, versions 0. Made from `net/protocol/messages.txt`.
+//! DeleteShareGroupOffsets, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

@@ -1,5 +1,5 @@
 // @generated
-//! DeleteTopics, versions 1–6. Made from `net/protocol/messages.txt`.
+//! DeleteTopics, versions 1–6. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

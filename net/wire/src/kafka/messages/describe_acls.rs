@@ -1,5 +1,5 @@
 // @generated
-//! DescribeAcls, versions 1–3. Made from `net/protocol/messages.txt`.
+//! DescribeAcls, versions 1–3. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

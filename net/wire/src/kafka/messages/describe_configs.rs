@@ -1,5 +1,5 @@
 // @generated
-//! DescribeConfigs, versions 1–4. Made from `net/protocol/messages.txt`.
+//! DescribeConfigs, versions 1–4. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

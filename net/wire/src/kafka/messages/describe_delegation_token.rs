@@ -1,5 +1,5 @@
 // @generated
-//! DescribeDelegationToken, versions 1–3. Made from `net/protocol/messages.txt`.
+//! DescribeDelegationToken, versions 1–3. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

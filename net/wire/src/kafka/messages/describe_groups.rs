@@ -1,5 +1,5 @@
 // @generated
-//! DescribeGroups, versions 0–6. Made from `net/protocol/messages.txt`.
+//! DescribeGroups, versions 0–6. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

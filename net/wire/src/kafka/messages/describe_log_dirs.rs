@@ -1,5 +1,5 @@
 // @generated
-//! DescribeLogDirs, versions 1–5. Made from `net/protocol/messages.txt`.
+//! DescribeLogDirs, versions 1–5. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! DescribeProducers, versions 0. Made from `net/protocol/messages.txt`.
+//! DescribeProducers, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

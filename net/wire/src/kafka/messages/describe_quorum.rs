@@ -1,5 +1,5 @@
 // @generated
-//! DescribeQuorum, versions 0–2. Made from `net/protocol/messages.txt`.
+//! DescribeQuorum, versions 0–2. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

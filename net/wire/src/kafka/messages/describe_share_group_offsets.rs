@@ -1,5 +1,5 @@
 // @generated
-//! DescribeShareGroupOffsets, versions 0–1. Made from `net/protocol/messages.txt`.
+//! DescribeShareGroupOffsets, versions 0–1. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

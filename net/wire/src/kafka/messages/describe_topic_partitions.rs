@@ -1,5 +1,5 @@
 // @generated
-//! DescribeTopicPartitions, versions 0. Made from `net/protocol/messages.txt`.
+//! DescribeTopicPartitions, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

@@ -1,5 +1,5 @@
 // @generated
-//! DescribeTransactions, versions 0. Made from `net/protocol/messages.txt`.
+//! DescribeTransactions, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! DescribeUserScramCredentials, versions 0. Made from `net/protocol/messages.txt`.
+//! DescribeUserScramCredentials, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! ElectLeaders, versions 0–2. Made from `net/protocol/messages.txt`.
+//! ElectLeaders, versions 0–2. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! EndTxn, versions 0–5. Made from `net/protocol/messages.txt`.
+//! EndTxn, versions 0–5. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! Fetch, versions 4–18. Made from `net/protocol/messages.txt`.
+//! Fetch, versions 4–18. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

@@ -1,5 +1,5 @@
 // @generated
-//! FindCoordinator, versions 0–6. Made from `net/protocol/messages.txt`.
+//! FindCoordinator, versions 0–6. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

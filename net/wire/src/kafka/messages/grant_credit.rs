@@ -1,5 +1,5 @@
 // @generated
-//! GrantCredit, versions 0. Made from `net/protocol/extensions.txt`.
+//! GrantCredit, versions 0. Made from `net/wire/generator/extensions.txt`.
 
 use super::ApiRequest;
 use crate::kafka::{

@@ -1,5 +1,5 @@
 // @generated
-//! Heartbeat, versions 0–4. Made from `net/protocol/messages.txt`.
+//! Heartbeat, versions 0–4. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! InitProducerId, versions 0–5. Made from `net/protocol/messages.txt`.
+//! InitProducerId, versions 0–5. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

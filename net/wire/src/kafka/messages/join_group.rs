@@ -1,5 +1,5 @@
 // @generated
-//! JoinGroup, versions 0–9. Made from `net/protocol/messages.txt`.
+//! JoinGroup, versions 0–9. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

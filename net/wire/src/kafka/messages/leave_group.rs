@@ -1,5 +1,5 @@
 // @generated
-//! LeaveGroup, versions 0–5. Made from `net/protocol/messages.txt`.
+//! LeaveGroup, versions 0–5. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! ListGroups, versions 0–5. Made from `net/protocol/messages.txt`.
+//! ListGroups, versions 0–5. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! ListOffsets, versions 1–11. Made from `net/protocol/messages.txt`.
+//! ListOffsets, versions 1–11. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

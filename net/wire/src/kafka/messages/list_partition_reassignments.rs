@@ -1,5 +1,5 @@
 // @generated
-//! ListPartitionReassignments, versions 0. Made from `net/protocol/messages.txt`.
+//! ListPartitionReassignments, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

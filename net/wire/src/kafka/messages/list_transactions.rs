@@ -1,5 +1,5 @@
 // @generated
-//! ListTransactions, versions 0–2. Made from `net/protocol/messages.txt`.
+//! ListTransactions, versions 0–2. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! Metadata, versions 0–13. Made from `net/protocol/messages.txt`.
+//! Metadata, versions 0–13. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

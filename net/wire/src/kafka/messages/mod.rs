@@ -1,5 +1,5 @@
 // @generated
-//! Requests and responses of the APIs served. Made from `net/protocol/messages.txt`.
+//! Requests and responses of the APIs served. Made from `net/wire/generator/messages.txt`.
 
 #![allow(
     missing_docs,

@@ -1,5 +1,5 @@
 // @generated
-//! OffsetCommit, versions 2–10. Made from `net/protocol/messages.txt`.
+//! OffsetCommit, versions 2–10. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

@@ -1,5 +1,5 @@
 // @generated
-//! OffsetDelete, versions 0. Made from `net/protocol/messages.txt`.
+//! OffsetDelete, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! OffsetFetch, versions 1–10. Made from `net/protocol/messages.txt`.
+//! OffsetFetch, versions 1–10. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

@@ -1,5 +1,5 @@
 // @generated
-//! OffsetForLeaderEpoch, versions 2–4. Made from `net/protocol/messages.txt`.
+//! OffsetForLeaderEpoch, versions 2–4. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! Produce, versions 3–13. Made from `net/protocol/messages.txt`.
+//! Produce, versions 3–13. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

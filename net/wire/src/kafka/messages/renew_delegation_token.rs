@@ -1,5 +1,5 @@
 // @generated
-//! RenewDelegationToken, versions 1–2. Made from `net/protocol/messages.txt`.
+//! RenewDelegationToken, versions 1–2. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
 // @generated
-//! SaslAuthenticate, versions 0–2. Made from `net/protocol/messages.txt`.
+//! SaslAuthenticate, versions 0–2. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

@@ -1,5 +1,5 @@
 // @generated
-//! ShareAcknowledge, versions 1–2. Made from `net/protocol/messages.txt`.
+//! ShareAcknowledge, versions 1–2. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

@@ -1,5 +1,5 @@
 // @generated
-//! ShareFetch, versions 1–2. Made from `net/protocol/messages.txt`.
+//! ShareFetch, versions 1–2. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

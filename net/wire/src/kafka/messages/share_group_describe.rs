@@ -1,5 +1,5 @@
 // @generated
-//! ShareGroupDescribe, versions 1. Made from `net/protocol/messages.txt`.
+//! ShareGroupDescribe, versions 1. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

@@ -1,5 +1,5 @@
 // @generated
-//! StreamsGroupHeartbeat, versions 0–1. Made from `net/protocol/messages.txt`.
+//! StreamsGroupHeartbeat, versions 0–1. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

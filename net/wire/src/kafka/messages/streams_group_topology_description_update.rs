@@ -1,5 +1,5 @@
 // @generated
-//! StreamsGroupTopologyDescriptionUpdate, versions 0. Made from `net/protocol/messages.txt`.
+//! StreamsGroupTopologyDescriptionUpdate, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! Subscribe, versions 18. Made from `net/protocol/extensions.txt`.
+//! Subscribe, versions 18. Made from `net/wire/generator/extensions.txt`.
 
 use bytestring::ByteString;
 

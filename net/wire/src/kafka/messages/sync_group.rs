@@ -1,5 +1,5 @@
 // @generated
-//! SyncGroup, versions 0–5. Made from `net/protocol/messages.txt`.
+//! SyncGroup, versions 0–5. Made from `net/wire/generator/messages.txt`.
 
 use bytes::Bytes;
 use bytestring::ByteString;

@@ -1,5 +1,5 @@
 // @generated
-//! TxnOffsetCommit, versions 0–6. Made from `net/protocol/messages.txt`.
+//! TxnOffsetCommit, versions 0–6. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 use uuid::Uuid;

@@ -1,5 +1,5 @@
 // @generated
-//! UnregisterBroker, versions 0. Made from `net/protocol/messages.txt`.
+//! UnregisterBroker, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! UnregisterController, versions 0. Made from `net/protocol/messages.txt`.
+//! UnregisterController, versions 0. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

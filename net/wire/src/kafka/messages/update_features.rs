@@ -1,5 +1,5 @@
 // @generated
-//! UpdateFeatures, versions 0–2. Made from `net/protocol/messages.txt`.
+//! UpdateFeatures, versions 0–2. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 // @generated
-//! WriteTxnMarkers, versions 1–2. Made from `net/protocol/messages.txt`.
+//! WriteTxnMarkers, versions 1–2. Made from `net/wire/generator/messages.txt`.
 
 use bytestring::ByteString;
 

@@ -1,5 +1,5 @@
 //! Makes the Kafka messages of `millrace-net`, and what else follows from the table of definitions.
-//! Run `cargo run -p millrace-protocol` after a change to `net/protocol/*.txt`.
+//! Run `cargo run -p millrace-protocol` after a change to `net/wire/generator/*.txt`.
 
 mod lists;
 mod rust;
@@ -21,7 +21,10 @@ const EXTENSIONS: &str = include_str!("../extensions.txt");
 const ERRORS: &str = include_str!("../errors.txt");
 
 /// Where COMPAT.md's table begins and ends.
-const TABLE: [&str; 2] = ["<!-- Made from net/protocol/messages.txt. -->\n\n", "\n<!-- End. -->\n"];
+const TABLE: [&str; 2] = [
+    "<!-- Made from net/wire/generator/messages.txt. -->\n\n",
+    "\n<!-- End. -->\n",
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = root();
@@ -37,7 +40,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
 /// All files by their paths in the repository.
@@ -132,7 +135,7 @@ fn errors() -> Result<String, Box<dyn std::error::Error>> {
         writeln!(arms, "{code} => Self::{name},")?;
     }
     Ok(format!(
-        "// @generated\n//! Kafka's error codes. Made from `net/protocol/errors.txt`.\n\nuse std::fmt;\n\n\
+        "// @generated\n//! Kafka's error codes. Made from `net/wire/generator/errors.txt`.\n\nuse std::fmt;\n\n\
          /// An error by its name in Kafka's protocol guide.\n#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]\n\
          #[allow(missing_docs, reason = \"Kafka's protocol guide says what they mean\")]\npub enum ResponseError {{\n\
          {variants}}}\n\nimpl ResponseError {{\n/// The number in a response.\n#[must_use]\n\

@@ -276,7 +276,7 @@ pub(crate) fn module(api: &Api, served: Versions, table: &str) -> Result<String,
         }
     };
     Ok(format!(
-        "// @generated\n//! {name}, versions {served}. Made from `net/protocol/{table}`.\n\n{}{}{}\n\
+        "// @generated\n//! {name}, versions {served}. Made from `net/wire/generator/{table}`.\n\n{}{}{}\n\
          use super::{{ApiRequest{borrowed}}};\n\
          use crate::kafka::{{apis::Api, wire::{{ReadError, Reader, Wire, WriteError, Writer, {}}}}};\n\n\
          impl ApiRequest for {request} {{ const KEY: Api = Api::{name}; type Response = {response}; }}\n{body}",

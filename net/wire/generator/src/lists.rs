@@ -18,7 +18,7 @@ fn each(rows: &[Row<'_>], line: impl Fn(&str) -> String) -> String {
 /// `apis.rs`, from Kafka's APIs and Millrace's own.
 pub(crate) fn apis(kafka: &[Row<'_>], own: &[Row<'_>]) -> Result<String, fmt::Error> {
     let mut out = String::from(
-        "// @generated\n//! Which APIs are served, in which versions. Made from `net/protocol/messages.txt`.\n\n",
+        "// @generated\n//! Which APIs are served, in which versions. Made from `net/wire/generator/messages.txt`.\n\n",
     );
     writeln!(
         out,
@@ -79,7 +79,7 @@ pub(crate) fn messages(served: &[Row<'_>]) -> Result<String, fmt::Error> {
         format!("pub use {}::{{{name}Request, {name}Response}};", snake(name))
     });
     let mut out = format!(
-        "// @generated\n//! Requests and responses of the APIs served. Made from `net/protocol/messages.txt`.\n\n\
+        "// @generated\n//! Requests and responses of the APIs served. Made from `net/wire/generator/messages.txt`.\n\n\
          #![allow(missing_docs, reason = \"Kafka's protocol guide explains fields; docs name their versions\")]\n\n\
          {modules}\n{exports}\n\
          use super::{{apis::Api, wire::{{ReadError, Reader, Wire}}}};\n\n\
