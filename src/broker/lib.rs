@@ -2,14 +2,15 @@
 //! API.
 //!
 //! Layers, each of which knows only those before it: [`shard`] is what all know of the shard they
-//! run on; [`replication`] appends to partitions, reads them and replicates them; [`compaction`]
-//! cleans their logs; [`peers`] connects nodes; [`share`] hands out records to share groups;
-//! [`coordinator`] runs groups, transactions and share state; [`node`] runs the metadata quorum and the
-//! controller; [`registry_topic`] is the log of the schema registry; [`scrubber`] finds and repairs
-//! damaged segments; [`tiering`] writes to the object store; [`mirror`] copies other clusters; [`kafka`]
-//! serves the protocol; [`server`] starts and stops all of it.
+//! run on; [`replication`] keeps replicas in step; [`partitions`] appends to them and reads them;
+//! [`compaction`] cleans their logs; [`peers`] connects nodes; [`share`] hands out records to share
+//! groups; [`coordinator`] runs groups, transactions and share state; [`node`] runs the metadata
+//! quorum and the controller; [`registry_topic`] is the log of the schema registry; [`scrubber`]
+//! finds and repairs damaged segments; [`tiering`] writes to the object store, and its `store` and
+//! `reads` are lower layers; [`mirror`] copies other clusters; [`kafka`] serves the protocol;
+//! [`server`] starts and stops all of it.
 //!
-//! Below them, [`router`] carries work between shards, [`config`] is the one registry of settings,
+//! Below them, [`router`] carries work between shards, [`config`] is the one table of settings,
 //! [`host`] looks at the machine and [`data_dir`] at the data folder. [`commands`] is how
 //! administrative commands travel.
 //!
@@ -30,10 +31,10 @@ mod log_targets;
 pub mod logging;
 pub mod mirror;
 pub mod node;
+pub mod partitions;
 pub mod peers;
 pub mod random;
 pub mod registry_topic;
-pub mod remote;
 pub mod replication;
 pub mod router;
 pub mod schema_registry;
@@ -41,7 +42,6 @@ mod scrubber;
 pub mod server;
 pub mod shard;
 pub mod share;
-pub mod store;
 pub mod tiering;
 
 pub use millrace_net::address;

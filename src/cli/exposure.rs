@@ -8,7 +8,7 @@ use std::{
 use millrace_broker::{
     config::{AdminProtocol, AuthorizerClass, BrokerSettings, SecurityProtocol, SslClientAuth, StaticSettings},
     host::{
-        container,
+        cgroup,
         doctor::{Finding, Level, finding},
         sizing::Sizing,
     },
@@ -39,7 +39,7 @@ pub fn find_unusable(settings: &StaticSettings) -> Vec<Finding> {
         let reason = usable.err()?;
         Some(finding("clients", Level::Fatal, format!("{name}: {reason}")))
     });
-    let shards = Sizing::of(settings, container::memory(Path::new("/")).as_ref()).shards;
+    let shards = Sizing::of(settings, cgroup::memory(Path::new("/")).as_ref()).shards;
     let overlap = core_ports::check(settings, shards).err();
     (unusable.chain(overlap.map(|error| finding("clients", Level::Fatal, error.to_string())))).collect()
 }

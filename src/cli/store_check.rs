@@ -8,8 +8,10 @@ use millrace_broker::{
     config::{StaticSettings, object_store::URL},
     data_dir::identity,
     host::doctor::{Finding, Level, finding},
-    remote::names,
-    store::{ObjectStore, Store, StoreError},
+    tiering::{
+        reads::names,
+        store::{ObjectStore, Store, StoreError},
+    },
 };
 
 use crate::systemd_unit;

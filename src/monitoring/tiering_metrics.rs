@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_broker::{
-    remote::Counters,
-    tiering::{PartitionStats, Stats},
-};
+use millrace_broker::tiering::{PartitionStats, Stats, reads::Counters};
 use millrace_cluster::metadata::Image;
 use prometheus_client::registry::Unit;
 

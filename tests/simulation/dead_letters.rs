@@ -5,10 +5,8 @@ use std::{cell::RefCell, rc::Rc};
 
 use bytes::Bytes;
 use millrace_broker::{
-    replication::{
-        calls::{self, CallKind},
-        partition_operations::{Append, Wait},
-    },
+    partitions::{Append, Wait},
+    replication::calls::{self, CallKind},
     share::dead_letters::{AlreadyKept, Sent},
 };
 use millrace_cluster::{

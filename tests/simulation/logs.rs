@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_broker::{
     error::BrokerError,
-    replication::partition_operations::{
+    partitions::{
         Acked, Append, AppendRequest, Wait,
         append::{Origin, append_each},
     },

@@ -23,7 +23,7 @@ use millrace_broker::{
         services::{Connector, ReceiveFrames, Stream},
     },
     server::{ServeError, assemble::Transport},
-    store::ObjectStore,
+    tiering::store::ObjectStore,
 };
 use millrace_client::{
     Config, Error,

@@ -31,8 +31,9 @@ const BASE: &[&str] = &[
 /// may use all.
 const LAYERS: &[&str] = &[
     "shard",
-    "remote",
+    "reads",
     "replication",
+    "partitions",
     "compaction",
     "peers",
     "share",
@@ -75,6 +76,14 @@ const SOURCES: &[&str] = &["src", "engine", "net", "cluster", "bench"];
 
 /// A module or an item, by the names that lead to it from the root of its crate.
 type Names<'a> = Vec<&'a str>;
+
+/// The store and the reads from it are in `tiering/`, but are layers of their own, below the rest of it.
+fn unnested(mut path: Names<'_>) -> Names<'_> {
+    if let ["tiering", "store" | "reads", ..] = path[..] {
+        path.remove(0);
+    }
+    path
+}
 
 /// Layer of a module: 0 for the base.
 fn layer(module: &str) -> usize {
@@ -149,7 +158,7 @@ fn read_tree<'a>(rest: &mut &[&'a str], mut path: Names<'a>, found: &mut Vec<Nam
             None => break,
         }
     }
-    found.push(path);
+    found.push(unnested(path));
 }
 
 /// Everything of its own crate that the code of a module names by a path.
@@ -196,7 +205,7 @@ fn upward(file: &str, code: &str) -> Vec<String> {
     let module = module_of(file);
     let used = paths(&module, code);
     let used: BTreeSet<&str> = used.iter().filter_map(|path| path.first().copied()).collect();
-    let own = module.first().copied().unwrap_or("");
+    let own = unnested(module).first().copied().unwrap_or("");
     let may_use = |module: &str| {
         let (own, module) = (layer(own), layer(module));
         module < own || own == 0 && module == 0 || own > LAYERS.len()
@@ -247,7 +256,7 @@ fn cycles(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Vec<String> {
     for (file, code) in files {
         let module = module_of(file.as_ref());
         if !module.contains(&"tests") {
-            used.insert(module.clone(), paths(&module, without_tests(code.as_ref())));
+            used.insert(unnested(module.clone()), paths(&module, without_tests(code.as_ref())));
         }
     }
     // From an entry to its neighbours, each with one import as an example. The entry of a folder's
@@ -353,7 +362,9 @@ fn no_layer_uses_one_above_it() {
 fn the_layers_take_time_tasks_and_files_from_their_host() {
     let files = read_crate(&repository().join(BROKER));
     let is_simulated = |file: &str| {
-        let is_in_layer = module_of(file).first().is_some_and(|module| LAYERS.contains(module));
+        let is_in_layer = unnested(module_of(file))
+            .first()
+            .is_some_and(|module| LAYERS.contains(module));
         is_in_layer && !LINUX_ONLY.iter().any(|path| file.starts_with(path))
     };
     let mut wrong = Vec::new();

@@ -12,9 +12,9 @@ use millrace_cluster::{
 
 use super::{
     kafka_names::{Meaning, meaning},
-    registry::{Scope, find_broker_setting, find_group_setting, find_topic_setting},
     static_settings::StaticSettings,
     suggestions,
+    tables::{Scope, find_broker_setting, find_group_setting, find_topic_setting},
     tiering::DEFAULT_BACKUP,
     tiering_rules,
 };

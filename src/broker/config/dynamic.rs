@@ -12,7 +12,7 @@ use millrace_cluster::{
 };
 
 use super::{
-    choices::CommitQuorum, registry::find_topic_setting, static_settings::StaticSettings, topic_entries::TopicSettings,
+    choices::CommitQuorum, static_settings::StaticSettings, tables::find_topic_setting, topic_entries::TopicSettings,
 };
 
 /// The value of a broker setting in the metadata: that of `node`, or else that of all brokers.
@@ -46,7 +46,7 @@ impl StaticSettings {
 
     /// The text of one of those; `None` if topics have no such setting.
     pub(crate) fn topic_default_on<'a>(&'a self, image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
-        let entry = super::registry::topic_settings().find(|entry| entry.name == name)?;
+        let entry = super::tables::topic_settings().find(|entry| entry.name == name)?;
         Some(self.topic_default(entry.name, |name| self.in_cluster(image, node, name)))
     }
 }

@@ -14,7 +14,7 @@ use super::{
         ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth, TlsVersion,
     },
     cpu_list::CpuList,
-    registry::{Entry, Scope, define_broker_settings, is_dynamic, settings_struct},
+    tables::{Entry, Scope, define_broker_settings, is_dynamic, settings_struct},
     value::{ByteSize, Decimal, Kind::*},
 };
 

@@ -8,7 +8,7 @@ use millrace_net::{
 };
 use toml::de::{DeTable, DeValue};
 
-use super::{errors::ConfigError, kafka_names::of_listener, registry::find_broker_setting, value::Kind};
+use super::{errors::ConfigError, kafka_names::of_listener, tables::find_broker_setting, value::Kind};
 
 /// What to do about two names of which TOML takes one only.
 const NAME_HINT: &str = "Remove the line if the setting is there twice. If the name continues that of another \

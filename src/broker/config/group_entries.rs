@@ -4,7 +4,7 @@ use millrace_cluster::{controller::topics::check_name, group::settings::OffsetRe
 
 use super::{
     entries::INT,
-    registry::{Entry, Scope, optional},
+    tables::{Entry, Scope, optional},
     value::Kind::{Bool, Int, List, Long, OneOf, Text},
 };
 

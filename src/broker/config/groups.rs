@@ -18,8 +18,8 @@ use super::{
     choices::{GroupAssignor, GroupMigration},
     dynamic::dynamic_value,
     group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, OFFSET_RESET, STANDBYS, STANDBYS_MAX, bounds_of},
-    registry::{Entry, Scope, find_group_setting},
     static_settings::StaticSettings,
+    tables::{Entry, Scope, find_group_setting},
     value::{self, Value},
 };
 
@@ -221,7 +221,7 @@ pub(super) fn invalid_defaults(given: &StaticSettings) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Sources, registry::group_settings};
+    use crate::config::{Sources, tables::group_settings};
 
     type Pairs<'a> = &'a [(&'a str, &'a str)];
 

@@ -4,8 +4,9 @@
 use std::net::IpAddr;
 
 use super::{
-    registry::{find_broker_setting, find_group_setting},
-    restrictions, units,
+    restrictions,
+    tables::{find_broker_setting, find_group_setting},
+    units,
 };
 use crate::address;
 

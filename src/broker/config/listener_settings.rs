@@ -9,8 +9,8 @@ use super::{
     kafka_names::{Meaning, elements, meaning, of_listener},
     kerberos,
     listeners::{self, Addresses},
-    registry::find_broker_setting,
     sources::{Given, check},
+    tables::find_broker_setting,
     users::ListenerUsers,
 };
 

@@ -13,7 +13,7 @@
 //! change while the broker runs. `dynamic.rs` applies those changes. `restrictions.rs` has the values
 //! that must not be ignored, and `tls.rs` makes stores of the `ssl.…` settings. [`units`] reads and
 //! prints times and sizes, and `cpu_list.rs` reads lists of CPUs. What clients need too is in
-//! [`millrace_net::settings`]. `image/` has what only the container image reads, and `image_tasks.rs`
+//! [`millrace_net::settings`]. `container/` has what only the container image reads, and `container_tasks.rs`
 //! what follows from that for the start. `kerberos.rs` has what a listener with GSSAPI needs, and
 //! `users.rs` a listener's own users. `retired.rs` has the names of settings that no longer exist.
 //!
@@ -22,6 +22,8 @@
 
 mod alterable;
 mod choices;
+mod container;
+pub(crate) mod container_tasks;
 mod cpu_list;
 mod dynamic;
 mod entries;
@@ -29,20 +31,18 @@ mod errors;
 mod files;
 mod group_entries;
 mod groups;
-mod image;
-pub(crate) mod image_tasks;
 mod kafka_names;
 mod kerberos;
 mod listener_settings;
 mod listeners;
 pub mod object_store;
 mod reference;
-pub mod registry;
 pub(crate) mod restrictions;
 mod retired;
 mod sources;
 mod static_settings;
 mod suggestions;
+pub mod tables;
 mod tiering;
 mod tiering_rules;
 mod tls;
@@ -59,13 +59,13 @@ pub use choices::{
     LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,
     SslClientAuth, TimestampType, TlsVersion,
 };
+pub use container::Surroundings;
 pub(crate) use cpu_list::SHARD_CPUS;
 pub(crate) use dynamic::dynamic_value;
 pub use entries::{BrokerSettings, MEMORY_MIN};
 pub use errors::{ConfigError, Origin};
 pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 pub use groups::GroupSources;
-pub use image::Surroundings;
 pub(crate) use kerberos::KerberosSettings;
 pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_json, as_toml, for_terminal};

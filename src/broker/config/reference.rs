@@ -10,7 +10,7 @@ use super::{
     alterable::CLUSTER_WIDE,
     group_entries::bounds_of,
     kafka_names,
-    registry::{Entry, Scope, broker_settings, group_settings, topic_settings},
+    tables::{Entry, Scope, broker_settings, group_settings, topic_settings},
     value::{ByteSize, Kind, Unit},
 };
 

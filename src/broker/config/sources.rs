@@ -13,10 +13,10 @@ use super::{
     listener_settings::{ADVERTISED, LISTENERS, check_names, jaas_of, read_listeners, settings_of},
     listeners::Addresses,
     object_store::URL,
-    registry::{Entry, find_broker_setting},
     retired,
     static_settings::{MECHANISMS, StaticSettings},
     suggestions,
+    tables::{Entry, find_broker_setting},
     tiering::DEFAULT_BACKUP,
     users::ListenerUsers,
 };
@@ -523,7 +523,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::{choices::SslClientAuth, registry::broker_settings};
+    use crate::config::{choices::SslClientAuth, tables::broker_settings};
 
     /// Settings given in a file, in the environment and on the command line.
     type Layers<'a> = [&'a [(&'a str, &'a str)]; 3];

@@ -7,10 +7,10 @@ use millrace_runtime::IoDriver;
 
 use super::{
     choices::{AdminProtocol, SaslMechanism, SecurityProtocol, SslClientAuth},
+    container_tasks::ContainerTasks,
     entries::BrokerSettings,
-    image_tasks::ImageTasks,
     kerberos::{self, KerberosSettings},
-    registry::{Entry, Scope, find_broker_setting, find_topic_setting},
+    tables::{Entry, Scope, find_broker_setting, find_topic_setting},
     topic_entries::TopicSettings,
     users::ListenerUsers,
 };
@@ -38,7 +38,7 @@ pub struct StaticSettings {
     users: BTreeMap<usize, Arc<ListenerUsers>>,
     /// `None` outside the container image.
     pub(crate) image: Option<ImageUse>,
-    pub(crate) image_tasks: ImageTasks,
+    pub(crate) container_tasks: ContainerTasks,
     /// The value of `zookeeper.connect`, if it has only loopback addresses and `peers` is empty.
     pub(crate) local_zookeeper: Option<String>,
 }
@@ -324,7 +324,7 @@ mod tests {
     use super::*;
     use crate::config::{
         choices::{CleanupPolicy, CompressionType},
-        registry::{broker_settings, topic_settings},
+        tables::{broker_settings, topic_settings},
         value::{ByteSize, Kind},
     };
 

@@ -2,7 +2,7 @@
 
 use super::{
     kafka_names::{ALIASES, IGNORED, LISTENERS},
-    registry::{Scope, broker_settings, find_topic_setting, group_settings, topic_settings},
+    tables::{Scope, broker_settings, find_topic_setting, group_settings, topic_settings},
 };
 
 /// A broker setting, or one of Kafka's, with a name similar to this unknown one.

@@ -7,7 +7,7 @@ use super::{
     choices::{CleanupPolicy, CommitQuorum, CompressionType, Durability, TimestampType},
     dynamic::ChosenRetentions,
     entries::{INT, MAX},
-    registry::{Entry, Scope, define_topic_settings, optional, settings_struct},
+    tables::{Entry, Scope, define_topic_settings, optional, settings_struct},
     value::{ByteSize, Decimal, Kind::*},
 };
 

@@ -212,7 +212,7 @@ mod tests {
     use std::fs;
 
     use super::{super::sizing::Sizing, *};
-    use crate::{config::Sources, host::container::Limit};
+    use crate::{config::Sources, host::cgroup::Limit};
 
     /// A host that numbers its CPUs as x86 servers do: first one thread of each core, then the next.
     fn host(cpus: usize, threads: usize, numa_nodes: usize) -> Topology {

@@ -19,7 +19,7 @@ use serde::Serialize;
 use crate::{
     config::{MEMORY_MIN, StaticSettings},
     host::{
-        container::{self, Limit},
+        cgroup::{self, Limit},
         cpu_plan::CpuPlan,
         cpus::format_list,
         huge_pages,
@@ -107,7 +107,7 @@ pub fn examine(dir: &Path, settings: &StaticSettings, node_id: NodeId) -> Vec<Fi
 /// `rings_for` gives the io_urings to try for a number of shards. The kernel releases the locked
 /// memory of closed ones late.
 fn run_checks(dir: &Path, settings: &StaticSettings, node_id: NodeId, rings_for: fn(usize) -> usize) -> Vec<Finding> {
-    let limit = container::memory(Path::new("/"));
+    let limit = cgroup::memory(Path::new("/"));
     let topology = Topology::read(Path::new("/"));
     let sizing = Sizing::on(&topology, settings, limit.as_ref());
     vec![

@@ -5,10 +5,10 @@
 //! side work from delaying requests. [`client`] is the thread of a mirror's connections, which
 //! has the settings of a [`client_file`], and may get [`tokens`] over [`https`].
 
+pub mod cgroup;
 pub(crate) mod client;
 pub(crate) mod client_file;
 pub mod clock;
-pub mod container;
 pub mod cpu_plan;
 pub mod cpus;
 pub mod doctor;

@@ -5,7 +5,7 @@ use std::path::Path;
 use millrace_engine::format::layout;
 
 use super::{
-    container::{Limit, MEMORY_DEFAULT},
+    cgroup::{Limit, MEMORY_DEFAULT},
     cpu_plan,
     topology::Topology,
 };

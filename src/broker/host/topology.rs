@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, path::Path, thread};
 use millrace_runtime::set_of;
 use rustix::thread::{CpuSet, sched_setaffinity};
 
-use super::{container, cpus};
+use super::{cgroup, cpus};
 
 /// The CPUs of a host, as this process sees them. A CPU is a hardware thread. All lists are sorted.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ impl Topology {
     /// Reads `/sys` and `/proc` below `root`, which is `/` except in tests. Without those files each
     /// CPU counts as a physical core, on one NUMA node.
     pub fn read(root: &Path) -> Self {
-        let text = |path: &str| container::read(root, Path::new(path));
+        let text = |path: &str| cgroup::read(root, Path::new(path));
         let list = |name: &str| cpus::parse_list(&text(&format!("sys/devices/system/{name}")));
         let (allowed, cpuset) = if root == Path::new("/") {
             (cpus::allowed(), cpuset())
@@ -55,7 +55,7 @@ impl Topology {
             cpuset: cpuset.unwrap_or_else(|| online.clone()),
             allowed,
             isolated: list("cpu/isolated"),
-            quota: container::cpu_quota(root),
+            quota: cgroup::cpu_quota(root),
             core_of: online.iter().filter_map(core).collect(),
             numa_node_of: list("node/online").into_iter().flat_map(numa_node).collect(),
             online,

@@ -15,13 +15,13 @@ use crate::{
     error::BrokerError,
     mirror::api::{Command, Refusal},
     node::controller::CaughtUp,
+    partitions::{self, Given, Isolation, Read},
     registry_topic::client::{self as registry_topic, Found, Position, TopicError},
-    remote::reader::Reader,
     replication::{
         calls::Channel,
         node_calls::{self, NodeCallError},
-        partition_operations::{self, Given, Isolation, Read},
     },
+    tiering::reads::reader::Reader,
 };
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -46,13 +46,13 @@ pub fn call_node(
     Box::pin(node_calls::call_node(&service.replication, channel, node, request))
 }
 
-/// As [`partition_operations::read_waiting`], of committed records.
+/// As [`partitions::read_waiting`], of committed records.
 pub fn read_waiting<'a>(
     service: &'a Service,
     read: &'a Read,
     patience: Duration,
 ) -> Boxed<'a, Result<Given, BrokerError>> {
-    Box::pin(partition_operations::read_waiting(
+    Box::pin(partitions::read_waiting(
         &service.replication,
         &Reader::Broker,
         read,

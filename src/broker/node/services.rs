@@ -19,7 +19,7 @@ use crate::{
         Replication,
         services::{Platform, Stream},
     },
-    store::{ObjectStore, Store},
+    tiering::store::{ObjectStore, Store},
 };
 
 /// A platform on which a whole node runs.

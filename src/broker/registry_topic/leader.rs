@@ -18,14 +18,9 @@ use millrace_records::fetched;
 use super::messages::{BATCH_BYTES_MAX, End, Piece, Request, Response};
 use crate::{
     error::BrokerError,
-    remote::reader::Reader,
-    replication::{
-        Replication,
-        calls::Channel,
-        partition_operations::{self, Append, AppendRequest, Isolation, Read, append::Origin},
-        services::Platform,
-        slot::Slot,
-    },
+    partitions::{self, Append, AppendRequest, Isolation, Read, append::Origin},
+    replication::{Replication, calls::Channel, services::Platform, slot::Slot},
+    tiering::reads::reader::Reader,
 };
 
 /// Longest wait for the followers, or for a download. It is below the timeout of a call.
@@ -128,7 +123,7 @@ impl<P: Platform> Leader<'_, P> {
             last_fetched_epoch: LeaderEpoch::NONE,
         };
         // As Confluent's registry reads it. No registry writes in transactions.
-        let given = partition_operations::read_waiting(
+        let given = partitions::read_waiting(
             self.replication,
             &Reader::Broker,
             &read,

@@ -85,7 +85,7 @@ pub(super) fn outstanding_bytes(slot: &Slot, follower: NodeId) -> u64 {
 }
 
 /// An append's room in the windows of its followers. It is given back unless the append adds records.
-pub(super) struct Reservation<'a, P: Platform> {
+pub(crate) struct Reservation<'a, P: Platform> {
     replication: &'a Replication<P>,
     slot: Rc<Slot>,
     bytes: u64,
@@ -93,7 +93,7 @@ pub(super) struct Reservation<'a, P: Platform> {
 
 impl<P: Platform> Reservation<'_, P> {
     /// Notes that the append ends at `end`.
-    pub(super) fn fill(mut self, end: Offset) {
+    pub(crate) fn fill(mut self, end: Offset) {
         if self.slot.backpressure.backlog.borrow_mut().note_append(self.bytes, end) {
             self.bytes = 0;
         }
@@ -114,7 +114,7 @@ impl<P: Platform> Drop for Reservation<'_, P> {
 ///
 /// # Errors
 /// [`BrokerError::AcknowledgementTimeout`] after a wait of `patience`.
-pub(super) async fn reserve<'a, P: Platform, G>(
+pub(crate) async fn reserve<'a, P: Platform, G>(
     replication: &'a Replication<P>,
     slot: Rc<Slot>,
     bytes: u64,

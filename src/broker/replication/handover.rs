@@ -19,7 +19,7 @@ const EXPECTED_FOR: Duration = Duration::from_secs(60);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
 
 /// What a replica knows of a coming change of its leadership.
-pub(super) struct Handover {
+pub(crate) struct Handover {
     /// The [`Host::uptime`] until which a change is expected.
     expected_until: Cell<Option<Duration>>,
     /// A reassignment removes this replica.
@@ -39,14 +39,14 @@ impl Handover {
     }
 
     /// Notes an append with `acks=1` or `acks=0` that does not wait until it is committed.
-    pub(super) fn note_unconfirmed(&self, end: Offset) {
+    pub(crate) fn note_unconfirmed(&self, end: Offset) {
         self.unconfirmed_end.update(|before| before.max(end));
     }
 }
 
 /// Whether an append with `acks=1` must wait until it is committed. Nothing is committed while too few replicas are in
 /// sync, so it does not wait then.
-pub(super) fn is_awaited(context: &Context<impl Host>, slot: &Slot) -> bool {
+pub(crate) fn is_awaited(context: &Context<impl Host>, slot: &Slot) -> bool {
     let is_due = |until| context.host.turn_uptime() < until;
     let is_expected = slot.handover.is_being_removed.get() || slot.handover.expected_until.get().is_some_and(is_due);
     let in_sync = || slot.replica().leader().map_or(1, |leader| leader.isr().len());
@@ -65,7 +65,7 @@ fn min_insync(context: &Context<impl Host>, slot: &Slot) -> Result<usize, Broker
 ///
 /// # Errors
 /// The leadership is over, the log has failed, or too few replicas are in sync.
-pub(super) async fn wait_committed(
+pub(crate) async fn wait_committed(
     context: &Context<impl Host>,
     slot: &Slot,
     epoch: LeaderEpoch,

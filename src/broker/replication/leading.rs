@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     config::ReplicaSelector,
-    remote::names,
     shard::{context::Context, view::registered_anew},
+    tiering::reads::names,
 };
 
 /// How often leaderships that are not settled are looked at: for followers that lag, and for high

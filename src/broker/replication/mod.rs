@@ -1,20 +1,18 @@
 //! Replication on one shard. `millrace_cluster::replica` decides, this module carries out.
 //!
 //! A [`slot`] is one replica: its log and its state machine. [`leading`] runs leaderships, [`link`]
-//! sends to followers, [`following`] handles what leaders send, [`partition_operations`] is what
-//! clients' requests do with a partition, and [`high_watermark_checkpoints`] keeps high watermarks
-//! over a restart. [`calls`] reach a partition's leader from any shard, and [`node_calls`] a node.
-//! `backpressure` and `backlog` keep a leader from taking more than its followers can store in time,
-//! and `handover` prepares it for a planned change.
-//! [`comparing`], [`cuts`] and [`setting_aside`] keep a leader whose disk has lost records from
-//! destroying the other copies.
-//! [`remote_log`] joins a log with its records in the object store, and [`deletions`] makes it start
-//! where the metadata says. `read_back` checks the store before a log with uploaded records is emptied,
-//! and `removals` before a reassignment deletes one.
-//! [`positions`] asks where groups stand, and `default_retention` deletes only what share groups have finished.
+//! sends to followers, [`following`] handles what leaders send, and [`high_watermark_checkpoints`]
+//! keeps high watermarks over a restart. [`calls`] reach a partition's leader from any shard, and
+//! [`node_calls`] a node. `backpressure` and `backlog` keep a leader from taking more than its
+//! followers can store in time, and `handover` prepares it for a planned change. [`comparing`],
+//! [`cuts`] and [`setting_aside`] keep a leader whose disk has lost records from destroying the
+//! other copies. [`remote_log`] joins a log with its records in the object store, and [`deletions`]
+//! makes it start where the metadata says. `read_back` checks the store before a log with uploaded
+//! records is emptied, and `removals` before a reassignment deletes one. [`positions`] asks where
+//! groups stand, and `default_retention` deletes only what share groups have finished.
 
 mod backlog;
-mod backpressure;
+pub(crate) mod backpressure;
 pub mod calls;
 mod channel;
 mod comparing;
@@ -32,7 +30,6 @@ mod link;
 pub mod node_calls;
 mod outbox;
 mod outgoing_calls;
-pub mod partition_operations;
 pub mod positions;
 mod read_back;
 mod remote_log;
@@ -40,7 +37,7 @@ mod removals;
 pub mod services;
 mod setting_aside;
 pub mod slot;
-mod stall;
+pub(crate) mod stall;
 mod stragglers;
 mod streak;
 pub(crate) mod throttle;
@@ -79,8 +76,8 @@ use self::{
 };
 use crate::{
     error::BrokerError,
-    remote::Remote,
     shard::{context::Context, install::Roles},
+    tiering::reads::Remote,
 };
 
 /// How long a core transfer waits until everything that was appended is committed.

@@ -9,7 +9,7 @@ use millrace_cluster::metadata::{NodeId, tier::Catalog};
 use millrace_engine::{LeaderEpoch, Offset, host::Host};
 
 use super::{Replication, comparing::may_lose, node_calls, services::Platform, slot::Slot};
-use crate::remote::{RemoteError, names};
+use crate::tiering::reads::{RemoteError, names};
 
 /// Pause before an object is requested again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);

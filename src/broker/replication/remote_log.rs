@@ -27,7 +27,7 @@ use millrace_engine::{
 use super::{Replication, cuts, read_back, services::Platform, slot::Slot, uploaded_producers};
 use crate::{
     error::BrokerError,
-    remote::{
+    tiering::reads::{
         RemoteError,
         format::{self, Chunk},
     },

@@ -79,7 +79,7 @@ pub struct Slot {
     /// Node → the shard that has the follower there, or that is being asked for it.
     pub(super) shards: RefCell<HashMap<NodeId, ShardId>>,
     pub(super) backpressure: PartitionBackpressure,
-    pub(super) handover: Handover,
+    pub(crate) handover: Handover,
     pub(super) stall: Stall,
     pub(super) last_request: LastRequest,
     /// It is in [`Replication::unsettled`].
@@ -237,7 +237,7 @@ impl Slot {
 
     /// Whether no election can bring back records that an earlier leader has left beyond the end of this log.
     /// Either no replica has such records, or a committed record of this `epoch` outranks them.
-    pub(super) fn is_end_final(&self, epoch: LeaderEpoch) -> bool {
+    pub(crate) fn is_end_final(&self, epoch: LeaderEpoch) -> bool {
         let last = self.partition.status().high_watermark - 1;
         self.replica().leader().is_none_or(Leader::has_matched_all)
             || self.partition.with_state(|log| log.epochs.epoch_of(last)) == Some(epoch)
@@ -274,7 +274,7 @@ impl Slot {
     }
 
     /// Fails if a batch has the sequence number of one whose transaction has ended.
-    pub(super) fn check_not_reused(&self, batches: &[(BatchInfo, Bytes)]) -> Result<(), AppendError> {
+    pub(crate) fn check_not_reused(&self, batches: &[(BatchInfo, Bytes)]) -> Result<(), AppendError> {
         let mut infos = batches.iter().map(|(info, _)| info);
         (self.partition).with_state(|log| infos.try_for_each(|info| log.producers.check_not_reused(info)))
     }
@@ -346,7 +346,7 @@ impl Slot {
 
     /// Waits until a later epoch than `epoch` has begun while the disk is slow. A request that waits for the disk
     /// ends then, so that its client turns to the next leader.
-    pub(super) async fn wait_handed_over(&self, context: &Context<impl Host>, epoch: LeaderEpoch) -> BrokerError {
+    pub(crate) async fn wait_handed_over(&self, context: &Context<impl Host>, epoch: LeaderEpoch) -> BrokerError {
         let is_over = || self.replica().epoch() > epoch && context.shared.disk_health.is_slow();
         self.partition.waits.events.wait(|| is_over().then_some(())).await;
         BrokerError::NotLeader
@@ -356,7 +356,7 @@ impl Slot {
     ///
     /// # Errors
     /// The leadership is over, the log has failed, or fewer than `min_insync` replicas are in sync.
-    pub(super) async fn wait_acknowledged(
+    pub(crate) async fn wait_acknowledged(
         &self,
         epoch: LeaderEpoch,
         end: Offset,

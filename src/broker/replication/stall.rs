@@ -19,9 +19,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The end of an append, and the leadership that made it.
 #[derive(Clone, Copy)]
-pub(super) struct WriteEnd {
-    pub(super) epoch: LeaderEpoch,
-    pub(super) offset: Offset,
+pub(crate) struct WriteEnd {
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) offset: Offset,
 }
 
 /// The last write that a partition's leader has given up.
@@ -29,14 +29,14 @@ pub(super) struct WriteEnd {
 pub(super) struct Stall(Cell<Option<WriteEnd>>);
 
 /// Whether a write that was given up under `epoch` is still uncommitted.
-pub(super) fn is_stalled(slot: &Slot, epoch: LeaderEpoch) -> bool {
+pub(crate) fn is_stalled(slot: &Slot, epoch: LeaderEpoch) -> bool {
     let is_uncommitted = |end: WriteEnd| end.epoch == epoch && slot.partition.status().high_watermark < end.offset;
     slot.stall.0.get().is_some_and(is_uncommitted)
 }
 
 /// Waits until an uncommitted write is to be given up, and returns the producer's error. `patience` counts from the
 /// uptime `began`.
-pub(super) async fn give_up<P: Platform>(
+pub(crate) async fn give_up<P: Platform>(
     replication: &Replication<P>,
     slot: &Slot,
     end: WriteEnd,

@@ -13,7 +13,7 @@ use millrace_engine::{
 use super::{Replication, services::Platform};
 use crate::{
     error::BrokerError,
-    remote::{RemoteError, format, names},
+    tiering::reads::{RemoteError, format, names},
 };
 
 /// The bytes that are read, from the catalog's end backwards. A producer retries only its latest batches.

@@ -57,7 +57,7 @@ pub(super) fn check_guard(image: &Image) -> Result<(), ConfigError> {
 /// What makes the user of the environment, or only the secret for decoys if the image's variables name users.
 pub(super) fn all(settings: &StaticSettings) -> Result<Vec<MetadataRecord>, ConfigError> {
     let mut records = from_environment()?;
-    if records.is_empty() && !settings.image_tasks.users.is_empty() {
+    if records.is_empty() && !settings.container_tasks.users.is_empty() {
         records.push(decoy_secret());
     }
     Ok(records)
@@ -76,7 +76,7 @@ pub(crate) fn check(image: &Image, settings: &StaticSettings) {
              `millrace user add` adds users"
         );
     }
-    warn_of_overridden(image, &settings.image_tasks.users);
+    warn_of_overridden(image, &settings.container_tasks.users);
     let by_password = |s: &BrokerSettings| {
         let has_login = s.security_protocol.is_sasl();
         has_login && !s.sasl_enabled_mechanisms.contains(&SaslMechanism::OauthBearer)
@@ -84,7 +84,7 @@ pub(crate) fn check(image: &Image, settings: &StaticSettings) {
     let listeners = settings.listeners();
     let has_other_users = |index| settings.kerberos(index).is_some() || settings.has_users(index);
     if !(0..listeners.len()).any(has_other_users)
-        && settings.image_tasks.users.is_empty()
+        && settings.container_tasks.users.is_empty()
         && listeners.iter().all(|(_, s)| by_password(s))
         && image.credentials().next().is_none()
     {

@@ -24,7 +24,7 @@ use crate::{
         power_loss::PowerLoss,
     },
     host::{
-        container,
+        cgroup,
         doctor::{self, Finding, Level, finding},
         sizing::Sizing,
     },
@@ -151,7 +151,7 @@ async fn has_replica(host: LinuxHost, data_dir: &Path, keys: &[PartitionKey]) ->
 /// Whether a broker with these settings accepts its journal; `None` if that is in the data folder.
 #[must_use]
 pub fn examine(settings: &StaticSettings, data_dir: &Path) -> Option<Finding> {
-    let sizing = Sizing::of(settings, container::memory(Path::new("/")).as_ref());
+    let sizing = Sizing::of(settings, cgroup::memory(Path::new("/")).as_ref());
     let mut broker = settings.broker(|_| None);
     broker.memory = ByteSize(sizing.memory);
     let journal_bytes_max = volumes::journal_bytes_max(settings, data_dir, sizing.shards);

@@ -18,8 +18,9 @@ use sd_notify::NotifyState;
 
 use super::{
     assemble::{Startup, Transport},
+    container::{first_topics, shared_ca},
     error::ServeError,
-    first_topics, first_user, levels, shared_ca,
+    first_user, levels,
     signals::notify_service_manager,
 };
 use crate::{

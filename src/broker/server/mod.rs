@@ -6,14 +6,12 @@
 //! everything to segments, with a checkpoint → exit. `assemble.rs` has the shards' part of both.
 
 pub mod assemble;
-mod discovery;
+mod container;
 mod error;
-mod first_topics;
 pub(crate) mod first_user;
 pub mod journal_folder;
 mod levels;
 mod linux;
-mod shared_ca;
 mod signals;
 mod sizes;
 mod volumes;
@@ -46,7 +44,7 @@ use crate::{
     data_dir::{disks, identity, power_loss, registrations},
     hangups::Hangups,
     host::{
-        container, cpu_plan::CpuPlan, cpus, doctor, huge_pages, io_driver, placement::ShardThreads, sizing::Sizing,
+        cgroup, cpu_plan::CpuPlan, cpus, doctor, huge_pages, io_driver, placement::ShardThreads, sizing::Sizing,
         topology::Topology,
     },
     kafka::{
@@ -60,9 +58,8 @@ use crate::{
     peers::{Members, credentials::NodeCredentials, ports},
     replication::services::LinuxQuic,
     router::Router,
-    shard::context::Shared,
-    shard::{disk_health::DiskHealth, pools::Pools},
-    store::Store,
+    shard::{context::Shared, disk_health::DiskHealth, pools::Pools},
+    tiering::store::Store,
 };
 
 /// What a shard's thread runs.
@@ -137,12 +134,12 @@ pub fn run(
             "these settings of Kafka have no effect"
         );
     }
-    if let Some(listen) = &static_settings.image_tasks.controller_listen {
-        return discovery::serve_as_controller(listen, Path::new(static_settings.get("data.dir")));
+    if let Some(listen) = &static_settings.container_tasks.controller_listen {
+        return container::discovery::serve_as_controller(listen, Path::new(static_settings.get("data.dir")));
     }
     let local_zookeeper = static_settings.local_zookeeper.as_deref();
-    let _claims_while_it_runs = local_zookeeper.map(discovery::claim_zookeeper).transpose()?;
-    let memory_limit = container::memory(Path::new("/"));
+    let _claims_while_it_runs = local_zookeeper.map(container::discovery::claim_zookeeper).transpose()?;
+    let memory_limit = cgroup::memory(Path::new("/"));
     let topology = Topology::read(Path::new("/"));
     let sizing = Sizing::on(&topology, &static_settings, memory_limit.as_ref());
     if !static_settings.is_set("memory") {
@@ -186,7 +183,7 @@ pub fn run(
     identity
         .watch()
         .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the data folder: {e}")))?;
-    let listing = discovery::find_peers(&mut static_settings, &identity, &mut undo)?;
+    let listing = container::discovery::find_peers(&mut static_settings, &identity, &mut undo)?;
     // With the peers that were found.
     let settings = static_settings.broker(|_| None);
     let plan = CpuPlan::of(&topology, &static_settings, sizing.shards, identity.node_id)?;
@@ -226,8 +223,8 @@ pub fn run(
             &members,
             identity.node_id,
         )?))
-    } else if let Some(secret) = &static_settings.image_tasks.shared_secret {
-        let settings = shared_ca::issue(secret, &settings, &members, identity.node_id, &mut undo)?;
+    } else if let Some(secret) = &static_settings.container_tasks.shared_secret {
+        let settings = container::shared_ca::issue(secret, &settings, &members, identity.node_id, &mut undo)?;
         Some(Arc::new(NodeCredentials::new(&settings, &members, identity.node_id)?))
     } else {
         Some(Arc::new(NodeCredentials::new(&settings, &members, identity.node_id)?))

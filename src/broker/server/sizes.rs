@@ -8,7 +8,7 @@ use millrace_engine::{ShardId, shard::ShardConfig};
 use crate::{
     config::{BrokerSettings, ByteSize, ConfigError},
     data_dir::journal_dir::FILES_MAX as FILES_OF_JOURNAL,
-    host::{container::Limit, doctor},
+    host::{cgroup::Limit, doctor},
     kafka::service::Buffers,
 };
 

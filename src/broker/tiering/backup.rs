@@ -22,11 +22,13 @@ use super::{Tiering, error::TierError};
 use crate::{
     config::{AuthorizerClass, BrokerSettings},
     node::services::NodePlatform,
-    remote::{
-        RemoteError,
-        format::{seal, unseal},
+    tiering::{
+        reads::{
+            RemoteError,
+            format::{seal, unseal},
+        },
+        store::{PAGE_OBJECTS, StoreError},
     },
-    store::{PAGE_OBJECTS, StoreError},
 };
 
 const MAGIC: [u8; 4] = *b"MRBM";

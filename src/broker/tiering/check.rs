@@ -14,8 +14,10 @@ use uuid::Uuid;
 use super::Tiering;
 use crate::{
     node::services::NodePlatform,
-    remote::{RemoteError, names},
-    store::{PAGE_OBJECTS, StoreError},
+    tiering::{
+        reads::{RemoteError, names},
+        store::{PAGE_OBJECTS, StoreError},
+    },
 };
 
 /// Time after which a call begins no further request.

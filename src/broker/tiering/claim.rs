@@ -18,7 +18,7 @@ use super::{error::TierError, state::Tiering};
 use crate::{
     error::BrokerError,
     node::services::NodePlatform,
-    remote::{RemoteError, names},
+    tiering::reads::{RemoteError, names},
 };
 
 /// Folders at the top of the store in which another cluster's claim is looked for.

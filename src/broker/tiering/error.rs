@@ -6,7 +6,10 @@ use rkyv::{Archive, Deserialize, Serialize};
 use thiserror::Error;
 
 use super::chain::NoChain;
-use crate::{error::BrokerError, remote::RemoteError, store::StoreError};
+use crate::{
+    error::BrokerError,
+    tiering::{reads::RemoteError, store::StoreError},
+};
 
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub(crate) enum TierError {

@@ -18,7 +18,7 @@ use millrace_engine::{Offset, PartitionKey};
 use uuid::Uuid;
 
 use super::marks::Marks;
-use crate::remote::names;
+use crate::tiering::reads::names;
 
 /// A restore point, or a cut that may become one.
 pub(super) struct Holder {

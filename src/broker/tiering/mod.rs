@@ -1,4 +1,5 @@
-//! Tiered storage: what writes to the object store, and deletes from it. `src/broker/remote/` reads.
+//! Tiered storage: [`store`] reaches the object store, and [`reads`] reads from it. Both are layers below
+//! replication. The rest writes to the store, and deletes from it.
 //!
 //! Each shard's [`upkeep`] looks after the partitions that it leads: it runs their [`upload`] and
 //! [`retention`], which end in [`commits`] of their catalogs. On the quorum's leader the [`steward`] makes
@@ -30,11 +31,13 @@ mod marks;
 mod offsets;
 mod pages;
 mod points;
+pub mod reads;
 pub mod restore;
 mod retention;
 mod scrub;
 mod state;
 mod steward;
+pub mod store;
 mod survey;
 mod sweep;
 mod upkeep;

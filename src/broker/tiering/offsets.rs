@@ -32,12 +32,14 @@ use super::{
 use crate::{
     log_rate_limiter::LogRateLimiter,
     node::{Node, services::NodePlatform},
-    remote::{
-        RemoteError,
-        format::{seal, unseal},
-    },
     shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC},
-    store::PAGE_OBJECTS,
+    tiering::{
+        reads::{
+            RemoteError,
+            format::{seal, unseal},
+        },
+        store::PAGE_OBJECTS,
+    },
 };
 
 const MAGIC: [u8; 4] = *b"MRBO";

@@ -13,12 +13,14 @@ use super::{
 };
 use crate::{
     node::services::NodePlatform,
-    remote::{
-        RemoteError,
-        format::{self, Chunk},
-        names,
+    tiering::{
+        reads::{
+            RemoteError,
+            format::{self, Chunk},
+            names,
+        },
+        store::PAGE_OBJECTS,
     },
-    store::PAGE_OBJECTS,
 };
 
 /// Indexes that are downloaded side by side.

@@ -18,7 +18,7 @@ use super::{
     state::bytes_from,
     upkeep::{Led, Wanted},
 };
-use crate::{error::BrokerError, node::services::NodePlatform, remote::names};
+use crate::{error::BrokerError, node::services::NodePlatform, tiering::reads::names};
 
 /// Clocks that are right differ by less than this, ms.
 const FUTURE_MS: i64 = 3_600_000;

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     node::services::NodePlatform,
-    remote::{RemoteError, names},
+    tiering::reads::{RemoteError, names},
 };
 
 /// Damaged objects that a leader remembers of a partition, beside its pages. Further ones are only logged.

@@ -19,8 +19,8 @@ use super::{backup::Stamp, commits::Queue, error::TierError, scrub::Scrub, surve
 use crate::{
     config::BrokerSettings,
     node::{Node, services::NodePlatform},
-    remote::{Counters, MEMORY_DIVISOR, Remote, rate::RateLimit},
     shard::context::Context,
+    tiering::reads::{Counters, MEMORY_DIVISOR, Remote, rate::RateLimit},
 };
 
 /// Bounds of the bytes of an object. S3 takes about as long for the larger one as for its own latency.

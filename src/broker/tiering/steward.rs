@@ -20,7 +20,10 @@ use super::{
     state::Tiering,
     sweep::{Changes, Sweeper},
 };
-use crate::{node::services::NodePlatform, remote::names, store::PAGE_OBJECTS};
+use crate::{
+    node::services::NodePlatform,
+    tiering::{reads::names, store::PAGE_OBJECTS},
+};
 
 /// Intervals between two looks at partitions, after which a failed round is repeated.
 const RETRY_INTERVALS: u32 = 5;

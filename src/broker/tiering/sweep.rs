@@ -28,8 +28,10 @@ use super::{
 };
 use crate::{
     node::{controller::CaughtUp, services::NodePlatform},
-    remote::{RemoteError, names},
-    store::PAGE_OBJECTS,
+    tiering::{
+        reads::{RemoteError, names},
+        store::PAGE_OBJECTS,
+    },
 };
 
 /// Folders that are listed side by side, and changes whose pages are read so.

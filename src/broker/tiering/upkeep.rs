@@ -13,8 +13,8 @@ use super::{
     state::{Progress, Tiering},
 };
 use crate::{
-    config::TopicTiering, error::BrokerError, node::services::NodePlatform, remote::RemoteError,
-    replication::slot::Slot,
+    config::TopicTiering, error::BrokerError, node::services::NodePlatform, replication::slot::Slot,
+    tiering::reads::RemoteError,
 };
 
 /// Partitions that are looked at before other tasks run.

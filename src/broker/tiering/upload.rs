@@ -22,7 +22,7 @@ use crate::{
     config::TopicTiering,
     error::BrokerError,
     node::services::NodePlatform,
-    remote::{
+    tiering::reads::{
         format::{self, CHUNK_BYTES, Chunk},
         names,
     },

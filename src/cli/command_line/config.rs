@@ -7,7 +7,7 @@ use std::{
 
 use bytestring::ByteString;
 use clap::{Subcommand, ValueEnum};
-use millrace_broker::config::{registry::find_broker_setting, units};
+use millrace_broker::config::{tables::find_broker_setting, units};
 use millrace_client::requests::{ClientError, Cluster, Connection};
 use millrace_cluster::metadata::NodeState;
 use millrace_net::kafka::{

@@ -5,7 +5,7 @@ use std::{
     process::ExitCode,
 };
 
-use millrace_broker::config::{ConfigError, StaticSettings, registry::find_broker_setting};
+use millrace_broker::config::{ConfigError, StaticSettings, tables::find_broker_setting};
 use millrace_cli_common::properties::name_and_value;
 use serde::Serialize;
 

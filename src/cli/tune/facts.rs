@@ -4,7 +4,7 @@ use std::path::{self, Path, PathBuf};
 
 use millrace_broker::{
     config::{ConfigError, StaticSettings},
-    host::{container, cpu_plan::CpuPlan, cpus, sizing::Sizing, topology::Topology},
+    host::{cgroup, cpu_plan::CpuPlan, cpus, sizing::Sizing, topology::Topology},
 };
 use millrace_cluster::metadata::NodeId;
 
@@ -148,7 +148,7 @@ impl Facts {
         let mut topology = Topology::read(tree.root());
         // The broker's cgroup may have CPUs that this process's lacks.
         topology.cpuset = topology.online.clone();
-        let sizing = Sizing::on(&topology, &broker.settings, container::memory(tree.root()).as_ref());
+        let sizing = Sizing::on(&topology, &broker.settings, cgroup::memory(tree.root()).as_ref());
         let node_id = broker.node_id(tree).unwrap_or_default();
         let plan = CpuPlan::of(&topology, &broker.settings, sizing.shards, node_id)?;
         Ok(Self::with_plan(tree, broker, &topology, &plan))
@@ -242,7 +242,7 @@ fn folder(tree: &Tree, folder: &Path) -> (Folder, Option<PathBuf>) {
         let ([_, _, number, _, point, options, ..], [kind, source, more, ..]) = (&*place, &*system) else {
             continue;
         };
-        let point = container::unescape(point);
+        let point = cgroup::unescape(point);
         if !found.there.starts_with(&point) || point.len() < found.mount.len() {
             continue;
         }

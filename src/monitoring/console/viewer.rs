@@ -11,8 +11,8 @@ use millrace_broker::{
         auth::authorizer::{ANONYMOUS, Access},
         service::Clients,
     },
-    remote::HIDDEN_PROBLEM,
     shard::view::View,
+    tiering::reads::HIDDEN_PROBLEM,
 };
 use millrace_cluster::{
     access::acl::{CLUSTER, Operation, ResourceType},

@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use futures_lite::future;
-use millrace_broker::replication::partition_operations;
+use millrace_broker::partitions;
 use millrace_engine::{
     PartitionKey,
     host::Host,
@@ -119,7 +119,7 @@ async fn write_transactions(shared: Rc<Shared>) {
         };
         let mark = move |member: Member| async move {
             let (epoch, patience) = (leader_epoch(&member, key), Duration::from_millis(PATIENCE_MS));
-            let request = partition_operations::AppendRequest::marker(key, epoch, marker, MIN_INSYNC);
+            let request = partitions::AppendRequest::marker(key, epoch, marker, MIN_INSYNC);
             let appended = request.submit(&member.replication);
             appended.await?.committed_within(&member.context.host, patience).await
         };

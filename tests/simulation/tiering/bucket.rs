@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
-use millrace_broker::store::{Listing, ObjectStore, StoreError};
+use millrace_broker::tiering::store::{Listing, ObjectStore, StoreError};
 use millrace_engine::{
     disk::sim::{SimHost, SimRng},
     host::Host,

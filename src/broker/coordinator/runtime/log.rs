@@ -13,10 +13,8 @@ use millrace_engine::{
 use super::{Instance, Producer, Record, StateMachine, Unavailable, instance::Phase, snapshot::SnapshotDue};
 use crate::{
     error::BrokerError,
-    replication::{
-        partition_operations::{Append, AppendRequest, Appended, append::Origin},
-        services::Platform,
-    },
+    partitions::{Append, AppendRequest, Appended, append::Origin},
+    replication::services::Platform,
 };
 
 /// Time that the controller may take to remove a replica from the ISR.

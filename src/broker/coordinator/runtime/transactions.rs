@@ -6,10 +6,7 @@ use futures_lite::future;
 use millrace_engine::kafka_batch::{Marker, NewRecord};
 
 use super::{Instance, PATIENCE, Producer, StateMachine, Unavailable};
-use crate::{
-    error::BrokerError,
-    replication::{partition_operations::AppendRequest, services::Platform},
-};
+use crate::{error::BrokerError, partitions::AppendRequest, replication::services::Platform};
 
 /// Increments a counter, and decrements it on drop.
 struct Counted<'a>(&'a Cell<usize>);

@@ -26,13 +26,13 @@ use millrace_engine::{
 use super::{Transactions, coordinating};
 use crate::{
     error::BrokerError,
+    partitions::{
+        Append, Appended,
+        append::{AppendRequest, Client, Origin},
+    },
     replication::{
         Replication,
         calls::{self, Channel},
-        partition_operations::{
-            Append, Appended,
-            append::{AppendRequest, Client, Origin},
-        },
         services::{LinuxQuic, Platform},
     },
 };

@@ -17,12 +17,12 @@ use millrace_engine::{
 };
 
 use super::{Ids, Machine, Transactions, pause::Running};
-use crate::{backoff::Backoff, replication::partition_operations::append};
+use crate::{backoff::Backoff, partitions::append};
 use crate::{
     error::BrokerError,
+    partitions::AppendRequest,
     replication::{
         calls::{self, CallError, Channel},
-        partition_operations::AppendRequest,
         services::Platform,
     },
     shard::topics::OFFSETS_TOPIC,

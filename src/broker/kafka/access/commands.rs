@@ -14,8 +14,7 @@ use crate::{
     },
     mirror::api::Action as Mirror,
     node::services::NodePlatform,
-    remote::HIDDEN_PROBLEM,
-    tiering::{commands::api::Command as Backup, restore::api::Action as Restore},
+    tiering::{commands::api::Command as Backup, reads::HIDDEN_PROBLEM, restore::api::Action as Restore},
 };
 
 enum Right<'a> {

@@ -14,7 +14,7 @@ use crate::{
     address,
     config::{
         self, GroupSources, Kind, StaticSettings, check_defaults,
-        registry::{Entry, Scope, broker_settings, group_settings, topic_settings},
+        tables::{Entry, Scope, broker_settings, group_settings, topic_settings},
     },
     kafka::{
         errors::Failure,

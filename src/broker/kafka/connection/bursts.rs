@@ -113,7 +113,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{kafka::handlers::produce::burst::Awaited, replication::partition_operations::Wait};
+    use crate::{kafka::handlers::produce::burst::Awaited, partitions::Wait};
 
     fn bursts(kinds: &[Kind]) -> Vec<Vec<usize>> {
         let mut first = Vec::from_iter(0..kinds.len());

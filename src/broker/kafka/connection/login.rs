@@ -464,7 +464,7 @@ impl Login {
         let nonce = String::from_utf8(readable(&random::bytes())).expect("letters and digits");
         let view = service.context.view();
         let Some(id) = scram::token_id(message) else {
-            let own_users = &service.context.shared.static_settings.image_tasks.users;
+            let own_users = &service.context.shared.static_settings.container_tasks.users;
             let mut used = None;
             let find = |user: &str| {
                 used = Some(UsedPassword::of(&view.image, user, mechanism));

@@ -25,10 +25,10 @@ use crate::{
     error::BrokerError,
     kafka::{errors::Failure, service::Service},
     node::services::NodePlatform,
-    remote::reader::Presence,
-    replication::partition_operations::{self, Given, Isolation, More, Read, Sharing},
+    partitions::{self, Given, Isolation, More, Read, Sharing},
     router::Stopping,
     shard::view::{View, check_epoch},
+    tiering::reads::reader::Presence,
 };
 
 /// Which partitions of a feed to read.
@@ -133,13 +133,13 @@ impl Feed {
             return Due::All;
         }
         if self.shard == service.context.shard {
-            let news = partition_operations::wait_for_news(&service.replication, &reader, &self.reads, isolation);
+            let news = partitions::wait_for_news(&service.replication, &reader, &self.reads, isolation);
             return Due::News(news.await);
         }
         let (_wanted, given_up) = flume::bounded::<()>(0);
         let reads = Arc::clone(&self.reads);
         let wait_there = move |service: Rc<Service<_>>| async move {
-            let news = partition_operations::wait_for_news(&service.replication, &reader, &reads, isolation);
+            let news = partitions::wait_for_news(&service.replication, &reader, &reads, isolation);
             let given_up = async {
                 let _disconnected = given_up.recv_async().await;
                 Vec::new()
@@ -235,7 +235,7 @@ impl Feed {
         let reads: Vec<Read> = places.iter().map(|place| self.reads[*place].clone()).collect();
         let (isolation, reader) = (self.isolation, self.presence.reader());
         let read_there = move |service: Rc<Service<_>>| async move {
-            partition_operations::read(
+            partitions::read(
                 &service.replication,
                 &reader,
                 &reads,

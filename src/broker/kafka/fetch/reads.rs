@@ -18,13 +18,11 @@ use crate::{
         service::{Service, sessions::Partitions},
     },
     node::services::NodePlatform,
-    remote::reader::Reader,
-    replication::{
-        partition_operations::{self, Given, Isolation, More, Read, Sharing, Together, Waiting},
-        services::LinuxQuic,
-    },
+    partitions::{self, Given, Isolation, More, Read, Sharing, Together, Waiting},
+    replication::services::LinuxQuic,
     router::{Stopping, by_shard},
     shard::view::{View, check_epoch},
+    tiering::reads::reader::Reader,
 };
 
 /// Pause before a partition that this node leads, but that its shard did not have, is read again.
@@ -286,9 +284,9 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
         let sharing = self.sharing;
         let read_there = move |service: Rc<Service<P>>| async move {
             for (read, mark) in reads.iter().zip(places.iter().filter_map(|place| marks.get(*place))) {
-                partition_operations::leave_mark(&service.replication, &read.key, mark.clone());
+                partitions::leave_mark(&service.replication, &read.key, mark.clone());
             }
-            partition_operations::read(
+            partitions::read(
                 &service.replication,
                 &reader,
                 &reads,
@@ -322,7 +320,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
                 let waiting = Arc::new(Waiting::new(Arc::clone(&together)));
                 let (reads, there) = (Arc::clone(&part.reads), Arc::clone(&waiting));
                 let wait_there = move |service: Rc<Service<P>>| async move {
-                    partition_operations::wait_for_bytes(&service.replication, &reads, time, there).await
+                    partitions::wait_for_bytes(&service.replication, &reads, time, there).await
                 };
                 (
                     waiting,

@@ -6,7 +6,7 @@ use millrace_net::kafka::messages::fetch::{AbortedTransaction, EpochEndOffset, F
 use millrace_net::kafka::wire::Continuations;
 use uuid::Uuid;
 
-use crate::replication::partition_operations::Given;
+use crate::partitions::Given;
 
 /// A partition that was read successfully.
 #[must_use]

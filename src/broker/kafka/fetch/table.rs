@@ -12,7 +12,7 @@ use millrace_engine::{Offset, shard::Served};
 use crate::{
     error::BrokerError,
     kafka::service::sessions::{SessionPartition, Wanted},
-    replication::partition_operations::{Given, More},
+    partitions::{Given, More},
 };
 
 /// Memory of an entry with its index and its mark, without the topic's name.

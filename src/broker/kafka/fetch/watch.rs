@@ -25,8 +25,8 @@ use crate::{
         },
     },
     node::services::NodePlatform,
-    remote::reader::Presence,
-    replication::partition_operations::{Isolation, SHARE_MIN, Sharing},
+    partitions::{Isolation, SHARE_MIN, Sharing},
+    tiering::reads::reader::Presence,
 };
 
 /// Times that a wait for bytes restarts because another partition has changed. After that, all partitions take

@@ -16,7 +16,7 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use crate::{
-    config::registry::Scope,
+    config::tables::Scope,
     kafka::{
         common::{
             configs::{

@@ -43,7 +43,7 @@ use crate::{
         },
     },
     node::services::NodePlatform,
-    replication::partition_operations::{Isolation, More},
+    partitions::{Isolation, More},
 };
 
 /// Handles a request and returns the encoded response, which refers to large record batches instead

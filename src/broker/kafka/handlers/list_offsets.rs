@@ -25,7 +25,7 @@ use crate::{
         service::Service,
     },
     node::services::NodePlatform,
-    replication::partition_operations::{self, Isolation, Lookup, Tier},
+    partitions::{self, Isolation, Lookup, Tier},
     shard::view::{View, check_epoch},
 };
 
@@ -82,10 +82,8 @@ pub(crate) async fn handle(
             for (key, epoch, lookup) in list {
                 let (replication, times) = (&service.replication, Unpacked(&service));
                 out.push(match lookup {
-                    Wanted::Log(lookup) => {
-                        partition_operations::lookup(replication, key, epoch, lookup, isolation, &times).await
-                    }
-                    Wanted::Tier(tier) => partition_operations::lookup_tier(replication, key, epoch, tier),
+                    Wanted::Log(lookup) => partitions::lookup(replication, key, epoch, lookup, isolation, &times).await,
+                    Wanted::Tier(tier) => partitions::lookup_tier(replication, key, epoch, tier),
                 });
             }
             out

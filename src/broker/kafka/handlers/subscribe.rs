@@ -23,7 +23,7 @@ use crate::{
         service::{Peer, Service, subscriptions::Admitted},
     },
     node::services::NodePlatform,
-    replication::partition_operations::{Isolation, Read},
+    partitions::{Isolation, Read},
     router::by_shard,
     shard::view::{View, check_epoch},
 };

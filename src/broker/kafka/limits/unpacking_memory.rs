@@ -18,7 +18,7 @@ use millrace_engine::{
 use millrace_net::kafka::compression::{self, USUAL_MEMORY, Unpacker, Unpackers};
 
 use crate::{
-    host::container::MEMORY_DEFAULT,
+    host::cgroup::MEMORY_DEFAULT,
     shard::{
         context::Context,
         decompression::{DecompressionMemory, Reservation},

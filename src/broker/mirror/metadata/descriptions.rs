@@ -46,7 +46,7 @@ use crate::{
         },
     },
     node::services::NodePlatform,
-    replication::partition_operations::{Append, AppendRequest, append::Origin},
+    partitions::{Append, AppendRequest, append::Origin},
 };
 
 /// Different descriptions of one source.

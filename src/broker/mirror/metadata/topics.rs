@@ -20,7 +20,7 @@ use millrace_net::kafka::messages::{
 use uuid::Uuid;
 
 use crate::{
-    config::{Alterable, BACKUP, check_mirrored, registry::find_topic_setting},
+    config::{Alterable, BACKUP, check_mirrored, tables::find_topic_setting},
     mirror::{
         client::source::{self, Source},
         model::{

@@ -44,10 +44,8 @@ use crate::{
         },
     },
     node::services::NodePlatform,
-    replication::{
-        partition_operations::append::{AppendRequest, Appended},
-        slot::Slot,
-    },
+    partitions::append::{AppendRequest, Appended},
+    replication::slot::Slot,
     tiering,
 };
 

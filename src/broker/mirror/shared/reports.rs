@@ -25,11 +25,9 @@ use crate::{
         },
     },
     node::services::NodePlatform,
-    remote::reader::Reader,
-    replication::{
-        partition_operations::{self, Isolation, Read, append::AppendRequest},
-        slot::Slot,
-    },
+    partitions::{self, Isolation, Read, append::AppendRequest},
+    replication::slot::Slot,
+    tiering::reads::reader::Reader,
 };
 
 /// Longest wait for the commit of aborts. It is below the timeout of a call between nodes.
@@ -141,7 +139,7 @@ pub(in crate::mirror) async fn read<P: NodePlatform>(
         max_bytes,
         last_fetched_epoch: LeaderEpoch::NONE,
     };
-    let given = partition_operations::read_waiting(
+    let given = partitions::read_waiting(
         &mirrors.node.replication,
         &Reader::Broker,
         &read,

@@ -20,10 +20,8 @@ use crate::shard::view::check_unguarded;
 use crate::{
     config::TopicSettings,
     error::BrokerError,
-    replication::{
-        partition_operations::{Append, AppendRequest, append::Origin},
-        services::Platform,
-    },
+    partitions::{Append, AppendRequest, append::Origin},
+    replication::services::Platform,
     shard::topics::is_internal,
 };
 

@@ -16,13 +16,10 @@ use millrace_records::fetched;
 
 use crate::{
     error::BrokerError,
-    remote::reader::Reader,
-    replication::{
-        Replication,
-        partition_operations::{self, Given, Isolation, Read, Sharing},
-        services::Platform,
-    },
+    partitions::{self, Given, Isolation, Read, Sharing},
+    replication::{Replication, services::Platform},
     shard::decompression::{self, BatchLimits, DecompressionError, Holds, Reservation},
+    tiering::reads::reader::Reader,
 };
 
 /// What a dead letter copies of a record.
@@ -120,7 +117,7 @@ impl<'a, P: Platform> Source<'a, P> {
             max_bytes: 1,
             last_fetched_epoch: LeaderEpoch::NONE,
         };
-        let given = partition_operations::read(
+        let given = partitions::read(
             self.replication,
             &Reader::Broker,
             &[read],

@@ -10,7 +10,7 @@ use millrace_engine::{
     kafka_batch::{self, BATCH_HEADER_LEN, stored},
 };
 
-use crate::replication::partition_operations::Given;
+use crate::partitions::Given;
 
 /// Smallest read.
 const READ_BYTES_MIN: usize = 4 << 10;
@@ -180,7 +180,7 @@ mod tests {
     use millrace_records::{fetched, writer::NO_PRODUCER};
 
     use super::*;
-    use crate::replication::partition_operations::More;
+    use crate::partitions::More;
 
     fn records(count: usize) -> Vec<NewRecord> {
         vec![NewRecord::default(); count]

@@ -22,11 +22,9 @@ use millrace_engine::{LeaderEpoch, PartitionKey, ReadError, host::Host, sync::Wa
 use super::{ShareError, SharePartitions, batches::Batches, instance::Instance};
 use crate::{
     error::BrokerError,
-    remote::reader::Reader,
-    replication::{
-        partition_operations::{self, Read},
-        services::Platform,
-    },
+    partitions::{self, Read},
+    replication::services::Platform,
+    tiering::reads::reader::Reader,
 };
 
 /// Rounds of reads that find only holes, after which a fetch returns empty and lets others read.
@@ -242,7 +240,7 @@ impl<P: Platform> Fetching<'_, P> {
     /// Whether this fetch has records, or can acquire some without a download.
     fn has_records_at_hand(&self) -> bool {
         let is_at_hand = |one: &Rc<Instance<P>>| {
-            let is_here = |(offset, _)| !partition_operations::is_missing(&self.shares.replication, &one.slot, offset);
+            let is_here = |(offset, _)| !partitions::is_missing(&self.shares.replication, &one.slot, offset);
             one.is_first(self.number) && one.acquirable().is_some_and(is_here)
         };
         self.records_left < self.fetch.max_records || self.instances.iter().any(is_at_hand)
@@ -286,7 +284,7 @@ impl<P: Platform> Fetching<'_, P> {
         };
         let replication = &self.shares.replication;
         let isolation = instance.isolation.get();
-        let is_missing = partition_operations::is_missing(replication, &instance.slot, offset);
+        let is_missing = partitions::is_missing(replication, &instance.slot, offset);
         if is_missing && std::mem::replace(&mut self.has_missed, true) {
             return Ok(None);
         }
@@ -295,7 +293,7 @@ impl<P: Platform> Fetching<'_, P> {
             false => DOWNLOAD_PATIENCE,
         };
         let reader = Reader::Worker(self.fetch.holder.0);
-        let reading = partition_operations::read_waiting(replication, &reader, &read, isolation, patience);
+        let reading = partitions::read_waiting(replication, &reader, &read, isolation, patience);
         // The worker's earlier downloads may have the room that this one waits for.
         let overtaken = async {
             match is_missing {

@@ -35,7 +35,8 @@ use super::{
 };
 use crate::{
     error::BrokerError,
-    replication::{Replication, partition_operations::Isolation, services::Platform, slot::Slot},
+    partitions::Isolation,
+    replication::{Replication, services::Platform, slot::Slot},
 };
 
 /// Why an instance has stopped serving.

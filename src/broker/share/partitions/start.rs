@@ -9,10 +9,8 @@ use millrace_net::kafka::compression::Unpacker;
 use super::{SharePartitions, instance::Instance};
 use crate::{
     error::BrokerError,
-    replication::{
-        partition_operations::{self, Isolation, Lookup},
-        services::Platform,
-    },
+    partitions::{self, Isolation, Lookup},
+    replication::services::Platform,
     shard::{
         context::Context,
         decompression::{self, BatchLimits, Holds},
@@ -30,7 +28,7 @@ pub(super) async fn find<P: Platform>(
     of.slot.wait_end_known(of.epoch).await?;
     let times = Decompressed(context);
     let look_up = async |lookup| {
-        let looked = partition_operations::lookup(
+        let looked = partitions::lookup(
             replication,
             of.slot.key,
             of.epoch,

@@ -16,12 +16,12 @@ use millrace_engine::{Offset, PartitionKey};
 
 use super::format::Point;
 use crate::{
-    remote::names,
     shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal},
     tiering::{
         error::CutError,
         marks::{Mark, Marks},
         offsets::Groups,
+        reads::names,
         survey::Survey,
     },
 };

@@ -20,16 +20,16 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
     node::services::NodePlatform,
-    remote::{
-        RemoteError,
-        format::{seal, unseal},
-    },
     tiering::{
         Tiering,
         backup::{self, Backup, Stamp},
         error::TierError,
         marks::{Mark, Marks},
         offsets::Groups,
+        reads::{
+            RemoteError,
+            format::{seal, unseal},
+        },
     },
 };
 

@@ -3,7 +3,11 @@
 use millrace_cluster::{controller::ControllerError, metadata::NodeId};
 use thiserror::Error;
 
-use crate::{config::units::exact_time_text, error::BrokerError, remote::RemoteError, store::StoreError};
+use crate::{
+    config::units::exact_time_text,
+    error::BrokerError,
+    tiering::{reads::RemoteError, store::StoreError},
+};
 
 /// Names in one message. The rest is counted.
 const LISTED_MAX: usize = 20;

@@ -34,9 +34,8 @@ use super::{
 use crate::{
     config::{Alterable, StaticSettings},
     node::controller::awaited_founders,
-    remote::names,
     shard::topics::is_internal,
-    tiering::backup::DELETION_SETTINGS,
+    tiering::{backup::DELETION_SETTINGS, reads::names},
 };
 
 /// The old cluster may have gone on after its backup, and its clients ignore lower leader epochs.

@@ -12,12 +12,12 @@ use super::{
 use crate::{
     config::units::time_text,
     node::{controller, services::NodePlatform},
-    remote::names,
     tiering::{
         Tiering,
         backup::{self, Backup},
         offsets::{Kind, Offsets},
         points::{expiry, format},
+        reads::names,
     },
 };
 

@@ -7,11 +7,9 @@ use bytes::Bytes;
 use millrace_broker::{
     error::BrokerError,
     kafka::{linux_calls, service::Service},
-    remote::RemoteError,
-    replication::{
-        partition_operations::{self, Isolation, Lookup, Read},
-        slot::Slot,
-    },
+    partitions::{self, Isolation, Lookup, Read},
+    replication::slot::Slot,
+    tiering::reads::RemoteError,
 };
 use millrace_engine::{
     BatchError, LeaderEpoch, Offset, PartitionKey, ReadError, host::Host, kafka_batch::BatchInfo, shard::RecordTimes,
@@ -100,7 +98,7 @@ impl RecordTimes for Unopened {
 /// This node no longer leads the partition in this epoch, or the log cannot be read.
 pub(crate) async fn batch_at(service: Rc<Service>, led: Led, time_ms: i64) -> Result<Option<i64>, BrokerError> {
     let lookup = Lookup::Time(time_ms);
-    let found = partition_operations::lookup(
+    let found = partitions::lookup(
         &service.replication,
         led.key,
         led.epoch,

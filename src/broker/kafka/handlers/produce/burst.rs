@@ -9,7 +9,7 @@ use super::{Appended, Outcome, Prepared, Progress};
 use crate::{
     kafka::{limits::request_memory::RequestPermit, service::Service},
     node::services::NodePlatform,
-    replication::partition_operations::{
+    partitions::{
         Append, Wait,
         append::{AppendRequest, Origin, append_each},
     },

@@ -40,10 +40,8 @@ use crate::{
         service::{Peer, Service, Unappended, idle},
     },
     node::services::NodePlatform,
-    replication::{
-        kept_frames,
-        partition_operations::{Acked, Append, Wait, append::Client},
-    },
+    partitions::{Acked, Append, Wait, append::Client},
+    replication::kept_frames,
     router::Stopping,
     shard::{
         produce_gate::Passed,

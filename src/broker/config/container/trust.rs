@@ -7,9 +7,9 @@ use millrace_net::text::Secret;
 use super::{nodes::KafkaNodes, refusal};
 use crate::config::{
     choices::{AuthorizerClass, SecurityProtocol, SslClientAuth},
+    container_tasks::{DISCOVERED, SharedSecret, Standing},
     entries::BrokerSettings,
     errors::ConfigError,
-    image_tasks::{DISCOVERED, SharedSecret, Standing},
     sources::ANONYMOUS,
     static_settings::StaticSettings,
 };
@@ -32,10 +32,10 @@ pub(super) fn choose(
     }
     match of_kafka(nodes, password, cluster_id, settings) {
         Some(Trust::Anyone) => settings.set_host_default(ANONYMOUS, "true"),
-        Some(Trust::Secret(secret)) => settings.image_tasks.shared_secret = Some(secret),
+        Some(Trust::Secret(secret)) => settings.container_tasks.shared_secret = Some(secret),
         None => {
             let has_cluster = settings.broker(|_| None).data_dir.join(DISCOVERED).exists();
-            if let Some(discovery) = &mut settings.image_tasks.discovery
+            if let Some(discovery) = &mut settings.container_tasks.discovery
                 && discovery.standing == Standing::MayBeAlone
                 && !has_cluster
             {
@@ -62,7 +62,7 @@ fn of_kafka(
     }
     // Whoever reaches the nodes' port can test guesses of the password offline. That is no loss only at a voter's
     // port, where Kafka would let the same person change the metadata.
-    let password = password.filter(|_| settings.image_tasks.discovery.is_none());
+    let password = password.filter(|_| settings.container_tasks.discovery.is_none());
     let by_password = password.map(|password| SharedSecret::Password {
         password,
         cluster: cluster_id.unwrap_or_else(|| first_voter(settings)),

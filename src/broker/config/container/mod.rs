@@ -23,8 +23,8 @@ use std::{
 
 use self::variables::warning_outside;
 use super::{
+    container_tasks::ContainerTasks,
     errors::{ConfigError, Origin},
-    image_tasks::ImageTasks,
     sources::{Given, Sources},
     static_settings::{ImageUse, StaticSettings},
 };
@@ -72,7 +72,7 @@ struct Image {
     of_bitnami: Option<Given>,
     /// The value of one of [`CLUSTER_IDS`].
     cluster_id: Option<String>,
-    tasks: ImageTasks,
+    tasks: ContainerTasks,
 }
 
 impl Surroundings {
@@ -100,7 +100,7 @@ impl Surroundings {
             deferred: BTreeMap::new(),
             bitnami_file: None,
             of_bitnami: None,
-            tasks: ImageTasks::default(),
+            tasks: ContainerTasks::default(),
         };
         // A file that the user names replaces all others.
         if file.is_none_or(|file| file == image.root.join(DEFAULTS))
@@ -148,7 +148,7 @@ impl Surroundings {
         }
         let protocol = image.explicit(&sources, PROTOCOL);
         let mut settings = sources.finish()?.in_image(ImageUse::ForKafka, image.take_unused());
-        settings.image_tasks = image.tasks;
+        settings.container_tasks = image.tasks;
         if let Some(given) = protocol.filter(|given| given.value != settings.get(PROTOCOL)) {
             let reason = format!(
                 "{PROTOCOL} contradicts the first listener, which is {}: give both the same protocol",

@@ -9,9 +9,9 @@ use crate::config::{
     errors::{ConfigError, Origin},
     kafka_names::{IGNORED, elements, is_about_security, meaning},
     listener_settings::{ADVERTISED, LISTENERS, PROTOCOLS},
-    registry::find_broker_setting,
     sources::{Given, Sources, is_of_kubernetes_service},
     suggestions,
+    tables::find_broker_setting,
 };
 
 /// The property of the JVM that names a JAAS file.

@@ -1,5 +1,5 @@
-//! What runs on the shard that owns a partition, for requests that arrived on any shard. Arguments
-//! and results move between shards.
+//! Appends, reads and lookups. They run on the shard that owns a partition, for requests that arrived
+//! on any shard, so arguments and results move between shards.
 
 pub mod append;
 mod lookup;

@@ -16,8 +16,8 @@ use millrace_engine::{PartitionKey, host::Host, watch::Mark};
 
 use super::read::{Isolation, Read, is_missing};
 use crate::{
-    remote::reader::Reader,
     replication::{Replication, services::Platform, slot::Slot},
+    tiering::reads::reader::Reader,
 };
 
 /// State that the waits of one fetch share between shards.

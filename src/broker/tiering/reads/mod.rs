@@ -2,18 +2,18 @@
 //! local logs.
 //!
 //! [`names`] says where objects are, and [`format`] what is in them. This file downloads and checks their
-//! parts through a [`cache`]. [`reads`] serves consumers, each as a [`reader`] with its share, and [`times`]
+//! parts through a [`cache`]. [`consumers`] serves them, each as a [`reader`] with its share, and [`times`]
 //! looks up timestamps.
 //!
 //! Invariant: every byte from the store is checked before it is used.
 
 mod cache;
+mod consumers;
 mod entries;
 pub(crate) mod format;
 pub mod names;
 pub(crate) mod rate;
 pub(crate) mod reader;
-mod reads;
 mod times;
 
 use std::{
@@ -33,15 +33,15 @@ use thiserror::Error;
 
 use self::{
     cache::Cache,
+    consumers::Download,
     format::Chunk,
     rate::{RateLimit, Turn},
-    reads::Download,
 };
 use crate::{
     error::BrokerError,
     log_rate_limiter::LogRateLimiter,
     shard::context::Context,
-    store::{Listing, ObjectStore, PAGE_OBJECTS, StoreError},
+    tiering::store::{Listing, ObjectStore, PAGE_OBJECTS, StoreError},
 };
 
 /// Uploads and the read cache each take a node's `memory` divided by this.

@@ -1,5 +1,5 @@
-//! The registry of settings, and the macros that make it, with documentation and typed structs,
-//! from tables (`entries.rs`, `topic_entries.rs`).
+//! The lookup of settings, and the macros that make their documentation and typed structs from
+//! tables (`entries.rs`, `topic_entries.rs`).
 
 use super::{
     cpu_list,

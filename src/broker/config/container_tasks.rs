@@ -1,4 +1,4 @@
-//! What the variables of Kafka's images ask of a broker's start, beyond its settings. `image/` fills it in, and the
+//! What the variables of Kafka's images ask of a broker's start, beyond its settings. `container/` fills it in, and the
 //! server acts on it.
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::users::ScramUsers;
 pub(crate) const DISCOVERED: &str = "discovered";
 
 #[derive(Clone, Default, Debug)]
-pub(crate) struct ImageTasks {
+pub(crate) struct ContainerTasks {
     pub(crate) users: ScramUsers,
     /// Each start creates those that are missing.
     pub(crate) topics: Vec<NewTopic>,

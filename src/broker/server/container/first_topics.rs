@@ -15,8 +15,8 @@ const ATTEMPTS: usize = 600;
 /// Attempts between two warnings.
 const WARN_EVERY: usize = 30;
 
-pub(super) async fn create(service: Rc<Service<impl NodePlatform>>) {
-    let mut missing = service.context.shared.static_settings.image_tasks.topics.clone();
+pub(in crate::server) async fn create(service: Rc<Service<impl NodePlatform>>) {
+    let mut missing = service.context.shared.static_settings.container_tasks.topics.clone();
     for attempt in 1..=ATTEMPTS {
         if missing.is_empty() || service.context.is_stopping() {
             return;

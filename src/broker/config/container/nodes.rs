@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::{Image, addresses::Listener, logins::brokers_listener, refusal, text_of, volumes::has_run_alone};
 use crate::config::{
+    container_tasks::{Directory, Discovery, Standing},
     errors::{ConfigError, Origin},
-    image_tasks::{Directory, Discovery, Standing},
     kafka_names::{elements, is_loopback, names_other_nodes},
     listener_settings::{ADVERTISED, LISTENERS, OF_CONTROLLERS, PROTOCOLS},
     sources::{Given, Sources},
@@ -107,7 +107,7 @@ pub(super) fn of_controller(sources: &Sources) -> Result<Option<StaticSettings>,
         }
     }
     let mut settings = own.finish()?;
-    settings.image_tasks.controller_listen =
+    settings.container_tasks.controller_listen =
         Some(match listener_in(sources, LISTENERS, controllers_listener(sources)) {
             Some(listener) => format!("{}:{}", listener.host_or("0.0.0.0"), listener.port),
             None => format!("0.0.0.0:{port}"),

@@ -25,20 +25,20 @@ use std::{
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-pub(super) use self::local::claim_zookeeper;
+pub(in crate::server) use self::local::claim_zookeeper;
 use self::{
     directory::{DirectoryClient, name},
     listing::{ARRIVING, ListCheck, Listing},
     roster::{Entry, State, Step, Twin},
 };
-use super::error::ServeError;
 use crate::{
     config::{
         StaticSettings,
-        image_tasks::{DISCOVERED, Directory, Discovery, Standing},
+        container_tasks::{DISCOVERED, Directory, Discovery, Standing},
     },
     data_dir::identity::{Identity, Undo},
     node::join::JoinError,
+    server::error::ServeError,
 };
 
 const PAUSE: Duration = Duration::from_millis(250);
@@ -46,18 +46,18 @@ const PAUSE: Duration = Duration::from_millis(250);
 const TELL: Duration = Duration::from_secs(10);
 
 /// Runs a node that is only a controller.
-pub(super) fn serve_as_controller(listen: &str, dir: &Path) -> Result<(), ServeError> {
+pub(in crate::server) fn serve_as_controller(listen: &str, dir: &Path) -> Result<(), ServeError> {
     let served = exit_at_signals().and_then(|_| controller::serve(listen, dir));
     served.map_err(|error| ServeError::Host(format!("a controller at {listen}, with {}: {error}", dir.display())))
 }
 
 /// Sets `peers` and `cluster.listen`, unless the broker runs alone or its settings name its cluster.
-pub(super) fn find_peers(
+pub(in crate::server) fn find_peers(
     settings: &mut StaticSettings,
     identity: &Identity,
     undo: &mut Undo,
 ) -> Result<Option<Listing>, ServeError> {
-    let Some(discovery) = settings.image_tasks.discovery.clone() else {
+    let Some(discovery) = settings.container_tasks.discovery.clone() else {
         return Ok(None);
     };
     let mark = Path::new(settings.get("data.dir")).join(DISCOVERED);

@@ -7,8 +7,8 @@ use rustix::fs::Access;
 
 use super::{DEFAULTS, Image, refusal};
 use crate::config::{
+    container_tasks::DISCOVERED,
     errors::{ConfigError, Origin},
-    image_tasks::DISCOVERED,
     sources::Sources,
     static_settings::StaticSettings,
 };

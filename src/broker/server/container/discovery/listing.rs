@@ -17,7 +17,7 @@ use super::{
     roster::{Entry, State, Twin},
 };
 use crate::{
-    config::image_tasks::{Directory, Discovery, Standing},
+    config::container_tasks::{Directory, Discovery, Standing},
     data_dir::identity,
     node::join::JoinError,
     server::error::ServeError,
@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(in crate::server) struct Listing {
     pub(super) discovery: Discovery,
     pub(super) own: Entry,
-    /// The file [`DISCOVERED`](crate::config::image_tasks::DISCOVERED), while the cluster may not know this broker's
+    /// The file [`DISCOVERED`](crate::config::container_tasks::DISCOVERED), while the cluster may not know this broker's
     /// address.
     pub(super) outdated_mark: Option<PathBuf>,
 }

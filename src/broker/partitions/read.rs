@@ -15,8 +15,8 @@ use millrace_engine::{
 use super::sharing::{Shares, Sharing};
 use crate::{
     error::BrokerError,
-    remote::reader::{Pass, Reader},
     replication::{Replication, services::Platform, slot::Slot},
+    tiering::reads::reader::{Pass, Reader},
 };
 
 /// Smallest part of a response for which records are read from disk, unless the client asked for

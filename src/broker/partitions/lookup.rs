@@ -11,8 +11,8 @@ use millrace_engine::{
 use super::read::Isolation;
 use crate::{
     error::BrokerError,
-    remote::RemoteError,
     replication::{Replication, services::Platform, slot::Slot},
+    tiering::reads::RemoteError,
 };
 
 /// Longest search in the object store. Clients give up on a request after 30 s.

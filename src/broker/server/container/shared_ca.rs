@@ -16,16 +16,16 @@ use millrace_net::certificates::KeyStore;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, pem::parse_x509_pem};
 
-use super::error::ServeError;
 use crate::{
     address,
-    config::{BrokerSettings, image_tasks::SharedSecret},
+    config::{BrokerSettings, container_tasks::SharedSecret},
     data_dir::identity::Undo,
     peers::{
         Members,
         ca::Ca,
         credentials::{CredentialsError, replace},
     },
+    server::error::ServeError,
     shard::context::Context,
 };
 
@@ -47,7 +47,7 @@ const KEY_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x
 const DAYS: u32 = 3_650;
 
 /// Returns `settings` with the files of this node's certificate.
-pub(super) fn issue(
+pub(in crate::server) fn issue(
     secret: &SharedSecret,
     settings: &BrokerSettings,
     members: &Members,
@@ -109,8 +109,8 @@ pub(super) fn issue(
 
 /// Has this node give up the common CA at the feature level that nodes of 0.5 lack. Call it on one shard, once it has
 /// its first view.
-pub(super) fn end_common_ca_when_upgraded(context: &Context) {
-    let secret = &context.shared.static_settings.image_tasks.shared_secret;
+pub(in crate::server) fn end_common_ca_when_upgraded(context: &Context) {
+    let secret = &context.shared.static_settings.container_tasks.shared_secret;
     if !matches!(secret, Some(SharedSecret::Password { .. })) {
         return;
     }

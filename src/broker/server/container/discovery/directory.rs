@@ -7,7 +7,7 @@ use super::{
     roster::{Entry, Roster, Twin},
     zookeeper::ZooKeeper,
 };
-use crate::config::image_tasks::Directory;
+use crate::config::container_tasks::Directory;
 
 pub(super) enum DirectoryClient {
     ZooKeeper(ZooKeeper),

@@ -234,7 +234,7 @@ impl<K: Ord + Copy, V> Entries<K, V> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::remote::reader::Presence;
+    use crate::tiering::reads::reader::Presence;
 
     const START: Duration = Duration::ZERO;
 
