@@ -18,7 +18,7 @@ case "${1:-}" in
     cargo clippy --quiet -p millrace-client --features tokio,gssapi,gzip,snappy --target aarch64-apple-darwin -- -D warnings
     ;;
   portable)
-    cargo build --quiet
+    cargo build --quiet --bin millrace
     MILLRACE_CLIENT_PORTABLE=1 cargo test --quiet -p millrace-client --features tokio,tls,scram,gzip,snappy,lz4,zstd
     ;;
   package)

@@ -55,7 +55,7 @@ cluster_address() { if in_netns; then echo "$NET.$1:9192"; else echo "127.0.0.1:
 
 find_binary() {
   if [ -z "${CLUSTER_BIN:-}" ]; then
-    cargo build --release --quiet
+    cargo build --release --quiet --bin millrace
     CLUSTER_BIN="$PWD/target/release/millrace"
   fi
   echo "$CLUSTER_BIN" > "$DIR/binary"

@@ -100,7 +100,7 @@ seeds() { # MINUTES
     cargo test --quiet -p millrace-engine --test it
     MILLRACE_SEEDS=60 cargo test --quiet --release -p millrace-simulation
     MILLRACE_TEST_GROUP_SEEDS=2000 cargo test --quiet -p millrace-cluster --test it histories
-    cargo build --quiet
+    cargo build --quiet --bin millrace
     MILLRACE_SEEDS=5000 cargo test --quiet -p millrace-client --test it -- seeded scripted
     [ "$SECONDS" -lt "$until" ] || break
     from=$((from + 10000))
