@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes docs/metrics.md from what brokers report.
+"""Writes docs/reference/metrics.md from what brokers report.
 
 It starts two nodes on loopback, and gives them a topic of each replication factor, a group and a mirror of a
 third node with a tiered topic, because a broker omits metrics without samples. It scrapes until it has seen
@@ -48,8 +48,8 @@ INTRODUCTION = f"""\
 
 Metrics marked † are at `{PARTITIONS_ROUTE}`, and the others at `/metrics`. Labels are in braces.
 Names that end in `_total` are counters, and the others are gauges unless they are marked as
-histograms. A metric without samples is omitted. [Operations](operations.md#monitoring) covers
-scraping and alerts.
+histograms. A metric without samples is omitted. [Operations](../start/operations.md#monitoring)
+covers scraping and alerts.
 """
 
 
@@ -169,7 +169,7 @@ def reported(binary: str, names: set[str]) -> dict[str, Metric]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="path of millrace")
-    parser.add_argument("--to", type=pathlib.Path, default=ROOT / "docs/metrics.md", help="the file to write")
+    parser.add_argument("--to", type=pathlib.Path, default=ROOT / "docs/reference/metrics.md", help="the file to write")
     options = parser.parse_args()
     headings = defined()
     metrics = reported(options.binary, set(headings))

@@ -14,7 +14,7 @@ fi
 cd "$(dirname "$0")/.."
 to="${1:-target}" program="${2:-}"
 if [ -z "$program" ]; then
-  # A plain release favours the time of a first build (docs/performance.md#build-profiles).
+  # A plain release favours the time of a first build (docs/reference/performance.md#build-profiles).
   RUSTFLAGS="-Copt-level=3 ${RUSTFLAGS:-}" CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 cargo build --release --bin millrace
   program=target/release/millrace
 fi

@@ -1,4 +1,4 @@
-# Prometheus alert rules for Millrace. docs/operations.md says what to do for each.
+# Prometheus alert rules for Millrace. docs/start/operations.md says what to do for each.
 groups:
   - name: millrace
     rules:

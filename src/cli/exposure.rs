@@ -86,7 +86,7 @@ fn of_clients(name: &str, settings: &BrokerSettings) -> Finding {
         return finding("clients", Level::Good, text);
     }
     text += &format!(
-        ". If you do not trust the network: {}. See docs/security.md",
+        ". If you do not trust the network: {}. See docs/start/security.md",
         advice.join("; ")
     );
     finding("clients", Level::Warning, text)

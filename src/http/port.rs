@@ -92,7 +92,7 @@ impl Port {
         if settings.security_protocol == SecurityProtocol::Plaintext && !socket.is_loopback() {
             tracing::warn!(
                 address = listen,
-                "the schema registry serves whoever reaches this address as User:ANONYMOUS: see docs/registry.md"
+                "the schema registry serves whoever reaches this address as User:ANONYMOUS: see docs/guides/registry.md"
             );
         }
         socket.protect(REGISTRY_LISTEN, given, settings).map(Some)

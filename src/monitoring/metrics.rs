@@ -1,5 +1,5 @@
 //! Builds the metrics from the shards' reports. After a change, `scripts/metrics-reference.py` writes
-//! their reference, `docs/metrics.md`.
+//! their reference, `docs/reference/metrics.md`.
 
 use std::{
     collections::{BTreeMap, HashMap},

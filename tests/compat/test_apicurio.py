@@ -1,4 +1,4 @@
-"""Apicurio Registry with its storage in Millrace, as docs/schemas.md runs it. Only scripts/soak.sh
+"""Apicurio Registry with its storage in Millrace, as docs/guides/schemas.md runs it. Only scripts/soak.sh
 installs Apicurio and runs this."""
 
 import contextlib

@@ -54,7 +54,7 @@ def test_the_chart_has_the_version_of_the_broker():
 
 
 def test_the_documented_values_render():
-    examples = re.findall(r"(?s)```yaml\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text())
+    examples = re.findall(r"(?s)```yaml\n(.*?)```", (ROOT / "docs/guides/kubernetes.md").read_text())
     assert {"Service/kafka-0", "PodMonitor/kafka"} <= render(yaml.safe_load("".join(examples))).keys()
 
 

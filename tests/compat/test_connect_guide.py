@@ -1,4 +1,4 @@
-"""Runs the programs of docs/connect.md: as they are, and with the settings for TLS and low latency."""
+"""Runs the programs of docs/guides/connect.md: as they are, and with the settings for TLS and low latency."""
 
 import json
 import re
@@ -12,7 +12,7 @@ from guides import TIMEOUT, Terminal, blocks, eventually, sections
 from kafka_tools import JAVA_OPTIONS, LIB, needs_java
 from programs import GO, JS, MODULES, SOURCES
 
-PAGE = sections("connect.md")
+PAGE = sections("guides/connect.md")
 SETTINGS = {"cores": 1, "journal.bytes": SMALL_JOURNAL_BYTES, "group.initial.rebalance.delay.ms": 0}
 LANGUAGES = [
     pytest.param("Java", "java", marks=needs_java),

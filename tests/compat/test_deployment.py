@@ -26,7 +26,7 @@ def folder():
 
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("systemd-tmpfiles"), reason="needs root and systemd-tmpfiles")
 def test_the_documented_folder_gives_sockets_the_group_of_clients(make_broker, folder):
-    line, path = re.search(r"echo '(d (\S+) .*)'", (ROOT / "docs/local-clients.md").read_text()).groups()
+    line, path = re.search(r"echo '(d (\S+) .*)'", (ROOT / "docs/guides/local-clients.md").read_text()).groups()
     # systemd resets the group of a RuntimeDirectory, and ProtectSystem=strict makes the rest of /run read-only.
     assert not any(pathlib.Path(path).is_relative_to(f"/run/{name}") for name in re.findall(r"(?m)^RuntimeDirectory=(.*)", UNIT))
     assert f"\nReadWritePaths=-{path}\n" in UNIT

@@ -45,7 +45,7 @@ def long_writers(client):
 
 def test_metrics_status_and_console_warn_before_a_limit_refuses(make_broker):
     broker, port = small_broker(make_broker)
-    documented = (ROOT / "docs/limits.md").read_text().split("\n## Warnings\n")[1].split("\n## ")[0]
+    documented = (ROOT / "docs/reference/limits.md").read_text().split("\n## Warnings\n")[1].split("\n## ")[0]
     rows = [line.split("|")[1] for line in documented.splitlines() if line.startswith("| `")]
     assert set(re.findall(r"`(\w+)`", "".join(rows))) == set(limits(port))
 

@@ -1,4 +1,4 @@
-"""docs/migration.md: topics, groups and ACLs move from Apache Kafka with `millrace mirror`."""
+"""docs/guides/migration.md: topics, groups and ACLs move from Apache Kafka with `millrace mirror`."""
 
 import itertools
 import os
@@ -365,7 +365,7 @@ def test_a_deleted_or_new_source_topic_leaves_the_copy_alone(kafka, target):
 
 def test_the_guide_leads_back_to_kafka(kafka, make_cluster):
     def block(language):
-        (text,) = re.findall(f"```{language}\n(.*?)```", (ROOT / "docs/migration.md").read_text(), re.DOTALL)
+        (text,) = re.findall(f"```{language}\n(.*?)```", (ROOT / "docs/guides/migration.md").read_text(), re.DOTALL)
         for name, address in addresses.items():
             text = text.replace(name, address)
         return text

@@ -252,7 +252,7 @@ def test_alerts_fire_for_a_mirror_whose_lag_or_problem_lasts(tmp_path):
     fired = {"MillraceMirrorFallsBehind": "mirror move is 10m 0s behind its source",
              "MillraceMirrorProblems": "mirror move has problems: `millrace mirror status` says what to do"}
     assert set(re.findall(r"alert: (MillraceMirror\w+)", rules.read_text())) == set(fired)
-    assert all(f"| {alert} |" in (ROOT / "docs/operations.md").read_text() for alert in fired)
+    assert all(f"| {alert} |" in (ROOT / "docs/start/operations.md").read_text() for alert in fired)
     series = [
         {"series": f'millrace_mirror_{name}{{mirror="{mirror}",instance="{node}"}}', "values": values}
         for name, high in [("lag_seconds", 600), ("problems", 1)]

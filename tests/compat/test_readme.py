@@ -44,7 +44,7 @@ def test_three_nodes(tmp_path):
 
 @pytest.mark.parametrize("title", ["Certificates", "Users and ACLs"])
 def test_the_examples_of_security(tmp_path, title):
-    section = (ROOT / "docs/security.md").read_text().split(f"\n## {title}\n")[1].split("\n## ")[0]
+    section = (ROOT / "docs/start/security.md").read_text().split(f"\n## {title}\n")[1].split("\n## ")[0]
     serve, use = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     printed = run(tmp_path, f"{serve.rstrip()} --cores 1 2> log &\nlistens 127.0.0.1:9092\n{use}")
     assert "topic orders is created" in printed
@@ -52,7 +52,7 @@ def test_the_examples_of_security(tmp_path, title):
 
 
 def test_the_examples_of_tiered_storage(tmp_path):
-    page = (ROOT / "docs/tiered-storage.md").read_text()
+    page = (ROOT / "docs/guides/tiered-storage.md").read_text()
 
     def blocks_of(title):
         return re.findall(r"```sh\n(.*?)```", page.split(f"\n## {title}\n")[1].split("\n## ")[0], re.DOTALL)

@@ -21,7 +21,7 @@ from share_requests import ACCEPT, REJECT, RELEASE, SETTINGS, Queue
 from transaction_requests import OK, wait
 
 HOUR_MS = 3_600_000
-GUIDE = ROOT / "docs/groups.md"
+GUIDE = ROOT / "docs/guides/groups.md"
 FAILING_WORKER = """
 import sys
 from confluent_kafka import AcknowledgeType, ShareConsumer

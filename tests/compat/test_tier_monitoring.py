@@ -308,7 +308,7 @@ def test_alerts_fire_for_faults_that_last(tmp_path):
         "MillraceDamagedObject": ("damaged_objects_total", "0x10 1x20", "3x30", "critical",
                                   "bad has found an object in the store missing or altered: its log names it"),
     }
-    assert all(f"| {alert} |" in (ROOT / "docs/operations.md").read_text() for alert in [*cases, "MillraceOldBackup"])
+    assert all(f"| {alert} |" in (ROOT / "docs/start/operations.md").read_text() for alert in [*cases, "MillraceOldBackup"])
 
     def case(alert, series, labels=None, summary=None):
         inputs = [{"series": f'millrace_tiering_{name}{{instance="{node}"}}', "values": values} for name, node, values in series]

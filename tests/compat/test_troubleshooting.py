@@ -1,4 +1,4 @@
-"""Provokes the symptoms of docs/troubleshooting.md, and runs the commands that find and fix them."""
+"""Provokes the symptoms of docs/start/troubleshooting.md, and runs the commands that find and fix them."""
 
 import re
 import socket
@@ -11,7 +11,7 @@ from frames import is_closed, request
 from guides import TIMEOUT, Terminal, blocks, eventually, sections
 from pki import properties
 
-PAGE = sections("troubleshooting.md")
+PAGE = sections("start/troubleshooting.md")
 SETTINGS = {"cores": 1, "journal.bytes": SMALL_JOURNAL_BYTES, "group.initial.rebalance.delay.ms": 0}
 CREATE = "millrace topic create orders --partitions 1"
 

@@ -57,7 +57,7 @@ def test_check_says_what_is_wrong_and_changes_nothing(host):
     checked = on(host, "check")
     assert checked.returncode == 1 and not checked.stderr, checked
     assert "I/O scheduler of vdb: mq-deadline; wanted: none" in checked.stdout
-    assert "docs/host-settings.md#disk-queue" in checked.stdout
+    assert "docs/guides/host-settings.md#disk-queue" in checked.stdout
     found = findings(host)
     states = {name: finding["state"] for name, finding in found.items()}
     for name in ("I/O scheduler", "network interrupts", "CPU governor", "idle states", "clock source", "swappiness", "socket buffers"):
@@ -69,7 +69,7 @@ def test_check_says_what_is_wrong_and_changes_nothing(host):
     assert found["clock source"] == found["clock source"] | {
         "path": "/sys/devices/system/clocksource/clocksource0/current_clocksource",
         "present": "hpet",
-        "notes": "docs/host-settings.md#clock-source",
+        "notes": "docs/guides/host-settings.md#clock-source",
     }
     assert files(host) == before
 

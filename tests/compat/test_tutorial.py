@@ -1,4 +1,4 @@
-"""Follows docs/tutorial.md, and compares what it shows with what happens."""
+"""Follows docs/start/tutorial.md, and compares what it shows with what happens."""
 
 import re
 import time
@@ -53,7 +53,7 @@ def browse(terminal, text):
 
 @needs_chromium
 def test_the_tutorial():
-    page = sections("tutorial.md")
+    page = sections("start/tutorial.md")
     console = page["Open the console"]
     with Terminal(PATIENCE) as terminal:
         for text in page.values():

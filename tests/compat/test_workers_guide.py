@@ -1,4 +1,4 @@
-"""Runs the workers of docs/workers.md."""
+"""Runs the workers of docs/guides/workers.md."""
 
 import json
 import re
@@ -11,7 +11,7 @@ from guides import TIMEOUT, Terminal, blocks, eventually, sections
 from kafka_tools import JAVA_OPTIONS, LIB, needs_java
 from programs import SOURCES
 
-PAGE = sections("workers.md")
+PAGE = sections("guides/workers.md")
 SETTINGS = {"cores": 1, "journal.bytes": SMALL_JOURNAL_BYTES}
 
 

@@ -45,7 +45,14 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 
 /// Markdown files that people write, relative to the root.
 fn documents() -> Vec<PathBuf> {
-    let folders = ["", "docs", "bench"];
+    let folders = [
+        "",
+        "docs/start",
+        "docs/guides",
+        "docs/reference",
+        "docs/internals",
+        "bench",
+    ];
     let files = folders.iter().flat_map(|folder| entries(Path::new(folder)));
     files
         .filter(|file| file.extension().is_some_and(|e| e == "md"))
@@ -190,9 +197,9 @@ fn identifiers_in_documents_are_in_the_code() {
     let code: String = sources.iter().map(|file| read(file)).collect();
     let documents = [
         "ARCHITECTURE.md",
-        "docs/glossary.md",
-        "docs/limits.md",
-        "docs/known-limits.md",
+        "docs/internals/glossary.md",
+        "docs/reference/limits.md",
+        "docs/start/known-limits.md",
     ];
     for document in documents.map(Path::new) {
         for span in read(document).lines().flat_map(code_spans).filter(|s| is_identifier(s)) {
@@ -210,8 +217,8 @@ fn identifiers_in_documents_are_in_the_code() {
 fn comments_refer_to_entries_of_documents_that_exist() {
     let documents = [
         "kernel-notes.md",
-        "docs/host-settings.md",
-        "docs/performance.md",
+        "docs/guides/host-settings.md",
+        "docs/reference/performance.md",
         "bench/README.md",
     ];
     for document in documents {

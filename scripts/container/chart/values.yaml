@@ -1,4 +1,4 @@
-# docs/kubernetes.md has examples.
+# docs/guides/kubernetes.md has examples.
 
 # All objects are named after this, here NAME. If it is empty, NAME is the name of the release.
 # Choose it when you install.

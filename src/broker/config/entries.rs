@@ -1,5 +1,5 @@
 //! The table of broker settings. It makes [`BrokerSettings`] and its part of
-//! the registry, of `docs/configuration.md` and of the answers of DescribeConfigs.
+//! the registry, of `docs/reference/configuration.md` and of the answers of DescribeConfigs.
 //!
 //! Descriptions are for users who know Kafka: what the setting does, and what happens when its
 //! limit is reached. Units, ranges, defaults and other names are added by `reference.rs`.

@@ -1,5 +1,5 @@
 //! The configuration reference: printed by `millrace settings`, and as Markdown in
-//! `docs/configuration.md`.
+//! `docs/reference/configuration.md`.
 
 use std::fmt::Write;
 
@@ -98,7 +98,8 @@ fn as_markdown() -> String {
     let mut out = "<!-- @generated from src/broker/config/entries.rs by `cargo test configuration_reference`. -->\n\n\
                    # Configuration reference\n\n"
         .to_owned();
-    let introduction = "Settings have Kafka's names where Kafka has them. [Operations](operations.md#settings) says \
+    let introduction = "Settings have Kafka's names where Kafka has them. \
+                        [Operations](../start/operations.md#settings) says \
                         where broker settings are given; topic settings are set with the topic, or later with Kafka's \
                         admin tools. Group settings are set with `millrace config set group`, also before the group \
                         exists, and stay when it is deleted. Times and sizes may have \
@@ -220,11 +221,11 @@ mod tests {
 
     #[test]
     fn configuration_reference_is_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
         let expected = as_markdown();
         if fs::read_to_string(&path).unwrap_or_default() != expected {
             fs::write(&path, expected).expect("docs can be written");
-            panic!("docs/configuration.md was out of date and has been written again: commit it");
+            panic!("docs/reference/configuration.md was out of date and has been written again: commit it");
         }
     }
 

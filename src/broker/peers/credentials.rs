@@ -239,7 +239,7 @@ impl NodeCredentials {
     ) -> Result<Self, CredentialsError> {
         tracing::warn!(
             "the nodes do not authenticate each other: whoever reaches cluster.listen can read, change and delete all \
-             topics. See \"Certificates\" in docs/operations.md"
+             topics. See \"Certificates\" in docs/start/operations.md"
         );
         let load = || issued_by(&Ca::anonymous()?, Path::new("cluster.tls.anonymous"), node);
         Ok(Self {

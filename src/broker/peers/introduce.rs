@@ -218,7 +218,7 @@ fn guard_logins(hello: &Hello, logins: Logins) -> Option<&'static str> {
         Logins::Required => None,
         Logins::NotRequired => Some(
             "the cluster requires logins, and the new node would let anyone in: set secrets.tls and secrets.users, or \
-             see \"Turning logins on or off\" in docs/kubernetes.md",
+             see \"Turning logins on or off\" in docs/guides/kubernetes.md",
         ),
     }
 }

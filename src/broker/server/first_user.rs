@@ -49,7 +49,7 @@ pub(super) fn check_guard(image: &Image) -> Result<(), ConfigError> {
         origin: Origin::Environment(GUARD_VARIABLE.into()),
         reason: format!(
             "this cluster has the user {name:?}, and this pod would let anyone in without a login: set secrets.tls and \
-             secrets.users, or see \"Turning logins on or off\" in docs/kubernetes.md"
+             secrets.users, or see \"Turning logins on or off\" in docs/guides/kubernetes.md"
         ),
     })
 }
@@ -90,7 +90,7 @@ pub(crate) fn check(image: &Image, settings: &StaticSettings) {
     {
         tracing::warn!(
             "nobody can log in: there are no users. Start a new cluster with {VARIABLE}=NAME:PASSWORD, or add users \
-             through a listener without log-in: see docs/security.md"
+             through a listener without log-in: see docs/start/security.md"
         );
     }
 }

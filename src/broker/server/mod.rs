@@ -159,7 +159,7 @@ pub fn run(
             if !address.ip().is_loopback() {
                 tracing::warn!(
                     listener = name, %address,
-                    "whoever reaches this address can read, change and delete all topics: see docs/security.md"
+                    "whoever reaches this address can read, change and delete all topics: see docs/start/security.md"
                 );
             }
         }

@@ -38,7 +38,7 @@ pub(crate) enum TierError {
     #[error(
         "the object store lacks {name}, so it is not the one that this cluster has written to: give all brokers the \
          same remote.storage.url, and share a folder between them. Nothing is uploaded or deleted meanwhile. To move \
-         to another store, see docs/object-stores.md"
+         to another store, see docs/guides/object-stores.md"
     )]
     OtherStore { name: String },
     #[error(

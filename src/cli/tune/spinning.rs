@@ -66,7 +66,8 @@ impl fmt::Display for Spinning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "For the lowest latency to clients on this host, at the cost of busy cores (docs/local-clients.md):\n\
+            "For the lowest latency to clients on this host, at the cost of busy cores \
+             (docs/guides/local-clients.md):\n\
              millrace serve --set {}\n\
              taskset -c {} YOUR-CLIENT, with Config::spin of {} µs and at most one spinning thread a core",
             self.set.join(" --set "),

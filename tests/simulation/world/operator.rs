@@ -149,7 +149,7 @@ impl World {
 
     /// The partitions whose only in-sync or eligible replica is emptied, or has damage in uncommitted records or from
     /// the time when it was the only replica; and that replica's node. Other faults have disqualified its followers,
-    /// so no broker can know that they have all that was acknowledged (docs/known-limits.md).
+    /// so no broker can know that they have all that was acknowledged (docs/start/known-limits.md).
     fn bad_holders(&self) -> Vec<(PartitionKey, usize)> {
         let image = self.cluster.image();
         let held = image.partitions().filter_map(|(topic, index, p)| {

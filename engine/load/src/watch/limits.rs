@@ -1,4 +1,4 @@
-//! The limits for each kind of subject. docs/overload.md has the same table for operators.
+//! The limits for each kind of subject. docs/guides/overload.md has the same table for operators.
 
 /// An excuse that never runs out. Another timer has to bound the wait.
 const UNLIMITED: i64 = i64::MAX;

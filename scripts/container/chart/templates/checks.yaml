@@ -29,7 +29,7 @@
   {{- range (first .spec.template.spec.containers).env }}
     {{- if and (eq .name "PROTOCOL") (ne .value $protocol) }}
       {{- $cause := printf "clients use %s, and these values would change that to %s" .value $protocol }}
-      {{- fail (print $cause ": keep logins, secrets.tls and secrets.users, or first delete the StatefulSet, whose volumes stay (docs/kubernetes.md)") }}
+      {{- fail (print $cause ": keep logins, secrets.tls and secrets.users, or first delete the StatefulSet, whose volumes stay (docs/guides/kubernetes.md)") }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -37,7 +37,7 @@
 {{- $generates := include "millrace.generates" . }}
 {{- if and $generates (not (include "millrace.hasGenerated" .)) }}
   {{- if include "millrace.exists" . }}
-    {{- fail "the cluster exists, and would not know a new password of admin: set secrets.tls and secrets.users (docs/kubernetes.md)" }}
+    {{- fail "the cluster exists, and would not know a new password of admin: set secrets.tls and secrets.users (docs/guides/kubernetes.md)" }}
   {{- end }}
   {{- /* Those who deploy the output of `helm template` must set secrets.nodes, and their cluster may well exist. */}}
   {{- if and .Values.secrets.nodes (not .Values.logins) }}

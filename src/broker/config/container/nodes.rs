@@ -97,7 +97,7 @@ pub(super) fn of_controller(sources: &Sources) -> Result<Option<StaticSettings>,
     {
         let reason = "a node that is only a controller has neither TLS nor logins, which its listener asks for. Give \
                       all nodes KAFKA_PROCESS_ROLES=broker,controller and certificates: see \"Three nodes\" in \
-                      docs/containers.md";
+                      docs/guides/containers.md";
         return Err(refusal(&roles.origin, reason));
     }
     let mut own = Sources::default();
@@ -231,7 +231,7 @@ fn of_zookeeper(image: &mut Image, sources: &mut Sources, host: &str) -> Result<
     } else if is_protected {
         let reason = "it is for one of several nodes, which cannot find each other in a ZooKeeper with TLS or ACLs. For \
                       a single broker, remove KAFKA_ZOOKEEPER_CONNECT. For several, see \"Three nodes\" in \
-                      docs/containers.md";
+                      docs/guides/containers.md";
         return Err(refusal(&given.origin, reason));
     }
     let standing = standing(image, sources);

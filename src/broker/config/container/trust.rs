@@ -43,7 +43,7 @@ pub(super) fn choose(
                 return Ok(());
             }
             let reason = "with TLS, SASL or ACLs the nodes need certificates, or anyone could join them: see \"Three \
-                          nodes\" in docs/containers.md. If only the nodes reach their port, set \
+                          nodes\" in docs/guides/containers.md. If only the nodes reach their port, set \
                           MILLRACE_CLUSTER_TLS_ANONYMOUS=true";
             return Err(refusal(&nodes.origin, reason));
         }

@@ -403,7 +403,7 @@ fn follow_java_options(
 fn unknown(origin: &Origin, name: &str) -> ConfigError {
     let advice = match suggestions::for_broker(name) {
         Some(similar) => format!("Did you mean {similar}?"),
-        None => "docs/containers.md has the replacements".to_owned(),
+        None => "docs/guides/containers.md has the replacements".to_owned(),
     };
     refusal(
         origin,

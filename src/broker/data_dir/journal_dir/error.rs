@@ -38,7 +38,7 @@ pub enum JournalDirError {
     /// The journal is not where the data folder has left it.
     #[error(
         "the journal of this data folder is missing from {dir}, and acknowledged records may be in it alone: mount its \
-         disk, or set journal.dir to where it is now. If it is lost, see docs/disks.md"
+         disk, or set journal.dir to where it is now. If it is lost, see docs/guides/disks.md"
     )]
     Missing {
         /// The folder.
@@ -77,7 +77,7 @@ pub enum JournalDirError {
     /// The journal is older than the data folder.
     #[error(
         "the journal in {dir} is older than the data folder, and may lack acknowledged records: use the current \
-         journal, or restore both folders from one backup. If there is neither, see docs/disks.md"
+         journal, or restore both folders from one backup. If there is neither, see docs/guides/disks.md"
     )]
     OlderJournal {
         /// The folder.
@@ -86,7 +86,7 @@ pub enum JournalDirError {
     /// The data folder is older than the journal.
     #[error(
         "the data folder is older than the journal in {dir}, and may lack acknowledged records: use the current data \
-         folder, or restore both folders from one backup. If there is neither, see docs/disks.md"
+         folder, or restore both folders from one backup. If there is neither, see docs/guides/disks.md"
     )]
     OlderData {
         /// The journal's folder.
@@ -95,7 +95,7 @@ pub enum JournalDirError {
     /// The journal was written after a start that the data folder has not seen. `journal-is-lost` does not cover that.
     #[error(
         "the data folder is older than the start that wrote the journal in {dir}, and cannot use that journal: use the \
-         current data folder, or restore both folders from one backup. If there is neither, see docs/disks.md"
+         current data folder, or restore both folders from one backup. If there is neither, see docs/guides/disks.md"
     )]
     LaterStart {
         /// The journal's folder.

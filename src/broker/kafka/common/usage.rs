@@ -32,7 +32,7 @@ const MORE_MEMORY: &str = "raise `memory`, or add nodes";
 /// How full one limit is. Nodes and commands of other versions read it, so fields are only added.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LimitUsage {
-    /// As in docs/limits.md. It ends with the unit, unless the limit is a count.
+    /// As in docs/reference/limits.md. It ends with the unit, unless the limit is a count.
     pub name: String,
     /// The limit is the cluster's, so every node reports the same.
     pub(crate) is_cluster_wide: bool,

@@ -34,7 +34,7 @@ fn check(image: &Image, topic: &str, partition: i32, unclean: bool) -> Result<()
             None if registry_topic::is_managed(image, &topic.name) => Err(Failure::new(
                 ResponseError::EligibleLeadersNotAvailable,
                 "the schema registry would lose schemas, and give their ids out again: start a broker that has them, \
-                 or see docs/registry.md",
+                 or see docs/guides/registry.md",
             )),
             None if found.replicas.iter().any(|n| image.is_active(*n)) => Ok(()),
             None => Err(Failure::new(

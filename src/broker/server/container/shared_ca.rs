@@ -81,7 +81,7 @@ pub(in crate::server) fn issue(
     };
     tracing::warn!(
         "the nodes authenticate each other by their {shared}, so all of them need the same one, and must change it \
-         together. See \"Three nodes\" in docs/containers.md"
+         together. See \"Three nodes\" in docs/guides/containers.md"
     );
     let ca = Ca {
         certificate: own.certificate_from(&own)?,
@@ -199,7 +199,7 @@ fn check_shared(store: &KeyStore, members: &Members, node: NodeId) -> Result<(),
     let is_named = |peer: &String| address::split(peer).is_ok_and(|(host, _)| names_exactly(&leaf, host));
     if is_named(&members.own_address(node)) && !members.addresses.values().all(is_named) {
         let reason = "each node has a key store of its own, so the nodes need certificates for each other: see \
-                      \"Three nodes\" in docs/containers.md";
+                      \"Three nodes\" in docs/guides/containers.md";
         return Err(failed(path, reason));
     }
     Ok(())

@@ -34,7 +34,7 @@ fn shard_cores(cores: &Cores) -> Finding {
     const CHECK: Check = Check {
         check: "cores of shards",
         why: "the other checks assume these, so give `tune` the broker's --config",
-        notes: "docs/host-settings.md#which-cpus-shards-get",
+        notes: "docs/guides/host-settings.md#which-cpus-shards-get",
     };
     let source = match (cores.are_listed, cores.node_id) {
         (true, _) => "from shard.cpus".to_owned(),
@@ -53,7 +53,7 @@ fn governor(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "CPU governor",
         why: "a shard sleeps between requests, and a core that slowed down meanwhile needs time to speed up",
-        notes: "docs/host-settings.md#idle-cores",
+        notes: "docs/guides/host-settings.md#idle-cores",
     };
     let first = facts.governors.first()?;
     let slow = || facts.governors.iter().filter(|g| g.text != "performance");
@@ -70,7 +70,7 @@ fn idle_states(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "idle states",
         why: "each request wakes a shard, and a core that sleeps deeply adds the time to leave that state",
-        notes: "docs/host-settings.md#idle-cores",
+        notes: "docs/guides/host-settings.md#idle-cores",
     };
     let enabled = || facts.idle_states.iter().filter(|state| state.disable.text == "0");
     let slowest = enabled().map(|state| state.latency_us).max()?;
@@ -87,7 +87,7 @@ fn isolated_cores(cores: &Cores) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "isolated cores",
         why: "other programs stay off isolated cores, and so does a broker that is not told to use them",
-        notes: "docs/host-settings.md#cores-of-its-own",
+        notes: "docs/guides/host-settings.md#cores-of-its-own",
     };
     let finding = CHECK.found(
         "/sys/devices/system/cpu/isolated",
@@ -114,7 +114,7 @@ fn other_programs(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "other programs",
         why: "while one runs on a shard's core, a durable write takes up to 4 ms instead of 0.1",
-        notes: "docs/host-settings.md#cores-of-its-own",
+        notes: "docs/guides/host-settings.md#cores-of-its-own",
     };
     let percent = facts.waiting_percent?;
     let finding = CHECK.found(
@@ -138,7 +138,7 @@ fn cpu_quota(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "CPU quota",
         why: "a broker that has used up its quota stands still until the next period, up to 100 ms",
-        notes: "docs/host-settings.md#cpu-quota",
+        notes: "docs/guides/host-settings.md#cpu-quota",
     };
     let allowed = facts.cores.allowed.len();
     let present = match facts.quota {
@@ -159,7 +159,7 @@ fn steal(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "steal time",
         why: "while the hypervisor runs another guest on a shard's core, all requests of that shard wait",
-        notes: "docs/host-settings.md#steal-time",
+        notes: "docs/guides/host-settings.md#steal-time",
     };
     let percent = facts.steal_percent?;
     let finding = CHECK.found(
@@ -177,7 +177,7 @@ fn clock(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "clock source",
         why: "with any other source each reading of the clock is a system call, or worse",
-        notes: "docs/host-settings.md#clock-source",
+        notes: "docs/guides/host-settings.md#clock-source",
     };
     const FAST: [&str; 4] = ["tsc", "kvm-clock", "arch_sys_counter", "hyperv_clocksource_tsc_page"];
     let value = facts.clock.as_ref()?;

@@ -116,7 +116,7 @@ fn scheduler(disk: &Disk) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "I/O scheduler",
         why: "mq-deadline serves reads before the journal's writes; the broker limits its reads itself",
-        notes: "docs/host-settings.md#disk-queue",
+        notes: "docs/guides/host-settings.md#disk-queue",
     };
     let value = disk.scheduler.as_ref()?;
     let is_wrong = value.chosen() != "none" && value.offers("none");
@@ -134,7 +134,7 @@ fn queue_length(disk: &Disk) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "requests in the queue",
         why: "a shard has up to 64 reads in flight; what the queue does not take waits in a kernel thread",
-        notes: "docs/host-settings.md#disk-queue",
+        notes: "docs/guides/host-settings.md#disk-queue",
     };
     let value = disk.nr_requests.as_ref()?;
     let is_short = value.text.parse::<u32>().is_ok_and(|requests| requests < REQUESTS_MIN);
@@ -154,7 +154,7 @@ fn write_cache(disk: &Disk) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "write cache",
         why: "a durable write to a disk with a volatile cache and without FUA takes two commands, write and flush",
-        notes: "docs/host-settings.md#cost-of-a-flush",
+        notes: "docs/guides/host-settings.md#cost-of-a-flush",
     };
     let value = disk.write_cache.as_ref()?;
     let is_volatile = value.text == "write back";
@@ -183,7 +183,7 @@ fn receive_steering(card: &NetworkCard) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "receive steering (RPS)",
         why: "it hands packets to further cores, which interrupts the shards there",
-        notes: "docs/host-settings.md#packet-steering",
+        notes: "docs/guides/host-settings.md#packet-steering",
     };
     let steered: Vec<&Value> = card.rps.iter().filter(|mask| !is_empty_mask(mask)).collect();
     let first = steered.first().copied().or(card.rps.first())?;
@@ -195,7 +195,7 @@ fn send_steering(card: &NetworkCard, cores: &Cores) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "send steering (XPS)",
         why: "without it shards share the card's send queues, and wait for each other's locks",
-        notes: "docs/host-settings.md#packet-steering",
+        notes: "docs/guides/host-settings.md#packet-steering",
     };
     // A single queue has nothing to be steered.
     let queues = card.xps.len();

@@ -41,7 +41,7 @@ fn swappiness(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "swappiness",
         why: "the kernel swaps out idle memory of a broker to cache files, and a request that needs it waits",
-        notes: "docs/host-settings.md#swapping",
+        notes: "docs/guides/host-settings.md#swapping",
     };
     let value = facts.swappiness.as_ref()?;
     let is_high = facts.has_swap && value.text.parse::<u32>().is_ok_and(|percent| percent > 1);
@@ -57,7 +57,7 @@ fn socket_buffers(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "socket buffers",
         why: "the kernel drops packets from other nodes that do not fit, and they are sent again",
-        notes: "docs/host-settings.md#socket-buffers",
+        notes: "docs/guides/host-settings.md#socket-buffers",
     };
     let size = |value: &Value| value.text.parse::<usize>().unwrap_or(usize::MAX);
     let smallest = facts.socket_buffers.iter().min_by_key(|value| size(value))?;
@@ -70,7 +70,7 @@ fn open_files(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "open files",
         why: "half of the limit is for segments: beyond it a read opens its file anew; the other half for connections",
-        notes: "docs/host-settings.md#limits-of-a-process",
+        notes: "docs/guides/host-settings.md#limits-of-a-process",
     };
     let present = facts.open_files.map_or("unlimited".into(), |limit| limit.to_string());
     let finding = CHECK.found("/proc/self/limits", present, format!("at least {OPEN_FILES_WANTED}"));
@@ -98,7 +98,7 @@ fn seccomp(facts: &Facts) -> Option<Finding> {
     const CHECK: Check = Check {
         check: "seccomp",
         why: "a filter looks at each system call, and may refuse those of io_uring",
-        notes: "docs/host-settings.md#seccomp-filters",
+        notes: "docs/guides/host-settings.md#seccomp-filters",
     };
     let present = if facts.has_seccomp_filter {
         "a filter"

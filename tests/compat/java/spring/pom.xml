@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Spring for Apache Kafka, for the worker of docs/workers.md. -->
+<!-- Spring for Apache Kafka, for the worker of docs/guides/workers.md. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>local.millrace</groupId>

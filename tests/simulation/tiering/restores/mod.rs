@@ -11,7 +11,7 @@
 //! 1. A transaction is whole or absent, and absent unless its producer has asked for a commit.
 //! 2. What was committed before a completed `backup now` is there, unless an earlier point was chosen.
 //! 3. The job has one copy of each input below its offsets, and no other copy. Its next input is not deleted,
-//!    except where `docs/backups.md` allows that.
+//!    except where `docs/guides/backups.md` allows that.
 
 mod audit;
 mod clients;

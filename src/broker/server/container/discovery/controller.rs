@@ -90,7 +90,7 @@ pub(super) fn serve(listen: &str, dir: &Path) -> io::Result<()> {
     let listener = TcpListener::bind(listen)?;
     tracing::warn!(
         "this node only introduces the brokers to each other: they keep the metadata, and a majority of them must \
-         run. See \"Three nodes\" in docs/containers.md"
+         run. See \"Three nodes\" in docs/guides/containers.md"
     );
     _ = writeln!(io::stdout(), "millrace: ready, brokers find each other at {listen}");
     for stream in listener.incoming() {

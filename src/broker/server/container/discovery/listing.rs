@@ -154,10 +154,10 @@ impl Listing {
             "That broker runs: give each broker its own id"
         } else if self.discovery.standing == Standing::Alone {
             "To form one cluster the nodes need addresses other than loopback, and with TLS, SASL or ACLs certificates: \
-             see \"Three nodes\" in docs/containers.md"
+             see \"Three nodes\" in docs/guides/containers.md"
         } else if other.state == State::Alone {
             "That broker runs alone, and admits no other: see \"ZooKeeper and separate controllers\" in \
-             docs/containers.md"
+             docs/guides/containers.md"
         } else {
             "To join it, empty this broker's volume, which deletes its records. To keep this broker's cluster instead, \
              stop the other, and empty its volumes and that of the list"
