@@ -5,11 +5,11 @@ usage() {
   cat <<'HELP'
 usage: scripts/release.sh [--program FILE] [--to FOLDER]
 
-Builds the broker with scripts/pgo-build.sh, runs the client tests against it, and writes these
+Builds the broker with scripts/release/pgo-build.sh, runs the client tests against it, and writes these
 files into FOLDER, by default target/dist. That takes about an hour on two cores.
 
   millrace-VERSION-linux-MACHINE.tar.gz   the programs, manual pages and completions, for /usr/local
-  millrace_VERSION_ARCHITECTURE.deb       the Debian package of scripts/package-deb.sh
+  millrace_VERSION_ARCHITECTURE.deb       the Debian package of scripts/release/package-deb.sh
   SHA256SUMS                              their checksums, for sha256sum --check
 
 It first unpacks both in a temporary folder, and has each program take and return records. If that
@@ -53,7 +53,7 @@ for tool in dpkg-deb strip python3 cargo; do
   command -v "$tool" >/dev/null || fail "$tool is missing: install Rust, and the packages dpkg, binutils and python3"
 done
 if [ -z "$program" ]; then
-  program=$("$checkout/scripts/pgo-build.sh")
+  program=$("$checkout/scripts/release/pgo-build.sh")
   MILLRACE_TEST_BINARY=$program "$checkout/scripts/test.sh" clients || fail "the client tests fail with $program"
 fi
 check_version "$program"
@@ -64,22 +64,22 @@ trap 'rm -rf "$work"' EXIT
 cd "$work"
 mkdir files archive
 
-"$checkout/scripts/package-deb.sh" "$work/files" "$program" >/dev/null
+"$checkout/scripts/release/package-deb.sh" "$work/files" "$program" >/dev/null
 dpkg-deb --extract files/*.deb package
 
 # The archive is the package's /usr, with services and settings for /usr/local as examples.
 name=millrace-$version-linux-$(uname -m)
 cp -a package/usr "$name"
 install -m 644 -t "$name/share/doc/millrace" package/etc/millrace/millrace.toml \
-  "$checkout/scripts/systemd/millrace.service" "$checkout/scripts/tune/millrace-tune.service" \
+  "$checkout/scripts/deploy/millrace.service" "$checkout/scripts/deploy/millrace-tune.service" \
   "$checkout/CHANGELOG.md"
 tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "files/$name.tar.gz" "$name"
 tar --extract --file "files/$name.tar.gz" --directory archive --strip-components 1
 
 check_version package/usr/bin/millrace
-"$checkout/scripts/check-program.sh" package/usr/bin/millrace --config package/etc/millrace/millrace.toml
+"$checkout/scripts/release/check-program.sh" package/usr/bin/millrace --config package/etc/millrace/millrace.toml
 check_version archive/bin/millrace
-"$checkout/scripts/check-program.sh" archive/bin/millrace --config archive/share/doc/millrace/millrace.toml
+"$checkout/scripts/release/check-program.sh" archive/bin/millrace --config archive/share/doc/millrace/millrace.toml
 
 (cd files && sha256sum millrace* >SHA256SUMS)
 mkdir -p "$to"

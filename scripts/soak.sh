@@ -19,7 +19,7 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
   stutters   simulates a disk that stutters for an hour
   containers runs the image with Podman, and installs the Helm chart in a real API server of Kubernetes.
              It also checks the workflow for GitHub. It needs root, apt-get, micromamba, Go and Maven
-  abuse      scripts/abuse.py: malformed, oversized and abandoned requests to a broker of its own on
+  abuse      bench/python/abuse.py: malformed, oversized and abandoned requests to a broker of its own on
              loopback, beside a producer and a consumer. It takes 10 minutes unless stated
   seeds      looks for seeds that fail in the engine's crash tests and in the simulations. It
              begins rounds for 60 minutes unless stated, and runs at least one. A failure names its seed
@@ -66,7 +66,7 @@ abuse() { # MINUTES
   local target=${CARGO_TARGET_DIR:-target}
   scripts/test-tools.sh "$target/test-tools" python
   cargo build --quiet --release --bin millrace
-  "$target/test-tools/venv/bin/python" scripts/abuse.py --binary "$target/release/millrace" --minutes "$1"
+  "$target/test-tools/venv/bin/python" bench/python/abuse.py --binary "$target/release/millrace" --minutes "$1"
 }
 
 arm64() {
@@ -76,14 +76,14 @@ arm64() {
   RUSTFLAGS='--cfg millrace_loom' cargo test --quiet -p millrace-ring --lib --target-dir "$target/loom" orderings
   CARGO_PROFILE_DEV_DEBUG=none CARGO_INCREMENTAL=0 CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
     cargo build --quiet --target aarch64-unknown-linux-gnu --bin millrace
-  MILLRACE_TEST_ARM64=$target/aarch64-unknown-linux-gnu/debug/millrace scripts/test.sh clients tests/compat/test_main_job.py -k arm64
+  MILLRACE_TEST_ARM64=$target/aarch64-unknown-linux-gnu/debug/millrace scripts/test.sh clients tests/clients/applications/test_main_job.py -k arm64
 }
 
 nodes() {
   MILLRACE_NODES=100 cargo test --quiet --release -p millrace-simulation many_nodes
   cargo build --quiet --release --bin millrace
   MILLRACE_NODES=50 MILLRACE_TEST_SOAK=1 MILLRACE_TEST_BINARY=$(realpath "${CARGO_TARGET_DIR:-target}/release/millrace") \
-    scripts/test.sh clients tests/compat/test_many_nodes.py
+    scripts/test.sh clients tests/clients/cluster/test_many_nodes.py
 }
 
 seeds() { # MINUTES
@@ -133,8 +133,8 @@ elif [[ $* =~ ^days( [0-9]+)?$ ]]; then
 else
   case "$*" in
     arm64) arm64 ;;
-    client) scripts/check-client.sh package; scripts/check-client.sh portable ;;
-    model) scripts/test-tools.sh "${CARGO_TARGET_DIR:-target}/test-tools" model; scripts/check-model.sh large ;;
+    client) scripts/test/check-client.sh package; scripts/test/check-client.sh portable ;;
+    model) scripts/test-tools.sh "${CARGO_TARGET_DIR:-target}/test-tools" model; scripts/test/check-model.sh large ;;
     nodes) nodes ;;
     stutters) MILLRACE_STUTTER_SECONDS=3600 cargo test --quiet --release -p millrace-simulation stutters_for_long ;;
     *) usage >&2; exit 2 ;;

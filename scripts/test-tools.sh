@@ -44,10 +44,11 @@ has() { # PROGRAM OR FILE
   case "$1" in
     # rustup has programs of these names even without their components.
     cargo | clippy-driver | rustfmt) "$1" --version ;;
-    # Debian packages ensurepip apart. The version is that which tests/compat/requirements.txt needs.
+    # Debian packages ensurepip apart. The version is that which
+    # tests/clients/programs/requirements.txt needs.
     python3) python3 -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))' ;;
     # It fails unless it is, or can fetch, the version that go.mod asks for.
-    go) go list -C tests/compat/go -m ;;
+    go) go list -C tests/clients/programs/go -m ;;
     java | javac) is_at_least 17 "$1" --version ;;
     keytool) type -P keytool && has java ;;
     node) is_at_least 20 node --version ;;
@@ -65,7 +66,7 @@ missing() { # PROGRAMS OR FILES…
       cargo | rustup) echo "  $program: install Rust from https://rustup.rs" ;;
       clippy-driver | rustfmt) echo "  $program: rustup component add ${program%-driver}" ;;
       python3) echo "  python3, 3.11 or later, with venv and pip: apt-get install python3-venv" ;;
-      go) echo "  go, $(sed -n 's/^go //p' tests/compat/go/go.mod) or later: install it from https://go.dev/dl" ;;
+      go) echo "  go, $(sed -n 's/^go //p' tests/clients/programs/go/go.mod) or later: install it from https://go.dev/dl" ;;
       javac) echo "  javac, 17 or later: apt-get install default-jdk-headless" ;;
       node) echo "  node, 20 or later: install it from https://nodejs.org" ;;
       helm) echo "  helm: install it from https://helm.sh, or install micromamba, with which this script fetches it" ;;
@@ -140,10 +141,10 @@ npm_packages() { # FOLDER WITH A package.json, FOLDER TO MAKE
 lint() {
   install_package shellcheck
   install_package spin
-  if has node && has npm; then npm_packages scripts/javascript "$WORK/js-lint"; fi
-  if has python3 && ! cmp -s scripts/lint-requirements.txt "$WORK/lint-requirements.txt"; then
-    python_packages "$WORK/lint" scripts/lint-requirements.txt
-    cp scripts/lint-requirements.txt "$WORK/"
+  if has node && has npm; then npm_packages scripts/test/javascript "$WORK/js-lint"; fi
+  if has python3 && ! cmp -s scripts/test/lint-requirements.txt "$WORK/lint-requirements.txt"; then
+    python_packages "$WORK/lint" scripts/test/lint-requirements.txt
+    cp scripts/test/lint-requirements.txt "$WORK/"
   fi
   if [ "$("$WORK/deny/bin/cargo-deny" --version 2>/dev/null)" != "cargo-deny $CARGO_DENY" ]; then
     rm -rf "$WORK/deny"
@@ -154,25 +155,25 @@ lint() {
 }
 
 python_clients() {
-  if ! has python3 || cmp -s tests/compat/requirements.txt "$WORK/requirements.txt"; then
+  if ! has python3 || cmp -s tests/clients/programs/requirements.txt "$WORK/requirements.txt"; then
     return
   fi
-  python_packages "$WORK/venv" tests/compat/requirements.txt
+  python_packages "$WORK/venv" tests/clients/programs/requirements.txt
   rm -rf "$WORK/suite"
-  cp tests/compat/requirements.txt "$WORK/"
+  cp tests/clients/programs/requirements.txt "$WORK/"
 }
 
 # kafka-python's own tests are only in its source package.
 kafka_python_suite() {
   [ ! -d "$WORK/suite/test" ] || return 0
   "$WORK/venv/bin/pip" download -q --disable-pip-version-check --no-deps --no-binary :all: -d "$WORK/suite" \
-    "$(grep '^kafka-python==' tests/compat/requirements.txt)"
+    "$(grep '^kafka-python==' tests/clients/programs/requirements.txt)"
   tar -xzf "$WORK"/suite/*.tar.gz -C "$WORK/suite" --strip-components=1
 }
 
 # Fetches the jars of a folder's pom.xml.
-jars() { # FOLDER IN tests/compat
-  local pom="tests/compat/$1/pom.xml" lib="$WORK/$1"
+jars() { # FOLDER IN tests/clients/programs
+  local pom="tests/clients/programs/$1/pom.xml" lib="$WORK/$1"
   if ! cmp -s "$pom" "$lib/pom.xml"; then
     rm -f "$lib"/*.jar
     mvn -q -B -f "$pom" dependency:copy-dependencies -DoutputDirectory="$lib" -DincludeScope=runtime
@@ -181,13 +182,13 @@ jars() { # FOLDER IN tests/compat
 }
 
 # Fetches them, and compiles programs with them.
-java_programs() { # FOLDER IN tests/compat, SOURCES…
+java_programs() { # FOLDER IN tests/clients/programs, SOURCES…
   jars "$1"
   javac -cp "$WORK/$1/*" -d "$WORK/$1" "${@:2}"
 }
 
 apicurio() {
-  local pom=tests/compat/java/apicurio/pom.xml folder="$WORK/java/apicurio"
+  local pom=tests/clients/programs/java/apicurio/pom.xml folder="$WORK/java/apicurio"
   if ! cmp -s "$pom" "$folder/pom.xml"; then
     rm -rf "$folder"
     mvn -q -B -f "$pom" dependency:unpack-dependencies -DoutputDirectory="$folder" -DmarkersDirectory="$folder/markers"
@@ -196,12 +197,12 @@ apicurio() {
 }
 
 java_clients() {
-  java_programs java tests/compat/java/{Tools,Zombie}.java
-  java_programs java/streams tests/compat/java/streams/{Counts,SmokeDriver}.java
+  java_programs java tests/clients/programs/java/{Tools,Zombie}.java
+  java_programs java/streams tests/clients/programs/java/streams/{Counts,SmokeDriver}.java
   jars java/broker
   jars java/spring
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
-    java_programs java/flink tests/compat/java/flink/FlinkCopy.java
+    java_programs java/flink tests/clients/programs/java/flink/FlinkCopy.java
     apicurio
     jars java/broker-2.8
     jars java/broker-3.9
@@ -210,11 +211,11 @@ java_clients() {
 
 go_clients() {
   mkdir -p "$WORK/go"
-  go build -C tests/compat/go -buildvcs=false -o "$WORK/go/" ./franz ./sarama ./franz-transactions ./sarama-transactions
-  go build -C tests/compat/go-old-sarama -buildvcs=false -o "$WORK/go/old-sarama" .
+  go build -C tests/clients/programs/go -buildvcs=false -o "$WORK/go/" ./franz ./sarama ./franz-transactions ./sarama-transactions
+  go build -C tests/clients/programs/go-old-sarama -buildvcs=false -o "$WORK/go/old-sarama" .
   if [ -n "${MILLRACE_TEST_SOAK:-}" ]; then
-    go test -C tests/compat/go -c -vet=off -o "$WORK/go/franz-tests" github.com/twmb/franz-go/pkg/kgo
-    go build -C tests/compat/go-confluent -buildvcs=false -o "$WORK/go/confluent-serializers" .
+    go test -C tests/clients/programs/go -c -vet=off -o "$WORK/go/franz-tests" github.com/twmb/franz-go/pkg/kgo
+    go build -C tests/clients/programs/go-confluent -buildvcs=false -o "$WORK/go/confluent-serializers" .
   fi
 }
 
@@ -248,7 +249,7 @@ clients() {
   # Without one of these the tests of its clients are skipped.
   if has mvn && has javac && has java; then java_clients; fi
   if has go; then go_clients; fi
-  if has node && has npm; then npm_packages tests/compat/js "$WORK/js"; fi
+  if has node && has npm; then npm_packages tests/clients/programs/js "$WORK/js"; fi
 }
 
 # Installs it in a folder of its name.
@@ -292,8 +293,8 @@ containers() {
   conda_package actionlint "$ACTIONLINT"
   local modules=testcontainers-modules
   jars $modules
-  python_packages "$WORK/$modules/python" tests/compat/$modules/requirements.txt
-  go build -C tests/compat/$modules -buildvcs=false -o "$WORK/$modules/start-go" .
+  python_packages "$WORK/$modules/python" tests/clients/programs/$modules/requirements.txt
+  go build -C tests/clients/programs/$modules -buildvcs=false -o "$WORK/$modules/start-go" .
 }
 
 arm64() {

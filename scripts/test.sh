@@ -70,8 +70,8 @@ RUST_ALONE=(
 # time, so two cores bear four.
 WORKERS=4
 
-# shellcheck source=scripts/test-steps.sh
-. scripts/test-steps.sh
+# shellcheck source=scripts/test/test-steps.sh
+. scripts/test/test-steps.sh
 
 tools() { # PARTS OF test-tools.sh…
   scripts/test-tools.sh "$WORK" "$@"
@@ -108,7 +108,7 @@ claim_target_folder() {
   checkout=$(pwd -P)
   if [ -e "$note" ] && [ "$(cat "$note")" != "$checkout" ]; then
     announce "$(cat "$note") has built in $TARGET, so our crates are compiled again"
-    scripts/list-files.sh | xargs -d '\n' touch -c --
+    scripts/test/list-files.sh | xargs -d '\n' touch -c --
   fi
   echo "$checkout" >"$note"
 }
@@ -152,21 +152,21 @@ lint_sources() {
   fi
   check "installing linters" tools lint
   if can_run "ruff, mypy and shellcheck" python3 shellcheck; then
-    check "ruff, mypy and shellcheck" env PATH="$WORK/lint/bin:$PATH" scripts/lint-scripts.sh
+    check "ruff, mypy and shellcheck" env PATH="$WORK/lint/bin:$PATH" scripts/test/lint-scripts.sh
   fi
   if can_run "ESLint and tsc" node npm; then
-    check "ESLint and tsc" scripts/lint-javascript.sh "$WORK/js-lint"
+    check "ESLint and tsc" scripts/test/lint-javascript.sh "$WORK/js-lint"
   fi
   check "licences and banned crates" "$WORK/deny/bin/cargo-deny" --locked check licenses bans sources
 }
 
 lint_client_and_models() {
-  check "the client's packages" scripts/check-client.sh package --no-verify
+  check "the client's packages" scripts/test/check-client.sh package --no-verify
   if can_run "the client for macOS" rustup clippy-driver; then
-    check "the client for macOS" scripts/check-client.sh macos
+    check "the client for macOS" scripts/test/check-client.sh macos
   fi
   if can_run "the models of replication" spin gcc; then
-    check "the models of replication" scripts/check-model.sh
+    check "the models of replication" scripts/test/check-model.sh
   fi
 }
 
@@ -177,7 +177,7 @@ lint() {
 
 documentation() {
   check "examples in the documentation" linted test "${PACKAGES[@]}" "${CARGO_ON_FAILURE[@]}" --doc
-  MILLRACE_TEST_DOC_DIR="$WORK/doc" RUSTDOC="$PWD/scripts/rustdoc-pages.sh" \
+  MILLRACE_TEST_DOC_DIR="$WORK/doc" RUSTDOC="$PWD/scripts/test/rustdoc-pages.sh" \
     check "documentation" linted test "${PACKAGES[@]}" --doc --quiet
 }
 
@@ -230,8 +230,8 @@ rust_target() { # [CRATE:]TARGET, ARGUMENTS OF THE TEST PROGRAM…
 
 # Client tests
 
-test_files=(tests/compat) programs=()
-RELEASE=$(cat tests/compat/upgrade-from)
+test_files=(tests/clients tests/upgrades) programs=()
+RELEASE=$(cat tests/upgrades/upgrade-from)
 PREVIOUS="$WORK/millrace-${RELEASE:0:8}"
 
 run_pytest() ( # ARGUMENTS…
@@ -263,8 +263,8 @@ run_pytest() ( # ARGUMENTS…
 select_client_tests() { # PYTEST ARGUMENTS…
   local selection="$WORK/selection.txt"
   : >"$selection"
-  # With a file or a test's id among the arguments, pytest imports no other file.
-  [[ " $*" != *" tests/compat/test_"* ]] || test_files=()
+  # With a folder, a file or a test's id among the arguments, pytest imports no other file.
+  [[ " $*" != *" tests/"@(clients|upgrades)* ]] || test_files=()
   step "selecting client tests" run_pytest "$@" --collect-only -q --selection-to="$selection"
   [ -s "$selection" ] || return 0
   # Each worker would otherwise import all test files, which takes longer than most tests.
@@ -287,7 +287,7 @@ client_tests_of_times() { # PYTEST ARGUMENTS…
 
 tests_with_last_release() { # PYTEST ARGUMENTS…
   [[ " ${programs[*]} " = *" release "* ]] || return 0
-  [ -e "$PREVIOUS" ] || check "building the last release" scripts/build-last-release.sh "$PREVIOUS" "${BROKER[@]}"
+  [ -e "$PREVIOUS" ] || check "building the last release" scripts/test/build-last-release.sh "$PREVIOUS" "${BROKER[@]}"
   check "tests with the last release" run_pytest "$@" --part=release -n "$WORKERS" --dist worksteal
 }
 
@@ -342,7 +342,7 @@ quick() {
   check "installing clients" tools python
   build_tests
   MILLRACE_SEED=1 MILLRACE_LOGGING_LEVEL=error rust_tests
-  test_files=(tests/compat/test_python_clients.py)
+  test_files=(tests/clients/applications/test_python_clients.py)
   # The command that repeats a failure of the simulation needs the seed.
   if "$FAIL_FAST"; then MILLRACE_SEED=1 finish_background; fi
   client_tests

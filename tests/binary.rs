@@ -1,5 +1,5 @@
 //! The program `millrace`. Cargo builds it for tests only because this package has an integration test, and the tests
-//! of other packages and of `tests/compat/` start that build.
+//! of other packages and of `tests/clients/` start that build.
 
 use std::process::Command;
 

@@ -43,7 +43,7 @@ jobs:
           components: llvm-tools
       - uses: azure/setup-helm@v4
       - run: scripts/release.sh
-      - run: scripts/package-container.sh
+      - run: scripts/release/package-container.sh
       - uses: actions/upload-artifact@v4
         with:
           name: millrace-${{ runner.arch }}

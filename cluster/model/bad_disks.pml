@@ -1,6 +1,6 @@
 /*
  * One partition of three replicas whose disks may lose flushed records, for Spin.
- * scripts/check-model.sh checks it.
+ * scripts/test/check-model.sh checks it.
  *
  * It has the ISR and ELR, crashes, the comparison of logs with its three results, the mark of an
  * election without proof, and the end of a replica's doubt (cluster/src/replica/comparison.rs).

@@ -1,5 +1,5 @@
 /*
- * One partition with `commit.quorum=majority`, for Spin. scripts/check-model.sh checks it.
+ * One partition with `commit.quorum=majority`, for Spin. scripts/test/check-model.sh checks it.
  *
  * It has the controller's ISR, ELR and slack, elections and the comparison of logs, leaders with
  * stale metadata, deposed leaders that go on, pending proposals, crashes that lose what is not

@@ -1,6 +1,6 @@
 /*
  * A leader that serves without a lease, because its partition's other replicas have promised to keep
- * it (cluster/src/promises.rs). scripts/check-model.sh checks this with Spin.
+ * it (cluster/src/promises.rs). scripts/test/check-model.sh checks this with Spin.
  *
  * The quorum may elect any replica at any time, and each node installs that metadata whenever it
  * likes, skipping versions. Messages take any time or are lost, and a replica may restart. Only node

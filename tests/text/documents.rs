@@ -1,6 +1,6 @@
 //! What the documents say of the tree is true: paths and links lead somewhere, every source file
 //! has a place in the map of ARCHITECTURE.md, and the glossary names types that exist. The commands
-//! of README.md are run by `tests/compat/test_readme.py`.
+//! of README.md are run by `tests/clients/guides/test_readme.py`.
 
 use std::{
     fs,

@@ -273,7 +273,8 @@ mod tests {
         assert_eq!(strict.name("CN=b"), None);
     }
 
-    /// `tests/compat/test_certificate_names.py` checks the same table against Java and Kafka.
+    /// `tests/clients/security/test_certificate_names.py` checks the same table against Java and
+    /// Kafka.
     #[test]
     fn names_and_rules_give_what_they_give_in_kafka() {
         let table = include_str!("principal/kafka_names.jsonl");

@@ -203,7 +203,7 @@ fn parse_format(format: &str, part_count: usize) -> Result<Vec<FormatPiece>, Str
 mod tests {
     use super::*;
 
-    /// `tests/compat/test_kerberos.py` checks the same table against Kafka.
+    /// `tests/clients/security/test_kerberos.py` checks the same table against Kafka.
     #[test]
     fn rules_give_what_they_give_in_kafka() {
         for line in include_str!("kerberos_names.jsonl").lines() {

@@ -1,5 +1,5 @@
-//! Schemas and values through the crate's interface. tests/compat/test_schemas.py has values that
-//! other implementations have written.
+//! Schemas and values through the crate's interface. tests/clients/registry/test_schemas.py has
+//! values that other implementations have written.
 
 mod avro;
 mod cache;
