@@ -162,7 +162,7 @@ impl Parser {
         if keyword == "enum" {
             properties.shift_remove("default");
         }
-        let aliases = strings(attributes, "aliases")?;
+        let aliases = self.aliases(attributes)?;
         let aliases = aliases.iter().map(|alias| Name::new(alias, &name.namespace));
         let is_repeated = self.definitions.contains_key(&name);
         // The name is defined before the body is read, because a record's fields may use the record.
@@ -256,12 +256,24 @@ impl Parser {
         Ok(fields)
     }
 
+    /// Decoding needs no aliases, so a stored schema is not refused for their form.
+    fn aliases<'j>(&self, attributes: &'j Members) -> Result<Vec<&'j str>, ParseError> {
+        let is_list = attributes
+            .get("aliases")
+            .is_some_and(|value| value.as_strings().is_some());
+        if !is_list && self.strictness == Strictness::Stored {
+            return Ok(Vec::new());
+        }
+        strings(attributes, "aliases")
+    }
+
     fn parse_field(&mut self, attributes: &Members, namespace: &str) -> Result<Field, ParseError> {
         let field_type = self.parse_type(required(attributes, "type")?, namespace)?;
         let order = match text(attributes, "order").map(|order| order.to_lowercase()).as_deref() {
             None | Some("ascending") => None,
             Some("descending") => Some("descending"),
             Some("ignore") => Some("ignore"),
+            Some(_) if self.strictness == Strictness::Stored => None,
             Some(other) => refuse!("`{other}` is not an order; use `ascending`, `descending` or `ignore`"),
         };
         let mut default = attributes.get("default").cloned();
@@ -279,7 +291,7 @@ impl Parser {
             doc: text(attributes, "doc"),
             default,
             order,
-            aliases: strings(attributes, "aliases")?.into_iter().map(str::to_owned).collect(),
+            aliases: self.aliases(attributes)?.into_iter().map(str::to_owned).collect(),
             properties: properties(attributes, &FIELD_ATTRIBUTES),
         })
     }

@@ -119,6 +119,13 @@ fn names_need_not_follow_avros_rule() {
 }
 
 #[test]
+fn attributes_that_decoding_does_not_use_may_have_any_form() {
+    let field = json!({ "name": "n", "type": "long", "order": "asc", "aliases": "old" });
+    let schema = json!({ "type": "record", "name": "R", "aliases": null, "fields": [field] });
+    assert_eq!(decode(&avro(&schema.to_string()), &[10]).as_deref(), Ok(r#"{"n":5}"#));
+}
+
+#[test]
 fn values_that_expand_without_bound_are_refused() {
     let too_large = Err(ValueError::TooLarge { bytes_max: BYTES_MAX });
     for items in [r#""null""#, r#"{"type": "record", "name": "Empty", "fields": []}"#] {
