@@ -13,6 +13,7 @@ from commands import shown
 from commands import run as command
 from compacted import PROMPT, WHOLE_LOG, latest, read, versions, wait_for, write
 from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, ConfigResource
 from conftest import BINARY
 from frozen_folders import (
     NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, RELEASE, SETTINGS, THREE_NODES_AT_LEVEL_2, THREE_NODES_AT_LEVEL_8,
@@ -195,6 +196,11 @@ def test_a_cluster_of_the_previous_release_at_level_2_rolls_under_load_and_keeps
     assert cluster.command("upgrade").startswith(f"the feature level is now {NEWEST_LEVEL}: ")
     cluster.reassign("inherited", {0: [3]})
     cluster.wait("node 3 has the only replica", lambda: cluster.partitions("inherited")[0].replicas == [3])
+    # As a deployment applies the topic's unchanged definition again.
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    definition = {name: str(value) for name, value in {**WHOLE_LOG, "cleanup.policy": "compact"}.items()}
+    [replaced] = admin.alter_configs([ConfigResource("topic", "state", definition)]).values()
+    replaced.result(30)
     check_cleaners_spare_old_topics("at-the-newest-level")
 
     command(cluster, "config", "set", "topic", "state", "min.compaction.lag.ms=0")

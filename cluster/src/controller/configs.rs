@@ -9,6 +9,10 @@ use crate::metadata::{ConfigResource, Image, MetadataRecord, NodeState};
 pub const DURABILITY: &str = "durability";
 /// The topic setting that says which replicas a record waits for, and its default.
 pub const COMMIT_QUORUM: &str = "commit.quorum";
+/// The topic setting that keeps young records from the cleaner.
+pub const MIN_COMPACTION_LAG: &str = "min.compaction.lag.ms";
+/// The value of [`MIN_COMPACTION_LAG`] with which no record is ever old enough to be cleaned.
+pub const NEVER_COMPACTED: &str = "9223372036854775807";
 
 /// What is known of configuration names; the node's one registry stands behind it.
 pub trait Registry {
@@ -215,7 +219,8 @@ pub fn alter_incrementally(
 }
 
 /// Replaces all entries of a resource (the older AlterConfigs). A node keeps each `NodeState` that
-/// `entries` does not name.
+/// `entries` does not name, and a topic keeps [`NEVER_COMPACTED`]: an upgrade may have set that, unknown to the tool
+/// that manages the topic.
 ///
 /// # Errors
 /// [`ControllerError`]; nothing of the resource is changed then.
@@ -234,6 +239,9 @@ pub fn replace(
     let mut kept: HashSet<&str> = entries.iter().map(|(name, _)| name.as_str()).collect();
     if let ConfigResource::Broker(Some(_)) = resource {
         kept.extend(NodeState::ALL.iter().map(|state| state.setting()));
+    }
+    if image.config(resource, MIN_COMPACTION_LAG) == Some(NEVER_COMPACTED) {
+        kept.insert(MIN_COMPACTION_LAG);
     }
     let mut records: Vec<_> = image
         .configs(resource)

@@ -7,8 +7,9 @@
 
 use std::{collections::BTreeSet, rc::Rc};
 
-use millrace_cluster::metadata::{
-    Broker, COMPACTION_LEVEL, ConfigResource, FEATURE_LEVELS, Image, MetadataRecord, NodeId, TopicImage,
+use millrace_cluster::{
+    controller::configs::{MIN_COMPACTION_LAG, NEVER_COMPACTED},
+    metadata::{Broker, COMPACTION_LEVEL, ConfigResource, FEATURE_LEVELS, Image, MetadataRecord, NodeId, TopicImage},
 };
 
 use super::{
@@ -19,10 +20,6 @@ use crate::{
     config::{CleanupPolicy, TopicSettings},
     shard::{levels::name_topics, topics::is_internal},
 };
-
-const MIN_LAG: &str = "min.compaction.lag.ms";
-/// The value of [`MIN_LAG`] with which no record is ever old enough to be cleaned.
-const NEVER: &str = "9223372036854775807";
 
 pub(super) fn is_due(image: &Image) -> bool {
     image.feature_level < FEATURE_LEVELS.0
@@ -41,10 +38,12 @@ pub(super) fn records(image: &Image, me: NodeId, defaults: &Rc<TopicSettings>) -
         // The metadata does not tell whether another node's settings file makes `compact` its default.
         let may_inherit = image.config(&resource, "cleanup.policy").is_none() && replicas.any(|node| *node != me);
         let may_be_compact = settings.cleanup_policy.contains(&CleanupPolicy::Compact) || may_inherit;
-        (may_be_compact && image.config(&resource, MIN_LAG) != Some(NEVER)).then(|| MetadataRecord::Config {
-            resource,
-            name: MIN_LAG.into(),
-            value: Some(NEVER.into()),
+        (may_be_compact && image.config(&resource, MIN_COMPACTION_LAG) != Some(NEVER_COMPACTED)).then(|| {
+            MetadataRecord::Config {
+                resource,
+                name: MIN_COMPACTION_LAG.into(),
+                value: Some(NEVER_COMPACTED.into()),
+            }
         })
     };
     let mut records = Vec::new();
@@ -69,9 +68,9 @@ pub(super) fn log(records: &[MetadataRecord]) {
     }));
     if !held.is_empty() {
         tracing::warn!(
-            "this cluster has never compacted a topic. So that none loses records now, {MIN_LAG} is set to its maximum \
-             for those that are `compact`, or may be so by another node's default: {}. To let one be compacted, run \
-             `millrace config set topic NAME {MIN_LAG}=0`",
+            "this cluster has never compacted a topic. So that none loses records now, {MIN_COMPACTION_LAG} is set to \
+             its maximum for those that are `compact`, or may be so by another node's default: {}. To let one be \
+             compacted, run `millrace config set topic NAME {MIN_COMPACTION_LAG}=0`",
             name_topics(&held)
         );
     }
