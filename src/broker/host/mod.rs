@@ -1,5 +1,5 @@
 //! The host that a broker runs on: its CPUs ([`topology`], [`cpus`]), its [`memory`], the limits of a
-//! [`container`], and what a killed process still holds ([`leftovers`]). [`sizing`] chooses the
+//! [`cgroup`], and what a killed process still holds ([`leftovers`]). [`sizing`] chooses the
 //! defaults of `cores` and `memory`, [`cpu_plan`] the shards' CPUs, and [`placement`] whether they
 //! stay there. [`doctor`] checks whether the host has what a broker needs, and [`priority`] keeps
 //! side work from delaying requests. [`client`] is the thread of a mirror's connections, which
