@@ -21,7 +21,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, json_format, messag
 
 BASE = "/apis/ccompat/v7"
 LAYOUTS = "_rkyv_layouts"
-GOLDEN = ROOT / "net" / "layout" / "tests"
+GOLDEN = ROOT / "net" / "client" / "layout" / "tests"
 LAYOUT_ID = "c258041444c190ca"
 DESCRIPTION = (GOLDEN / "everything.description.json").read_bytes().strip()
 RKYV_JSON = (GOLDEN / "everything.json").read_text().strip()

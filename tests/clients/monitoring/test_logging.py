@@ -83,7 +83,7 @@ def test_modules_are_named_and_filtered_by_their_public_paths(make_broker, form)
             return {json.loads(line)["target"] for line in lines}
         return {line.split()[2].removesuffix(":") for line in lines}
 
-    levels = "off,millrace::server=info,millrace::server::shards=off,millrace::monitoring=info"
+    levels = "off,millrace::server=info,millrace::server::assemble=off,millrace::server::linux=off,millrace::monitoring=info"
     settings = {"logging.format": form, "logging.level": levels, "admin.listen": "127.0.0.1:0"}
     broker = make_broker(settings=settings)
     assert broker.stop() == 0
