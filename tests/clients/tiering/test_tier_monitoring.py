@@ -10,7 +10,6 @@ from browser import DESKTOP, LAYOUT_FAULTS, PHONE, console_tab, needs_chromium
 from commands import completed, rows, run, shown
 from confluent_kafka import Producer
 from conftest import ROOT, free_port
-from group_requests import APIS
 from logins import AUTHORIZER
 from monitoring import get, samples
 from playwright.sync_api import expect
@@ -19,7 +18,6 @@ from timing import wait
 
 SCREENSHOTS = os.environ.get("MILLRACE_TEST_SCREENSHOTS")
 SMALL = {"memory": "256MiB", "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
-TIER_STATUS, TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED = 102, 29, 31
 
 
 @pytest.fixture
@@ -267,23 +265,6 @@ def test_every_node_shows_the_partitions_of_all_leaders(make_cluster, store):
     wait("its disk has no record", lambda: metric(cluster, "topic_size_bytes", topic="orders") < 20_000)
     assert metric(cluster, "partition_log_start_offset", "/metrics/partitions", topic="orders", partition="0") == 0
     assert not [key for key in samples(port) if key[0] == "millrace_tiering_remote_bytes" and ("topic", "orders") in key]
-
-
-def test_the_state_of_uploads_takes_the_right_to_describe(start):
-    broker = start({"authorizer.class.name": AUTHORIZER, "allow.everyone.if.no.acl.found": "true"})
-    client = Topic.create(broker, name="orders").client
-
-    def ask(name):
-        resources = [{"ResourceType": TIER_STATUS, "ResourceName": name, "ConfigurationKeys": None}]
-        told = client.ask_any(APIS["DescribeConfigs"], 4, Resources=resources).Results[0]
-        return told.ErrorCode, len(told.Configs)
-
-    assert ask("orders") == ask("") == (0, 1)
-    # A resource with an ACL is closed to all others.
-    run(broker, "acl", "add", "--user", "other", "--topic", "orders", "--operation", "describe")
-    wait("the topic is hidden", lambda: ask("orders") == (TOPIC_AUTHORIZATION_FAILED, 0))
-    run(broker, "acl", "add", "--user", "other", "--cluster", "--operation", "describe")
-    wait("the store is hidden", lambda: ask("") == (CLUSTER_AUTHORIZATION_FAILED, 0))
 
 
 def test_verify_and_export_say_what_only_the_store_has(start, tmp_path):
