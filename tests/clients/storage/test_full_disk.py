@@ -3,7 +3,7 @@
 import shutil
 
 import pytest
-from confluent_kafka import OFFSET_INVALID, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from disks import KEPT_FREE, fill, loop_mounts_can_be_made
 from timing import wait
@@ -76,4 +76,4 @@ def test_a_broker_starts_on_a_full_disk_and_topics_are_deleted_to_free_it(small_
     admin.create_topics([NewTopic("a", 1, 1)])["a"].result(10)
     broker.kill()
     broker.start()
-    assert commit(broker.bootstrap, None) == OFFSET_INVALID, "the new topic has an offset of the deleted one"
+    assert commit(broker.bootstrap, None) == 0, "the group starts anew, and not at its offset in the deleted topic"
