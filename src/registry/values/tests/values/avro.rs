@@ -122,7 +122,7 @@ fn names_need_not_follow_avros_rule() {
 fn attributes_that_decoding_does_not_use_may_have_any_form() {
     let field = json!({ "name": "n", "type": "long", "order": "asc", "aliases": "old" });
     let schema = json!({ "type": "record", "name": "R", "aliases": null, "fields": [field] });
-    assert_eq!(decode(&avro(&schema.to_string()), &[10]).as_deref(), Ok(r#"{"n":5}"#));
+    assert_eq!(decode(&avro(&schema.to_string()), &[10]).as_deref(), Ok(r#"R {"n":5}"#));
 }
 
 #[test]
