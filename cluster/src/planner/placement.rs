@@ -1,7 +1,7 @@
 //! Which brokers hold the replicas of new partitions: leaders and followers spread over brokers,
-//! and the replicas of a partition over [`Racks`]. As in Kafka, a broker that is registered but
-//! fenced takes replicas too, where its rack has no other or those that take part are too few: it
-//! is expected back, and catches up then.
+//! and the replicas of a partition over racks. As in Kafka, a broker that is registered but fenced
+//! takes replicas too, where its rack has no other or those that take part are too few: it is
+//! expected back, and catches up then.
 
 use std::collections::BTreeMap;
 
