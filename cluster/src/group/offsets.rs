@@ -8,6 +8,11 @@ use std::{
 use millrace_engine::{LeaderEpoch, Offset};
 use uuid::Uuid;
 
+use crate::{
+    controller::topics,
+    metadata::{Image, TopicImage},
+};
+
 /// A committed offset.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Committed {
@@ -96,8 +101,18 @@ impl Offsets {
         self.marks.contains_key(topic)
     }
 
+    /// The re-created topics of which the group has a mark.
+    pub fn recreated<'a>(&self, image: &'a Image) -> impl Iterator<Item = &'a TopicImage> {
+        let marked = self
+            .marks
+            .keys()
+            .filter_map(|name| image.topic(name))
+            .map(|topic| &**topic);
+        marked.filter(|topic| topics::is_recreated(image, topic))
+    }
+
     /// The marks, in the form of [`iter`](Self::iter).
-    pub fn marks(&self) -> impl Iterator<Item = (&str, i32, &Committed)> {
+    pub(super) fn marks(&self) -> impl Iterator<Item = (&str, i32, &Committed)> {
         self.marks.iter().map(|(topic, mark)| (topic.as_str(), MARK, mark))
     }
 

@@ -2,7 +2,8 @@
 //!
 //! A consumer without an offset may start at the end, and so skip what the new topic got while it was stopped. So a
 //! *mark* replaces a group's offsets in a deleted topic. With it the group stands at 0 in a
-//! [re-created](topics::is_recreated) topic wherever it has no offset. The mark goes when those zeros are stored.
+//! [re-created](crate::controller::topics::is_recreated) topic wherever it has no offset. The mark goes when those
+//! zeros are stored.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -16,10 +17,7 @@ use super::{
     Coordinator, Output,
     offsets::forget,
 };
-use crate::{
-    controller::topics,
-    metadata::{Image, TopicImage},
-};
+use crate::metadata::Image;
 
 /// How long a mark waits for its topic, ms. Most deleted topics never return, and a mark keeps its group alive.
 pub(super) const MARK_RETENTION_MS: i64 = 7 * 86_400_000;
@@ -67,7 +65,7 @@ impl Coordinator {
     /// The groups among `ids` that have the mark of a re-created topic.
     #[must_use]
     pub fn returning(&self, ids: &[String], image: &Image) -> Vec<String> {
-        let is_due = |group: &Group| recreated(group, image).next().is_some();
+        let is_due = |group: &Group| group.offsets.recreated(image).next().is_some();
         let ids = ids.iter().filter(|id| self.groups.get(*id).is_some_and(is_due));
         ids.cloned().collect()
     }
@@ -81,7 +79,7 @@ impl Coordinator {
             self.groups
                 .get(id)
                 .into_iter()
-                .flat_map(|group| recreated(group, image)),
+                .flat_map(|group| group.offsets.recreated(image)),
         );
         for topic in topics {
             let count = u32::try_from(topic.partitions.len()).expect("a cluster has at most PARTITIONS_MAX partitions");
@@ -97,14 +95,6 @@ impl Coordinator {
 /// The committed and the pending offsets of a group.
 fn all_offsets(group: &Group) -> impl Iterator<Item = (&str, i32, &Committed)> {
     group.offsets.iter().chain(group.pending_offsets.iter())
-}
-
-/// The re-created topics of which a group has a mark.
-fn recreated<'a>(group: &Group, image: &'a Image) -> impl Iterator<Item = &'a TopicImage> {
-    let marked = group.offsets.marks().filter_map(|(name, ..)| image.topic(name));
-    marked
-        .map(|topic| &**topic)
-        .filter(|topic| topics::is_recreated(image, topic))
 }
 
 /// Gives a group the marks of these topics. Returns their records.

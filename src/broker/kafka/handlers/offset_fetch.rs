@@ -266,8 +266,7 @@ fn find(group: Option<&Group>, wanted: &Wanted, requires_stable: bool) -> Found 
 
 /// Adds all partitions of the re-created topics whose offsets the coordinator has yet to store.
 fn add_recreated(all: &mut Found, image: &Image, group: &Group) {
-    let marked = group.offsets.marks().filter_map(|(name, ..)| image.topic(name));
-    for topic in marked.filter(|topic| topics::is_recreated(image, topic)) {
+    for topic in group.offsets.recreated(image) {
         let at = all.partition_point(|(name, _)| *name < topic.name);
         if all.get(at).is_none_or(|(name, _)| *name != topic.name) {
             all.insert(at, (topic.name.clone(), Vec::new()));
