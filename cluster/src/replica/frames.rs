@@ -156,7 +156,7 @@ fn take(rest: &mut Bytes, len: u32) -> Result<Bytes, DecodeError> {
     (len <= rest.len()).then(|| rest.split_to(len)).ok_or_else(short)
 }
 
-/// Takes a length and so many bytes from the front of a frame.
+/// Takes an archive from the front of a frame. Its length in bytes comes first, as a `u32`.
 fn take_archive(rest: &mut Bytes) -> Result<Bytes, DecodeError> {
     let len = rest.try_get_u32_le().map_err(|_| short())?;
     take(rest, len)

@@ -42,7 +42,8 @@ impl Codecs for TopicCodecs {
         let needs = batches
             .iter()
             .map(|(codec, packed)| self.limits.need(*codec, packed, Holds::Record));
-        let (bytes, memory) = (needs.max().unwrap_or(0), self.memory.clone());
+        let bytes = needs.max().unwrap_or(0);
+        let memory = self.memory.clone();
         Box::pin(async move { Box::new(memory.reserve(bytes).await) as Box<dyn Send> })
     }
 

@@ -248,7 +248,8 @@ pub(crate) async fn record_times(
 ) -> Result<(), BatchError> {
     let mut pieces = BatchLimits::of(context).begin(unpacker, info.compression(), packed, Holds::Nothing)?;
     let mut walk = RecordWalk::stored(info);
-    let (mut goes_on, mut turn) = (true, 0);
+    let mut goes_on = true;
+    let mut turn = 0;
     while goes_on && let Some(piece) = pieces.next_piece()? {
         turn += piece.len();
         walk.push(

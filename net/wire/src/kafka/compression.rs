@@ -119,9 +119,9 @@ impl Extent {
             #[cfg(feature = "snappy")]
             SNAPPY => {
                 let framed = packed.strip_prefix(SNAPPY_JAVA).and_then(|rest| rest.get(8..));
-                let (mut rest, framed) = (framed.unwrap_or(packed), framed.is_some());
+                let mut rest = framed.unwrap_or(packed);
                 while !rest.is_empty()
-                    && let Some(piece) = next_of_snappy(&mut rest, framed)
+                    && let Some(piece) = next_of_snappy(&mut rest, framed.is_some())
                 {
                     let stated = snap::raw::decompress_len(piece).unwrap_or(0) as u64;
                     extent.add(stated, stated);
@@ -183,7 +183,8 @@ fn next_of_zstd(packed: &mut &[u8]) -> Option<Extent> {
         2 => window = window.min(take_number(packed, 2)? + 256),
         len => window = window.min(take_number(packed, len)?),
     }
-    let (mut output, mut is_last) = (0, false);
+    let mut output = 0;
+    let mut is_last = false;
     while !is_last {
         let header = take_number(packed, 3)?;
         let size = header >> 3;

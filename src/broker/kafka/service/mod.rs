@@ -209,7 +209,8 @@ impl<P: NodePlatform> Service<P> {
     #[must_use]
     pub fn new(node: Rc<Node<P>>, router: Router<Self>, clients: Arc<Clients>, buffers: Buffers) -> Rc<Self> {
         let context = Rc::clone(&node.context);
-        let (pools, shards) = (&context.shared.pools, context.shared.shards as u64);
+        let pools = &context.shared.pools;
+        let shards = context.shared.shards as u64;
         let slots = context.settings().max_incremental_fetch_session_cache_slots;
         let sessions = Sessions::of(
             pools.fetch_session_slots.allowance(slots as u64),
