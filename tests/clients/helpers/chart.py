@@ -61,8 +61,8 @@ def helm(*arguments, values, kubeconfig=None, chart=CHART):
 
 
 def successor_of_manifest():
-    """What docs/guides/upgrading.md has the users of the released manifest apply."""
-    [values] = re.findall(r"`helm template millrace scripts/container/chart --set (\S+)`", (ROOT / "docs/guides/upgrading.md").read_text())
+    """What CHANGELOG.md has the users of the released manifest apply."""
+    [values] = re.findall(r"`helm template millrace scripts/container/chart --set (\S+)`", (ROOT / "CHANGELOG.md").read_text())
     rendered = helm("template", "--set", values, "millrace", values={})
     assert rendered.returncode == 0, rendered.stderr
     return rendered.stdout
