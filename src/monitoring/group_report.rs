@@ -97,7 +97,7 @@ impl GroupReport {
     /// Counts all records of the partitions without a commit, or a new group that is stuck would seem to have no lag.
     fn add_uncommitted(&mut self, topic: &TopicImage, committed: &[Position<'_>], ends: &Ends) {
         let committed: HashSet<u32> = committed.iter().map(|at| at.partition.cast_unsigned()).collect();
-        for index in (0..topic.partitions.len() as u32).filter(|index| !committed.contains(index)) {
+        for index in (0..topic.partition_count()).filter(|index| !committed.contains(index)) {
             self.uncommitted += 1;
             match ends.get(&topic.key(index)) {
                 Some(log) => self.lag = self.lag.saturating_add((log.end.0 - log.start.0).max(0)),

@@ -16,7 +16,7 @@ use crate::metadata::{Image, MetadataRecord, SAFE_DEFAULTS_LEVEL, TopicImage, ro
 pub fn note(image: &Image, topic: &TopicImage, coordinators: usize) -> Option<MetadataRecord> {
     let row = ADDED.at(topic.id);
     let is_due = image.feature_level >= SAFE_DEFAULTS_LEVEL && coordinators > 0 && !image.has_row(&row);
-    is_due.then(|| row.set(vec![partition_count(topic); coordinators]))
+    is_due.then(|| row.set(vec![topic.partition_count(); coordinators]))
 }
 
 /// The topics with such partitions. They may have been deleted since.
@@ -28,7 +28,7 @@ pub fn topics(image: &Image) -> Vec<Uuid> {
 /// The partitions of `topic` in which the groups of one partition of `__consumer_offsets` may lack an offset.
 #[must_use]
 pub fn unstarted(image: &Image, topic: &TopicImage, coordinator: u32) -> Range<u32> {
-    let count = partition_count(topic);
+    let count = topic.partition_count();
     let counts = image.row(&ADDED.at(topic.id)).unwrap_or_default();
     counts.get(coordinator as usize).map_or(count, |started| *started)..count
 }
@@ -55,7 +55,7 @@ pub fn note_started(image: &Image, done: &[Started]) -> Vec<MetadataRecord> {
                 *count = started.count.max(*count);
             }
         }
-        let wanted = image.topic_by_id(&id).map_or(0, |topic| partition_count(topic));
+        let wanted = image.topic_by_id(&id).map_or(0, |topic| topic.partition_count());
         if counts.iter().any(|count| *count < wanted) {
             (counts != before).then(|| row.set(counts))
         } else {
@@ -63,8 +63,4 @@ pub fn note_started(image: &Image, done: &[Started]) -> Vec<MetadataRecord> {
         }
     };
     image.rows(&ADDED).into_iter().filter_map(update).collect()
-}
-
-fn partition_count(topic: &TopicImage) -> u32 {
-    u32::try_from(topic.partitions.len()).expect("a cluster has at most PARTITIONS_MAX partitions")
 }

@@ -50,6 +50,12 @@ impl TopicImage {
         }
     }
 
+    /// The number of its partitions, of which a cluster has at most `PARTITIONS_MAX`.
+    #[must_use]
+    pub fn partition_count(&self) -> u32 {
+        self.partitions.len() as u32
+    }
+
     /// Its partitions, by index.
     pub fn enumerate(&self) -> impl Iterator<Item = PartitionOf<'_>> {
         self.partitions.iter().zip(0..).map(move |(p, index)| (self, index, p))
@@ -685,7 +691,7 @@ impl Image {
 }
 
 fn note_all(topic: &TopicImage, delta: &mut Delta) {
-    for partition in 0..topic.partitions.len() as u32 {
+    for partition in 0..topic.partition_count() {
         delta.note(topic.key(partition));
     }
 }

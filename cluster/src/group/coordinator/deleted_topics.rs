@@ -82,8 +82,7 @@ impl Coordinator {
                 .flat_map(|group| group.offsets.recreated(image)),
         );
         for topic in topics {
-            let count = u32::try_from(topic.partitions.len()).expect("a cluster has at most PARTITIONS_MAX partitions");
-            self.start_partitions(id, topic, 0..count, commit_ms)?;
+            self.start_partitions(id, topic, 0..topic.partition_count(), commit_ms)?;
             let group = self.groups.get_mut(id).expect("it has a mark");
             self.outputs.extend(forget(group, [(topic.name.clone(), MARK)].into()));
             self.offsets_changed(id);

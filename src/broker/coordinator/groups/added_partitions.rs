@@ -24,7 +24,7 @@ const GROUPS_AT_ONCE: usize = 64;
 /// The partitions of a topic in which a group stands at 0 unless it has an offset, although that may not be stored yet.
 pub(crate) fn unstored_starts(image: &Image, group: &Group, topic: &TopicImage) -> Range<u32> {
     if group.offsets.has_mark(&topic.name) && topics::is_recreated(image, topic) {
-        return 0..topic.partitions.len() as u32;
+        return 0..topic.partition_count();
     }
     let coordinators = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len());
     let added = added_partitions::unstarted(image, topic, partition_of(&group.id, coordinators));

@@ -236,7 +236,7 @@ impl CoresChange {
 
 /// One partition of a topic, or all.
 fn keys_of(topic: &TopicImage, partition: Option<u32>) -> Result<Vec<PartitionKey>, CommandError> {
-    let indexes = (0..topic.partitions.len() as u32).filter(|index| partition.is_none_or(|only| only == *index));
+    let indexes = (0..topic.partition_count()).filter(|index| partition.is_none_or(|only| only == *index));
     let keys = Vec::from_iter(indexes.map(|index| topic.key(index)));
     (!keys.is_empty()).then_some(keys).ok_or(CommandError::UnknownTopic)
 }

@@ -67,7 +67,7 @@ impl TierStatus {
         let mut keys: Vec<PartitionKey> = Vec::new();
         if !topic.is_empty() {
             let topic = view.image.topic(topic).ok_or(CommandError::UnknownTopic)?;
-            keys.extend((0..topic.partitions.len() as u32).map(|index| topic.key(index)));
+            keys.extend((0..topic.partition_count()).map(|index| topic.key(index)));
         }
         let mut status = Self::default();
         for shard in 0..service.router.shards() {

@@ -54,7 +54,7 @@ pub(crate) async fn handle(
     // Topic, index, core and key of each partition.
     let mut found: Vec<(&str, i32, usize, PartitionKey)> = Vec::new();
     for topic in view.image.topics() {
-        for partition in 0..topic.partitions.len() as u32 {
+        for partition in 0..topic.partition_count() {
             let key = PartitionKey {
                 topic: topic.id,
                 partition,

@@ -150,7 +150,7 @@ impl Copied {
     }
 
     pub(in crate::mirror) fn keys(&self) -> impl Iterator<Item = PartitionKey> {
-        (0..self.image.partitions.len() as u32).map(|index| self.image.key(index))
+        (0..self.image.partition_count()).map(|index| self.image.key(index))
     }
 
     /// The records that take a topic out of its mirror.

@@ -288,7 +288,7 @@ impl<P: Platform> DeadLetters<P> {
         };
         let topic_settings = self.accepting(topic)?;
         Ok(Destination {
-            key: topic.key(sender.key.partition % topic.partitions.len() as u32),
+            key: topic.key(sender.key.partition % topic.partition_count()),
             bytes_max: topic_settings.max_message_bytes.as_usize().min(PAYLOAD_MAX),
             needs_keys: topic_settings.cleanup_policy.contains(&CleanupPolicy::Compact),
         })

@@ -514,7 +514,7 @@ fn next_partition(here: &Image, topic: &TopicImage) -> Result<Option<u32>, Resto
     match here.topic_folded(&topic.name) {
         _ if progress::has_topic(here, &topic.name) => Ok(None),
         None => Ok(Some(0)),
-        Some(own) if own.id == topic.id => Ok(Some(own.partitions.len() as u32)),
+        Some(own) if own.id == topic.id => Ok(Some(own.partition_count())),
         Some(other) => Err(RestoreError::TopicExists {
             topic: other.name.clone(),
         }),

@@ -137,7 +137,7 @@ pub(super) fn without_commit(group: &GroupCopy, topic: &TopicImage, ends: &HighW
     }
     let of_topic = group.positions.iter().filter(|(name, _)| *name == topic.name);
     let committed: HashSet<u32> = of_topic.flat_map(|(_, all)| all).map(|at| at.0).collect();
-    (0..topic.partitions.len() as u32)
+    (0..topic.partition_count())
         .filter(|index| !committed.contains(index))
         .map(|index| Position(index, ends.log_start(&topic.key(index)), 0))
         .collect()
