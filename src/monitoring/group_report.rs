@@ -15,6 +15,7 @@ use millrace_broker::{kafka::service::Service, replication::positions};
 use millrace_cluster::{
     group::{
         classic::Group,
+        lag,
         modern::{GroupType, TaskCounts},
         positions::Log,
     },
@@ -94,13 +95,13 @@ pub(super) struct GroupReport {
 }
 
 impl GroupReport {
-    /// Counts all records of the partitions without a commit, or a new group that is stuck would seem to have no lag.
+    /// Counts all records of the partitions without a commit.
     fn add_uncommitted(&mut self, topic: &TopicImage, committed: &[Position<'_>], ends: &Ends) {
         let committed: HashSet<u32> = committed.iter().map(|at| at.partition.cast_unsigned()).collect();
         for index in (0..topic.partition_count()).filter(|index| !committed.contains(index)) {
             self.uncommitted += 1;
             match ends.get(&topic.key(index)) {
-                Some(log) => self.lag = self.lag.saturating_add((log.end.0 - log.start.0).max(0)),
+                Some(log) => self.lag = self.lag.saturating_add(lag::records(log.start.0, 0, log.end.0)),
                 None => self.offsets_without_lag += 1,
             }
         }
@@ -133,15 +134,9 @@ struct Position<'a> {
 }
 
 impl Position<'_> {
-    /// The offset at which a partition would end if the group had no lag.
-    fn done(&self) -> i64 {
-        self.offset.0.saturating_add(self.finished)
-    }
-
     fn lag(&self, ends: &Ends, topic: &TopicImage) -> Option<i64> {
         let end = ends.get(&topic.key(u32::try_from(self.partition).ok()?))?.end;
-        // Clients may commit any offset.
-        Some(end.0.saturating_sub(self.done()).max(0))
+        Some(lag::records(self.offset.0, self.finished, end.0))
     }
 }
 
@@ -183,11 +178,13 @@ impl ShareStates {
 
     /// The committed offsets or start offsets of a group, topic by topic.
     fn positions<'a>(&'a self, group: &'a Group, image: &'a Image) -> impl Iterator<Item = Position<'a>> {
-        let committed = group.offsets.iter().map(|(topic, partition, committed)| Position {
-            topic,
-            partition,
-            offset: committed.offset,
-            finished: 0,
+        let committed = group.offsets.iter().filter_map(|(topic, partition, committed)| {
+            Some(Position {
+                topic,
+                partition,
+                offset: lag::position(committed, image.topic(topic).map(Arc::as_ref))?,
+                finished: 0,
+            })
         });
         let shared = self.0.get(&group.id).into_iter().flatten();
         committed.chain(shared.filter_map(|(key, summary)| {

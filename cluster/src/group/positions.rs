@@ -7,7 +7,7 @@ use millrace_engine::{Offset, PartitionKey};
 use rkyv::{Archive, Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::classic::Group;
+use super::{classic::Group, lag};
 use crate::{
     metadata::Image,
     replica::message::Key,
@@ -96,12 +96,11 @@ impl Tally {
                 continue;
             };
             for (partition, committed) in offsets {
-                // Clients commit -1 for no offset, and the offsets of a deleted topic stay for a moment.
-                let counts = committed.offset >= Offset(0) && committed.topic_id.is_none_or(|id| id == topic.id);
-                if let Some(&index) = indexes.get(&partition.cast_unsigned()).filter(|_| counts) {
-                    self.answer.lowest[index] = self.answer.lowest[index].min(committed.offset);
-                    let end = self.question.logs[index].end;
-                    lag = lag.saturating_add(end.0.saturating_sub(committed.offset.0).max(0));
+                if let Some(position) = lag::position(committed, Some(topic))
+                    && let Some(&index) = indexes.get(&partition.cast_unsigned())
+                {
+                    self.answer.lowest[index] = self.answer.lowest[index].min(position);
+                    lag = lag.saturating_add(lag::records(position.0, 0, self.question.logs[index].end.0));
                 }
             }
         }
@@ -110,8 +109,7 @@ impl Tally {
         }
     }
 
-    /// The records of assigned topics' partitions without a commit. A new group that is stuck would otherwise seem to
-    /// have no lag.
+    /// The records of assigned topics' partitions in which a group has no position.
     fn uncommitted_records(&self, group: &Group, image: &Image) -> i64 {
         let mut records = 0_i64;
         for topic in group
@@ -120,9 +118,10 @@ impl Tally {
             .filter_map(|id| image.topic_by_id(id))
         {
             for (partition, index) in self.indexes.get(&topic.id).into_iter().flatten() {
-                if group.offsets.get(&topic.name, partition.cast_signed()).is_none() {
+                let committed = group.offsets.get(&topic.name, partition.cast_signed());
+                if committed.and_then(|at| lag::position(at, Some(topic))).is_none() {
                     let log = &self.question.logs[*index];
-                    records = records.saturating_add(log.end.0.saturating_sub(log.start.0).max(0));
+                    records = records.saturating_add(lag::records(log.start.0, 0, log.end.0));
                 }
             }
         }

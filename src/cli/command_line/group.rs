@@ -24,6 +24,7 @@ use millrace_client::{
         terminal::escaped,
     },
 };
+use millrace_cluster::group::lag;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{DeleteGroupsRequest, DescribeGroupsRequest, describe_groups::DescribedGroup},
@@ -387,7 +388,7 @@ fn partitions(
                 ends
             }
         };
-        // A partition without a commit counts as unread, or a new group that is stuck would seem to have no lag.
+        // A partition without a commit counts as unread.
         let has_commit = |partition: &i32| positions.get(&topic).is_some_and(|all| all.contains_key(partition));
         let uncommitted: BTreeSet<i32> = ends.keys().copied().filter(|p| !has_commit(p)).collect();
         let starts = if is_shared || uncommitted.is_empty() {
@@ -404,7 +405,7 @@ fn partitions(
             let log_end_offset = ends.get(&partition).copied();
             let behind = log_end_offset
                 .zip(offset.or_else(|| starts.get(&partition).copied()))
-                .map(|(end, at)| end.saturating_sub(at).max(0));
+                .map(|(end, at)| lag::records(at, 0, end));
             partitions.push(Partition {
                 topic: topic.to_string(),
                 partition,

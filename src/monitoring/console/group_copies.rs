@@ -10,6 +10,7 @@ use millrace_broker::{coordinator::groups::partition_of, kafka::service::Service
 use millrace_cluster::{
     group::{
         classic::{Group, GroupState},
+        lag,
         modern::{Assignment, GroupType, StreamsGroup, decode_assignment},
     },
     metadata::Image,
@@ -166,8 +167,8 @@ async fn copy_all(service: Rc<Service>, only: Option<String>) -> Vec<Served<Draf
         let (mut drafts, mut next) = (Vec::new(), Some(Cursor::default()));
         while let Some(from) = next.take_if(|_| instance.check_active().is_ok()) {
             next = instance.look(|state| match &only {
-                Some(id) => copy_some(state.group(id).into_iter(), &from, true, &mut drafts),
-                None => copy_some(state.groups_from(&from.group), &from, false, &mut drafts),
+                Some(id) => copy_some(state.group(id).into_iter(), &view.image, &from, true, &mut drafts),
+                None => copy_some(state.groups_from(&from.group), &view.image, &from, false, &mut drafts),
             });
             millrace_runtime::yield_now().await;
         }
@@ -186,6 +187,7 @@ async fn copy_all(service: Rc<Service>, only: Option<String>) -> Vec<Served<Draf
 /// are copied in one piece, so that no partition appears with two of them.
 fn copy_some<'a>(
     groups: impl Iterator<Item = &'a Group>,
+    image: &Image,
     from: &Cursor,
     has_details: bool,
     drafts: &mut Vec<Draft>,
@@ -213,9 +215,11 @@ fn copy_some<'a>(
             }
             copied += ENTRY_WEIGHT + offsets.len();
             let mut of_topic = Vec::with_capacity(offsets.len());
-            // To Kafka's clients a negative offset means that there is none.
-            let valid = offsets.iter().filter(|(_, committed)| committed.offset.0 >= 0);
-            of_topic.extend(valid.map(|(index, at)| Position(index.cast_unsigned(), Some(at.offset.0), 0)));
+            let known = image.topic(topic).map(|known| &**known);
+            of_topic.extend(offsets.iter().filter_map(|(index, committed)| {
+                let offset = lag::position(committed, known)?;
+                Some(Position(index.cast_unsigned(), Some(offset.0), 0))
+            }));
             positions.push((topic.to_owned(), of_topic));
         }
     }
@@ -434,7 +438,13 @@ mod tests {
         let (mut drafts, mut next) = (Vec::new(), Some(Cursor::default()));
         while let Some(from) = next {
             let before = entries(&drafts);
-            next = copy_some(groups.iter().filter(|g| g.id >= from.group), &from, false, &mut drafts);
+            next = copy_some(
+                groups.iter().filter(|g| g.id >= from.group),
+                &Image::default(),
+                &from,
+                false,
+                &mut drafts,
+            );
             assert!(entries(&drafts) - before <= COPIED_AT_ONCE / ENTRY_WEIGHT);
         }
         assert_eq!(drafts.len(), groups.len());

@@ -4,7 +4,7 @@
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::{StateBatch, StateError};
-use crate::replica::message::Key;
+use crate::{group::lag, replica::message::Key};
 
 /// Operations on one group's states in one partition of `__share_group_state`. No two operations
 /// name the same consumed partition.
@@ -119,8 +119,11 @@ impl Summary {
     /// Offsets below `end_offset` that are not done yet; `None` without a start offset.
     #[must_use]
     pub fn lag(&self, end_offset: i64) -> Option<i64> {
-        let offsets = end_offset.saturating_sub(self.start_offset?);
-        Some(offsets.saturating_sub(self.delivery_complete_count).max(0))
+        Some(lag::records(
+            self.start_offset?,
+            self.delivery_complete_count,
+            end_offset,
+        ))
     }
 }
 

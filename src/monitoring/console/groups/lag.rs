@@ -10,7 +10,7 @@ use std::{
 
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
-    group::modern::GroupType,
+    group::{lag, modern::GroupType},
     metadata::TopicImage,
 };
 use serde::Serialize;
@@ -34,9 +34,9 @@ pub(super) struct Lag {
 impl Lag {
     /// The lag of one position in a partition that ends at `end`.
     pub(super) fn at(Position(_, offset, finished): Position, end: Option<i64>) -> Self {
-        // Clients may commit any offset, and the end may be older than the commit.
-        let behind = |(end, offset): (i64, i64)| end.saturating_sub(offset).saturating_sub(finished.into()).max(0);
-        let lag = end.zip(offset).map(behind);
+        let lag = end
+            .zip(offset)
+            .map(|(end, offset)| lag::records(offset, finished.into(), end));
         Self {
             lag,
             partitions_without_lag: usize::from(lag.is_none()),
@@ -129,8 +129,7 @@ impl<'a> VisibleTopics<'a> {
     }
 }
 
-/// The partitions of an assigned topic in which a group has no commit, each at its log start. They count as unread,
-/// or a new group that is stuck would seem to have no lag.
+/// The partitions of an assigned topic in which a group has no commit, each at its log start.
 pub(super) fn without_commit(group: &GroupCopy, topic: &TopicImage, ends: &HighWatermarks) -> Vec<Position> {
     if group.is(GroupType::Share) || group.assigned.binary_search(&topic.name).is_err() {
         return Vec::new();
