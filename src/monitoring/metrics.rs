@@ -11,7 +11,7 @@ use millrace_broker::{
     config::StaticSettings, host::clock::now_ms, host::io_driver, kafka::limits::connection_counts::ConnectionCounts,
     shard::view::View,
 };
-use millrace_cluster::survival::Survival;
+use millrace_cluster::{health::PartitionHealth, survival::Survival};
 use millrace_cluster::{metadata::NodeId, survival::Conditions};
 use millrace_engine::{PartitionMap, format::layout, shard::Traffic};
 use millrace_net::{kafka::errors::ResponseError, quic::PathStats};
@@ -279,11 +279,14 @@ fn peers(page: &mut Page, reports: &Reports) {
 /// Metrics of the whole cluster, which every node reports as it knows them.
 fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
     let view = &coordinator.view;
-    let (mut offline, mut lagging, mut led) = (0, 0, 0);
+    let mut offline = 0;
+    let mut under_replicated = 0;
+    let mut led = 0;
     for (topic, index, partition) in view.image.partitions() {
-        offline += usize::from(view.image.serving_leader((topic, index, partition)).is_none());
-        lagging += usize::from(partition.isr.len() < partition.replicas.len());
-        led += usize::from(partition.leader == Some(view.me));
+        let health = PartitionHealth::of(&view.image, (topic, index, partition));
+        offline += u32::from(health.is_offline());
+        under_replicated += u32::from(health.is_under_replicated());
+        led += u32::from(partition.leader == Some(view.me));
     }
     let (all, active) = (view.image.brokers().count(), view.image.active().count());
     let brokers = [("active", active), ("fenced", all - active)];
@@ -315,19 +318,19 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
         "millrace_cluster_offline_partitions",
         "Partitions without a leader, or whose leader waits for other replicas.",
         None,
-        one(f64::from(offline as u32)),
+        one(f64::from(offline)),
     );
     page.gauges(
         "millrace_cluster_under_replicated_partitions",
-        "Partitions with a replica that is not in sync.",
+        "Partitions with too few replicas in sync. Those that a reassignment adds are not missed.",
         None,
-        one(lagging as f64),
+        one(f64::from(under_replicated)),
     );
     page.gauges(
         "millrace_led_partitions",
         "Partitions that this broker leads.",
         None,
-        one(f64::from(led as u32)),
+        one(f64::from(led)),
     );
     page.gauges(
         "millrace_slow_disk",

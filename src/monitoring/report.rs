@@ -26,7 +26,7 @@ use millrace_broker::{
     },
     tiering,
 };
-use millrace_cluster::{controller::slow_disks, metadata::NodeId, transaction::Totals};
+use millrace_cluster::{controller::slow_disks, health::ClusterProblem, metadata::NodeId, transaction::Totals};
 use millrace_engine::{
     Offset, PartitionKey,
     delays::Delays,
@@ -188,7 +188,7 @@ pub(super) fn obstacles(node: &Node, for_readiness: bool) -> Vec<String> {
         let (coordinator, view) = (node.coordinator(), node.context.view());
         let leader = coordinator.controller.quorum.with(|quorum| quorum.leader());
         if leader.is_none() {
-            obstacles.push("the metadata quorum has no leader".to_owned());
+            obstacles.push(ClusterProblem::NoQuorum.to_string());
         }
         if !view.image.is_active(view.me) {
             obstacles.push("the cluster has fenced this broker".to_owned());

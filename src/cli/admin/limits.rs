@@ -13,6 +13,7 @@ use millrace_broker::{
     },
 };
 use millrace_client::requests::{ClientError, Connection, Target, terminal::escaped};
+use millrace_cluster::{health::ClusterProblem, metadata::NodeId};
 use millrace_net::kafka::messages::metadata::MetadataResponseBroker;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -124,7 +125,9 @@ impl fmt::Display for Limits {
             writeln!(f, "{near}")?;
         }
         for StoreProblem { node, problem } in &self.store_problems {
-            writeln!(f, "node {node} cannot use the object store: {}", escaped(problem))?;
+            let node = NodeId(*node);
+            let cause = &escaped(problem);
+            writeln!(f, "{}", ClusterProblem::Store { node, cause })?;
         }
         for UncheckedNode { node, reason } in &self.unchecked_limits {
             writeln!(f, "the limits of node {node} were not checked: {reason}")?;

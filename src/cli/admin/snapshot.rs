@@ -8,7 +8,7 @@ use millrace_broker::{
     node::controller::DRAINING,
 };
 use millrace_client::requests::{ClientError, Connection};
-use millrace_cluster::{metadata::NodeId, planner::placement::Place};
+use millrace_cluster::{health::PartitionHealth, metadata::NodeId, planner::placement::Place};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -118,10 +118,27 @@ impl Snapshot {
     }
 }
 
-/// Whether a partition lacks a leader, or an in-sync replica on a node that is up.
+/// Without a quorum nobody takes a node that is down from the ISR.
+pub(super) fn is_in_sync(partition: &MetadataResponsePartition, node: i32) -> bool {
+    partition.isr_nodes.contains(&node) && !partition.offline_replicas.contains(&node)
+}
+
+/// The health of a partition to which a reassignment adds `adding_count` replicas.
+pub(crate) fn health(partition: &MetadataResponsePartition, adding_count: usize) -> PartitionHealth {
+    let is_up = |node: &&i32| is_in_sync(partition, **node);
+    let up_count = partition.isr_nodes.iter().filter(is_up).count();
+    let is_served = partition.leader_id >= 0 && up_count > 0;
+    PartitionHealth {
+        is_served,
+        // The ISR of an offline partition names the nodes that it waits for.
+        in_sync_count: if is_served { up_count } else { partition.isr_nodes.len() },
+        replica_count: partition.replica_nodes.len(),
+        adding_count,
+    }
+}
+
 pub(super) fn is_offline(partition: &MetadataResponsePartition) -> bool {
-    let is_down = |node: &i32| partition.offline_replicas.contains(node);
-    partition.leader_id < 0 || partition.isr_nodes.iter().all(is_down)
+    health(partition, 0).is_offline()
 }
 
 /// Node ids as the protocol has them.

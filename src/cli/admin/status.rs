@@ -4,7 +4,12 @@ use std::{collections::BTreeMap, fmt, thread};
 
 use millrace_broker::kafka::common::survival::SurvivalQuery;
 use millrace_client::requests::{ClientError, Connection, Target, terminal};
-use millrace_cluster::{controller::slow_disks::SLOW_DISK, survival::Survival};
+use millrace_cluster::{
+    controller::slow_disks::SLOW_DISK,
+    health::{ClusterProblem, PartitionHealth},
+    metadata::NodeId,
+    survival::Survival,
+};
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use serde::Serialize;
 
@@ -12,7 +17,8 @@ use super::{
     damage::{self, Damage, UncheckedNode},
     limits::{self, Limits},
     narrow::{self, NarrowPartition},
-    snapshot::Snapshot,
+    reassignments,
+    snapshot::{Snapshot, health, is_in_sync},
     upgrade::Step,
 };
 use crate::admin_command;
@@ -29,7 +35,7 @@ pub struct Status {
     nodes: Vec<NodeStatus>,
     /// Number of partitions.
     partitions: usize,
-    /// Number of partitions with a replica that is not in sync.
+    /// Number of partitions with too few replicas in sync.
     under_replicated: usize,
     /// Number of partitions that no leader serves.
     offline: usize,
@@ -108,14 +114,12 @@ struct DegradedPartition {
 }
 
 impl DegradedPartition {
-    fn of(topic: &str, p: &MetadataResponsePartition) -> Option<Self> {
-        let leader = (p.leader_id >= 0).then_some(p.leader_id);
-        // Without a quorum nobody takes a node that is down from the ISR.
-        let is_in_sync =
-            |node: &i32| p.isr_nodes.contains(node) && (leader.is_none() || !p.offline_replicas.contains(node));
-        let (in_sync, lagging): (Vec<i32>, _) = p.replica_nodes.iter().partition(|n| is_in_sync(n));
-        let is_elected = leader.is_none() && in_sync.iter().any(|node| !p.offline_replicas.contains(node));
-        (leader.is_none() || !lagging.is_empty()).then(|| Self {
+    fn of(topic: &str, p: &MetadataResponsePartition, health: PartitionHealth) -> Option<Self> {
+        let leader = health.is_served.then_some(p.leader_id);
+        let is_listed = |node: i32| is_in_sync(p, node) || health.is_offline() && p.isr_nodes.contains(&node);
+        let (in_sync, lagging): (Vec<i32>, _) = p.replica_nodes.iter().partition(|node| is_listed(**node));
+        let is_elected = health.is_offline() && in_sync.iter().any(|node| is_in_sync(p, *node));
+        (health.is_offline() || health.is_under_replicated()).then(|| Self {
             topic: topic.to_owned(),
             partition: p.partition_index,
             leader,
@@ -124,9 +128,7 @@ impl DegradedPartition {
             waits_for: is_elected.then(|| p.offline_replicas.clone()),
         })
     }
-}
 
-impl DegradedPartition {
     /// What is wrong with it, and what it waits for.
     fn describe(&self, has_quorum: bool) -> String {
         let nodes = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
@@ -165,13 +167,19 @@ impl Status {
         let features = Step::of(&mut client, &snapshot, None)?;
         let staying = places.iter().filter(|place| !draining.contains(&place.node.0));
         let too_few_racks = narrow::find(&mut client, &snapshot, &Vec::from_iter(staying.cloned()));
+        let moves = reassignments::running(&mut client).unwrap_or_default();
         let mut only_copies: BTreeMap<i32, usize> = BTreeMap::new();
         let mut counts: BTreeMap<i32, (usize, usize)> = BTreeMap::new();
         let mut partitions = 0;
+        let mut under_replicated = 0;
         let mut degraded = Vec::new();
         for (topic, partition) in snapshot.partitions() {
             partitions += 1;
-            degraded.extend(DegradedPartition::of(topic, partition));
+            let running = moves.get(&format!("{topic}-{}", partition.partition_index));
+            let adding_count = running.map_or(0, |one| one.receivers().count());
+            let health = health(partition, adding_count);
+            under_replicated += usize::from(health.is_under_replicated());
+            degraded.extend(DegradedPartition::of(topic, partition, health));
             if let [node] = partition.isr_nodes[..] {
                 *only_copies.entry(node).or_default() += 1;
             }
@@ -219,7 +227,7 @@ impl Status {
             cluster_id: metadata.cluster_id.as_ref().map(ToString::to_string),
             nodes: nodes.into_iter().map(status_of).collect(),
             partitions,
-            under_replicated: degraded.iter().filter(|p| !p.lagging.is_empty()).count(),
+            under_replicated,
             offline: degraded.iter().filter(|p| p.leader.is_none()).count(),
             degraded,
             too_few_racks,
@@ -272,16 +280,13 @@ impl fmt::Display for Status {
         if !self.has_quorum {
             writeln!(
                 f,
-                "the metadata quorum has no leader, so neither topics nor leaders can change: start voters until more \
-                 than half of them run"
+                "{}, so neither topics nor leaders can change: start voters until more than half of them run",
+                ClusterProblem::NoQuorum
             )?;
         }
         for n in self.nodes.iter().filter(|n| n.slow_disk) {
-            let id = n.node;
-            writeln!(
-                f,
-                "the disk of node {id} hangs or crawls, so it hands its partitions to others: check that disk"
-            )?;
+            let node = NodeId(n.node);
+            writeln!(f, "{}: check that disk", ClusterProblem::SlowDisk { node })?;
         }
         for n in self.nodes.iter().filter(|n| n.draining) {
             writeln!(f, "{}", n.describe_drain())?;

@@ -17,7 +17,7 @@ use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 use super::{
     moves::Moves,
     reassignments::{self, Running},
-    snapshot::{Snapshot, is_offline, listed, names, nodes},
+    snapshot::{Snapshot, is_in_sync, is_offline, listed, names, nodes},
 };
 use crate::admin_command;
 
@@ -79,7 +79,7 @@ impl Survey {
     fn partition(&self, topic: &str, state: &MetadataResponsePartition) -> Partition {
         let mut partition = Partition::on(nodes(&state.replica_nodes));
         partition.is_offline = is_offline(state);
-        let lags = |node: &NodeId| !state.isr_nodes.contains(&node.0) || state.offline_replicas.contains(&node.0);
+        let lags = |node: &NodeId| !is_in_sync(state, node.0);
         partition.lagging = partition.settled.iter().copied().filter(lags).collect();
         if let Some(running) = self.running.get(&format!("{topic}-{}", state.partition_index)) {
             partition.settled.clone_from(&running.from);

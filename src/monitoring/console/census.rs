@@ -4,14 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use millrace_cluster::{
     controller::leadership::min_insync,
-    metadata::{Broker, Image, NodeId, PartitionImage, PartitionOf, TopicImage},
+    health::PartitionHealth,
+    metadata::{Broker, Image, NodeId, PartitionOf, TopicImage},
 };
 use serde::Serialize;
-
-/// As in Kafka, replicas that a reassignment adds do not count until it ends.
-pub(super) fn is_under_replicated(partition: &PartitionImage) -> bool {
-    partition.isr.len() < partition.replicas.len().saturating_sub(partition.adding.len())
-}
 
 /// `HOST:PORT` of a broker's first listener.
 pub(super) fn client_address(broker: &Broker) -> String {
@@ -32,19 +28,13 @@ pub(super) struct Layout<'a> {
 
 impl<'a> Layout<'a> {
     pub(super) fn of(image: &Image, topic: &'a TopicImage) -> Self {
-        let partitions = || topic.partitions.iter();
+        let health = || topic.enumerate().map(|partition| PartitionHealth::of(image, partition));
         Self {
             name: &topic.name,
             partitions: topic.partitions.len(),
-            replicas: partitions()
-                .map(|partition| partition.replicas.len())
-                .max()
-                .unwrap_or(0),
-            offline: topic
-                .enumerate()
-                .filter(|of| image.serving_leader(*of).is_none())
-                .count(),
-            under_replicated: partitions().filter(|partition| is_under_replicated(partition)).count(),
+            replicas: health().map(|health| health.replica_count).max().unwrap_or(0),
+            offline: health().filter(|health| health.is_offline()).count(),
+            under_replicated: health().filter(|health| health.is_under_replicated()).count(),
         }
     }
 }
@@ -76,18 +66,17 @@ impl Census {
 
     fn add(&mut self, image: &Image, (topic, index, partition): PartitionOf<'_>) {
         self.partitions += 1;
-        let leader = image.serving_leader((topic, index, partition));
-        match leader {
-            Some(leader) => *self.leads.entry(leader).or_default() += 1,
-            None => self.offline += 1,
+        let health = PartitionHealth::of(image, (topic, index, partition));
+        self.offline += usize::from(health.is_offline());
+        if let Some(leader) = partition.leader.filter(|_| health.is_served) {
+            *self.leads.entry(leader).or_default() += 1;
         }
         for node in &partition.replicas {
             *self.replicas.entry(*node).or_default() += 1;
         }
-        if is_under_replicated(partition) {
+        if health.is_under_replicated() {
             self.under_replicated += 1;
-            let is_too_few = leader.is_some() && partition.isr.len() < min_insync(image, topic, partition);
-            self.under_min_isr += usize::from(is_too_few);
+            self.under_min_isr += usize::from(health.is_under_min_isr(min_insync(image, topic, partition)));
         }
     }
 

@@ -17,6 +17,7 @@ use millrace_broker::{
 };
 use millrace_cluster::{
     controller::slow_disks,
+    health::ClusterProblem,
     metadata::{Broker, NodeId},
     survival::{Condition, Survival},
 };
@@ -283,7 +284,7 @@ fn counted(count: usize, noun: &str, state: &str) -> Option<String> {
 
 fn storage_problems(census: &Census, summaries: &BTreeMap<NodeId, &NodeSummary>) -> Vec<String> {
     let mut problems = Vec::new();
-    for (NodeId(node), summary) in summaries {
+    for (&node, summary) in summaries {
         let cores = summary.offline_cores.iter();
         problems.extend(cores.map(|(core, cause)| format!("core {core} of node {node} is offline: {cause}")));
         problems.extend(counted(
@@ -297,7 +298,7 @@ fn storage_problems(census: &Census, summaries: &BTreeMap<NodeId, &NodeSummary>)
             &format!("set aside on node {node}: see `millrace cluster status`"),
         ));
         problems.extend(match &summary.store_problem {
-            Some(problem) => Some(format!("node {node} cannot use the object store: {problem}")),
+            Some(cause) => Some(ClusterProblem::Store { node, cause }.to_string()),
             None => counted(
                 summary.upload_problems.unwrap_or(0),
                 "partition",
@@ -361,12 +362,10 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
     problems.extend(
         quorum_leader
             .is_none()
-            .then(|| "the metadata quorum has no leader, so this page may be out of date".to_owned()),
+            .then(|| format!("{}, so this page may be out of date", ClusterProblem::NoQuorum)),
     );
     let slow = slow_disks::brokers(&view.image).into_iter();
-    problems.extend(
-        slow.map(|node| format!("the disk of node {node} hangs or crawls, so it hands its partitions to others")),
-    );
+    problems.extend(slow.map(|node| ClusterProblem::SlowDisk { node }.to_string()));
     problems.extend(storage_problems(&census, &summaries));
     for (node, summary) in &summaries {
         problems.extend(summary.saturation.as_ref().map(|saturation| saturation.problem(*node)));

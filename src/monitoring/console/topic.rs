@@ -14,13 +14,13 @@ use millrace_broker::{
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     controller::leadership::min_insync,
+    health::PartitionHealth,
     metadata::{ConfigResource, NodeId, PartitionImage, PartitionOf, TopicImage},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{
-    census::is_under_replicated,
     context::Console,
     http::{
         list::{Key, List, Page},
@@ -180,7 +180,8 @@ impl<'a> Partition<'a> {
             leader: (viewer.view.image.serving_leader((topic, partition, image))).map(|node| node.0),
             leader_epoch: image.leader_epoch.0,
             in_sync: image.isr.len(),
-            is_under_replicated: is_under_replicated(image),
+            is_under_replicated: PartitionHealth::of(&viewer.view.image, (topic, partition, image))
+                .is_under_replicated(),
             offsets: of_leader.map(|(offsets, _)| offsets).unwrap_or_default(),
             volume: Volume::of(of_leader.map(|(_, sums)| sums)),
             tier: state.and_then(|state| state.tier.as_deref()).map(|tier| Tier {

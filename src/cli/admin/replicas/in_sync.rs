@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::ids;
 use crate::admin::{
-    snapshot::{Snapshot, listed, names},
+    snapshot::{Snapshot, is_in_sync, is_offline, listed, names},
     upgrade::is_millrace,
 };
 
@@ -67,10 +67,11 @@ fn check_view(client: &mut Connection) -> Result<Snapshot, NotInSync> {
     if !down.is_empty() {
         return Err(NotInSync::Down(down));
     }
-    let behind = names(snapshot.partitions().filter(|(_, p)| {
-        let is_in_sync = |node| p.isr_nodes.contains(node) && !p.offline_replicas.contains(node);
-        p.leader_id < 0 || !p.replica_nodes.iter().all(is_in_sync)
-    }));
+    // A replica that a reassignment adds must be in sync too.
+    let behind = snapshot
+        .partitions()
+        .filter(|(_, p)| is_offline(p) || !p.replica_nodes.iter().all(|node| is_in_sync(p, *node)));
+    let behind = names(behind);
     match behind.is_empty() {
         true => Ok(snapshot),
         false => Err(NotInSync::Partitions(behind)),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
+use millrace_cluster::health::PartitionHealth;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -14,9 +15,12 @@ use millrace_net::kafka::{
     },
 };
 
-use crate::command_line::{
-    config::{self, Kind, Setting},
-    kafka_tools::pattern::name_of,
+use crate::{
+    admin::snapshot,
+    command_line::{
+        config::{self, Kind, Setting},
+        kafka_tools::pattern::name_of,
+    },
 };
 
 /// The flags that select what is described.
@@ -51,13 +55,12 @@ impl Filters {
     }
 
     fn shows(&self, partition: &Partition<'_>, min_isr: usize) -> bool {
-        let in_sync = partition.metadata.isr_nodes.len();
-        let is_offline = partition.metadata.leader_id < 0;
+        let health = partition.health();
         !self.selects_partitions()
-            || self.under_replicated_partitions && in_sync < partition.replication_factor()
-            || self.unavailable_partitions && is_offline
-            || self.under_min_isr_partitions && (is_offline || in_sync < min_isr)
-            || self.at_min_isr_partitions && in_sync == min_isr
+            || self.under_replicated_partitions && health.is_under_replicated()
+            || self.unavailable_partitions && health.is_offline()
+            || self.under_min_isr_partitions && (health.is_offline() || health.is_under_min_isr(min_isr))
+            || self.at_min_isr_partitions && health.in_sync_count == min_isr
     }
 }
 
@@ -72,10 +75,9 @@ struct Partition<'a> {
 }
 
 impl Partition<'_> {
-    fn replication_factor(&self) -> usize {
-        let replicas = &self.metadata.replica_nodes;
-        let is_added = |id: &&i32| self.reassignment.is_some_and(|it| it.adding_replicas.contains(id));
-        replicas.len() - replicas.iter().filter(is_added).count()
+    fn health(&self) -> PartitionHealth {
+        let adding_count = self.reassignment.map_or(0, |it| it.adding_replicas.len());
+        snapshot::health(self.metadata, adding_count)
     }
 
     fn line(&self, topic: &str) -> String {
@@ -151,7 +153,9 @@ fn heading(topic: &MetadataResponseTopic, partitions: &[Partition<'_>], settings
         name_of(topic),
         id_text(topic),
         partitions.len(),
-        partitions.first().map_or(0, Partition::replication_factor),
+        partitions
+            .first()
+            .map_or(0, |first| first.health().replication_factor()),
         escaped(&overrides.join(",")),
     )
 }
