@@ -2,7 +2,8 @@
 //! watermark. [`follower`] decides what a request does to a follower's log, and [`message`] has the
 //! frames between the two. [`sequence_gap_grace`] recognizes gaps in a producer's sequence that
 //! will close. [`call`] has the frames of calls from other shards. After an unclean stop, a leader
-//! first compares logs (`comparison.rs`). [`Stragglers`] leave the ISR early.
+//! first compares logs (`comparison.rs`). [`Stragglers`] leave the ISR early. [`backlog`] bounds
+//! what a follower has yet to store.
 //!
 //! The leader pushes. It first asks where a follower's log ends (a *probe*), and has the follower
 //! truncate divergent records, epoch by epoch (KIP-101, KIP-279). It then sends batches as they are
@@ -12,6 +13,7 @@
 //! The durable end belongs to one node, and the high watermark to the cluster. [`leader`] and
 //! [`state`] list the invariants.
 
+pub mod backlog;
 pub mod call;
 mod comparison;
 pub mod cuts;

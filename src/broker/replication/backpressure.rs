@@ -1,4 +1,5 @@
-//! Holds appends back while an in-sync follower has no room for them. [`backlog`](super::backlog) decides.
+//! Holds appends back while an in-sync follower has no room for them.
+//! [`backlog`](millrace_cluster::replica::backlog) decides.
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -8,18 +9,19 @@ use std::{
 };
 
 use futures_lite::future;
-use millrace_cluster::{metadata::NodeId, replica::Replica};
+use millrace_cluster::{
+    metadata::NodeId,
+    replica::{
+        Replica,
+        backlog::{FollowerBacklogs, PartitionBacklog},
+    },
+};
 use millrace_engine::{
     Offset,
     sync::{Budget, WaitList},
 };
 
-use super::{
-    Replication, after,
-    backlog::{FollowerBacklogs, PartitionBacklog},
-    services::Platform,
-    slot::Slot,
-};
+use super::{Replication, after, services::Platform, slot::Slot};
 use crate::{error::BrokerError, log_rate_limiter::LogRateLimiter};
 
 /// An append that waits for longer is logged. It then also looks whether its followers have stopped.

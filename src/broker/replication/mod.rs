@@ -3,7 +3,7 @@
 //! A [`slot`] is one replica: its log and its state machine. [`leading`] runs leaderships, [`link`]
 //! sends to followers, [`following`] handles what leaders send, and [`high_watermark_checkpoints`]
 //! keeps high watermarks over a restart. [`calls`] reach a partition's leader from any shard, and
-//! [`node_calls`] a node. `backpressure` and `backlog` keep a leader from taking more than its
+//! [`node_calls`] a node. `backpressure` keeps a leader from taking more than its
 //! followers can store in time, and `handover` prepares it for a planned change. [`comparing`],
 //! [`cuts`] and [`setting_aside`] keep a leader whose disk has lost records from destroying the
 //! other copies. [`remote_log`] joins a log with its records in the object store, and [`deletions`]
@@ -11,7 +11,6 @@
 //! records is emptied, and `removals` before a reassignment deletes one. [`positions`] asks where
 //! groups stand, and `default_retention` deletes only what share groups have finished.
 
-mod backlog;
 pub(crate) mod backpressure;
 pub mod calls;
 mod channel;

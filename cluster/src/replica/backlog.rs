@@ -21,9 +21,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use millrace_cluster::metadata::NodeId;
 use millrace_engine::Offset;
 use millrace_load::is_light;
+
+use crate::metadata::NodeId;
 
 /// The least window, in bytes. It is below librdkafka's largest batch, so that a slow link gets one of those at a time.
 const WINDOW_MIN: u64 = 512 << 10;
@@ -79,7 +80,7 @@ fn is_recent(at_ms: Option<i64>, period_ms: i64, now_ms: i64) -> bool {
 
 /// The backlogs of all followers of one shard's leaders.
 #[derive(Debug)]
-pub(super) struct FollowerBacklogs {
+pub struct FollowerBacklogs {
     lag_ms: i64,
     period_ms: i64,
     followers: BTreeMap<NodeId, FollowerBacklog>,
@@ -87,7 +88,8 @@ pub(super) struct FollowerBacklogs {
 
 impl FollowerBacklogs {
     /// `lag_ms` is `replica.lag.time.max.ms`.
-    pub(super) fn new(lag_ms: i64) -> Self {
+    #[must_use]
+    pub fn new(lag_ms: i64) -> Self {
         Self {
             lag_ms,
             period_ms: (lag_ms / PERIODS_IN_LAG).clamp(1, PERIOD_MS_MAX),
@@ -96,7 +98,8 @@ impl FollowerBacklogs {
     }
 
     /// Whether a follower has room for an append of `bytes` to a partition.
-    pub(super) fn has_room(&self, node: NodeId, partition: &PartitionBacklog, bytes: u64, now_ms: i64) -> bool {
+    #[must_use]
+    pub fn has_room(&self, node: NodeId, partition: &PartitionBacklog, bytes: u64, now_ms: i64) -> bool {
         let Some(follower) = self.followers.get(&node) else {
             return true;
         };
@@ -107,7 +110,8 @@ impl FollowerBacklogs {
 
     /// Whether a follower is behind the other replicas of a partition because of the load that this shard has put on it.
     /// A follower that has stopped, or that alone is slow, still falls behind in a heavy partition.
-    pub(super) fn explains_delay(&self, node: NodeId, partition: &PartitionBacklog, now_ms: i64) -> bool {
+    #[must_use]
+    pub fn explains_delay(&self, node: NodeId, partition: &PartitionBacklog, now_ms: i64) -> bool {
         let period_ms = self.period_ms;
         let is_slow = |follower: &FollowerBacklog| {
             follower.is_slow(period_ms, now_ms)
@@ -158,7 +162,7 @@ struct CountedBytes {
 
 /// The appends of one partition that some in-sync follower lacks.
 #[derive(Default, Debug)]
-pub(super) struct PartitionBacklog {
+pub struct PartitionBacklog {
     /// The bytes of all appends so far.
     appended: u64,
     /// The bytes of the appends that have passed the windows, and are not in the log yet.
@@ -170,7 +174,8 @@ pub(super) struct PartitionBacklog {
 
 impl PartitionBacklog {
     /// The bytes that an in-sync follower has yet to store.
-    pub(super) fn counted_for(&self, follower: NodeId) -> u64 {
+    #[must_use]
+    pub fn counted_for(&self, follower: NodeId) -> u64 {
         self.counted
             .iter()
             .find(|counted| counted.follower == follower)
@@ -178,12 +183,12 @@ impl PartitionBacklog {
     }
 
     /// Notes an append that has passed the windows. Call [`count`](Self::count) next.
-    pub(super) fn reserve(&mut self, bytes: u64) {
+    pub fn reserve(&mut self, bytes: u64) {
         self.reserved += bytes;
     }
 
     /// Notes that a reserved append ends at `end`. Returns false, and changes nothing, if the log had its records.
-    pub(super) fn note_append(&mut self, bytes: u64, end: Offset) -> bool {
+    pub fn note_append(&mut self, bytes: u64, end: Offset) -> bool {
         let is_new = self.appends.back().is_none_or(|(last, _)| *last < end);
         if is_new {
             self.cancel(bytes);
@@ -194,7 +199,7 @@ impl PartitionBacklog {
     }
 
     /// Notes that a reserved append has added nothing to the log. Call [`count`](Self::count) next.
-    pub(super) fn cancel(&mut self, bytes: u64) {
+    pub fn cancel(&mut self, bytes: u64) {
         self.reserved = self.reserved.checked_sub(bytes).expect("the append was reserved");
     }
 
@@ -206,7 +211,7 @@ impl PartitionBacklog {
 
     /// Brings the followers' backlogs up to date. `awaited` has the in-sync followers, each with the offset from which
     /// records wait for it. Returns whether a backlog has shrunk.
-    pub(super) fn count(
+    pub fn count(
         &mut self,
         awaited: impl Iterator<Item = (NodeId, Offset)> + Clone,
         backlogs: &mut FollowerBacklogs,
