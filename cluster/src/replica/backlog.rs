@@ -11,8 +11,8 @@
 //! oldest record would react too late, since a producer can append hundreds of MB in a period. A bound for each
 //! partition would grow with their number.
 //!
-//! A follower is *slow* while its backlog of heavy partitions takes long to store. Light partitions wait behind that
-//! backlog in the same stream, and the streams of several shards share a link unevenly. Neither makes a straggler.
+//! A follower is *congested* while its backlog of heavy partitions takes long to store. Light partitions wait behind
+//! that backlog in the same stream, and the streams of several shards share a link unevenly. Neither makes a straggler.
 //!
 //! # Invariants
 //!
@@ -34,12 +34,13 @@ const PERIODS_IN_LAG: i64 = 10;
 const PERIOD_MS_MAX: i64 = 1_000;
 /// The bytes of light partitions that may pass a follower's full window.
 const LIGHT_BYTES_TOTAL: u64 = 256 << 10;
-/// A follower is slow if it has lacked this many bytes of heavy partitions for [`SLOW_MS`], and needs as long for them.
-const SLOW_BYTES: u64 = 128 << 10;
+/// A follower is congested if it has lacked this many bytes of heavy partitions for [`CONGESTED_MS`], and needs as long
+/// for them.
+const CONGESTED_BYTES: u64 = 128 << 10;
 /// It is below the default of `replica.straggler.time.min.ms`.
-const SLOW_MS: i64 = 100;
-/// Periods for which a follower still counts as slow. One follower may finish a batch that much earlier than another.
-const SLOW_PERIODS: i64 = 5;
+const CONGESTED_MS: i64 = 100;
+/// Periods for which a follower still counts as congested. One may finish a batch that much earlier than another.
+const CONGESTED_PERIODS: i64 = 5;
 
 #[derive(Default, Debug)]
 struct FollowerBacklog {
@@ -49,11 +50,11 @@ struct FollowerBacklog {
     /// The bytes that the follower had recently stored at `stored_ms`.
     stored_bytes: u64,
     stored_ms: i64,
-    /// Since when the follower has lacked [`SLOW_BYTES`].
+    /// Since when the follower has lacked [`CONGESTED_BYTES`].
     loaded_ms: Option<i64>,
-    /// When the follower last stored something while it was slow.
-    slow_ms: Option<i64>,
-    /// When a leadership last ended of which the follower lacked [`SLOW_BYTES`], which stay in the follower's stream.
+    /// When the follower last stored something while it was congested.
+    congested_ms: Option<i64>,
+    /// When a leadership last ended of which the follower lacked [`CONGESTED_BYTES`], which stay in the follower's stream.
     abandoned_ms: Option<i64>,
 }
 
@@ -63,19 +64,19 @@ impl FollowerBacklog {
         self.stored_bytes * left_ms.unsigned_abs() / period_ms.unsigned_abs()
     }
 
-    fn is_slow(&self, period_ms: i64, now_ms: i64) -> bool {
+    fn is_congested(&self, period_ms: i64, now_ms: i64) -> bool {
         let stored_in_time =
-            self.recently_stored(period_ms, now_ms) * SLOW_MS.unsigned_abs() / period_ms.unsigned_abs();
-        self.loaded_ms.is_some_and(|since_ms| now_ms - since_ms >= SLOW_MS) && self.bytes > stored_in_time
+            self.recently_stored(period_ms, now_ms) * CONGESTED_MS.unsigned_abs() / period_ms.unsigned_abs();
+        self.loaded_ms.is_some_and(|since_ms| now_ms - since_ms >= CONGESTED_MS) && self.bytes > stored_in_time
     }
 
-    fn has_stored_slowly(&self, period_ms: i64, now_ms: i64) -> bool {
-        is_recent(self.slow_ms, period_ms, now_ms)
+    fn was_congested(&self, period_ms: i64, now_ms: i64) -> bool {
+        is_recent(self.congested_ms, period_ms, now_ms)
     }
 }
 
 fn is_recent(at_ms: Option<i64>, period_ms: i64, now_ms: i64) -> bool {
-    at_ms.is_some_and(|at_ms| now_ms - at_ms < SLOW_PERIODS * period_ms)
+    at_ms.is_some_and(|at_ms| now_ms - at_ms < CONGESTED_PERIODS * period_ms)
 }
 
 /// The backlogs of all followers of one shard's leaders.
@@ -109,28 +110,28 @@ impl FollowerBacklogs {
     }
 
     /// Whether a follower is behind the other replicas of a partition because of the load that this shard has put on it.
-    /// A follower that has stopped, or that alone is slow, still falls behind in a heavy partition.
+    /// A follower that has stopped, or that alone is congested, still falls behind in a heavy partition.
     #[must_use]
     pub fn explains_delay(&self, node: NodeId, partition: &PartitionBacklog, now_ms: i64) -> bool {
         let period_ms = self.period_ms;
-        let is_slow = |follower: &FollowerBacklog| {
-            follower.is_slow(period_ms, now_ms)
-                || follower.has_stored_slowly(period_ms, now_ms)
+        let is_congested = |follower: &FollowerBacklog| {
+            follower.is_congested(period_ms, now_ms)
+                || follower.was_congested(period_ms, now_ms)
                 || is_recent(follower.abandoned_ms, period_ms, now_ms)
         };
         // Only progress shows that another follower has not stopped too.
-        let is_other_slow = |(other, follower): (&NodeId, &FollowerBacklog)| {
-            *other != node && follower.has_stored_slowly(period_ms, now_ms)
+        let is_other_congested = |(other, follower): (&NodeId, &FollowerBacklog)| {
+            *other != node && follower.was_congested(period_ms, now_ms)
         };
-        self.followers.get(&node).is_some_and(is_slow)
-            && (is_light(partition.counted_for(node)) || self.followers.iter().any(is_other_slow))
+        self.followers.get(&node).is_some_and(is_congested)
+            && (is_light(partition.counted_for(node)) || self.followers.iter().any(is_other_congested))
     }
 
     /// Replaces what a partition has counted for a follower, which has `stored` more bytes meanwhile.
     fn recount(&mut self, node: NodeId, before: u64, after: u64, stored: u64, now_ms: i64) {
         let follower = self.followers.entry(node).or_default();
-        if stored > 0 && follower.is_slow(self.period_ms, now_ms) {
-            follower.slow_ms = Some(now_ms);
+        if stored > 0 && follower.is_congested(self.period_ms, now_ms) {
+            follower.congested_ms = Some(now_ms);
         }
         if stored > 0 {
             follower.stored_bytes = follower.recently_stored(self.period_ms, now_ms) + stored;
@@ -142,7 +143,7 @@ impl FollowerBacklogs {
             .expect("the partition has counted them");
         follower.light_bytes = follower.light_bytes + light(after) - light(before);
         assert!(follower.light_bytes <= follower.bytes, "{node:?} has {follower:?}");
-        let is_loaded = follower.bytes - follower.light_bytes >= SLOW_BYTES;
+        let is_loaded = follower.bytes - follower.light_bytes >= CONGESTED_BYTES;
         follower.loaded_ms = is_loaded.then(|| follower.loaded_ms.unwrap_or(now_ms));
     }
 }
@@ -254,7 +255,7 @@ impl PartitionBacklog {
         if self.counted.len() > awaited_count {
             let has_left = |counted: &mut CountedBytes| awaited.clone().all(|(node, _)| node != counted.follower);
             for left in self.counted.extract_if(.., has_left) {
-                if awaited_count == 0 && left.bytes >= SLOW_BYTES {
+                if awaited_count == 0 && left.bytes >= CONGESTED_BYTES {
                     backlogs.followers.entry(left.follower).or_default().abandoned_ms = Some(now_ms);
                 }
                 backlogs.recount(left.follower, left.bytes, 0, 0, now_ms);
@@ -353,7 +354,8 @@ mod tests {
     }
 
     #[test]
-    fn bulk_explains_the_delay_of_a_light_partition_and_that_of_a_heavy_one_only_if_another_follower_is_slow_too() {
+    fn bulk_explains_the_delay_of_a_light_partition_and_that_of_a_heavy_one_only_if_another_follower_is_congested_too()
+    {
         const OTHER: NodeId = NodeId(2);
         for (other_takes_ms, is_heavy_explained) in [(10, false), (1_000, true)] {
             let mut backlogs = FollowerBacklogs::new(LAG_MS);
@@ -363,7 +365,7 @@ mod tests {
             heavy.reserve(1 << 20);
             heavy.count(awaited(0), &mut backlogs, 0);
             assert!(heavy.note_append(1 << 20, Offset(1)));
-            assert!(!backlogs.explains_delay(FOLLOWER, &light, SLOW_MS - 1));
+            assert!(!backlogs.explains_delay(FOLLOWER, &light, CONGESTED_MS - 1));
             assert!(!backlogs.explains_delay(FOLLOWER, &heavy, 500), "both may have stopped");
             heavy.count(awaited(1), &mut backlogs, other_takes_ms);
             assert!(backlogs.explains_delay(FOLLOWER, &light, 4_000));
@@ -374,7 +376,7 @@ mod tests {
 
     #[test]
     fn the_bulk_of_a_deleted_partition_still_explains_the_delay_of_a_light_one() {
-        for (bytes, is_explained) in [(SLOW_BYTES, true), (LIGHT_BYTES, false)] {
+        for (bytes, is_explained) in [(CONGESTED_BYTES, true), (LIGHT_BYTES, false)] {
             let mut backlogs = FollowerBacklogs::new(LAG_MS);
             let light = PartitionBacklog::default();
             let mut deleted = PartitionBacklog::default();
