@@ -1,6 +1,6 @@
 //! Tells a reader which of its partitions have changed, on whichever shards they are.
 //!
-//! The reader has a [`Watch`], and leaves a [`Mark`] at each partition that it reads. The partition's next
+//! The reader has a [`MarkReceiver`], and leaves a [`Mark`] at each partition that it reads. The partition's next
 //! change triggers the mark, whether or not the reader waits at that time. So a reader need not visit a
 //! partition that has not changed, neither to read it nor to wait for it. Nor does it take marks back: those
 //! that it has given up do nothing, and their lists drop them.
@@ -32,12 +32,12 @@ struct Armed {
 
 /// The reader's side. The reader numbers its partitions by *places*, from 0 on.
 #[derive(Default)]
-pub struct Watch {
+pub struct MarkReceiver {
     inbox: Arc<Mutex<Inbox>>,
     armed: Vec<Option<Arc<Armed>>>,
 }
 
-impl Watch {
+impl MarkReceiver {
     /// A mark that replaces the place's earlier one. It must be triggered, or added to a list whose owner will
     /// trigger it.
     #[must_use]
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_change_between_two_waits_is_kept() {
-        let (mut watch, marks) = (Watch::default(), Marks::default());
+        let (mut watch, marks) = (MarkReceiver::default(), Marks::default());
         [3, 1, 2].into_iter().for_each(|place| marks.add(watch.arm(place)));
         watch.disarm(1);
         assert_eq!(future::block_on(future::poll_once(watch.wait())), None);
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn only_the_first_reader_that_waits_is_woken() {
-        let (mut watches, marks) = ([(); 3].map(|()| Watch::default()), Marks::default());
+        let (mut watches, marks) = ([(); 3].map(|()| MarkReceiver::default()), Marks::default());
         watches.iter_mut().for_each(|watch| marks.add(watch.arm(0)));
         let waits = future::or(watches[1].wait(), watches[2].wait());
         future::block_on(future::zip(waits, async { assert!(marks.trigger_until_woken()) }));
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn an_idle_partition_does_not_collect_marks() {
-        let (mut watch, marks) = (Watch::default(), Marks::default());
+        let (mut watch, marks) = (MarkReceiver::default(), Marks::default());
         (0..10_000).for_each(|n| marks.add(watch.arm(n % 10)));
         assert!(marks.0.borrow().capacity() <= 40);
         marks.trigger_all();

@@ -71,14 +71,14 @@ pub struct Hangups {
 }
 
 /// Watches a connection until it is dropped.
-pub struct Watch {
+pub struct HangupGuard {
     all: Arc<Hangups>,
     key: Option<usize>,
     /// Set when the client hangs up.
     pub hangup: Arc<Hangup>,
 }
 
-impl Drop for Watch {
+impl Drop for HangupGuard {
     fn drop(&mut self) {
         if let Some(key) = self.key {
             self.all.watched.remove(key);
@@ -123,10 +123,10 @@ impl Hangups {
     }
 
     /// Watches a connection. The kernel stops by itself when the socket is closed.
-    pub fn watch(self: &Arc<Self>, socket: BorrowedFd<'_>) -> Watch {
+    pub fn watch(self: &Arc<Self>, socket: BorrowedFd<'_>) -> HangupGuard {
         let hangup = Arc::new(Hangup::default());
         let key = self.watched.insert(Arc::clone(&hangup));
-        let watch = Watch {
+        let watch = HangupGuard {
             all: Arc::clone(self),
             key,
             hangup,

@@ -23,7 +23,7 @@ use crate::{
     on_glommio,
     remote::{Priority, Remote},
     timers::Timers,
-    watch::Watches,
+    watch::SpinWaits,
 };
 
 /// A task of this thread. It is cancelled when this is dropped, unless it was detached.
@@ -67,7 +67,7 @@ impl Queue {
 pub(crate) struct Executor {
     pub(crate) driver: Rc<Driver>,
     pub(crate) timers: Timers,
-    pub(crate) watches: Watches,
+    pub(crate) watches: SpinWaits,
     pub(crate) remote: Arc<Remote>,
     /// These tasks begin each slice of `normal`, and their time counts for that queue.
     urgent: RefCell<VecDeque<Runnable>>,
@@ -215,7 +215,7 @@ impl Executor {
         Ok(Self {
             driver: Rc::new(Driver::new(driver, &settings.name, &remote, &settings.helper_cores)?),
             timers: Timers::default(),
-            watches: Watches::default(),
+            watches: SpinWaits::default(),
             remote,
             urgent: RefCell::default(),
             normal: Queue::new(1000),

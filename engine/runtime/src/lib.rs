@@ -28,4 +28,4 @@ pub use executor::{
 };
 pub use memory::AlignedBuffer;
 pub use timers::{Sleep, sleep};
-pub use watch::Watch;
+pub use watch::SpinWait;

@@ -16,7 +16,7 @@ use crate::executor;
 /// keeps idle connections out of the loop.
 const QUIET_MAX: Duration = Duration::from_millis(100);
 
-struct Watched {
+struct SpinningTask {
     condition: Rc<dyn Fn() -> bool>,
     until: Instant,
     /// `None` once the task was woken.
@@ -25,13 +25,13 @@ struct Watched {
 
 /// The watches of an executor.
 #[derive(Default)]
-pub(crate) struct Watches {
-    all: RefCell<Slab<Watched>>,
+pub(crate) struct SpinWaits {
+    all: RefCell<Slab<SpinningTask>>,
     /// The executor's time to spin; zero if it will sleep when it has no tasks.
     spin: Cell<Duration>,
 }
 
-impl Watches {
+impl SpinWaits {
     /// Wakes the tasks whose condition holds, or is no longer checked.
     pub(crate) fn check(&self, now: impl FnOnce() -> Instant) {
         let mut all = self.all.borrow_mut();
@@ -69,14 +69,14 @@ impl Watches {
 }
 
 /// A wait for a condition that changes without the kernel's knowledge.
-pub struct Watch {
+pub struct SpinWait {
     condition: Rc<dyn Fn() -> bool>,
     /// When the executor stops checking in the present wait.
     until: Option<Instant>,
     key: Option<usize>,
 }
 
-impl Watch {
+impl SpinWait {
     /// `condition` is called between tasks, very often. It must be quick and not use the executor.
     pub fn new(condition: impl Fn() -> bool + 'static) -> Self {
         Self {
@@ -100,7 +100,7 @@ impl Watch {
             let now = Instant::now();
             let until = *self.until.get_or_insert(now + watches.spin.get() + QUIET_MAX);
             self.key = (now < until).then(|| {
-                watches.all.borrow_mut().insert(Watched {
+                watches.all.borrow_mut().insert(SpinningTask {
                     condition: Rc::clone(&self.condition),
                     until,
                     waker: Some(cx.waker().clone()),
@@ -124,7 +124,7 @@ impl Watch {
     }
 }
 
-impl Drop for Watch {
+impl Drop for SpinWait {
     fn drop(&mut self) {
         self.unregister();
     }

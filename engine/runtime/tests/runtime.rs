@@ -21,7 +21,7 @@ use std::{
 use bytes::BytesMut;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 use millrace_runtime::{
-    AlignedBuffer, Builder, IoDriver, Watch, fs::File, net, sleep, spawn, spawn_background, yield_now,
+    AlignedBuffer, Builder, IoDriver, SpinWait, fs::File, net, sleep, spawn, spawn_background, yield_now,
 };
 use proptest::prelude::*;
 
@@ -68,7 +68,7 @@ fn a_watch_wakes_its_task_for_its_condition_and_before_the_executor_sleeps() {
             });
             let looks = Rc::new(Cell::new(0));
             let counted = Rc::clone(&looks);
-            let mut watch = Watch::new(move || counted.replace(counted.get() + 1) + 1 >= holds_at_look);
+            let mut watch = SpinWait::new(move || counted.replace(counted.get() + 1) + 1 >= holds_at_look);
             let is_taken = future::poll_fn(|cx| Poll::Ready(watch.register(cx))).await;
             let mut waits = is_taken;
             future::poll_fn(|_| {

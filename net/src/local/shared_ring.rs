@@ -12,7 +12,7 @@ use std::{
 
 use millrace_ring::Ring;
 use millrace_runtime::{
-    Watch,
+    SpinWait,
     net::{Readiness, UnixStream},
     sleep,
 };
@@ -90,7 +90,7 @@ pub(crate) struct RingHalf {
     half: Half,
     /// Declared before the socket's owner: a poll must be cancelled while its socket is open.
     wake_ups: Readiness,
-    watch: Watch,
+    watch: SpinWait,
     shared: Rc<SharedRing>,
     /// Reads since this task last waited.
     reads: u8,
@@ -104,7 +104,7 @@ impl RingHalf {
             Self {
                 half,
                 wake_ups: Readiness::default(),
-                watch: Watch::new(move || is_ready(&watched.ring.borrow())),
+                watch: SpinWait::new(move || is_ready(&watched.ring.borrow())),
                 shared: Rc::clone(shared),
                 reads: 0,
             }

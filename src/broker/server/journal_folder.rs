@@ -20,7 +20,7 @@ use crate::{
     data_dir::{
         disks,
         identity::{self, Identity, Undo},
-        journal_dir::{self, JournalDir, JournalDirError, JournalSizes, Watch},
+        journal_dir::{self, JournalDir, JournalDirError, JournalSizes, StampRenewal},
         power_loss::PowerLoss,
     },
     host::{
@@ -45,7 +45,7 @@ pub(super) fn open(
     settings: &StaticSettings,
     sizes: &Sizes,
     shards: usize,
-) -> Result<Option<Watch>, ServeError> {
+) -> Result<Option<StampRenewal>, ServeError> {
     let setting = settings.broker(|_| None).journal_dir;
     let refused = |reason| ConfigError::Host {
         setting: "journal.dir",

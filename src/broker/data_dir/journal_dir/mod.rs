@@ -295,12 +295,12 @@ impl Start<'_> {
 
 /// The thread that renews the stamps. It does so once more when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Watch(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+pub(crate) struct StampRenewal(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 impl JournalDir {
     /// Starts a thread that renews the stamps, and ends the process if the journals are no longer at
     /// their path, as [`Identity::watch`] does for the data folder.
-    pub(crate) fn watch(mut self) -> io::Result<Watch> {
+    pub(crate) fn watch(mut self) -> io::Result<StampRenewal> {
         let own = checks::file_id(&self.link)?;
         let (running, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("journal-watch".into()).spawn(move || {
@@ -321,7 +321,7 @@ impl JournalDir {
             }
             self.renew(has_failed);
         })?;
-        Ok(Watch(Some((running, thread))))
+        Ok(StampRenewal(Some((running, thread))))
     }
 
     /// Returns whether it has failed. Only the first failure in a row is logged.
@@ -334,7 +334,7 @@ impl JournalDir {
     }
 }
 
-impl Drop for Watch {
+impl Drop for StampRenewal {
     fn drop(&mut self) {
         if let Some((running, thread)) = self.0.take() {
             drop(running);

@@ -53,7 +53,7 @@ use super::{
     share,
 };
 use crate::{
-    hangups::{Hangup, Watch},
+    hangups::{Hangup, HangupGuard},
     node::services::NodePlatform,
 };
 
@@ -238,7 +238,7 @@ async fn converse(
     mut reader: FrameReader<Incoming>,
     writer: Writer,
     mut peer: Peer,
-    watch: Option<Watch>,
+    watch: Option<HangupGuard>,
 ) -> io::Result<()> {
     service
         .connections

@@ -7,7 +7,7 @@
 use std::{collections::HashSet, rc::Rc, time::Duration};
 
 use futures_lite::future;
-use millrace_engine::{sync::Permit, watch::Watch};
+use millrace_engine::{sync::Permit, watch::MarkReceiver};
 
 use super::{
     appetite::{Appetite, Speed},
@@ -42,7 +42,7 @@ pub(crate) type Outcomes = Vec<(usize, Outcome)>;
 #[derive(Default)]
 pub(crate) struct FetchWatch {
     table: Table,
-    marks: Watch,
+    marks: MarkReceiver,
     /// The session whose partitions the table has, and the epoch of its next request.
     session: Option<(i32, i32)>,
     /// What the table's states were found with.
@@ -137,7 +137,7 @@ impl FetchWatch {
     }
 
     fn doubt_all(&mut self) {
-        self.marks = Watch::default();
+        self.marks = MarkReceiver::default();
         self.table.note_all_changed();
     }
 }

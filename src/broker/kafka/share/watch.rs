@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_engine::{
     PartitionKey,
     host::Host,
-    watch::{Mark, Watch},
+    watch::{Mark, MarkReceiver},
 };
 
 use crate::{kafka::service::lasting::Lasting, shard::context::Context, share::partitions::Fetch};
@@ -20,7 +20,7 @@ pub(crate) struct ShareWatch {
     group: Arc<str>,
     /// In ascending order. A partition's position is the place of its mark.
     partitions: Vec<PartitionKey>,
-    marks: Watch,
+    marks: MarkReceiver,
     lasting: Lasting,
 }
 
@@ -31,14 +31,14 @@ impl ShareWatch {
         partitions.sort_unstable();
         if self.group != fetch.group || self.partitions != partitions {
             (self.group, self.partitions) = (Arc::clone(&fetch.group), partitions);
-            self.marks = Watch::default();
+            self.marks = MarkReceiver::default();
         }
     }
 
     /// The partitions that may have records, in ascending order.
     pub(super) fn due(&mut self, context: &Context<impl Host>) -> Vec<PartitionKey> {
         if !self.lasting.renew(context) {
-            self.marks = Watch::default();
+            self.marks = MarkReceiver::default();
         }
         self.marks.take_changed();
         let all = self.partitions.iter().enumerate();
