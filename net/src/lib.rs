@@ -24,7 +24,7 @@ pub mod traffic;
 
 #[cfg(feature = "runtime")]
 pub use millrace_certificates as certificates;
-pub use millrace_wire::{address, kafka, text};
+pub use millrace_wire::{address, backoff, kafka, text};
 
 /// What the settings of Kafka's brokers and clients have in common.
 pub mod settings {

@@ -16,7 +16,6 @@
 //!
 //! The commands and the console get the schemas of records through [`schema_registry`].
 
-mod backoff;
 pub mod commands;
 pub mod compaction;
 pub mod config;

@@ -16,7 +16,6 @@ const BASE: &[&str] = &[
     "config",
     "data_dir",
     "error",
-    "backoff",
     "hangups",
     "host",
     "log_rate_limiter",

@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_net::backoff::Backoff;
 use millrace_runtime::set_of;
 use rustix::thread::{Pid, gettid, sched_setaffinity};
 
@@ -27,9 +28,7 @@ const WANTED_MIN: f64 = 0.005;
 const LOOKS: u32 = 2;
 /// Time until shards that left their cores return to see whether these are free again. It doubles
 /// each time that they are not.
-const RETURN_MIN: Duration = Duration::from_secs(300);
-/// Longest such time.
-const RETURN_MAX: Duration = Duration::from_secs(3_600);
+const AWAY: Backoff = Backoff::new(Duration::from_secs(300), Duration::from_secs(3_600));
 
 /// What the kernel says about the time since the last look.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -50,34 +49,24 @@ enum Change {
 }
 
 /// Decides for `auto`. Time is any monotonic clock's.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Decision {
     /// When pinned shards left their cores, if they have.
     left: Option<Duration>,
     /// Looks in a row that found them waiting.
     looks: u32,
-    /// How long they stay away.
-    away: Duration,
-}
-
-impl Default for Decision {
-    fn default() -> Self {
-        Self {
-            left: None,
-            looks: 0,
-            away: RETURN_MIN,
-        }
-    }
+    /// How often they have returned.
+    returns: u32,
 }
 
 impl Decision {
     fn look(&mut self, now: Duration, seen: Seen) -> Option<Change> {
         if let Some(left) = self.left {
-            if now.saturating_sub(left) < self.away {
+            if now.saturating_sub(left) < AWAY.pause(self.returns) {
                 return None;
             }
             self.left = None;
-            self.away = (self.away * 2).min(RETURN_MAX);
+            self.returns += 1;
             return Some(Change::Return);
         }
         let is_better_elsewhere = seen.waiting > WAITING_MAX && seen.idle > IDLE_MIN;

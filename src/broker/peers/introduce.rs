@@ -9,11 +9,14 @@ use millrace_cluster::{
     peer::{Arrival, Heard, Hello, Introduction, StreamKind, arrive},
 };
 use millrace_engine::{ShardId, sync::WaitList};
-use millrace_net::quic::{FrameReceiver, LinkError};
+use millrace_net::{
+    backoff::Backoff,
+    quic::{FrameReceiver, LinkError},
+};
 use millrace_runtime::net::TcpStream;
 
 use super::{Peers, dial};
-use crate::{backoff::Backoff, replication::services::Stream};
+use crate::replication::services::Stream;
 
 /// Pause before a node is asked again.
 const AGAIN: Duration = Duration::from_millis(50);

@@ -27,7 +27,10 @@ use millrace_engine::{
     Offset, PartitionKey, PartitionSet, ReadError, ShardId, format::batch::Batch, host::Host, sync::WaitList,
 };
 use millrace_load::is_light;
-use millrace_net::quic::{LinkError, PathStats};
+use millrace_net::{
+    backoff::Backoff,
+    quic::{LinkError, PathStats},
+};
 
 use super::{
     Replication, after, backpressure,
@@ -39,7 +42,7 @@ use super::{
     streak::Streak,
     throttle,
 };
-use crate::{backoff::Backoff, shard::context::Context};
+use crate::shard::context::Context;
 
 /// Bytes of batches in one frame.
 const FRAME_BYTES: usize = 512 << 10;

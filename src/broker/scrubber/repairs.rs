@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use futures_lite::future;
 use millrace_engine::{Offset, PartitionKey, host::Host, scrub::ScrubError, shard::Partition};
+use millrace_net::backoff::Backoff;
 
 use super::{
     bookmark::{BookmarkFile, DAMAGED_MAX, Place},
@@ -11,7 +12,6 @@ use super::{
     count,
 };
 use crate::{
-    backoff::Backoff,
     node::{Node, services::NodePlatform},
     replication::{following, leading},
     shard::topics::{METADATA_KEY, is_internal},

@@ -19,7 +19,7 @@ use millrace_engine::{Offset, PartitionKey, host::Host, sync::Budget};
 use super::{
     error::TierError,
     pages,
-    upkeep::{DOUBLINGS_MAX, Led, RETRY_INTERVALS},
+    upkeep::{Led, retry_pauses},
 };
 use crate::{
     node::services::NodePlatform,
@@ -160,7 +160,7 @@ impl<P: NodePlatform> Led<P> {
                 if !is_expected && !self.note_store_failure(&error) && !scrub.has_failed.replace(true) {
                     tracing::error!(partition = %self.slot.key, "old objects cannot be checked: {error}");
                 }
-                let pause = tiering.settings.tiering_task_interval * RETRY_INTERVALS;
+                let pause = retry_pauses(tiering.settings.tiering_task_interval).pause(0);
                 scrub.retry_at.set(tiering.context.host.uptime() + pause);
                 break;
             }
@@ -305,8 +305,8 @@ impl<P: NodePlatform> Led<P> {
             if finding.problem.as_ref() != Some(&problem) {
                 tracing::error!(partition = %key, "{problem}");
             }
-            let intervals = RETRY_INTERVALS << finding.attempts.min(DOUBLINGS_MAX);
-            finding.retry_at = tiering.context.host.uptime() + tiering.settings.tiering_task_interval * intervals;
+            let pause = retry_pauses(tiering.settings.tiering_task_interval).pause(finding.attempts);
+            finding.retry_at = tiering.context.host.uptime() + pause;
             (finding.problem, finding.start) = (Some(problem), start);
             finding.attempts = finding.attempts.saturating_add(1);
         }

@@ -1,12 +1,13 @@
 //! Looks after the partitions that a shard leads, each in a task of its own.
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use millrace_cluster::metadata::{
     rows,
     tier::{Catalog, Role},
 };
 use millrace_engine::{Offset, host::Host, log::LogConfig};
+use millrace_net::backoff::Backoff;
 
 use super::{
     error::TierError,
@@ -20,9 +21,14 @@ use crate::{
 /// Partitions that are looked at before other tasks run.
 const TURN: usize = 64;
 /// Intervals between two looks that a partition waits after a failure.
-pub(super) const RETRY_INTERVALS: u32 = 5;
-/// How often that wait doubles while uploads fail halfway.
-pub(super) const DOUBLINGS_MAX: u32 = 6;
+const RETRY_INTERVALS: u32 = 5;
+/// That wait doubles up to this many while uploads fail halfway.
+const RETRY_INTERVALS_MAX: u32 = 320;
+
+/// The pauses of a partition whose work fails. `interval` is the time between two looks.
+pub(super) fn retry_pauses(interval: Duration) -> Backoff {
+    Backoff::new(interval * RETRY_INTERVALS, interval * RETRY_INTERVALS_MAX)
+}
 
 /// What a topic's settings ask for.
 #[derive(Clone, Copy)]
@@ -134,8 +140,7 @@ impl<P: NodePlatform> Led<P> {
             Err(TierError::Superseded | TierError::Starting) => return,
             Err(error) => error,
         };
-        let pause =
-            tiering.settings.tiering_task_interval * (RETRY_INTERVALS << progress.wasted.get().min(DOUBLINGS_MAX));
+        let pause = retry_pauses(tiering.settings.tiering_task_interval).pause(progress.wasted.get());
         progress.retry_at.set(tiering.context.host.uptime() + pause);
         let before = progress.problem.replace(Some(error.clone()));
         if !self.note_store_failure(&error) && before.as_ref() != Some(&error) {

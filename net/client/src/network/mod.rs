@@ -24,7 +24,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_wire::kafka::messages::{ApiRequest, ApiVersionsResponse};
+use millrace_wire::{
+    backoff::Backoff,
+    kafka::messages::{ApiRequest, ApiVersionsResponse},
+};
 use uuid::Uuid;
 
 use self::{
@@ -189,8 +192,8 @@ impl Network {
 
     /// The pause after this many failures in a row.
     pub fn backoff(&mut self, failures: u32) -> Duration {
-        let doubled = (self.config.backoff_min).saturating_mul(1 << failures.saturating_sub(1).min(20));
-        (doubled.min(self.config.backoff_max)).mul_f64(0.8 + 0.4 * self.random.f64())
+        let pauses = Backoff::new(self.config.backoff_min, self.config.backoff_max);
+        (pauses.pause(failures.saturating_sub(1))).mul_f64(0.8 + 0.4 * self.random.f64())
     }
 
     /// Whether a request can be sent now. If the route has no connection, this starts one as soon

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use millrace_wire::kafka::errors::ResponseError;
+use millrace_wire::{backoff::Backoff, kafka::errors::ResponseError};
 
 use crate::{error::Error, network::Network};
 
@@ -24,7 +24,7 @@ impl Retry {
         self.failures = self.failures.saturating_add(1);
         let mut pause = network.backoff(self.failures);
         if error.code() == Some(ResponseError::ConcurrentTransactions) {
-            pause = pause.min(MARKER_PAUSE * (1 << (self.failures - 1).min(16)));
+            pause = Backoff::new(MARKER_PAUSE, pause).pause(self.failures - 1);
         }
         (self.at, self.error) = (Some(network.now() + pause), Some(error));
     }

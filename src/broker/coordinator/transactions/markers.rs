@@ -15,9 +15,10 @@ use millrace_engine::{
     kafka_batch::{Marker, Outcome},
     sync::concurrently,
 };
+use millrace_net::backoff::Backoff;
 
 use super::{Ids, Machine, Transactions, pause::Running};
-use crate::{backoff::Backoff, partitions::append};
+use crate::partitions::append;
 use crate::{
     error::BrokerError,
     partitions::AppendRequest,

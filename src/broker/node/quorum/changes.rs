@@ -8,9 +8,10 @@ use millrace_cluster::{
     raft::{Quorum, QuorumError, quorum::Urgency},
 };
 use millrace_engine::{StorageError, host::Host};
+use millrace_net::backoff::Backoff;
 
 use super::{QuorumDriver, TICK};
-use crate::{backoff::Backoff, error::MetadataError};
+use crate::error::MetadataError;
 
 /// Time for a change while the quorum has a leader, after which the caller gets an error. Shorter
 /// than the request timeout of clients (30 s).

@@ -10,11 +10,10 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::metadata::NodeId;
 use millrace_engine::{host::Host, sync::WaitList};
-use millrace_net::quic::LinkError;
+use millrace_net::{backoff::Backoff, quic::LinkError};
 
 use super::QuorumDriver;
 use crate::{
-    backoff::Backoff,
     replication::services::{Platform, ReceiveFrames, SendFrames, Stream},
     shard::context::Context,
 };

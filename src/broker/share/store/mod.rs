@@ -25,9 +25,9 @@ use millrace_engine::{
     host::Host,
     sync::{Budget, concurrently},
 };
+use millrace_net::backoff::Backoff;
 
 use crate::{
-    backoff::Backoff,
     error::{BrokerError, MetadataError},
     replication::{
         Replication,

@@ -11,6 +11,7 @@ use millrace_cluster::metadata::{
     tier::Role,
 };
 use millrace_engine::{host::Host, sync::concurrently};
+use millrace_net::backoff::Backoff;
 
 use super::{
     cut::{self, Cut},
@@ -116,9 +117,9 @@ impl Taker {
             // These are reported for the store as a whole, and have paused nothing.
             TierError::Starting | TierError::Unclaimed => tiering.note_point(Some(error), false),
             _ => {
-                let pause = settings.tiering_task_interval * (RETRY_INTERVALS << self.failures.min(16));
+                let pauses = Backoff::new(settings.tiering_task_interval * RETRY_INTERVALS, longest);
                 self.pending = None;
-                self.retry_at = tiering.context.host.uptime() + pause.min(longest);
+                self.retry_at = tiering.context.host.uptime() + pauses.pause(self.failures);
                 self.failures = self.failures.saturating_add(1);
                 // A single failure is normal during an election.
                 tiering.note_point(Some(error), self.failures > 2);

@@ -9,14 +9,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_wire::backoff::Backoff;
+
 use super::{Reads, partition::Replica, watch::SILENCE};
 use crate::{consumer::position::TopicPartition, network::Network};
 
 /// Time for which the leader is read after a follower has failed. It doubles with each failure,
 /// since the leader would name the same follower again, even one that this host cannot reach.
-const LEADER_TIME_MIN: Duration = Duration::from_secs(1);
-/// Up to 256 s, which is close to the default of `metadata_max_age`.
-const DOUBLINGS_MAX: u32 = 8;
+/// The longest is close to the default of `metadata_max_age`.
+const LEADER_TIME: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(256));
 /// Time between metadata refreshes while a follower is read. A follower that is cut off from its
 /// leader looks idle, and only the ISR reveals that. Kafka's `replica.lag.time.max.ms` is 30 s,
 /// too.
@@ -41,7 +42,7 @@ impl Reads {
     pub(super) fn fall_back(&mut self, key: &TopicPartition, reason: impl Display) {
         let now = self.now;
         let partition = self.renew(key);
-        let time = LEADER_TIME_MIN * (1 << partition.follower_failures.min(DOUBLINGS_MAX));
+        let time = LEADER_TIME.pause(partition.follower_failures);
         partition.follower_failures = partition.follower_failures.saturating_add(1);
         partition.replica = Replica::OnlyLeader { until: now + time };
         tracing::debug!(partition = %key, %reason, ?time, "reading from the leader instead of a follower");
