@@ -249,7 +249,7 @@ impl World {
             instance_id: None,
             generation,
         };
-        if state.check_commit(GROUP, caller, now).is_err() && bug != Bug::AcceptZombieCommits {
+        if state.check_commit(GROUP, caller, true, &[], now).is_err() && bug != Bug::AcceptZombieCommits {
             return false;
         }
         // What the coordinator wants persisted stands before it.

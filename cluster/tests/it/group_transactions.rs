@@ -241,7 +241,7 @@ fn a_producer_that_names_a_member_commits_only_in_its_generation() {
     groups.join(1, join, 0);
     let member = caller("m", Some("i"), 1);
     assert_eq!(
-        groups.check_commit("g", member, 0),
+        groups.check_commit("g", member, true, &[], 0),
         Err(GroupError::RebalanceInProgress)
     );
     for (caller, expected) in [

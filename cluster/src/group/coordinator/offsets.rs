@@ -20,12 +20,21 @@ impl Coordinator {
     /// Whether a caller may commit; [`committed`](Self::committed) is called when the commit is
     /// durable. A caller without a generation is no member, and may commit if the group has no
     /// members. The empty group id is allowed here alone: clients without `group.id` commit under
-    /// it.
+    /// it. A member of a consumer group may state an earlier epoch if it has held all partitions of
+    /// `offsets` since (KIP-1251). `knows_epochs` says that the request has version 9 or later.
     ///
     /// # Errors
-    /// [`GroupError`]; [`GroupError::GroupNotFound`] if a generation is stated of a group that is
-    /// not there.
-    pub fn check_commit(&mut self, id: &str, caller: Caller<'_>, now: i64) -> Result<(), GroupError> {
+    /// The caller is not a member, states a wrong generation or epoch, or uses too old a version;
+    /// or the group is a share group, or is completing a rebalance. [`GroupError::GroupNotFound`]
+    /// if a generation is stated of a group that is not there.
+    pub fn check_commit(
+        &mut self,
+        id: &str,
+        caller: Caller<'_>,
+        knows_epochs: bool,
+        offsets: &[(String, i32, Committed)],
+        now: i64,
+    ) -> Result<(), GroupError> {
         let Some(group) = self.groups.get_mut(id) else {
             // The first offset makes the group.
             return match caller.generation {
@@ -34,7 +43,7 @@ impl Coordinator {
             };
         };
         if let Some(modern) = group.any_modern() {
-            return modern.check_commit(caller, true, None);
+            return modern.check_commit(caller, knows_epochs, offsets);
         }
         if caller.generation < 0 && group.state == GroupState::Empty {
             return Ok(());
@@ -48,27 +57,6 @@ impl Coordinator {
             member.session_deadline = now + i64::from(member.session_timeout_ms);
         }
         Ok(())
-    }
-
-    /// As [`check_commit`](Self::check_commit), for these offsets. A member of a consumer group may
-    /// then state an earlier epoch if it has held all their partitions since (KIP-1251).
-    /// `knows_epochs` says that the request has version 9 or later.
-    ///
-    /// # Errors
-    /// The caller is not a member, states a wrong generation or epoch, or uses too old a version;
-    /// or the group is a share group, or is completing a rebalance.
-    pub fn check_commit_of(
-        &mut self,
-        id: &str,
-        caller: Caller<'_>,
-        knows_epochs: bool,
-        offsets: &[(String, i32, Committed)],
-        now: i64,
-    ) -> Result<(), GroupError> {
-        match self.modern(id) {
-            Some(modern) => modern.check_commit(caller, knows_epochs, Some(offsets)),
-            None => self.check_commit(id, caller, now),
-        }
     }
 
     /// Whether the metadata of a commit is within `offset.metadata.max.bytes`.

@@ -24,7 +24,7 @@ impl Coordinator {
     /// Whether a caller may commit in a transaction; [`pend`](Self::pend) is called when the
     /// records are durable. A producer that names no member is not checked, since versions 0 to 2
     /// of TxnOffsetCommit cannot name one. A rebalance does not stop a member of the current
-    /// generation. For `offsets`, see [`check_commit_of`](Self::check_commit_of).
+    /// generation. For `offsets`, see [`check_commit`](Self::check_commit).
     ///
     /// # Errors
     /// The caller is not a member, or states a wrong generation or epoch. A stale member epoch is
@@ -41,7 +41,7 @@ impl Coordinator {
         let has_generation = caller.generation >= 0;
         let is_named = !caller.member_id.is_empty() || caller.instance_id.is_some();
         if let Some(modern) = self.modern(id) {
-            return match modern.check_commit(caller, true, Some(offsets)) {
+            return match modern.check_commit(caller, true, offsets) {
                 Err(GroupError::UnknownMember) if !has_generation && !is_named => Ok(()),
                 Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
                 checked => checked,

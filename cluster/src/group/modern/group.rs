@@ -277,12 +277,12 @@ impl ModernGroup {
         self.share.tick(context.now);
     }
 
-    /// Whether a caller may commit offsets. Without `offsets` only its current epoch passes.
+    /// Whether a caller may commit offsets.
     pub(crate) fn check_commit(
         &self,
         caller: Caller<'_>,
         knows_epochs: bool,
-        offsets: Option<&[(String, i32, Committed)]>,
+        offsets: &[(String, i32, Committed)],
     ) -> Result<(), GroupError> {
         if self.is_share() {
             return Err(GroupError::GroupNotFound);
@@ -306,7 +306,7 @@ impl ModernGroup {
             since.is_some_and(|since| since <= epoch)
         };
         let is_behind = !member.is_classic() && (1..member.epoch).contains(&epoch);
-        if is_behind && offsets.is_some_and(|offsets| offsets.iter().all(is_held)) {
+        if is_behind && offsets.iter().all(is_held) {
             return Ok(());
         }
         check_epoch(member, epoch)

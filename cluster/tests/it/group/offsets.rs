@@ -76,7 +76,7 @@ fn whoever_states_no_generation_commits_for_a_group_without_members() {
             instance_id,
             generation,
         };
-        story.groups.check_commit(group, caller, story.now)
+        story.groups.check_commit(group, caller, true, &[], story.now)
     };
     assert_eq!(
         commit(&mut story, "", "", None, -1),
@@ -182,6 +182,6 @@ fn a_commit_of_nothing_makes_no_group() {
         instance_id: None,
         generation: -1,
     };
-    assert_eq!(story.groups.check_commit("new", nobody, story.now), Ok(()));
+    assert_eq!(story.groups.check_commit("new", nobody, true, &[], story.now), Ok(()));
     assert!(story.groups.group("new").is_none());
 }

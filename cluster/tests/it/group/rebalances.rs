@@ -175,7 +175,7 @@ fn requests_that_cannot_be_are_refused() {
             generation,
         };
         assert_eq!(
-            story.groups.check_commit("g", caller, story.now),
+            story.groups.check_commit("g", caller, true, &[], story.now),
             expected,
             "{member} {generation}"
         );

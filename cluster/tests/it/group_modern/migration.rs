@@ -55,14 +55,16 @@ fn a_group_goes_to_the_consumer_protocol_and_back_with_its_offsets() {
     assert_eq!(
         story
             .groups
-            .check_commit_of("g", caller(&id, generation), false, &[], story.now),
+            .check_commit("g", caller(&id, generation), false, &[], story.now),
         Ok(())
     );
     assert_eq!(story.beat(&mut a).assignment, Some(of_t(&[])), "it is not revoked yet");
     assert_eq!(rejoin(&mut story, &mut old, &kept), kept);
     assert_eq!(story.beat(&mut a).assignment, Some(of_t(&[1 - kept[0]])));
     assert_eq!((heartbeat(&mut story, &old), story.state()), (Ok(()), "Stable"));
-    let late = story.groups.check_commit("g", caller(&id, generation), story.now);
+    let late = story
+        .groups
+        .check_commit("g", caller(&id, generation), true, &[], story.now);
     assert_eq!(late, Err(GroupError::IllegalGeneration));
 
     story.send(a.at(-1)).expect("left");

@@ -47,7 +47,7 @@ fn an_earlier_epoch_commits_only_partitions_that_the_member_has_held_since() {
         ("b", before, vec![gained], Err(GroupError::UnknownMember)),
     ] {
         let (caller, offsets) = (caller(member, epoch), offsets(&story, "t", &partitions));
-        let plain = story.groups.check_commit_of("g", caller, true, &offsets, story.now);
+        let plain = story.groups.check_commit("g", caller, true, &offsets, story.now);
         assert_eq!(plain, expected, "{member} {epoch} {partitions:?}");
         let in_transaction = if expected == stale {
             Err(GroupError::IllegalGeneration)
@@ -61,7 +61,7 @@ fn an_earlier_epoch_commits_only_partitions_that_the_member_has_held_since() {
     }
     let old_version = story
         .groups
-        .check_commit_of("g", caller("a", a.epoch()), false, &[], story.now);
+        .check_commit("g", caller("a", a.epoch()), false, &[], story.now);
     assert_eq!(old_version, Err(GroupError::CommitVersion));
 }
 
@@ -70,7 +70,7 @@ fn callers_without_a_membership_commit_to_an_empty_group_and_fetch_from_any() {
     let (mut story, a, _) = pair();
     let nobody = caller("", -1);
     assert_eq!(
-        story.groups.check_commit("g", nobody, story.now),
+        story.groups.check_commit("g", nobody, true, &[], story.now),
         Err(GroupError::UnknownMember)
     );
     assert_eq!(story.groups.check_transactional_commit("g", nobody, &[]), Ok(()));
@@ -83,7 +83,7 @@ fn callers_without_a_membership_commit_to_an_empty_group_and_fetch_from_any() {
         assert_eq!(story.group().check_fetch(member, epoch), expected);
     }
     story.pass(SESSION_MS);
-    assert_eq!(story.groups.check_commit("g", nobody, story.now), Ok(()));
+    assert_eq!(story.groups.check_commit("g", nobody, true, &[], story.now), Ok(()));
 }
 
 #[test]

@@ -87,7 +87,9 @@ fn workers_share_partitions_and_never_wait_for_each_other() {
     assert_eq!((v.owned(), w.owned(), v.epoch()), (of_t(&[0]), of_t(&[0]), before + 1));
     let not_found = Err(GroupError::GroupNotFound);
     assert_eq!(
-        story.groups.check_commit("g", caller("v", v.epoch()), story.now),
+        story
+            .groups
+            .check_commit("g", caller("v", v.epoch()), true, &[], story.now),
         not_found
     );
     assert_eq!(

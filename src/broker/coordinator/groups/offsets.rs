@@ -197,7 +197,7 @@ impl<P: Platform> GroupsDriver<P> {
         let records = records_of(context, group, &offsets)?;
         let check = |state: &mut Coordinator, now| {
             check_topics(context, &offsets)?;
-            state.check_commit_of(group, caller, true, &offsets, now)?;
+            state.check_commit(group, caller, true, &offsets, now)?;
             state.check_room(Some(user), group, &offsets)
         };
         let apply = |state: &mut Coordinator, now| {

@@ -53,7 +53,7 @@ async fn commit(
     let (groups, replication) = (&service.node.coordinator().groups, &service.replication);
     let (codes, offsets) = commits::accept(service, version, &request).await;
     let may_commit = groups.with(replication, group, |state, now| {
-        state.check_commit_of(group, caller, version >= 9, &offsets, now)
+        state.check_commit(group, caller, version >= 9, &offsets, now)
     });
     may_commit.await?;
     groups.commit(replication, user, group, caller, offsets).await?;

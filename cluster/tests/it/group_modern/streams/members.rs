@@ -231,7 +231,7 @@ fn an_earlier_epoch_commits_only_the_inputs_of_active_tasks_that_have_stayed() {
     app.fail_over();
     let results = [("t", 0), ("t", 1), ("log", 0)].map(|(topic, partition)| {
         let offsets = [(topic.into(), partition, committed())];
-        (app.story.groups).check_commit_of("g", caller("a", first), true, &offsets, app.story.now)
+        (app.story.groups).check_commit("g", caller("a", first), true, &offsets, app.story.now)
     });
     let stale = Err(GroupError::StaleMemberEpoch);
     assert_eq!(results, [Ok(()), stale, stale]);
