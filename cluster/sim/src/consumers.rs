@@ -130,7 +130,7 @@ impl World {
             until: now + ANSWER_MS,
         };
         if let Some(state) = self.coordinator(node) {
-            state.join(reply, join, now);
+            state.join(None, reply, join, now);
         }
     }
 

@@ -238,7 +238,7 @@ fn a_producer_that_names_a_member_commits_only_in_its_generation() {
         knows_skip_assignment: true,
         new_member_id: "m".into(),
     };
-    groups.join(1, join, 0);
+    groups.join(None, 1, join, 0);
     let member = caller("m", Some("i"), 1);
     assert_eq!(
         groups.check_commit("g", member, true, &[], 0),

@@ -18,15 +18,12 @@ use super::{
 };
 
 impl Coordinator {
-    /// As [`join`](Self::join), within the share of memory of `user`.
-    pub fn join_as(&mut self, user: &Arc<str>, reply: ReplyId, join: Join, now: i64) {
-        // If the join makes no group, its end removes the account again.
-        self.accounts.set_user(&join.group, user);
-        self.join(reply, join, now);
-    }
-
-    /// Handles a JoinGroup request. [`Output::Joined`] has the response.
-    pub fn join(&mut self, reply: ReplyId, join: Join, now: i64) {
+    /// Handles a JoinGroup request, within the share of memory of `user`. [`Output::Joined`] has the response.
+    pub fn join(&mut self, user: Option<&Arc<str>>, reply: ReplyId, join: Join, now: i64) {
+        if let Some(user) = user {
+            // If the join makes no group, its end removes the account again.
+            self.accounts.set_user(&join.group, user);
+        }
         let id = join.group.clone();
         let member_id = join.member_id.clone();
         if let Err((error, member_id)) = self.join_inner(reply, join, now).map_err(|e| match e {

@@ -237,7 +237,7 @@ fn a_user_who_takes_all_it_can_leaves_room_for_the_members_of_others() {
             require_member_id: false,
             knows_skip_assignment: true,
         };
-        s.groups.join_as(&user.into(), 0, join, s.now);
+        s.groups.join(Some(&user.into()), 0, join, s.now);
         s.drain();
         s.joined.remove(&0).expect("answered at once").is_ok()
     };

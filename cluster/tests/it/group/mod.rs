@@ -125,7 +125,7 @@ impl Story {
             new_member_id: format!("m{}", self.next),
         };
         change(&mut join);
-        self.groups.join(self.next, join, self.now);
+        self.groups.join(None, self.next, join, self.now);
         self.next
     }
 

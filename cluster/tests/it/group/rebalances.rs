@@ -131,7 +131,7 @@ fn requests_that_cannot_be_are_refused() {
             new_member_id: "new".into(),
         };
         change(&mut join);
-        story.groups.join(story.next, join, story.now);
+        story.groups.join(None, story.next, join, story.now);
         story.drain();
         story
             .joined

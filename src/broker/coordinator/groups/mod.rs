@@ -269,7 +269,7 @@ impl<P: Platform> GroupsDriver<P> {
         let groups = found.await.map_err(|error| (error, member_id.clone()))?;
         let response = groups.request(
             hangup,
-            |state, reply, now| state.join_as(user, reply, join, now),
+            |state, reply, now| state.join(Some(user), reply, join, now),
             |state, reply, now| state.hung_up(&group, reply, now),
         );
         // A consumer group may ask for a job, and responds to its classic members without waiting
