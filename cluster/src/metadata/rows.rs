@@ -1,5 +1,5 @@
-//! The table of *rows*: all state that has no [`MetadataRecord`] of its own, since that enum is released and cannot
-//! grow.
+//! The table of *rows*: all state that has no [`MetadataRecord`] of its own. That enum is a stored format, whereas a
+//! new kind of row changes no layout.
 //!
 //! A row is stored as a configuration entry of a topic that cannot exist, because its name has a slash. Only this
 //! module and its codecs (`row_text.rs`) know that form. Other code names a row by its [`Kind`]:

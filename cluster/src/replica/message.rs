@@ -87,7 +87,7 @@ pub struct LogEnds {
     pub last_epoch: LeaderEpoch,
 }
 
-/// The meaning of [`LogEnds::durable_end`], which is released and has no other place for a doubt.
+/// The meaning of [`LogEnds::durable_end`], in which the previous release sends and expects a doubt too.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stated {
     DurableEnd(Offset),

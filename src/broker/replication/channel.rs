@@ -1,7 +1,8 @@
 //! The kinds of calls, and how a frame names them.
 //!
-//! [`CallKind`] is released and cannot grow. So a frame names its [`Channel`] by a kind and a number, which stands in
-//! the partition's index: in place of it in a call to a node, and in its highest byte in a call to a partition.
+//! A node of the previous release cannot decode a frame with a [`CallKind`] that it does not know. So a frame names its
+//! [`Channel`] by a kind and a number, which stands in the partition's index: in place of it in a call to a node, and
+//! in its highest byte in a call to a partition.
 
 use millrace_cluster::{controller::PARTITIONS_MAX, replica::call::CallKind};
 use millrace_engine::PartitionKey;
