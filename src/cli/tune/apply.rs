@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use millrace_broker::config::ConfigError;
 use rustix::{fs::Access, io::Errno};
 use serde::Serialize;
 
@@ -25,6 +26,9 @@ const HEAD: &str = "# Former values, for `millrace tune undo`";
 /// Why nothing could be changed.
 #[derive(Debug, thiserror::Error)]
 pub enum TuneError {
+    /// The broker would refuse its settings.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
     /// Only root may change settings of the host.
     #[error("{path} can be written by root only: run this as root")]
     NotRoot {

@@ -65,17 +65,6 @@ pub enum Tune {
     },
 }
 
-/// Why `millrace tune` changed nothing.
-#[derive(Debug, thiserror::Error)]
-pub enum TuneFailure {
-    /// The broker would refuse its settings.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// The host cannot be changed or measured.
-    #[error(transparent)]
-    Host(#[from] TuneError),
-}
-
 /// The host, and the broker that it is for.
 #[derive(clap::Args, Debug)]
 pub struct Host {
@@ -142,8 +131,8 @@ impl Tune {
     /// Runs the command. Returns its output and exit code.
     ///
     /// # Errors
-    /// Nothing was changed: see [`TuneFailure`].
-    pub fn run(self) -> Result<(String, ExitCode), TuneFailure> {
+    /// Nothing was changed: see [`TuneError`].
+    pub fn run(self) -> Result<(String, ExitCode), TuneError> {
         match self {
             Self::Check { host, shards } => {
                 let checked = check(&Tree::new(&host.root), &host.broker(shards.cores)?)?;

@@ -17,5 +17,5 @@ mod spinning;
 mod tree;
 
 pub use apply::TuneError;
+pub use command::Tune;
 pub(crate) use command::check_host_of;
-pub use command::{Tune, TuneFailure};
