@@ -42,5 +42,3 @@ pub mod server;
 pub mod shard;
 pub mod share;
 pub mod tiering;
-
-pub use millrace_net::address;

@@ -6,11 +6,11 @@ use std::{
 };
 
 use millrace_broker::{
-    address,
     config::{AdminProtocol, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StaticSettings},
     kafka::{auth::security::Security, listen::ListenError},
     server::MonitoringError,
 };
+use millrace_net::address;
 
 use crate::host_names::HostNames;
 

@@ -11,7 +11,6 @@ const BROKER: &str = "src/broker";
 
 /// Modules that every layer may use; they use only each other.
 const BASE: &[&str] = &[
-    "address",
     "commands",
     "config",
     "data_dir",
@@ -383,7 +382,7 @@ fn upward_uses_are_found_however_they_are_written() {
     assert_eq!(
         found(
             "peers/dial.rs",
-            "use crate::{address, replication::{Slot, kafka}, shard};"
+            "use crate::{error, replication::{Slot, kafka}, shard};"
         ),
         0
     );
@@ -395,7 +394,7 @@ fn upward_uses_are_found_however_they_are_written() {
         0
     );
     assert_eq!(
-        found("peers/dial.rs", "use crate::{\n    address,\n    kafka::errors,\n};"),
+        found("peers/dial.rs", "use crate::{\n    error,\n    kafka::errors,\n};"),
         1
     );
     assert_eq!(found("peers/dial.rs", "fn f(n: &crate::coordinator::node::Node) {}"), 1);

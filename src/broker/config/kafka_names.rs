@@ -3,12 +3,13 @@
 
 use std::net::IpAddr;
 
+use millrace_net::address;
+
 use super::{
     restrictions,
     tables::{find_broker_setting, find_group_setting},
     units,
 };
-use crate::address;
 
 /// What a setting of Kafka does here.
 pub(super) enum Meaning {

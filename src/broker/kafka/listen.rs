@@ -11,12 +11,14 @@ use std::{
 
 use millrace_cluster::{cores::pins::Reserved, metadata::NodeId};
 use millrace_engine::host::Host;
-use millrace_net::listener::{self, Listener};
+use millrace_net::{
+    address,
+    listener::{self, Listener},
+};
 use millrace_runtime::net::TcpStream;
 use thiserror::Error;
 
 use crate::{
-    address,
     config::BrokerSettings,
     host::leftovers,
     kafka::{

@@ -5,8 +5,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use millrace_cluster::metadata::NodeId;
-
-use crate::address;
+use millrace_net::address;
 
 /// Addresses of other nodes' first shards from sources other than the metadata.
 #[derive(Default)]

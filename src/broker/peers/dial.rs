@@ -9,13 +9,13 @@ use millrace_cluster::{
     replica::call,
 };
 use millrace_engine::{ShardId, host::Host};
-use millrace_net::quic::{self, LinkError};
+use millrace_net::{
+    address,
+    quic::{self, LinkError},
+};
 
 use super::{FRAME_MAX, Peers, is_lasting, names::NAMES};
-use crate::{
-    address,
-    replication::services::{Connector, Stream},
-};
+use crate::replication::services::{Connector, Stream};
 
 /// Time for a connection and its handshake.
 const PATIENCE: Duration = Duration::from_secs(2);

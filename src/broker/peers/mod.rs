@@ -26,13 +26,12 @@ use millrace_cluster::{
     peer::{Hello, Introduction, StreamKind},
     raft::QuorumError,
 };
-use millrace_net::quic::Endpoint;
+use millrace_net::{address, quic::Endpoint};
 use thiserror::Error;
 
 use self::contacts::Contacts;
 use crate::{
-    address, config::BrokerSettings, log_rate_limiter::LogRateLimiter, replication::Replication,
-    shard::context::Context,
+    config::BrokerSettings, log_rate_limiter::LogRateLimiter, replication::Replication, shard::context::Context,
 };
 
 /// Largest frame, bytes: a snapshot of the metadata.

@@ -9,11 +9,14 @@ use std::{
 
 use millrace_cluster::metadata::{Address, NodeId};
 use millrace_engine::host::Host;
-use millrace_net::quic::{self, Endpoint, LinkError};
+use millrace_net::{
+    address,
+    quic::{self, Endpoint, LinkError},
+};
 use thiserror::Error;
 
 use super::{Members, Peers, credentials::NodeCredentials, serve};
-use crate::{address, config::BrokerSettings, host::leftovers, replication};
+use crate::{config::BrokerSettings, host::leftovers, replication};
 
 /// Why a port cannot be used.
 #[derive(Debug, Error)]

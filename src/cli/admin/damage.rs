@@ -2,12 +2,12 @@
 
 use std::thread;
 
-use millrace_broker::{
-    address,
-    kafka::common::core_dirs::{DAMAGED_DIR_SUFFIX, damaged_offsets_of},
-};
+use millrace_broker::kafka::common::core_dirs::{DAMAGED_DIR_SUFFIX, damaged_offsets_of};
 use millrace_client::requests::{ClientError, Connection, Target};
-use millrace_net::kafka::messages::{DescribeLogDirsRequest, metadata::MetadataResponseBroker};
+use millrace_net::{
+    address,
+    kafka::messages::{DescribeLogDirsRequest, metadata::MetadataResponseBroker},
+};
 use serde::Serialize;
 
 /// Ranges of offsets that the text names for one replica.

@@ -4,7 +4,6 @@
 use std::{fmt, thread};
 
 use millrace_broker::{
-    address,
     commands::Arguments,
     kafka::common::{
         set_aside::{Listing, SetAsideQuery},
@@ -14,7 +13,7 @@ use millrace_broker::{
 };
 use millrace_client::requests::{ClientError, Connection, Target, terminal::escaped};
 use millrace_cluster::{health::ClusterProblem, metadata::NodeId};
-use millrace_net::kafka::messages::metadata::MetadataResponseBroker;
+use millrace_net::{address, kafka::messages::metadata::MetadataResponseBroker};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::damage::UncheckedNode;

@@ -4,17 +4,20 @@ use std::{fmt, thread};
 
 use bytestring::ByteString;
 use millrace_broker::{
-    address,
     kafka::common::{configs::TOPIC, features::LEVEL},
     shard::{levels, topics::is_internal},
 };
 use millrace_client::requests::{ClientError, Connection, Target};
 use millrace_cluster::metadata::{COMPACTION_LEVEL, FEATURE_LEVELS};
-use millrace_net::kafka::{
-    errors::ResponseError,
-    messages::{
-        ApiVersionsRequest, DescribeConfigsRequest, UpdateFeaturesRequest, describe_configs::DescribeConfigsResource,
-        metadata::MetadataResponseBroker, update_features::FeatureUpdateKey,
+use millrace_net::{
+    address,
+    kafka::{
+        errors::ResponseError,
+        messages::{
+            ApiVersionsRequest, DescribeConfigsRequest, UpdateFeaturesRequest,
+            describe_configs::DescribeConfigsResource, metadata::MetadataResponseBroker,
+            update_features::FeatureUpdateKey,
+        },
     },
 };
 use serde::Serialize;

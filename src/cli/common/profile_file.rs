@@ -13,15 +13,12 @@ use std::{
     time::Duration,
 };
 
-use millrace_broker::{
-    address,
-    peers::credentials::{CredentialsError, replace},
-};
+use millrace_broker::peers::credentials::{CredentialsError, replace};
 use millrace_client::{
     Security,
     requests::{ClientError, attempts::Attempts, terminal::escaped},
 };
-use millrace_net::text;
+use millrace_net::{address, text};
 use thiserror::Error;
 use toml::{Table, Value};
 

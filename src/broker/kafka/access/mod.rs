@@ -27,11 +27,8 @@ use millrace_net::kafka::{errors::ResponseError, messages::ApiRequest};
 use uuid::Uuid;
 
 pub(super) use self::commands::guard_command;
-pub use super::{
-    auth::authorizer::{ANONYMOUS, Access, Authorizer},
-    service::Owner,
-};
 use super::{
+    auth::authorizer::{ANONYMOUS, Access, Authorizer},
     common::topics::view_for,
     errors::Failure,
     service::{Peer, Service},

@@ -7,11 +7,10 @@ use millrace_cluster::{
     controller::{ControllerError, cluster_defaults, safe_defaults},
     metadata::{ConfigResource, Image, MetadataRecord, NodeId, NodeState},
 };
-use millrace_net::kafka::errors::ResponseError;
+use millrace_net::{address, kafka::errors::ResponseError};
 
 use super::repeats::{self, Repeats};
 use crate::{
-    address,
     config::{
         self, GroupSources, Kind, StaticSettings, check_defaults,
         tables::{Entry, Scope, broker_settings, group_settings, topic_settings},

@@ -12,12 +12,11 @@ use millrace_cluster::{
     access::scram::ScramMechanism,
     metadata::{Image, NodeId, SAFE_DEFAULTS_LEVEL},
 };
-use millrace_net::certificates::KeyStore;
+use millrace_net::{address, certificates::KeyStore};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, pem::parse_x509_pem};
 
 use crate::{
-    address,
     config::{BrokerSettings, container_tasks::SharedSecret},
     data_dir::identity::Undo,
     peers::{

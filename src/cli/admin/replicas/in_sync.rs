@@ -1,8 +1,8 @@
 //! Whether a cluster is in sync, so that a node can be stopped.
 
-use millrace_broker::address;
 use millrace_client::requests::{ClientError, Connection, Target};
 use millrace_cluster::planner::placement::Place;
+use millrace_net::address;
 use thiserror::Error;
 
 use super::ids;

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, fmt, io, str::FromStr};
 
-use crate::address;
+use millrace_net::address;
 
 /// Most entries of a list.
 const ENTRIES_MAX: usize = 1_000;
