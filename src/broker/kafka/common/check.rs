@@ -94,22 +94,12 @@ fn sets_append_time(topic: &TopicSettings) -> bool {
     topic.message_timestamp_type == TimestampType::LogAppendTime
 }
 
-/// Checks a batch and adapts it to the topic's settings. Returns the batch to append.
+/// Checks a batch and adapts it to the topic's settings. Returns the batch to append, and collects the schema ids of
+/// its records in `ids`.
 ///
 /// # Errors
 /// [`Refused`].
-pub async fn batch(
-    service: &Rc<Service<impl NodePlatform>>,
-    info: BatchInfo,
-    batch: Bytes,
-    topic: &TopicSettings,
-    now: i64,
-) -> Result<(BatchInfo, Bytes), Refused> {
-    batch_with_ids(service, info, batch, topic, now, None).await
-}
-
-/// As [`batch`], and collects the schema ids of the records in `ids`.
-pub(in crate::kafka) async fn batch_with_ids(
+pub(in crate::kafka) async fn batch(
     service: &Rc<Service<impl NodePlatform>>,
     info: BatchInfo,
     batch: Bytes,

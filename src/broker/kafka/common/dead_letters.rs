@@ -35,7 +35,7 @@ impl<P: NodePlatform> Validator for Weak<Service<P>> {
                 message_timestamp_after_max: Duration::MAX,
                 ..TopicSettings::clone(&topic)
             };
-            let checked = check::batch(&service, info, batch, &topic, service.context.wall_ms()).await;
+            let checked = check::batch(&service, info, batch, &topic, service.context.wall_ms(), None).await;
             checked.map_err(|refused| refused.failure.message.to_string())
         })
     }

@@ -3,20 +3,13 @@
 
 use std::{future::poll_fn, pin::Pin, rc::Rc, sync::Arc, task::Poll, time::Duration};
 
-use millrace_engine::{
-    shard::Served,
-    sync::{Permit, concurrently},
-    watch::Mark,
-};
+use millrace_engine::{shard::Served, sync::concurrently, watch::Mark};
 
 use crate::{
     config::ReplicaSelector,
     error::BrokerError,
     hangups::Hangup,
-    kafka::{
-        limits::response_memory,
-        service::{Service, sessions::Partitions},
-    },
+    kafka::service::{Service, sessions::Partitions},
     node::services::NodePlatform,
     partitions::{self, Given, Isolation, More, Read, Sharing, Together, Waiting},
     replication::services::LinuxQuic,
@@ -191,20 +184,6 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             self.view = view;
             self.plan();
         }
-    }
-
-    /// Reads all partitions, together up to `max_bytes` or the free response memory.
-    pub async fn read_within(&mut self, max_bytes: usize) -> (Outcomes, Permit) {
-        let mut permit = response_memory::take(&self.service.answers, max_bytes, |time| {
-            self.service.context.sleep(time)
-        })
-        .await;
-        let outcomes = self.read(permit.bytes() as usize).await;
-        permit.resize(outcomes.iter().flatten().map(|g| g.size() as u64).sum());
-        (
-            outcomes.into_iter().map(|given| given.map(Given::joined)).collect(),
-            permit,
-        )
     }
 
     /// Reads all partitions. Repeats that if this node leads a partition that its shard did not

@@ -69,7 +69,7 @@ pub(in crate::mirror) async fn create<P: NodePlatform>(
         }
         None => stored::check_room(&mirrors.context.view().image, name)?,
     }
-    let source = Source::start::<P>(&mirrors.node.peers, &spec).await?;
+    let source = Source::start::<P>(&mirrors.node.peers, &spec, false).await?;
     let known_id = before.as_ref().map(|link| &*link.cluster_id);
     let mut plan = plan(mirrors, (name, known_id), &spec, &source)
         .await
@@ -323,7 +323,7 @@ pub(in crate::mirror) async fn reach<P: NodePlatform>(
         client_file,
         ..Spec::default()
     };
-    let source = Source::start::<P>(&mirrors.node.peers, &spec).await?;
+    let source = Source::start::<P>(&mirrors.node.peers, &spec, false).await?;
     let reached = source.metadata(Some(&cluster_id), Some(Vec::new())).await;
     reached.map(drop).map_err(|error| source.explain(error))
 }

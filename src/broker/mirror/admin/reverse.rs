@@ -114,7 +114,7 @@ pub(super) async fn reverse<P: NodePlatform>(
         ..Spec::default()
     };
     let (source, view) = (
-        Source::start::<P>(&mirrors.node.peers, &reach).await?,
+        Source::start::<P>(&mirrors.node.peers, &reach, false).await?,
         mirrors.context.view(),
     );
     let metadata = source

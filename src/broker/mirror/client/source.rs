@@ -168,12 +168,8 @@ pub(in crate::mirror) fn leader_of(topic: &MetadataResponseTopic, index: u32) ->
 
 impl Source {
     /// Reads the client file. The first request connects.
-    pub(in crate::mirror) async fn start<P: NodePlatform>(peers: &P::Peers, spec: &Spec) -> Result<Self, MirrorError> {
-        Self::start_with::<P>(peers, spec, false).await
-    }
-
-    /// As [`start`](Self::start). The source of a promoted mirror `may_be_gone`, which is not logged.
-    pub(in crate::mirror) async fn start_with<P: NodePlatform>(
+    /// The source of a promoted mirror `may_be_gone`, which is not logged.
+    pub(in crate::mirror) async fn start<P: NodePlatform>(
         peers: &P::Peers,
         spec: &Spec,
         may_be_gone: bool,

@@ -175,7 +175,7 @@ impl<P: NodePlatform> Mirrors<P> {
             if let Some(source) = usable() {
                 return Ok(source);
             }
-            let started = Source::start_with::<P>(&first.node.peers, &link.spec, !link.phase.has_copies()).await?;
+            let started = Source::start::<P>(&first.node.peers, &link.spec, !link.phase.has_copies()).await?;
             // Another task may have started one meanwhile.
             Ok(usable().unwrap_or_else(|| {
                 mirror.source.replace(Some((started.clone(), first.context.now())));

@@ -412,7 +412,7 @@ async fn prepare_one(
         ))
         .await?
     } else {
-        check::batch(service, info, batch, settings, asked.now).await?
+        check::batch(service, info, batch, settings, asked.now, None).await?
     };
     check::fits_followers(batch.len())?;
     batches.push((info, batch));

@@ -30,7 +30,7 @@ pub(super) async fn check<P: NodePlatform>(
     now: i64,
 ) -> Result<(BatchInfo, Bytes), Refused> {
     let mut ids = BatchIds::new(settings.validates_keys, settings.validates_values);
-    let checked = check::batch_with_ids(service, info, batch, settings, now, Some(&mut ids)).await?;
+    let checked = check::batch(service, info, batch, settings, now, Some(&mut ids)).await?;
     let confirmed = match service.schemas.mailbox(&service.context.settings()) {
         Ok(mailbox) => service.schemas.check(mailbox, topic, ids, check::NAMED_MAX).await,
         Err(error) => Err(Rejection::Unchecked(error)),
