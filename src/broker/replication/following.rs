@@ -61,7 +61,7 @@ pub async fn serve<P: Platform>(
             outbox.tell_if_busy(replication);
             let frame = next?.ok_or_else(|| LinkError::Lost("the leader has closed it".into()))?;
             let mut shipments = frames::decode_requests(&frame).map_err(|e| LinkError::Garbage(e.to_string()))?;
-            leave_frame(&replication.context.host, frame.len(), &mut shipments);
+            copy_out_of_shipments(&replication.context.host, frame.len(), &mut shipments);
             streak.count(shipments.len());
             for Shipment { request, batches, .. } in shipments {
                 match request.order {
@@ -82,7 +82,7 @@ pub async fn serve<P: Platform>(
 }
 
 /// Copies the large batches of a frame, unless they [may stay](kept_frames) in it.
-fn leave_frame(host: &impl Host, frame_len: usize, shipments: &mut [Shipment]) {
+fn copy_out_of_shipments(host: &impl Host, frame_len: usize, shipments: &mut [Shipment]) {
     fn kept(shipments: &mut [Shipment]) -> impl Iterator<Item = &mut Bytes> {
         let batches = shipments.iter_mut().flat_map(|shipment| &mut shipment.batches);
         (batches.map(|batch| &mut batch.payload)).filter(|payload| kept_frames::is_kept(payload))

@@ -179,7 +179,7 @@ pub(crate) async fn prepare(
             partition_responses: partitions,
         });
     }
-    leave_frame(&service.context.host, frame_len, &mut appends);
+    copy_out_of_request(&service.context.host, frame_len, &mut appends);
     if let Some(correct) = correct {
         let mut denied = ProduceResponse::default();
         correct(&mut denied);
@@ -220,7 +220,7 @@ pub(crate) async fn prepare(
 
 /// Copies the large batches of a request, unless they go to one shard and [may stay](kept_frames) in the frame. Each
 /// must also be a quarter of the frame, because its partition may keep it longer than the others keep theirs.
-fn leave_frame(host: &impl Host, frame_len: usize, appends: &mut [(usize, Append)]) {
+fn copy_out_of_request(host: &impl Host, frame_len: usize, appends: &mut [(usize, Append)]) {
     let can_stay = |payload: &Bytes| kept_frames::is_kept(payload) && payload.len() >= frame_len / 4;
     let staying = appends.iter().flat_map(|(shard, append)| {
         let payloads = append.batches.iter().map(|(_, payload)| payload);
