@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Groups that are looked at before other tasks run.
-const GROUPS_AT_ONCE: usize = 64;
+pub(super) const GROUPS_AT_ONCE: usize = 64;
 
 /// The partitions of a topic in which a group stands at 0 unless it has an offset, although that may not be stored yet.
 pub(crate) fn unstored_starts(image: &Image, group: &Group, topic: &TopicImage) -> Range<u32> {
@@ -83,28 +83,6 @@ impl<P: Platform> GroupsDriver<P> {
         }
         started
     }
-}
-
-/// Stores the offsets that groups lack in re-created topics. OffsetFetch returns them before that.
-pub(super) async fn start_recreated<P: Platform>(
-    context: &Context<P::Host>,
-    groups: &Groups<P>,
-) -> Result<(), GroupError> {
-    let mut outcome = Ok(());
-    for some in groups.look(Coordinator::ids).chunks(GROUPS_AT_ONCE) {
-        let due = groups.look(|state| state.returning(some, &context.view().image));
-        let store = |state: &mut Coordinator| {
-            for id in &due {
-                outcome = outcome.and(state.start_recreated(id, &context.view().image, context.wall_ms()));
-            }
-        };
-        if !due.is_empty() {
-            groups.check_takes_records().await?;
-            groups.change_exclusively(store).await?;
-        }
-        context.host.yield_now().await;
-    }
-    outcome
 }
 
 async fn start<P: Platform>(

@@ -14,16 +14,13 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, host::Host, kafka_batch::NewRecord, sync::concurrently};
 use uuid::Uuid;
 
-use super::{Groups, GroupsDriver, Metadata, added_partitions, offsets_retention_ms};
+use super::{Groups, GroupsDriver, Metadata, added_partitions::GROUPS_AT_ONCE, offsets_retention_ms};
 use crate::{
-    coordinator::runtime::Instance,
     error::BrokerError,
     replication::{Replication, services::Platform},
     shard::{context::Context, topics::OFFSETS_TOPIC, view::View},
 };
 
-/// Groups whose offsets expire before other tasks have their turn.
-const EXPIRED_AT_ONCE: usize = 64;
 /// Time between two looks for expired offsets.
 const EXPIRY_PAUSE: Duration = Duration::from_mins(1);
 /// Time between two attempts to catch up with a quorum that does not respond.
@@ -260,10 +257,9 @@ impl<P: Platform> GroupsDriver<P> {
             context.sleep(EXPIRY_PAUSE).await;
             let all = self.runtime.instances();
             let look_after = |groups: Groups<P>| async move {
-                if let Err(error) = added_partitions::start_recreated(context, &groups).await {
+                if let Err(error) = start_and_expire(context, &groups).await {
                     self.log_if_no_room(error);
                 }
-                expire(context, &groups).await;
                 groups.repair().await;
                 if groups.check_active().is_ok() {
                     self.jobs.start(replication, &groups);
@@ -274,20 +270,29 @@ impl<P: Platform> GroupsDriver<P> {
     }
 }
 
-async fn expire<P: Platform>(context: &Context<P::Host>, groups: &Instance<Coordinator, P>) {
+/// Stores the offsets that groups lack in re-created topics, which OffsetFetch returns before that, and removes those
+/// that have expired.
+async fn start_and_expire<P: Platform>(context: &Context<P::Host>, groups: &Groups<P>) -> Result<(), GroupError> {
     // Commits have the wall clock's time, which may have been set back since the start.
     let retention_ms = offsets_retention_ms(&context.settings());
     let now = context.monotonic_ms().min(context.engine.expiry_time_ms(retention_ms));
-    for some in groups.look(Coordinator::ids).chunks(EXPIRED_AT_ONCE) {
+    let mut outcome = Ok(());
+    for some in groups.look(Coordinator::ids).chunks(GROUPS_AT_ONCE) {
+        let returning = groups.look(|state| state.returning(some, &context.view().image));
         let expiring = groups.look(|state| state.expiring(some, now));
-        let expire = |state: &mut Coordinator| state.expire_offsets(&expiring, now);
-        if !expiring.is_empty()
-            && (groups.check_takes_records().await.is_err() || groups.change_exclusively(expire).await.is_err())
-        {
-            return;
+        let change = |state: &mut Coordinator| {
+            for id in &returning {
+                outcome = outcome.and(state.start_recreated(id, &context.view().image, context.wall_ms()));
+            }
+            state.expire_offsets(&expiring, now);
+        };
+        if !returning.is_empty() || !expiring.is_empty() {
+            groups.check_takes_records().await?;
+            groups.change_exclusively(change).await?;
         }
         context.host.yield_now().await;
     }
+    outcome
 }
 
 #[cfg(test)]
