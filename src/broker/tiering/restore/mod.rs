@@ -1,9 +1,9 @@
 //! `millrace cluster restore`: fills a new cluster from the backups of another.
 //!
 //! The command sends the steps of the [`api`] one after the other. [`sources`] finds the backup and its
-//! restore point, and [`plan`] turns them into changes of the metadata. Each node commits the offsets of the [`groups`]
-//! that it coordinates, and leaders do the [`refills`]. [`take_over`] lets the cluster delete
-//! its ancestors' objects.
+//! restore point, [`plan`] turns them into changes of the metadata, and [`notes`] says what will differ. Each node
+//! commits the offsets of the [`groups`] that it coordinates, and leaders do the [`refills`]. [`take_over`] lets the
+//! cluster delete its ancestors' objects.
 //!
 //! Invariants:
 //! - The metadata has all [`progress`], so every step can be repeated on any node.
@@ -16,6 +16,7 @@
 pub mod api;
 mod error;
 mod groups;
+mod notes;
 pub(super) mod plan;
 mod progress;
 pub(super) mod refills;
@@ -135,11 +136,11 @@ async fn metadata<P: NodePlatform>(
         old.image.extend(&times);
     }
     let access = access_of(&tiering.context.settings());
-    if plan::lacks_authorizer(&old.newest, access) && !is_without_authorizer {
+    if notes::lacks_authorizer(&old.newest, access) && !is_without_authorizer {
         let node = tiering.context.shared.node_id;
         return Err(RestoreError::NoAuthorizer { node });
     }
-    source.notes.extend(plan::wider_rights(&old.newest, &here, access));
+    source.notes.extend(notes::wider_rights(&old.newest, &here, access));
     let defaults = controller::defaults(node, &here);
     let brokers = defaults.brokers.len();
     let origin = match begun.clone() {
@@ -149,11 +150,11 @@ async fn metadata<P: NodePlatform>(
                 return Err(RestoreError::LockOut);
             }
             let groups = groups::complete(tiering, &mut source).await?;
-            source.notes.extend(plan::inconsistency(&source));
+            source.notes.extend(notes::inconsistency(&source));
             Origin {
                 point: source.point,
                 skips_damage: choice.skips_damage,
-                ..plan::origin((&old, source.newest.time_ms), (&here, brokers), groups, source.notes)
+                ..notes::origin((&old, source.newest.time_ms), (&here, brokers), groups, source.notes)
             }
         }
     };
