@@ -1,14 +1,11 @@
 //! Finds damaged replicas. Only a replica's own node knows of its damage, so every node is asked.
 
-use std::thread;
-
 use millrace_broker::kafka::common::core_dirs::{DAMAGED_DIR_SUFFIX, damaged_offsets_of};
 use millrace_client::requests::{ClientError, Connection, Target};
-use millrace_net::{
-    address,
-    kafka::messages::{DescribeLogDirsRequest, metadata::MetadataResponseBroker},
-};
+use millrace_net::kafka::messages::{DescribeLogDirsRequest, metadata::MetadataResponseBroker};
 use serde::Serialize;
+
+use super::snapshot::ask_each;
 
 /// Ranges of offsets that the text names for one replica.
 const NAMED_MAX: usize = 5;
@@ -49,30 +46,24 @@ pub(super) struct UncheckedNode {
 /// Asks these brokers, all at the same time.
 pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker]) -> Damage {
     let mut all = Damage::default();
-    thread::scope(|scope| {
-        let asked: Vec<_> = (brokers.iter())
-            .map(|broker| (broker.node_id, scope.spawn(move || ask(target, broker))))
-            .collect();
-        for (node, asked) in asked {
-            match asked.join().expect("asking does not panic") {
-                Ok(mut found) => {
-                    all.damaged.append(&mut found.damaged);
-                    all.damaged_offsets.append(&mut found.damaged_offsets);
-                }
-                Err(error) => all.unchecked.push(UncheckedNode {
-                    node,
-                    reason: error.to_string(),
-                }),
+    for (node, result) in ask_each(target, brokers, ask) {
+        match result {
+            Ok(mut found) => {
+                all.damaged.append(&mut found.damaged);
+                all.damaged_offsets.append(&mut found.damaged_offsets);
             }
+            Err(error) => all.unchecked.push(UncheckedNode {
+                node,
+                reason: error.to_string(),
+            }),
         }
-    });
+    }
     all
 }
 
-fn ask(target: &Target, broker: &MetadataResponseBroker) -> Result<Damage, ClientError> {
+fn ask(node: i32, client: &mut Connection) -> Result<Damage, ClientError> {
     let request = DescribeLogDirsRequest { topics: None };
-    let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
-    let answer = Connection::open(&address, &target.security)?.call(4, &request)?;
+    let answer = client.call(4, &request)?;
     ClientError::check(answer.error_code, None)?;
     let mut found = Damage::default();
     for dir in &answer.results {
@@ -80,7 +71,7 @@ fn ask(target: &Target, broker: &MetadataResponseBroker) -> Result<Damage, Clien
             topic.partitions.iter().map(|partition| DamagedReplica {
                 topic: topic.name.to_string(),
                 partition: partition.partition_index,
-                node: broker.node_id,
+                node,
             })
         });
         if dir.log_dir.ends_with(DAMAGED_DIR_SUFFIX) {

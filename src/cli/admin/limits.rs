@@ -1,7 +1,7 @@
 //! Asks every node what needs an operator: limits that are nearly reached, records that are set aside,
 //! and problems with the object store.
 
-use std::{fmt, thread};
+use std::fmt;
 
 use millrace_broker::{
     commands::Arguments,
@@ -13,10 +13,10 @@ use millrace_broker::{
 };
 use millrace_client::requests::{ClientError, Connection, Target, terminal::escaped};
 use millrace_cluster::{health::ClusterProblem, metadata::NodeId};
-use millrace_net::{address, kafka::messages::metadata::MetadataResponseBroker};
+use millrace_net::kafka::messages::metadata::MetadataResponseBroker;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::damage::UncheckedNode;
+use super::{damage::UncheckedNode, snapshot::ask_each};
 use crate::admin_command::{self, refused};
 
 /// The limits that the nodes report.
@@ -49,24 +49,19 @@ struct StoreProblem {
 pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker], may_have_store: bool) -> Limits {
     let (mut tables, mut unchecked_limits, mut store_problems) = (Vec::new(), Vec::new(), Vec::new());
     let mut set_aside = Vec::new();
-    thread::scope(|scope| {
-        let asked: Vec<_> = (brokers.iter())
-            .map(|broker| (broker.node_id, scope.spawn(move || ask(target, broker, may_have_store))))
-            .collect();
-        for (node, asked) in asked {
-            match asked.join().expect("asking does not panic") {
-                Ok((table, listing, problem)) => {
-                    set_aside.extend((listing.count > 0).then_some(SetAside { node, listing }));
-                    tables.push((node, table));
-                    store_problems.extend(problem.map(|problem| StoreProblem { node, problem }));
-                }
-                Err(error) => unchecked_limits.push(UncheckedNode {
-                    node,
-                    reason: error.to_string(),
-                }),
+    for (node, result) in ask_each(target, brokers, |_, connection| ask(connection, may_have_store)) {
+        match result {
+            Ok((table, listing, problem)) => {
+                set_aside.extend((listing.count > 0).then_some(SetAside { node, listing }));
+                tables.push((node, table));
+                store_problems.extend(problem.map(|problem| StoreProblem { node, problem }));
             }
+            Err(error) => unchecked_limits.push(UncheckedNode {
+                node,
+                reason: error.to_string(),
+            }),
         }
-    });
+    }
     Limits {
         near_limits: NearLimit::among(tables.iter().map(|(node, table)| (*node, &table[..]))),
         unchecked_limits,
@@ -77,18 +72,15 @@ pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker], may_have
 
 /// A node's table of limits, the records that it has set aside, and its problem with the store.
 fn ask(
-    target: &Target,
-    broker: &MetadataResponseBroker,
+    connection: &mut Connection,
     may_have_store: bool,
 ) -> Result<(Vec<LimitUsage>, Listing, Option<String>), ClientError> {
-    let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
-    let mut connection = Connection::open(&address, &target.security)?;
-    let table = or_default(&mut connection, &LimitsQuery {})?;
-    let listing = or_default(&mut connection, &SetAsideQuery {})?;
+    let table = or_default(connection, &LimitsQuery {})?;
+    let listing = or_default(connection, &SetAsideQuery {})?;
     if !may_have_store {
         return Ok((table, listing, None));
     }
-    let status: TierStatus = or_default(&mut connection, &TierQuery { topic: String::new() })?;
+    let status: TierStatus = or_default(connection, &TierQuery { topic: String::new() })?;
     Ok((table, listing, status.store_problem))
 }
 

@@ -1,21 +1,24 @@
 //! The state of a running cluster, as the admin commands read it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, thread};
 
 use bytestring::ByteString;
 use millrace_broker::{
     kafka::{common::configs::BROKER, service::endpoints::node_of},
     node::controller::DRAINING,
 };
-use millrace_client::requests::{ClientError, Connection};
+use millrace_client::requests::{ClientError, Connection, Target};
 use millrace_cluster::{health::PartitionHealth, metadata::NodeId, planner::placement::Place};
-use millrace_net::kafka::{
-    errors::ResponseError,
-    messages::{
-        DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest, MetadataRequest, MetadataResponse,
-        describe_configs::DescribeConfigsResource,
-        describe_quorum::{QuorumPartition, QuorumTopic, ReplicaState},
-        metadata::MetadataResponsePartition,
+use millrace_net::{
+    address,
+    kafka::{
+        errors::ResponseError,
+        messages::{
+            DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest, MetadataRequest, MetadataResponse,
+            describe_configs::DescribeConfigsResource,
+            describe_quorum::{QuorumPartition, QuorumTopic, ReplicaState},
+            metadata::{MetadataResponseBroker, MetadataResponsePartition},
+        },
     },
 };
 
@@ -139,6 +142,33 @@ pub(crate) fn health(partition: &MetadataResponsePartition, adding_count: usize)
 
 pub(super) fn is_offline(partition: &MetadataResponsePartition) -> bool {
     health(partition, 0).is_offline()
+}
+
+pub(super) fn connect(target: &Target, broker: &MetadataResponseBroker) -> Result<Connection, ClientError> {
+    let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
+    Connection::open(&address, &target.security)
+}
+
+/// Asks all these brokers at the same time. Returns each result with its node id, which `ask` gets too.
+pub(super) fn ask_each<T: Send>(
+    target: &Target,
+    brokers: &[MetadataResponseBroker],
+    ask: impl Fn(i32, &mut Connection) -> Result<T, ClientError> + Sync,
+) -> Vec<(i32, Result<T, ClientError>)> {
+    let ask_one = |broker: &MetadataResponseBroker| {
+        let node = broker.node_id;
+        (
+            node,
+            connect(target, broker).and_then(|mut client| ask(node, &mut client)),
+        )
+    };
+    thread::scope(|scope| {
+        let threads = Vec::from_iter(brokers.iter().map(|broker| scope.spawn(|| ask_one(broker))));
+        let results = threads
+            .into_iter()
+            .map(|thread| thread.join().expect("asking does not panic"));
+        results.collect()
+    })
 }
 
 /// Node ids as the protocol has them.

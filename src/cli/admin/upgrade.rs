@@ -1,6 +1,6 @@
 //! `millrace cluster upgrade`, and what `cluster status` says about the feature level.
 
-use std::{fmt, thread};
+use std::fmt;
 
 use bytestring::ByteString;
 use millrace_broker::{
@@ -9,20 +9,16 @@ use millrace_broker::{
 };
 use millrace_client::requests::{ClientError, Connection, Target};
 use millrace_cluster::metadata::{COMPACTION_LEVEL, FEATURE_LEVELS};
-use millrace_net::{
-    address,
-    kafka::{
-        errors::ResponseError,
-        messages::{
-            ApiVersionsRequest, DescribeConfigsRequest, UpdateFeaturesRequest,
-            describe_configs::DescribeConfigsResource, metadata::MetadataResponseBroker,
-            update_features::FeatureUpdateKey,
-        },
+use millrace_net::kafka::{
+    errors::ResponseError,
+    messages::{
+        ApiVersionsRequest, DescribeConfigsRequest, UpdateFeaturesRequest, describe_configs::DescribeConfigsResource,
+        metadata::MetadataResponseBroker, update_features::FeatureUpdateKey,
     },
 };
 use serde::Serialize;
 
-use super::snapshot::{Snapshot, ids};
+use super::snapshot::{Snapshot, ask_each, ids};
 
 /// Topics per DescribeConfigs request. A broker refuses requests whose response needs much memory.
 const TOPICS_AT_ONCE: usize = 50;
@@ -227,19 +223,9 @@ fn raise(client: &mut Connection, level: u16, validate_only: bool) -> Result<Opt
 
 /// The brokers that say that they do not support `level`. All are asked at the same time.
 fn nodes_below(target: &Target, brokers: &[MetadataResponseBroker], level: u16) -> Vec<i32> {
-    let is_below = |broker: &MetadataResponseBroker| {
-        let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
-        let known = Connection::open(&address, &target.security).and_then(|mut client| known(&mut client));
-        matches!(known, Ok(Some(known)) if known.highest < level)
-    };
-    thread::scope(|scope| {
-        let asked: Vec<_> = (brokers.iter())
-            .map(|broker| scope.spawn(move || is_below(broker).then_some(broker.node_id)))
-            .collect();
-        (asked.into_iter())
-            .filter_map(|asked| asked.join().expect("asking does not panic"))
-            .collect()
-    })
+    let answers = ask_each(target, brokers, |_, client| known(client)).into_iter();
+    let below = answers.filter(|(_, known)| matches!(known, Ok(Some(known)) if known.highest < level));
+    below.map(|(node, _)| node).collect()
 }
 
 /// The text is empty after a refusal, which belongs on standard error.

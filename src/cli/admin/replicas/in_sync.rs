@@ -2,12 +2,11 @@
 
 use millrace_client::requests::{ClientError, Connection, Target};
 use millrace_cluster::planner::placement::Place;
-use millrace_net::address;
 use thiserror::Error;
 
 use super::ids;
 use crate::admin::{
-    snapshot::{Snapshot, is_in_sync, is_offline, listed, names},
+    snapshot::{Snapshot, connect, is_in_sync, is_offline, listed, names},
     upgrade::is_millrace,
 };
 
@@ -44,8 +43,7 @@ pub(crate) fn check(target: &Target) -> Result<(), NotInSync> {
     let snapshot = check_view(&mut Connection::to_any(target).map_err(NotInSync::Connect)?)?;
     for broker in &snapshot.metadata.brokers {
         let node = broker.node_id;
-        let address = address::join(&broker.host, u16::try_from(broker.port).unwrap_or_default());
-        let connection = Connection::open(&address, &target.security);
+        let connection = connect(target, broker);
         check_view(&mut connection.map_err(|source| NotInSync::Node { node, source })?)?;
     }
     Ok(())
