@@ -6,7 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_client::requests::{ClientError, Cluster, Connection, tell};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, Connection, tell};
 use millrace_cluster::{
     metadata::NodeId,
     planner::{Move, Obstacle, Partition, Refusal, Window},

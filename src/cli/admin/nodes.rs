@@ -5,7 +5,8 @@ use millrace_broker::{
     kafka::{common::configs::BROKER, service::endpoints::node_of},
     node::controller::DRAINING,
 };
-use millrace_client::requests::{ClientError, Cluster, Connection, Target, tell};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, Connection, Target, tell};
 use millrace_cluster::{
     controller::{members::REPLACEABLE, safe_defaults::NODES_MIN},
     metadata::NodeId,

@@ -6,7 +6,8 @@ use std::{thread, time::Duration};
 
 use bytestring::ByteString;
 use millrace_broker::kafka::service::endpoints::node_of;
-use millrace_client::requests::{ClientError, Cluster, Connection, Target, tell};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, Connection, Target, tell};
 use millrace_cluster::planner::{Move, Obstacle, racks::Racks};
 use millrace_net::kafka::{
     errors::ResponseError,

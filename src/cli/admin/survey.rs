@@ -7,7 +7,8 @@ use std::{
 };
 
 use millrace_broker::node::usage::UsageQuery;
-use millrace_client::requests::{ClientError, Cluster, Connection, tell};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, Connection, tell};
 use millrace_cluster::{
     metadata::NodeId,
     planner::{Move, Partition, Plan, Usage, Window, placement::Place},

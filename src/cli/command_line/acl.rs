@@ -3,7 +3,8 @@
 use bytestring::ByteString;
 use clap::Subcommand;
 use millrace_broker::kafka::common::revocations::UNAPPLIED;
-use millrace_client::requests::{ClientError, Cluster, tell};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, tell};
 use millrace_cluster::access::acl::{ANY, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use millrace_net::kafka::messages::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest,

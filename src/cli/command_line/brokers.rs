@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, io, thread};
 
-use millrace_client::requests::{ClientError, Cluster, Connection, terminal};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, Connection, terminal};
 
 /// Brokers that are asked at the same time.
 const AT_ONCE: usize = 64;

@@ -8,7 +8,8 @@ use std::{
 use bytestring::ByteString;
 use clap::{Subcommand, ValueEnum};
 use millrace_broker::config::{tables::find_broker_setting, units};
-use millrace_client::requests::{ClientError, Cluster, Connection};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, Connection};
 use millrace_cluster::metadata::NodeState;
 use millrace_net::kafka::{
     errors::ResponseError,

@@ -17,7 +17,8 @@ use millrace_broker::kafka::{
     },
     service::endpoints::ID_STEP,
 };
-use millrace_client::requests::{ClientError, Cluster, Connection, tell};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, Connection, tell};
 use millrace_net::kafka::messages::{
     AlterReplicaLogDirsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse,
     alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic},

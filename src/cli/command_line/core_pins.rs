@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, thread, time::Instant};
 
 use clap::Subcommand;
 use millrace_broker::kafka::common::cores::{Action, Changed, CoresChange, NodeCores};
-use millrace_client::requests::{ClientError, Cluster, Connection, tell};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, Connection, tell};
 use serde_json::json;
 
 use super::{

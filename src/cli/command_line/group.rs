@@ -13,16 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytestring::ByteString;
 use clap::Subcommand;
 use millrace_broker::share::partitions::jobs::Jobs;
+use millrace_cli_common::requests::{
+    Cluster,
+    attempts::Attempts,
+    committed,
+    offsets::{self, EARLIEST, LATEST, Place},
+};
 use millrace_client::{
     assignors,
-    requests::{
-        ClientError, Cluster,
-        attempts::Attempts,
-        committed,
-        error::explain,
-        offsets::{self, EARLIEST, LATEST, Place},
-        terminal::escaped,
-    },
+    requests::{ClientError, error::explain, terminal::escaped},
 };
 use millrace_cluster::group::lag;
 use millrace_net::kafka::{

@@ -1,5 +1,5 @@
 //! The commands that are clients of a running cluster, one file for each group: their options, what
-//! they ask the cluster through [`client`](millrace_client::requests), and how they show it.
+//! they ask the cluster through [`requests`](millrace_cli_common::requests), and how they show it.
 
 use millrace_cli_common::{at, place, profile_file};
 pub use millrace_cli_common::{

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytestring::ByteString;
-use millrace_client::requests::{ClientError, Cluster, tell};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, tell};
 
 /// The `named` partitions of a topic, or all if none is named. Fails if the topic lacks one.
 pub(super) fn select(cluster: &mut Cluster, topic: &ByteString, named: &[i32]) -> Result<BTreeSet<i32>, ClientError> {

@@ -6,7 +6,8 @@ use millrace_broker::{
     config::{ByteSize, units::parse_rate},
     kafka::common::quota_entities::{CLIENT_ID, IP, USER},
 };
-use millrace_client::requests::{ClientError, Cluster};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::ClientError;
 use millrace_cluster::access::{acl::canonical_host, quota::QuotaKey};
 use millrace_net::kafka::messages::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest,

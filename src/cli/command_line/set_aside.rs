@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use indicatif::HumanBytes;
 use millrace_broker::kafka::common::set_aside::{Command, Listed};
+use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{
-    ClientError, Cluster, Connection, Target,
+    ClientError, Connection, Target,
     terminal::{self, escaped},
 };
 use serde::Serialize;

@@ -6,7 +6,8 @@ use std::{
 };
 
 use millrace_broker::commands::{Arguments, CommandFailure};
-use millrace_client::requests::{ClientError, Cluster, cluster::PATIENCE, terminal::escaped};
+use millrace_cli_common::requests::{Cluster, cluster::PATIENCE};
+use millrace_client::requests::{ClientError, terminal::escaped};
 use serde::de::DeserializeOwned;
 
 use super::At;

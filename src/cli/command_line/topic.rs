@@ -12,12 +12,12 @@ use millrace_broker::{
     config::{BACKUP, StaticSettings},
     shard::durability::Level,
 };
-use millrace_client::requests::{
-    ClientError, Cluster,
+use millrace_cli_common::requests::{
+    Cluster,
     attempts::Attempts,
     offsets::{self, EARLIEST, LATEST, Place},
-    terminal::escaped,
 };
+use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_cluster::controller::configs::DURABILITY;
 use millrace_net::kafka::{
     errors::ResponseError,

@@ -12,7 +12,8 @@ use millrace_broker::{
         restore::api::Waiting,
     },
 };
-use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_cluster::access::letter_topics::own_topic;
 
 use super::{

@@ -8,7 +8,8 @@ use std::{
 use bytestring::ByteString;
 use clap::{Subcommand, ValueEnum};
 use millrace_broker::random;
-use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_cluster::access::scram::{ITERATIONS, ScramMechanism, readable};
 use millrace_net::kafka::{
     errors::ResponseError,

@@ -1,4 +1,4 @@
-//! Options and output that the commands share. `millrace-cli` re-exports the stable items.
+//! The options, requests and output that the commands share.
 
 pub mod at;
 pub mod output;
@@ -6,3 +6,4 @@ pub mod place;
 pub mod profile_file;
 pub mod progress;
 pub mod properties;
+pub mod requests;

@@ -8,8 +8,10 @@ use millrace_broker::{
     config::units::{UnitError, parse_duration},
     host::clock::now_ms,
 };
-use millrace_client::requests::{offsets::Place, tell};
+use millrace_client::requests::tell;
 use thiserror::Error;
+
+use crate::requests::offsets::Place;
 
 /// How far the clock that a time comes from may be ahead of this machine's.
 pub const CLOCK_MARGIN_MS: i64 = 60_000;

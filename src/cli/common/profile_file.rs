@@ -16,13 +16,14 @@ use std::{
 use millrace_broker::peers::credentials::{CredentialsError, replace};
 use millrace_client::{
     Security,
-    requests::{ClientError, attempts::Attempts, terminal::escaped},
+    requests::{ClientError, terminal::escaped},
 };
 use millrace_net::{address, text};
 use thiserror::Error;
 use toml::{Table, Value};
 
 use super::properties;
+use crate::requests::attempts::Attempts;
 
 /// The property that every profile has.
 pub const BROKERS: &str = "bootstrap.servers";

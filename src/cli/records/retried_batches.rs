@@ -8,10 +8,9 @@ use std::collections::HashMap;
 
 use bytes::{Buf, Bytes};
 use bytestring::ByteString;
+use millrace_cli_common::requests::{Cluster, attempts::Attempts, cluster::PATIENCE};
 use millrace_client::requests::{
-    ClientError, Cluster,
-    attempts::Attempts,
-    cluster::PATIENCE,
+    ClientError,
     terminal::{self, escaped},
 };
 use millrace_net::kafka::{

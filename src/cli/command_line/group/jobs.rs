@@ -1,7 +1,8 @@
 //! The waiting and failed jobs of a share group, which only the leaders of its partitions know.
 
 use millrace_broker::share::partitions::jobs::{Jobs, JobsQuery, TopicJobs};
-use millrace_client::requests::{ClientError, Cluster, tell, terminal::escaped};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, tell, terminal::escaped};
 
 use crate::{admin_command, command_line::brokers::ask_all};
 

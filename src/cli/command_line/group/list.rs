@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use millrace_broker::shard::topics::OFFSETS_TOPIC;
-use millrace_client::requests::{
-    ClientError, Cluster, Connection,
+use millrace_cli_common::requests::{
+    Cluster,
     attempts::Attempts,
     cluster::{PATIENCE, is_coordinator_elsewhere},
     offsets::ELECTION,
 };
+use millrace_client::requests::{ClientError, Connection};
 use millrace_net::kafka::messages::{ListGroupsRequest, ListGroupsResponse};
 use serde::Serialize;
 

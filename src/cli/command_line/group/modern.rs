@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use millrace_client::requests::{ClientError, Cluster};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::ClientError;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
+use millrace_cli_common::requests::Cluster;
 use millrace_client::{
     Admin, Config, Error,
     admin::Setting,
-    requests::{ClientError, Cluster, Target, tell, terminal::escaped},
+    requests::{ClientError, Target, tell, terminal::escaped},
 };
 use millrace_cluster::share::dead_letters::ACCEPTS;
 

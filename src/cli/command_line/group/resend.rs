@@ -11,13 +11,15 @@ use std::{
 use bytestring::ByteString;
 use clap::Args;
 use millrace_broker::share::partitions::jobs::TopicJobs;
+use millrace_cli_common::requests::{
+    Cluster,
+    offsets::{self, Place},
+};
 use millrace_cli_records::resend::{Resender, Resent};
 use millrace_client::{
     consumer::TopicPartition,
     requests::{
-        ClientError, Cluster, Target,
-        offsets::{self, Place},
-        tell,
+        ClientError, Target, tell,
         terminal::{self, escaped},
     },
 };

@@ -9,14 +9,12 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_client::requests::{
-    ClientError, Cluster, Target,
+use millrace_cli_common::requests::{
+    Cluster,
     committed::{self, code},
-    error::explain,
     offsets::{self, Place},
-    tell,
-    terminal::escaped,
 };
+use millrace_client::requests::{ClientError, Target, error::explain, tell, terminal::escaped};
 use millrace_net::kafka::{errors::ResponseError, messages::OffsetCommitRequest};
 use serde::Serialize;
 

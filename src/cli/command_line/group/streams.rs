@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_net::kafka::messages::{
     ListGroupsRequest, StreamsGroupDescribeRequest,
     streams_group_describe::{self as message, DescribedGroup},

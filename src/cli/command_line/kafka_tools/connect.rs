@@ -7,8 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_cli_common::properties;
-use millrace_client::requests::{ClientError, Cluster, Target, attempts::Attempts};
+use millrace_cli_common::{
+    properties,
+    requests::{Cluster, attempts::Attempts},
+};
+use millrace_client::requests::{ClientError, Target};
 use millrace_net::address;
 
 use super::tool::refused;

@@ -2,7 +2,8 @@
 
 use std::{path::Path, time::Duration};
 
-use millrace_client::requests::{ClientError, Cluster, tell};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, tell};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{MetadataRequest, metadata::MetadataRequestTopic},

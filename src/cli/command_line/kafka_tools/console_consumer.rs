@@ -3,10 +3,11 @@
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use clap::{ArgGroup, ArgMatches, CommandFactory, Parser};
+use millrace_cli_common::requests::{Cluster, offsets::Place};
 use millrace_cli_records::consume::{Column, Following, Formatter};
 use millrace_client::{
     consumer::Isolation,
-    requests::{ClientError, Cluster, offsets::Place, tell},
+    requests::{ClientError, tell},
 };
 
 use super::{

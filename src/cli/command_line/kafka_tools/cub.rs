@@ -3,7 +3,8 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{ArgMatches, CommandFactory, Parser};
-use millrace_client::requests::{ClientError, Cluster};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::ClientError;
 use millrace_net::kafka::messages::DescribeClusterRequest;
 
 use super::{

@@ -1,7 +1,8 @@
 //! The regular expressions by which Kafka's tools select topics.
 
 use fancy_regex::Regex;
-use millrace_client::requests::{ClientError, Cluster};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::ClientError;
 use millrace_net::kafka::messages::metadata::MetadataResponseTopic;
 
 use super::tool::refused;

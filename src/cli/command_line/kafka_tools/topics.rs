@@ -5,8 +5,9 @@ mod describe;
 use std::io;
 
 use clap::{ArgGroup, ArgMatches, CommandFactory, Parser};
+use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{
-    ClientError, Cluster, Target, tell,
+    ClientError, Target, tell,
     terminal::{self, escaped},
 };
 use millrace_net::kafka::messages::{

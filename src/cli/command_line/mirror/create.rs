@@ -11,7 +11,8 @@ use millrace_broker::{
     host::clock::now_ms,
     mirror::api::{Action, Plan, Spec},
 };
-use millrace_client::requests::{ClientError, offsets::Place};
+use millrace_cli_common::requests::offsets::Place;
+use millrace_client::requests::ClientError;
 
 use super::{Named, session::unless, text};
 use crate::{

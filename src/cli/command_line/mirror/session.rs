@@ -10,9 +10,9 @@ use millrace_broker::{
     commands::CommandFailure,
     mirror::api::{Action, Command},
 };
+use millrace_cli_common::requests::{Cluster, cluster::PATIENCE};
 use millrace_client::requests::{
-    ClientError, Cluster, Target,
-    cluster::PATIENCE,
+    ClientError, Target,
     terminal::{self, escaped},
 };
 use serde::de::DeserializeOwned;

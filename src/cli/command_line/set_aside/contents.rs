@@ -11,11 +11,12 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use indicatif::HumanBytes;
 use millrace_broker::kafka::common::set_aside::{CHUNK_BYTES, Chunk, Command, Listed};
+use millrace_cli_common::requests::Cluster;
 use millrace_cli_records::{
     retried_batches::{self, SEARCH_BYTES_MAX},
     stored_batches::{self, Unprintable},
 };
-use millrace_client::requests::{ClientError, Cluster, Connection, Target, terminal};
+use millrace_client::requests::{ClientError, Connection, Target, terminal};
 use serde::de::DeserializeOwned;
 
 use crate::admin_command;

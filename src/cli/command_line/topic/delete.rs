@@ -2,7 +2,8 @@
 
 use bytestring::ByteString;
 use millrace_broker::shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use millrace_client::requests::{ClientError, Cluster, Target};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, Target};
 use millrace_cluster::access::letter_topics;
 use millrace_net::kafka::messages::DeleteTopicsRequest;
 

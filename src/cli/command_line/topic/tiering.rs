@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_broker::kafka::common::tier_status::{TierQuery, TierStatus, TieredPartition};
-use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, terminal::escaped};
 use serde::Serialize;
 
 use crate::{admin_command, output::table};

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use millrace_broker::host::clock::now_ms;
-use millrace_client::requests::{
-    ClientError, Cluster, Target,
+use millrace_cli_common::requests::{
+    Cluster,
     attempts::Attempts,
     cluster::PATIENCE,
-    error::{explain, is_passing},
     offsets::{self, Place},
+};
+use millrace_client::requests::{
+    ClientError, Target,
+    error::{explain, is_passing},
     tell,
 };
 use millrace_cluster::access::letter_topics;

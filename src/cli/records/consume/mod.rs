@@ -24,16 +24,16 @@ use millrace_cli_common::{
     at::At,
     output::Output,
     place::{place, warn_of_future},
+    requests::{
+        Cluster,
+        cluster::PATIENCE,
+        offsets::{self, Place},
+    },
 };
 use millrace_client::{
     Config, Consumer, ConsumerConfig, ShareConfig, ShareConsumer,
     consumer::{Isolation, Seek, TopicPartition},
-    requests::{
-        ClientError, Cluster, Target,
-        cluster::PATIENCE,
-        offsets::{self, Place},
-        tell,
-    },
+    requests::{ClientError, Target, tell},
 };
 
 pub use self::formatter::{Column, Formatter};

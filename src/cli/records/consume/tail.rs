@@ -10,10 +10,11 @@ use std::{
     time::Instant,
 };
 
+use millrace_cli_common::requests::cluster::PATIENCE;
 use millrace_client::{
     Consumer,
     consumer::{Batch, Event, Seek, TopicPartition},
-    requests::{ClientError, cluster::PATIENCE},
+    requests::ClientError,
 };
 
 use super::reading::{LEAVING, TICK};

@@ -11,10 +11,11 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_cli_common::requests::{Cluster, offsets::Place};
 use millrace_client::{
     Admin, Config, Error, ResponseError, ShareConsumer,
     consumer::ConsumeError,
-    requests::{ClientError, Cluster, offsets::Place, tell},
+    requests::{ClientError, tell},
     share::{Lease, ShareBatch},
 };
 use millrace_net::kafka::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};

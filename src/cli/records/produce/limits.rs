@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use millrace_client::requests::Cluster;
+use millrace_cli_common::requests::Cluster;
 use millrace_net::kafka::messages::{DescribeConfigsRequest, describe_configs::DescribeConfigsResource};
 
 /// Kafka's resource type for the settings of a topic.

@@ -12,9 +12,10 @@ use std::{
 
 use bytestring::ByteString;
 use millrace_broker::host::clock::now_ms;
+use millrace_cli_common::requests::Cluster;
 use millrace_client::{
     producer::Record,
-    requests::{ClientError, Cluster, Target, tell, terminal::escaped},
+    requests::{ClientError, Target, tell, terminal::escaped},
 };
 use rustix::fs::{self, FileType};
 

@@ -7,10 +7,11 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_cli_common::requests::{attempts::PAUSE, cluster::PATIENCE};
 use millrace_client::{
     Config, Delivery, Error, ProduceError, Producer, ProducerConfig, ResponseError,
     producer::{Compression, Record},
-    requests::{ClientError, Target, attempts::PAUSE, cluster::PATIENCE, error::explain, tell},
+    requests::{ClientError, Target, error::explain, tell},
 };
 
 use super::summary::Summary;

@@ -1,7 +1,8 @@
 //! `kafka-configs` for users, client ids and addresses: their quotas, and the credentials of users.
 
 use millrace_broker::kafka::common::quota_entities::{CLIENT_ID, IP, USER};
-use millrace_client::requests::{ClientError, Cluster};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::ClientError;
 use millrace_cluster::access::scram::{ITERATIONS, ScramMechanism};
 use millrace_net::kafka::messages::{
     AlterUserScramCredentialsRequest, DescribeClientQuotasRequest,

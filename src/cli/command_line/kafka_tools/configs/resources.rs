@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use millrace_client::requests::{ClientError, Cluster};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::ClientError;
 use millrace_net::kafka::messages::{
     ListConfigResourcesRequest, ListGroupsRequest, describe_configs::DescribeConfigsResourceResult,
 };

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use millrace_client::requests::{ClientError, Cluster, terminal::escaped};
+use millrace_cli_common::requests::Cluster;
+use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_cluster::health::PartitionHealth;
 use millrace_net::kafka::{
     errors::ResponseError,

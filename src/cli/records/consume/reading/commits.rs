@@ -5,10 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_cli_common::requests::cluster::PATIENCE;
 use millrace_client::{
     Error,
     consumer::{ConsumeError, Event, Offsets, Position, TopicPartition},
-    requests::{ClientError, cluster::PATIENCE, tell},
+    requests::{ClientError, tell},
 };
 
 use super::{COMMIT, Change, LEAVING, Reading, TICK};

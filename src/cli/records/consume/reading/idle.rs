@@ -2,10 +2,8 @@
 
 use std::time::Instant;
 
-use millrace_client::requests::{
-    ClientError,
-    offsets::{self, Place},
-};
+use millrace_cli_common::requests::offsets::{self, Place};
+use millrace_client::requests::ClientError;
 
 use super::Reading;
 use crate::consume::plan::Partitions;

@@ -14,15 +14,15 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_cli_common::requests::{
+    Cluster,
+    cluster::PATIENCE,
+    offsets::{self, Place},
+};
 use millrace_client::{
     Consumer, Error, ResponseError,
     consumer::{Cause, CommitId, ConsumeError, Event, Offsets, Seek, TopicPartition},
-    requests::{
-        ClientError, Cluster,
-        cluster::PATIENCE,
-        offsets::{self, Place},
-        tell,
-    },
+    requests::{ClientError, tell},
 };
 use uuid::Uuid;
 

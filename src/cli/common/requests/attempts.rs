@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::tell;
+use millrace_client::requests::tell;
 
 /// Time between two attempts.
 pub const PAUSE: Duration = Duration::from_millis(100);

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use millrace_wire::kafka::messages::{
+use millrace_client::requests::ClientError;
+use millrace_net::kafka::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
     offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
 };
 
-use super::{cluster::Cluster, error::ClientError};
+use super::cluster::Cluster;
 
 /// All committed offsets of a group, by topic and partition.
 ///

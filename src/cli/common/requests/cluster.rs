@@ -8,7 +8,8 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_wire::{
+use millrace_client::requests::{ClientError, Connection, Target};
+use millrace_net::{
     address,
     kafka::{
         errors::ResponseError,
@@ -19,7 +20,7 @@ use millrace_wire::{
     },
 };
 
-use super::{Target, attempts::Attempts, connection::Connection, error::ClientError};
+use super::attempts::Attempts;
 
 /// How long a command waits for a leader or a coordinator before it gives up: longer than an
 /// election, and than `broker.session.timeout.ms`, after which a node that is cut off is replaced.

@@ -7,19 +7,18 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_wire::kafka::messages::{
+use millrace_client::{
+    consumer::Isolation,
+    requests::{ClientError, error::is_passing},
+};
+use millrace_net::kafka::messages::{
     ListOffsetsRequest,
     list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
 };
 use thiserror::Error;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::{
-    attempts::Attempts,
-    cluster::Cluster,
-    error::{ClientError, is_passing},
-};
-use crate::isolation::Isolation;
+use super::{attempts::Attempts, cluster::Cluster};
 
 /// How long partitions without a leader are waited for: several times the election after a
 /// process died.

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
-use millrace_wire::kafka::{
+use millrace_client::requests::{ClientError, error::is_passing};
+use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
         DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest,
@@ -18,7 +19,6 @@ use millrace_wire::kafka::{
 use super::{
     attempts::Attempts,
     cluster::{Cluster, PATIENCE, is_coordinator_elsewhere},
-    error::{ClientError, is_passing},
     offsets::ELECTION,
 };
 
