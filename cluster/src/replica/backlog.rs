@@ -54,7 +54,7 @@ struct FollowerBacklog {
     loaded_ms: Option<i64>,
     /// When the follower last stored something while it was congested.
     congested_ms: Option<i64>,
-    /// When a leadership last ended of which the follower lacked [`CONGESTED_BYTES`], which stay in the follower's stream.
+    /// When a leadership last ended of which the follower lacked [`CONGESTED_BYTES`], which stay in its stream.
     abandoned_ms: Option<i64>,
 }
 
