@@ -92,6 +92,7 @@ def test_an_undo_ends_a_running_drain_and_cancels_its_moves(make_cluster):
             status = millrace("cluster", "status", *at)[0].decode()
             assert "drain of node 3 is not finished: it still has 1 replicas (1 without another in sync) and its vote" in status
             assert "throttled to 1000 bytes/s by node 1,2,3" in status and "config unset broker default leader." in status
+            assert " 0 under-replicated" in status and "under-replicated: t-0" not in status, "an added replica is not missed"
             assert "node 3 takes new replicas again" in cluster.command("drain", 3, "--undo")
             assert drain.wait(30) == 1
         finally:

@@ -45,6 +45,19 @@ def monitored(make_broker):
     return make_broker(settings={"admin.listen": f"127.0.0.1:{port}"}), port
 
 
+def test_a_commit_of_no_offset_is_no_lag(monitored):
+    broker, port = monitored
+    run(broker, "topic", "create", "t", "--partitions", PARTITIONS)
+    fill(broker.bootstrap, PARTITIONS, 3)
+    with connect(broker) as connection:
+        connection.sendall(request(FIND_COORDINATOR, 0, text("g")))
+        answer(connection)
+        for offset, lag in [(1, 2 * PARTITIONS), (-1, 0)]:
+            wait("it is committed", lambda offset=offset: commits(connection, "g", offset))
+            found = samples(port, "/metrics/partitions")
+            assert by_group(found, "millrace_group_total_lag") == {"g": lag}
+
+
 def test_every_lagging_group_has_a_total(monitored):
     broker, port = monitored
     run(broker, "topic", "create", "t", "--partitions", PARTITIONS)
