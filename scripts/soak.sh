@@ -19,7 +19,7 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
   stutters   simulates a disk that stutters for an hour
   containers runs the image with Podman, and installs the Helm chart in a real API server of Kubernetes.
              It also checks the workflow for GitHub. It needs root, apt-get, micromamba, Go and Maven
-  abuse      bench/python/abuse.py: malformed, oversized and abandoned requests to a broker of its own on
+  abuse      tests/abuse.py: malformed, oversized and abandoned requests to a broker of its own on
              loopback, beside a producer and a consumer. It takes 10 minutes unless stated
   seeds      looks for seeds that fail in the engine's crash tests and in the simulations. It
              begins rounds for 60 minutes unless stated, and runs at least one. A failure names its seed
@@ -66,7 +66,7 @@ abuse() { # MINUTES
   local target=${CARGO_TARGET_DIR:-target}
   scripts/test-tools.sh "$target/test-tools" python
   cargo build --quiet --release --bin millrace
-  "$target/test-tools/venv/bin/python" bench/python/abuse.py --binary "$target/release/millrace" --minutes "$1"
+  "$target/test-tools/venv/bin/python" tests/abuse.py --binary "$target/release/millrace" --minutes "$1"
 }
 
 arm64() {

@@ -21,10 +21,11 @@ import threading
 import time
 import zlib
 
-from measuring import ROOT, is_ready, memory_mib
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent / "clients/helpers"))
+
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import clean_environment, free_port
+from conftest import ROOT, clean_environment, free_port
 from kafka_messages import random_request, served_apis
 from record_batches import crc32c
 
@@ -233,6 +234,11 @@ class Steady:
             values[place[0]] = number
 
 
+def memory_mib(pid: int, field: str = "VmHWM") -> float:
+    """The largest resident memory so far, or another field of the process's status."""
+    return int(pathlib.Path(f"/proc/{pid}/status").read_text().split(f"{field}:")[1].split()[0]) / 1024
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=60, help="how long to run (default: 60)")
@@ -248,7 +254,7 @@ def main():
     with open(log_path, "w") as log:
         broker = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, env=clean_environment())
     atexit.register(broker.kill)
-    if not is_ready(broker):
+    if "ready" not in broker.stdout.readline():
         sys.exit(log_path.read_text())
     admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}"})
     admin.create_topics([NewTopic("steady", PARTITIONS), NewTopic("bombs", 1)])["steady"].result(20)
