@@ -197,7 +197,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         w.replicas = options.choice.replicas().unwrap_or(w.replicas);
         workload::check(w)?;
         if w.client == Client::Java {
-            w.jars = Some(options.choice.jars()?);
+            w.jars = Some(options.choice.builds.jars()?);
         }
     }
     let mut remarks = Vec::new();
@@ -528,6 +528,7 @@ mod tests {
             lib: PathBuf::new(),
             version: String::new(),
             heap: String::new(),
+            settings: Vec::new(),
             nodes: 1,
         };
         let seconds = |line: &str| {

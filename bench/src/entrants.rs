@@ -1,7 +1,10 @@
 //! The targets of a comparison, the settings they run with, and the pairs whose ratios are
 //! reported.
 
-use std::{path::PathBuf, thread};
+use std::{
+    path::{Path, PathBuf},
+    thread,
+};
 
 use crate::{
     Outcome,
@@ -9,24 +12,65 @@ use crate::{
     target::{self, Product, Target, kafka},
 };
 
-/// Options that choose the targets.
+/// Options that name the builds of Millrace and Kafka, and their memory.
 #[derive(clap::Args, Clone)]
-pub(crate) struct Choice {
+pub(crate) struct Builds {
     /// Folder in which Kafka's jars are kept.
     #[arg(long, default_value = "target/bench-cache")]
     cache: PathBuf,
     /// The millrace binary [default: the one beside this program]
-    #[arg(long)]
+    #[arg(long, value_name = "BINARY")]
     millrace: Option<PathBuf>,
     /// Another millrace binary to compare with, such as the last release.
     #[arg(long, value_name = "BINARY")]
-    baseline: Option<PathBuf>,
+    pub baseline: Option<PathBuf>,
     /// Version of Apache Kafka.
     #[arg(long, default_value = "4.4.0")]
-    kafka_version: String,
+    pub kafka_version: String,
     /// Leave Apache Kafka out.
     #[arg(long)]
-    no_kafka: bool,
+    pub no_kafka: bool,
+    /// Kafka's heap and Millrace's `memory`, for each node, such as 256MiB or 2g.
+    #[arg(long, default_value = "1g")]
+    pub memory: Memory,
+}
+
+impl Builds {
+    /// The millrace binary that is measured.
+    pub(crate) fn binary(&self) -> Outcome<PathBuf> {
+        target::millrace(self.millrace.as_deref())
+    }
+
+    /// The folder of Kafka's jars, which are fetched once.
+    pub(crate) fn jars(&self) -> Outcome<PathBuf> {
+        kafka::fetch(&self.cache, &self.kafka_version)
+    }
+
+    pub(crate) fn millrace(&self, binary: &Path, nodes: usize, settings: Vec<String>) -> Target {
+        Target::Millrace {
+            binary: binary.into(),
+            memory: self.memory.to_string(),
+            settings,
+            nodes,
+        }
+    }
+
+    pub(crate) fn kafka(&self, nodes: usize, settings: Vec<String>) -> Outcome<Target> {
+        Ok(Target::Kafka {
+            lib: self.jars()?,
+            version: self.kafka_version.clone(),
+            heap: self.memory.heap(),
+            settings,
+            nodes,
+        })
+    }
+}
+
+/// Options that choose the targets.
+#[derive(clap::Args, Clone)]
+pub(crate) struct Choice {
+    #[command(flatten)]
+    pub builds: Builds,
     /// Measure NATS JetStream, too, with this `nats-server` (2.10 or later).
     #[arg(long)]
     nats: Option<PathBuf>,
@@ -36,9 +80,6 @@ pub(crate) struct Choice {
     /// Another running broker to compare with, NAME=HOST:PORT. May be repeated.
     #[arg(long = "target")]
     targets: Vec<String>,
-    /// Kafka's heap and Millrace's `memory`, for each node, such as 256MiB or 2g.
-    #[arg(long, default_value = "1g")]
-    memory: Memory,
     /// Nodes of each side. With several, partitions have up to three replicas and
     /// min.insync.replicas is 2.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -63,12 +104,7 @@ impl Choice {
 
     /// Bytes of records that fill the caches of all nodes. Millrace keeps up to 3/8 of `memory`.
     pub(crate) fn cached_bytes(&self) -> u64 {
-        self.memory.0 / 2 * u64::from(self.nodes) / u64::from(replicas_on(self.nodes))
-    }
-
-    /// The folder of Kafka's jars, which are fetched once.
-    pub(crate) fn jars(&self) -> Outcome<PathBuf> {
-        kafka::fetch(&self.cache, &self.kafka_version)
+        self.builds.memory.0 / 2 * u64::from(self.nodes) / u64::from(replicas_on(self.nodes))
     }
 
     fn is_cluster(&self) -> bool {
@@ -150,10 +186,8 @@ pub(crate) struct Entrant {
 
 /// Millrace alone, with these settings.
 pub(crate) fn millrace(choice: &Choice, with: &[&str]) -> Outcome<Entrant> {
-    let choice = Choice {
-        no_kafka: true,
-        ..choice.clone()
-    };
+    let mut choice = choice.clone();
+    choice.builds.no_kafka = true;
     let mut entrant = all(&choice)?.swap_remove(0);
     if let Target::Millrace { settings, .. } = &mut entrant.target {
         settings.extend(with.iter().map(|setting| (*setting).to_owned()));
@@ -173,19 +207,14 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
     };
     let variant = |name: &str| choice.variant(name, &[]);
     let nodes = usize::from(choice.nodes);
-    let binary = target::millrace(choice.millrace.as_deref())?;
-    let millrace = |binary: &PathBuf, settings: &[String]| Target::Millrace {
-        binary: binary.clone(),
-        memory: choice.memory.to_string(),
-        settings: settings.to_vec(),
-        nodes,
-    };
+    let binary = choice.builds.binary()?;
+    let millrace = |binary: &Path, settings: &[String]| choice.builds.millrace(binary, nodes, settings.to_vec());
     let mut all = vec![entrant(
         "millrace",
         millrace(&binary, &[]),
         choice.variants_of(Product::Millrace),
     )];
-    if let Some(binary) = &choice.baseline {
+    if let Some(binary) = &choice.builds.baseline {
         all.push(entrant(
             "baseline",
             millrace(binary, &[]),
@@ -205,13 +234,8 @@ pub(crate) fn all(choice: &Choice) -> Outcome<Vec<Entrant>> {
         nodes: replicas_on(nodes),
     };
     all.push(entrant("floor", floor, choice.variants_of(Product::Floor)));
-    if !choice.no_kafka {
-        let target = Target::Kafka {
-            lib: choice.jars()?,
-            version: choice.kafka_version.clone(),
-            heap: choice.memory.heap(),
-            nodes,
-        };
+    if !choice.builds.no_kafka {
+        let target = choice.builds.kafka(nodes, Vec::new())?;
         all.push(entrant("kafka", target, choice.variants_of(Product::Kafka)));
     }
     // They are started alone, and not compared with a cluster.
@@ -259,7 +283,7 @@ pub(crate) fn select(mut entrants: Vec<Entrant>, names: &[String]) -> Outcome<Ve
 pub(crate) fn pairs(choice: &Choice) -> Vec<(String, String, String)> {
     let pair = |a: &str, b: &str, c: &str| (a.to_owned(), b.to_owned(), c.to_owned());
     let alone = !choice.is_cluster();
-    let kafka = !choice.no_kafka;
+    let kafka = !choice.builds.no_kafka;
     let mut pairs = Vec::new();
     if kafka {
         pairs.extend([
@@ -324,7 +348,7 @@ pub(crate) fn pairs(choice: &Choice) -> Vec<(String, String, String)> {
         ));
         pairs.push(pair(MEMORY, other, "neither waits for the disk"));
     }
-    if choice.baseline.is_some() {
+    if choice.builds.baseline.is_some() {
         pairs.push(pair("Millrace", BASELINE, "two builds, each with its defaults"));
         pairs.push(pair(MEMORY, BASELINE_MEMORY, "two builds, each with durability=memory"));
     }

@@ -1,12 +1,23 @@
-//! What a process and the machine use, as `/proc` says.
+//! What a process and the machine use, as the kernel says.
 
-use std::{fs, time::Duration};
+use std::{fs, process::Child, time::Duration};
 
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
+use crate::machine::host;
+
 /// Clock ticks of `/proc` per second; the same on every Linux that Rust runs on.
 const TICKS: f64 = 100.0;
+
+/// A process that is killed when this is dropped.
+pub(crate) struct KillOnDrop(pub Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        host::warn(self.0.kill().and_then(|()| self.0.wait()).map(drop).map_err(Into::into));
+    }
+}
 
 /// A reading, or the difference of two.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

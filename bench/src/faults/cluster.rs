@@ -22,6 +22,7 @@ use crate::{
         disk::Disk,
         host::{self, Interrupt},
     },
+    process::KillOnDrop,
     target::kafka,
 };
 
@@ -112,27 +113,22 @@ impl Broker {
                 let settings: String = self.settings(options).map(|s| format!(", `{s}`")).collect();
                 format!(
                     "{version}, 3 nodes with TLS between them, memory {}{settings}",
-                    options.memory
+                    options.builds.memory
                 )
             }
-            Self::Kafka { .. } => kafka::describe(&options.kafka_version, &options.memory.heap(), NODES.len()),
+            Self::Kafka { .. } => kafka::describe(
+                &options.builds.kafka_version,
+                &options.builds.memory.heap(),
+                NODES.len(),
+            ),
         };
         format!("{nodes}; {} s of load before each fault", self.warm_up(options))
     }
 }
 
-/// A node's process, which is killed when dropped.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        host::warn(self.0.kill().and_then(|()| self.0.wait()).map(drop).map_err(Into::into));
-    }
-}
-
 /// The nodes. The fields are dropped in their order: processes before the disks that they use.
 pub(super) struct Cluster {
-    processes: Vec<Process>,
+    processes: Vec<KillOnDrop>,
     disks: Vec<Disk>,
     /// Millrace's certificates and memory journals, which a killed node would leave behind.
     scratch: TempDir,
@@ -181,7 +177,7 @@ impl Cluster {
         for (id, mut command) in NODES.into_iter().zip(commands) {
             command.stdin(Stdio::null()).process_group(0);
             let child = network.node(id).within(|| Ok(command.spawn()?))?;
-            cluster.processes.push(Process(child));
+            cluster.processes.push(KillOnDrop(child));
         }
         Ok(cluster)
     }
@@ -217,7 +213,7 @@ impl Cluster {
             .args(["serve", "--node-id", &node_id, "--peers", &peers])
             .args(["--kafka-listen", &client_address(id)])
             .args(["--cluster-listen", &cluster_address(id)])
-            .args(["--memory", &options.memory.to_string()])
+            .args(["--memory", &options.builds.memory.to_string()])
             .arg("--data-dir")
             .arg(data)
             .args(settings.iter().flat_map(|s| ["--set", s]))
@@ -234,7 +230,8 @@ impl Cluster {
         });
         kafka::node(
             lib,
-            &options.memory.heap(),
+            &options.builds.memory.heap(),
+            &[],
             usize::from(id - 1),
             &ports,
             &self.log_dir(id),

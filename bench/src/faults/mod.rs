@@ -31,9 +31,9 @@ use self::{
 };
 use crate::{
     Outcome,
+    entrants::Builds,
     machine::host::{self, Interrupt},
-    memory::Memory,
-    target::{self, kafka},
+    target,
 };
 
 /// Options of `faults`.
@@ -42,30 +42,14 @@ pub(crate) struct Options {
     /// Run only this case. May be repeated.
     #[arg(long = "case", value_enum, value_name = "NAME")]
     cases: Vec<Case>,
-    /// The millrace binary [default: the one beside this program]
-    #[arg(long, value_name = "BINARY")]
-    millrace: Option<PathBuf>,
-    /// Another millrace binary to compare with, such as the last release.
-    #[arg(long, value_name = "BINARY")]
-    baseline: Option<PathBuf>,
+    #[command(flatten)]
+    builds: Builds,
     /// Setting of the Millrace nodes. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
     /// Run Millrace with commit.quorum=majority, too.
     #[arg(long)]
     majority: bool,
-    /// Leave Apache Kafka out.
-    #[arg(long)]
-    no_kafka: bool,
-    /// Version of Apache Kafka.
-    #[arg(long, default_value = "4.4.0")]
-    kafka_version: String,
-    /// Folder in which Kafka's jars are kept.
-    #[arg(long, default_value = "target/bench-cache")]
-    cache: PathBuf,
-    /// Kafka's heap and Millrace's `memory`, for each node, such as 256MiB or 2g.
-    #[arg(long, default_value = "1g")]
-    memory: Memory,
     /// Seconds that each fault lasts.
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: u64,
@@ -88,7 +72,7 @@ pub(crate) struct Options {
 /// # Errors
 /// The host lacks something, a case fails, or a signal arrives. The results so far are stored.
 pub(crate) fn run(options: &Options) -> Outcome<()> {
-    host::check(!options.no_kafka)?;
+    host::check(!options.builds.no_kafka)?;
     let brokers = brokers(options)?;
     fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
     let interrupt = Interrupt::register()?;
@@ -120,34 +104,25 @@ fn brokers(options: &Options) -> Outcome<Vec<Broker>> {
     if let Some(setting) = options.settings.iter().find(|setting| !setting.contains('=')) {
         return Err(format!("--set takes NAME=VALUE, not {setting:?}").into());
     }
-    let binary = target::millrace(options.millrace.as_deref())?;
+    let binary = options.builds.binary()?;
     let mut brokers = vec![millrace(&binary, Variant::Usual)?];
     if options.majority {
         brokers.push(millrace(&binary, Variant::Majority)?);
     }
-    if let Some(baseline) = &options.baseline {
+    if let Some(baseline) = &options.builds.baseline {
         brokers.push(millrace(baseline, Variant::Baseline)?);
     }
-    if !options.no_kafka {
-        let lib = kafka::fetch(&options.cache, &options.kafka_version)?;
+    if !options.builds.no_kafka {
+        let lib = options.builds.jars()?;
         brokers.push(Broker::Kafka { lib });
     }
     Ok(brokers)
 }
 
 fn millrace(binary: &Path, variant: Variant) -> Outcome<Broker> {
-    let version = target::version(binary);
-    if version.is_empty() {
-        let binary = binary.display();
-        let remedy = match variant {
-            Variant::Baseline => "give --baseline the path of a millrace binary",
-            Variant::Usual | Variant::Majority => "build it with `cargo build --release`, or give --millrace",
-        };
-        return Err(format!("{binary} does not run; {remedy}").into());
-    }
     Ok(Broker::Millrace {
         binary: binary.to_owned(),
-        version,
+        version: target::checked_version(binary)?,
         variant,
     })
 }

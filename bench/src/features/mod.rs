@@ -222,11 +222,7 @@ fn table(columns: &[Column]) -> String {
     let mut text = row(head.clone()) + &row(vec!["---".into(); head.len()]);
     let longest = columns.iter().map(|(_, figures)| figures).max_by_key(|f| f.len());
     for (name, _) in longest.into_iter().flatten() {
-        let median = |(_, figures): &Column| {
-            let mut values = figures.iter().find(|(n, _)| n == name)?.1.clone();
-            values.sort_by(f64::total_cmp);
-            Some(f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]))
-        };
+        let median = |(_, figures): &Column| report::median(figures.iter().find(|(n, _)| n == name)?.1.iter().copied());
         let mut values: Vec<_> = columns.iter().map(median).collect();
         if let [first, second, ..] = values[..] {
             values.push(first.zip(second).and_then(|(a, b)| report::ratio(a, b)));

@@ -133,10 +133,8 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     (results.circumstances).push(format!("`{}`", compare::command_line(std::env::args())));
     results.circumstances.push(compare::machine(&options.dir).join("; "));
     for (name, binary) in &builds {
-        let (version, binary) = (target::version(binary), binary.display());
-        if version.is_empty() {
-            return Err(format!("{binary} does not run; build it with `cargo build --release`").into());
-        }
+        let version = target::checked_version(binary)?;
+        let binary = binary.display();
         results.circumstances.push(format!("{name}: {version}, {binary}"));
     }
     let mut clients = vec![Client::Librdkafka];

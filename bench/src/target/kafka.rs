@@ -123,18 +123,29 @@ fn properties(number: usize, ports: &[Ports], data: &Path) -> Result<String, std
 pub(crate) fn node(
     lib: &Path,
     heap: &str,
+    settings: &[String],
     number: usize,
     ports: &[Ports],
     dir: &Path,
     data: &Path,
 ) -> Outcome<Command> {
     fs::create_dir_all(dir)?;
-    fs::write(dir.join("server.properties"), properties(number, ports, data)?)?;
+    let mut text = properties(number, ports, data)?;
+    // A later line replaces an earlier one.
+    settings.iter().try_for_each(|setting| writeln!(text, "{setting}"))?;
+    fs::write(dir.join("server.properties"), text)?;
     prepare(lib, heap, dir)
 }
 
 /// Starts as many nodes, each on a folder of its own in `dir`.
-pub(super) fn start(lib: &Path, heap: &str, nodes: usize, dir: &Path, keystore: Option<&Path>) -> Outcome<Running> {
+pub(super) fn start(
+    lib: &Path,
+    heap: &str,
+    settings: &[String],
+    nodes: usize,
+    dir: &Path,
+    keystore: Option<&Path>,
+) -> Outcome<Running> {
     let ports = (0..nodes)
         .map(|_| {
             Ok(Ports {
@@ -148,7 +159,7 @@ pub(super) fn start(lib: &Path, heap: &str, nodes: usize, dir: &Path, keystore: 
     let mut encrypted = None;
     for (number, own) in ports.iter().enumerate() {
         let dir = dir.join((number + 1).to_string());
-        commands.push(node(lib, heap, number, &ports, &dir, &dir.join("data"))?);
+        commands.push(node(lib, heap, settings, number, &ports, &dir, &dir.join("data"))?);
         if let Some(keystore) = keystore {
             encrypted = Some(add_tls_listener(&dir.join("server.properties"), own, keystore)?);
         }

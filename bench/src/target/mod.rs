@@ -49,6 +49,8 @@ pub(crate) enum Target {
         version: String,
         /// Heap, as `-Xmx` takes it.
         heap: String,
+        /// Its other settings, NAME=VALUE.
+        settings: Vec<String>,
         /// Nodes of the cluster; 1 for a broker alone.
         nodes: usize,
     },
@@ -282,7 +284,13 @@ impl Target {
                     .collect();
                 start_and_listen(&programs, keystore)
             }
-            Self::Kafka { lib, heap, nodes, .. } => kafka::start(lib, heap, *nodes, dir, keystore),
+            Self::Kafka {
+                lib,
+                heap,
+                settings,
+                nodes,
+                ..
+            } => kafka::start(lib, heap, settings, *nodes, dir, keystore),
             Self::Nats { binary, is_flushing } => peers::start_nats(binary, *is_flushing, dir),
             Self::Redis { binary, is_flushing } => peers::start_redis(binary, *is_flushing, dir),
         }
@@ -463,6 +471,21 @@ pub(crate) fn millrace(given: Option<&Path>) -> Outcome<PathBuf> {
 pub(crate) fn version(binary: &Path) -> String {
     let output = Command::new(binary).arg("--version").output();
     output.map_or(String::new(), |o| String::from_utf8_lossy(&o.stdout).trim().to_owned())
+}
+
+/// The version of a millrace binary.
+///
+/// # Errors
+/// It does not run.
+pub(crate) fn checked_version(binary: &Path) -> Outcome<String> {
+    let version = version(binary);
+    if version.is_empty() {
+        let binary = binary.display();
+        return Err(
+            format!("{binary} does not run; build it with `cargo build --release`, or give another path").into(),
+        );
+    }
+    Ok(version)
 }
 
 /// The path and the last lines of a log, for an error. The next start replaces the file.
