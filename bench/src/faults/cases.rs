@@ -3,6 +3,7 @@
 use std::fmt;
 
 use clap::ValueEnum;
+use rustix::process::Signal;
 use serde::Serialize;
 
 /// A case. Its comment is its help on the command line and the title of its chart.
@@ -23,6 +24,10 @@ pub(super) enum Case {
     QuorumLeaderPaused,
     /// The leader is paused, and the client times out after 300 ms
     LeaderPaused,
+    /// The leader is killed
+    LeaderKilled,
+    /// The leader is stopped with SIGTERM
+    LeaderStopped,
     /// The leader's disk hangs
     LeaderDiskHangs,
     /// The leader's disk stalls for 200 ms each second
@@ -37,6 +42,8 @@ pub(super) enum Case {
 #[derive(Clone, Copy)]
 pub(super) enum Fault {
     Pause,
+    /// The node gets this signal, and does not return.
+    End(Signal),
     CutOff,
     DiskHang,
     DiskStalls,
@@ -63,6 +70,8 @@ impl Case {
             Self::FollowerDiskStalls => Some((Role::Follower, Fault::DiskStalls)),
             Self::QuorumLeaderPaused => Some((Role::QuorumLeader, Fault::Pause)),
             Self::LeaderPaused => Some((Role::Leader, Fault::Pause)),
+            Self::LeaderKilled => Some((Role::Leader, Fault::End(Signal::KILL))),
+            Self::LeaderStopped => Some((Role::Leader, Fault::End(Signal::TERM))),
             Self::LeaderDiskHangs => Some((Role::Leader, Fault::DiskHang)),
             Self::LeaderDiskStalls => Some((Role::Leader, Fault::DiskStalls)),
         }
@@ -86,6 +95,15 @@ impl Case {
                 ("enable.sparse.connections", "false"),
                 ("socket.timeout.ms", "300"),
                 ("enable.idempotence", "false"),
+            ],
+            // Short pauses before retries, so that the cluster's delay is measured.
+            Self::LeaderKilled | Self::LeaderStopped => &[
+                ("enable.idempotence", "true"),
+                ("retry.backoff.ms", "10"),
+                ("retry.backoff.max.ms", "50"),
+                ("reconnect.backoff.ms", "10"),
+                ("reconnect.backoff.max.ms", "100"),
+                ("topic.metadata.refresh.fast.interval.ms", "20"),
             ],
             _ => &[],
         }

@@ -133,6 +133,8 @@ pub(super) struct Cluster {
     /// Millrace's certificates and memory journals, which a killed node would leave behind.
     scratch: TempDir,
     logs: PathBuf,
+    /// The node that a fault has ended.
+    ended: Option<u8>,
 }
 
 impl Cluster {
@@ -149,6 +151,7 @@ impl Cluster {
             disks: Vec::new(),
             scratch: TempDir::with_prefix_in("millrace-faults-", "/dev/shm")?,
             logs: logs.to_owned(),
+            ended: None,
         };
         if let Broker::Millrace { binary, .. } = broker {
             host::run(
@@ -239,10 +242,12 @@ impl Cluster {
         )
     }
 
-    /// Fails if a node has ended.
+    /// Fails if a node has ended by itself.
     pub(super) fn check(&mut self) -> Outcome<()> {
         for id in NODES {
-            if let Some(status) = self.process(id).try_wait()? {
+            if self.ended != Some(id)
+                && let Some(status) = self.process(id).try_wait()?
+            {
                 let log = self.log_dir(id).join("broker.log");
                 return Err(format!("node {id} has ended ({status}); see {}", log.display()).into());
             }
@@ -254,6 +259,12 @@ impl Cluster {
         // The pid of a node that has ended may belong to another process.
         self.check()?;
         Ok(kill_process(Pid::from_child(self.process(id)), signal)?)
+    }
+
+    pub(super) fn end(&mut self, id: u8, signal: Signal) -> Outcome<()> {
+        self.signal(id, signal)?;
+        self.ended = Some(id);
+        Ok(())
     }
 
     fn process(&mut self, id: u8) -> &mut Child {

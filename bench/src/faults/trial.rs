@@ -133,6 +133,10 @@ impl Trial<'_> {
                 self.interrupt.sleep_until(end)?;
                 self.cluster.signal(node, Signal::CONT)?;
             }
+            Fault::End(signal) => {
+                self.cluster.end(node, signal)?;
+                self.interrupt.sleep_until(end)?;
+            }
             Fault::CutOff => {
                 self.network.cut_off(node)?;
                 self.interrupt.sleep_until(end)?;
