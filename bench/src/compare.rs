@@ -334,7 +334,7 @@ pub(crate) fn settle(folder: &Path) -> Outcome<()> {
 /// The indices of `count` targets or variants in the order of a round, counted from 1. Each round
 /// starts with the next index. Every second round runs backwards, so that no target always follows
 /// the same one.
-fn order(count: usize, round: usize) -> impl Iterator<Item = usize> {
+pub(crate) fn order(count: usize, round: usize) -> impl Iterator<Item = usize> {
     let step = if round.is_multiple_of(2) {
         count.saturating_sub(1)
     } else {

@@ -6,7 +6,8 @@
 //! these features. `latency` measures the paths from a producer to a consumer on one host, and
 //! `clients` compares `millrace-client` with rdkafka. `faults` measures producers while a node, a
 //! disk or the network fails. `scale` counts what more shards cost, and `overload` offers too much load.
-//! `volume` caps the disk, and `backlog` has a consumer with a slow handler.
+//! `volume` caps the disk, and `backlog` has a consumer with a slow handler. `costs` times a table of
+//! features beside their peers.
 
 mod caches;
 mod catch_up;
@@ -60,6 +61,9 @@ enum Command {
     Compare(compare::Options),
     /// Runs one workload against a running broker.
     Run(Run),
+    /// Times features beside Apache Kafka or the tool that a user would pick, each with a small input and one of ten
+    /// times the size.
+    Costs(features::costs::Options),
     /// Measures transactions on Millrace and Apache Kafka in turn. With three nodes or more, it ends
     /// by killing the coordinator's node.
     Transactions(features::transactions::Options),
@@ -176,6 +180,7 @@ fn main() -> ExitCode {
     let result = match Cli::parse().command {
         Command::Compare(options) => compare::run(&options),
         Command::Run(options) => run(&options),
+        Command::Costs(options) => features::costs::run(&options),
         Command::Transactions(options) => features::transactions::run(&options),
         Command::Compaction(options) => features::compaction::run(&options),
         Command::Groups(options) => features::groups::run(&options),

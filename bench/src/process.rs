@@ -1,6 +1,6 @@
 //! What a process and the machine use, as the kernel says.
 
-use std::{fs, process::Child, time::Duration};
+use std::{fs, mem, path::Path, process::Child, time::Duration};
 
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
@@ -69,8 +69,39 @@ fn stat_field(stat: &str, number: usize) -> u64 {
     fields.nth(number - 3).and_then(|field| field.parse().ok()).unwrap_or(0)
 }
 
-fn cpu_seconds(stat: &str) -> f64 {
-    (stat_field(stat, 14) + stat_field(stat, 15)) as f64 / TICKS
+/// CPU seconds of all threads of a process, also of those that have ended. 0 if there is no such process.
+pub(crate) fn cpu_seconds(pid: u32) -> f64 {
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: Each call only writes to the local variable that it is given.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid.cast_signed(), &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    // To the kernel, 0 is this process.
+    if is_read && pid != 0 {
+        time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+    } else {
+        0.0
+    }
+}
+
+/// CPU seconds of the thread that has this folder in `/proc`, unless it has ended.
+pub(crate) fn thread_cpu_seconds(task: &Path) -> Option<f64> {
+    let schedstat = fs::read_to_string(task.join("schedstat")).ok()?;
+    Some(schedstat.split_whitespace().next()?.parse::<f64>().ok()? / 1e9)
+}
+
+/// CPU seconds of the children that this process has waited for, with theirs.
+pub(crate) fn children_cpu_seconds() -> f64 {
+    // SAFETY: `rusage` has only integers, and the call only writes to it.
+    let usage = unsafe {
+        let mut usage: libc::rusage = mem::zeroed();
+        libc::getrusage(libc::RUSAGE_CHILDREN, &raw mut usage);
+        usage
+    };
+    let seconds = |time: libc::timeval| time.tv_sec as f64 + time.tv_usec as f64 / 1e6;
+    seconds(usage.ru_utime) + seconds(usage.ru_stime)
 }
 
 /// Minor and major page faults.
@@ -106,7 +137,7 @@ pub(crate) fn usage(pid: u32) -> Usage {
         .map(|(_, v)| v)
         .sum();
     Usage {
-        cpu_s: cpu_seconds(&read("stat")),
+        cpu_s: cpu_seconds(pid),
         machine_cpu_s: busy / TICKS,
         stolen_cpu_s: first.get(7).unwrap_or(&0.0) / TICKS,
         resident: number_after(&status, "VmRSS:") << 10,
@@ -116,7 +147,7 @@ pub(crate) fn usage(pid: u32) -> Usage {
     }
 }
 
-/// CPU time of all threads of this process, more exact than [`usage`].
+/// CPU time of all threads of this process.
 pub(crate) fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).expect("CPU time is not negative")
 }

@@ -70,7 +70,7 @@ pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
 
 /// The least divisor of a ratio. Tables show a smaller figure as 0.00.
 const DIVISOR_MIN: f64 = 0.005;
-/// The least CPU time that is reported. `/proc` counts ticks of 10 ms, so less is mostly rounding.
+/// The least CPU time that is reported. The machine's is counted in ticks of 10 ms, so less is mostly rounding.
 const CPU_S_MIN: f64 = 0.05;
 
 /// The ratio of two figures, unless one is negative or not finite, or the divisor is near zero.

@@ -14,7 +14,8 @@ use std::{
 use bytestring::ByteString;
 use millrace_client::{Config, ProducerConfig, Transport, producer::Record, requests::wire};
 use millrace_net::kafka::messages::{
-    FetchRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
+    CreateTopicsRequest, FetchRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
+    create_topics::CreatableTopic,
     fetch::{FetchPartition, FetchTopic, PartitionData},
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
 };
@@ -37,6 +38,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 /// NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, NETWORK_EXCEPTION, the three codes of a coordinator
 /// that changes, the two of too few replicas, and CONCURRENT_TRANSACTIONS.
 pub(super) const RETRIABLE: [i16; 9] = [6, 7, 13, 14, 15, 16, 19, 20, 51];
+/// Topics that one request creates.
+const TOPICS_AT_ONCE: usize = 500;
 /// Kafka's numbers for kinds of resources.
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
@@ -52,6 +55,29 @@ fn retry<T>(what: &str, mut attempt: impl FnMut() -> Outcome<(i16, T)>) -> Outco
             (code, _) => return Err(format!("{what} failed with error {code}").into()),
         }
     }
+}
+
+/// Creates topics of one partition each.
+pub(super) fn create_topics(address: &str, names: &[ByteString], replicas: i16) -> Outcome<()> {
+    let mut stream = wire::connect(address)?;
+    for some in names.chunks(TOPICS_AT_ONCE) {
+        let topics = some.iter().map(|name| CreatableTopic {
+            name: name.clone(),
+            num_partitions: 1,
+            replication_factor: replicas,
+            ..Default::default()
+        });
+        let request = CreateTopicsRequest {
+            topics: topics.collect(),
+            timeout_ms: 60_000,
+            ..Default::default()
+        };
+        if let Some(failed) = (wire::call(&mut stream, 4, &request)?.topics.iter()).find(|t| t.error_code != 0) {
+            let reason = failed.error_message.as_deref().unwrap_or_default();
+            return Err(format!("{} was not created: {reason}", failed.name).into());
+        }
+    }
+    Ok(())
 }
 
 /// Changes one setting of a resource.

@@ -9,13 +9,11 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_client::requests::wire;
-use millrace_net::kafka::messages::{CreateTopicsRequest, create_topics::CreatableTopic};
 use serde_json::Value;
 
 use super::{
     Common, Subject,
-    client::{BROKER, PATIENCE, Partition, Producer, RECORD, TOPIC, set, unset},
+    client::{BROKER, PATIENCE, Partition, Producer, RECORD, TOPIC, create_topics, set, unset},
     groups::coordinators::Coordinators,
     ms,
 };
@@ -29,8 +27,6 @@ const SCRUB_RATE: &str = "log.scrubber.io.max.bytes.per.second";
 /// The counter of the bytes that it has verified.
 const SCRUBBED: &str = "millrace_log_scrubber_verified_bytes_total";
 const SETTINGS: [&str; 2] = ["admin.listen=127.0.0.1:0", "log.scrubber.interval.ms=100"];
-/// Topics that one request creates.
-const TOPICS_AT_ONCE: usize = 500;
 
 /// Each page, with the requests that it needs.
 const PAGES: [(&str, &[&str]); 6] = [
@@ -171,24 +167,7 @@ fn fill(subject: &Subject, megabytes: u32) -> Outcome<ByteString> {
 /// Creates `topic-N`, and `group-N` with an offset in it.
 fn populate(subject: &Subject, count: u32) -> Outcome<()> {
     let names: Vec<ByteString> = (0..count).map(|n| format!("topic-{n}").into()).collect();
-    let mut stream = wire::connect(&subject.broker.address)?;
-    for some in names.chunks(TOPICS_AT_ONCE) {
-        let topics = some.iter().map(|name| CreatableTopic {
-            name: name.clone(),
-            num_partitions: 1,
-            replication_factor: subject.replicas,
-            ..Default::default()
-        });
-        let request = CreateTopicsRequest {
-            topics: topics.collect(),
-            timeout_ms: 60_000,
-            ..Default::default()
-        };
-        if let Some(failed) = (wire::call(&mut stream, 4, &request)?.topics.iter()).find(|t| t.error_code != 0) {
-            let reason = failed.error_message.as_deref().unwrap_or_default();
-            return Err(format!("{} was not created: {reason}", failed.name).into());
-        }
-    }
+    create_topics(&subject.broker.address, &names, subject.replicas)?;
     let mut coordinators = Coordinators::new(&subject.broker.address)?;
     (names.iter().enumerate())
         .try_for_each(|(n, topic)| coordinators.commit(&format!("group-{n}").into(), ("", -1), topic, 0))

@@ -1,6 +1,6 @@
 //! The commands that measure one feature on Millrace and Kafka in turn, each with its defaults:
 //! [`transactions`], [`compaction`], [`groups`], [`overload`], [`volume`], [`backlog`] and `clients`. [`console`]
-//! measures Millrace alone. They print one table, and store it as JSON.
+//! measures Millrace alone. They print one table, and store it as JSON. [`costs`] times many features briefly.
 
 pub(crate) mod backlog;
 mod client;
@@ -8,6 +8,7 @@ mod client;
 pub(crate) mod clients;
 pub(crate) mod compaction;
 pub(crate) mod console;
+pub(crate) mod costs;
 pub(crate) mod groups;
 pub(crate) mod overload;
 mod plain_clients;

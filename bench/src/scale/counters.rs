@@ -14,7 +14,7 @@ use std::{
 use crate::{
     Outcome,
     metrics::{self, Page},
-    process::number_after,
+    process::{number_after, thread_cpu_seconds},
 };
 
 /// The tracepoint that every system call passes.
@@ -154,19 +154,19 @@ struct Reading {
 struct Thread {
     /// The number of the shard, if the thread is one.
     shard: Option<usize>,
-    cpu_ns: u64,
+    cpu_s: f64,
     write_calls: u64,
     write_call_bytes: u64,
 }
 
 impl Thread {
-    /// `None` if the thread has ended. `schedstat` counts nanoseconds, where `stat` counts ticks of 10 ms.
+    /// `None` if the thread has ended.
     fn read(task: &Path) -> Option<Self> {
         let read = |name: &str| fs::read_to_string(task.join(name)).ok();
         let (name, io) = (read("comm")?, read("io")?);
         Some(Self {
             shard: name.trim_end().strip_prefix("shard-").and_then(|n| n.parse().ok()),
-            cpu_ns: read("schedstat")?.split_whitespace().next()?.parse().ok()?,
+            cpu_s: thread_cpu_seconds(task)?,
             write_calls: number_after(&io, "syscw:"),
             write_call_bytes: number_after(&io, "wchar:"),
         })
@@ -199,7 +199,7 @@ impl Window<'_> {
         };
         for (task, thread) in &now.threads {
             let earlier = before.threads.get(task).copied().unwrap_or_default();
-            let cpu_s = thread.cpu_ns.saturating_sub(earlier.cpu_ns) as f64 / 1e9;
+            let cpu_s = (thread.cpu_s - earlier.cpu_s).max(0.0);
             counts.cpu_s += cpu_s;
             let Some(shard) = thread.shard else { continue };
             (counts.shard_cpu_s).resize(counts.shard_cpu_s.len().max(shard + 1), 0.0);

@@ -254,6 +254,7 @@ fn prepare(lib: &Path, heap: &str, dir: &Path) -> Outcome<Command> {
             &class_path,
             "kafka.tools.StorageTool",
             "format",
+            "--ignore-formatted",
             "-t",
             "bWlsbHJhY2UtYmVuY2gwMQ",
             "-c",

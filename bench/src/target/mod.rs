@@ -213,7 +213,7 @@ impl Drop for Running {
     }
 }
 
-fn free_port() -> Outcome<u16> {
+pub(crate) fn free_port() -> Outcome<u16> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
@@ -250,11 +250,10 @@ impl Target {
         self.launch(dir, keystore)
     }
 
-    /// Starts it on what the folder holds. A lone Millrace broker then serves its earlier data.
+    /// Starts it on what the folder holds. A lone broker then serves its earlier data.
     ///
     /// # Errors
     /// As [`start`](Self::start).
-    #[cfg(feature = "rdkafka")]
     pub(crate) fn start_again(&self, dir: &Path) -> Outcome<Running> {
         self.launch(dir, None)
     }

@@ -193,6 +193,18 @@ def test_backlog_measures_a_slow_consumer_with_both_batch_sizes(tmp_path):
         assert 0 < dict(figures)[f"batches of {size} KB: records/s"][0] <= 8000
 
 
+def test_costs_times_each_side_of_a_row_with_both_sizes(tmp_path):
+    done = bench("costs", "--no-kafka", "--baseline", BINARY, "--dir", tmp_path, "--memory", "256MiB", "--percent", 1,
+                 "--rounds", 1, "--warm-up-rounds", 0, "--row", "backlog,decode-avro")
+    assert done.returncode == 0, done.stdout + done.stderr
+    rows = json.loads((tmp_path / "costs.json").read_text())["rows"]
+    sizes = [("backlog", 300), ("backlog", 3000), ("decode-avro", 500), ("decode-avro", 5000)]
+    assert [(row["row"], row["size"]) for row in rows] == sizes
+    for row in rows:
+        [ours], [baseline] = row["ours"], row["baseline"]
+        assert min(ours["CPU ms"], ours["wall ms"], baseline["CPU ms"], baseline["wall ms"]) > 0
+
+
 @pytest.mark.soak(only=True)
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a loop device and cap it")
 def test_volume_caps_the_writes_and_removes_its_device(tmp_path):

@@ -58,12 +58,12 @@ impl Coordinators {
     }
 
     /// The node that served the group's last request.
-    pub(super) fn node_of(&self, group: &ByteString) -> Option<i32> {
+    pub(crate) fn node_of(&self, group: &ByteString) -> Option<i32> {
         self.named.get(group).copied()
     }
 
     /// Repeats a request until the error code that `code_of` finds in the response is 0.
-    pub(super) fn call<Q: ApiRequest>(
+    pub(crate) fn call<Q: ApiRequest>(
         &mut self,
         group: &ByteString,
         version: i16,

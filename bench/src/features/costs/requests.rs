@@ -1,0 +1,233 @@
+//! What rows write, read and count with. Requests are made once and then repeated, so that the harness itself takes
+//! little CPU time.
+
+use std::{
+    fmt::Debug,
+    io::Write,
+    net::TcpStream,
+    thread,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use millrace_client::requests::wire;
+use millrace_net::kafka::messages::{
+    DeleteTopicsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse, ProduceRequest,
+    list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
+    metadata::MetadataRequestTopic,
+};
+use millrace_records::{
+    fetched,
+    writer::{BatchWriter, NO_PRODUCER},
+};
+
+use crate::{
+    Outcome,
+    features::client::{PATIENCE, RECORD},
+};
+
+/// The timestamps of ListOffsets that stand for a place in the log.
+pub(super) const LATEST: i64 = -1;
+pub(super) const EARLIEST_LOCAL: i64 = -4;
+pub(super) const LATEST_TIERED: i64 = -5;
+/// Produce requests in flight. Their responses must fit into the socket's buffers.
+const IN_FLIGHT: u32 = 32;
+/// Records in a batch of [`write_megabytes`].
+const BULK_RECORDS: u32 = 250;
+/// Least pause between two looks at a broker.
+const POLL: Duration = Duration::from_millis(10);
+const FETCH_WAIT_MS: i32 = 500;
+
+/// Fails unless work was done in full.
+pub(super) fn check<T: PartialEq + Debug>(what: &str, found: T, expected: T) -> Outcome<()> {
+    match found == expected {
+        true => Ok(()),
+        false => Err(format!("{what}: {found:?} instead of {expected:?}").into()),
+    }
+}
+
+/// Repeats a step until it succeeds. After [`PATIENCE`], returns its last error.
+///
+/// Each look costs the broker CPU time. So the pauses grow, and a long wait ends up to 5 % late.
+pub(super) fn eventually<T>(mut step: impl FnMut() -> Outcome<T>) -> Outcome<T> {
+    let began = Instant::now();
+    loop {
+        match step() {
+            Err(_) if began.elapsed() < PATIENCE => thread::sleep(POLL.max(began.elapsed() / 20)),
+            result => return result,
+        }
+    }
+}
+
+/// A batch of records without keys.
+pub(super) fn batch<V: AsRef<[u8]>>(values: impl IntoIterator<Item = V>) -> Bytes {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |d| d.as_millis() as i64);
+    let mut batch = BatchWriter::new(now, 0);
+    for value in values {
+        batch.push(now, None, Some([value.as_ref()]), &[]);
+    }
+    batch.finish(NO_PRODUCER)
+}
+
+/// A batch of one record of 100 bytes.
+pub(super) fn lone_record() -> Bytes {
+    batch([[b'x'; 100]])
+}
+
+/// A connection to a leader, and a request that writes one batch to each of its partitions of a topic.
+pub(super) struct Appender {
+    stream: TcpStream,
+    request: Bytes,
+}
+
+impl Appender {
+    /// One for each leader.
+    pub(super) fn all(address: &str, topic: &ByteString, batch: &Bytes) -> Outcome<Vec<Self>> {
+        let connect = |(leader, partitions): (String, Vec<i32>)| {
+            let batches = partitions.into_iter().map(|index| (index, batch.clone()));
+            Ok(Self {
+                stream: wire::connect(&leader)?,
+                request: wire::produce(topic, -1, batches.collect())?,
+            })
+        };
+        wire::leaders(address, topic)?.into_iter().map(connect).collect()
+    }
+
+    /// One that writes a [`lone_record`] to the first partition.
+    pub(super) fn of_lone_record(address: &str, topic: &ByteString) -> Outcome<Self> {
+        Ok(Self {
+            stream: wire::connect(&first_leader(address, topic)?)?,
+            request: wire::produce(topic, -1, vec![(0, lone_record())])?,
+        })
+    }
+
+    /// Sends the request `count` times, and waits until all is acknowledged.
+    pub(super) fn append(&mut self, count: u32) -> Outcome<()> {
+        let mut sent = 0;
+        for acknowledged in 0..count {
+            while sent < count.min(acknowledged + IN_FLIGHT) {
+                self.stream.write_all(&self.request)?;
+                sent += 1;
+            }
+            let mut frame = Vec::new();
+            wire::answer(&mut self.stream, &mut frame)?;
+            let topics = wire::response::<ProduceRequest>(frame.into(), wire::PRODUCE)?.responses;
+            let mut partitions = topics.iter().flat_map(|topic| &topic.partition_responses);
+            partitions.try_for_each(|partition| check("the error of Produce", partition.error_code, 0))?;
+        }
+        Ok(())
+    }
+}
+
+fn first_leader(address: &str, topic: &ByteString) -> Outcome<String> {
+    let found = (wire::leaders(address, topic)?.into_iter()).find(|(_, partitions)| partitions.contains(&0));
+    Ok(found.ok_or_else(|| format!("{topic} has no partition"))?.0)
+}
+
+/// Writes a batch `count` times to each partition.
+pub(super) fn write(address: &str, topic: &ByteString, batch: &Bytes, count: u32) -> Outcome<()> {
+    (Appender::all(address, topic, batch)?.iter_mut()).try_for_each(|appender| appender.append(count))
+}
+
+/// Writes large batches to each partition, and returns how many records each got.
+pub(super) fn write_megabytes(address: &str, topic: &ByteString, megabytes: u32) -> Outcome<i64> {
+    let records = megabytes * (1_000_000 / RECORD as u32);
+    let batch = batch((0..BULK_RECORDS).map(|_| [b'x'; RECORD]));
+    write(address, topic, &batch, records / BULK_RECORDS)?;
+    Ok(records.into())
+}
+
+/// Fetches the first partition of a topic, 1 MiB at a time, as clients do by default.
+pub(super) struct Fetcher {
+    stream: TcpStream,
+    topic: ByteString,
+    offset: i64,
+}
+
+impl Fetcher {
+    pub(super) fn new(address: &str, topic: &ByteString) -> Outcome<Self> {
+        Ok(Self {
+            stream: wire::connect(&first_leader(address, topic)?)?,
+            topic: topic.clone(),
+            offset: 0,
+        })
+    }
+
+    /// Reads on, until the next offset is `end`.
+    pub(super) fn read_to(&mut self, end: i64) -> Outcome<()> {
+        let began = Instant::now();
+        while self.offset < end && began.elapsed() < PATIENCE {
+            (self.stream).write_all(&wire::fetch(&self.topic, &[(0, self.offset)], FETCH_WAIT_MS)?)?;
+            let mut frame = Vec::new();
+            wire::answer(&mut self.stream, &mut frame)?;
+            let topics = wire::response::<FetchRequest>(frame.into(), wire::FETCH)?.responses;
+            for partition in topics.into_iter().flat_map(|topic| topic.partitions) {
+                check("the error of Fetch", partition.error_code, 0)?;
+                self.offset = fetched::next_offset(&partition.records.unwrap_or_default()).unwrap_or(self.offset);
+            }
+        }
+        check("records read", self.offset, end)
+    }
+}
+
+/// The sum of the partitions' offsets at a place such as [`LATEST`]. Fails unless all are served.
+pub(super) fn offsets(address: &str, topic: &ByteString, timestamp: i64) -> Outcome<i64> {
+    let leaders = wire::leaders(address, topic)?;
+    check("the topic is missing", leaders.is_empty(), false)?;
+    let mut sum = 0;
+    for (leader, indexes) in leaders {
+        let partitions = indexes.into_iter().map(|partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        });
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            topics: vec![ListOffsetsTopic {
+                name: topic.clone(),
+                partitions: partitions.collect(),
+            }],
+            ..Default::default()
+        };
+        let topics = wire::call(&mut wire::connect(&leader)?, 9, &request)?.topics;
+        for partition in topics.iter().flat_map(|topic| &topic.partitions) {
+            check("the error of ListOffsets", partition.error_code, 0)?;
+            sum += partition.offset;
+        }
+    }
+    Ok(sum)
+}
+
+pub(super) fn wait_for_offsets(address: &str, topic: &ByteString, timestamp: i64, sum: i64) -> Outcome<()> {
+    eventually(|| check("the sum of the offsets", offsets(address, topic, timestamp)?, sum))
+}
+
+pub(super) fn wait_until_served(address: &str, topic: &ByteString) -> Outcome<()> {
+    eventually(|| offsets(address, topic, LATEST)).map(drop)
+}
+
+pub(super) fn metadata(address: &str, topics: &[ByteString]) -> Outcome<MetadataResponse> {
+    let topics = topics.iter().map(|name| MetadataRequestTopic {
+        name: Some(name.clone()),
+        ..Default::default()
+    });
+    let request = MetadataRequest {
+        topics: Some(topics.collect()),
+        allow_auto_topic_creation: false,
+        ..Default::default()
+    };
+    Ok(wire::call(&mut wire::connect(address)?, 5, &request)?)
+}
+
+pub(super) fn delete_topics(address: &str, topics: &[ByteString]) -> Outcome<()> {
+    let request = DeleteTopicsRequest {
+        topic_names: topics.to_vec(),
+        timeout_ms: 60_000,
+        ..Default::default()
+    };
+    let responses = wire::call(&mut wire::connect(address)?, 3, &request)?.responses;
+    (responses.iter()).try_for_each(|topic| check("the error of DeleteTopics", topic.error_code, 0))
+}
