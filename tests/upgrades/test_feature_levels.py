@@ -2,6 +2,8 @@
 
 import contextlib
 import json
+import pathlib
+import re
 import signal
 import subprocess
 from collections.abc import Callable
@@ -21,6 +23,8 @@ from frozen_folders import (
     replace_build, start_on_folders, unpack,
 )
 from frozen_folders import read as read_frozen
+
+COORDINATORS_TOPICS = ("__transaction_state", "__share_group_state")
 
 
 def replace(cluster, node, binary):
@@ -170,7 +174,6 @@ def test_a_cluster_of_the_previous_release_at_level_2_rolls_under_load_and_keeps
     expected = start_on_folders(cluster, THREE_NODES_AT_LEVEL_2, binary=PREVIOUS)
     cluster.create("load", **{"cleanup.policy": "compact"})
     cluster.create("paid", 1)
-    cluster.create("__transaction_state", 2, 1, **{"retention.ms": 1, "min.insync.replicas": 1})
     written = {}
     for topic, policy in (("state", "compact"), ("history", "compact,delete"), ("inherited", None)):
         cluster.create(topic, 1, **WHOLE_LOG, **({"cleanup.policy": policy} if policy else {}))
@@ -187,7 +190,6 @@ def test_a_cluster_of_the_previous_release_at_level_2_rolls_under_load_and_keeps
     replace(cluster, first, BINARY)
     assert level_of(cluster) == PREVIOUS_LEVEL
     check_operators_are_told(cluster, first)
-    cluster.wait_in_sync("__transaction_state")
     commit(cluster, "paid")
     check_cleaners_spare_old_topics("beside-old-nodes")
     for node, binary in ((first, PREVIOUS), (second, BINARY), (first, BINARY), (last, BINARY)):
@@ -211,3 +213,49 @@ def test_a_cluster_of_the_previous_release_at_level_2_rolls_under_load_and_keeps
     assert "does not go down" in command(cluster, "cluster", "upgrade", "--to", 3, code=1)
     assert load.finish() > 500
     assert read_frozen({"bootstrap.servers": cluster.bootstrap}, expected["records"]) == expected["records"]
+
+
+def without_reserved_names(build: str, folder: pathlib.Path) -> pathlib.Path:
+    """A copy of a build that, like the first one, lets clients write to topics with the names of coordinators."""
+    program = pathlib.Path(build).read_bytes()
+    for name in COORDINATORS_TOPICS:
+        program = program.replace(name.encode(), name.upper().encode())
+    copy = folder / "millrace-without-reserved-names"
+    copy.write_bytes(program)
+    copy.chmod(0o755)
+    return copy
+
+
+@needs_previous
+def test_a_clients_topics_with_the_names_of_coordinators_keep_their_records(
+    make_cluster: Callable[..., Cluster],
+) -> None:
+    cluster = make_cluster(settings={**SETTINGS, **PROMPT}, racks=True, start=False)
+    first, second, last = cluster.nodes
+    lenient = without_reserved_names(PREVIOUS, cluster.dir)
+    start_on_folders(cluster, THREE_NODES_AT_LEVEL_2, binary=lenient)
+    cluster.create("load")
+    cluster.create("paid", 1)
+    written = {}
+    for topic in COORDINATORS_TOPICS:
+        cluster.create(topic, 1, **WHOLE_LOG, **{"cleanup.policy": "compact"})
+        written[topic] = write(cluster, topic, versions(200))
+    replace(cluster, second, PREVIOUS)
+    replace(cluster, last, PREVIOUS)
+    lenient.unlink()
+
+    replace(cluster, first, BINARY)
+    renamed = re.findall(r"It is now called ((__\w+)-\w+),", first.log_text())
+    assert sorted(old for _, old in renamed) == sorted(COORDINATORS_TOPICS)
+
+    def check_records() -> None:
+        commit(cluster, "paid")
+        for new, old in renamed:
+            cluster.wait_in_sync(new)
+            assert read(cluster, new) == written[old]
+
+    check_records()
+    for node in (second, last, first):
+        replace(cluster, node, BINARY)
+        check_records()
+    assert len(cluster.partitions("__transaction_state")) == SETTINGS["transaction.state.log.num.partitions"]

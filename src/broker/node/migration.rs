@@ -2,13 +2,17 @@
 //!
 //! Invariants:
 //! - A broker installs no metadata from before its registration, so it never serves below that level.
-//! - The raise makes the cleaner remove no record.
+//! - The raise makes neither the cleaner nor a coordinator remove a record.
 //! - The previous release knows that level, so its nodes go on, and a node can go back to it.
 
 use std::{collections::BTreeSet, rc::Rc};
 
 use millrace_cluster::{
-    controller::configs::{MIN_COMPACTION_LAG, NEVER_COMPACTED},
+    access::acl::{Acl, PatternType, ResourceType},
+    controller::{
+        configs::{MIN_COMPACTION_LAG, NEVER_COMPACTED},
+        size,
+    },
     metadata::{Broker, COMPACTION_LEVEL, ConfigResource, FEATURE_LEVELS, Image, MetadataRecord, NodeId, TopicImage},
 };
 
@@ -18,19 +22,92 @@ use super::{
 };
 use crate::{
     config::{CleanupPolicy, TopicSettings},
-    shard::{levels::name_topics, topics::is_internal},
+    shard::{
+        levels::name_topics,
+        topics::{SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal},
+    },
 };
+
+/// The levels from which coordinators have these topics. Below them, a topic of that name is a client's.
+const COORDINATORS_FROM: [(&str, u16); 2] = [(TRANSACTIONS_TOPIC, 3), (SHARE_STATE_TOPIC, 7)];
+/// The settings of a [renamed](rename) topic. Its old name has exempted it from retention and compaction.
+const KEEPS_ALL: [(&str, &str); 3] = [
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+];
 
 pub(super) fn is_due(image: &Image) -> bool {
     image.feature_level < FEATURE_LEVELS.0
 }
 
-/// The records of the raise. The level is the last, so that they may be committed in parts. `defaults` are those of
-/// node `me`.
+/// The next change of the raise, whose last record sets the level. `defaults` are those of node `me`.
+pub(super) fn next_change(image: &Image, me: NodeId, defaults: &Rc<TopicSettings>) -> Vec<MetadataRecord> {
+    let of_client = |&(name, level): &(&str, u16)| image.topic(name).filter(|_| image.feature_level < level);
+    let mut records = match COORDINATORS_FROM.iter().find_map(of_client) {
+        Some(topic) => return rename(image, topic),
+        None => compaction_holds(image, me, defaults),
+    };
+    records.push(MetadataRecord::FeatureLevel {
+        level: FEATURE_LEVELS.0,
+    });
+    _ = size::take_part(&mut records);
+    let raised = image.apply(&records);
+    assert!(
+        is_due(&raised)
+            || image.feature_level >= COMPACTION_LEVEL
+            || compaction_holds(&raised, me, defaults).is_empty(),
+        "the raise lets the cleaner remove records"
+    );
+    records
+}
+
+/// Takes a client's topic out of the way of a coordinator, which would replace its records by a snapshot.
 ///
+/// Logs belong to the topic's id, so they stay if no image lacks it: these records are one change. The id also makes
+/// the new name unique. ACLs for prefixes of the old name cover it, and those for the whole name are copied.
+fn rename(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> {
+    let id = topic.id.into_bytes();
+    let name = format!("{}-{}", topic.name, topic.id.simple());
+    let mut records = vec![
+        MetadataRecord::RemoveTopic { id },
+        MetadataRecord::Topic { id, name: name.clone() },
+    ];
+    records.extend(
+        topic
+            .enumerate()
+            .map(|(_, partition, state)| MetadataRecord::Partition {
+                topic: id,
+                partition,
+                state: state.clone(),
+            }),
+    );
+    let old = ConfigResource::Topic(topic.name.clone());
+    records.extend(
+        image
+            .configs(&old)
+            .chain(KEEPS_ALL)
+            .map(|(key, value)| MetadataRecord::Config {
+                resource: ConfigResource::Topic(name.clone()),
+                name: key.into(),
+                value: Some(value.into()),
+            }),
+    );
+    let names_it = |acl: &&Acl| {
+        acl.resource == ResourceType::Topic && acl.pattern == PatternType::Literal && acl.name == topic.name
+    };
+    records.extend(image.acls().iter().filter(names_it).map(|acl| {
+        MetadataRecord::Acl(Acl {
+            name: name.clone(),
+            ..acl.clone()
+        })
+    }));
+    records
+}
+
 /// Below [`COMPACTION_LEVEL`], `compact` topics have kept all records, and they go on doing so. Their policy stays:
 /// applications check it, and it decides about retention too.
-pub(super) fn records(image: &Image, me: NodeId, defaults: &Rc<TopicSettings>) -> Vec<MetadataRecord> {
+fn compaction_holds(image: &Image, me: NodeId, defaults: &Rc<TopicSettings>) -> Vec<MetadataRecord> {
     let hold = |topic: &TopicImage| {
         let resource = ConfigResource::Topic(topic.name.clone());
         let settings = defaults.with_own(image.configs(&resource));
@@ -46,19 +123,27 @@ pub(super) fn records(image: &Image, me: NodeId, defaults: &Rc<TopicSettings>) -
             }
         })
     };
-    let mut records = Vec::new();
-    if image.feature_level < COMPACTION_LEVEL {
-        let topics = image.topics().filter(|topic| !is_internal(&topic.name));
-        records.extend(topics.filter_map(|topic| hold(topic)));
+    if image.feature_level >= COMPACTION_LEVEL {
+        return Vec::new();
     }
-    records.push(MetadataRecord::FeatureLevel {
-        level: FEATURE_LEVELS.0,
-    });
-    records
+    let topics = image.topics().filter(|topic| !is_internal(&topic.name));
+    topics.filter_map(|topic| hold(topic)).collect()
 }
 
-/// Tells the operator what committed [`records`] have changed.
+/// Tells the operator what a committed change has done.
 pub(super) fn log(records: &[MetadataRecord]) {
+    if let [
+        MetadataRecord::RemoveTopic { .. },
+        MetadataRecord::Topic { name, .. },
+        ..,
+    ] = records
+    {
+        tracing::warn!(
+            "a client has created a topic under a name that a coordinator needs. It is now called {name}, and keeps \
+             its records until you delete it"
+        );
+        return;
+    }
     let held = Vec::from_iter(records.iter().filter_map(|record| match record {
         MetadataRecord::Config {
             resource: ConfigResource::Topic(name),
@@ -103,9 +188,76 @@ pub(super) async fn awaited_broker<P: NodePlatform>(node: &Rc<Node<P>>) -> Optio
 
 #[cfg(test)]
 mod tests {
-    use millrace_cluster::metadata::Registration;
+    use millrace_cluster::{
+        access::acl::{Operation, Permission},
+        metadata::{PartitionImage, Registration},
+    };
 
     use super::*;
+    use crate::config::Sources;
+
+    #[test]
+    fn a_clients_topic_makes_way_for_a_coordinator_with_its_partitions_settings_and_acls() {
+        let id = [7; 16];
+        let denial = |name: &str| Acl {
+            resource: ResourceType::Topic,
+            pattern: PatternType::Literal,
+            name: name.into(),
+            principal: "User:guest".into(),
+            host: "*".into(),
+            operation: Operation::Read,
+            permission: Permission::Deny,
+        };
+        let setting = |name: &str, value: &str| MetadataRecord::Config {
+            resource: ConfigResource::Topic(SHARE_STATE_TOPIC.into()),
+            name: name.into(),
+            value: Some(value.into()),
+        };
+        let at_level = |level| {
+            Image::default().apply(&[
+                MetadataRecord::FeatureLevel { level },
+                MetadataRecord::Topic {
+                    id,
+                    name: SHARE_STATE_TOPIC.into(),
+                },
+                MetadataRecord::Partition {
+                    topic: id,
+                    partition: 0,
+                    state: PartitionImage::new(vec![NodeId(2), NodeId(1)]),
+                },
+                setting("retention.ms", "1"),
+                setting("segment.ms", "5000"),
+                MetadataRecord::Acl(denial(SHARE_STATE_TOPIC)),
+            ])
+        };
+        let settings = Sources::default().finish().expect("the defaults are valid");
+        let raise = |mut image: Image| {
+            while is_due(&image) {
+                image = image.apply(&next_change(
+                    &image,
+                    NodeId(1),
+                    &settings.topic_defaults(&image, NodeId(1)),
+                ));
+            }
+            image
+        };
+
+        let before = at_level(6);
+        let after = raise(before.clone());
+        let name = format!("{SHARE_STATE_TOPIC}-{}", "07".repeat(16));
+        let old = before.topic(SHARE_STATE_TOPIC).expect("created");
+        let new = after.topic(&name).expect("renamed");
+        assert_eq!(after.topic(SHARE_STATE_TOPIC), None);
+        assert_eq!((new.id, &new.partitions), (old.id, &old.partitions));
+        let resource = ConfigResource::Topic(name.clone());
+        assert_eq!(after.config(&resource, "retention.ms"), Some("-1"));
+        assert_eq!(after.config(&resource, "segment.ms"), Some("5000"));
+        assert!(after.acls().contains(&denial(&name)));
+        assert!(
+            raise(at_level(7)).topic(SHARE_STATE_TOPIC).is_some(),
+            "it is the coordinator's"
+        );
+    }
 
     #[test]
     fn only_an_old_broker_that_can_take_part_through_the_previous_release_is_awaited() {

@@ -283,12 +283,11 @@ async fn register_once<P: NodePlatform>(
         let is_known = brokers::check_earlier(image, registration, earlier);
         if is_known.is_ok() && migration::is_due(image) {
             let defaults = shared.static_settings.topic_defaults(image, shared.node_id);
-            let mut records = migration::records(image, shared.node_id, &defaults);
+            let records = migration::next_change(image, shared.node_id, &defaults);
             // A start that is refused changes nothing.
             if let Err(refused) = brokers::register(&image.apply(&records), registration) {
                 return (Vec::new(), Err(refused));
             }
-            _ = size::take_part(&mut records);
             return (records.clone(), Ok(Progress::Migrated(records)));
         }
         let decided = is_known.and_then(|()| brokers::register(image, registration));
