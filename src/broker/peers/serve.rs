@@ -188,17 +188,21 @@ async fn latest_objection(quorum: &dyn QuorumMember, hello: &Hello) -> Option<He
     }
 }
 
+/// The protocol version between this node and another, or which of the two to upgrade.
+fn version_with(me: NodeId, other: NodeId, versions: (u16, u16)) -> Result<u16, String> {
+    common_version(VERSIONS, versions).ok_or_else(|| match versions.1 < VERSIONS.0 {
+        true => dial::too_old(other),
+        false => format!(
+            "node {me} runs {}, which is too old for node {other}: upgrade it one release at a time",
+            env!("CARGO_PKG_VERSION"),
+        ),
+    })
+}
+
 /// Checks a handshake. Returns the protocol version to use, or why the node is refused.
 fn check(peers: &Rc<Peers>, connection: &Connection, hello: &Hello) -> Result<u16, String> {
     let me = peers.context.shared.node_id;
-    let version = common_version(VERSIONS, hello.versions).ok_or_else(|| match hello.versions.1 < VERSIONS.0 {
-        true => dial::too_old(hello.node),
-        false => format!(
-            "node {me} runs {}, which is too old for node {}: upgrade it one release at a time",
-            env!("CARGO_PKG_VERSION"),
-            hello.node
-        ),
-    })?;
+    let version = version_with(me, hello.node, hello.versions)?;
     if !connection.is_node(hello.node.0) {
         return Err(format!(
             "it says that it is node {}, and its certificate says otherwise",
@@ -322,6 +326,22 @@ mod tests {
             committed: committed.map(image_of),
         };
         future::block_on(latest_objection(&member, &hello))
+    }
+
+    #[test]
+    fn nodes_without_a_common_version_are_told_which_release_to_install() {
+        let with = |versions| version_with(NodeId(1), NodeId(2), versions);
+        assert_eq!(with((1, 6)), Ok(6), "those of 0.5");
+        let of_old = with((1, 5)).expect_err("those of 0.4");
+        assert!(
+            of_old.starts_with("node 2 runs a release before 0.5: install 0.5 "),
+            "{of_old}"
+        );
+        let of_new = with((VERSIONS.1 + 1, VERSIONS.1 + 2)).expect_err("of a later release");
+        assert!(
+            of_new.ends_with("too old for node 2: upgrade it one release at a time"),
+            "{of_new}"
+        );
     }
 
     #[test]
