@@ -12,8 +12,10 @@ pub(crate) mod first_user;
 pub mod journal_folder;
 mod levels;
 mod linux;
+mod listeners;
 mod signals;
 mod sizes;
+mod threads;
 mod volumes;
 
 use std::{
@@ -27,56 +29,37 @@ use std::{
 };
 
 use millrace_cluster::metadata::{ClientListener, NodeId};
-use millrace_runtime::{
-    Builder,
-    memory::{NodeMemory, PoolThread, keep_heap_on_small_pages},
-};
+use millrace_runtime::memory::{NodeMemory, keep_heap_on_small_pages};
 use rustix::fs::Mode;
 
 pub use self::error::{MonitoringError, ServeError};
 use self::{
-    assemble::{FirstShard, OtherShard},
     linux::{LinuxStartup, Quic},
+    listeners::Listeners,
     sizes::{Sizes, check_memory},
+    threads::{Role, Threads},
 };
 use crate::{
-    config::{BrokerSettings, SecurityProtocol, ShardPlacement, StaticSettings},
-    data_dir::{disks, identity, power_loss, registrations},
-    hangups::Hangups,
-    host::{
-        cgroup, cpu_plan::CpuPlan, cpus, doctor, huge_pages, io_driver, placement::ShardThreads, sizing::Sizing,
-        topology::Topology,
+    config::{BrokerSettings, StaticSettings},
+    data_dir::{
+        disks,
+        identity::{self, Undo},
+        power_loss, registrations,
     },
+    hangups::Hangups,
+    host::{cgroup, doctor, huge_pages, io_driver, sizing::Sizing, topology::Topology},
     kafka::{
-        auth::security::{self, Security},
+        auth::security,
         core_ports,
         limits::connection_counts::ConnectionCounts,
-        listen::{self, Bound, ListenError},
         local_sockets::LocalSockets,
         service::{Clients, Service, share_sessions::ShareSessions},
     },
     peers::{Members, credentials::NodeCredentials, ports},
-    replication::services::LinuxQuic,
     router::Router,
     shard::{context::Shared, disk_health::DiskHealth, pools::Pools},
     tiering::store::Store,
 };
-
-/// What a shard's thread runs.
-enum Role {
-    First(FirstShard<LinuxQuic>, Box<LinuxStartup>),
-    Other(OtherShard<LinuxQuic>),
-}
-
-impl Role {
-    async fn run(self, data_dir: &Path, quic: &Quic) -> Result<(), ServeError> {
-        let host = linux::new_host(data_dir)?;
-        match self {
-            Self::First(shard, mut startup) => shard.run(host, quic, &mut *startup).await,
-            Self::Other(shard) => shard.run(host, quic).await,
-        }
-    }
-}
 
 /// Serves metrics, health checks and the console, which are a crate above the broker's.
 pub trait Monitoring {
@@ -111,6 +94,143 @@ pub fn run(
     monitoring: &mut dyn Monitoring,
 ) -> Result<(), ServeError> {
     let started = Instant::now();
+    log_settings(&static_settings);
+    if let Some(listen) = &static_settings.container_tasks.controller_listen {
+        return container::discovery::serve_as_controller(listen, Path::new(static_settings.get("data.dir")));
+    }
+    let local_zookeeper = static_settings.local_zookeeper.as_deref();
+    let _claims_while_it_runs = local_zookeeper.map(container::discovery::claim_zookeeper).transpose()?;
+    let memory_limit = cgroup::memory(Path::new("/"));
+    let topology = Topology::read(Path::new("/"));
+    let sizing = Sizing::on(&topology, &static_settings, memory_limit.as_ref());
+    if !static_settings.is_set("memory") {
+        static_settings.set_host_default("memory", &format!("{}MiB", sizing.memory >> 20));
+    }
+    volumes::fit_reserve(&mut static_settings);
+    core_ports::check(&static_settings, sizing.shards)?;
+    let settings = static_settings.broker(|_| None);
+    let listeners = Listeners::resolve(&static_settings)?;
+    let authorizer = security::authorizer(&settings)?;
+    let first_user = first_user::all(&static_settings)?;
+    monitoring.bind(&static_settings, &settings)?;
+    let dir = settings.data_dir.clone();
+    // Users outside the broker's group cannot read the files of records, whatever umask the shell
+    // has.
+    let umask = rustix::process::umask(Mode::RWXO);
+    rustix::process::umask(umask | Mode::RWXO);
+    keep_heap_on_small_pages();
+    check_host(&dir, &static_settings)?;
+    let node_id = static_settings.is_set("node.id").then_some(NodeId(settings.node_id));
+    // `undo` is declared last, so that it is dropped after everything that uses the folder.
+    let (mut identity, mut undo) = identity::open(&dir, node_id)?;
+    identity
+        .watch()
+        .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the data folder: {e}")))?;
+    let listing = container::discovery::find_peers(&mut static_settings, &identity, &mut undo)?;
+    // With the peers that were found.
+    let settings = static_settings.broker(|_| None);
+    let threads = Threads::plan(topology, &sizing, &static_settings, identity.node_id)?;
+    let shards = threads.shard_cpus.len();
+    if let Some(limit) = &memory_limit {
+        check_memory(settings.memory, limit)?;
+    }
+    let journal_bytes_max = volumes::journal_bytes_max(&static_settings, &dir, shards);
+    let sizes = Sizes::new(&settings, shards, journal_bytes_max);
+    if sizes.connections == 0 && settings.max_connections > 0 {
+        let reason = "the limit of open files leaves none for clients: raise it with `ulimit -Hn 65536`, or \
+                      LimitNOFILE=65536 in the unit file; or run fewer shards, with --cores";
+        return Err(ServeError::Host(reason.into()));
+    }
+    let connections = sizes.connections_within(settings.memory, static_settings.is_set("max.connections"));
+    let connections_by_ip = security::connections_by_ip(&settings)?;
+    let dir = dir.canonicalize().unwrap_or(dir);
+    let members = Members::parse(&settings, identity.node_id)?;
+    let credentials = node_credentials(&static_settings, &members, identity.node_id, &mut undo)?;
+    let ports = ports::bind(&settings, &members, identity.node_id, shards)?;
+    let hangups = Hangups::start()
+        .map_err(|e| ServeError::Host(format!("cannot watch connections for clients that hang up: {e}")))?;
+    let bound = listeners.bind(identity.node_id, shards)?;
+    let all = bound.iter().map(|b| ClientListener {
+        name: b.endpoints.listener().to_owned(),
+        addresses: b.endpoints.addresses(),
+    });
+    let client_listeners = all.collect();
+    // Before the shards, which share it: a bad key file is an error here, and its thread stays off their cores.
+    let _store = Store::open(&static_settings, &threads.helper_cpus)?;
+    let _journal = journal_folder::open((&mut identity, &mut undo), &static_settings, &sizes, shards)?;
+    let journal_place = disks::journal_place(&dir);
+    let was_unclean = power_loss::was_unclean(&dir);
+    let storage = sizes.storage(&settings, &dir, shards);
+    let memory = NodeMemory::new(sizes.pools, shards, huge_pages::allowed(&static_settings));
+    let shared = Shared {
+        client_listeners,
+        pools: Pools::new(shards, settings.memory.0),
+        disk_health: DiskHealth::default(),
+        static_settings,
+        own_cluster_id: identity.cluster_id.clone(),
+        folder_is_new: identity.is_new,
+        node_id: identity.node_id,
+        directory_id: identity.directory_id,
+        registered_start: AtomicU64::new(registrations::last_start(&dir).unwrap_or(u64::MAX)),
+        undo_is_due: Arc::clone(&identity.undo_is_due),
+        data_dir: dir,
+        shards,
+        is_ready: AtomicBool::new(false),
+        stop_wanted: AtomicBool::new(false),
+        stopping: AtomicBool::new(false),
+        is_offline: (0..shards).map(|_| AtomicBool::new(false)).collect(),
+    };
+    let clients = Clients {
+        connections: ConnectionCounts::new(connections, connections_by_ip),
+        hangups,
+        authorizer,
+        listeners: listeners.security,
+        open_at: listeners.open_at,
+        share_sessions: ShareSessions::new(sizes.share_sessions),
+    };
+    let (setup, first, others) = assemble::shards(shared, clients, storage, journal_place, sizes.buffers, was_unclean);
+    signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;
+    let to_stop = Arc::clone(&setup);
+    let stop = move || {
+        to_stop.shared.stop_wanted.store(true, Ordering::Release);
+        signals::wake_all(&to_stop.nodes);
+    };
+    let unlisted = listing
+        .map(|listing| listing.keep(Arc::clone(&setup.shared), stop))
+        .transpose()?;
+    let (shared, clients) = (Arc::clone(&setup.shared), Arc::clone(&setup.clients));
+    monitoring
+        .start(setup.services.clone(), shared, clients, &threads.helper_cpus)
+        .map_err(|e| ServeError::Executor(e.to_string()))?;
+
+    let quic = Quic {
+        members,
+        ports,
+        credentials,
+    };
+    let startup = LinuxStartup {
+        shared: Arc::clone(&setup.shared),
+        quic: quic.clone(),
+        identity,
+        bound,
+        local_sockets: LocalSockets::bind(&setup.shared)?,
+        groups_memory: sizes.groups,
+        first_user,
+        started,
+        announcement,
+    };
+    let roles = std::iter::once(Role::First(first, Box::new(startup))).chain(others.into_iter().map(Role::Other));
+    let result = threads.run(roles, &setup, &quic, &memory);
+    if result.is_ok() && !setup.has_unchecked_logs() {
+        power_loss::end(&setup.shared.data_dir);
+    }
+    match unlisted.and_then(|errors| errors.try_recv().ok()) {
+        Some(error) => Err(error),
+        None => result,
+    }
+}
+
+fn log_settings(static_settings: &StaticSettings) {
     let given: Vec<String> = (static_settings.given())
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
@@ -134,228 +254,28 @@ pub fn run(
             "these settings of Kafka have no effect"
         );
     }
-    if let Some(listen) = &static_settings.container_tasks.controller_listen {
-        return container::discovery::serve_as_controller(listen, Path::new(static_settings.get("data.dir")));
-    }
-    let local_zookeeper = static_settings.local_zookeeper.as_deref();
-    let _claims_while_it_runs = local_zookeeper.map(container::discovery::claim_zookeeper).transpose()?;
-    let memory_limit = cgroup::memory(Path::new("/"));
-    let topology = Topology::read(Path::new("/"));
-    let sizing = Sizing::on(&topology, &static_settings, memory_limit.as_ref());
-    if !static_settings.is_set("memory") {
-        static_settings.set_host_default("memory", &format!("{}MiB", sizing.memory >> 20));
-    }
-    volumes::fit_reserve(&mut static_settings);
-    core_ports::check(&static_settings, sizing.shards)?;
-    let settings = static_settings.broker(|_| None);
-    let listeners = static_settings.listeners();
-    let mut addresses = Vec::with_capacity(listeners.len());
-    let mut security = Vec::with_capacity(listeners.len());
-    let mut open_at = Vec::new();
-    for (index, (name, settings)) in listeners.iter().enumerate() {
-        let address = listen::resolve(settings)?;
-        if settings.security_protocol == SecurityProtocol::Plaintext {
-            open_at.push(address.ip().to_canonical());
-            if !address.ip().is_loopback() {
-                tracing::warn!(
-                    listener = name, %address,
-                    "whoever reaches this address can read, change and delete all topics: see docs/start/security.md"
-                );
-            }
-        }
-        addresses.push(address);
-        security.push(Security::of_listener(&static_settings, index, settings)?);
-    }
-    let authorizer = security::authorizer(&settings)?;
-    let first_user = first_user::all(&static_settings)?;
-    monitoring.bind(&static_settings, &settings)?;
-    let dir = settings.data_dir.clone();
-    // Users outside the broker's group cannot read the files of records, whatever umask the shell
-    // has.
-    let umask = rustix::process::umask(Mode::RWXO);
-    rustix::process::umask(umask | Mode::RWXO);
-    keep_heap_on_small_pages();
-    check_host(&dir, &static_settings)?;
-    let driver = io_driver::chosen(&static_settings);
-    let node_id = static_settings.is_set("node.id").then_some(NodeId(settings.node_id));
-    // `undo` is declared last, so that it is dropped after everything that uses the folder.
-    let (mut identity, mut undo) = identity::open(&dir, node_id)?;
-    identity
-        .watch()
-        .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the data folder: {e}")))?;
-    let listing = container::discovery::find_peers(&mut static_settings, &identity, &mut undo)?;
-    // With the peers that were found.
-    let settings = static_settings.broker(|_| None);
-    let plan = CpuPlan::of(&topology, &static_settings, sizing.shards, identity.node_id)?;
-    for warning in sizing.warning().into_iter().chain(plan.warning(&topology)) {
-        tracing::warn!("{warning}");
-    }
-    tracing::info!(
-        shard_cpus = cpus::format_list(&plan.shards),
-        helper_cpus = cpus::format_list(&plan.helpers),
-        "CPUs of the shards and of helper threads"
-    );
-    let mut placement = settings.shard_placement;
-    if plan.is_reserved {
-        placement = ShardPlacement::Pinned;
-        cpus::confine_threads(&plan.helpers);
-    }
-    let (cpus, helper_cores) = (plan.shards, plan.helpers);
-    if let Some(limit) = &memory_limit {
-        check_memory(settings.memory, limit)?;
-    }
-    let journal_bytes_max = volumes::journal_bytes_max(&static_settings, &dir, cpus.len());
-    let sizes = Sizes::new(&settings, cpus.len(), journal_bytes_max);
-    if sizes.connections == 0 && settings.max_connections > 0 {
-        let reason = "the limit of open files leaves none for clients: raise it with `ulimit -Hn 65536`, or \
-                      LimitNOFILE=65536 in the unit file; or run fewer shards, with --cores";
-        return Err(ServeError::Host(reason.into()));
-    }
-    let connections = sizes.connections_within(settings.memory, static_settings.is_set("max.connections"));
-    let connections_by_ip = security::connections_by_ip(&settings)?;
-    let dir = dir.canonicalize().unwrap_or(dir);
-    let members = Members::parse(&settings, identity.node_id)?;
-    let credentials = if !members.is_cluster() {
-        None
-    } else if static_settings.broker(|_| None).cluster_tls_anonymous {
-        Some(Arc::new(NodeCredentials::anonymous(
-            &settings,
-            &members,
-            identity.node_id,
-        )?))
-    } else if let Some(secret) = &static_settings.container_tasks.shared_secret {
-        let settings = container::shared_ca::issue(secret, &settings, &members, identity.node_id, &mut undo)?;
-        Some(Arc::new(NodeCredentials::new(&settings, &members, identity.node_id)?))
-    } else {
-        Some(Arc::new(NodeCredentials::new(&settings, &members, identity.node_id)?))
-    };
-    let ports = ports::bind(&settings, &members, identity.node_id, cpus.len())?;
-    let hangups = Hangups::start()
-        .map_err(|e| ServeError::Host(format!("cannot watch connections for clients that hang up: {e}")))?;
-    let bound: Result<Vec<Bound>, ListenError> = (listeners.iter().zip(addresses))
-        .map(|((name, settings), address)| listen::bind_all(name, settings, identity.node_id, cpus.len(), address))
-        .collect();
-    let bound = bound?;
-    let all = bound.iter().map(|b| ClientListener {
-        name: b.endpoints.listener().to_owned(),
-        addresses: b.endpoints.addresses(),
-    });
-    let client_listeners = all.collect();
-    // Before the shards, which share it: a bad key file is an error here, and its thread stays off their cores.
-    let _store = Store::open(&static_settings, &helper_cores)?;
-    let _journal = journal_folder::open((&mut identity, &mut undo), &static_settings, &sizes, cpus.len())?;
-    let journal_place = disks::journal_place(&dir);
-    let was_unclean = power_loss::was_unclean(&dir);
-    let storage = sizes.storage(&settings, &dir, cpus.len());
-    let memory = NodeMemory::new(sizes.pools, cpus.len(), huge_pages::allowed(&static_settings));
-    let shared = Shared {
-        client_listeners,
-        pools: Pools::new(cpus.len(), settings.memory.0),
-        disk_health: DiskHealth::default(),
-        static_settings,
-        own_cluster_id: identity.cluster_id.clone(),
-        folder_is_new: identity.is_new,
-        node_id: identity.node_id,
-        directory_id: identity.directory_id,
-        registered_start: AtomicU64::new(registrations::last_start(&dir).unwrap_or(u64::MAX)),
-        undo_is_due: Arc::clone(&identity.undo_is_due),
-        data_dir: dir,
-        shards: cpus.len(),
-        is_ready: AtomicBool::new(false),
-        stop_wanted: AtomicBool::new(false),
-        stopping: AtomicBool::new(false),
-        is_offline: cpus.iter().map(|_| AtomicBool::new(false)).collect(),
-    };
-    let clients = Clients {
-        connections: ConnectionCounts::new(connections, connections_by_ip),
-        hangups,
-        authorizer,
-        listeners: security,
-        open_at,
-        share_sessions: ShareSessions::new(sizes.share_sessions),
-    };
-    let (setup, first, others) = assemble::shards(shared, clients, storage, journal_place, sizes.buffers, was_unclean);
-    signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;
-    let to_stop = Arc::clone(&setup);
-    let stop = move || {
-        to_stop.shared.stop_wanted.store(true, Ordering::Release);
-        signals::wake_all(&to_stop.nodes);
-    };
-    let unlisted = listing
-        .map(|listing| listing.keep(Arc::clone(&setup.shared), stop))
-        .transpose()?;
-    let (shared, clients) = (Arc::clone(&setup.shared), Arc::clone(&setup.clients));
-    monitoring
-        .start(setup.services.clone(), shared, clients, &helper_cores)
-        .map_err(|e| ServeError::Executor(e.to_string()))?;
+}
 
-    let quic = Quic {
-        members,
-        ports,
-        credentials,
+/// What this node proves itself with to the others. A single node has none.
+fn node_credentials(
+    static_settings: &StaticSettings,
+    members: &Members,
+    node: NodeId,
+    undo: &mut Undo,
+) -> Result<Option<Arc<NodeCredentials>>, ServeError> {
+    if !members.is_cluster() {
+        return Ok(None);
+    }
+    let settings = static_settings.broker(|_| None);
+    let credentials = if settings.cluster_tls_anonymous {
+        NodeCredentials::anonymous(&settings, members, node)?
+    } else if let Some(secret) = &static_settings.container_tasks.shared_secret {
+        let settings = container::shared_ca::issue(secret, &settings, members, node, undo)?;
+        NodeCredentials::new(&settings, members, node)?
+    } else {
+        NodeCredentials::new(&settings, members, node)?
     };
-    let startup = LinuxStartup {
-        shared: Arc::clone(&setup.shared),
-        quic: quic.clone(),
-        identity,
-        bound,
-        local_sockets: LocalSockets::bind(&setup.shared)?,
-        groups_memory: sizes.groups,
-        first_user,
-        started,
-        announcement,
-    };
-    let roles = std::iter::once(Role::First(first, Box::new(startup))).chain(others.into_iter().map(Role::Other));
-    let shard_threads = ShardThreads::start(placement, topology.allowed)
-        .map_err(|e| ServeError::Host(format!("cannot start the thread that watches the shards' cores: {e}")))?;
-    let mut threads = Vec::new();
-    for (shard, (cpu, role)) in cpus.into_iter().zip(roles).enumerate() {
-        let (setup, quic, shard_threads) = (Arc::clone(&setup), quic.clone(), Arc::clone(&shard_threads));
-        let executor = Builder {
-            name: format!("shard-{shard}"),
-            core: Some(cpu),
-            helper_cores: cpus::of_own_helpers(&helper_cores, cpu),
-            spin: settings.spin,
-            ..Builder::default()
-        };
-        let memory = memory.clone();
-        let mapper_cores = executor.helper_cores.clone();
-        let thread = executor
-            .spawn_on(driver, move || async move {
-                shard_threads.add_shard(cpu);
-                let result = match PoolThread::start(&memory, format!("shard-{shard}-pages"), mapper_cores) {
-                    Ok(_pool) => role.run(&setup.shared.data_dir, &quic).await,
-                    Err(error) => Err(ServeError::Host(format!(
-                        "cannot start the thread that maps a shard's memory: {error}"
-                    ))),
-                };
-                if let Err(error) = &result {
-                    tracing::error!(shard, %error, "a shard failed; the broker stops");
-                    setup.shared.stopping.store(true, Ordering::Release);
-                    signals::wake_all(&setup.nodes);
-                }
-                result
-            })
-            .map_err(|e| ServeError::Executor(e.to_string()))?;
-        threads.push(thread);
-    }
-    let mut result = Ok(());
-    for thread in threads {
-        let one = thread
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            .unwrap_or_else(|e| Err(ServeError::Executor(doctor::why_no_executor(&e))));
-        if let (Ok(()) | Err(ServeError::Other), Err(error)) = (&result, one) {
-            result = Err(error);
-        }
-    }
-    if result.is_ok() && !setup.has_unchecked_logs() {
-        power_loss::end(&setup.shared.data_dir);
-    }
-    match unlisted.and_then(|errors| errors.try_recv().ok()) {
-        Some(error) => Err(error),
-        None => result,
-    }
+    Ok(Some(Arc::new(credentials)))
 }
 
 /// Fails if the host lacks what a broker needs, and logs what makes its I/O slower.
