@@ -28,6 +28,10 @@ use crate::{
     },
 };
 
+/// The last record of the raise.
+pub(super) const RAISE: MetadataRecord = MetadataRecord::FeatureLevel {
+    level: FEATURE_LEVELS.0,
+};
 /// The levels from which coordinators have these topics. Below them, a topic of that name is a client's.
 const COORDINATORS_FROM: [(&str, u16); 2] = [(TRANSACTIONS_TOPIC, 3), (SHARE_STATE_TOPIC, 7)];
 /// The settings of a [renamed](rename) topic. Its old name has exempted it from retention and compaction.
@@ -41,16 +45,14 @@ pub(super) fn is_due(image: &Image) -> bool {
     image.feature_level < FEATURE_LEVELS.0
 }
 
-/// The next change of the raise, whose last record sets the level. `defaults` are those of node `me`.
+/// The next change of the raise. `defaults` are those of node `me`.
 pub(super) fn next_change(image: &Image, me: NodeId, defaults: &Rc<TopicSettings>) -> Vec<MetadataRecord> {
     let of_client = |&(name, level): &(&str, u16)| image.topic(name).filter(|_| image.feature_level < level);
     let mut records = match COORDINATORS_FROM.iter().find_map(of_client) {
         Some(topic) => return rename(image, topic),
         None => compaction_holds(image, me, defaults),
     };
-    records.push(MetadataRecord::FeatureLevel {
-        level: FEATURE_LEVELS.0,
-    });
+    records.push(RAISE);
     _ = size::take_part(&mut records);
     let raised = image.apply(&records);
     assert!(

@@ -285,7 +285,7 @@ async fn register_once<P: NodePlatform>(
             let defaults = shared.static_settings.topic_defaults(image, shared.node_id);
             let records = migration::next_change(image, shared.node_id, &defaults);
             // A start that is refused changes nothing.
-            if let Err(refused) = brokers::register(&image.apply(&records), registration) {
+            if let Err(refused) = brokers::register(&image.apply(&[migration::RAISE]), registration) {
                 return (Vec::new(), Err(refused));
             }
             return (records.clone(), Ok(Progress::Migrated(records)));
