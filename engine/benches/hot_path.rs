@@ -18,10 +18,11 @@ use bytes::{Bytes, BytesMut};
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ShardId,
+    device::Device,
     host::{Host, HostFile, OpenMode},
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},
-    shard::{Shard, ShardConfig},
+    shard::{Sender, Shard, ShardConfig},
 };
 use uuid::Uuid;
 
@@ -179,7 +180,9 @@ fn shard(partitions: u32) -> (NullHost, Shard<NullHost>) {
         producers_max: 1_000,
         unwritten: Arc::default(),
     };
-    let opened = host.run(Shard::open(host.clone(), config)).expect("nothing fails here");
+    let opened = host
+        .run(Shard::open(host.clone(), config, Device::default()))
+        .expect("nothing fails here");
     let s = opened.clone();
     host.spawn(async move { s.run_commits().await });
     for partition in 0..partitions {
@@ -208,7 +211,7 @@ async fn append(shard: &Shard<NullHost>, partition: u32, records: &Bytes) -> Off
     let batches = kafka_batch::split(records.clone()).expect("sound");
     let permit = shard.admit(records.len()).await;
     shard
-        .append(key(partition), LeaderEpoch(0), batches, permit)
+        .append(Sender::default(), key(partition), LeaderEpoch(0), batches, permit)
         .expect("appended")
         .end_offset
 }

@@ -22,6 +22,7 @@ use millrace_broker::{
 use millrace_cluster::metadata::{Delta, FEATURE_LEVELS, Image, MetadataRecord, NodeId, PartitionImage, Registration};
 use millrace_engine::{
     LeaderEpoch, PartitionKey, ShardId,
+    device::Device,
     disk::sim::{Process, SimHost},
     host::Host,
     recovery,
@@ -123,7 +124,7 @@ impl Bench {
             ..plan::storage(0)
         };
         let recovered = recovery::recover(&self.host, &config(0), 1).await.expect("empty");
-        let engine = Shard::open(self.host.clone(), config(recovered.incarnation)).await;
+        let engine = Shard::open(self.host.clone(), config(recovered.incarnation), Device::default()).await;
         let (engine, shared) = (
             engine.expect("opened"),
             Arc::new(startup::shared(number / SHARDS, &Plan::one_shard(), Folder::new(0))),

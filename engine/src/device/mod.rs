@@ -33,9 +33,9 @@ use std::{
 
 use uuid::Uuid;
 
+pub use self::share::Share;
 pub(crate) use self::{
     request::{Flow, Lane},
-    share::Share,
     shared::DiskTurn,
     window::{PIECE_MAX, PIECE_MIN},
 };
@@ -150,7 +150,7 @@ impl Device {
 }
 
 /// One shard's use of a [`Device`].
-pub(crate) struct DeviceUser {
+pub struct DeviceUser {
     pub(crate) device: Device,
     pub(crate) is_urgent: Cell<bool>,
     pub(crate) runs: Cell<Runs>,

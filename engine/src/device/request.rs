@@ -25,7 +25,7 @@ pub(super) const LANES: [Lane; 5] = [Lane::Urgent, Lane::Quiet, Lane::Bulk, Lane
 
 /// The owner of a share of a lane, on all shards together.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Flow {
+pub enum Flow {
     Topic(Uuid),
     Pinned,
     WriteBack,

@@ -7,7 +7,7 @@ use crate::host::Host;
 
 /// The part of a disk that a series of requests may use.
 #[derive(Clone, Copy)]
-pub(crate) enum Share<'a> {
+pub enum Share<'a> {
     /// Recovery and tools have the disk to themselves.
     Whole,
     Segments(&'a DeviceUser, Flow),

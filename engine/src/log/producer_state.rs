@@ -327,13 +327,8 @@ impl ProducerStates {
         }
     }
 
-    /// Forgets producers that last wrote before `before_ms`.
-    pub fn expire(&mut self, before_ms: i64) {
-        self.expire_by_user(|_| before_ms);
-    }
-
     /// Forgets producers that last wrote before the time that `before_ms` gives for their user.
-    pub(crate) fn expire_by_user(&mut self, before_ms: impl Fn(Option<User>) -> i64) {
+    pub fn expire(&mut self, before_ms: impl Fn(Option<User>) -> i64) {
         let Some(latest) = self.users().map(|(user, _)| before_ms(user)).max() else {
             return;
         };

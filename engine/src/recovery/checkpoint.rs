@@ -369,17 +369,6 @@ impl Name {
 /// Any failure of the disk; the earlier one is still in place then.
 pub async fn store<H: Host>(
     host: &H,
-    dir: &Path,
-    name: Name,
-    replay_from: Position,
-    shards: u32,
-    partitions: Vec<Arc<Captured>>,
-) -> Result<(), StorageError> {
-    store_within(host, Share::Whole, dir, name, replay_from, shards, partitions).await
-}
-
-pub(crate) async fn store_within<H: Host>(
-    host: &H,
     share: Share<'_>,
     dir: &Path,
     name: Name,

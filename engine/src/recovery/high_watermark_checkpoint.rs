@@ -79,15 +79,6 @@ struct Stored {
 /// Any failure of the disk; the last ones are still there then.
 pub async fn store<H: Host>(
     host: &H,
-    dir: &Path,
-    shard: ShardId,
-    checkpoints: &PartitionMap<HighWatermarkCheckpoint>,
-) -> Result<(), StorageError> {
-    store_within(host, Share::Whole, dir, shard, checkpoints).await
-}
-
-pub(crate) async fn store_within<H: Host>(
-    host: &H,
     share: Share<'_>,
     dir: &Path,
     shard: ShardId,
@@ -234,12 +225,12 @@ mod tests {
             let first = [(key(0), checkpoint(100, 2)), (key(1), checkpoint(5, 1))]
                 .into_iter()
                 .collect();
-            store(&host, dir, ShardId::FIRST, &first).await?;
+            store(&host, Share::Whole, dir, ShardId::FIRST, &first).await?;
             let second = [(key(0), checkpoint(60, 3)), (key(2), checkpoint(9, 9))]
                 .into_iter()
                 .collect();
-            store(&host, dir, ShardId(1), &second).await?;
-            store(&host, dir, ShardId(2), &PartitionMap::default()).await?;
+            store(&host, Share::Whole, dir, ShardId(1), &second).await?;
+            store(&host, Share::Whole, dir, ShardId(2), &PartitionMap::default()).await?;
             load(&host, dir).await
         });
         let stored = stored.expect("nothing cuts the run").expect("a disk without faults");

@@ -56,6 +56,7 @@ use self::{
 };
 use crate::{
     config::ShardConfig,
+    device::Share,
     error::StorageError,
     format::batch::Batch,
     host::{Host, HostFile},
@@ -300,7 +301,16 @@ pub async fn store_base<H: Host>(
 ) -> Result<(), StorageError> {
     let captured = partitions.map(|log| Arc::new(Captured::of(log))).collect();
     let name = Name::Base { incarnation };
-    checkpoint::store(host, &config.checkpoint_dir(), name, Position::START, shards, captured).await
+    checkpoint::store(
+        host,
+        Share::Whole,
+        &config.checkpoint_dir(),
+        name,
+        Position::START,
+        shards,
+        captured,
+    )
+    .await
 }
 
 /// Removes the segments and indexes that a replay has outdated.

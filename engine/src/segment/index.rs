@@ -174,16 +174,6 @@ impl SegmentIndex {
     pub async fn store<H: Host>(
         &self,
         host: &H,
-        path: &Path,
-        key: PartitionKey,
-        base: Offset,
-    ) -> Result<(), StorageError> {
-        self.store_within(host, Share::Whole, path, key, base).await
-    }
-
-    pub(crate) async fn store_within<H: Host>(
-        &self,
-        host: &H,
         share: Share<'_>,
         path: &Path,
         key: PartitionKey,

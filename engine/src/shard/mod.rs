@@ -62,19 +62,11 @@ const INDEX_SHARE: usize = 8;
 impl<H: Host> Shard<H> {
     /// Opens a shard without partitions ([`add_partition`](Self::add_partition)), and starts its
     /// background tasks. The journal's files are overwritten: what they hold must have been
-    /// recovered.
+    /// recovered. It shares `device` with the other shards of its node.
     ///
     /// # Errors
     /// Any failure of the disk.
-    pub async fn open(host: H, config: ShardConfig) -> Result<Self, StorageError> {
-        Self::open_on(host, config, Device::default()).await
-    }
-
-    /// As [`open`](Self::open), for a shard that shares `device` with the others of its node.
-    ///
-    /// # Errors
-    /// Any failure of the disk.
-    pub async fn open_on(host: H, config: ShardConfig, device: Device) -> Result<Self, StorageError> {
+    pub async fn open(host: H, config: ShardConfig, device: Device) -> Result<Self, StorageError> {
         let journal = Journal::open(
             host.clone(),
             JournalConfig {

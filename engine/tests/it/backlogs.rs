@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use millrace_engine::{
     LeaderEpoch, Offset,
+    device::Device,
     disk::sim::{SimHost, SimRng},
     host::Host,
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},
     segment::cache::CHUNK,
-    shard::{Shard, ShardConfig},
+    shard::{Sender, Shard, ShardConfig},
 };
 
 use crate::common::{append, config, key};
@@ -32,7 +33,9 @@ fn with_backlog(partitions: u32, mut size: impl FnMut() -> usize, test: impl Asy
         ..config(0, 1)
     };
     let tested = async {
-        let shard = Shard::open(host.clone(), config).await.expect("opens");
+        let shard = Shard::open(host.clone(), config, Device::default())
+            .await
+            .expect("opens");
         let commits = shard.clone();
         host.spawn(async move { commits.run_commits().await });
         for partition in 0..partitions {
@@ -144,7 +147,7 @@ fn a_batch_that_is_taken_record_by_record_is_not_read_for_each() {
                 shard.admit(batch.len()).await,
                 kafka_batch::split(batch.clone()).expect("built"),
             );
-            (shard.append(key(0), LeaderEpoch(1), batches, permit)).expect("appended");
+            (shard.append(Sender::default(), key(0), LeaderEpoch(1), batches, permit)).expect("appended");
             append(shard, 0, b"last").await.expect("appended");
             shard.flush_all().await.expect("written");
             let before = host.bytes_read();

@@ -10,7 +10,7 @@ use millrace_engine::{
     host::{Host, OpenMode},
     kafka_batch,
     log::{LogConfig, LogState},
-    shard::{Shard, ShardConfig},
+    shard::{Sender, Shard, ShardConfig},
     sync::concurrently,
 };
 use uuid::Uuid;
@@ -82,7 +82,7 @@ impl Node {
                 open_files: 100,
                 ..config(number, 1)
             };
-            let shard = Shard::open_on(host.for_shard(), config, device.clone())
+            let shard = Shard::open(host.for_shard(), config, device.clone())
                 .await
                 .expect("opens");
             for partition in (0..PARTITIONS).filter(|partition| partition % count == number) {
@@ -109,7 +109,9 @@ impl Node {
         let shard = &self.shards[key.partition as usize % self.shards.len()];
         let permit = shard.admit_to(&key, batch.len(), || ()).await;
         let batches = kafka_batch::split(batch.clone()).expect("built");
-        let appended = shard.append(key, LeaderEpoch(1), batches, permit).expect("appended");
+        let appended = shard
+            .append(Sender::default(), key, LeaderEpoch(1), batches, permit)
+            .expect("appended");
         let partition = shard.partition(&key).expect("added");
         partition
             .wait_high_watermark(appended.end_offset)

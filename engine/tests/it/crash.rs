@@ -17,6 +17,7 @@ use crate::common::{
 };
 use millrace_engine::{
     Offset, StorageError,
+    device::Device,
     disk::sim::{Fault, SimHost, SimRng, UNFILLED},
     host::{Host, HostFile, OpenMode},
     kafka_batch::{self, NewRecord},
@@ -52,7 +53,7 @@ async fn workload_beside(
         sync_all_min: if seed.is_multiple_of(2) { 2 } else { usize::MAX },
         ..config(0, recovered.incarnation)
     };
-    let Ok(shard) = Shard::open(host.clone(), config).await else {
+    let Ok(shard) = Shard::open(host.clone(), config, Device::default()).await else {
         return;
     };
     let s = shard.clone();
@@ -351,7 +352,7 @@ fn a_cut_while_used_journal_files_are_made_again_is_no_damage() {
         };
         host.inject(Fault::CutAfter(cut));
         host.run(async {
-            let shard = Shard::open(host.clone(), resized).await.ok()?;
+            let shard = Shard::open(host.clone(), resized, Device::default()).await.ok()?;
             shard.add_partition(recovered.partitions.into_iter().next()?, LOG);
             // Checkpoints count the files while more are added.
             for _ in 0..4 {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_lite::future;
 use millrace_engine::{
     LeaderEpoch, Offset,
+    device::Device,
     disk::sim::{Fault, SimHost, SimRng},
     format::layout::BLOCK,
     host::{Host, HostFile, OpenMode},
@@ -72,7 +73,9 @@ fn the_brokers_own_logs_may_use_the_space_that_is_kept_free() {
             ..config(0, 1)
         };
         recovery::recover(&host, &config, 1).await.expect("a new folder");
-        let shard = Shard::open(host.clone(), config).await.expect("opened");
+        let shard = Shard::open(host.clone(), config, Device::default())
+            .await
+            .expect("opened");
         let s = shard.clone();
         host.spawn(async move { s.run_commits().await });
         let s = shard.clone();
@@ -127,7 +130,9 @@ fn a_start_on_a_full_disk_empties_journal_files_that_are_not_needed() {
             (recovered.replayed, recovered.partitions[0].log_end()),
             (10, Offset(10))
         );
-        let shard = Shard::open(disk.clone(), keeps_room).await.expect("opened");
+        let shard = Shard::open(disk.clone(), keeps_room, Device::default())
+            .await
+            .expect("opened");
         let s = shard.clone();
         disk.spawn(async move { s.run_commits().await });
         let s = shard.clone();
@@ -358,7 +363,9 @@ fn a_failed_flush_loses_nothing_acknowledged_whichever_task_wrote_it() {
                 sync_all_min: if delay.is_multiple_of(2) { 1 } else { usize::MAX },
                 ..config(0, recovered.incarnation)
             };
-            let shard = Shard::open(host.clone(), config).await.expect("opened");
+            let shard = Shard::open(host.clone(), config, Device::default())
+                .await
+                .expect("opened");
             let s = shard.clone();
             host.spawn(async move { s.run_commits().await });
             for p in 0..4 {
@@ -406,7 +413,9 @@ fn a_failed_flush_of_the_file_system_leaves_no_hole_in_the_journal() {
                 sync_all_min: 1,
                 ..config(0, recovered.incarnation)
             };
-            let shard = Shard::open(host.clone(), config).await.expect("opened");
+            let shard = Shard::open(host.clone(), config, Device::default())
+                .await
+                .expect("opened");
             let s = shard.clone();
             host.spawn(async move { s.run_commits().await });
             let mut acknowledged = [0_i64; 2];

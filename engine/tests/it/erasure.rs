@@ -4,6 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use millrace_engine::{
     Offset,
+    device::Device,
     disk::sim::{Fault, SimHost},
     host::Host,
     log::{LogConfig, LogState},
@@ -124,7 +125,9 @@ fn a_start_with_fewer_shards_and_files_erases_what_the_last_one_left() {
         ..config(0, recover(&disk, 1, "after a stop").incarnation)
     };
     disk.run(async {
-        let shard = Shard::open(disk.clone(), smaller).await.expect("opens");
+        let shard = Shard::open(disk.clone(), smaller, Device::default())
+            .await
+            .expect("opens");
         let committer = shard.clone();
         disk.spawn(async move { committer.run_commits().await });
         start_erasure(&disk, &shard, 1);

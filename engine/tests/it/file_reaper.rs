@@ -12,7 +12,7 @@ use millrace_engine::{
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},
     recovery,
-    shard::Shard,
+    shard::{Sender, Shard},
 };
 
 const PARTITIONS: u32 = 40;
@@ -144,7 +144,9 @@ fn records_of_a_deleted_partition_do_not_prevent_the_next_start() {
         let bytes = kafka_batch::build(&[NewRecord::default()], (-1, -1, -1));
         let permit = shard.admit(bytes.len()).await;
         let batches = kafka_batch::split(bytes).expect("built");
-        shard.append(key(3), LeaderEpoch(1), batches, permit).expect("sound");
+        shard
+            .append(Sender::default(), key(3), LeaderEpoch(1), batches, permit)
+            .expect("sound");
         // On its way to the journal when a checkpoint is stored that knows nothing of the
         // partition.
         shard.remove_partition(&key(3), false);

@@ -7,6 +7,7 @@ use std::{fs, path::Path, sync::Arc};
 
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, ShardId,
+    device::Share,
     disk::sim::SimHost,
     format::{
         batch::{BatchHeader, PayloadFormat, RecordKind},
@@ -284,7 +285,7 @@ fn checkpoint_1() {
         };
         let replay_from = Position { seq: 5, offset: 8192 };
         let captured = vec![Arc::new(checkpoint::Captured::of(&state))];
-        checkpoint::store(&host, dir, shard, replay_from, 0, captured).await
+        checkpoint::store(&host, Share::Whole, dir, shard, replay_from, 0, captured).await
     })
     .expect("nothing cuts the run")
     .expect("a disk without faults");
@@ -294,7 +295,7 @@ fn checkpoint_1() {
     let found = host
         .run(async {
             let name = checkpoint::Name::Base { incarnation: 6 };
-            checkpoint::store(&host, dir, name, Position::START, 0, Vec::new()).await?;
+            checkpoint::store(&host, Share::Whole, dir, name, Position::START, 0, Vec::new()).await?;
             checkpoint::load(&host, dir).await
         })
         .expect("nothing cuts the run")
@@ -345,7 +346,15 @@ fn append_times_1() {
     let path = dir.join(name.file());
     let host = SimHost::new();
     let captured = vec![Arc::new(checkpoint::Captured::of(&state))];
-    let written = host.run(checkpoint::store(&host, dir, name, Position::START, 0, captured));
+    let written = host.run(checkpoint::store(
+        &host,
+        Share::Whole,
+        dir,
+        name,
+        Position::START,
+        0,
+        captured,
+    ));
     written.expect("nothing cuts the run").expect("a disk without faults");
     let host = on_a_new_disk(&path, &golden("checkpoint-append-times-2", &host.contents(&path)));
     let found = (host.run(checkpoint::load(&host, dir)).expect("ends")).expect("it is read");
@@ -370,7 +379,14 @@ fn agreed_1() {
     let note = HighWatermarkCheckpoint::of(Offset(70), &state.epochs).expect("there are records below");
     let host = SimHost::new();
     host.run(async {
-        high_watermark_checkpoint::store(&host, dir, ShardId(2), &[(KEY, note)].into_iter().collect()).await
+        high_watermark_checkpoint::store(
+            &host,
+            Share::Whole,
+            dir,
+            ShardId(2),
+            &[(KEY, note)].into_iter().collect(),
+        )
+        .await
     })
     .expect("nothing cuts the run")
     .expect("a disk without faults");
@@ -390,7 +406,7 @@ fn index_1() {
     let first = headers.iter().filter(|h| h.segment_base == Offset(0));
     first.clone().for_each(|h| index.note(h));
     let host = SimHost::new();
-    host.run(index.store(&host, path, KEY, Offset(0)))
+    host.run(index.store(&host, Share::Whole, path, KEY, Offset(0)))
         .expect("nothing cuts the run")
         .expect("a disk without faults");
     let stored = golden("index-1", &host.contents(path));

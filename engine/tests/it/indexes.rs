@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use crate::common::{LOG, Plain, after_cut, config, key, seeds};
 use millrace_engine::{
     LeaderEpoch, Offset, StorageError,
+    device::Device,
     disk::sim::{Fault, SimHost, SimRng},
     format::batch::{Batch, BatchHeader},
     host::Host,
@@ -39,7 +40,7 @@ fn wide(incarnation: u64) -> ShardConfig {
 
 async fn open(host: &SimHost, log: LogConfig) -> Result<Shard<SimHost>, StorageError> {
     let recovered = recovery::recover(host, &wide(0), 1).await?;
-    let shard = Shard::open(host.clone(), wide(recovered.incarnation)).await?;
+    let shard = Shard::open(host.clone(), wide(recovered.incarnation), Device::default()).await?;
     let s = shard.clone();
     host.spawn(async move { s.run_commits().await });
     let state = recovered.partitions.into_iter().next();

@@ -6,13 +6,14 @@ use std::time::Duration;
 use crate::common::{LOG, append, config, key, open_shards, recover};
 use millrace_engine::{
     LeaderEpoch, Offset,
+    device::Device,
     disk::sim::{SimHost, SimRng},
     format::layout::BLOCK,
     host::Host,
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},
     recovery,
-    shard::{Shard, ShardConfig},
+    shard::{Sender, Shard, ShardConfig},
     sync::concurrently,
 };
 
@@ -144,7 +145,7 @@ fn a_batch_that_fits_no_journal_file_goes_to_its_segment_whatever_the_threshold(
             ..config(0, 1)
         };
         recovery::recover(&h, &config, 1).await.expect("sound");
-        let shard = Shard::open(h.clone(), config).await.expect("opens");
+        let shard = Shard::open(h.clone(), config, Device::default()).await.expect("opens");
         let s = shard.clone();
         h.spawn(async move { s.run_commits().await });
         shard.add_partition(LogState::new(key(0)), LOG);
@@ -174,7 +175,9 @@ fn a_full_batch_of_kafkas_default_size_is_kept_without_a_copy() {
             let sent = kafka_batch::build(&[record], (-1, -1, -1));
             let permit = shard.admit(sent.len()).await;
             let batches = kafka_batch::split(sent.clone()).expect("built");
-            let appended = shard.append(key(0), LeaderEpoch(1), batches, permit).expect("appended");
+            let appended = shard
+                .append(Sender::default(), key(0), LeaderEpoch(1), batches, permit)
+                .expect("appended");
             let kept = shard.batches_from(key(0), appended.base_offset, 1).await.expect("read");
             assert_eq!(kept[0].payload.as_ptr() != sent.as_ptr(), is_copied, "{value_bytes}");
         }

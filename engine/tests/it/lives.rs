@@ -15,7 +15,7 @@ use crate::common::{
 use futures_lite::future;
 use millrace_engine::{
     Offset, StorageError,
-    device::Runs,
+    device::{Device, Runs},
     disk::sim::{Fault, SimHost, SimRng},
     host::Host,
     late_writes::WAIT_MAX,
@@ -44,7 +44,9 @@ pub(crate) async fn live(
     let recovered = recovery::recover(&host, &config(0, 0), count).await.ok()?;
     let mut shards = Vec::new();
     for n in 0..count {
-        let shard = Shard::open(host.clone(), config(n, recovered.incarnation)).await.ok()?;
+        let shard = Shard::open(host.clone(), config(n, recovered.incarnation), Device::default())
+            .await
+            .ok()?;
         let s = shard.clone();
         host.spawn(async move { s.run_commits().await });
         shards.push(shard);

@@ -10,12 +10,13 @@ use crate::common::{LOG, Plain, config, key, seeds};
 use bytes::Bytes;
 use millrace_engine::{
     LeaderEpoch, Offset, ReadError,
+    device::Device,
     disk::sim::{SimHost, SimRng},
     host::Host,
     kafka_batch::{self, NewRecord},
     log::{LogConfig, LogState},
     recovery,
-    shard::Shard,
+    shard::{Sender, Shard},
 };
 
 const PARTITIONS: u64 = 3;
@@ -56,7 +57,7 @@ async fn one_run(host: SimHost, models: Rc<RefCell<BTreeMap<u32, Model>>>, seed:
     let mut rng = SimRng::new(seed);
     let recovered = recovery::recover(&host, &config(0, 0), 1).await.expect("sound");
     let epoch = recovered.incarnation as i32;
-    let shard = Shard::open(host.clone(), config(0, recovered.incarnation))
+    let shard = Shard::open(host.clone(), config(0, recovered.incarnation), Device::default())
         .await
         .expect("opens");
     let commits = shard.clone();
@@ -112,7 +113,7 @@ async fn append(
     let permit = shard.admit(bytes.len()).await;
     let batches = kafka_batch::split(bytes.clone()).expect("built");
     let appended = shard
-        .append(key(partition), LeaderEpoch(epoch), batches, permit)
+        .append(Sender::default(), key(partition), LeaderEpoch(epoch), batches, permit)
         .expect("taken");
     shard
         .partition(&key(partition))

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_lite::future::poll_once;
 use millrace_engine::{
     AppendError, LeaderEpoch, Offset, PartitionKey,
+    device::Device,
     disk::sim::{Fault, SimHost, SimRng},
     format::batch::{Batch, BatchHeader},
     host::Host,
@@ -43,7 +44,9 @@ fn run(recent_bytes: usize, test: impl AsyncFnOnce(&SimHost, &Shard<SimHost>)) {
         ..config(0, 1)
     };
     let tested = async {
-        let shard = Shard::open(host.clone(), config).await.expect("opens");
+        let shard = Shard::open(host.clone(), config, Device::default())
+            .await
+            .expect("opens");
         let commits = shard.clone();
         host.spawn(async move { commits.run_commits().await });
         // The journal's other files are made meanwhile.
@@ -76,7 +79,7 @@ async fn produce(
         user,
         ..Sender::default()
     };
-    shard.append_for(sender, key, LeaderEpoch(1), kafka_batch::split(bytes)?, permit)
+    shard.append(sender, key, LeaderEpoch(1), kafka_batch::split(bytes)?, permit)
 }
 
 async fn send(shard: &Shard<SimHost>, key: PartitionKey, user: Option<&str>, bytes: Bytes) -> Appended {

@@ -5,13 +5,14 @@ use std::time::Duration;
 use crate::common::{LOG, config, key, open_shards};
 use millrace_engine::{
     AppendError, LeaderEpoch,
+    device::Device,
     disk::sim::SimHost,
     host::Host,
     kafka_batch::{self, NewRecord},
     log::LogState,
     pool::Pool,
     recovery,
-    shard::{Appended, Shard, ShardConfig},
+    shard::{Appended, Sender, Shard, ShardConfig},
 };
 
 const PARTITIONS: u32 = 3;
@@ -25,7 +26,13 @@ async fn send(shard: &Shard<SimHost>, partition: u32, producer: i64, sequence: i
     };
     let bytes = kafka_batch::build(&[record], (producer, 0, sequence));
     let permit = shard.admit(bytes.len()).await;
-    let appended = shard.append(key(partition), LeaderEpoch(1), kafka_batch::split(bytes)?, permit)?;
+    let appended = shard.append(
+        Sender::default(),
+        key(partition),
+        LeaderEpoch(1),
+        kafka_batch::split(bytes)?,
+        permit,
+    )?;
     let there = shard.partition(&key(partition)).expect("added");
     there.wait_high_watermark(appended.end_offset).await?;
     Ok(appended)
@@ -86,7 +93,7 @@ fn a_shard_remembers_the_producers_that_other_shards_have_no_use_for() {
             producers_max: 10,
             ..config(0, 1)
         };
-        let shard = Shard::open(h.clone(), config).await.expect("opens");
+        let shard = Shard::open(h.clone(), config, Device::default()).await.expect("opens");
         let (producers, s) = (Pool::new(4), shard.clone());
         shard.share_producer_limits(&producers, &Pool::new(4));
         h.spawn(async move { s.run_commits().await });
@@ -111,7 +118,7 @@ fn a_shard_forgets_idle_producers() {
             producers_max: PRODUCERS_MAX,
             ..config(0, 1)
         };
-        let shard = Shard::open(h.clone(), config).await.expect("opens");
+        let shard = Shard::open(h.clone(), config, Device::default()).await.expect("opens");
         let s = shard.clone();
         h.spawn(async move { s.run_commits().await });
         for p in 0..=PARTITIONS {
@@ -170,7 +177,7 @@ fn a_retry_is_known_after_a_stop_that_is_longer_than_the_expiration() {
                 producer_expiration_ms: 86_400_000,
                 ..config(0, recovered.incarnation)
             };
-            let shard = Shard::open(h.clone(), config).await.expect("opens");
+            let shard = Shard::open(h.clone(), config, Device::default()).await.expect("opens");
             let commits = shard.clone();
             h.spawn(async move { commits.run_commits().await });
             let log = recovered.partitions.into_iter().next();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_lite::future;
 use millrace_engine::{
     Offset,
+    device::Device,
     disk::sim::{Fault, SimHost, SimPool},
     host::Host,
     log::{LogConfig, LogState},
@@ -35,7 +36,9 @@ async fn open_with(host: &SimHost, recent_bytes: u64, journal_slot_bytes: u64) -
         recent_bytes: recent_bytes as usize,
         ..config(0, recovered.incarnation)
     };
-    let shard = Shard::open(host.clone(), config).await.expect("opens");
+    let shard = Shard::open(host.clone(), config, Device::default())
+        .await
+        .expect("opens");
     let committer = shard.clone();
     host.spawn(async move { committer.run_commits().await });
     shard.add_partition(LogState::new(key(QUIET)), LARGE);

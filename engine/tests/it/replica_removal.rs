@@ -20,7 +20,7 @@ use millrace_engine::{
     kafka_batch,
     log::LogState,
     recovery::{self, Recovered},
-    shard::Shard,
+    shard::{Sender, Shard},
 };
 
 const PARTITIONS: u32 = 4;
@@ -68,7 +68,9 @@ async fn append(
     let replica = only_the_last(model, p);
     let permit = shard.admit(bytes.len()).await;
     let batches = kafka_batch::split(bytes.clone()).expect("built above");
-    let appended = shard.append(key(p), LeaderEpoch(1), batches, permit).ok()?;
+    let appended = shard
+        .append(Sender::default(), key(p), LeaderEpoch(1), batches, permit)
+        .ok()?;
     replica.borrow_mut().sent.push((appended.base_offset, bytes));
     let partition = shard.partition(&key(p)).expect("just appended to");
     Some(async move {

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 use crate::common::{LOG, append, config, key};
 use millrace_engine::{
     Offset, StorageError,
+    device::Device,
     disk::sim::{SimHost, SimRng},
     format::batch::Batch,
     host::Host,
@@ -22,7 +23,7 @@ fn folder() -> SimHost {
     let h = host.clone();
     host.run(async move {
         let recovered = recovery::recover(&h, &config(0, 0), 1).await.expect("sound");
-        let shard = Shard::open(h.clone(), config(0, recovered.incarnation))
+        let shard = Shard::open(h.clone(), config(0, recovered.incarnation), Device::default())
             .await
             .expect("opens");
         let commits = shard.clone();
@@ -267,7 +268,7 @@ fn damage_met_by_a_read_takes_the_partition_offline_for_appends_only() {
         let recovered = recovery::recover(&d, &config(0, 0), 1)
             .await
             .expect("segments are not read");
-        let shard = Shard::open(d.clone(), config(0, recovered.incarnation))
+        let shard = Shard::open(d.clone(), config(0, recovered.incarnation), Device::default())
             .await
             .expect("opens");
         let commits = shard.clone();

@@ -12,12 +12,13 @@ use std::{
 use crate::common::LOG;
 use millrace_engine::{
     AppendError, LeaderEpoch, Offset, PartitionKey, ReadError, ShardId, StorageError,
+    device::Device,
     disk::linux::LinuxHost,
     host::{Host, HostFile, OpenMode},
     kafka_batch::{self, NewRecord},
     log::LogState,
     segment::partition_dir,
-    shard::{Shard, ShardConfig},
+    shard::{Sender, Shard, ShardConfig},
 };
 use uuid::Uuid;
 
@@ -67,7 +68,9 @@ async fn open(host: &LinuxHost, dir: &Path, shard: u32) -> Engine {
         sync_all_min: 3,
         ..crate::common::config(shard, 1)
     };
-    let engine = Shard::open(host.clone(), config).await.expect("opens");
+    let engine = Shard::open(host.clone(), config, Device::default())
+        .await
+        .expect("opens");
     let commits = engine.clone();
     host.spawn(async move { commits.run_commits().await });
     engine
@@ -85,7 +88,7 @@ async fn append(engine: &Engine, key: PartitionKey, n: i64) -> Option<Offset> {
     let permit = engine.admit(bytes.len()).await;
     let partition = engine.partition(&key)?;
     let batches = kafka_batch::split(bytes).expect("built");
-    let appended = match engine.append(key, LeaderEpoch(1), batches, permit) {
+    let appended = match engine.append(Sender::default(), key, LeaderEpoch(1), batches, permit) {
         Ok(appended) => appended,
         Err(AppendError::UnknownPartition(_))
         | Err(AppendError::Storage(StorageError::InTransfer | StorageError::Removed)) => return None,

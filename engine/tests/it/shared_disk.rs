@@ -11,7 +11,7 @@ use millrace_engine::{
     host::Host,
     kafka_batch,
     log::{LogConfig, LogState},
-    shard::{Partition, Shard, ShardConfig},
+    shard::{Partition, Sender, Shard, ShardConfig},
     sync::concurrently,
 };
 
@@ -69,7 +69,7 @@ impl Node {
                 sync_all_min: 32,
                 ..config(number, 1)
             };
-            let shard = Shard::open_on(host.for_shard(), config, device.clone().unwrap_or_default()).await;
+            let shard = Shard::open(host.for_shard(), config, device.clone().unwrap_or_default()).await;
             let shard = shard.expect("opens");
             let (commits, frozen) = (shard.clone(), Rc::clone(&frozen));
             host.spawn(async move {
@@ -114,7 +114,9 @@ impl Node {
         let (shard, key) = (self.shard(partition), key(partition));
         let permit = shard.admit(batch.len()).await;
         let batches = kafka_batch::split(batch.clone()).expect("built");
-        let appended = shard.append(key, LeaderEpoch(1), batches, permit).expect("appended");
+        let appended = shard
+            .append(Sender::default(), key, LeaderEpoch(1), batches, permit)
+            .expect("appended");
         (shard.partition(&key).expect("added"), appended.end_offset)
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_lite::future;
 use millrace_engine::{
     LeaderEpoch, Offset, ReadError, StorageError,
-    device::Runs,
+    device::{Device, Runs},
     disk::sim::{Fault, SimHost, SimRng},
     format::batch::{Batch, BatchHeader},
     host::Host,
@@ -291,7 +291,9 @@ fn batches_that_were_truncated_before_the_checkpoint_bring_no_segments_back() {
                 recent_bytes: 1 << 20,
                 ..config(0, recovered.incarnation)
             };
-            let shard = Shard::open(host.clone(), config).await.expect("opened");
+            let shard = Shard::open(host.clone(), config, Device::default())
+                .await
+                .expect("opened");
             let s = shard.clone();
             host.spawn(async move { s.run_commits().await });
             shard.add_partition(LogState::new(key(0)), LOG);

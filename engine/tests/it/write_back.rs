@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use millrace_engine::{
+    device::Device,
     disk::sim::SimHost,
     host::Host,
     log::{LogConfig, LogState},
@@ -26,7 +27,9 @@ fn in_a_pass(test: impl AsyncFnOnce(&SimHost, &Shard<SimHost>)) {
         ..config(0, 1)
     };
     let tested = async {
-        let shard = Shard::open(host.clone(), config).await.expect("opens");
+        let shard = Shard::open(host.clone(), config, Device::default())
+            .await
+            .expect("opens");
         let commits = shard.clone();
         host.spawn(async move { commits.run_commits().await });
         shard.add_partition(LogState::new(key(0)), LogConfig::default());

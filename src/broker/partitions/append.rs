@@ -346,7 +346,7 @@ impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C,
                         user: client.user(),
                         is_acked_alone: client.has_acks_one() && !precedes_handover,
                     };
-                    Ok(engine.append_for(sender, key, epoch, batches, permit)?)
+                    Ok(engine.append(sender, key, epoch, batches, permit)?)
                 }
             },
         )?;

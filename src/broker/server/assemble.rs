@@ -356,7 +356,7 @@ impl<P: NodePlatform> NewShard<P> {
         start: u64,
     ) -> Result<Rc<Service<P>>, StorageError> {
         let (setup, shard) = (self.setup, self.number);
-        let engine = Shard::open_on(host.clone(), setup.storage(shard, start), setup.device.clone()).await?;
+        let engine = Shard::open(host.clone(), setup.storage(shard, start), setup.device.clone()).await?;
         let context = Context::new(shard, Arc::clone(&setup.shared), engine, host.clone(), start);
         let replication = Replication::new(context);
         replication.set_logs_trusted(!setup.was_unclean);

@@ -42,6 +42,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{
     BatchError, LeaderEpoch, Offset, PartitionKey, ShardId,
+    device::Share,
     disk::sim::SimHost,
     format::{
         batch::{Batch, BatchHeader, HEADER_LEN},
@@ -392,6 +393,7 @@ fn journal(data: &[u8]) {
     let config = shard_config();
     host.run(checkpoint::store(
         &host,
+        Share::Whole,
         &config.checkpoint_dir(),
         checkpoint::Name::Base { incarnation: 1 },
         Position::START,
@@ -713,8 +715,9 @@ fn batch_header_seeds() -> Vec<Vec<u8>> {
 fn journal_seeds() -> Vec<Vec<u8>> {
     // What a shard itself wrote.
     use millrace_engine::{
+        device::Device,
         log::{LogConfig, LogState},
-        shard::Shard,
+        shard::{Sender, Shard},
     };
     let host = SimHost::new();
     let config = shard_config();
@@ -724,7 +727,7 @@ fn journal_seeds() -> Vec<Vec<u8>> {
             incarnation: recovered.incarnation,
             ..config.clone()
         };
-        let shard = Shard::open(host.clone(), opened).await?;
+        let shard = Shard::open(host.clone(), opened, Device::default()).await?;
         let s = shard.clone();
         host.spawn(async move { s.run_commits().await });
         shard.add_partition(LogState::new(KEY), LogConfig::default());
@@ -733,7 +736,13 @@ fn journal_seeds() -> Vec<Vec<u8>> {
             let (info, _) = kafka_batch::parse(&batch.payload).expect("sound");
             let permit = shard.admit(batch.payload.len()).await;
             let appended = shard
-                .append(KEY, LeaderEpoch(0), vec![(info, batch.payload)], permit)
+                .append(
+                    Sender::default(),
+                    KEY,
+                    LeaderEpoch(0),
+                    vec![(info, batch.payload)],
+                    permit,
+                )
                 .expect("appended");
             let partition = shard.partition(&KEY).expect("added");
             partition.wait_high_watermark(appended.end_offset).await?;
@@ -761,7 +770,14 @@ fn high_watermark_seeds() -> Vec<Vec<u8>> {
     let host = SimHost::new();
     let dir = Path::new("/data/agreed");
     host.run(async {
-        high_watermark_checkpoint::store(&host, dir, ShardId::FIRST, &[(KEY, note)].into_iter().collect()).await
+        high_watermark_checkpoint::store(
+            &host,
+            Share::Whole,
+            dir,
+            ShardId::FIRST,
+            &[(KEY, note)].into_iter().collect(),
+        )
+        .await
     })
     .expect("nothing cuts the run")
     .expect("a simulated disk without faults");
@@ -775,9 +791,17 @@ fn checkpoint_seeds() -> Vec<Vec<u8>> {
     let one = Arc::new(checkpoint::Captured::of(&state));
     let name = checkpoint::Name::Base { incarnation: 1 };
     let dir = config.checkpoint_dir();
-    host.run(checkpoint::store(&host, &dir, name, Position::START, 1, vec![one]))
-        .expect("nothing cuts the run")
-        .expect("a simulated disk without faults");
+    host.run(checkpoint::store(
+        &host,
+        Share::Whole,
+        &dir,
+        name,
+        Position::START,
+        1,
+        vec![one],
+    ))
+    .expect("nothing cuts the run")
+    .expect("a simulated disk without faults");
     let files = [
         host.contents(&config.checkpoint_dir().join("0000000001-base.checkpoint")),
         include_bytes!("../../../engine/tests/golden/checkpoint-2").to_vec(),
@@ -791,7 +815,7 @@ fn index_seeds() -> Vec<Vec<u8>> {
     let mut index = SegmentIndex::new(BLOCK);
     index.note(&stored_batch(Offset(0)).header);
     let path = Path::new("/data/index");
-    host.run(index.store(&host, path, KEY, Offset(0)))
+    host.run(index.store(&host, Share::Whole, path, KEY, Offset(0)))
         .expect("nothing cuts the run")
         .expect("a simulated disk without faults");
     archive_and_file(host.contents(path))

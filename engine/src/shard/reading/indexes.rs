@@ -206,7 +206,7 @@ impl<H: Host> Shard<H> {
         let path = index_path(self.0.files.logs(), &partition.key, base);
         let truncations = partition.truncations();
         let stored = index
-            .store_within(&self.0.host, self.0.pace.share(), &path, partition.key, base)
+            .store(&self.0.host, self.0.pace.share(), &path, partition.key, base)
             .await;
         // One that a reader made before may lack the last batches.
         self.0.index_cache.forget(partition.key, base);

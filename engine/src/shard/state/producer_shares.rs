@@ -248,7 +248,7 @@ impl<H: Host> Shard<H> {
         // However long the broker was down, a producer may have waited for it with a retry.
         let is_young = self.0.host.uptime() - shares.opened < Duration::from_millis(retried_ms.unsigned_abs());
         let known = producers.len();
-        producers.expire_by_user(|user| {
+        producers.expire(|user| {
             let before_ms = match shares.is_too_large(Owner::of(user, partition)) {
                 true => now_ms - retried_ms,
                 false if is_young => i64::MIN,

@@ -104,7 +104,7 @@ impl<H: Host> RewriteJob<'_, H> {
         self.checked(
             output
                 .index
-                .store_within(host, disk.for_upkeep(), &index, key, name.base)
+                .store(host, disk.for_upkeep(), &index, key, name.base)
                 .await,
         )?;
         let renamed = host.replace(&new.path, &self.path(name, Part::Segment)).await;

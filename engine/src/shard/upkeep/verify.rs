@@ -135,7 +135,7 @@ impl<H: Host> Shard<H> {
             }
             inner.reaper.remove_file(&path);
             let stored = index
-                .store_within(&inner.host, share, &path, partition.key, walk.name.base)
+                .store(&inner.host, share, &path, partition.key, walk.name.base)
                 .await;
             let stored = walk.check().and(stored);
             stored.inspect_err(|_| inner.reaper.remove_file(&path))?;

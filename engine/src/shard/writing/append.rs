@@ -57,25 +57,11 @@ pub(super) enum Source<'a> {
 impl<H: Host> Shard<H> {
     /// Appends checked Kafka batches to a partition: all or none, at once, in the order of the
     /// calls. They are durable when [`Partition::wait_high_watermark`] of the returned end says so.
+    /// The caller must have verified with the coordinator that a transactional batch belongs to an ongoing transaction.
     ///
     /// # Errors
     /// [`AppendError`]; nothing is appended then.
     pub fn append(
-        &self,
-        key: PartitionKey,
-        epoch: LeaderEpoch,
-        batches: Vec<(BatchInfo, Bytes)>,
-        permit: Permit,
-    ) -> Result<Appended, AppendError> {
-        self.append_for(Sender::default(), key, epoch, batches, permit)
-    }
-
-    /// As [`append`](Self::append), for a client. The caller must have verified with the coordinator that a
-    /// transactional batch belongs to an ongoing transaction.
-    ///
-    /// # Errors
-    /// [`AppendError`]; nothing is appended then.
-    pub fn append_for(
         &self,
         sender: Sender<'_>,
         key: PartitionKey,

@@ -83,7 +83,7 @@ impl<H: Host> Shard<H> {
     ) -> Result<(), StorageError> {
         let inner = &self.0;
         let share = inner.disk.for_upkeep();
-        high_watermark_checkpoint::store_within(&inner.host, share, dir, inner.config.shard, checkpoints).await
+        high_watermark_checkpoint::store(&inner.host, share, dir, inner.config.shard, checkpoints).await
     }
 
     /// Batches from the one that holds `offset` to the log end, durable or not, until they are

@@ -8,7 +8,7 @@ use millrace_engine::{
     disk::sim::{SimHost, SimRng},
     kafka_batch::{self, NewRecord},
     recovery::Recovered,
-    shard::Shard,
+    shard::{Sender, Shard},
 };
 
 use super::{LOG, after_cut, key, open_shards, recover};
@@ -53,7 +53,7 @@ impl Model {
     ) -> Result<impl Future<Output = ()> + 'static, AppendError> {
         let permit = shard.admit(bytes.len()).await;
         let batches = kafka_batch::split(bytes.clone()).expect("built above");
-        let appended = shard.append(key(p), LeaderEpoch(1), batches, permit)?;
+        let appended = shard.append(Sender::default(), key(p), LeaderEpoch(1), batches, permit)?;
         let sent = (appended.base_offset, bytes);
         model.borrow_mut().sent.entry(p).or_default().push(sent);
         let (model, partition) = (Rc::clone(model), shard.partition(&key(p)).expect("just appended to"));
@@ -143,7 +143,9 @@ pub(crate) async fn verify(host: SimHost, recovered: Recovered, model: &Model, s
         let bytes = kafka_batch::build(&[NewRecord::default()], (-1, -1, -1));
         let permit = shard.admit(bytes.len()).await;
         let batches = kafka_batch::split(bytes).expect("built");
-        let appended = shard.append(key(p), LeaderEpoch(2), batches, permit).expect("healthy");
+        let appended = shard
+            .append(Sender::default(), key(p), LeaderEpoch(2), batches, permit)
+            .expect("healthy");
         let partition = shard.partition(&key(p)).expect("there");
         partition
             .wait_high_watermark(appended.end_offset)

@@ -9,13 +9,14 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use bytes::Bytes;
 use millrace_engine::{
     AppendError, BatchError, LeaderEpoch, Offset, PartitionKey, ShardId, StorageError,
+    device::Device,
     disk::sim::{SimHost, SimRng},
     host::Host,
     kafka_batch::{self, BatchInfo, NewRecord},
     log::{LogConfig, LogState},
     memory_journal::MemoryJournalConfig,
     recovery::{self, Recovered},
-    shard::{RecordTimes, Shard, ShardConfig},
+    shard::{RecordTimes, Sender, Shard, ShardConfig},
 };
 use uuid::Uuid;
 
@@ -80,7 +81,7 @@ pub(crate) async fn open_shards(
 ) -> Result<Vec<Shard<SimHost>>, StorageError> {
     let mut opened = Vec::new();
     for n in 0..shards {
-        let shard = Shard::open(host.clone(), config(n, incarnation)).await?;
+        let shard = Shard::open(host.clone(), config(n, incarnation), Device::default()).await?;
         let s = shard.clone();
         host.spawn(async move { s.run_commits().await });
         opened.push(shard);
@@ -135,7 +136,7 @@ pub(crate) async fn append(shard: &Shard<SimHost>, partition: u32, value: &[u8])
     let permit = shard.admit(bytes.len()).await;
     let batches = kafka_batch::split(bytes).expect("built");
     let appended = shard
-        .append(key(partition), LeaderEpoch(1), batches, permit)
+        .append(Sender::default(), key(partition), LeaderEpoch(1), batches, permit)
         .map_err(|e: AppendError| e.to_string())?;
     let done = shard.partition(&key(partition)).expect("there");
     done.wait_high_watermark(appended.end_offset)

@@ -5,6 +5,7 @@ use millrace_engine::{
     disk::sim::SimHost,
     kafka_batch::{self, NewRecord},
     log::LogState,
+    shard::Sender,
 };
 
 use super::{Log, Writer, pass, replicas};
@@ -26,7 +27,10 @@ async fn write(log: &Log, producer: i64, sequence: i32, key: u64) {
 async fn takes(log: &Log, producer: (i64, i16, i32)) -> bool {
     let batches = kafka_batch::split(kafka_batch::build(&[NewRecord::default()], producer)).expect("built");
     let permit = log.shard.admit(0).await;
-    match log.shard.append(log.partition.key, LeaderEpoch(2), batches, permit) {
+    match log
+        .shard
+        .append(Sender::default(), log.partition.key, LeaderEpoch(2), batches, permit)
+    {
         Ok(appended) => !appended.duplicate,
         Err(AppendError::OutOfOrderSequence { .. }) => false,
         Err(other) => panic!("{other}"),
@@ -43,7 +47,7 @@ async fn copy_of_cleaned_log(host: &SimHost) -> Log {
     leader.shard.flush_all().await.expect("written");
     let mut state = leader.partition.with_state(LogState::clone);
     leader.shard.release(&state.key).await.expect("released");
-    state.producers.expire(i64::MAX);
+    state.producers.expire(|_| i64::MAX);
     let leader = Log::add(&leader.shard, state);
     assert_eq!(leader.clean(pass()).await.expect("cleans").removed_records, 2);
     write(&leader, ACTIVE, 0, 2).await;

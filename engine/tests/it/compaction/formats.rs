@@ -4,6 +4,7 @@ use std::path::Path;
 
 use millrace_engine::{
     Offset,
+    device::Share,
     disk::sim::SimHost,
     format::layout::{Features, FileHeader, FileKind},
     host::{Host, HostFile, OpenMode},
@@ -71,7 +72,7 @@ fn cleaned_segment_and_checkpoint() {
         log.shard.flush_all().await.expect("written");
         let captured = vec![log.partition.with_state(checkpoint::Captured::of).into()];
         let (name, from) = (Name::Base { incarnation: 9 }, millrace_engine::journal::Position::START);
-        checkpoint::store(host, &dir, name, from, 0, captured)
+        checkpoint::store(host, Share::Whole, &dir, name, from, 0, captured)
             .await
             .expect("stored");
     });

@@ -25,7 +25,7 @@ use millrace_engine::{
     kafka_batch::{self, BATCH_HEADER_LEN, BatchWriter, Marker, Outcome},
     log::{LogConfig, LogState},
     recovery,
-    shard::{Partition, Shard},
+    shard::{Partition, Sender, Shard},
 };
 
 use self::model::{Entry, Stored};
@@ -152,7 +152,10 @@ impl Log {
         }
         let permit = self.shard.admit(bytes.len()).await;
         let batches = kafka_batch::split(bytes).expect("built");
-        let appended = (self.shard.append(self.partition.key, self.epoch, batches, permit)).expect("appended");
+        let appended = (self
+            .shard
+            .append(Sender::default(), self.partition.key, self.epoch, batches, permit))
+        .expect("appended");
         self.partition.wait_durable(appended.end_offset).await.expect("durable");
     }
 

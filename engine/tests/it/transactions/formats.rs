@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use millrace_engine::{
+    device::{Device, Share},
     disk::sim::Fault,
     format::{
         batch::{BatchHeader, PayloadFormat},
@@ -12,6 +13,7 @@ use millrace_engine::{
     kafka_batch::Outcome::{Abort, Commit},
     recovery::checkpoint::{self, Captured, Name},
     segment::index::SegmentIndex,
+    shard::Sender,
 };
 
 use super::*;
@@ -56,7 +58,15 @@ fn checkpoint_2() {
     let (dir, name) = (Path::new("/data/checkpoint"), Name::Base { incarnation: 6 });
     let captured = [&LogState::new(key(1)), &state].map(|log| Arc::new(Captured::of(log)));
     let (host, path) = (SimHost::new(), dir.join(name.file()));
-    let stored = host.run(checkpoint::store(&host, dir, name, Position::START, 1, captured.into()));
+    let stored = host.run(checkpoint::store(
+        &host,
+        Share::Whole,
+        dir,
+        name,
+        Position::START,
+        1,
+        captured.into(),
+    ));
     stored.expect("ends").expect("stored");
 
     let host = on_a_new_disk(&path, &golden("checkpoint-2", &host.contents(&path)));
@@ -75,7 +85,7 @@ fn index_2() {
     sample().1.iter().for_each(|header| index.note(header));
     assert_eq!(index.aborted_from(Offset(0)).len(), 1);
     let (host, path) = (SimHost::new(), Path::new("/data/index"));
-    let stored = host.run(index.store(&host, path, key(0), Offset(0)));
+    let stored = host.run(index.store(&host, Share::Whole, path, key(0), Offset(0)));
     stored.expect("ends").expect("stored");
 
     let host = on_a_new_disk(path, &golden("index-2", &host.contents(path)));
@@ -146,10 +156,14 @@ fn a_write_to_a_segment_that_overtakes_the_journal_sets_the_bit_itself() {
     let ended = host.run(async {
         recovery::recover(&host, &config(0, 0), 1).await.expect("a new folder");
         // Nothing runs this shard's commits, so its journal gets no record.
-        let shard = Shard::open(host.clone(), config(0, 1)).await.expect("opens");
+        let shard = Shard::open(host.clone(), config(0, 1), Device::default())
+            .await
+            .expect("opens");
         shard.add_partition(LogState::new(key(0)), LOG);
         let (batches, permit) = (transactional((1, 0, 0), 20_000), shard.admit(20_000).await);
-        shard.append(key(0), EPOCH, batches, permit).expect("appended");
+        shard
+            .append(Sender::default(), key(0), EPOCH, batches, permit)
+            .expect("appended");
         host.sleep(std::time::Duration::from_secs(1)).await;
         shard.counters().direct_batches.get()
     });

@@ -10,12 +10,13 @@ use std::{collections::BTreeSet, rc::Rc};
 use bytes::Bytes;
 use millrace_engine::{
     AppendError, LeaderEpoch, Offset,
+    device::Device,
     disk::sim::SimHost,
     host::Host,
     kafka_batch::{self, BatchInfo, Marker, NewRecord, Outcome, stored},
     log::{LogConfig, LogState},
     recovery,
-    shard::{Appended, Partition, Shard, ShardConfig},
+    shard::{Appended, Partition, Sender, Shard, ShardConfig},
 };
 
 use crate::common::{LOG, config, key};
@@ -45,7 +46,7 @@ impl Log {
             incarnation: recovered.incarnation,
             ..config
         };
-        let shard = Shard::open(host.clone(), config).await.ok()?;
+        let shard = Shard::open(host.clone(), config, Device::default()).await.ok()?;
         let committing = shard.clone();
         host.spawn(async move { committing.run_commits().await });
         let mut state = (recovered.partitions.into_iter().next()).unwrap_or_else(|| LogState::new(key(0)));
@@ -60,7 +61,7 @@ impl Log {
 
     async fn append(&self, batches: Vec<(BatchInfo, Bytes)>) -> Result<Appended, AppendError> {
         let permit = self.shard.admit(batches[0].1.len()).await;
-        self.shard.append(key(0), EPOCH, batches, permit)
+        self.shard.append(Sender::default(), key(0), EPOCH, batches, permit)
     }
 
     /// Appends one small record in a transaction.

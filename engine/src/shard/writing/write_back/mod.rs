@@ -311,7 +311,7 @@ impl<H: Host> Shard<H> {
         // The names of these files are durable, so recovery may insist on them.
         let journal_files = inner.journal.files() as u32;
         let share = inner.pace.share();
-        checkpoint::store_within(&inner.host, share, &dir, name, replay_from, journal_files, partitions).await?;
+        checkpoint::store(&inner.host, share, &dir, name, replay_from, journal_files, partitions).await?;
         inner.write_back.set_replay_from(replay_from);
         Ok(())
     }
