@@ -31,6 +31,10 @@ impl<C> Backlog<C> {
         self.entries.has(*topic)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     pub(super) fn next_topic(&self) -> Option<Uuid> {
         self.entries.next_flow()
     }

@@ -10,6 +10,19 @@
 //! [`format`](mod@format) describes a group on disk, [`replay`] reads groups back after a crash, and
 //! [`pending_extents`] looks whether the segments have what the journal only has headers of.
 //! `erasure` overwrites the records that no replay needs.
+//!
+//! # Invariants
+//!
+//! - Groups never overlap, and are finished in the order of their positions.
+//! - A group counts as flushed only when all groups before it are. It never states that it is flushed itself.
+//! - A file is flushed to its end before the next one is written, and the first group there states that end.
+//! - A group takes the bytes that replay computes from its header.
+//! - A record is written only after the features that it needs.
+//! - No file is freed while it has an unfinished group, or one that a replay needs ([`ring`]).
+//! - `queue_bytes` counts exactly the entries that wait.
+//! - No entry passes its topic's [`backlog`].
+//!
+//! Damage that replay finds is an error, and fails no assertion.
 
 mod backlog;
 mod erasure;
@@ -559,6 +572,10 @@ impl<H: Host, C> Journal<H, C> {
 
     /// Frees the files before that of `replay_from`.
     pub fn release(&self, replay_from: Position) {
+        assert!(
+            replay_from <= self.group_after(self.written.get()),
+            "a replay from {replay_from:?} would skip unfinished groups"
+        );
         self.ring.borrow_mut().release(replay_from);
         self.ring_changed.wake_all();
         self.queued.wake_all();

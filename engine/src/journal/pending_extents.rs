@@ -95,6 +95,10 @@ pub(crate) async fn resolve<H: Host>(
             (None, _) => true,
         }
     });
+    debug_assert!(
+        records.iter().all(|r| r.header.kind != RecordKind::PendingExtent),
+        "a batch would be replayed that its segment may lack"
+    );
     Ok(Resolved {
         records,
         found_in,

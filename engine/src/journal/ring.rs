@@ -1,8 +1,11 @@
 //! The ring of journal files: where the next group is written, and which files are free. Does no
 //! I/O.
 //!
-//! Invariants: a file (slot) is free, live, or lent to be erased; `live` is ordered by sequence number and its
-//! last file is the one being written; the head only moves forward.
+//! # Invariants
+//!
+//! - A file (slot) is either free, live, or lent to be erased.
+//! - The live files are those from the tail to the head, in that order. So a replay needs no other.
+//! - The tail never passes the head, and the head stays within its file.
 
 use std::collections::VecDeque;
 
@@ -47,6 +50,7 @@ pub struct Ring {
     slot_bytes: u64,
     free: VecDeque<u32>,
     live: VecDeque<Live>,
+    lent: Vec<u32>,
     head: Position,
     /// Where replay would begin: nothing before it is needed.
     tail: Position,
@@ -64,6 +68,7 @@ impl Ring {
             slot_bytes,
             free: VecDeque::new(),
             live: VecDeque::new(),
+            lent: Vec::new(),
             head: Position::START,
             tail: Position::START,
             slots: 0,
@@ -71,10 +76,32 @@ impl Ring {
         }
     }
 
+    fn assert_invariants(&self) {
+        let live_seqs = self.live.front().zip(self.live.back());
+        let live_seqs = live_seqs.map_or((0, 0), |(first, last)| (first.seq, last.seq));
+        assert!(
+            live_seqs == (self.tail.seq, self.head.seq)
+                && self.tail <= self.head
+                && self.head.offset <= self.slot_bytes,
+            "the live files are not those from the tail to the head: {self:?}"
+        );
+        let files = (self.free.iter().chain(&self.lent)).chain(self.live.iter().map(|file| &file.slot));
+        assert_eq!(
+            (self.free.len() + self.lent.len() + self.live.len()) as u64,
+            self.slots,
+            "files are lost or doubled: {self:?}"
+        );
+        debug_assert!(
+            (files.clone().enumerate()).all(|(index, slot)| files.clone().take(index).all(|other| other != slot)),
+            "a file is in two places: {self:?}"
+        );
+    }
+
     /// Adds a prewritten file.
     pub(crate) fn add_slot(&mut self, slot: u32) {
         self.free.push_back(slot);
         self.slots += 1;
+        self.assert_invariants();
     }
 
     /// Keeps so many files free of appends, at least one, but always leaves them one beside the one
@@ -117,12 +144,17 @@ impl Ring {
     /// Takes the oldest free file that `is_wanted` out of the ring, unless the ring has none to spare.
     pub(super) fn lend(&mut self, is_wanted: impl Fn(u32) -> bool) -> Option<u32> {
         let index = self.free.iter().position(|slot| is_wanted(*slot))?;
-        self.has_spare_file().then(|| self.free.remove(index))?
+        let slot = self.has_spare_file().then(|| self.free.remove(index))??;
+        self.lent.push(slot);
+        self.assert_invariants();
+        Some(slot)
     }
 
     /// Takes a [lent](Self::lend) file back. It is the next to be written.
     pub(super) fn take_back(&mut self, slot: u32) {
+        self.lent.retain(|lent| *lent != slot);
         self.free.push_front(slot);
+        self.assert_invariants();
     }
 
     /// Has the next group begin another file, if one is spare.
@@ -149,6 +181,7 @@ impl Ring {
             end: u64::MAX,
         });
         self.tail = self.tail.max(Position { seq: 1, offset: BLOCK });
+        self.assert_invariants();
     }
 
     /// Allocates `len` bytes. `None` while no file is free: until [`release`](Self::release) or
@@ -172,6 +205,10 @@ impl Ring {
         let slot = self.live.back().expect("a slot was just ensured").slot;
         let position = self.head;
         self.head.offset += len;
+        assert!(
+            self.head.offset <= self.slot_bytes,
+            "a group passes the end of its file: {self:?}"
+        );
         Some(Placement { slot, position })
     }
 
@@ -192,11 +229,11 @@ impl Ring {
 
     /// Frees the files before that of `tail`.
     pub fn release(&mut self, tail: Position) {
-        assert!(tail <= self.head, "replay never begins behind the journal's head");
         self.tail = self.tail.max(tail);
         while let Some(file) = self.live.pop_front_if(|file| file.seq < tail.seq) {
             self.free.push_back(file.slot);
         }
+        self.assert_invariants();
     }
 
     /// Bytes of files that are not free.

@@ -15,7 +15,10 @@ use super::{
 };
 use crate::{
     error::StorageError,
-    format::batch::RecordKind,
+    format::{
+        batch::{BatchHeader, RecordKind},
+        layout::Features,
+    },
     host::{Host, HostFile},
     stream,
 };
@@ -69,6 +72,12 @@ impl<H: Host, C> Journal<H, C> {
             entries.push(entry);
         }
         self.queue_bytes.set(self.queue_bytes.get() - body);
+        assert_eq!(
+            self.queue_bytes.get() == 0,
+            queues.iter().all(VecDeque::is_empty) && self.backlog.borrow().is_empty(),
+            "the journal counts {} bytes of waiting entries",
+            self.queue_bytes.get()
+        );
         if queues[Priority::Append as usize].len() < self.gathered.get().0 {
             // The group has taken some of the gathered entries, and the rest follow at once.
             self.gathered.take();
@@ -171,10 +180,7 @@ impl<H: Host, C> Journal<H, C> {
             crc32c::crc32c(&buf[format::HEADER_LEN..at]),
             "a header states another checksum than its payload has"
         );
-        assert!(
-            self.flushed.get() <= position,
-            "a group never states that it is flushed itself"
-        );
+        self.assert_writable(group, before, position, at - format::HEADER_LEN);
         GroupHeader {
             file: id.get(),
             incarnation: self.config.incarnation,
@@ -217,6 +223,33 @@ impl<H: Host, C> Journal<H, C> {
         Ok(written)
     }
 
+    /// Checks what replay relies on, for a group at `position`. The group before it ends at `before`.
+    fn assert_writable(&self, group: &Group<C>, before: Position, position: Position, body_len: usize) {
+        let flushed = self.flushed.get();
+        assert!(
+            flushed <= before,
+            "the group at {position:?} states that {flushed:?} is flushed"
+        );
+        assert!(
+            before.seq == position.seq || flushed == before,
+            "a file begins while the last one is flushed up to {flushed:?}, and ends at {before:?}"
+        );
+        assert_eq!(
+            GroupHeader::group_len(body_len as u64),
+            group.bytes,
+            "replay would miss the group after {position:?}"
+        );
+        let is_covered = |header: &BatchHeader| {
+            let stored = self.stored.get();
+            (!header.is_transactional() || stored.contains(Features::TRANSACTIONS))
+                && (!header.is_thinned() || stored.contains(Features::COMPACTION))
+        };
+        debug_assert!(
+            group.entries.iter().all(|entry| is_covered(&entry.batch.header)),
+            "the group at {position:?} needs a feature that is not stored"
+        );
+    }
+
     /// Notes that the oldest group in flight is written.
     pub fn finish(&self, written: Written) {
         assert!(
@@ -225,6 +258,11 @@ impl<H: Host, C> Journal<H, C> {
         );
         self.written.set(written.end);
         if written.flushed {
+            assert!(
+                (self.unflushed_end.get()..=written.end).contains(&self.flushed.get()),
+                "{written:?} is flushed, but earlier groups only up to {:?}",
+                self.flushed.get()
+            );
             self.flushed.set(written.end);
         } else {
             self.unflushed_slot.set(Some(written.slot));
