@@ -104,13 +104,17 @@ impl StoredTransactions {
         self.open.len() + self.closed.len() + self.aborts.len()
     }
 
-    /// Whether all offsets are in order, and within a log that ends at `log_end`.
+    /// Whether it keeps the invariants of [`Transactions`], within a log that ends at `log_end`.
     pub(crate) fn fits(&self, log_end: Offset) -> bool {
         let closed = self.closed.iter().filter_map(|c| c.transaction.as_ref());
         let markers = self.closed.iter().map(|c| c.marker);
         let aborts = self.aborts.iter().flat_map(|a| [a.first_marker, a.last_marker]);
         let firsts = self.open.iter().chain(closed).map(|t| t.first_offset);
-        markers.clone().is_sorted()
+        let is_ended_by = |c: &Closed, t: OpenTransaction| t.producer_id == c.producer_id && t.first_offset < c.marker;
+        self.open.is_sorted_by(|a, b| a.producer_id < b.producer_id)
+            && (self.closed.iter()).all(|c| c.transaction.is_none_or(|t| is_ended_by(c, t)))
+            && BTreeSet::from_iter(firsts.clone()).len() == firsts.clone().count()
+            && markers.clone().is_sorted()
             && aborts.clone().is_sorted()
             && (firsts.chain(markers).chain(aborts)).all(|offset| (Offset(0)..log_end).contains(&offset))
     }

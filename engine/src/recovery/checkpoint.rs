@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// Offsets and lengths beyond these are damage: additions to them must not overflow.
-const OFFSET_MAX: Offset = Offset(i64::MAX / 2);
+pub(crate) const OFFSET_MAX: Offset = Offset(i64::MAX / 2);
 const SEGMENT_END_MAX: u64 = 1 << 48;
 /// Up to so many partitions, producers and segments are serialized on the shard's thread, which
 /// takes some hundred microseconds; more on a helper thread.
@@ -284,6 +284,18 @@ impl Checkpoint {
         }
     }
 
+    /// Fails if a partition breaks the invariants of a log. `path` is the checkpoint's file.
+    fn check(&self, path: &Path) -> Result<(), StorageError> {
+        match self.partitions.iter().find_map(|p| Some((p.key(), p.fault()?))) {
+            Some((key, fault)) => Err(StorageError::Corrupt {
+                path: path.to_owned(),
+                position: 0,
+                reason: format!("partition {key}: {fault}"),
+            }),
+            None => Ok(()),
+        }
+    }
+
     /// Serializes it in the oldest format that can hold it.
     fn pack(mut self) -> Packed {
         let extensions = self.partitions.iter().flat_map(|p| &p.extensions);
@@ -389,6 +401,7 @@ pub async fn store<H: Host>(
         base: name.incarnation() as i64,
     };
     let parts: usize = partitions.iter().map(|p| p.parts()).sum();
+    let checked_path = path.clone();
     let pack = move || {
         let checkpoint = Checkpoint {
             replay_seq: replay_from.seq,
@@ -396,12 +409,17 @@ pub async fn store<H: Host>(
             shards,
             partitions: partitions.iter().map(|p| PartitionCheckpoint::from(&**p)).collect(),
         };
-        checkpoint.pack()
+        match name {
+            // Its logs come from journals, which may be damaged. Once it is stored, those are ignored.
+            Name::Base { .. } => checkpoint.check(&checked_path)?,
+            Name::Shard { .. } => debug_assert_eq!(checkpoint.check(&checked_path).map_err(|e| e.to_string()), Ok(())),
+        }
+        Ok::<_, StorageError>(checkpoint.pack())
     };
     let packed = if parts > PARTS_HERE {
-        host.spawn_blocking(pack).await
+        host.spawn_blocking(pack).await?
     } else {
-        pack()
+        pack()?
     };
     archive::store(host, share, &temporary, header, &packed).await?;
     host.replace(&temporary, &path)
@@ -494,11 +512,7 @@ async fn read<H: Host>(host: &H, path: &Path) -> Result<Checkpoint, StorageError
     if checkpoint.shards > SHARDS_MAX {
         return Err(corrupt(format!("{} shards", checkpoint.shards)));
     }
-    for partition in &checkpoint.partitions {
-        if let Some(fault) = partition.fault() {
-            return Err(corrupt(format!("partition {}: {fault}", partition.key())));
-        }
-    }
+    checkpoint.check(path)?;
     Ok(checkpoint)
 }
 

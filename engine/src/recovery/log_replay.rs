@@ -140,6 +140,9 @@ impl<'a> LogReplay<'a> {
             }
             return Err(gap(self.logs_dir, log, &record.header));
         }
+        if record.header.last_offset < record.header.base_offset {
+            return Err(gap(self.logs_dir, log, &record.header));
+        }
         // The same, where the batch begins at the log end: the truncation began a new segment.
         if (log.segments().last()).is_some_and(|last| record.header.segment_base < last.base) {
             return Ok(());

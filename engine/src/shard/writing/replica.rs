@@ -21,7 +21,10 @@ use crate::{
     },
     host::Host,
     log::{LogState, SegmentMeta, Truncation},
-    recovery::high_watermark_checkpoint::{self, HighWatermarkCheckpoint},
+    recovery::{
+        checkpoint::OFFSET_MAX,
+        high_watermark_checkpoint::{self, HighWatermarkCheckpoint},
+    },
     segment::{Missing, SegmentName, index_path, segment_path},
     shard::{
         Shard,
@@ -228,6 +231,12 @@ impl<H: Host> Shard<H> {
     /// Any failure of the disk.
     pub async fn restart_at(&self, partition: &Rc<Partition>, at: Offset) -> Result<(), StorageError> {
         partition.check_writable()?;
+        // A leader chooses the offset, and the next start would refuse a checkpoint with this one.
+        if !(Offset(0)..=OFFSET_MAX).contains(&at) {
+            let cause = format!("asked to continue the log at {at}, which is no offset");
+            partition.take_offline(&cause);
+            return Err(StorageError::Offline { cause });
+        }
         let _truncating = partition.begin_truncation();
         let cleaned = partition.with_state(|s| s.cleaning.generations().to_vec());
         self.append_truncation(partition, Truncation::Restart { at }).await?;
