@@ -133,6 +133,11 @@ impl Cleaning {
         self.generations.splice(from..to, [(base, swap.generation)]);
         self.last_generation = self.last_generation.max(swap.generation);
         self.note_replaced(swap.replaced_below);
+        assert!(
+            !swap.is_cleaned || swap.until <= self.replaced_below,
+            "a truncation could cut into {swap:?}"
+        );
+        debug_assert!(self.generations.is_sorted_by(|a, b| a.0 < b.0), "{self:?}");
     }
 
     /// Forgets the segments below `base`, which retention has removed.

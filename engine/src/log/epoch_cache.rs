@@ -13,7 +13,7 @@ pub struct EpochStart {
     pub start: Offset,
 }
 
-/// Leader epochs in order; epochs and offsets both grow strictly.
+/// Leader epochs in order; epochs grow strictly, and offsets never fall.
 #[derive(Archive, Serialize, Deserialize, Clone, Default, PartialEq, Eq, Debug)]
 pub struct EpochCache {
     entries: Vec<EpochStart>,

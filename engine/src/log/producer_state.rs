@@ -339,9 +339,9 @@ impl ProducerStates {
 
     fn remove(&mut self, id: ProducerId) {
         if let Some(place) = self.places.remove(&id) {
+            assert!(!place.is_held, "producer {id} is forgotten during its transaction");
             self.entries.remove(place.index);
             place.marker.and_then(|index| self.markers.remove(index));
-            self.held -= usize::from(place.is_held);
             self.leave(ProducerOwner::of(id, place.user));
         }
     }

@@ -1,14 +1,20 @@
 //! The state of one partition's log: assigns offsets and segment positions, and keeps the offsets
 //! in order. Does no I/O.
 //!
-//! Invariants:
+//! # Invariants
 //!
 //! - A record is acknowledged or visible only when it and all earlier records are as durable as the
-//!   topic requires. So log start ≤ high watermark ≤ durable end ≤ log end.
-//! - A batch gets its segment position together with its offsets, and its header stores both. So
-//!   replay is idempotent and never scans a segment.
-//! - The end of a log comes from this state, never from the length of a file. Segments are
-//!   preallocated, and their unused part reads as zeros.
+//!   topic requires. So the high watermark and the durable end lie between log start and log end, and
+//!   the high watermark passes the durable end only if a majority has the records without this replica.
+//! - Offsets are contiguous. A batch gets its segment position together with its offsets, behind all
+//!   earlier batches, and its header stores both. So replay is idempotent and never scans a segment.
+//! - A truncation leaves no segment, epoch, transaction or producer's batch beyond the new log end.
+//! - A segment is given up only if the log start has passed all of its records, or a truncation has removed them.
+//! - Only closed segments with committed records are replaced.
+//! - A checkpoint is written only if the next start would accept it.
+//!
+//! The end of a log comes from this state, never from the length of a file. Segments are
+//! preallocated, and their unused part reads as zeros.
 
 use crate::{
     format::{
@@ -348,6 +354,10 @@ impl LogState {
         } else {
             segment.end
         };
+        assert!(
+            header.segment_position >= segment.end && (!direct || header.segment_position.is_multiple_of(BLOCK)),
+            "{header:?} would overwrite a block of {segment:?}"
+        );
         self.apply(header, now_ms);
         if direct {
             self.close_block();
@@ -379,6 +389,7 @@ impl LogState {
         }
         self.log_end = header.last_offset + 1;
         self.last_append_ms = Some(now_ms);
+        self.assert_order();
     }
 
     /// Closes the last segment: the next append begins a new one.
@@ -399,6 +410,7 @@ impl LogState {
     pub fn advance_durable_end(&mut self, to: Offset) {
         // Batches may have been truncated while they were being written.
         self.durable_end = to.min(self.log_end).max(self.durable_end);
+        self.assert_order();
     }
 
     /// Sets the high watermark back to the log start: after a restart a replica learns it from the
@@ -434,6 +446,7 @@ impl LogState {
                 self.cleaning.truncate(*to);
                 self.transactions.truncate(*to, &mut self.producers);
                 self.producers.truncate(*to);
+                self.assert_truncated(&gone);
                 self.roll(now_ms);
             }
             Truncation::Restart { at } => {
@@ -450,6 +463,32 @@ impl LogState {
         }
         self.assert_order();
         gone
+    }
+
+    /// Checks that a truncation has removed all from the log end on, and that the `gone` segments had nothing else.
+    fn assert_truncated(&self, gone: &[SegmentMeta]) {
+        let key = self.key;
+        let end = self.log_end;
+        assert!(
+            self.segments.last().is_none_or(|s| s.base < end) && gone.first().is_none_or(|s| s.base >= end),
+            "{key}: a truncation to {end} keeps {:?}, and gives up {:?}",
+            self.segments.last(),
+            gone.first()
+        );
+        debug_assert!(
+            self.epochs.iter().all(|epoch| epoch.start < end),
+            "{key}: {:?} outlasts a truncation to {end}",
+            self.epochs
+        );
+        debug_assert!(
+            self.transactions.stored().is_none_or(|stored| stored.fits(end)),
+            "{key}: {:?} outlasts a truncation to {end}",
+            self.transactions
+        );
+        debug_assert!(
+            (self.producers.iter()).all(|(_, entry)| entry.window.iter().all(|batch| batch.first_offset < end)),
+            "{key}: a producer's batch outlasts a truncation to {end}"
+        );
     }
 
     /// Moves the high watermark; it never goes back.
@@ -491,11 +530,23 @@ impl LogState {
         }
         // A segment ends where the next begins; the last one stays for appends.
         let kept_from = self.segments.partition_point(|s| s.base <= self.log_start);
-        self.segments.drain(..kept_from.saturating_sub(1)).collect()
+        let gone = Vec::from_iter(self.segments.drain(..kept_from.saturating_sub(1)));
+        assert!(
+            gone.is_empty() || self.segments.first().is_some_and(|s| s.base <= self.log_start),
+            "{}: {gone:?} have records from the log start {} on",
+            self.key,
+            self.log_start
+        );
+        gone
     }
 
     /// Puts a cleaned or repaired segment in the place of those that it was made from.
     pub(crate) fn swap(&mut self, swap: &Swap) {
+        assert!(
+            swap.until <= self.stored_high_watermark(),
+            "{}: {swap:?} replaces records that may still be truncated",
+            self.key
+        );
         self.cleaning.swap(&mut self.segments, swap);
         // A pass begins at the log start, and leaves nothing of an aborted transaction but its marker.
         if swap.is_cleaned {

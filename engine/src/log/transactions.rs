@@ -5,8 +5,14 @@
 //! can still reopen it. Once the high watermark has passed the marker it is *settled* and forgotten.
 //! Replay never settles anything, because it does not know the high watermark.
 //!
-//! Invariant: the state that a marker replaced is kept, also in checkpoints, until the high
-//! watermark has passed the marker. So a truncation can reopen the transaction.
+//! # Invariants
+//!
+//! - The state that a marker replaced is kept, also in checkpoints, until the high watermark has passed the marker. So
+//!   a truncation can reopen the transaction.
+//! - `undecided` has exactly the first offsets of the open and closed transactions, and the last stable offset waits
+//!   for the lowest.
+//! - `closed` and `aborts` are in the order of their markers.
+//! - Only the producers of open transactions are [held](ProducerStates::held).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,6 +31,8 @@ pub const OPEN_TRANSACTIONS_MAX: usize = 10_000;
 /// A segment is closed once it has this many aborted transactions. Its index lists them, at 24 bytes
 /// each, and so grows by 192 KiB at most.
 pub const ABORTS_PER_SEGMENT: u32 = 8_192;
+/// Debug builds check the transactions as a whole up to this number, so that an append beside many keeps its cost.
+const CHECKED_MAX: usize = 64;
 
 /// A transaction with batches in the log and no marker yet.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,10 +129,6 @@ impl StoredTransactions {
 }
 
 /// The transactions of one partition.
-///
-/// Invariants: `undecided` has the first offset of every transaction in `open` and `closed`; `closed`
-/// and `aborts` are in the order of their markers; the producers of `open` are
-/// [held](ProducerStates::held).
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Transactions {
     /// The log has, or had, a transactional batch or a marker.
@@ -137,6 +141,27 @@ pub struct Transactions {
 }
 
 impl Transactions {
+    fn assert_invariants(&self, producers: &ProducerStates) {
+        assert!(
+            producers.held() <= self.open.len(),
+            "{} producers are held for {} open transactions",
+            producers.held(),
+            self.open.len()
+        );
+        debug_assert!(self.is_indexed(), "transactions are out of order: {self:?}");
+    }
+
+    /// Whether `undecided`, `closed` and `aborts` keep their invariants, or are too long to check.
+    fn is_indexed(&self) -> bool {
+        let closed = self.closed.iter().filter_map(|c| c.transaction.as_ref());
+        let mut all = self.open.values().chain(closed);
+        self.open.len() + self.closed.len() + self.aborts.len() > CHECKED_MAX
+            || all.clone().count() == self.undecided.len()
+                && all.all(|t| self.undecided.contains(&t.first_offset))
+                && self.closed.iter().is_sorted_by_key(|c| c.marker)
+                && self.aborts.iter().is_sorted_by_key(|a| a.first_marker)
+    }
+
     /// A producer's open transaction.
     #[must_use]
     pub fn open_of(&self, producer_id: ProducerId) -> Option<OpenTransaction> {
@@ -217,7 +242,7 @@ impl Transactions {
             if let Some(aborted) = Aborted::by(header) {
                 self.note_abort(aborted, header.segment_base);
             }
-            return;
+            return self.assert_invariants(producers);
         }
         producers.note(header, now_ms);
         if !self.open.contains_key(&producer_id) {
@@ -228,6 +253,7 @@ impl Transactions {
                 first_timestamp: now_ms,
             };
             self.set_open(transaction, producers);
+            self.assert_invariants(producers);
         }
     }
 
@@ -250,7 +276,10 @@ impl Transactions {
             if let Some(transaction) = closed.transaction {
                 self.undecided.remove(&transaction.first_offset);
             }
-            self.settled_end = self.settled_end.max(closed.marker + 1);
+            let end = closed.marker + 1;
+            assert!(end <= high_watermark, "a truncation could still reopen {closed:?}");
+            self.settled_end = self.settled_end.max(end);
+            debug_assert!(self.is_indexed(), "transactions are out of order: {self:?}");
         }
     }
 
@@ -272,6 +301,7 @@ impl Transactions {
         if let Some(last) = self.aborts.back_mut() {
             last.last_marker = last.last_marker.min(log_end - 1);
         }
+        self.assert_invariants(producers);
     }
 
     /// The state for a checkpoint; `None` if the log never had a transaction.
@@ -298,6 +328,7 @@ impl Transactions {
         for transaction in stored.open {
             transactions.set_open(transaction, producers);
         }
+        transactions.assert_invariants(producers);
         transactions
     }
 }
