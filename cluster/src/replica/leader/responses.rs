@@ -91,7 +91,8 @@ impl Leader {
                 if let Progress::Following { .. } = follower.progress {
                     follower.is_checked = true;
                     if let Stated::DurableEnd(end) = ends.stated() {
-                        follower.moved_to(end, log_end, now_ms);
+                        // At most what was compared: a faulty follower must not move the high watermark.
+                        follower.moved_to(end.min(ends.log_end), log_end, now_ms);
                     }
                 }
             }
