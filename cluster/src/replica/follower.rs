@@ -55,7 +55,7 @@ impl LastStatus {
     }
 
     /// Whether an order of the leader follows from the latest status.
-    fn is_answered_by(self, request: &Request) -> bool {
+    pub(super) fn is_answered_by(self, request: &Request) -> bool {
         self.last
             .is_some_and(|(epoch, round)| (epoch, round.wrapping_add(1)) == (request.epoch, request.round))
     }

@@ -20,8 +20,11 @@
 //!   epoch. Until then it may be the previous leader, and serve reads under its lease.
 //! - A follower is emptied if its log ends before tombstones or markers that compaction may have
 //!   removed (`Removals`).
-//! - What the leader knows of a follower's log lasts until the leader epoch or the follower's
-//!   process ends. So the controller starts a new epoch before a replica discards its log.
+//! - A follower counts as durable only up to where its log was compared, or was sent batches.
+//! - Until its first comparison of logs ends, a leader sends only probes.
+//!
+//! What the leader knows of a follower's log lasts until the leader epoch or the follower's
+//! process ends. So the controller starts a new epoch before a replica discards its log.
 
 mod catch_up;
 mod matching;
@@ -192,7 +195,7 @@ pub struct Leader {
     followers: BTreeMap<NodeId, Follower>,
     /// Log end offset when this leadership began. Earlier leaders wrote what is below it and may
     /// have acknowledged it, so a follower needs all of that to join the ISR.
-    epoch_start: Offset,
+    pub(super) epoch_start: Offset,
     log_start: Offset,
     log_end: Offset,
     durable_end: Offset,

@@ -103,6 +103,14 @@ impl SequenceGapGrace {
             }
             _ => {}
         }
+        if keeps_out {
+            assert!(
+                is_known || !has_room || self.unknown.get(&producer) == Some(&base),
+                "the log would take any batch of {producer:?} in place of number {base}"
+            );
+        } else {
+            debug_assert!(is_over || !producers.misses_before(batch), "{batch:?} passes a gap");
+        }
         keeps_out
     }
 }

@@ -6,9 +6,11 @@
 //!
 //! # Invariants
 //!
+//! - A replica's role is that of the latest leader epoch, and it never follows itself.
 //! - Only the leader computes the high watermark. A follower adopts it once its log is known to be
 //!   a prefix of the leader's.
-//! - Only the current leader, in its own epoch, can change a follower's log.
+//! - Only the current leader, in its own epoch, can change a follower's log. It cuts the log only in
+//!   answer to the follower's latest status, and appends only at its end.
 //! - After an unclean stop, a replica in the ISR or ELR takes no appends and truncates no follower
 //!   until it has compared its log with another replica's (`comparison.rs`), or a leader has filled
 //!   it. So does any replica that is elected while its partition has slack.
@@ -24,7 +26,7 @@ use super::{
     follower::{self, Decision, LastStatus, Log},
     leader::Removals,
     majority::{CommitRule, Doubt},
-    message::{FollowerStatus, Request},
+    message::{FollowerStatus, Order, Request},
 };
 use crate::metadata::{Image, NodeId, PartitionImage};
 
@@ -210,6 +212,7 @@ impl Replica {
             self.trust = Trust::Complete;
             // Producers could not send their batches again during the comparison.
             self.expect_gaps_of_predecessor(image, now_ms);
+            self.assert_role();
         }
         verdict
     }
@@ -241,6 +244,26 @@ impl Replica {
     /// Takes in committed metadata. `min_insync` is how many replicas must be in sync for the high
     /// watermark to move. `rule` says whether the partition commits at a majority.
     pub fn assign(&mut self, image: &PartitionImage, min_insync: usize, rule: CommitRule, now_ms: i64) -> Assignment {
+        let assignment = self.take_role(image, min_insync, rule, now_ms);
+        self.assert_role();
+        assignment
+    }
+
+    fn assert_role(&self) {
+        let holds = match &self.role {
+            Role::None => true,
+            Role::Sole => self.is_log_trusted(),
+            Role::Elected(image, _) => image.leader == Some(self.node) && image.leader_epoch == self.epoch,
+            Role::Leads(leader) => leader.epoch() == self.epoch && (self.is_log_trusted() || leader.is_comparing()),
+            Role::Follows { leader, .. } => *leader != Some(self.node),
+        };
+        assert!(
+            holds,
+            "the role is of another epoch, or leads with a log that was not compared: {self:?}"
+        );
+    }
+
+    fn take_role(&mut self, image: &PartitionImage, min_insync: usize, rule: CommitRule, now_ms: i64) -> Assignment {
         self.trust = self.trust.under(self.node, image);
         self.rule = rule;
         self.leads_on = image.leader_epoch <= self.epoch.next()
@@ -260,11 +283,6 @@ impl Replica {
             return Assignment::Follows;
         }
         if let (Role::Leads(leader), true) = (&mut self.role, same_epoch) {
-            assert_eq!(
-                leader.epoch(),
-                self.epoch,
-                "a leadership outlasts its epoch: {leader:?}"
-            );
             leader.rule = rule;
             leader.committed(image, min_insync, now_ms);
             return Assignment::Leads;
@@ -291,10 +309,6 @@ impl Replica {
         let Role::Elected(image, min_insync) = std::mem::take(&mut self.role) else {
             return false;
         };
-        assert!(
-            image.leader == Some(self.node) && image.leader_epoch == epoch,
-            "{self:?} begins to lead under {image:?}"
-        );
         self.role = if image.replicas.len() == 1 {
             Role::Sole
         } else {
@@ -307,10 +321,7 @@ impl Replica {
             leader.comparison = may_lack.then(|| Comparison::new(tip, self.doubt(), slack, now_ms));
             Role::Leads(Box::new(leader))
         };
-        assert!(
-            self.is_sole() || self.is_log_trusted() || self.is_comparing(),
-            "{self:?} leads with a log that was not compared"
-        );
+        self.assert_role();
         self.expect_gaps_of_predecessor(&image, now_ms);
         true
     }
@@ -414,7 +425,14 @@ impl Replica {
     pub fn check_end_known(&self) -> Result<(), ReplicaError> {
         match &self.role {
             Role::Leads(leader) if leader.is_comparing() || !leader.knows_the_end() => Err(ReplicaError::EndUnknown),
-            _ => Ok(()),
+            _ => {
+                assert!(
+                    self.leader()
+                        .is_none_or(|leader| leader.high_watermark() >= leader.epoch_start),
+                    "consumers may have seen more than the high watermark of {self:?}"
+                );
+                Ok(())
+            }
         }
     }
 
@@ -534,6 +552,17 @@ impl Replica {
             matches!(decision, Decision::Answer(_)) || follows == (Some(from), request.epoch),
             "{decision:?} for {request:?} of node {from:?}, which does not lead {self:?}"
         );
+        let fits_log = match decision {
+            Decision::Answer(_) | Decision::Note => true,
+            Decision::Truncate { to } => to >= log.log_start && self.last_status.is_answered_by(request),
+            Decision::Restart { .. } => self.last_status.is_answered_by(request),
+            Decision::Append => first.is_some_and(|(base, _)| base == log.log_end),
+            Decision::RestartAndAppend { .. } => log.log_start == log.log_end,
+        };
+        assert!(
+            fits_log,
+            "{decision:?} for {request:?} does not fit {log:?} of {self:?}"
+        );
         let is_prefix = matches!(
             decision,
             Decision::Note | Decision::Append | Decision::RestartAndAppend { .. }
@@ -541,6 +570,10 @@ impl Replica {
         if let Role::Follows { high_watermark, .. } = &mut self.role
             && is_prefix
         {
+            assert!(
+                matches!(request.order, Order::Append | Order::Note),
+                "the high watermark of {request:?} may not be that of this log"
+            );
             *high_watermark = request.high_watermark.max(*high_watermark);
         }
         if let Trust::Unchecked { is_in_sync } = self.trust {

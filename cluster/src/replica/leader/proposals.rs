@@ -145,7 +145,16 @@ impl Leader {
             let behind = Vec::from_iter(self.followers_behind());
             let is_left_behind = |node: &NodeId| behind.contains(node) && stragglers.leaving.contains(node);
             if isr.iter().filter(|node| !is_left_behind(node)).count() >= self.enough() {
+                let has_responded = |node: &NodeId| *node != self.me && self.durable_end_of(*node) >= Offset(0);
+                assert!(
+                    isr.iter().filter(|node| is_left_behind(node)).all(has_responded),
+                    "a straggler of {behind:?} may still take itself for the leader: {self:?}"
+                );
                 isr.retain(|node| !is_left_behind(node));
+                assert!(
+                    isr.len() >= self.min_insync,
+                    "stragglers leave only {isr:?} in {self:?}"
+                );
             }
         }
         let joining: Vec<NodeId> = (self.followers.iter())
@@ -169,7 +178,7 @@ impl Leader {
         if isr == self.isr && !confirms && !self.owes_slack() {
             return None;
         }
-        debug_assert!(isr.contains(&self.me), "the ISR {isr:?} lacks the leader {self:?}");
+        assert!(isr.contains(&self.me), "the ISR {isr:?} lacks the leader {self:?}");
         let slack = self.slack_for(&isr);
         let proposal = IsrProposal {
             partition_epoch: self.partition_epoch,

@@ -36,6 +36,7 @@ impl Leader {
         let Some(follower) = self.followers.get_mut(&node).filter(|f| f.round == round) else {
             return false;
         };
+        let durable_before = follower.durable_end;
         // A replica that is being added may have a stale log from an earlier assignment.
         if let (None, Some(own), FollowerStatus::Log(ends)) = (&self.comparison, self.unproven_tip, status)
             && epochs.latest().unwrap_or(LeaderEpoch::NONE) == own.0
@@ -89,6 +90,10 @@ impl Leader {
                 // The request that told it may be lost.
                 follower.told_high_watermark = Offset(-1);
                 if let Progress::Following { .. } = follower.progress {
+                    assert!(
+                        follower.is_checked || ends.last_epoch <= LeaderEpoch::NONE || ends.log_end >= stale_below,
+                        "node {node} would never get the tombstones and markers from {ends:?} up to {stale_below}"
+                    );
                     follower.is_checked = true;
                     if let Stated::DurableEnd(end) = ends.stated() {
                         // At most what was compared: a faulty follower must not move the high watermark.
@@ -129,6 +134,11 @@ impl Leader {
                 return false;
             }
         }
+        assert!(
+            follower.durable_end <= durable_before
+                || matches!(follower.progress, Progress::Following { next, .. } if follower.durable_end <= next),
+            "node {node} counts as durable beyond what it shares with the leader: {follower:?}"
+        );
         self.update();
         self.note_time(now_ms);
         true
