@@ -21,7 +21,7 @@ use millrace_broker::{
         limits::connection_counts::ConnectionCounts,
         service::{Clients, Service, endpoints::Endpoints, share_sessions::ShareSessions},
     },
-    node::{admission, brokers::RegisterError, join::JoinError, member, quorum},
+    node::{admission, join::JoinError, member, quorum, registration::RegisterError},
     server::{
         ServeError,
         assemble::{self, Startup, Transport},

@@ -14,13 +14,9 @@ use super::{
     controller::{self, Standing},
     fencing::FencingDriver,
     handovers,
-    registration::{RETRY, ask_why, elapsed},
+    registration::{Cause, RETRY, ask_why, elapsed, register},
     services::NodePlatform,
     state::Node,
-};
-pub use super::{
-    leader_requests::{give_up, is_spare, lead_anew},
-    registration::{Cause, RegisterError, register},
 };
 use crate::{
     error::MetadataError,
@@ -91,7 +87,7 @@ async fn widen<P: NodePlatform>(node: &Rc<Node<P>>, name: &str, factor: usize, i
 
 /// Registers this node again when it was fenced. On the quorum's leader it also fences silent
 /// brokers, restores preferred leaders, and adds missing replicas to internal topics.
-pub async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration) {
+pub(super) async fn run<P: NodePlatform>(node: &Rc<Node<P>>, registration: Registration) {
     let settings = node.context.settings();
     let fencing = FencingDriver::new(node);
     let balance_every = settings.leader_imbalance_check_interval;

@@ -18,7 +18,7 @@ use millrace_engine::{
     sync::{WaitList, concurrently},
 };
 
-use super::{brokers, controller::ControllerDriver, services::NodePlatform, state::Node};
+use super::{controller::ControllerDriver, leader_requests, services::NodePlatform, state::Node};
 use crate::{
     error::{BrokerError, MetadataError},
     replication,
@@ -280,7 +280,7 @@ async fn hold_and_carry(
         if leads {
             // Under the new epoch followers reject what the old core has sent and they have not
             // received yet.
-            brokers::lead_anew(node, key.topic, key.partition).await?;
+            leader_requests::lead_anew(node, key.topic, key.partition).await?;
         }
         let placing = node.coordinator().controller.placing().await;
         if core_of(node, key) != Some(source) {

@@ -26,7 +26,7 @@ use millrace_cluster::{
 use millrace_engine::{ReadError, host::Host, log::LogState};
 use thiserror::Error;
 
-use super::{brokers::RegisterError, liveness, member, quorum, state::Node};
+use super::{liveness, member, quorum, registration::RegisterError, state::Node};
 use crate::{
     data_dir::{
         identity::{Identity, IdentityError},

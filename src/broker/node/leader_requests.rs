@@ -20,7 +20,7 @@ use crate::error::{BrokerError, MetadataError};
 ///
 /// # Errors
 /// [`BrokerError`]; the change may still be committed.
-pub async fn give_up<P: NodePlatform>(
+pub(super) async fn give_up<P: NodePlatform>(
     node: &Rc<Node<P>>,
     partitions: Vec<(uuid::Uuid, u32)>,
 ) -> Result<(), BrokerError> {
@@ -32,7 +32,7 @@ pub async fn give_up<P: NodePlatform>(
 ///
 /// # Errors
 /// [`BrokerError`]; the change may still be committed.
-pub async fn lead_anew<P: NodePlatform>(
+pub(super) async fn lead_anew<P: NodePlatform>(
     node: &Rc<Node<P>>,
     topic: uuid::Uuid,
     partition: u32,
@@ -91,7 +91,12 @@ pub(super) async fn change<P: NodePlatform>(
 /// Makes sure that this node's replica of a partition is neither in sync nor eligible, that
 /// `leader` leads, and that no ISR proposed before takes the replica in. False if that is not so or
 /// not known. May be called on any shard.
-pub async fn is_spare<P: NodePlatform>(node: &Rc<Node<P>>, topic: uuid::Uuid, partition: u32, leader: NodeId) -> bool {
+pub(super) async fn is_spare<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    topic: uuid::Uuid,
+    partition: u32,
+    leader: NodeId,
+) -> bool {
     let me = node.context.shared.node_id;
     let spare = node.router.call(node, 0, move |n| async move {
         let make_spare = |image: &Image| failed_replicas::make_spare(image, me, leader, (topic, partition));

@@ -16,15 +16,14 @@ use millrace_cluster::{
 use millrace_engine::host::Host;
 
 use super::{
-    added_partitions, balance,
-    brokers::{self, Cause, RegisterError},
-    clock, condition,
+    added_partitions, balance, brokers, clock, condition,
     controller::ControllerDriver,
     core_transfer::CoreTransfers,
     handovers, held_names, lease, pins, positions,
     producer_ids::ProducerIds,
     promises,
     quorum::{QuorumDriver, QuorumLink},
+    registration::{self, Cause, RegisterError},
     services::{NodePlatform, Surroundings},
     state::{Coordinator, Node},
     upkeep, usage,
@@ -130,7 +129,7 @@ pub async fn register(
         levels: FEATURE_LEVELS,
     };
     let stopped = context.stop.wait(|| context.is_stop_wanted().then_some(None));
-    let registering = async { Some(brokers::register(node, &registration, Cause::Start { power_loss }).await) };
+    let registering = async { Some(registration::register(node, &registration, Cause::Start { power_loss }).await) };
     let registered = futures_lite::future::or(registering, stopped).await;
     Ok(registered.transpose()?.map(|()| registration))
 }

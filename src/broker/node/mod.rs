@@ -18,7 +18,7 @@
 mod added_partitions;
 pub mod admission;
 pub mod balance;
-pub mod brokers;
+pub(crate) mod brokers;
 pub(crate) mod clock;
 pub(crate) mod condition;
 mod confirmations;
@@ -41,7 +41,7 @@ pub(crate) mod producer_ids;
 mod promises;
 pub mod quorum;
 mod rebalancing;
-mod registration;
+pub mod registration;
 pub mod services;
 pub(crate) mod slow_disk;
 mod state;
