@@ -203,6 +203,8 @@ fn check(test: impl AsyncFnOnce(&Bench) + 'static) {
     let (mut process, network) = (Process::new(&host), bench.network.clone());
     let (done, is_done) = flume::bounded(1);
     host.spawn(async move {
+        let level = FEATURE_LEVELS.1;
+        bench.commit(&[MetadataRecord::FeatureLevel { level }]);
         bench.commit(&[MetadataRecord::Topic {
             id: TOPIC.into_bytes(),
             name: "called".into(),

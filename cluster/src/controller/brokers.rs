@@ -92,6 +92,12 @@ pub fn register(image: &Image, registration: &Registration) -> Result<Vec<Metada
     records.extend(NodeState::Stopped.change(image, node, false));
     // What it leads it leads on under a new epoch, and by its own settings.
     let after = image.apply(&records);
+    debug_assert!(
+        (image.partitions().filter(|(_, _, p)| p.leader == Some(node))).all(|(topic, index, before)| {
+            (after.partition(&topic.id, index)).is_some_and(|p| p.leader_epoch > before.leader_epoch)
+        }),
+        "broker {node} would lead in an epoch of its last start"
+    );
     let may_lead = |n: NodeId| after.is_active(n);
     let open = after.partitions().filter(is_open);
     records.extend(change_each(&after, open, may_lead, |change| match change.next.leader {

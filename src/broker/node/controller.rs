@@ -30,7 +30,7 @@ use millrace_engine::{
 use uuid::Uuid;
 
 use super::{
-    handovers, held_names,
+    handovers, held_names, migration,
     quorum::{Decide, QuorumDriver},
     services::{NodePlatform, Surroundings},
     state::Node,
@@ -91,6 +91,8 @@ pub struct ControllerDriver {
     looks: Cell<u64>,
     /// The last query that has ended: its number, the uptime at its start, and its result.
     looked: Cell<Option<(u64, Duration, CaughtUp)>>,
+    /// The version of the metadata once this start had registered.
+    registered: Cell<Option<u64>>,
     installed: Cell<u64>,
     /// Wakes when all shards have installed an image.
     installs: WaitList,
@@ -114,6 +116,7 @@ impl ControllerDriver {
             looking: Budget::new(1),
             looks: Cell::new(0),
             looked: Cell::new(None),
+            registered: Cell::new(None),
             installed: Cell::new(0),
             installs: WaitList::default(),
             placing: Budget::new(1),
@@ -129,10 +132,20 @@ impl ControllerDriver {
         homes.into_iter().for_each(|(key, shard)| known.note(key, shard));
     }
 
+    /// Notes that the metadata has the registration of this start.
+    pub(super) fn note_registration(&self) {
+        self.registered.set(Some(self.quorum.with(|q| q.image().version)));
+    }
+
     /// The latest metadata with the placement of its partitions, and the delta since the last call.
     /// New partitions go to shards that are not offline.
     pub(crate) fn next_view(&self, shared: &Shared) -> (Arc<View>, Delta) {
         let (image, changed) = self.quorum.take_image();
+        assert!(
+            self.registered.get().is_some_and(|version| version <= image.version),
+            "version {} of the metadata is from before this broker's registration",
+            image.version
+        );
         let placement = self
             .homes
             .borrow_mut()
@@ -177,7 +190,11 @@ impl ControllerDriver {
     pub async fn moved<P: NodePlatform>(&self, node: &Rc<Node<P>>, key: PartitionKey, to: ShardId) {
         self.homes.borrow_mut().note(key, to);
         let mut view = View::clone(&node.context.view());
-        view.placement.insert(key, to);
+        let from = view.placement.insert(key, to);
+        assert!(
+            from.is_some_and(|from| from != to),
+            "{key} has moved from {from:?} to {to}"
+        );
         let nothing = Delta::nothing_since(view.image.version);
         // It fails only when the broker stops.
         let _ = hand_out(node, Arc::new(view), nothing).await;
@@ -316,7 +333,12 @@ impl ControllerDriver {
             true => Some(Ok(())),
             false => context.is_stopping().then_some(Err(Stopping)),
         };
-        self.installs.wait(ended).await
+        self.installs.wait(ended).await?;
+        assert!(
+            context.view().image.version >= version,
+            "version {version} of the metadata counts as installed, and this shard lacks it"
+        );
+        Ok(())
     }
 
     /// Waits until every shard of this node has all changes that were committed before the call, on
@@ -374,10 +396,8 @@ impl ControllerDriver {
             let (view, changed) = self.next_view(&node.context.shared);
             self.keep_promises(node, &view.image).await;
             let removed = changed.removed_topics(&before.image, &view.image);
-            if let Some(reason) = last_copy(node, (&before, &view), &changed, &removed).await {
-                (self.quorum).end(format!(
-                    "{reason}. Start this node again: it then sets those records aside"
-                ));
+            if let Some(reason) = refusal(node, (&before, &view), &changed, &removed).await {
+                self.quorum.end(reason);
                 let context = &node.context;
                 context.stop.wait(|| context.is_stopping().then_some(())).await;
                 return self.installs.wake_all();
@@ -393,7 +413,27 @@ impl ControllerDriver {
     }
 }
 
-/// Why the next view must not be installed: it would delete records of which this node may have the last copy. A
+/// Why the next view must not be installed, and what the operator can do.
+async fn refusal<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    (before, next): (&View, &Arc<View>),
+    changed: &Delta,
+    removed: &HashSet<(String, Uuid)>,
+) -> Option<String> {
+    // Only a snapshot of a quorum that has lost committed entries lowers the level.
+    if migration::is_due(&next.image) {
+        let level = next.image.feature_level;
+        return Some(format!(
+            "the metadata has gone back to feature level {level}. Start this node again: it then raises the level"
+        ));
+    }
+    let reason = last_copy(node, (before, next), changed, removed).await?;
+    Some(format!(
+        "{reason}. Start this node again: it then sets those records aside"
+    ))
+}
+
+/// How the next view would delete records of which this node may have the last copy, if it would. A
 /// leaving replica first sets aside its uncommitted records with `acks=1`.
 async fn last_copy<P: NodePlatform>(
     node: &Rc<Node<P>>,

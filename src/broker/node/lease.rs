@@ -102,6 +102,12 @@ impl<P: NodePlatform> Keeper<'_, P> {
             let (lease, length) = (self.lease.get(), length.min(self.next_length()));
             let renewed = lease.after(confirmed.filter(|_| counts), self.now(), length);
             if renewed != lease {
+                assert!(
+                    !renewed.holds(|| confirmed.unwrap_or_default() + length)
+                        && (renewed == Lease::Lost || standing.get() != Standing::Resigning),
+                    "{renewed:?} for {length:?} from {confirmed:?}, while {:?}",
+                    standing.get()
+                );
                 report(lease, renewed);
                 self.lease.set(renewed);
                 hand_out(self.node, renewed).await;

@@ -131,7 +131,11 @@ pub async fn register(
     let stopped = context.stop.wait(|| context.is_stop_wanted().then_some(None));
     let registering = async { Some(registration::register(node, &registration, Cause::Start { power_loss }).await) };
     let registered = futures_lite::future::or(registering, stopped).await;
-    Ok(registered.transpose()?.map(|()| registration))
+    let Some(()) = registered.transpose()? else {
+        return Ok(None);
+    };
+    node.coordinator().controller.note_registration();
+    Ok(Some(registration))
 }
 
 /// Starts the tasks that move partitions between the node's cores.

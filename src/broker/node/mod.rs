@@ -14,6 +14,16 @@
 //! `added_partitions.rs` gives groups their offsets in new partitions, and `positions.rs` tells where groups stand.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
+//!
+//! # Invariants
+//!
+//! - Shards get no metadata from before this start's registration, and none below the lowest feature level of this
+//!   build. The metadata on a shard never goes back.
+//! - A registration gives every partition that the broker leads a new leader epoch.
+//! - A shard opens only partitions that have a replica on this node, and a core transfer moves only such a one.
+//! - A change of the metadata returns only when the shards have installed it.
+//! - The quorum's member goes on only when what it has stored is durable.
+//! - A lease ends at most its length after the query that confirmed it. A broker that is resigning takes none.
 
 mod added_partitions;
 pub mod admission;

@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, rc::Rc, sync::Arc};
 
-use millrace_cluster::metadata::{Delta, Image, PartitionImage, SAFE_DEFAULTS_LEVEL};
+use millrace_cluster::metadata::{Delta, FEATURE_LEVELS, Image, PartitionImage, SAFE_DEFAULTS_LEVEL};
 use millrace_engine::{
     PartitionKey,
     device::Runs,
@@ -43,6 +43,11 @@ impl<H: Host> Context<H> {
         mut recovered: HashMap<PartitionKey, LogState>,
         roles: &impl Roles,
     ) {
+        assert!(
+            view.image.feature_level >= FEATURE_LEVELS.0,
+            "a broker would serve at the retired feature level {}",
+            view.image.feature_level
+        );
         let old = self.view.replace(Arc::clone(&view));
         assert!(
             old.image.version <= view.image.version,
@@ -85,6 +90,10 @@ impl<H: Host> Context<H> {
                     self.forget(key, &view.image, roles);
                     continue;
                 };
+                assert!(
+                    image.replicas.contains(&view.me),
+                    "{key} is placed here without a replica: {image:?}"
+                );
                 let config = match last {
                     Some((of, config)) if of == topic.id => config,
                     _ => self.log_config(topic),

@@ -67,6 +67,10 @@ pub(super) async fn persist<H: Host>(engine: &Shard<H>, bytes: Bytes) -> Result<
     let appended = engine.append_metadata(METADATA_KEY, LeaderEpoch(0), bytes)?;
     if let Some(log) = engine.partition(&METADATA_KEY) {
         log.wait_durable(appended.end_offset).await?;
+        assert!(
+            log.status().durable_end >= appended.end_offset,
+            "the quorum would count on metadata that is not durable"
+        );
     }
     Ok(appended.base_offset)
 }
