@@ -47,7 +47,7 @@ use self::{
     node::{Logger, Node, Queue, Rng},
     producers::Producers,
 };
-use millrace_cluster::metadata::{Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage};
+use millrace_cluster::metadata::{Image, MetadataRecord, NodeId, PartitionImage, RECOVERY_LEVEL};
 
 const TOPIC: Uuid = Uuid::from_u128(1);
 const KEY: PartitionKey = PartitionKey {
@@ -234,7 +234,7 @@ impl World {
             state: PartitionImage::new(replicas),
         });
         let at_majority = (seed >= MAJORITY_SEEDS && seed % 2 == 1).then_some(true);
-        records.extend(at_majority.map(|_| MetadataRecord::FeatureLevel { level: MAJORITY_LEVEL }));
+        records.extend(at_majority.map(|_| MetadataRecord::FeatureLevel { level: RECOVERY_LEVEL }));
         let image = Image::default().apply(&records);
         let mut world = Self {
             rng,

@@ -7,7 +7,7 @@ use millrace_cluster::{
         reassign::{self, Reassignment},
         yielding::{self, Yield},
     },
-    metadata::{Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PRESUMPTION_LEVEL, Registration},
+    metadata::{Image, MetadataRecord, NodeId, RECOVERY_LEVEL, Registration},
     replica::{Assignment, CommitRule, Verdict, Wait},
 };
 use millrace_engine::Offset;
@@ -22,7 +22,7 @@ pub(super) fn registration(node: NodeId, start: u64, directory: u8) -> Registrat
         rack: None,
         min_insync: MIN_INSYNC as u32,
         start,
-        levels: (0, MAJORITY_LEVEL),
+        levels: (0, RECOVERY_LEVEL),
     }
 }
 
@@ -32,7 +32,7 @@ impl World {
         self.image = image;
         self.version += 1;
         let partition = self.partition();
-        let rule = CommitRule::new(self.image.slack(&KEY), self.at_majority == Some(true)).at_level(PRESUMPTION_LEVEL);
+        let rule = CommitRule::new(self.image.slack(&KEY), self.at_majority == Some(true));
         self.log(|w| {
             format!(
                 "committed {:?}, {rule:?}, active {:?}",

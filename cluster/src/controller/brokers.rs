@@ -14,8 +14,7 @@ use uuid::Uuid;
 use super::{ControllerError, leadership::Change, size, slow_disks, unproven};
 use crate::{
     metadata::{
-        Image, MAJORITY_LEVEL, MetadataRecord, NodeId, NodeState, PartitionImage, PartitionOf, Registration,
-        TopicImage, rows, unclean,
+        Image, MetadataRecord, NodeId, NodeState, PartitionImage, PartitionOf, Registration, TopicImage, rows, unclean,
     },
     replica::IsrProposal,
 };
@@ -245,7 +244,7 @@ pub fn alter_isr<'a>(
         let mut change = Change::of(image, (topic, wish.partition, p), |n| image.is_active(n));
         let before = change.slack;
         change.set_isr(wish.isr.iter().map(|(n, _)| *n).collect());
-        if let Some(slack) = new_slack.filter(|_| image.feature_level >= MAJORITY_LEVEL) {
+        if let Some(slack) = new_slack {
             change.confirm_slack(slack);
             // The leader acts on its slack with the next record of the partition, so there must be one.
             change.next.partition_epoch += 1;

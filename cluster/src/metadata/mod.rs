@@ -47,8 +47,6 @@ pub const FEATURE_LEVELS: (u16, u16) = (24, 25);
 pub const COMPACTION_LEVEL: u16 = 4;
 /// Since this level the cluster records losses of records, such as unclean elections.
 pub const RECOVERY_LEVEL: u16 = 9;
-/// Since this level a topic can commit records at a majority of its replicas.
-pub const MAJORITY_LEVEL: u16 = 10;
 /// Since this level the metadata has [`Facts`], and remembers which topics were deleted.
 pub const PROOF_LEVEL: u16 = 13;
 /// Since this level an election that rests on recovered logs is [marked](Facts::presumed), and so are all partitions

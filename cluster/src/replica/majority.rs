@@ -20,8 +20,6 @@
 
 use millrace_engine::Offset;
 
-use crate::metadata::PRESUMPTION_LEVEL;
-
 /// Which replicas a partition's records wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CommitRule {
@@ -29,28 +27,13 @@ pub struct CommitRule {
     pub slack: usize,
     /// The topic asks for commits at a majority.
     pub at_majority: bool,
-    /// The metadata can mark an election as [presumed](crate::metadata::Facts::presumed).
-    pub(super) marks_presumptions: bool,
 }
 
 impl CommitRule {
     /// The rule of a partition with this slack.
     #[must_use]
     pub fn new(slack: usize, at_majority: bool) -> Self {
-        Self {
-            slack,
-            at_majority,
-            marks_presumptions: false,
-        }
-    }
-
-    /// The same rule in a cluster with this feature level.
-    #[must_use]
-    pub fn at_level(self, level: u16) -> Self {
-        Self {
-            marks_presumptions: level >= PRESUMPTION_LEVEL,
-            ..self
-        }
+        Self { slack, at_majority }
     }
 }
 
@@ -60,7 +43,7 @@ pub(super) enum Doubt {
     None,
     /// The log was recovered after an unclean stop, which a restored snapshot looks like, too.
     UncleanStop,
-    /// That recovery dropped a write, which was either torn or damaged.
+    /// That recovery dropped a write, which was either torn or damaged. Only nodes of release 0.5 state it.
     DroppedWrite,
 }
 

@@ -80,8 +80,7 @@ pub enum Order {
 pub struct LogEnds {
     /// Log end offset.
     pub log_end: Offset,
-    /// Everything below it is durable. It is negative if the follower doubts its log, in a partition
-    /// that commits at a majority.
+    /// Everything below it is durable. It is negative if the follower doubts its log.
     pub durable_end: Offset,
     /// Leader epoch of the last batch; -1 for an empty log.
     pub last_epoch: LeaderEpoch,

@@ -118,8 +118,6 @@ pub struct Replica {
     gap_grace: SequenceGapGrace,
     last_status: LastStatus,
     trust: Trust,
-    /// See [`note_dropped_write`](Self::note_dropped_write).
-    has_dropped_write: bool,
     rule: CommitRule,
     /// This replica was serving as the leader, and no other has been elected since.
     leads_on: bool,
@@ -139,7 +137,6 @@ impl Replica {
             gap_grace: SequenceGapGrace::NONE,
             last_status: LastStatus::default(),
             trust: Trust::Complete,
-            has_dropped_write: false,
             rule: CommitRule::default(),
             leads_on: false,
             held_by_all: Offset(0),
@@ -153,17 +150,9 @@ impl Replica {
         self.trust = Trust::Unchecked { is_in_sync: true };
     }
 
-    /// Notes that the recovery of a [distrusted](Self::distrust_log) log dropped a write that may have been
-    /// acknowledged. No timer then ends a wait that relies on this log. That is for a cluster whose feature
-    /// level cannot mark an election as unproven.
-    pub fn note_dropped_write(&mut self) {
-        self.has_dropped_write = true;
-    }
-
     fn doubt(&self) -> Doubt {
         match self.trust {
             Trust::Complete => Doubt::None,
-            Trust::Unchecked { .. } if self.has_dropped_write => Doubt::DroppedWrite,
             Trust::Unchecked { .. } => Doubt::UncleanStop,
         }
     }
@@ -192,10 +181,7 @@ impl Replica {
         let Some(leader) = self.leader().filter(|leader| leader.epoch() == image.leader_epoch) else {
             return Verdict::Pending;
         };
-        match (leader.comparison.as_ref()).map(|c| c.verdict(self.node, image, is_active, wait, now_ms)) {
-            Some(Verdict::Presume) if !self.rule.marks_presumptions => Verdict::Lead,
-            verdict => verdict.unwrap_or(Verdict::Lead),
-        }
+        (leader.comparison.as_ref()).map_or(Verdict::Lead, |c| c.verdict(self.node, image, is_active, wait, now_ms))
     }
 
     /// Returns the [`verdict`](Self::verdict), and begins the leadership if it [leads](Verdict::leads).
@@ -543,9 +529,7 @@ impl Replica {
     ) -> Decision {
         let follows = (self.following(), self.epoch);
         let mut decision = follower::decide(request, from, first, follows, self.last_status, log);
-        if let Decision::Answer(FollowerStatus::Log(ends)) = &mut decision
-            && (self.rule.slack > 0 || self.rule.marks_presumptions)
-        {
+        if let Decision::Answer(FollowerStatus::Log(ends)) = &mut decision {
             ends.state_doubt(self.doubt());
         }
         assert!(

@@ -189,18 +189,6 @@ fn a_leader_that_nobody_has_confirmed_yields_to_a_late_replica_with_more_records
 }
 
 #[test]
-fn no_timer_ends_the_wait_of_a_leader_that_has_dropped_a_write() {
-    let (image, mut replica) = (partition(&[0], &[2]), Replica::new(NodeId(0), TIMING));
-    replica.distrust_log();
-    replica.note_dropped_write();
-    replica.assign(&image, 2, CommitRule::default(), 0);
-    assert!(replica.begin_leading(EPOCH, log(&epochs()), Offset(0), 0));
-    respond(&mut replica, 1, (3, 100));
-    let verdict = replica.compare(&image, |node| node.0 != 2, Wait::Briefly, LATE_MS);
-    assert_eq!(verdict, Verdict::WaitFor(nodes(&[2])));
-}
-
-#[test]
 fn a_follower_is_trusted_once_it_has_all_that_may_be_committed() {
     let led_by_1 = |isr: &[i32], elr: &[i32]| PartitionImage {
         leader: Some(NodeId(1)),

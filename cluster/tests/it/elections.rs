@@ -6,7 +6,7 @@
 //! 3. If a majority runs and has one holder more than may lack a record, the partition goes on.
 
 use millrace_cluster::{
-    metadata::{NodeId, PRESUMPTION_LEVEL, PartitionImage},
+    metadata::{NodeId, PartitionImage},
     replica::{
         CommitRule, Next, Replica, Timing, Verdict, Wait,
         follower::Log,
@@ -61,12 +61,7 @@ fn verdict(copies: &[Disk], slack: usize, wait: Wait) -> Verdict {
     if copies[0].state == State::Restarted {
         replica.distrust_log();
     }
-    replica.assign(
-        &image,
-        2,
-        CommitRule::new(slack, slack > 0).at_level(PRESUMPTION_LEVEL),
-        0,
-    );
+    replica.assign(&image, 2, CommitRule::new(slack, slack > 0), 0);
     let (mut epochs, log_start, log_end) = (EpochCache::default(), Offset(0), Offset(copies[0].end));
     epochs.note(LeaderEpoch(3), log_start);
     let log = Log {

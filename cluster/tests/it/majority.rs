@@ -6,7 +6,7 @@ use millrace_cluster::{
         failed_replicas,
         reassign::{self, Reassignment},
     },
-    metadata::{Image, MAJORITY_LEVEL, MetadataRecord, NodeId, PartitionImage, record},
+    metadata::{Image, MetadataRecord, NodeId, PartitionImage, RECOVERY_LEVEL, record},
     replica::{
         CommitRule, Leader, Next, Replica, Request, Stragglers, Timing, Verdict, Wait,
         follower::{Decision, Log},
@@ -192,7 +192,7 @@ fn the_high_watermark_waits_for_what_a_proposal_promises() {
 
 #[test]
 fn a_leader_needs_the_votes_of_one_more_holder_than_may_lack_a_record() {
-    use Verdict::{Lead, LeadWithout, Pending, WaitFor, YieldTo};
+    use Verdict::{Lead, LeadWithout, Pending, Presume, WaitFor, YieldTo};
     const LATE_MS: i64 = 60_000;
     let (same, emptied) = ((3, END), (-1, END + 1));
     for (responses, now_ms, expected) in [
@@ -218,7 +218,11 @@ fn a_leader_needs_the_votes_of_one_more_holder_than_may_lack_a_record() {
             LATE_MS,
             YieldTo(NodeId(3)),
         ),
-        (&[(1, same, DROPPED), (2, same, DROPPED), (3, same, UNCLEAN)], 0, Lead),
+        (
+            &[(1, same, DROPPED), (2, same, DROPPED), (3, same, UNCLEAN)],
+            0,
+            Presume,
+        ),
         (
             &[(1, same, END), (2, same, UNCLEAN)],
             LATE_MS,
@@ -289,19 +293,13 @@ fn a_leader_compares_again_only_if_another_may_have_led_meanwhile() {
 }
 
 #[test]
-fn a_follower_states_its_doubt_only_while_there_is_slack() {
-    let cases = [
-        ("none", 0, true, END),
-        ("unclean", 1, false, UNCLEAN),
-        ("dropped", 1, true, DROPPED),
-    ];
-    let responses = cases.map(|(name, slack, has_dropped_write, stated)| {
+fn a_follower_states_its_doubt_in_place_of_its_durable_end() {
+    let [none, unclean] = [(false, END), (true, UNCLEAN)].map(|(is_distrusted, stated)| {
         let mut replica = Replica::new(NodeId(1), TIMING);
-        replica.distrust_log();
-        if has_dropped_write {
-            replica.note_dropped_write();
+        if is_distrusted {
+            replica.distrust_log();
         }
-        replica.assign(&partition(ALL, &[]), MIN_INSYNC, CommitRule::new(slack, true), 0);
+        replica.assign(&partition(ALL, &[]), MIN_INSYNC, CommitRule::default(), 0);
         let probe = Request {
             key: KEY.into(),
             epoch: EPOCH,
@@ -315,14 +313,19 @@ fn a_follower_states_its_doubt_only_while_there_is_slack() {
             panic!("a probe gets the ends of the log");
         };
         assert_eq!(ends.durable_end.0, stated);
-        (name, ends)
+        ends
     });
+    let dropped = LogEnds {
+        durable_end: Offset(DROPPED),
+        ..unclean
+    };
+    let responses = [("none", none), ("unclean", unclean), ("dropped", dropped)];
     golden::check("doubts-10", &responses, record::encode, record::decode);
 }
 
-fn cluster(level: u16) -> Image {
+fn cluster() -> Image {
     let topic = KEY.topic.into_bytes();
-    let mut records = vec![MetadataRecord::FeatureLevel { level }];
+    let mut records = vec![MetadataRecord::FeatureLevel { level: RECOVERY_LEVEL }];
     records.extend(
         ALL.iter()
             .map(|node| MetadataRecord::Broker(registration(NodeId(*node)))),
@@ -361,8 +364,7 @@ fn with_slack_only_the_leader_and_a_loss_of_records_end_an_eligibility() {
             image.partition(&KEY.topic, 0).expect("it exists").elr.clone(),
         )
     };
-    assert_eq!(proposal(&cluster(MAJORITY_LEVEL - 1), ALL, Some(2)), []);
-    let mut image = cluster(MAJORITY_LEVEL);
+    let mut image = cluster();
     image.extend(&proposal(&image, ALL, Some(2)));
     image.extend(&brokers::fence(&image, NodeId(4)));
     image.extend(&proposal(&image, &[0, 1, 2], None));
@@ -386,7 +388,7 @@ fn with_slack_only_the_leader_and_a_loss_of_records_end_an_eligibility() {
 #[test]
 fn a_reassignment_ends_only_without_slack() {
     let replicas = |image: &Image| image.partition(&KEY.topic, 0).expect("it exists").replicas.clone();
-    let mut image = cluster(MAJORITY_LEVEL);
+    let mut image = cluster();
     image.extend(&proposal(&image, ALL, Some(2)));
     let fewer = Reassignment {
         topic: KEY.topic,
@@ -401,7 +403,7 @@ fn a_reassignment_ends_only_without_slack() {
 
 #[test]
 fn the_slack_is_stored_until_its_topic_is_deleted() {
-    let image = cluster(MAJORITY_LEVEL);
+    let image = cluster();
     let records = proposal(&image, ALL, Some(2));
     let part = image.apply(&records[..1]);
     assert_eq!(part.slack(&KEY), 2, "a part is safe");

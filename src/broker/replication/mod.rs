@@ -371,7 +371,7 @@ fn replicas_needed<H: Host>(context: &Context<H>, slot: &Slot, image: &Partition
         return (usize::MAX, CommitRule::default());
     };
     let at_majority = (context.topic_settings(topic)).commits_at_majority();
-    let rule = CommitRule::new(view.image.slack(&slot.key), at_majority).at_level(view.image.feature_level);
+    let rule = CommitRule::new(view.image.slack(&slot.key), at_majority);
     (leadership::min_insync(&view.image, topic, image), rule)
 }
 
