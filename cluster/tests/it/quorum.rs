@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_cluster::{
     controller::members::{self, Joining},
     metadata::{Image, Member as QuorumMember, MetadataRecord, NodeId},
-    raft::{Finished, Quorum, QuorumConfig, QuorumError, found, images_in, members::raft_id},
+    raft::{Finished, Quorum, QuorumConfig, QuorumError, found, images_in, members::raft_id, quorum::Urgency},
 };
 use prost::Message as _;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -152,7 +152,7 @@ impl Cluster {
         };
         let records = members::join(image, &joining).expect("no broker has registered");
         let base = image.version;
-        let _ = quorum.propose(0, base, records);
+        let _ = quorum.propose(Urgency::Client, 0, base, records);
         false
     }
 
@@ -214,7 +214,7 @@ impl Cluster {
         {
             self.voters_proposed = self.now;
             let base = image.version;
-            let _ = quorum.propose(0, base, records);
+            let _ = quorum.propose(Urgency::Client, 0, base, records);
         }
     }
 
@@ -314,7 +314,7 @@ impl Cluster {
             id: u128::from(id).to_be_bytes(),
             name: format!("t{id}"),
         }];
-        if quorum.propose(id, base, records).is_ok() {
+        if quorum.propose(Urgency::Client, id, base, records).is_ok() {
             self.next_id += 1;
         }
     }
@@ -552,8 +552,10 @@ fn alone_it_decides_at_once_and_comes_back_as_it_was() {
             id: u128::from(round).to_be_bytes(),
             name: format!("t{round}"),
         }];
-        quorum.propose(round, base, records.clone()).expect("it leads");
-        quorum.propose(round, base, records).expect("it leads");
+        quorum
+            .propose(Urgency::Client, round, base, records.clone())
+            .expect("it leads");
+        quorum.propose(Urgency::Client, round, base, records).expect("it leads");
         assert_eq!(
             step(&mut quorum, &mut disk),
             1,

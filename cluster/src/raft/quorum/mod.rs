@@ -161,8 +161,6 @@ pub struct Quorum {
     /// The last term in which this member has given up its campaign for another's.
     yielded_term: u64,
     turns: Turns,
-    /// See [`order_changes`](Self::order_changes).
-    orders_changes: bool,
 }
 
 /// Entries by which a learner may lag behind and still become a voter.
@@ -238,7 +236,6 @@ impl Quorum {
             forks: Forks::default(),
             yielded_term: 0,
             turns: Turns::default(),
-            orders_changes: false,
         };
         quorum.applied_term = quorum.raft.raft.raft_log.term(applied)?;
         quorum.draw_election_timeout();
@@ -548,22 +545,6 @@ impl Quorum {
         }
     }
 
-    /// Proposes records that were decided on the image of version `base`. [`Finished::applied`]
-    /// says whether they took effect. When the leader changes, a proposal may be lost without an
-    /// answer.
-    ///
-    /// # Errors
-    /// There is no leader now, or it takes no more; [`QuorumError::TooLarge`].
-    pub fn propose(&mut self, id: u64, base: u64, records: Vec<MetadataRecord>) -> Result<(), QuorumError> {
-        let proposal = Proposal {
-            base,
-            by: self.node,
-            id,
-            records,
-        };
-        Ok(self.raft.propose(Vec::new(), encode_proposal(&proposal)?)?)
-    }
-
     /// Asks the leader for the commit index. [`Finished::indexes`] has the answer; when the leader
     /// changes, none may come.
     pub fn ask_index(&mut self, id: u64) {
@@ -673,7 +654,7 @@ mod tests {
     fn a_proposal_that_is_too_large_comes_into_no_log() {
         let mut quorum = alone();
         let version = quorum.image().version;
-        let refused = quorum.propose(1, version, change(PROPOSAL_BYTES_MAX));
+        let refused = quorum.propose(Urgency::Client, 1, version, change(PROPOSAL_BYTES_MAX));
         assert!(matches!(refused, Err(QuorumError::TooLarge { .. })), "{refused:?}");
 
         // One that another member passes on.

@@ -155,20 +155,20 @@ impl Turns {
 }
 
 impl Quorum {
-    /// Makes this member order the proposals of all members while it leads.
-    pub fn order_changes(&mut self) {
-        self.orders_changes = true;
-    }
-
-    /// As [`propose`](Self::propose), but the leader orders the proposal among those of all members. If it has no
-    /// effect, this member has the turn: it decides again, and proposes the result or [withdraws](Self::withdraw).
+    /// Proposes records that were decided on the image of version `base`.
+    /// [`Finished::applied`](super::Finished::applied) says whether they took effect. When the leader changes, a
+    /// proposal may be lost without an answer.
+    ///
+    /// The leader orders the proposal among those of all members. If it has no effect, this member has the turn: it
+    /// decides again, and proposes the result or [withdraws](Self::withdraw).
     ///
     /// # Errors
-    /// As [`propose`](Self::propose).
-    pub fn propose_in_turn(
+    /// There is no leader now, or it takes no more; [`QuorumError::TooLarge`].
+    pub fn propose(
         &mut self,
         urgency: Urgency,
-        (id, base): (u64, u64),
+        id: u64,
+        base: u64,
         records: Vec<MetadataRecord>,
     ) -> Result<(), QuorumError> {
         let by = self.node;
@@ -184,7 +184,7 @@ impl Quorum {
     /// Gives up the turn that a proposal has got or waits for.
     pub fn withdraw(&mut self, urgency: Urgency, id: u64) {
         // Without a leader nobody has a turn.
-        _ = self.propose_in_turn(urgency, (id, NO_BASE), Vec::new());
+        _ = self.propose(urgency, id, NO_BASE, Vec::new());
     }
 
     /// Whether this member leads and has given a turn away, which ends only by [ticks](Self::tick) if it is not used.
@@ -195,7 +195,7 @@ impl Quorum {
 
     /// Orders the proposal in another member's message. Returns any other message.
     pub(super) fn order_forwarded(&mut self, mut message: Message) -> Result<Option<Message>, QuorumError> {
-        let is_proposal = message.get_msg_type() == MessageType::MsgPropose && self.is_leader() && self.orders_changes;
+        let is_proposal = message.get_msg_type() == MessageType::MsgPropose && self.is_leader();
         let entry = match &mut message.entries[..] {
             [entry] if is_proposal && entry.get_entry_type() == EntryType::EntryNormal => std::mem::take(entry),
             _ => return Ok(Some(message)),

@@ -2,7 +2,7 @@
 
 use millrace_cluster::{
     metadata::{Member, MetadataRecord, NodeId, record::DecodeError},
-    raft::{Quorum, QuorumConfig, found, images_in},
+    raft::{Quorum, QuorumConfig, found, images_in, quorum::Urgency},
 };
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
@@ -129,7 +129,7 @@ fn joining() -> Samples {
     settle(&mut founder);
     for change in [MetadataRecord::Member(member(JOINER)), topic("second")] {
         founder
-            .propose(7, founder.image().version, vec![change])
+            .propose(Urgency::Client, 7, founder.image().version, vec![change])
             .expect("it leads");
         for _ in 0..6 {
             founder.reconcile_voters().expect("it leads");

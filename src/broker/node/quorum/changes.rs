@@ -90,7 +90,7 @@ impl QuorumDriver {
                 return Ok((answer, image.version));
             }
             let id = self.next_id.replace(self.next_id.get() + 1);
-            let is_proposed = (self.quorum.borrow_mut()).propose_in_turn(urgency, (id, image.version), records);
+            let is_proposed = (self.quorum.borrow_mut()).propose(urgency, id, image.version, records);
             match is_proposed {
                 Ok(()) => self.wake(),
                 // There is no leader now, but there may be one soon.

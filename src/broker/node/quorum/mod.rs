@@ -101,8 +101,7 @@ impl QuorumDriver {
             heartbeat_ms: (election_ms / 5).max(tick_ms),
             seed: start ^ seed,
         };
-        let mut quorum = Quorum::new(&config, stored)?;
-        quorum.order_changes();
+        let quorum = Quorum::new(&config, stored)?;
         Ok(Self {
             quorum: RefCell::new(quorum),
             node_id,
