@@ -13,7 +13,7 @@ use super::{
     route::Chosen,
 };
 use crate::{
-    formats::{Budget, Format, without_advice},
+    formats::{Budget, Format, Incompatibility},
     store::{Found, Subject},
 };
 
@@ -65,7 +65,7 @@ pub(super) fn changes(request: &mut Request<'_>, subject: &Subject, chosen: Chos
     if let Some(old) = old {
         let old = parse_stored(request.store, old, budget)?;
         let new = parse_stored(request.store, new, budget)?;
-        let causes = |reasons: Vec<String>| reasons.iter().map(|reason| without_advice(reason).to_owned()).collect();
+        let causes = |reasons: Vec<Incompatibility>| reasons.into_iter().map(|reason| reason.cause).collect();
         changes.backward = causes(new.breaks_reading(&old, budget)?);
         changes.forward = causes(old.breaks_reading(&new, budget)?);
     }

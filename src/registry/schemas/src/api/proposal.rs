@@ -11,7 +11,7 @@ use super::{
     route::Chosen,
 };
 use crate::{
-    formats::{Budget, Format, FormatError, Parsed, Strictness, without_advice},
+    formats::{Budget, Format, FormatError, Incompatibility, Parsed, Strictness},
     limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX, STEPS_MAX},
     store::{Config, Found, Layered, Metadata, Reference, RuleSet, Schema, Subject, or_default},
 };
@@ -202,8 +202,7 @@ impl Proposal {
                 reasons.extend(self.parsed.breaks_reading(&old, budget)?.into_iter().map(explain));
             }
             if level.is_forward() {
-                let explain = |reason: String| {
-                    let cause = without_advice(&reason);
+                let explain = |Incompatibility { cause, .. }| {
                     format!("Version {number} cannot read data of the new schema: {cause}; keep that as it is there.")
                 };
                 reasons.extend(old.breaks_reading(&self.parsed, budget)?.into_iter().map(explain));

@@ -18,17 +18,12 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
     error::{FormatError, shortened},
-    work::{Budget, Referenced, Strictness},
+    work::{Budget, Incompatibility, Referenced, Strictness},
 };
 use crate::limits::SCHEMA_BYTES_MAX;
 
 /// Bytes of a text that one step of parsing reads.
 const BYTES_PER_STEP: usize = 8;
-
-/// A reason of [`Parsed::breaks_reading`] without its advice, which is for the reader's author.
-pub(crate) fn without_advice(reason: &str) -> &str {
-    reason.rsplit_once("; ").map_or(reason, |(cause, _)| cause)
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -131,7 +126,11 @@ impl Parsed {
     }
 
     /// The reasons for which a reader with this schema cannot read the data of `writer`.
-    pub(crate) fn breaks_reading(&self, writer: &Self, budget: &mut Budget) -> Result<Vec<String>, FormatError> {
+    pub(crate) fn breaks_reading(
+        &self,
+        writer: &Self,
+        budget: &mut Budget,
+    ) -> Result<Vec<Incompatibility>, FormatError> {
         let breaks = match (self, writer) {
             (Self::Avro(reader), Self::Avro(writer)) => avro::compare(reader, writer, budget)?,
             (Self::Json(reader), Self::Json(writer)) => json_schema::compare(&reader.graph, &writer.graph, budget)?,
@@ -139,9 +138,8 @@ impl Parsed {
             _ => {
                 let written = writer.format();
                 let read = self.format();
-                return Ok(vec![format!(
-                    "the writer uses {written}, and the reader {read}; use another subject"
-                )]);
+                let cause = format!("the writer uses {written}, and the reader {read}");
+                return Ok(vec![Incompatibility::new(cause, "use another subject")]);
             }
         };
         Ok(breaks.into_reasons())

@@ -1,6 +1,6 @@
 //! What all formats share while they parse and compare: the bound on the work, and the findings.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 pub(crate) use millrace_values::avro::Strictness;
 
@@ -45,26 +45,49 @@ impl Budget {
     }
 }
 
-/// The reasons for which a reader cannot read a writer's data.
+/// A reason for which a reader cannot read a writer's data.
+pub(crate) struct Incompatibility {
+    pub(crate) cause: String,
+    /// What the author of the reader's schema can do.
+    advice: Option<&'static str>,
+}
+
+impl Incompatibility {
+    pub(crate) fn new(cause: impl Display, advice: &'static str) -> Self {
+        Self {
+            cause: shortened(cause),
+            advice: Some(advice),
+        }
+    }
+}
+
+impl Display for Incompatibility {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.cause)?;
+        self.advice.map_or(Ok(()), |advice| write!(f, "; {advice}"))
+    }
+}
+
+/// The incompatibilities that one comparison has found.
 #[derive(Default)]
 pub(crate) struct Breaks {
-    listed: Vec<String>,
+    listed: Vec<Incompatibility>,
     unlisted_count: usize,
 }
 
 impl Breaks {
-    pub(crate) fn add(&mut self, reason: impl Display) {
+    pub(crate) fn add(&mut self, cause: impl Display, advice: &'static str) {
         if self.listed.len() < BREAKS_MAX {
-            self.listed.push(shortened(reason));
+            self.listed.push(Incompatibility::new(cause, advice));
         } else {
             self.unlisted_count += 1;
         }
     }
 
-    pub(crate) fn into_reasons(mut self) -> Vec<String> {
+    pub(crate) fn into_reasons(mut self) -> Vec<Incompatibility> {
         if self.unlisted_count > 0 {
-            let rest = format!("there are {} more such differences", self.unlisted_count);
-            self.listed.push(rest);
+            let cause = format!("there are {} more such differences", self.unlisted_count);
+            self.listed.push(Incompatibility { cause, advice: None });
         }
         self.listed
     }

@@ -96,9 +96,10 @@ impl<'a> Comparison<'a> {
                 };
                 let read = self.reader.describe(read);
                 let written = self.writer.describe(written);
-                (self.breaks).add(format_args!(
-                    "{place} is written as {written}, but read as {read}; {remedy}"
-                ));
+                (self.breaks).add(
+                    format_args!("{place} is written as {written}, but read as {read}"),
+                    remedy,
+                );
             }
         }
         Ok(())
@@ -109,9 +110,10 @@ impl<'a> Comparison<'a> {
             && read != written
         {
             self.budget.spend(20)?;
-            self.breaks.add(format_args!(
-                "{place} is written as {written}, but read as {read}; keep the logical type, or add a new field"
-            ));
+            self.breaks.add(
+                format_args!("{place} is written as {written}, but read as {read}"),
+                "keep the logical type, or add a new field",
+            );
         }
         Ok(())
     }
@@ -153,15 +155,17 @@ impl<'a> Comparison<'a> {
             (Body::Enum { symbols: read, default }, Body::Enum { symbols: written, .. }) if default.is_none() => {
                 self.budget.spend(written.len())?;
                 for symbol in written.difference(read) {
-                    self.breaks.add(format_args!(
-                        "the reader's enum `{name}` lacks the symbol `{symbol}`; add it, or give the enum a default"
-                    ));
+                    self.breaks.add(
+                        format_args!("the reader's enum `{name}` lacks the symbol `{symbol}`"),
+                        "add it, or give the enum a default",
+                    );
                 }
             }
             (Body::Fixed { size: read }, Body::Fixed { size: written }) if read != written => {
-                self.breaks.add(format_args!(
-                    "the fixed type `{name}` is written with {written} bytes, but read with {read}; keep the size"
-                ));
+                self.breaks.add(
+                    format_args!("the fixed type `{name}` is written with {written} bytes, but read with {read}"),
+                    "keep the size",
+                );
             }
             (Body::Fixed { .. }, Body::Fixed { .. }) => {
                 let place = format!("the fixed type `{name}`");
@@ -187,9 +191,10 @@ impl<'a> Comparison<'a> {
             match source {
                 Some(source) => self.compare_types(&field.field_type, &source.field_type, &place)?,
                 None if field.default.is_some() => {}
-                None => self.breaks.add(format_args!(
-                    "{place} is not written, and the reader has no default for it; give the field a default"
-                )),
+                None => self.breaks.add(
+                    format_args!("{place} is not written, and the reader has no default for it"),
+                    "give the field a default",
+                ),
             }
         }
         Ok(())

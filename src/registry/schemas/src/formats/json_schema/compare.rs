@@ -8,7 +8,7 @@ use indexmap::IndexSet;
 use super::{
     case::Case,
     node::{ANYTHING, Graph, Node, NodeId, Types},
-    scalars,
+    scalars::{self, KeywordMismatch},
 };
 use crate::{
     formats::{
@@ -35,7 +35,9 @@ pub(crate) fn compare(reader: &Graph, writer: &Graph, budget: &mut Budget) -> Re
     let mut breaks = Breaks::default();
     match comparison.accepts(reader.root, vec![writer.root]) {
         Ok(()) => {}
-        Err(Failure::Mismatch(found)) => breaks.add(format_args!("at `${}`, {}", found.path, found.reason)),
+        Err(Failure::Mismatch(found)) => {
+            breaks.add(format_args!("at `${}`, {}", found.path, found.cause), found.advice)
+        }
         Err(Failure::Limit(error)) => return Err(error),
     }
     Ok(breaks)
@@ -45,7 +47,8 @@ pub(crate) fn compare(reader: &Graph, writer: &Graph, budget: &mut Budget) -> Re
 struct Mismatch {
     /// The way to the value, as in `.items[0].name`.
     path: String,
-    reason: String,
+    cause: String,
+    advice: &'static str,
 }
 
 enum Failure {
@@ -54,18 +57,19 @@ enum Failure {
 }
 
 impl Failure {
-    fn because(reason: &str) -> Self {
+    fn because(cause: &str, advice: &'static str) -> Self {
         Self::Mismatch(Mismatch {
             path: String::new(),
-            reason: shortened(reason),
+            cause: shortened(cause),
+            advice,
         })
     }
 
     fn below(self, step: impl std::fmt::Display) -> Self {
         match self {
-            Self::Mismatch(Mismatch { path, reason }) => Self::Mismatch(Mismatch {
-                path: shortened(format_args!("{step}{path}")),
-                reason,
+            Self::Mismatch(found) => Self::Mismatch(Mismatch {
+                path: shortened(format_args!("{step}{}", found.path)),
+                ..found
             }),
             limit => limit,
         }
@@ -162,8 +166,8 @@ impl<'a> Comparison<'a> {
 
     fn covers_whole(&mut self, reader: &'a Node, case: &Case<'a>) -> Verdict {
         self.budget.spend(scalars::steps(reader, case))?;
-        if let Some(reason) = scalars::compare(self.reader, reader, case) {
-            return Err(Failure::because(&reason));
+        if let Some(KeywordMismatch { cause, advice }) = scalars::compare(self.reader, reader, case) {
+            return Err(Failure::because(&cause, advice));
         }
         if case.types.overlaps(Types::ARRAY) {
             self.covers_items(reader, case)?;
@@ -184,9 +188,8 @@ impl<'a> Comparison<'a> {
                 .any(|node| !node.any_of.is_empty() && node.is_one_of == is_one_of)
         };
         if reader.is_one_of && has_choice(false) && !has_choice(true) && self.share_a_type(&reader.any_of)? {
-            let reason =
-                "a value of the writer's `anyOf` may satisfy two branches of the reader's `oneOf`; keep `anyOf`";
-            return Err(Failure::because(reason));
+            let cause = "a value of the writer's `anyOf` may satisfy two branches of the reader's `oneOf`";
+            return Err(Failure::because(cause, "keep `anyOf`"));
         }
         // Each type that the writer lists may have a branch of its own.
         if case.types == Types::ALL {
@@ -220,10 +223,9 @@ impl<'a> Comparison<'a> {
             }
         }
         Err(deepest.map(Failure::Mismatch).unwrap_or_else(|| {
-            Failure::because(&format!(
-                "no branch of the reader's `oneOf` or `anyOf` accepts every {} of the writer; keep the writer's branches",
-                case.types.describe()
-            ))
+            let types = case.types.describe();
+            let cause = format!("no branch of the reader's `oneOf` or `anyOf` accepts every {types} of the writer");
+            Failure::because(&cause, "keep the writer's branches")
         }))
     }
 
@@ -241,7 +243,8 @@ impl<'a> Comparison<'a> {
             }
         }
         Err(Failure::because(
-            "the reader's `not` excludes more than the writer's; narrow or remove it",
+            "the reader's `not` excludes more than the writer's",
+            "narrow or remove it",
         ))
     }
 

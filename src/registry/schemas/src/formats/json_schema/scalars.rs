@@ -14,7 +14,18 @@ use super::{
 /// Doubles do not divide exactly: 0.3 / 0.1 is below 3.
 const QUOTIENT_TOLERANCE: f64 = 1e-9;
 
-pub(super) fn compare(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option<String> {
+/// Why the reader may refuse a value, and what its author can do.
+pub(super) struct KeywordMismatch {
+    pub(super) cause: String,
+    pub(super) advice: &'static str,
+}
+
+fn mismatch(cause: impl Into<String>, advice: &'static str) -> KeywordMismatch {
+    let cause = cause.into();
+    KeywordMismatch { cause, advice }
+}
+
+pub(super) fn compare(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
     let applies = |types| writer.types.overlaps(types);
     compare_types(reader, writer)
         .or_else(|| compare_values(reader, writer))
@@ -32,43 +43,54 @@ pub(super) fn steps(reader: &Node, writer: &Case<'_>) -> usize {
     writer.size() * (2 + reader.required.len() + dependencies) + value_count
 }
 
-fn compare_types(reader: &Node, writer: &Case<'_>) -> Option<String> {
+fn compare_types(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
     let refused = writer.types.without(reader.types());
     if refused == Types::NONE {
         return None;
     }
     Some(match (reader.types(), writer.types) {
-        (Types::NONE, _) => {
-            "the writer allows it, but the reader does not; keep it in the reader, or leave the reader open".to_owned()
-        }
-        (allowed, Types::ALL) => format!(
-            "the writer allows any value, but the reader only {}; an object can gain a property only if the writer \
-             has `\"additionalProperties\": false`",
-            allowed.describe()
+        (Types::NONE, _) => mismatch(
+            "the writer allows it, but the reader does not",
+            "keep it in the reader, or leave the reader open",
         ),
-        (allowed, _) => format!(
-            "the writer allows {}, but the reader only {}; allow both types",
-            refused.describe(),
-            allowed.describe()
+        (allowed, Types::ALL) => mismatch(
+            format!(
+                "the writer allows any value, but the reader only {}",
+                allowed.describe()
+            ),
+            "an object can gain a property only if the writer has `\"additionalProperties\": false`",
+        ),
+        (allowed, _) => mismatch(
+            format!(
+                "the writer allows {}, but the reader only {}",
+                refused.describe(),
+                allowed.describe()
+            ),
+            "allow both types",
         ),
     })
 }
 
-fn compare_values(reader: &Node, writer: &Case<'_>) -> Option<String> {
+fn compare_values(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
     let allowed = reader.values.as_ref()?;
-    let mut reason =
-        "the reader lists the allowed values, but the writer does not; remove `enum` or `const`".to_owned();
+    let mut reason = mismatch(
+        "the reader lists the allowed values, but the writer does not",
+        "remove `enum` or `const`",
+    );
     for written in writer.nodes().filter_map(|node| node.values.as_ref()) {
         let is_possible = |value_type: &Types| writer.types.overlaps(*value_type);
         let contradicts_type = !written.values().any(is_possible);
         let mut possible = (written.iter()).filter(|(_, value_type)| contradicts_type || is_possible(value_type));
         let (missing, _) = possible.find(|(value, _)| !allowed.contains_key(*value))?;
-        reason = format!("the writer allows the value {missing}, but the reader does not; add it to `enum`");
+        reason = mismatch(
+            format!("the writer allows the value {missing}, but the reader does not"),
+            "add it to `enum`",
+        );
     }
     Some(reason)
 }
 
-fn compare_numbers(reader: &Node, writer: &Case<'_>) -> Option<String> {
+fn compare_numbers(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
     for bound in &reader.minimums {
         let mut written = writer.nodes().flat_map(|node| &node.minimums);
         if !written.any(|written| implies(written, bound, Ordering::Greater)) {
@@ -100,27 +122,33 @@ fn implies(written: &NumberBound, read: &NumberBound, inward: Ordering) -> bool 
     order == inward || order == Ordering::Equal && (written.is_exclusive || !read.is_exclusive)
 }
 
-fn compare_strings(reader: &Node, writer: &Case<'_>) -> Option<String> {
+fn compare_strings(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
     compare_counts(reader, writer, "Length", |node| node.length).or_else(|| {
         let pattern = reader.pattern.as_ref()?;
         let is_written = writer.nodes().any(|node| node.pattern.as_ref() == Some(pattern));
-        (!is_written).then(|| format!("only the reader has the pattern `{pattern}`; keep the writer's, or none"))
+        (!is_written).then(|| {
+            mismatch(
+                format!("only the reader has the pattern `{pattern}`"),
+                "keep the writer's, or none",
+            )
+        })
     })
 }
 
-fn compare_arrays(reader: &Node, writer: &Case<'_>) -> Option<String> {
+fn compare_arrays(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
     if reader.has_unique_items && !writer.nodes().any(|node| node.has_unique_items) {
-        return Some("only the reader has `uniqueItems`; remove it".to_owned());
+        return Some(mismatch("only the reader has `uniqueItems`", "remove it"));
     }
     compare_counts(reader, writer, "Items", |node| node.item_count)
 }
 
-fn compare_objects(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option<String> {
+fn compare_objects(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
     let is_always_written = |name: &String| writer.nodes().any(|node| node.required.contains(name));
     let has_default = |name: &String| (reader.properties.get(name)).is_some_and(|id| graph.nodes[*id].has_default);
     if let Some(name) = (reader.required.iter()).find(|name| !is_always_written(name) && !has_default(name)) {
-        return Some(format!(
-            "the reader requires the property `{name}`, but the writer does not; make it optional, or give it a default"
+        return Some(mismatch(
+            format!("the reader requires the property `{name}`, but the writer does not"),
+            "make it optional, or give it a default",
         ));
     }
     for (present, needed) in &reader.dependent_required {
@@ -132,8 +160,9 @@ fn compare_objects(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option<St
             .iter()
             .find(|name| !is_always_written(name) && !is_written_with(name))
         {
-            return Some(format!(
-                "only the reader requires the property `{name}` beside `{present}`; remove that dependency"
+            return Some(mismatch(
+                format!("only the reader requires the property `{name}` beside `{present}`"),
+                "remove that dependency",
             ));
         }
     }
@@ -141,7 +170,12 @@ fn compare_objects(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option<St
 }
 
 /// `counted` is what follows `min` and `max` in the keywords.
-fn compare_counts(reader: &Node, writer: &Case<'_>, counted: &str, count_of: fn(&Node) -> Count) -> Option<String> {
+fn compare_counts(
+    reader: &Node,
+    writer: &Case<'_>,
+    counted: &str,
+    count_of: fn(&Node) -> Count,
+) -> Option<KeywordMismatch> {
     let Count { min, max } = count_of(reader);
     if min > writer.nodes().map(|node| count_of(node).min).max().unwrap_or(0) {
         return Some(stricter(&format!("min{counted}"), min));
@@ -154,6 +188,9 @@ fn compare_counts(reader: &Node, writer: &Case<'_>, counted: &str, count_of: fn(
     (!is_implied).then(|| stricter(&format!("max{counted}"), max))
 }
 
-fn stricter(keyword: &str, value: impl std::fmt::Display) -> String {
-    format!("the reader's `{keyword}` of {value} is stricter than the writer's; loosen or remove it")
+fn stricter(keyword: &str, value: impl std::fmt::Display) -> KeywordMismatch {
+    mismatch(
+        format!("the reader's `{keyword}` of {value} is stricter than the writer's"),
+        "loosen or remove it",
+    )
 }

@@ -20,9 +20,10 @@ pub(super) fn compare(reader: &Symbols<'_>, writer: &Symbols<'_>, budget: &mut B
     let read_package = &reader.own_file.package;
     let written_package = &writer.own_file.package;
     if read_package != written_package {
-        breaks.add(format_args!(
-            "the writer's package is `{written_package}`, but the reader's is `{read_package}`; keep the package"
-        ));
+        breaks.add(
+            format_args!("the writer's package is `{written_package}`, but the reader's is `{read_package}`"),
+            "keep the package",
+        );
         return Ok(breaks);
     }
     let own = writer.all().filter(|symbol| std::ptr::eq(symbol.file, writer.own_file));
@@ -103,9 +104,10 @@ impl<'a> Comparison<'a> {
         let writer = self.writer.get(name).and_then(Side::of);
         let writer = writer.expect("only the writer's messages are listed");
         let Some(reader) = self.reader.get(name).and_then(Side::of) else {
-            (self.breaks).add(format_args!(
-                "the reader lacks the message `{name}`; keep it, even if it is unused"
-            ));
+            (self.breaks).add(
+                format_args!("the reader lacks the message `{name}`"),
+                "keep it, even if it is unused",
+            );
             return Ok(());
         };
         let read_fields = reader.fields();
@@ -114,12 +116,12 @@ impl<'a> Comparison<'a> {
         let is_required = |field: Option<&&Field>| field.is_some_and(|field| field.label() == Label::Required);
         for (number, written) in &written_fields {
             if written.label() == Label::Required && !is_required(read_fields.get(number)) {
-                self.add_break(writer, written, "is required only by the writer; keep it required");
+                self.add_break(writer, written, "is required only by the writer", "keep it required");
             }
         }
         for (number, read) in &read_fields {
             if read.label() == Label::Required && !is_required(written_fields.get(number)) {
-                self.add_break(reader, read, "is required only by the reader; make it optional");
+                self.add_break(reader, read, "is required only by the reader", "make it optional");
             }
             if let Some(written) = written_fields.get(number) {
                 self.compare_fields(reader, read, writer, written)?;
@@ -141,9 +143,8 @@ impl<'a> Comparison<'a> {
         if read_encoding != written_encoding {
             let written_type = describe(&written_encoding, written);
             let read_type = describe(&read_encoding, read);
-            let change =
-                format!("is written as {written_type}, but read as {read_type}; give the new type a new number");
-            self.add_break(reader, read, &change);
+            let change = format!("is written as {written_type}, but read as {read_type}");
+            self.add_break(reader, read, &change, "give the new type a new number");
             return Ok(());
         }
         // A repeated number may be packed, which a reader of a single number cannot parse.
@@ -156,7 +157,8 @@ impl<'a> Comparison<'a> {
             self.add_break(
                 reader,
                 read,
-                "is repeated on one side only; give the new field a new number",
+                "is repeated on one side only",
+                "give the new field a new number",
             );
         }
         let parts = match written_encoding {
@@ -191,7 +193,8 @@ impl<'a> Comparison<'a> {
                 self.add_break(
                     writer,
                     written,
-                    &format!("is missing from the reader's oneof `{from}`; keep it there"),
+                    &format!("is missing from the reader's oneof `{from}`"),
+                    "keep it there",
                 );
             }
             let Some(to) = to else { continue };
@@ -200,19 +203,20 @@ impl<'a> Comparison<'a> {
                 None => false,
             };
             if joins_others || written_oneofs.contains(to) {
-                let change = format!("joins other written fields in the oneof `{to}`; leave it outside of that oneof");
-                self.add_break(writer, written, &change);
+                let change = format!("joins other written fields in the oneof `{to}`");
+                self.add_break(writer, written, &change, "leave it outside of that oneof");
             }
         }
     }
 
-    fn add_break(&mut self, side: Side<'_>, field: &Field, change: &str) {
+    fn add_break(&mut self, side: Side<'_>, field: &Field, change: &str, advice: &'static str) {
         let message = side.symbol.name;
-        (self.breaks).add(format_args!(
-            "the field `{}` = {} of `{message}` {change}",
-            field.name,
-            field.number()
-        ));
+        let name = &field.name;
+        let number = field.number();
+        (self.breaks).add(
+            format_args!("the field `{name}` = {number} of `{message}` {change}"),
+            advice,
+        );
     }
 }
 
